@@ -216,7 +216,15 @@ impl Bounds {
         };
         let Bounds { audience, tells, nacks, candidacies, upkeep, .. } = *self;
         let gathers = self.leaders.iter().any(|leader| leader.timers.contains(&Timer::Propose));
-        Ok(Setup { members, limits, audience, tells, nacks, candidacies, upkeep, gathers })
+        Ok(Setup {
+            audience,
+            tells,
+            nacks,
+            candidacies,
+            upkeep,
+            gathers,
+            ..Setup::new(members, limits)
+        })
     }
 
     pub fn nodes<R: Rulebook>(

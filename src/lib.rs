@@ -2,7 +2,7 @@
 //! UDP is also the code that is model-checked.
 //!
 //! To embed `synod`, implement [`StateMachine`], read a [`ClusterConfig`], start each [`Member`], and send commands
-//! with a [`Client`] or a [`SharedClient`]. [`StatusClient`] and [`judge`] report the health of the cluster, and
+//! with a [`Client`] or a [`SharedClient`]. [`StatusClient::check_up`] reports the health of the cluster, and
 //! [`Backup`] saves its state.
 //!
 //! The feature `check` adds the model checker for your state machine. The feature `lab` adds experiments on clusters,
@@ -81,7 +81,7 @@ pub use cluster::{
     driver::ClientError,
     health::{Finding, Health, State as HealthState, judge},
     member::{Conditions, FailedRole, Member, MemberError, RoleKind, RunningRole},
-    status_client::{Endpoint, Found, StatusClient, StatusError, VersionError},
+    status_client::{Checkup, Endpoint, Found, StatusClient, StatusError, VersionError},
 };
 pub use machine::Machine;
 pub use machine::kv::{KvCommand, KvReply, KvStore, MAX_ENTRY, TooLong};

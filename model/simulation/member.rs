@@ -23,6 +23,7 @@ use crate::paxos::{
     Node, Record, RequestId, RestoreError, Saving, State, StateMachine, Vote,
 };
 use crate::runtime::environment::Environment;
+use crate::runtime::handshake::Admission;
 use crate::runtime::host::{Host, HostError, Ready};
 use crate::runtime::identity::{ClusterIdentity, Party};
 use crate::runtime::journal::disk::DiskJournal;
@@ -177,9 +178,10 @@ impl Member {
             (true, true) => self.make_journals(start)?,
             (false, _) => {}
         }
-        let prepared: Result<Vec<_>, _> =
-            self.roles.iter().map(|role| self.prepare(role, start)).collect();
-        for (role, PreparedRole { ready, .. }) in self.roles.iter_mut().zip(prepared?) {
+        let prepared = self.roles.iter().map(|role| self.prepare(role, start));
+        let mut prepared = prepared.collect::<Result<Vec<_>, _>>()?;
+        Admission::together(prepared.iter_mut().filter_map(|role| role.ready.admission.as_mut()));
+        for (role, PreparedRole { ready, .. }) in self.roles.iter_mut().zip(prepared) {
             role.running = Some(role.run(ready, start).map_err(Refusal::End)?);
         }
         self.is_up = true;
@@ -264,7 +266,7 @@ impl Role {
     ) -> Result<Running, HostError> {
         let Ready { me, admission, actor, storage, journal, chain, keeper, recorder } = ready;
         let (fault, end) = (start.net.fault, End::new(&self.clock, start.net));
-        let journal = SimulatedJournal::new(journal, fault == Some(ShellFault::SentBeforeSync));
+        let journal = SimulatedJournal::new(journal, fault);
         let admission = admission.filter(|_| !start.options.is_rash);
         let record = StepLog::new(start.level, fault);
         let id = me.party().id().unwrap_or_default();
@@ -295,18 +297,20 @@ impl Role {
     }
 }
 
-/// The journal of a simulated role: the product's real journal, except that a simulated fault can make it save each
-/// batch too late.
+/// The journal of a simulated role: the product's real journal, except that simulated faults can make it save each batch
+/// too late, or let it start without growing.
 #[derive(Debug)]
 pub(super) struct SimulatedJournal {
     journal: DiskJournal,
     /// With the fault, the last batch, which is saved only together with the next batch; `None` without the fault.
     late: Option<Vec<Record>>,
+    marks_starts: bool,
 }
 
 impl SimulatedJournal {
-    pub(super) fn new(journal: DiskJournal, is_late: bool) -> Self {
-        SimulatedJournal { journal, late: is_late.then(Vec::new) }
+    fn new(journal: DiskJournal, fault: Option<ShellFault>) -> Self {
+        let late = (fault == Some(ShellFault::SentBeforeSync)).then(Vec::new);
+        SimulatedJournal { journal, late, marks_starts: fault != Some(ShellFault::StartUnmarked) }
     }
 }
 
@@ -317,6 +321,10 @@ impl Journal for SimulatedJournal {
             None => records,
         };
         self.journal.append(due)
+    }
+
+    fn mark_start(&mut self) -> io::Result<()> {
+        if self.marks_starts { self.journal.mark_start() } else { Ok(()) }
     }
 
     fn age(&self) -> u64 {

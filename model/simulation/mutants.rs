@@ -14,6 +14,8 @@ pub enum ShellFault {
     EntryLimit,
     /// The other members do not notice this operator's mistake.
     Unnoticed(Mistake),
+    /// The start of a member does not make its journals older.
+    StartUnmarked,
     /// The lock of a data directory does not prevent a second process from starting.
     StartedTwice,
     /// Clients derive their ids from a clock, so two clients may get the same id.
@@ -119,6 +121,11 @@ pub static SHELL_MUTANTS: &[ShellMutant] = &[
         "half-second-start",
         "a new journal takes part at once, without asking others if there was another",
         ShellFault::Unnoticed(Mistake::MadeAnew),
+    ),
+    mutant(
+        "start-unmarked",
+        "a start does not make a journal older, so a copy from before it passes for the journal",
+        ShellFault::StartUnmarked,
     ),
     mutant("started-twice", "two processes use one data directory", ShellFault::StartedTwice),
     mutant("weak-names", "two clients draw one name", ShellFault::WeakNames),

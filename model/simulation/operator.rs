@@ -26,6 +26,8 @@ pub(super) struct OngoingMistake {
     /// The member's disks as they were before the mistake.
     aside: Vec<Disk>,
     older: Vec<Disk>,
+    /// True if another member was stopped before it could hear of the last start. It need not notice an older copy.
+    is_hidden: bool,
     /// True once the operator has made the mistake.
     is_made: bool,
 }
@@ -72,8 +74,9 @@ impl World<'_> {
             Fault::Twice(member) => return self.start_again(member),
             Fault::Flip(member) | Fault::Mistake(member, _) => {
                 let older = self.copies(member);
-                let (refused, aside, is_made) = (None, Vec::new(), false);
-                self.trial = Some(OngoingMistake { member, refused, aside, older, is_made });
+                let (refused, aside, is_hidden, is_made) = (None, Vec::new(), false, false);
+                self.trial =
+                    Some(OngoingMistake { member, refused, aside, older, is_hidden, is_made });
                 self.plan(self.now + lasts / 2, Event::Mistaken(number));
             }
         }
@@ -155,6 +158,11 @@ impl World<'_> {
     }
 
     fn stop(&mut self, number: usize) {
+        if let Some(trial) = &mut self.trial {
+            let mut roles = self.members.get(trial.member).into_iter().flat_map(|it| &it.roles);
+            trial.is_hidden |=
+                !roles.all(|role| role.running.as_ref().is_some_and(|it| it.host.has_told_all()));
+        }
         let Some(member) = self.members.get_mut(number) else { return };
         member.kept_down += 1;
         let local = member.local(self.now);
@@ -185,7 +193,7 @@ impl World<'_> {
         trial.is_made = true;
         match fault {
             Fault::Mistake(_, Mistake::OlderCopy) => {
-                trial.is_made = grown;
+                trial.is_made = grown && !trial.is_hidden;
                 self.replace(member, &older);
             }
             Fault::Mistake(_, Mistake::Emptied) => self.empty(member),

@@ -405,14 +405,24 @@ impl Fault {
                 let lasts = Duration::from_secs(6);
                 let fault = Fault::of_operator(random, file);
                 // Another member, maybe the primary, may fail at the time when the mistaken member would take part.
-                if let (Fault::Mistake(member, _), true) = (&fault, random.bool()) {
+                if let (Fault::Mistake(member, mistake), true) = (&fault, random.bool()) {
                     let other = (member + random.usize(1..file.members.len())) % file.members.len();
-                    let at = now + lasts / 2 + Duration::from_millis(random.u64(1..1_000));
-                    let fault = match random.bool() {
+                    let delay = Duration::from_millis(random.u64(1..1_000));
+                    let failure = match random.bool() {
                         true => Fault::Pause(other),
                         false => Fault::Kill(other, 0),
                     };
-                    all.push(Planned { at, lasts: lasts / 6, fault });
+                    match (mistake, file.members.len()) {
+                        (Mistake::OlderCopy, 3) => {
+                            let hidden =
+                                Fault::hide_copy((*member, other), (now, lasts), delay / 20);
+                            all.extend(hidden);
+                        }
+                        _ => {
+                            let at = now + lasts / 2 + delay;
+                            all.push(Planned { at, lasts: lasts / 6, fault: failure });
+                        }
+                    }
                 }
                 all.push(Planned { at: now, lasts, fault });
                 now += lasts + REST;
@@ -431,6 +441,24 @@ impl Fault {
         }
         all.sort_by_key(|planned| planned.at);
         (all, now + REST)
+    }
+
+    /// The faults that hide an older copy in a cluster of three. The member is down while its disks are copied, and then
+    /// starts again. The third member is up for this moment, so that it can hear of the start, and is then down while the
+    /// member saves more. When the member starts from the copy, the third member comes back, and the member `other`, which
+    /// knows what is missing, is paused.
+    fn hide_copy(
+        (member, other): (usize, usize),
+        (now, lasts): (Time, Time),
+        moment: Time,
+    ) -> [Planned; 3] {
+        let third = 3 - member - other;
+        let planned = |at, lasts, fault| Planned { at, lasts, fault };
+        [
+            planned(now, Time::ZERO, Fault::Kill(member, 0)),
+            planned(now + moment, lasts / 2 - moment, Fault::Stop(third)),
+            planned(now + lasts / 2, lasts / 2, Fault::Pause(other)),
+        ]
     }
 
     pub fn kind(&self) -> &'static str {

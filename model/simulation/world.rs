@@ -652,11 +652,11 @@ impl World<'_> {
             self.leaders().flatten().map(|leader| self.history(leader)).collect();
         let exchanges = own.iter().flat_map(|client| client.exchanges.iter().cloned());
         let exchanges: Vec<Exchange> = exchanges.chain(self.past.requests()).collect();
-        let verdict = judge(&StoreWorkload::new(1).on(fragile_machine()), &exchanges, &histories);
-        if !verdict.holds() {
-            let problems: Vec<String> = verdict.problems().collect();
+        let judged = judge(&StoreWorkload::new(1).on(fragile_machine()), &exchanges, &histories);
+        if !judged.verdict.holds() {
+            let problems: Vec<String> = judged.problems().collect();
             let what = format!("what clients were told is not true: {}", problems.join("; "));
-            let instance = verdict.wrong.map(|(instance, _)| instance);
+            let instance = judged.wrong.map(|(instance, _)| instance);
             return Err(Failure { instance, ..Failure::new(what) });
         }
         let mut remembered = self.leaders().flatten().map(|leader| {

@@ -11,12 +11,12 @@ use super::config::ConfigFile;
 use super::output::{Ended, Verdict, fail_by, grouped, is_lost, json, say, table};
 use super::table::{columns, wrap};
 use crate::cluster::config::ClusterConfig;
-use crate::cluster::health::{Digests, Health, Place, State, ends, judge};
+use crate::cluster::health::{Health, State};
 use crate::cluster::member::RoleKind;
-use crate::cluster::status_client::{Endpoint, Found, StatusClient, StatusError};
+use crate::cluster::status_client::{Endpoint, Found, Place, StatusClient, StatusError};
 use crate::runtime::identity::Names;
 use crate::runtime::journal::JournalStats;
-use crate::runtime::status::{RoleStatus, SlowDisk, Status};
+use crate::runtime::status::{Noticed, RoleStatus, SlowDisk, Status};
 
 /// Show the health of a running cluster, and the state of each member.
 ///
@@ -70,14 +70,17 @@ pub(super) fn run(args: &Args) -> Ended {
     let status_client = status_client.map_err(fail_by(Verdict::NotDone))?;
     let within = Duration::from_secs_f64(args.timeout);
     loop {
-        let (found, digests) = survey(&status_client, within).map_err(fail_by(Verdict::NotDone))?;
-        let health = judge((&config.identity(), config.limits.window), &found, &digests);
+        let checkup = status_client.check_up(within).map_err(fail_by(Verdict::NotDone))?;
+        let (health, found) = (checkup.health(&config), &checkup.found);
         if args.json {
             let names = Names::of(&config.identity());
-            let members = found.iter().map(|found| Row::new(found, &names)).collect();
+            let members = found
+                .iter()
+                .map(|found| Row::new(found, checkup.noticed.get(&found.0.party), &names))
+                .collect();
             json(&Json { cluster: &config.cluster, health: &health, members });
         } else {
-            let text = text(&config, &health, &found);
+            let text = text(&config, &health, found);
             let drawn = args.watch.is_some() && io::stdout().is_terminal();
             // Overwrites the last output. Moves the cursor to the upper left corner, and clears the rest of each line
             // and of the screen.
@@ -94,25 +97,18 @@ pub(super) fn run(args: &Args) -> Ended {
     }
 }
 
-/// The status of all members, and digests of the leaders' histories, which show whether the histories are equal.
-fn survey(
-    status_client: &StatusClient,
-    within: Duration,
-) -> Result<(Vec<Place>, Vec<Digests>), StatusError> {
-    let found = status_client.survey(within)?;
-    let found: Vec<Place> = status_client.members().iter().cloned().zip(found).collect();
-    let digests = |at| Ok((at, status_client.digests(at, found.as_slice(), within)?));
-    let digests = ends(&found).into_iter().map(digests).collect::<Result<_, StatusError>>()?;
-    Ok((found, digests))
-}
-
 impl<'a> Row<'a> {
-    fn new((asked, found): &'a (Endpoint, Found), names: &Names) -> Self {
+    fn new(
+        (asked, found): &'a (Endpoint, Found),
+        noticed: Option<&Noticed>,
+        names: &Names,
+    ) -> Self {
         let (status, stranger, slow_disk) = match found {
-            Found::Up(status) => {
-                let noticed = status.noticed.as_ref();
-                (Some(named(status, names)), None, noticed.and_then(|noticed| noticed.slow_disk))
-            }
+            Found::Up(status) => (
+                Some(named(status, noticed, names)),
+                None,
+                noticed.and_then(|noticed| noticed.slow_disk),
+            ),
             Found::Stranger(words) => (None, Some(words.as_str()), None),
             Found::Silence => (None, None, None),
         };
@@ -123,10 +119,10 @@ impl<'a> Row<'a> {
 }
 
 /// A status as JSON, with the names of members instead of their indexes.
-fn named(status: &Status, names: &Names) -> Value {
+fn named(status: &Status, noticed: Option<&Noticed>, names: &Names) -> Value {
     let mut value = serde_json::to_value(status).unwrap_or_default();
     let ballot = |ballot| serde_json::to_value(names.ballot(ballot)).unwrap_or_default();
-    let store = status.noticed.as_ref().and_then(|noticed| noticed.store);
+    let store = noticed.and_then(|noticed| noticed.store);
     if let (Some(store), Value::Object(fields)) = (store, &mut value) {
         fields.insert("store".to_owned(), serde_json::to_value(store).unwrap_or_default());
     }

@@ -1,6 +1,7 @@
 //! The configuration file of a cluster, `cluster.toml`. All members and clients read the same configuration file.
 
 use std::borrow::Cow;
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
@@ -103,6 +104,21 @@ impl ClusterConfig {
         }
     }
 
+    /// The [size of the state machine](crate::StateMachine::footprint) at which a primary refuses commands that may make
+    /// it larger, in bytes. Without this setting, each member derives a limit from the memory that it may use.
+    pub fn store_limit(&self) -> Option<u64> {
+        self.members
+            .iter()
+            .flat_map(MemberConfig::addresses)
+            .find_map(|address| address.later.store)
+    }
+
+    /// Sets the [limit of the store](ClusterConfig::store_limit). Call it again if you replace all addresses.
+    pub fn set_store_limit(&mut self, bytes: u64) {
+        let addresses = self.members.iter_mut().flat_map(|it| [&mut it.leader, &mut it.acceptor]);
+        addresses.flatten().for_each(|address| address.later.store = Some(bytes));
+    }
+
     /// The maximum size of a datagram to or from a member, in bytes. Larger messages are sent in parts.
     pub fn path(&self) -> usize {
         let all = || self.members.iter().flat_map(MemberConfig::addresses);
@@ -196,14 +212,13 @@ struct WrittenLimits {
     lease: Spanned<u64>,
     reply_bytes: Spanned<u64>,
     snapshot: Spanned<u64>,
-    store: Spanned<u64>,
+    store: Option<Spanned<u64>>,
 }
 
 impl Default for WrittenLimits {
     fn default() -> Self {
         let limits = Limits::default();
-        let Limits { window, waiting, client_window, lease, reply_bytes, snapshot, store, .. } =
-            limits;
+        let Limits { window, waiting, client_window, lease, reply_bytes, snapshot, .. } = limits;
         WrittenLimits {
             window: Spanned::new(0..0, window),
             waiting: Spanned::new(0..0, waiting),
@@ -211,7 +226,7 @@ impl Default for WrittenLimits {
             lease: Spanned::new(0..0, lease),
             reply_bytes: Spanned::new(0..0, reply_bytes),
             snapshot: Spanned::new(0..0, snapshot),
-            store: Spanned::new(0..0, store),
+            store: None,
         }
     }
 }
@@ -278,7 +293,7 @@ impl FromStr for ClusterConfig {
             datagram.map(|bytes| file.within(bytes, LEAST_PATH..=MAX_DATAGRAM)).transpose()?;
         let begins = written.begins.as_ref().map(|begins| file.begins(begins)).transpose()?;
         let machine = written.machine;
-        Ok(ClusterConfig {
+        let mut config = ClusterConfig {
             id,
             cluster,
             machine,
@@ -288,7 +303,11 @@ impl FromStr for ClusterConfig {
             limits,
             datagram,
             begins,
-        })
+        };
+        if let Some(store) = &written.limits.store {
+            config.set_store_limit(file.within(store, 1..=u64::MAX)?);
+        }
+        Ok(config)
     }
 }
 
@@ -384,7 +403,6 @@ impl File<'_> {
             // The upper limit is enough for a reply of the maximum size at each instance of the longest lease.
             reply_bytes: self.within(&written.reply_bytes, least..=most)?,
             snapshot: self.within(&written.snapshot, 1..=1 << 40)?,
-            store: self.within(&written.store, 1..=u64::MAX)?,
             ..Limits::default()
         };
         let lease = limits.lease;
@@ -546,6 +564,35 @@ pub fn check_name(name: &str, whose: &str) -> Result<(), String> {
 pub struct Address {
     host: String,
     port: u16,
+    later: LaterSettings,
+}
+
+/// The settings of a cluster that are newer than its first releases.
+///
+/// Programs may build [`ClusterConfig`] and [`Limits`] field by field, so these types can get no new fields. An address
+/// is the only part of a configuration that has private fields, so each address carries these settings. They do not
+/// count when addresses are compared.
+#[derive(Clone, Debug, Default, Eq)]
+struct LaterSettings {
+    store: Option<u64>,
+}
+
+impl PartialEq for LaterSettings {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Ord for LaterSettings {
+    fn cmp(&self, _: &Self) -> Ordering {
+        Ordering::Equal
+    }
+}
+
+impl PartialOrd for LaterSettings {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 impl Address {
@@ -599,8 +646,8 @@ impl FromStr for Address {
         let in_name = |c: char| c.is_ascii_alphanumeric() || ".-_".contains(c);
         let is_name =
             !host.is_empty() && host.chars().all(in_name) && unclear_number(host).is_none();
-        let host = host.to_owned();
-        (is_address || is_name).then_some(Address { host, port }).ok_or(())
+        let (host, later) = (host.to_owned(), LaterSettings::default());
+        (is_address || is_name).then_some(Address { host, port, later }).ok_or(())
     }
 }
 

@@ -1,22 +1,16 @@
 //! Judges the health of a cluster by the status of its members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
+use super::config::ClusterConfig;
 use super::member::RoleKind;
-use super::status_client::{Endpoint, Found};
-use crate::paxos::Instance;
+use super::status_client::{Checkup, Digests, Endpoint, Found, Place};
 use crate::runtime::chain::HistoryDigest;
 use crate::runtime::identity::{ClusterIdentity, Names, Party};
 use crate::runtime::status::{AcceptorStatus, LeaderStatus, Noticed, RoleStatus, SlowDisk, Status};
 use crate::text::grouped;
-
-/// A role of a member, and the result of the status request to its address.
-pub type Place = (Endpoint, Found);
-
-/// An instance, and the digest of each leader's history before this instance.
-pub type Digests = (Instance, BTreeMap<Party, HistoryDigest>);
 
 /// The health of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -57,7 +51,7 @@ impl State {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
     /// The topic of the finding: "quorum", "primary", "histories", "stranger", "silent", "waits", "behind", "votes",
-    /// "snapshots", "disk" or "store".
+    /// "snapshots", "disk", "refused" or "store".
     pub about: &'static str,
     /// The state that the cluster would have if this were the only finding.
     pub state: State,
@@ -72,22 +66,33 @@ struct Survey<'a> {
     /// The maximum number of open instances. A member counts as up to date if it lacks at most this many instances.
     window: u64,
     found: &'a [Place],
+    noticed: &'a BTreeMap<Party, Noticed>,
     digests: &'a [Digests],
 }
 
-/// Judges the health of a cluster by the answers of its members. The argument `window` is the maximum number of open
-/// instances, according to the configuration.
-pub fn judge(
-    (cluster, window): (&ClusterIdentity, u64),
-    found: &[Place],
-    digests: &[Digests],
-) -> Health {
-    let survey = Survey { cluster, names: Names::of(cluster), window, found, digests };
+/// Judges the health of a cluster by the status of its members. The argument `window` is the maximum number of open
+/// instances, according to the configuration. [`Checkup::health`] also finds slow disks, full stores and cut links.
+pub fn judge(cluster: (&ClusterIdentity, u64), found: &[Place], digests: &[Digests]) -> Health {
+    let (found, digests) = (found.to_vec(), digests.to_vec());
+    health(cluster, &Checkup { found, noticed: BTreeMap::new(), digests })
+}
+
+impl Checkup {
+    /// The health of the cluster with this configuration, as `synod status` shows it.
+    pub fn health(&self, config: &ClusterConfig) -> Health {
+        health((&config.identity(), config.limits.window), self)
+    }
+}
+
+fn health((cluster, window): (&ClusterIdentity, u64), checkup: &Checkup) -> Health {
+    let Checkup { found, noticed, digests } = checkup;
+    let survey = Survey { cluster, names: Names::of(cluster), window, found, noticed, digests };
     let parts = [
         survey.primary(),
         survey.quorum(),
         survey.histories(),
         survey.strangers(),
+        survey.refused(),
         survey.silent(),
         survey.unheard(),
         survey.waits(),
@@ -102,35 +107,11 @@ pub fn judge(
     Health { verdict: worst.unwrap_or(State::Healthy), findings }
 }
 
-/// The end of each leader's history. At each of these instances, the longer histories can be compared.
-pub fn ends(found: &[Place]) -> Vec<Instance> {
-    let mut ends: Vec<Instance> = statuses(found)
-        .filter_map(|(_, status)| leader(status))
-        .map(|leader| leader.first_unchosen)
-        .filter(|end| *end > Instance(0))
-        .collect();
-    ends.sort_unstable();
-    ends.dedup();
-    ends
-}
-
 fn statuses(found: &[Place]) -> impl Iterator<Item = (&Endpoint, &Status)> {
     found.iter().filter_map(|(asked, found)| match found {
         Found::Up(status) => Some((asked, &**status)),
         Found::Stranger(_) | Found::Silence => None,
     })
-}
-
-/// What the roles have noticed.
-fn noticed(found: &[Place]) -> impl Iterator<Item = (&Endpoint, &Noticed)> {
-    statuses(found).filter_map(|(asked, status)| Some((asked, status.noticed.as_ref()?)))
-}
-
-fn leader(status: &Status) -> Option<&LeaderStatus> {
-    match &status.role {
-        RoleStatus::Leader(leader) => Some(leader),
-        _ => None,
-    }
 }
 
 fn acceptor(status: &Status) -> Option<&AcceptorStatus> {
@@ -153,20 +134,23 @@ fn lasted(seconds: u64) -> String {
     }
 }
 
-/// Joins names into a text with commas, in their order and without repeated names.
+/// The names in their order, each only once.
+fn distinct<'n>(names: impl Iterator<Item = &'n str>) -> Vec<&'n str> {
+    let mut seen = BTreeSet::new();
+    names.filter(|name| seen.insert(*name)).collect()
+}
+
 fn listed<'n>(names: impl Iterator<Item = &'n str>) -> String {
-    let mut listed: Vec<&str> = Vec::new();
-    for name in names {
-        if !listed.contains(&name) {
-            listed.push(name);
-        }
-    }
-    listed.join(", ")
+    distinct(names).join(", ")
 }
 
 impl Survey<'_> {
+    fn noticed(&self) -> impl Iterator<Item = (&Endpoint, &Noticed)> {
+        statuses(self.found).filter_map(|(asked, _)| Some((asked, self.noticed.get(&asked.party)?)))
+    }
+
     fn leaders(&self) -> impl Iterator<Item = (&Endpoint, &LeaderStatus)> {
-        statuses(self.found).filter_map(|(asked, status)| Some((asked, leader(status)?)))
+        statuses(self.found).filter_map(|(asked, status)| Some((asked, status.as_leader()?)))
     }
 
     /// The length of the longest history among all leaders.
@@ -283,6 +267,20 @@ impl Survey<'_> {
         words.into_iter().flat_map(|it| finding("stranger", State::Degraded, it.clone())).collect()
     }
 
+    fn refused(&self) -> Vec<Finding> {
+        let roles = self.noticed().flat_map(|(_, noticed)| &noticed.refused);
+        let members = distinct(roles.filter_map(|role| role.split('/').next()));
+        let refused = members.into_iter().flat_map(|member| {
+            let words = format!(
+                "the others refuse {member}: it was last started with an empty disk, or with an older copy of its \
+                 disk. If you have its latest data directory, put it back and start {member}. If not, leave {member} \
+                 down, and read \"One disk is lost\" in docs/recovery.md"
+            );
+            finding("refused", State::Degraded, words)
+        });
+        refused.collect()
+    }
+
     fn silent(&self) -> Vec<Finding> {
         let silent = |part: Option<RoleKind>| {
             let silent = self.found.iter().filter(|(_, found)| *found == Found::Silence);
@@ -292,18 +290,19 @@ impl Survey<'_> {
             return Vec::new();
         }
         let roles = self.found.iter().filter(|(_, found)| *found == Found::Silence);
-        let members = listed(roles.map(|(asked, _)| asked.member.as_str()));
+        let members = distinct(roles.map(|(asked, _)| asked.member.as_str()));
         let roles = match (silent(Some(RoleKind::Leader)), silent(Some(RoleKind::Acceptor))) {
             (0, acceptors) => format!("acceptors: {acceptors}"),
             (leaders, 0) => format!("leaders: {leaders}"),
             (leaders, acceptors) => format!("leaders: {leaders}, acceptors: {acceptors}"),
         };
-        let longest = members.split(", ").filter_map(|member| {
+        let longest = members.iter().filter_map(|member| {
             let unheard = self.unheard_acceptors().filter(|(_, acceptor, _)| acceptor == member);
             let seconds = unheard.map(|(.., seconds)| seconds).max()?;
             Some(format!("{member} has been silent for {}", lasted(seconds)))
         });
         let longest: Vec<String> = longest.collect();
+        let members = members.join(", ");
         let since = if longest.is_empty() { "" } else { "; " };
         let words = format!(
             "no answer from {members} ({roles}): not up, or not to be reached{since}{}. See whether it runs. If not, \
@@ -318,7 +317,7 @@ impl Survey<'_> {
     /// The acceptors that do not answer a leader: the leader's member, the acceptor's member, and the time since the
     /// last answer, in seconds.
     fn unheard_acceptors(&self) -> impl Iterator<Item = (String, String, u64)> {
-        noticed(self.found).flat_map(move |(leader, noticed)| {
+        self.noticed().flat_map(move |(leader, noticed)| {
             let silent = noticed.silent.iter().map(|(acceptor, seconds)| {
                 let acceptor = self.names.party(Party::Acceptor(*acceptor));
                 (leader.member.clone(), acceptor, *seconds)
@@ -377,7 +376,7 @@ impl Survey<'_> {
     fn slow_disks(&self) -> Vec<Finding> {
         // The roles of a member usually share a disk.
         let mut members: BTreeMap<&str, SlowDisk> = BTreeMap::new();
-        for (asked, noticed) in noticed(self.found) {
+        for (asked, noticed) in self.noticed() {
             if let Some(slow) = noticed.slow_disk {
                 let worst = members.entry(&asked.member).or_insert(slow);
                 worst.sync_ms = worst.sync_ms.max(slow.sync_ms);
@@ -463,11 +462,17 @@ impl Survey<'_> {
 
     /// Compares the size of the store with the lowest limit of all leaders, because any of them may become primary.
     fn store(&self) -> Vec<Finding> {
-        let stores = || noticed(self.found).filter_map(|(_, noticed)| noticed.store);
+        let stores = || self.noticed().filter_map(|(_, noticed)| noticed.store);
         let bytes = stores().map(|store| store.bytes).max();
         let limit = stores().map(|store| store.limit).min().filter(|limit| *limit < u64::MAX);
         let Some((bytes, limit)) = bytes.zip(limit) else { return Vec::new() };
-        let words = format!("the store has {} bytes, limit {}", grouped(bytes), grouped(limit));
+        let mut words = format!("the store has {} bytes, limit {}", grouped(bytes), grouped(limit));
+        if stores().any(|store| store.limit != limit) {
+            let lowest =
+                self.noticed().filter(|(_, it)| it.store.is_some_and(|store| store.limit == limit));
+            let lowest = listed(lowest.map(|(asked, _)| asked.member.as_str()));
+            words += &format!(" at {lowest}, and more at the others");
+        }
         if bytes < limit / 5 * 4 {
             return finding("store", State::Healthy, words);
         }
@@ -480,8 +485,9 @@ impl Survey<'_> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::status_client::ends;
     use super::*;
-    use crate::paxos::{AcceptorId, Ballot, LeaderId};
+    use crate::paxos::{AcceptorId, Ballot, Instance, LeaderId};
     use crate::runtime::identity::{ClusterId, MemberRoles};
     use crate::runtime::status::{Counts, StoreStatus};
     use crate::runtime::udp::Network;
@@ -510,7 +516,6 @@ mod tests {
             network: Network::default(),
             journal: None,
             waits_for: vec![],
-            noticed: None,
         }))
     }
 
@@ -571,7 +576,11 @@ mod tests {
     /// Checks the verdict, and checks that each of these texts appears in a finding.
     #[track_caller]
     fn says(found: &[(Endpoint, Found)], digests: &[Digests], state: State, words: &[&str]) {
-        let health = judge((&cluster(), WINDOW), found, digests);
+        has(&judge((&cluster(), WINDOW), found, digests), state, words);
+    }
+
+    #[track_caller]
+    fn has(health: &Health, state: State, words: &[&str]) {
         let said: Vec<&str> = health.findings.iter().map(|it| it.words.as_str()).collect();
         assert_eq!(health.verdict, state, "{said:#?}");
         for words in words {
@@ -579,10 +588,22 @@ mod tests {
         }
     }
 
-    /// Sets what the role at this place in `found` has noticed.
-    fn notices(found: &mut [(Endpoint, Found)], place: usize, noticed: Noticed) {
-        let Found::Up(status) = &mut found[place].1 else { unreachable!() };
-        status.noticed = Some(noticed);
+    /// Like `says`, if the roles at these places in `found` have noticed something.
+    #[track_caller]
+    fn notices(found: &[Place], noticed: &[(usize, Noticed)], state: State, words: &[&str]) {
+        let noticed =
+            noticed.iter().map(|(place, it)| (found[*place].0.party, it.clone())).collect();
+        let checkup = Checkup { found: found.to_vec(), noticed, digests: Vec::new() };
+        has(&health((&cluster(), WINDOW), &checkup), state, words);
+    }
+
+    #[test]
+    fn a_refused_disk_is_named_once_for_each_member() {
+        let mut found = healthy();
+        (found[2].1, found[5].1) = (Found::Silence, Found::Silence);
+        let refused = |role: &str| Noticed { refused: vec![role.to_owned()], ..Noticed::default() };
+        let noticed = [(0, refused("n3/leader")), (1, refused("n3/acceptor"))];
+        notices(&found, &noticed, State::Degraded, &["the others refuse n3: it was last started"]);
     }
 
     #[test]
@@ -655,10 +676,10 @@ mod tests {
         let mut found = healthy();
         with_leader(&mut found, 2, |leader| leader.first_unchosen = Instance(400));
         says(&found, &[], State::Healthy, &["n3 is 100 of 500 instances behind"]);
-        assert_eq!(ends(&found), [Instance(400), Instance(500)]);
+        assert_eq!(ends(&found), [Instance(400), Instance(500)].into());
         with_leader(&mut found, 2, |leader| leader.first_unchosen = Instance(0));
         says(&found, &[], State::Degraded, &["n3 is 500 of 500 instances behind"]);
-        assert_eq!(ends(&found), [Instance(500)]);
+        assert_eq!(ends(&found), [Instance(500)].into());
     }
 
     /// Without a snapshot, the leaders elect for ever, although all acceptors answer.
@@ -684,16 +705,17 @@ mod tests {
     /// The lowest limit counts, because each leader may become primary.
     #[test]
     fn a_store_that_is_nearly_full_is_said_before_puts_are_refused() {
-        let mut found = healthy();
         for (bytes, state) in [(79, State::Healthy), (80, State::Degraded), (101, State::Degraded)]
         {
-            for (place, limit) in [2000, 100, u64::MAX].into_iter().enumerate() {
-                let store = Some(StoreStatus { bytes, limit });
-                notices(&mut found, place, Noticed { store, ..Noticed::default() });
+            let store =
+                |limit| Noticed { store: Some(StoreStatus { bytes, limit }), ..Noticed::default() };
+            let noticed = [(0, store(2000)), (1, store(100)), (2, store(u64::MAX))];
+            let words = format!("the store has {bytes} bytes, limit 100 at n2");
+            notices(&healthy(), &noticed, state, &[&words]);
+            if state == State::Degraded {
+                notices(&healthy(), &noticed, state, &["delete keys, or raise `store`"]);
             }
-            says(&found, &[], state, &[&format!("the store has {bytes} bytes, limit 100")]);
         }
-        says(&found, &[], State::Degraded, &["delete keys, or raise `store`"]);
     }
 
     #[test]
@@ -716,23 +738,20 @@ mod tests {
             let slow_disk = Some(SlowDisk { sync_ms, seconds });
             Noticed { slow_disk, ..Noticed::default() }
         };
-        let mut found = healthy();
-        notices(&mut found, 1, slow(400, 7));
-        notices(&mut found, 4, slow(390, 600));
         let words = "the disk of n2 has been slow for 10 min: a sync takes up to 400 ms";
-        says(&found, &[], State::Degraded, &[words]);
+        notices(&healthy(), &[(1, slow(400, 7)), (4, slow(390, 600))], State::Degraded, &[words]);
     }
 
     #[test]
     fn what_leaders_do_not_hear_tells_since_when_a_member_is_down_or_where_the_network_is_cut() {
         let silent = vec![(AcceptorId(2), 300)];
         let mut found = healthy();
-        notices(&mut found, 0, Noticed { silent, ..Noticed::default() });
+        let noticed = [(0, Noticed { silent, ..Noticed::default() })];
         let cut = "n1 has had no answer from n3 for 5 min, although all of them answer here";
-        says(&found, &[], State::Degraded, &[cut]);
+        notices(&found, &noticed, State::Degraded, &[cut]);
         found[5].1 = Found::Silence;
         let since = "not to be reached; n3 has been silent for 5 min. See whether it runs";
-        says(&found, &[], State::Degraded, &[since]);
+        notices(&found, &noticed, State::Degraded, &[since]);
     }
 
     /// Any program can send a report with these numbers.

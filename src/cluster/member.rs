@@ -165,6 +165,9 @@ impl Member {
             let socket = config.bind((installation.member, kind), address)?;
             roles.push((kind, prepared, socket));
         }
+        Admission::together(
+            roles.iter_mut().filter_map(|(_, role, _)| role.ready.admission.as_mut()),
+        );
         let play = |(kind, prepared, socket)| {
             let PreparedRole { mut ready, recovered } = prepared;
             ready.recorder = conditions.recorder(&environment, &ready.me)?;
@@ -297,11 +300,11 @@ impl ClusterConfig {
     /// limit follows from the memory of the machine.
     fn with_store_limit(&self, name: &str) -> Result<Self, MemberError> {
         let (member, mut config) = (self.member(name)?, self.clone());
-        if config.limits.store == u64::MAX {
+        if config.store_limit().is_none() {
             let host =
                 |member: &MemberConfig| member.addresses().next().map(|at| at.host().to_owned());
             let here = self.members.iter().filter(|other| host(other) == host(member)).count();
-            config.limits.store = store_limit(here as u64);
+            config.set_store_limit(store_limit(here as u64));
         }
         Ok(config)
     }
@@ -621,7 +624,8 @@ impl ClusterConfig {
         // A run is a message with the decrees of several instances. Each run fits into one datagram, so the loss of a
         // datagram loses at most one run.
         let run = self.path().min(BUNDLE).saturating_sub(HEADER);
-        let setup = Arc::new(Setup::new(members, Limits { run, ..self.limits.clone() }));
+        let setup = Setup::new(members, Limits { run, ..self.limits.clone() });
+        let setup = Arc::new(Setup { store: self.store_limit().unwrap_or(u64::MAX), ..setup });
         Ok(match party {
             Party::Acceptor(me) => Role::Acceptor(Acceptor { me, setup }),
             Party::Leader(me) => {

@@ -1,7 +1,7 @@
 //! Asks members for their status and for their histories. If a member does not answer in time, it may be down or
 //! unreachable, and a client cannot distinguish these two cases.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -72,6 +72,33 @@ pub enum Found {
     Stranger(String),
     /// No answer has arrived in time.
     Silence,
+}
+
+/// A role of a member, and the result of the status request to its address.
+pub type Place = (Endpoint, Found);
+
+/// An instance, and the digest of each leader's history before this instance.
+pub type Digests = (Instance, BTreeMap<Party, HistoryDigest>);
+
+/// Everything that the members of a cluster have said about themselves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Checkup {
+    /// All roles with their answers, in the order of the configuration.
+    pub found: Vec<Place>,
+    /// What each role has noticed. Members of earlier versions do not report this.
+    pub noticed: BTreeMap<Party, Noticed>,
+    /// The digests of the leaders' histories, at the end of each history.
+    pub digests: Vec<Digests>,
+}
+
+/// The end of each leader's history. At each of these instances, the longer histories can be compared.
+pub(super) fn ends(found: &[Place]) -> BTreeSet<Instance> {
+    let end = |(_, found): &Place| match found {
+        Found::Up(status) => Some(status.as_leader()?.first_unchosen),
+        Found::Stranger(_) | Found::Silence => None,
+    };
+    found.iter().filter_map(end).filter(|end| *end > Instance(0)).collect()
 }
 
 #[derive(Debug, Default)]
@@ -160,16 +187,30 @@ impl StatusClient {
     /// Asks all roles for their status, in the order of [`members`](StatusClient::members). The result also reports
     /// processes that have answered in place of a role.
     pub fn survey(&self, within: Duration) -> Result<Vec<Found>, StatusError> {
+        Ok(self.ask_everybody(within)?.0)
+    }
+
+    /// Asks all roles for everything from which the [health](Checkup::health) of the cluster follows. The client waits at
+    /// most `within` for the answers to each of its questions.
+    pub fn check_up(&self, within: Duration) -> Result<Checkup, StatusError> {
+        let (found, noticed) = self.ask_everybody(within)?;
+        let found: Vec<Place> = self.members.iter().cloned().zip(found).collect();
+        let digests = |at| Ok((at, self.digests(at, &found, within)?));
+        let digests = ends(&found).into_iter().map(digests).collect::<Result<_, StatusError>>()?;
+        Ok(Checkup { found, noticed, digests })
+    }
+
+    fn ask_everybody(
+        &self,
+        within: Duration,
+    ) -> Result<(Vec<Found>, BTreeMap<Party, Noticed>), StatusError> {
         let everybody: Vec<&Endpoint> = self.members.iter().collect();
         let mut heard = self.ask(StatusRequest::Status, &everybody, within)?;
         let mut found = |asked: &Endpoint| match heard.reports.remove(&asked.party) {
-            Some(Report::Status(mut status)) => {
-                status.noticed = heard.noticed.remove(&asked.party);
-                Found::Up(status)
-            }
+            Some(Report::Status(status)) => Found::Up(status),
             _ => heard.strangers.remove(&asked.party).map_or(Found::Silence, Found::Stranger),
         };
-        Ok(self.members.iter().map(&mut found).collect())
+        Ok((self.members.iter().map(&mut found).collect(), heard.noticed))
     }
 
     /// Asks the leaders in `found` for a digest of their history before the instance `at`. The result omits a leader if
@@ -403,10 +444,7 @@ fn wants_more(heard: &Heard, whom: &[&Endpoint]) -> bool {
 
 fn leader(report: &Report) -> Option<&LeaderStatus> {
     match report {
-        Report::Status(status) => match &status.role {
-            RoleStatus::Leader(leader) => Some(leader),
-            _ => None,
-        },
+        Report::Status(status) => status.as_leader(),
         Report::Log(_) | Report::Digest(..) | Report::Versions(_) | Report::Noticed(_) => None,
     }
 }

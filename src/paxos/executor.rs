@@ -167,9 +167,9 @@ impl Executor {
         &self,
         command: &Command,
         must_wait: bool,
-        limits: &Limits,
+        limit: u64,
     ) -> Result<(), Refusal> {
-        let (bytes, limit) = (self.machine().footprint(), limits.store);
+        let bytes = self.machine().footprint();
         let refusal = match bytes >= limit {
             true => Refusal::StoreFull(StoreFull { bytes, limit }),
             false if must_wait => Refusal::Overloaded,

@@ -299,7 +299,7 @@ impl Leader {
         let is_current = state.is_current();
         let admitted = state.executor.admit(&command, first, limits, step.rules);
         let has_room = || state.executor.has_room(&command, limits);
-        let must_wait = state.must_wait_for_snapshot(limits);
+        let must_wait = state.must_wait_for_snapshot(self.setup.store);
         let taken = match (admitted.and_then(|()| has_room()), &mut state.stance) {
             (Ok(()) | Err(Refusal::WindowExceeded), Stance::Follower(primary)) => {
                 return step.send(src, Message::Redirect { id, primary: *primary });
@@ -310,7 +310,7 @@ impl Leader {
             (Err(reason), _) => Err(reason),
             (Ok(()), Stance::Candidate(Candidate { pending, .. }))
             | (Ok(()), Stance::Primary(Primary { pending, .. })) => {
-                pending.take(src, command, (&state.executor, must_wait), limits)
+                pending.take(src, command, (&state.executor, must_wait), &self.setup)
             }
         };
         match taken {
@@ -582,13 +582,13 @@ impl PendingRequests {
         client: Id,
         command: Command,
         (executor, must_wait): (&Executor, bool),
-        limits: &Limits,
+        Setup { limits, store, .. }: &Setup,
     ) -> Result<(), Refusal> {
         if let Some((taken, _)) = self.in_flight.get_mut(&command.id) {
             *taken = Some(client);
             return Ok(());
         }
-        executor.has_memory(&command, must_wait, limits)?;
+        executor.has_memory(&command, must_wait, *store)?;
         let bytes = self.bytes + command.payload.len();
         if self.waiting.len() >= limits.waiting || bytes > PENDING_BYTES {
             return Err(Refusal::Overloaded);

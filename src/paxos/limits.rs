@@ -75,12 +75,6 @@ pub struct Limits {
     /// A leader makes a snapshot after this many bytes of decrees. Between two snapshots, members
     /// keep up to twice this many bytes of the log in memory, and acceptors also keep them on disk.
     pub snapshot: u64,
-    /// Once the state machine has this [size in memory](super::StateMachine::footprint), a primary
-    /// refuses commands that [may grow](super::StateMachine::may_grow) the state. Only primaries
-    /// apply this limit, and only before they propose a command, so members may have different
-    /// limits. By default, there is no limit. A member whose configuration has no limit derives one
-    /// from the memory that it may use.
-    pub store: u64,
     /// A page of votes or of chosen decrees ends once it has this many bytes.
     pub page: usize,
     /// The maximum size of the decrees that are proposed in one message, in bytes. A longer decree
@@ -122,7 +116,6 @@ impl Default for Limits {
             lease: 1 << 18,
             reply_bytes: 32 << 20,
             snapshot: 8 << 20,
-            store: u64::MAX,
             page: PAGE,
             run: PAGE,
             pages: 64,

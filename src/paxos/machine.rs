@@ -133,14 +133,14 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     }
 
     /// The approximate memory that the state takes, in bytes. Primaries compare it with
-    /// [`Limits::store`](super::Limits::store) before they accept a command, so this method must be
+    /// the limit `store` before they accept a command, so this method must be
     /// fast.
     fn footprint(&self) -> u64 {
         self.size()
     }
 
     /// Whether this command may make the state larger. Once the state has reached
-    /// [`Limits::store`](super::Limits::store), primaries refuse such commands. Commands that read
+    /// the limit `store`, primaries refuse such commands. Commands that read
     /// or delete should return false, so that clients can make room.
     fn may_grow(&self, _command: &[u8]) -> bool {
         true

@@ -405,7 +405,7 @@ pub struct StoreFull {
     /// The size of the state machine, in bytes.
     pub bytes: u64,
     /// The maximum size of the state machine, in bytes: see
-    /// [`Limits::store`](super::Limits::store).
+    /// `store` under `[limits]` in the cluster's file.
     pub limit: u64,
 }
 

@@ -448,6 +448,11 @@ impl<'a> Step<'a> {
 pub struct Setup {
     pub members: Members,
     pub limits: Limits,
+    /// Once the state machine has this [size in memory](super::StateMachine::footprint), a primary
+    /// refuses commands that [may grow](super::StateMachine::may_grow) the state. Only primaries
+    /// apply this limit, and only before they propose a command, so members may have different
+    /// limits.
+    pub store: u64,
     pub audience: Audience,
     /// Whether a primary sends the chosen decrees to the other leaders, page by page. Progress does
     /// not depend on this setting, because the other leaders ask for missed decrees at each
@@ -472,9 +477,9 @@ pub struct Setup {
 impl Setup {
     /// The settings of a running cluster: all options are on.
     pub fn new(members: Members, limits: Limits) -> Self {
-        let audience = Audience::Proposer;
+        let (store, audience) = (u64::MAX, Audience::Proposer);
         let [tells, nacks, candidacies, upkeep, gathers] = [true; 5];
-        Setup { members, limits, audience, tells, nacks, candidacies, upkeep, gathers }
+        Setup { members, limits, store, audience, tells, nacks, candidacies, upkeep, gathers }
     }
 }
 

@@ -11,7 +11,7 @@
 //! ask for them. A leader that has missed trimmed decrees gets a snapshot instead.
 //!
 //! Commands may arrive faster than a snapshot can be written. A primary whose log has twice as many
-//! bytes as [`Limits::store`](super::Limits::store) lets such commands wait until its snapshot is on
+//! bytes as [`Setup::store`](super::Setup::store) lets such commands wait until its snapshot is on
 //! disk, so that the log does not outgrow the memory.
 //!
 //! Trimming is safe. An acceptor reports nothing about trimmed instances, not even that their votes
@@ -28,7 +28,7 @@ use super::executor::{Executor, Retention, Sessions};
 use super::invariants::{Invariants, holds};
 use super::leader::{Leader, Stance, State};
 use super::learner::Learner;
-use super::limits::{KEPT_BYTES, LOG_SLACK, Limits, TRIMMED};
+use super::limits::{KEPT_BYTES, LOG_SLACK, TRIMMED};
 use super::machine::AnyStateMachine;
 use super::message::{Decree, Instance, LeaderId, Message};
 use super::node::{Step, Timer};
@@ -158,8 +158,8 @@ impl Snapshots {
 
 impl State {
     /// Whether the log has become too long for the memory while a snapshot is being written.
-    pub(super) fn must_wait_for_snapshot(&self, limits: &Limits) -> bool {
-        let most = limits.store.saturating_mul(2).saturating_add(LOG_SLACK);
+    pub(super) fn must_wait_for_snapshot(&self, store: u64) -> bool {
+        let most = store.saturating_mul(2).saturating_add(LOG_SLACK);
         self.snapshots.saving.is_some() && self.learner.bytes() > most
     }
 

@@ -30,16 +30,24 @@
 //! `--without`, an operator can exclude members that will never answer. Excluded members do not count, so two
 //! majorities may no longer have a role in common.
 //!
+//! # Each start makes a journal older
+//!
+//! Once a role that has run before is admitted, it adds an entry to its journal, and sends handshakes until each peer
+//! remembers this entry. These peers then notice any copy from before the start, even if the role saves nothing else.
+//!
+//! From then on, the peers also refuse the original if the role has started from a copy. A copy of a member's disk may
+//! be out of date for only one of its roles. So the roles of a member are admitted together or not at all, and a refused
+//! start leaves the original disk valid.
+//!
 //! # Limits
 //!
 //! - Every datagram contains the age of the sender's journal. A role remembers the highest journal age that it has
 //!   received from another role, but only if the sender has sent a handshake in the same life. The role saves this age
-//!   within [`LAG`](super::journal::peers::LAG), or at an orderly stop. A role with an older copy of its journal can
-//!   take part if no peer that remembers the missing entries answers in time. An older copy of a journal is detected
-//!   when a peer that remembers the missing entries comes back, but the messages that the role has sent until then
-//!   cannot be undone.
-//! - If a journal does not grow, an older copy of the journal may go undetected. For example, the journal of a leader
-//!   does not grow if the leader is never elected.
+//!   within [`LAG`](super::journal::peers::LAG), or at an orderly stop.
+//! - A copy that was made after the last start lacks only the entries since then. Peers that were away when these
+//!   entries were written do not miss them. The role can take part if no peer that remembers the missing entries
+//!   answers in time. Such a peer objects when it comes back, but the messages that the role has sent until then cannot
+//!   be undone.
 //! - If a role has sent a handshake with one journal, its peers refuse any other journal for this role, even if the
 //!   role has promised nothing with the first journal. A peer forgets all journals if its file `peers` is deleted while
 //!   the peer is down.
@@ -57,6 +65,7 @@ use serde::{Deserialize, Serialize};
 
 use super::host::HostError;
 use super::identity::{ClusterIdentity, MemberRoles, Party};
+use super::journal::Journal;
 use super::journal::identity::JournalId;
 use super::journal::peers::{Peers, Remembered};
 use super::notice::{Notice, RateLimit};
@@ -67,6 +76,8 @@ const WAITING_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval at which a role sends handshakes after it has started to take part. After a role has started to take
 /// part, it sends handshakes only to the roles that have not confirmed its journal.
 const RUNNING_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval at which a role looks at the other role of its member, if it waits for nobody else.
+const GLANCE: Duration = Duration::from_millis(5);
 /// The interval at which a waiting role logs what it is waiting for.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -106,6 +117,14 @@ pub struct Admission {
     others: BTreeMap<Party, Other>,
     /// The rule that must be met before the role takes part.
     rule: Rule,
+    /// True once enough peers have confirmed the journal. The other role of the member reads it, too.
+    is_confirmed: Arc<AtomicBool>,
+    /// The other role of the member, if both are admitted together: its name, and its `is_confirmed`.
+    sibling: Option<(String, Arc<AtomicBool>)>,
+    /// The time at which the role looks again whether the journal of its sibling is confirmed.
+    glances_at: Option<Instant>,
+    /// The age that a peer must remember to confirm the journal; 0 until the start has made the journal older.
+    announced: u64,
     /// True once the role takes part. Other threads read it, too.
     takes_part: Arc<AtomicBool>,
     /// True once the role has learned that a member of this cluster has a different configuration file.
@@ -136,6 +155,8 @@ enum Heard {
     Sound {
         /// The current life of the other role.
         life: u128,
+        /// The number of entries that its journal had when this life began.
+        began: u64,
     },
     /// The other role has a different journal than the remembered journal, or an older copy of the remembered journal.
     Unsound,
@@ -160,9 +181,31 @@ impl Admission {
         let others = others.collect();
         let first = own.began == 0 && !peers.joined();
         let rule = Rule::new(first, me, peers.cluster(), without);
-        let (asks_at, logs_at) = (now, now + LOG_INTERVAL / 10);
-        let (takes_part, disputed, warnings) = (Arc::default(), false, RateLimit::of_warnings());
-        Admission { own, peers, others, rule, takes_part, disputed, asks_at, logs_at, warnings }
+        Admission {
+            own,
+            peers,
+            others,
+            rule,
+            is_confirmed: Arc::default(),
+            sibling: None,
+            glances_at: None,
+            announced: 0,
+            takes_part: Arc::default(),
+            disputed: false,
+            asks_at: now,
+            logs_at: now + LOG_INTERVAL / 10,
+            warnings: RateLimit::of_warnings(),
+        }
+    }
+
+    /// Admits the roles of one member only together. A role that has never run needs more answers, so the other role
+    /// does not wait for it.
+    pub fn together<'a>(roles: impl Iterator<Item = &'a mut Admission>) {
+        let mut roles = roles.filter(|role| !role.rule.first_time);
+        let (Some(one), Some(other)) = (roles.next(), roles.next()) else { return };
+        let of =
+            |role: &Admission| (role.peers.member().to_owned(), Arc::clone(&role.is_confirmed));
+        (one.sibling, other.sibling) = (Some(of(other)), Some(of(one)));
     }
 
     /// A flag that becomes true once the role takes part.
@@ -180,10 +223,19 @@ impl Admission {
         if self.disputed {
             return vec!["an operator, as other members have another file".to_owned()];
         }
-        match self.other_machine() {
-            Some(words) => vec![format!("an operator, as {words}")],
-            None => self.silent().map(|other| other.name.clone()).collect(),
+        if let Some(words) = self.other_machine() {
+            return vec![format!("an operator, as {words}")];
         }
+        let silent: Vec<String> = self.silent().map(|other| other.name.clone()).collect();
+        let sibling =
+            self.sibling.iter().filter(|(_, is_confirmed)| !is_confirmed.load(Ordering::Relaxed));
+        if silent.is_empty() { sibling.map(|(name, _)| name.clone()).collect() } else { silent }
+    }
+
+    /// The roles whose journal is not the remembered one, or is an older copy of it.
+    pub(super) fn refused(&self) -> Vec<String> {
+        let refused = self.others.values().filter(|other| other.heard == Heard::Unsound);
+        refused.map(|other| other.name.clone()).collect()
     }
 
     /// The roles that must still answer.
@@ -207,15 +259,29 @@ impl Admission {
 
     /// Lets the role take part if enough peers have confirmed its journal. Returns true if the role takes part. The
     /// decision to take part is saved before the call returns.
-    pub(super) fn may_take_part(&mut self, now: Instant) -> Result<bool, HostError> {
+    pub(super) fn may_take_part(
+        &mut self,
+        journal: &mut impl Journal,
+        now: Instant,
+    ) -> Result<bool, HostError> {
         if self.takes_part() {
             return Ok(true);
         }
+        let is_confirmed = self.silent().next().is_none();
+        self.is_confirmed.fetch_or(is_confirmed, Ordering::Relaxed);
+        self.glances_at = None;
         if !self.waits_for().is_empty() {
+            self.glances_at = (is_confirmed && self.sibling.is_some()).then_some(now + GLANCE);
             self.log_waiting(now);
             return Ok(false);
         }
         self.peers.join().map_err(HostError::Journal)?;
+        // A copy from before the first start must pass the stricter rule for first starts.
+        if !self.rule.first_time {
+            journal.mark_start().map_err(HostError::Journal)?;
+            (self.announced, self.asks_at) = (journal.age(), now);
+            self.others.values_mut().for_each(|other| other.confirmed = false);
+        }
         self.takes_part.store(true, Ordering::Relaxed);
         self.rule.first_time = false;
         Ok(true)
@@ -245,6 +311,11 @@ impl Admission {
                 "{member} does not take part: {words}. Start the same program on all members"
             );
         }
+        if let (Some((sibling, _)), None) = (&self.sibling, self.silent().next()) {
+            return format!(
+                "{member} does not take part yet: it waits for {sibling}, whose lines in this log say why"
+            );
+        }
         let why = self.rule.words();
         format!(
             "{member} does not take part yet: {why}. No answer from {}. Start those that are down. Those that are up \
@@ -257,7 +328,7 @@ impl Admission {
     /// The time at which the admission must run even if no datagram arrives.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let asks = self.missing().next().map(|_| self.asks_at);
-        asks.into_iter().chain(self.peers.save_at()).min()
+        asks.into_iter().chain(self.peers.save_at()).chain(self.glances_at).min()
     }
 
     /// Saves the ages of the peers' journals if it is time to do so. Returns true if the ages of the peers' journals
@@ -296,8 +367,8 @@ impl Admission {
     pub(super) fn note(&mut self, from: Party, (life, age): (u32, u64), now: Instant) {
         let Some(other) = self.others.get_mut(&from) else { return };
         match other.heard {
-            Heard::Sound { life: greeted } if tag(greeted) == life => {
-                self.peers.note(&other.name, greeted, age, now);
+            Heard::Sound { life: greeted, began } if tag(greeted) == life => {
+                self.peers.note(&other.name, (greeted, began), age, now);
             }
             Heard::Sound { .. } => other.confirmed = false,
             Heard::Nothing | Heard::Unsound => {}
@@ -349,7 +420,7 @@ impl Admission {
         let known = known.map_err(HostError::Journal)?;
         let sound = known.journal == journal && (known.life == life || began >= known.age);
         if sound {
-            self.peers.note(&peer, life, age, now);
+            self.peers.note(&peer, (life, began), age, now);
         } else if self.warnings.allows(now) {
             tracing::warn!(
                 "{peer} has journal {journal}, of {began} entries when it started, and is known to have \
@@ -359,14 +430,19 @@ impl Admission {
             );
         }
         other.machine = None;
-        other.heard = if sound { Heard::Sound { life } } else { Heard::Unsound };
-        other.confirmed = sound && (other.confirmed || handshake.remembers.is_some());
+        other.heard = if sound { Heard::Sound { life, began } } else { Heard::Unsound };
+        let knows = handshake.remembers.is_some_and(|known| known.age >= self.announced);
+        other.confirmed = sound && (other.confirmed || knows);
         let confirmed = other.confirmed;
         // A role must learn that its journal is refused, even if the role expects no answer.
         Ok(match handshake.asks || !sound {
             true => Answer::Handshake(self.handshake(&peer, !confirmed)),
             false => Answer::Nothing,
         })
+    }
+
+    pub(super) fn is_confirmed_by_all(&self) -> bool {
+        self.missing().next().is_none()
     }
 
     /// The roles that have not confirmed this role's journal.

@@ -82,7 +82,7 @@ impl HostedActor for Node {
 
     fn store_limit(&self) -> u64 {
         match self.role() {
-            Role::Leader(leader) => leader.setup.limits.store,
+            Role::Leader(leader) => leader.setup.store,
             Role::Acceptor(_) | Role::Client(_) => u64::MAX,
         }
     }
@@ -669,7 +669,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             bytes: leader.executor().machine().footprint(),
             limit: self.actor.store_limit(),
         });
-        Noticed { slow_disk, silent: self.monitor.silent(now), store }
+        let refused = self.admission.as_ref().map(Admission::refused).unwrap_or_default();
+        Noticed { slow_disk, silent: self.monitor.silent(now), store, refused }
     }
 
     fn journal_stats(&self, now: Instant) -> Option<JournalStats> {
@@ -767,6 +768,11 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         self.held.is_none()
     }
 
+    /// True if the role takes part, and all other roles know of its start.
+    pub fn has_told_all(&self) -> bool {
+        self.takes_part() && self.admission.as_ref().is_none_or(Admission::is_confirmed_by_all)
+    }
+
     /// Sends the handshakes that are due, and lets the role take part once it is admitted. Returns true if the role
     /// takes part.
     fn take_part(&mut self) -> Result<bool, HostError> {
@@ -782,7 +788,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 }
                 Ok(false) | Err(_) => {}
             }
-            let (handshakes, admitted) = (admission.due(now), admission.may_take_part(now)?);
+            let admitted = admission.may_take_part(&mut self.journal, now)?;
+            let handshakes = admission.due(now);
             if !handshakes.is_empty() {
                 self.perform(Effects { handshakes, ..Effects::default() })?;
             }

@@ -74,10 +74,15 @@ pub struct Status {
     pub journal: Option<JournalStats>,
     /// The names of the roles that must answer before this role takes part; empty once this role takes part.
     pub waits_for: Vec<String>,
-    /// What the role has noticed; `None` for members of earlier versions. This part has a report of its own, so that
-    /// earlier versions can still decode the status.
-    #[serde(skip)]
-    pub noticed: Option<Noticed>,
+}
+
+impl Status {
+    pub(crate) fn as_leader(&self) -> Option<&LeaderStatus> {
+        match &self.role {
+            RoleStatus::Leader(leader) => Some(leader),
+            RoleStatus::Acceptor(_) | RoleStatus::Client => None,
+        }
+    }
 }
 
 /// The size of a leader's state machine, and its limit.
@@ -142,6 +147,7 @@ pub struct AcceptorStatus {
 
 /// What a role notices about its disk, about other members and about its memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Noticed {
     /// `None` as long as the role's disk is fast enough for the timeouts of leaders.
     pub slow_disk: Option<SlowDisk>,
@@ -149,6 +155,8 @@ pub struct Noticed {
     pub silent: Vec<(AcceptorId, u64)>,
     /// The size of a leader's state machine; `None` for other roles.
     pub store: Option<StoreStatus>,
+    /// The roles that last started with an empty disk or an older copy of their disk, such as "n1/acceptor".
+    pub refused: Vec<String>,
 }
 
 /// A disk whose syncs take longer than a leader waits for the primary.
@@ -185,8 +193,7 @@ pub(super) fn report(
     match request {
         StatusRequest::Status => {
             let role = RoleStatus::of(state);
-            let noticed = None;
-            Report::Status(Box::new(Status { role, counts, network, journal, waits_for, noticed }))
+            Report::Status(Box::new(Status { role, counts, network, journal, waits_for }))
         }
         StatusRequest::Log(from) => Report::Log(Page::of(state, from)),
         StatusRequest::Digest(at) => {

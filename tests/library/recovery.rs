@@ -266,6 +266,26 @@ fn a_half_made_journal_is_made_again() {
     }
 }
 
+#[test]
+fn each_start_makes_the_journal_older_and_changes_nothing_else() {
+    let disk = Disk::default();
+    make(&disk).unwrap();
+    for age in 0..3 {
+        let (mut journal, found) = open(&disk).unwrap();
+        assert_eq!((journal.age(), found), (age, Vec::new()));
+        journal.mark_start().unwrap();
+        assert_eq!(journal.age(), age + 1);
+    }
+    let disk = disk.cut_power(|_| false);
+    let (mut journal, _) = open(&disk).unwrap();
+    assert_eq!(journal.age(), 3, "it is durable");
+    journal.append(promised()).unwrap();
+    journal.mark_start().unwrap();
+    drop(journal);
+    assert_eq!(open(&disk).unwrap().1, promised());
+    assert!(make(&disk).is_err());
+}
+
 fn is_whole(disk: &Disk) -> bool {
     is_made(disk, &identity()).unwrap()
 }
@@ -396,6 +416,7 @@ fn is_read(name: &str, expected: Vec<Record>) {
     let lock = Directory::lock(&folder).unwrap();
     let (mut journal, recovered) = DiskJournal::open(Box::new(lock), &identity()).unwrap();
     assert!(recovered.storage.unwrap().0 == expected);
+    journal.mark_start().unwrap();
     let more = vec![noop(9), Record::Round(4)];
     journal.append(more.clone()).unwrap();
     drop(journal);

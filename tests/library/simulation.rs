@@ -11,7 +11,7 @@ use crate::model::systems::system;
 use crate::paxos::Answer;
 use crate::simulation::coverage::{Choice, Covered, Runs};
 use crate::simulation::mutants::{SHELL_MUTANTS, ShellFault};
-use crate::simulation::scenario::{Reduction, Scenario};
+use crate::simulation::scenario::{Planned, Reduction, Scenario};
 use crate::simulation::trace::TraceLevel;
 use crate::simulation::{Found, Options, Simulator};
 
@@ -72,6 +72,25 @@ fn faults_of_the_surroundings_are_found() {
         let mutant = SHELL_MUTANTS.iter().find(|mutant| mutant.name == name).unwrap();
         is_found(name, &Options::default().with_fault(mutant.fault));
     }
+}
+
+/// An operator copies the disks of a member. The member restarts, and saves more while the third member is down. Then
+/// the member starts from the copy, and only the third member answers, which must notice the copy.
+#[test]
+fn a_copy_from_before_the_last_start_is_noticed_by_a_member_that_was_there() {
+    let is_hidden = |seed: &u64| {
+        let restarts = |planned: &Planned| planned.lasts.is_zero();
+        Scenario::draw(*seed).faults.iter().any(restarts)
+    };
+    let mutant = SHELL_MUTANTS.iter().find(|mutant| mutant.name == "start-unmarked").unwrap();
+    let mut simulator = Simulator::default();
+    let mut fails = |seed, options: &Options| simulator.run(&Scenario::draw(seed), options).failure;
+    let found = (0..).filter(is_hidden).take(40).find(|seed| {
+        let sound = fails(*seed, &Options::default());
+        assert!(sound.is_none(), "seed {seed}: {sound:?}");
+        fails(*seed, &Options::default().with_fault(mutant.fault)).is_some()
+    });
+    assert!(found.is_some());
 }
 
 /// Each of these faults is in the leaders, acceptors or clients. Some faults change only which commands are applied,

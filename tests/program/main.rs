@@ -14,5 +14,6 @@ mod prove;
 mod readme;
 mod recovery;
 mod refusals;
+mod released;
 mod status;
 mod store;

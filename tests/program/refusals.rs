@@ -141,9 +141,10 @@ fn a_member_that_has_lost_its_disk_or_has_an_older_copy_is_refused_by_the_others
     copy(&cluster, "backup", "n1");
     has(
         &cluster.cannot_start(&N1, 4),
-        &["n1/acceptor began with a journal of ", "this is an older copy, such as a backup"],
+        &[" began with a journal of ", "this is an older copy, such as a backup"],
     );
     cluster.put("colour", "green");
+    has(&out(&cluster.synod(&[&["status"][..], &CONFIG].concat())), &["the others refuse n1: "]);
 
     let lost = [
         " has run before with another journal (",
@@ -165,6 +166,40 @@ fn a_member_that_has_lost_its_disk_or_has_an_older_copy_is_refused_by_the_others
     let _second = Member::start(&cluster, "n2", &log);
     log.wait_for("has run before with another journal (n2/");
     assert_eq!(alone.wait(), Some(4));
+}
+
+/// Only n2 knows that the copy lacks a vote, and n2 is paused. n3 knows only of a start at which n1 saved nothing.
+#[test]
+fn a_copy_from_before_the_last_start_is_refused_and_the_right_disk_is_not() {
+    let (cluster, log) = (Cluster::new("hidden-copy"), Log::new());
+    let mut members = cluster.start(&log);
+    let status = || cluster.synod(&[&["status"][..], &CONFIG].concat());
+    let is_healthy =
+        || wait_until("the cluster is healthy", || status().status.success().then_some(()));
+    cluster.put("colour", "blue");
+    is_healthy();
+    assert_eq!(members.remove(0).terminate(), Some(0));
+    copy(&cluster, "n1", "backup");
+    let age = || {
+        let peers = fs::read_to_string(cluster.data("n3/acceptor/peers")).unwrap();
+        let line = peers.lines().find(|line| line.starts_with("peer n1/leader "))?;
+        line.rsplit(' ').next()?.parse::<u64>().ok()
+    };
+    let (before, first) = (age(), Member::start(&cluster, "n1", &log));
+    is_healthy();
+    wait_until("n3 knows of the start", || (age() > before).then_some(()));
+    assert_eq!(members.remove(1).terminate(), Some(0));
+    cluster.put("colour", "red");
+    drop(first);
+    members[0].signal("STOP");
+    copy(&cluster, "n1", "right");
+    copy(&cluster, "backup", "n1");
+    members.push(Member::start(&cluster, "n3", &log));
+    has(&cluster.cannot_start(&N1, 4), &["and n3/", "this is an older copy"]);
+
+    copy(&cluster, "right", "n1");
+    members.push(Member::start(&cluster, "n1", &log));
+    assert_eq!(cluster.done(&["get", "colour"]), "red");
 }
 
 #[test]

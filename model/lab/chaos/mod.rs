@@ -439,7 +439,8 @@ impl Experiment {
         let others = if has_others { of_others(&all, &histories) } else { Vec::new() };
         let unknown_of_others = others.len() as u64;
         all.extend(others);
-        let verdict = judge(workload, &all, &histories);
+        let judged = judge(workload, &all, &histories);
+        let verdict = &judged.verdict;
         let problems = [
             problem,
             ended,
@@ -450,7 +451,7 @@ impl Experiment {
             (!level).then(|| "the leaders do not come to know equally much".to_owned()),
         ];
         let problems: Vec<String> =
-            problems.into_iter().flatten().chain(verdict.problems()).collect();
+            problems.into_iter().flatten().chain(judged.problems()).collect();
         let problem = (!problems.is_empty()).then(|| problems.join("; "));
         let Tally { rounds, kills, pauses, cuts, mistakes, failovers } = tally;
         Ok(Report {

@@ -96,8 +96,6 @@ pub struct Verdict {
     /// The number of commands that come too early in the log. Command B comes too early if it is in the log before
     /// command A, although A was answered before B was requested.
     pub out_of_order: u64,
-    /// The first problem in the log: its instance, and a description that names the request.
-    pub wrong: Option<(Instance, String)>,
     /// The problem that [`Workload::judge`] found, if any. It is also a problem if there are requests, but no log.
     pub doubt: Option<String>,
 }
@@ -117,44 +115,56 @@ impl Verdict {
             + self.out_of_order;
         faults == 0 && self.doubt.is_none()
     }
+}
 
+/// A verdict, with the first problem in the log.
+#[derive(Debug)]
+pub struct Judged {
+    pub verdict: Verdict,
+    /// The instance of the problem, and a description that names the request.
+    pub wrong: Option<(Instance, String)>,
+}
+
+impl Judged {
     /// Describes the problems of the verdict.
     pub(crate) fn problems(&self) -> impl Iterator<Item = String> {
         let wrong = self.wrong.as_ref();
         let wrong = wrong.map(|(instance, words)| format!("at instance {instance}, {words}"));
-        let unequal = (!self.histories_equal).then(|| "the leaders have different logs".to_owned());
-        [wrong, self.doubt.clone(), unequal].into_iter().flatten()
+        let unequal =
+            (!self.verdict.histories_equal).then(|| "the leaders have different logs".to_owned());
+        [wrong, self.verdict.doubt.clone(), unequal].into_iter().flatten()
     }
 }
 
 /// Judges the answers that clients got. The verdict depends on the logs of all leaders, and on the additional checks of
 /// the workload. The exchanges must include all requests whose commands may be in the logs.
-pub fn judge(workload: &impl Workload, exchanges: &[Exchange], histories: &[History]) -> Verdict {
+pub fn judge(workload: &impl Workload, exchanges: &[Exchange], histories: &[History]) -> Judged {
     let logs: Vec<Applied> =
         histories.iter().map(|log| Applied::of(workload, log, exchanges)).collect();
     let is_blind = histories.is_empty() && !exchanges.is_empty();
     let blind = is_blind.then(|| "there is no log by which to judge the answers".to_owned());
-    let mut verdict = Verdict {
+    let verdict = Verdict {
         histories_equal: histories.windows(2).all(|pair| pair.first() == pair.last()),
         doubt: workload.judge(exchanges).or(blind),
         ..Verdict::default()
     };
+    let mut judged = Judged { verdict, wrong: None };
     let answered_before = answered_before(exchanges);
     for (number, exchange) in exchanges.iter().enumerate() {
         let found: Vec<Option<&Done>> = logs.iter().map(|log| log.done.get(&number)).collect();
-        verdict.add(exchange, &found, answered_before(exchange.asked));
+        judged.add(exchange, &found, answered_before(exchange.asked));
     }
     let mut unasked = BTreeSet::new();
     for (instance, command) in logs.iter().flat_map(|log| &log.unasked) {
         unasked.insert(command);
         let command = in_words(command);
-        verdict.note(*instance, format!("the log has {command} without a request of its own"));
+        judged.note(*instance, format!("the log has {command} without a request of its own"));
     }
-    verdict.applied_twice = unasked.len() as u64;
-    verdict
+    judged.verdict.applied_twice = unasked.len() as u64;
+    judged
 }
 
-impl Verdict {
+impl Judged {
     /// Judges one request. The argument `found` has the result of the request's command in each log, and `answered` is
     /// the highest log position that had been answered before the request.
     fn add(&mut self, exchange: &Exchange, found: &[Option<&Done>], answered: Option<u64>) {
@@ -166,15 +176,15 @@ impl Verdict {
                     (found.instance, found.position) == (told.instance, told.position)
                 };
                 let is_right = |found: &Done| found.answer.agrees_with(&told.answer);
-                self.acknowledged += 1;
+                self.verdict.acknowledged += 1;
                 if !found.iter().all(|found| found.is_some_and(is_there)) {
-                    self.lost += 1;
+                    self.verdict.lost += 1;
                     let words =
                         format!("a leader's log lacks {}, which was acknowledged", request());
                     self.note(told.instance, words);
                 }
                 if !found.iter().all(|found| found.is_some_and(is_right)) {
-                    self.wrong_answers += 1;
+                    self.verdict.wrong_answers += 1;
                     let (request, answer) = (request(), told.answer.to_string());
                     let words =
                         format!("{request} got {answer:.80}, which does not follow from the log");
@@ -184,7 +194,7 @@ impl Verdict {
             }
             Told::Rejected => {
                 if let Some(done) = applied {
-                    self.done_after_all += 1;
+                    self.verdict.done_after_all += 1;
                     self.note(
                         done.instance,
                         format!("the log has {}, which was rejected", request()),
@@ -193,13 +203,13 @@ impl Verdict {
                 None
             }
             Told::Unknown => {
-                self.unknown += 1;
+                self.verdict.unknown += 1;
                 applied
             }
         };
         // If a command with an unknown outcome is in the log, the command must not come too early either.
         if let Some(done) = done.filter(|done| answered > Some(done.position)) {
-            self.out_of_order += 1;
+            self.verdict.out_of_order += 1;
             let words =
                 format!("the log has {} before a command that was answered earlier", request());
             self.note(done.instance, words);
@@ -339,7 +349,7 @@ mod tests {
     }
 
     fn judge(exchanges: &[Exchange], histories: &[History]) -> Verdict {
-        super::judge(&StoreWorkload::new(1), exchanges, histories)
+        super::judge(&StoreWorkload::new(1), exchanges, histories).verdict
     }
 
     #[test]

@@ -36,6 +36,24 @@ struct Up {
     age: u64,
 }
 
+/// A journal of which only the number of entries is kept.
+struct Entries<'a>(&'a mut u64);
+
+impl Journal for Entries<'_> {
+    fn append(&mut self, _: Vec<crate::paxos::Record>) -> io::Result<()> {
+        *self.0 += 1;
+        Ok(())
+    }
+
+    fn mark_start(&mut self) -> io::Result<()> {
+        self.append(Vec::new())
+    }
+
+    fn age(&self) -> u64 {
+        *self.0
+    }
+}
+
 impl Disks {
     fn new(name: &str, members: usize) -> Self {
         let name = format!("synod-handshake-{name}-{}", std::process::id());
@@ -80,7 +98,7 @@ impl Drop for Disks {
 /// The tag of the last life in which the role `other` has sent a handshake; 0 if there is none.
 fn life_of(hearer: &Up, other: Party) -> u32 {
     match hearer.admission.others[&other].heard {
-        Heard::Sound { life } => tag(life),
+        Heard::Sound { life, .. } => tag(life),
         _ => 0,
     }
 }
@@ -118,7 +136,8 @@ fn meet(from: Party, up: &mut Roles) -> Result<(), HostError> {
 }
 
 fn takes_part(up: &mut Roles, role: Party) -> bool {
-    up.get_mut(&role).unwrap().admission.may_take_part(later()).unwrap()
+    let Up { admission, age } = up.get_mut(&role).unwrap();
+    admission.may_take_part(&mut Entries(age), later()).unwrap()
 }
 
 /// Starts all roles of these members with empty journals, and exchanges their handshakes.
@@ -160,7 +179,7 @@ fn no_delay_replaces_an_answer() {
     let now = later() + WAITING_INTERVAL;
     for asked in 0..1000 {
         let now = now + WAITING_INTERVAL * asked;
-        assert!(!alone.may_take_part(now).unwrap());
+        assert!(!alone.may_take_part(&mut Entries(&mut 0), now).unwrap());
         alone.due(now);
         assert!(alone.due(now).is_empty());
         assert_eq!(alone.deadline(), Some(now + WAITING_INTERVAL));
@@ -221,6 +240,57 @@ fn a_later_start_needs_a_quorum() {
     up.extend([start(acceptor(2), 5)]);
     meet(acceptor(2), &mut up).unwrap();
     assert!(takes_part(&mut up, acceptor(1)));
+}
+
+/// Starts both roles of n1 with journals of these ages. Returns how their handshakes end.
+fn restart_n1(disks: &Disks, up: &mut Roles, ages: [u64; 2]) -> [Result<bool, HostError>; 2] {
+    let roles = [leader(1), acceptor(1)];
+    // The roles of a copy agree with each other, so only other members can object.
+    let mut both =
+        [disks.start(roles[0], 1, ages[0], &[]), disks.start(roles[1], FIRST, ages[1], &[])];
+    Admission::together(both.iter_mut().map(|role| &mut role.admission));
+    let mut both: Roles = roles.into_iter().zip(both).collect();
+    let mut turn = |role| {
+        up.extend(both.remove_entry(&role));
+        let ended = meet(role, up).map(|()| takes_part(up, role));
+        let ended = ended.and_then(|admitted| meet(role, up).map(|()| admitted));
+        both.extend(up.remove_entry(&role));
+        ended
+    };
+    let (_, of_acceptor) = (turn(roles[0]), turn(roles[1]));
+    [turn(roles[0]), of_acceptor]
+}
+
+fn only_n2(disks: &Disks) -> Roles {
+    [(leader(2), 2), (acceptor(2), 5)]
+        .map(|(role, id)| (role, disks.start(role, id, 0, &[])))
+        .into()
+}
+
+#[test]
+fn a_copy_from_before_a_start_is_refused_although_nothing_was_saved_since() {
+    let disks = has_run("marked");
+    let mut up = only_n2(&disks);
+    assert!(matches!(restart_n1(&disks, &mut up, [0, 100]), [Ok(true), Ok(true)]));
+    let again = restart_n1(&disks, &mut up, [0, 100]);
+    assert!(
+        matches!(again, [Ok(false) | Err(_), Err(HostError::WentBack { remembered: 101, .. })]),
+        "{again:?}"
+    );
+    assert_eq!(
+        up[&leader(2)].admission.refused().len() + up[&acceptor(2)].admission.refused().len(),
+        2
+    );
+}
+
+/// The leader's journal is the same on both disks.
+#[test]
+fn the_right_disk_is_admitted_after_a_copy_was_refused() {
+    let disks = has_run("put-back");
+    let mut up = only_n2(&disks);
+    assert!(matches!(restart_n1(&disks, &mut up, [0, 99]), [Ok(false), Err(_)]));
+    assert!(matches!(restart_n1(&disks, &mut up, [0, 100]), [Ok(true), Ok(true)]));
+    assert!(up.values().all(|role| role.admission.refused().is_empty()));
 }
 
 /// The role stops regardless of who sends the first handshake, whether the peer already takes part, and how old the

@@ -55,6 +55,10 @@ pub struct DiskJournal {
     syncs: u64,
 }
 
+/// The record that marks each start of the journal's role. Leaders save rounds from 1 on, so a role that finds round 0
+/// learns nothing from it, and every version of synod can read the mark.
+const START: Record = Record::Round(0);
+
 /// The next segment, which is prepared in the background once half of the open segment is full.
 #[derive(Debug)]
 struct Ahead {
@@ -341,6 +345,10 @@ impl Journal for DiskJournal {
         Ok(())
     }
 
+    fn mark_start(&mut self) -> io::Result<()> {
+        self.append(vec![START])
+    }
+
     fn age(&self) -> u64 {
         self.next - FIRST
     }
@@ -563,10 +571,10 @@ impl Read {
             recovered.torn += torn_until - end;
             for entry in entries.into_iter().filter(|entry| !entry.records.is_empty()) {
                 recovered.entries += 1;
-                records.extend(entry.records);
+                records.extend(entry.records.into_iter().filter(|record| *record != START));
             }
         }
-        recovered.storage = (recovered.entries > 0).then_some(Storage(records));
+        recovered.storage = (!records.is_empty()).then_some(Storage(records));
         recovered
     }
 

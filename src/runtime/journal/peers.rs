@@ -204,13 +204,15 @@ impl Peers {
         Ok(self.of(peer).unwrap_or(heard))
     }
 
-    /// Stores the life of another role and the age of its journal. The life of the role and the age of its journal are
-    /// saved within [`LAG`].
-    pub fn note(&mut self, peer: &str, life: u128, age: u64, now: Instant) {
+    /// Stores the life of another role, and the age of its journal, which was `began` at the start of this life. The
+    /// first entry of a life is saved at the next call of [`save`](Peers::save), and everything else within [`LAG`].
+    pub fn note(&mut self, peer: &str, (life, began): (u128, u64), age: u64, now: Instant) {
         let Some(known) = self.known.peers.get_mut(peer) else { return };
         if (known.life, known.age) != (life, known.age.max(age)) {
+            let is_new_start = known.age <= began && began < age;
+            let due = if is_new_start { now } else { now + LAG };
             (known.life, known.age) = (life, known.age.max(age));
-            self.save_at.get_or_insert(now + LAG);
+            self.save_at = Some(self.save_at.map_or(due, |at| at.min(due)));
         }
     }
 
@@ -413,21 +415,22 @@ mod tests {
         let (mut peers, now) = (open(), Instant::now());
         peers.remember("n2/leader", at(7, 1, 3)).unwrap();
         assert_eq!(peers.save_at(), None);
-        peers.note("n2/leader", 1, 5, now);
-        peers.note("n2/leader", 1, 4, now + LAG / 2);
-        peers.note("n3/leader", 1, 9, now);
+        peers.note("n2/leader", (1, 0), 5, now);
+        peers.note("n2/leader", (1, 0), 4, now + LAG / 2);
+        peers.note("n3/leader", (1, 0), 9, now);
         assert_eq!((known(&peers), peers.save_at()), (at(7, 1, 5), Some(now + LAG)));
         peers.save(now + LAG / 2).unwrap();
         assert_eq!(known(&open()), at(7, 1, 3));
         peers.save(now + LAG).unwrap();
         assert_eq!((known(&open()), peers.save_at()), (at(7, 1, 5), None));
         assert_eq!(open().of("n3/leader"), None);
-        peers.note("n2/leader", 2, 4, now);
+        peers.note("n2/leader", (2, 5), 4, now);
         assert_eq!(known(&peers), at(7, 2, 5), "another life, which has the age of the last");
         peers.save_now().unwrap();
         assert_eq!((known(&open()), peers.save_at()), (at(7, 2, 5), None));
         fs::remove_dir_all(&path).unwrap();
-        peers.note("n2/leader", 2, 9, now);
+        peers.note("n2/leader", (2, 5), 9, now);
+        assert_eq!(peers.save_at(), Some(now), "the first entry of a life is saved at once");
         assert!(peers.save(now + LAG).is_err());
         assert_eq!(peers.save_at(), Some(now + LAG + LAG), "it is tried again");
     }

@@ -215,7 +215,8 @@ fn noticed(random: &mut Rng) -> Noticed {
     let silent = list(random, 9, |random| (AcceptorId(random.u8(..)), number(random)));
     let store =
         maybe(random, |random| StoreStatus { bytes: number(random), limit: number(random) });
-    Noticed { slow_disk, silent, store }
+    let refused = list(random, 3, |random| format!("n{}/leader", random.u8(..)));
+    Noticed { slow_disk, silent, store, refused }
 }
 
 fn report(random: &mut Rng) -> Report {
@@ -261,7 +262,7 @@ fn report(random: &mut Rng) -> Report {
     };
     let (journal, waits_for) = (maybe(random, journal), list(random, 9, text));
     let network = Network { dropped: maybe(random, number), ..Network::default() };
-    Report::Status(Box::new(Status { role, counts, network, journal, waits_for, noticed: None }))
+    Report::Status(Box::new(Status { role, counts, network, journal, waits_for }))
 }
 
 fn text(random: &mut Rng) -> String {

@@ -44,7 +44,7 @@ fn run(commands: &[KvCommand]) -> (Vec<Exchange>, History) {
 }
 
 fn verdict(exchanges: &[Exchange], log: &History) -> Verdict {
-    judge(&StoreWorkload::new(1), exchanges, std::slice::from_ref(log))
+    judge(&StoreWorkload::new(1), exchanges, std::slice::from_ref(log)).verdict
 }
 
 fn answer(exchange: &mut Exchange, reply: &KvReply) {
@@ -127,7 +127,7 @@ fn the_first_wrong_request_is_named() {
     answer(&mut exchanges[3], &KvReply::Value(None));
     answer(&mut exchanges[2], &KvReply::Value(None));
     exchanges.reverse();
-    let (instance, words) = verdict(&exchanges, &log).wrong.unwrap();
+    let (instance, words) = judge(&StoreWorkload::new(1), &exchanges, &[log]).wrong.unwrap();
     assert_eq!(instance, Instance(2));
     let expected = r"'get k' of client 2 got '\x00\x00', which does not follow from the log";
     assert_eq!(words, expected);

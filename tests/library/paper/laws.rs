@@ -17,7 +17,6 @@ const TIGHT: Limits = Limits {
     lease: 3,
     reply_bytes: 2,
     snapshot: 100,
-    store: 2,
     page: 60,
     run: 80,
     pages: 2,

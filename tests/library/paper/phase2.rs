@@ -229,7 +229,8 @@ fn a_primary_with_too_many_waiting_bytes_refuses_more() {
 /// only the last decrees for other leaders.
 #[test]
 fn the_log_does_not_outgrow_the_memory_while_a_snapshot_is_written() {
-    let mut bench = Bench::candidate(0, Limits { snapshot: 1, store: 1, ..Limits::default() });
+    let setup = Setup::clone(&three(Limits { snapshot: 1, ..Limits::default() }));
+    let mut bench = Bench::leader(0, Start::Campaign, Arc::new(Setup { store: 1, ..setup }));
     let payload: Arc<[u8]> = vec![7; limits::MAX_COMMAND].into();
     let long =
         |sequence| Decree::Command(Command { payload: Arc::clone(&payload), ..command(sequence) });
@@ -256,9 +257,9 @@ fn the_log_does_not_outgrow_the_memory_while_a_snapshot_is_written() {
 /// repeated requests. The limit of another leader makes no difference to the result of a command.
 #[test]
 fn a_full_store_takes_what_cannot_make_it_larger() {
-    let limits = Limits { store: 200, ..Limits::default() };
+    let setup = Arc::new(Setup { store: 200, ..Setup::clone(&three(Limits::default())) });
     let machine = AnyStateMachine::new(KvStore::default());
-    let leader = Leader { machine, ..a_leader(0, Start::Campaign, three(limits)) };
+    let leader = Leader { machine, ..a_leader(0, Start::Campaign, setup) };
     let mut bench = Bench::start(Role::Leader(leader), Saving::Changes, None);
     let mine = ballot(1, 0);
     (0..2).for_each(|n| drop(bench.hear(acceptor(n), promise(mine, &[]))));

@@ -1,0 +1,96 @@
+//! Programs may build the released types field by field, and match all their variants. A new field or variant would
+//! break such a program, and this file would no longer compile. Never add one to these lists.
+
+use synod::*;
+
+macro_rules! fields {
+    ($($type:ty: $($field:ident),+;)+) => {$(
+        const _: fn($type) = |value| {
+            type Released = $type;
+            let Released { $($field: _),+ } = value;
+        };
+    )+};
+}
+
+macro_rules! variants {
+    ($($type:ty: $($variant:ident $({ $($field:ident),+ })?),+;)+) => {$(
+        const _: fn($type) = |value| {
+            type Released = $type;
+            match value {
+                $(Released::$variant { .. } => {
+                    $(let _ = matches!(value, Released::$variant { $($field: _),+ });)?
+                })+
+            }
+        };
+    )+};
+}
+
+fields! {
+    AcceptorStatus: promised, votes, trimmed;
+    Backup<'static>: config, leader, within;
+    Ballot: round, leader;
+    ClientId: lease_start, number;
+    ClusterConfig: id, cluster, machine, members, quorums, timing, limits, datagram, begins;
+    Conditions: without, losses, recordings;
+    ConfigError: line, what;
+    Counters: received, queued, dropped, handled, abandoned, malformed, foreign, incomplete, rejected, sent, unsent;
+    Counts: received, queued, dropped, handled, abandoned, malformed, foreign, incomplete, rejected, sent, unsent;
+    Done: instance, position, answer;
+    Ended: end, state;
+    Endpoint: member, part, party, address;
+    Finding: about, state, words;
+    Health: verdict, findings;
+    LeaderStatus: stance, primary, ballot, current, first_unchosen, applied, beyond, gaps, sessions, snapshot,
+        trimmed;
+    Limits: rounds, instances, window, waiting, client_window, lease, reply_bytes, snapshot, page, run, pages, resend,
+        missed, patience, backoff;
+    MemberConfig: name, data, leader, acceptor, bind;
+    Recovered: storage, entries, segments, torn, foreign;
+    RequestId: client, sequence;
+    RunningRole: kind, recovered, running;
+    Status: role, counts, network, journal, waits_for;
+    Timing: election, heartbeat, handover, propose, resend, retry, give_up, idle, snapshot;
+    check::Applied<'static, ()>: before, command, answer, after;
+    check::CheckReport: bounds, states, elapsed, properties;
+    check::Checked: name, verdict;
+    check::ReplayedRun: steps, reached;
+    check::Violation: step, property, words;
+    lab::Chaos: rounds, seed, leaders, acceptors, clients, snapshot, data;
+    lab::Exchange: client, command, asked, answered, id, told;
+    lab::Failover: median, max, count;
+    lab::Report: rounds, kills, pauses, cuts, mistakes, acknowledged, unknown, lost, applied_twice, linearizable,
+        histories_equal, failover_ms, seed, problem, folder, exchanges;
+    lab::Verdict: acknowledged, unknown, lost, applied_twice, done_after_all, wrong_answers, histories_equal,
+        out_of_order, doubt;
+}
+
+variants! {
+    Answer: Reply, TooLong, Panicked, NotKept;
+    BackupError: Status, NoPrimary, Silence, Exists, File { path, source }, Snapshot, Wire;
+    ClientError: Network, Wire, Full { requests, bytes }, Unnamed, Ended;
+    Decree: Noop, Command;
+    End<()>: Stopped, Source, Turn, Panicked, Thread;
+    Found: Up, Stranger, Silence;
+    HealthState: Healthy, Degraded, Down, Inconsistent;
+    HostError: Journal, Broken, Lost { member, peer }, WentBack { member, peer, remembered, found };
+    KvCommand: Get { key }, Put { key, value }, Delete { key }, CompareAndSet { key, expected, value }, List { prefix,
+        after, limit };
+    KvReply: Value, Replaced, Differs, NoCommand, Keys { keys, more };
+    Machine: Kv, Ledger;
+    MemberError: Unknown, Resolve { address, source }, Bind { address, source }, Loopback { address, ip }, Folder {
+        path, source }, InUse { path }, Journal { path, source }, Peers { path, source }, Snapshot { path, source },
+        Members, Random, Thread;
+    Outcome: Done, Rejected, Unknown;
+    Quorums: Majority, Sizes { phase1, phase2 }, Sets { phase1, phase2 };
+    Rejected: TooLarge, HistoryFull, Unreachable, NoPrimary, NoRoom;
+    RoleKind: Leader, Acceptor;
+    RoleStatus: Leader, Acceptor, Client;
+    StatusError: Network, Wire, Stranger, Silence;
+    Unknown: Silence, Forgotten;
+    check::CheckVerdict: Holds, Fails, NothingToJudge;
+    check::ExploreError: Unknown, TooLarge, Check, Json;
+    check::ReplayedRunError: Violation, Explore;
+    lab::ExperimentError: Processes, Client, StatusRequest, TooLong, Load, Stuck, Program, Histogram;
+    lab::ProcessError: System { what, source }, Config, Member;
+    lab::Told: Done, Rejected, Unknown;
+}
