@@ -308,7 +308,8 @@ impl Download {
                     shown(&reason)
                 )));
             }
-            (Transfer::Offer { until, bytes }, None) => {
+            // A late answer to an earlier backup may offer a state that lacks acknowledged commands.
+            (Transfer::Offer { until, bytes }, None) if until >= self.below => {
                 let file = self.file.take();
                 self.fetch = file.map(|it| Fetch::new((until, bytes), it, Id::default(), now));
                 true

@@ -415,6 +415,9 @@ fn a_backup_ends_in_time_if_there_is_no_progress() {
         "{full:?}"
     );
     let mut fetching = download();
+    fetching.hear(Transfer::Offer { until: Instance(8), bytes: 9 }, start).unwrap();
+    let question = fetching.next_question(start).unwrap();
+    assert_eq!(question, Some(Transfer::Want(Instance(9))), "an older state is not fetched");
     fetching.hear(Transfer::Offer { until: Instance(9), bytes: 9 }, start).unwrap();
     let silence = ends(fetching, &|_| None);
     assert!(matches!(silence, (10, BackupError::Silence)), "{silence:?}");
