@@ -92,6 +92,14 @@ pub enum KvReply {
     },
 }
 
+/// The first variants of [`KvReply`], with the same encoding. They borrow their value from the store.
+#[derive(Serialize)]
+enum ValueReply<'a> {
+    Value(#[serde(with = "serde_bytes")] Option<&'a [u8]>),
+    Replaced(#[serde(with = "serde_bytes")] Option<&'a [u8]>),
+    Differs(#[serde(with = "serde_bytes")] Option<&'a [u8]>),
+}
+
 /// The error for a command that is too long to send. The field is the length of the command in
 /// bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -179,24 +187,28 @@ impl KvStore {
         self.0.len()
     }
 
-    fn perform(&mut self, command: KvCommand<&[u8]>) -> KvReply {
+    /// Performs a command, and returns the encoded reply.
+    fn perform(&mut self, command: KvCommand<&[u8]>) -> Bytes {
+        let replaced = |before: Option<&[u8]>| encode(&ValueReply::Replaced(before));
         match command {
-            KvCommand::Get { key } => KvReply::Value(self.get(key).map(Bytes::from)),
-            KvCommand::Put { key, value } => KvReply::Replaced(self.put(key, value)),
-            KvCommand::Delete { key } => KvReply::Replaced(self.delete(key)),
-            KvCommand::CompareAndSet { key, expected, value } => {
-                if self.get(key) != expected {
-                    return KvReply::Differs(self.get(key).map(Bytes::from));
-                }
-                KvReply::Replaced(self.put(key, value))
+            KvCommand::Get { key } => encode(&ValueReply::Value(self.0.get(key))),
+            KvCommand::Put { key, value } => self.0.insert(key, value, replaced),
+            KvCommand::Delete { key } => {
+                let reply = replaced(self.0.get(key));
+                self.0.remove(key);
+                reply
             }
-            KvCommand::List { prefix, after, limit } => self.list(prefix, after, limit),
+            KvCommand::CompareAndSet { key, expected, value } => match self.0.get(key) {
+                found if found == expected => self.0.insert(key, value, replaced),
+                found => encode(&ValueReply::Differs(found)),
+            },
+            KvCommand::List { prefix, after, limit } => self.list(prefix, after, limit).encode(),
         }
     }
 
     fn list(&self, prefix: &[u8], after: Option<&[u8]>, limit: u64) -> KvReply {
         let from = [prefix, after.unwrap_or_default()].concat();
-        let later = self.0.from(&from).filter(|(key, _)| after.is_none() || ***key != *from);
+        let later = self.0.from(&from).filter(|(key, _)| after.is_none() || **key != *from);
         let (mut keys, mut room) = (Vec::new(), MAX_ENTRY);
         for (key, _) in later.take_while(|(key, _)| key.starts_with(prefix)) {
             // The first key always fits, so that every page makes progress.
@@ -204,28 +216,16 @@ impl KvStore {
                 return KvReply::Keys { keys, more: true };
             }
             room = room.saturating_sub(key.len() + LENGTH);
-            keys.push(key.clone());
+            keys.push(ByteBuf::from(key));
         }
         KvReply::Keys { keys, more: false }
-    }
-
-    fn get(&self, key: &[u8]) -> Option<&[u8]> {
-        self.0.get(key).map(|value| value.as_slice())
-    }
-
-    fn delete(&mut self, key: &[u8]) -> Option<Bytes> {
-        self.0.remove(key).map(ByteBuf::into_vec)
-    }
-
-    fn put(&mut self, key: &[u8], value: &[u8]) -> Option<Bytes> {
-        self.0.insert(ByteBuf::from(key), ByteBuf::from(value)).map(ByteBuf::into_vec)
     }
 }
 
 impl StateMachine for KvStore {
     fn apply(&mut self, command: &[u8]) -> Vec<u8> {
         let command = KvCommand::decode(command);
-        encode(&command.map_or(KvReply::NoCommand, |command| self.perform(command)))
+        command.map_or_else(|| KvReply::NoCommand.encode(), |command| self.perform(command))
     }
 
     fn snapshot(&self) -> Vec<u8> {
@@ -243,9 +243,10 @@ impl StateMachine for KvStore {
             entries.peek()?;
             let mut piece = Vec::with_capacity(PIECE + MAX_COMMAND);
             while piece.len() < PIECE
-                && let Some(entry) = entries.next()
+                && let Some((key, value)) = entries.next()
             {
-                piece.extend(encode(&entry));
+                let entry = [key, value].map(serde_bytes::Bytes::new);
+                codec::encode(&entry, usize::MAX, &mut piece).ok()?;
             }
             Some(piece)
         })
@@ -258,7 +259,7 @@ impl StateMachine for KvStore {
             while !rest.is_empty() {
                 let entry = codec::take(&mut rest);
                 let (key, value) = entry.map_err(|error| RestoreError::new(error.to_string()))?;
-                entries.insert(key, value);
+                entries.insert(key, value, |_| ());
             }
         }
         Ok(KvStore(entries))

@@ -3,6 +3,7 @@
 
 pub mod kv;
 mod shared_map;
+mod sorted_page;
 
 use std::fmt;
 

@@ -1,89 +1,136 @@
-//! An ordered map whose clones share memory. The map is split into parts, and a change copies only
-//! the part that contains the changed key. Cloning a large map is cheap, and so are the first
-//! changes after a clone, because clones share all unchanged parts.
+//! An ordered map whose clones share memory: a B+ tree that copies a node before it changes it, if a
+//! clone still has this node. A clone costs nothing, and a change allocates only when a page grows.
 
-use std::borrow::Borrow;
 use std::collections::BTreeMap;
-use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
 use serde::de::{Deserialize, Deserializer};
 use serde::ser::{Serialize, SerializeMap, Serializer};
-use serde_bytes::{ByteBuf, Bytes};
+use serde_bytes::Bytes;
 
-/// The maximum number of entries in a part. After a clone, the first change of each part copies up
-/// to this many entries.
-const MOST: usize = 256;
+use super::sorted_page::{SortedPage, common_prefix};
 
-type Part = BTreeMap<ByteBuf, ByteBuf>;
+/// A node is split once it has more keys than this.
+const KEYS: usize = if cfg!(test) { 8 } else { 128 };
+/// A node is also split once it has more bytes than this, unless it has too few keys.
+const BYTES: usize = 16 * 1024;
 
-/// A map from bytes to bytes, split into parts.
-///
-/// Invariant: each part contains the keys from its own lower bound up to the lower bound of the
-/// next part. The lower bound of the first part is the empty key.
+/// A map from bytes to bytes.
 #[derive(Clone, Debug, Default)]
 pub struct SharedMap {
-    by_bound: BTreeMap<ByteBuf, Arc<Part>>,
+    root: Arc<Node>,
     /// The total size of all keys and values, in bytes.
     bytes: u64,
     len: usize,
 }
 
-fn size(key: &[u8], value: &[u8]) -> u64 {
-    (key.len() + value.len()) as u64
+#[derive(Clone, Debug, Default)]
+struct Node {
+    /// The entries of a leaf. In other nodes, the lower bound of each child except the first.
+    page: SortedPage,
+    /// Invariant: each child has at least one entry below it.
+    children: Vec<Arc<Node>>,
+}
+
+impl Node {
+    /// The place of the child that has this key, or would have it.
+    #[inline]
+    fn child_for(&self, key: &[u8]) -> usize {
+        self.page.find(key).map_or_else(|place| place, |place| place + 1)
+    }
+
+    /// Calls `change` with the leaf for this key. Then splits the nodes on the way that have become
+    /// too large, and removes those that have become empty.
+    fn change<T>(&mut self, key: &[u8], change: impl FnOnce(&mut SortedPage) -> T) -> T {
+        let place = if self.children.is_empty() { 0 } else { self.child_for(key) };
+        let Some(child) = self.children.get_mut(place).map(Arc::make_mut) else {
+            return change(&mut self.page);
+        };
+        let result = child.change(key, change);
+        if child.is_too_large() {
+            self.split_child(place);
+        } else if child.page.len() == 0 && child.children.is_empty() {
+            self.children.remove(place);
+            if self.page.len() > 0 {
+                self.page.remove(place.saturating_sub(1));
+            }
+        }
+        result
+    }
+
+    fn is_too_large(&self) -> bool {
+        let fewest = if self.children.is_empty() { 2 } else { 7 };
+        self.page.len() > KEYS || self.page.bytes() > BYTES && self.page.len() >= fewest
+    }
+
+    fn split_child(&mut self, place: usize) {
+        let Some(child) = self.children.get_mut(place).map(Arc::make_mut) else { return };
+        let middle = child.page.len() / 2;
+        let mut later = Node { page: child.page.split_off(middle), children: Vec::new() };
+        let (last, bound) = (child.page.entry(middle - 1).0, later.page.entry(0).0);
+        if child.children.is_empty() {
+            let shortest = bound.get(..=common_prefix(last, bound)).unwrap_or(bound);
+            self.page.insert(place, shortest, &[]);
+        } else {
+            self.page.insert(place, bound, &[]);
+            later.page.remove(0);
+            later.children = child.children.split_off(middle + 1);
+        }
+        self.children.insert(place + 1, Arc::new(later));
+    }
 }
 
 impl SharedMap {
-    /// Returns the part that contains this key or would contain it, and the lower bound of this
-    /// part.
-    fn part(&self, key: &[u8]) -> Option<(&ByteBuf, &Arc<Part>)> {
-        self.by_bound.range::<Bytes, _>((Unbounded, Included(Bytes::new(key)))).next_back()
-    }
-
-    fn part_mut(&mut self, key: &[u8]) -> Option<&mut Part> {
-        let until = (Unbounded, Included(Bytes::new(key)));
-        let (_, part) = self.by_bound.range_mut::<Bytes, _>(until).next_back()?;
-        Some(Arc::make_mut(part))
-    }
-
-    pub fn get(&self, key: &[u8]) -> Option<&ByteBuf> {
-        self.part(key)?.1.get(Bytes::new(key))
-    }
-
-    pub fn insert(&mut self, key: ByteBuf, value: ByteBuf) -> Option<ByteBuf> {
-        if self.by_bound.is_empty() {
-            self.by_bound.insert(ByteBuf::new(), Arc::default());
+    pub fn get(&self, key: &[u8]) -> Option<&[u8]> {
+        let mut node = &self.root;
+        while !node.children.is_empty() {
+            node = node.children.get(node.child_for(key))?;
         }
-        self.bytes += size(&key, &value);
-        let length = key.len();
-        let part = self.part_mut(&key)?;
-        let before = part.insert(key, value);
-        if part.len() > MOST
-            && let Some(middle) = part.keys().nth(MOST / 2).cloned()
-        {
-            let later = part.split_off(&middle);
-            self.by_bound.insert(middle, Arc::new(later));
-        }
-        match &before {
-            Some(before) => self.bytes -= (length + before.len()) as u64,
-            None => self.len += 1,
-        }
-        before
+        Some(node.page.entry(node.page.find(key).ok()?).1)
     }
 
-    pub fn remove(&mut self, key: &[u8]) -> Option<ByteBuf> {
-        // If the key is absent, no part is copied.
-        self.bytes -= size(key, self.get(key)?);
+    /// Sets the value of a key. Returns what `look` makes of the previous value.
+    pub fn insert<T>(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        look: impl FnOnce(Option<&[u8]>) -> T,
+    ) -> T {
+        let root = Arc::make_mut(&mut self.root);
+        self.bytes += value.len() as u64;
+        let seen = root.change(key, |page| match page.find(key) {
+            Ok(place) => {
+                let before = page.entry(place).1;
+                self.bytes -= before.len() as u64;
+                let seen = look(Some(before));
+                page.replace(place, key, value);
+                seen
+            }
+            Err(place) => {
+                self.bytes += key.len() as u64;
+                self.len += 1;
+                page.insert(place, key, value);
+                look(None)
+            }
+        });
+        if root.is_too_large() {
+            root.children = vec![Arc::new(std::mem::take(root))];
+            root.split_child(0);
+        }
+        seen
+    }
+
+    pub fn remove(&mut self, key: &[u8]) {
+        // If the key is absent, no node is copied.
+        let Some(value) = self.get(key) else { return };
+        self.bytes -= (key.len() + value.len()) as u64;
         self.len -= 1;
-        let part = self.part_mut(key)?;
-        let before = part.remove(Bytes::new(key));
-        if part.is_empty()
-            && let Some(bound) = self.part(key).map(|(bound, _)| bound.clone())
-            && !bound.is_empty()
-        {
-            self.by_bound.remove(&bound);
+        let remove =
+            |page: &mut SortedPage| page.find(key).into_iter().for_each(|it| page.remove(it));
+        Arc::make_mut(&mut self.root).change(key, remove);
+        while let [only] = &self.root.children[..] {
+            self.root = Arc::clone(only);
         }
-        before
     }
 
     pub fn bytes(&self) -> u64 {
@@ -94,16 +141,22 @@ impl SharedMap {
         self.len
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&ByteBuf, &ByteBuf)> {
-        self.by_bound.values().flat_map(|part| part.iter())
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.from(&[])
     }
 
     /// The entries from this key on, in the order of their keys.
-    pub fn from(&self, key: &[u8]) -> impl Iterator<Item = (&ByteBuf, &ByteBuf)> {
-        let bound: &Bytes = self.part(key).map_or(Bytes::new(&[]), |(bound, _)| bound.borrow());
-        let parts = self.by_bound.range::<Bytes, _>((Included(bound), Unbounded));
-        let key = ByteBuf::from(key);
-        parts.flat_map(|(_, part)| part.iter()).skip_while(move |(other, _)| **other < key)
+    pub fn from<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+        let mut unvisited = vec![&self.root];
+        let leaves = std::iter::from_fn(move || {
+            let mut node = unvisited.pop()?;
+            while !node.children.is_empty() {
+                unvisited.extend(node.children.iter().skip(node.child_for(key)).rev());
+                node = unvisited.pop()?;
+            }
+            Some(&node.page)
+        });
+        leaves.flat_map(|page| page.entries().skip(page.find(key).unwrap_or_else(|place| place)))
     }
 }
 
@@ -115,27 +168,23 @@ impl PartialEq for SharedMap {
 
 impl Eq for SharedMap {}
 
-/// A shared map has the same encoding as an ordinary map, however the map is split into parts.
+/// A shared map has the same encoding as an ordinary map, whatever the shape of its tree.
 impl Serialize for SharedMap {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(Some(self.len()))?;
-        self.iter().try_for_each(|(key, value)| map.serialize_entry(key, value))?;
+        self.iter()
+            .try_for_each(|(key, value)| map.serialize_entry(Bytes::new(key), Bytes::new(value)))?;
         map.end()
     }
 }
 
 impl<'de> Deserialize<'de> for SharedMap {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut rest = Part::deserialize(deserializer)?;
-        let bytes = rest.iter().map(|(key, value)| size(key, value)).sum();
-        let mut parts = SharedMap { by_bound: BTreeMap::new(), bytes, len: rest.len() };
-        let bounds: Vec<ByteBuf> = rest.keys().step_by(MOST / 2).skip(1).cloned().collect();
-        for bound in bounds.into_iter().rev() {
-            let part = rest.split_off(&bound);
-            parts.by_bound.insert(bound, Arc::new(part));
+        let mut map = SharedMap::default();
+        for (key, value) in BTreeMap::<&[u8], &[u8]>::deserialize(deserializer)? {
+            map.insert(key, value, |_| ());
         }
-        parts.by_bound.insert(ByteBuf::new(), Arc::new(rest));
-        Ok(parts)
+        Ok(map)
     }
 }
 
@@ -143,51 +192,54 @@ impl<'de> Deserialize<'de> for SharedMap {
 mod tests {
     use proptest::prelude::*;
 
+    use super::super::{encode, restore};
     use super::*;
 
-    fn key(number: u16) -> ByteBuf {
-        ByteBuf::from(number.to_be_bytes())
+    /// Keys that are prefixes of each other, end in zeros, or differ only after a long common part.
+    fn keys() -> impl Strategy<Value = Vec<u8>> {
+        let parts: &[&[u8]] = &[b"\0", b"a", b"\xff", b"nine byte", &[7; 3000]];
+        prop::collection::vec(prop::sample::select(parts), 0..5).prop_map(|parts| parts.concat())
+    }
+
+    fn is_sound(node: &Node) -> bool {
+        let is_used = |child: &Arc<Node>| child.page.len() + child.children.len() > 0;
+        node.page.len() <= KEYS && node.children.iter().all(|it| is_used(it) && is_sound(it))
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { cases: 100, failure_persistence: None, ..Default::default() })]
+        #![proptest_config(ProptestConfig { cases: 60, failure_persistence: None, ..Default::default() })]
 
         /// A shared map behaves like an ordinary map, and no clone sees the changes of another
         /// clone.
         #[test]
         fn a_shared_map_is_a_map(
-            steps in proptest::collection::vec((0..2_000_u16, 0..4_u8), 0..4_000),
+            steps in prop::collection::vec((keys(), prop::option::weighted(0.7, 0..4_usize)), 1..2_000),
             copied in any::<prop::sample::Index>(),
-            from in 0..2_000_u16,
+            from in keys(),
         ) {
-            let (mut parts, mut map) = (SharedMap::default(), Part::new());
-            let copied = copied.index(steps.len() + 1);
-            let mut copies = None;
-            for (number, (at, kind)) in steps.iter().enumerate() {
-                if number == copied {
-                    copies = Some((parts.clone(), map.clone()));
+            let (mut tree, mut map, mut copies) = (SharedMap::default(), BTreeMap::new(), Vec::new());
+            for (number, (key, length)) in steps.iter().enumerate() {
+                if number == copied.index(steps.len()) {
+                    copies.push((tree.clone(), map.clone()));
                 }
-                let key = key(*at);
-                if *kind == 0 {
-                    prop_assert_eq!(parts.remove(&key), map.remove(&key));
+                if let Some(length) = length {
+                    let value = vec![number as u8; length.pow(8)];
+                    let before = tree.insert(key, &value, |before| before.map(<[u8]>::to_vec));
+                    prop_assert!(before == map.insert(key.clone(), value));
                 } else {
-                    let value = ByteBuf::from([*kind]);
-                    prop_assert_eq!(
-                        parts.insert(key.clone(), value.clone()),
-                        map.insert(key, value)
-                    );
+                    prop_assert!(tree.get(key) == map.remove(key).as_deref());
+                    tree.remove(key);
                 }
             }
-            for (parts, map) in copies.into_iter().chain([(parts, map)]) {
-                prop_assert!(parts.iter().eq(map.iter()) && parts.len() == map.len());
-                prop_assert_eq!(parts.bytes(), map.iter().map(|(key, value)| size(key, value)).sum::<u64>());
-                prop_assert!(parts.by_bound.values().all(|part| part.len() <= MOST));
-                prop_assert_eq!(parts.get(&key(from)), map.get(&key(from)));
-                prop_assert!(parts.from(&key(from)).eq(map.range(key(from)..)));
-                let written = super::super::encode(&parts);
-                prop_assert_eq!(&written, &super::super::encode(&map));
-                let read: SharedMap = super::super::restore(&written).unwrap();
-                prop_assert_eq!(read, parts);
+            for (mut tree, map) in copies.into_iter().chain([(tree, map)]) {
+                let bytes = map.iter().map(|(key, value)| (key.len() + value.len()) as u64);
+                prop_assert_eq!((tree.len(), tree.bytes()), (map.len(), bytes.sum()));
+                prop_assert!(is_sound(&tree.root));
+                prop_assert!(tree.from(&from).eq(map.range(from.clone()..).map(|it| (&it.0[..], &it.1[..]))));
+                let written = encode(&tree);
+                prop_assert!(written == encode(&map) && restore(&written) == Ok(tree.clone()));
+                steps.iter().for_each(|(key, _)| tree.remove(key));
+                prop_assert_eq!((tree.len(), tree.root.page.len(), tree.root.children.len()), (0, 0, 0));
             }
         }
     }
