@@ -209,13 +209,15 @@ fn observe_memory(
                 }
             }
             Record::Promised(ballot) => promised = promised.max(*ballot),
-            Record::Voted(vote) => {
-                promised = promised.max(vote.ballot);
-                if topics.contains(&Topic::Voted) {
-                    facts.insert(Fact::Voted(me, memory, vote.clone()));
-                }
-                if topics.contains(&Topic::Cast) {
-                    facts.insert(Fact::Cast(me, vote.clone()));
+            Record::Voted(_) | Record::VotedRun(_) => {
+                for vote in record.votes() {
+                    promised = promised.max(vote.ballot);
+                    if topics.contains(&Topic::Voted) {
+                        facts.insert(Fact::Voted(me, memory, vote.clone()));
+                    }
+                    if topics.contains(&Topic::Cast) {
+                        facts.insert(Fact::Cast(me, vote.clone()));
+                    }
                 }
             }
         }
@@ -230,7 +232,7 @@ fn observe_leader(topic: Topic, leader: &Leader, state: &leader::State, facts: &
     match topic {
         Topic::Learned => {
             let chosen = state.learner().chosen();
-            facts.extend(chosen.map(|(i, decree)| Fact::Learned(me, i, decree.clone())));
+            facts.extend(chosen.map(|(i, decree)| Fact::Learned(me, i, Decree::copy_of(decree))));
         }
         Topic::Applied => {
             let (executor, applied) = (state.executor(), state.executor().applied());
@@ -277,7 +279,7 @@ fn observe_leader(topic: Topic, leader: &Leader, state: &leader::State, facts: &
 fn executed(state: &leader::State) -> Vec<Decree> {
     let learner = state.learner();
     let whole = learner.trimmed() == Instance(0);
-    learner.prefix().iter().filter(|_| whole).cloned().collect()
+    learner.prefix().filter(|_| whole).collect()
 }
 
 /// Returns the facts that a sent message shows about the given topics. The facts that a message shows do not depend on

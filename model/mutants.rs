@@ -12,9 +12,9 @@ use crate::paxos::executor::Sessions;
 use crate::paxos::learner::Learner;
 use crate::paxos::promise_pages::PromisePages;
 use crate::paxos::{
-    AcceptorId, AcceptorSet, Adopted, Answer, Decree, Done, Executor, Instance, Limits, Message,
-    Outcome, PAXOS, Record, Refusal, Rejected, RequestId, Retention, Rulebook, Rules, Run, Stance,
-    Storage, Unknown, Verdict, Vote,
+    AcceptorId, AcceptorSet, Adopted, Answer, Block, Decree, Done, Executor, Instance, Limits,
+    Message, Outcome, PAXOS, Record, Refusal, Rejected, RequestId, Retention, Rulebook, Rules, Run,
+    Stance, Storage, Unknown, Verdict, Vote,
 };
 
 pub type Origin = (&'static str, &'static [Mutant]);
@@ -185,7 +185,7 @@ pub static ORIGINAL: [Mutant; 12] = [
         name: "no-op-is-a-value",
         fault: "the no-op is the integer 0, which is also a command",
         rules: Rules {
-            command_of: |decree| decree.command().filter(|command| *command.payload != *b"0"),
+            command_of: |decree| decree.filter(|command| *command.payload != *b"0"),
             ..PAXOS
         },
         system: "retry",
@@ -296,7 +296,7 @@ pub static SHORTCUTS: [Mutant; 7] = [
     Mutant {
         name: "runs-over-gaps",
         fault: "a leader joins proposals to a run although an instance between them is decided",
-        rules: Rules { continues: |run, instance| run.end() <= instance, ..PAXOS },
+        rules: Rules { continues: |end, instance| end <= instance, ..PAXOS },
         system: "runs",
         property: "one value per instance",
         strays: Strays::Yes,
@@ -305,7 +305,7 @@ pub static SHORTCUTS: [Mutant; 7] = [
     Mutant {
         name: "part-of-a-run",
         fault: "an acceptor votes for the first decree of a run, and tells of all",
-        rules: Rules { votes: |run| run.votes().take(1).collect(), ..PAXOS },
+        rules: Rules { votes: |run| Run { decrees: run.decrees.slice(0..1), ..*run }, ..PAXOS },
         system: "gathered",
         property: "memory never goes back",
         strays: Strays::Yes,
@@ -544,10 +544,10 @@ fn recall_votes(storage: Option<&Storage>) -> Cow<'_, Storage> {
     recalled
 }
 
-fn page_of_votes(learner: &Learner, from: Instance, _: Instance, _: usize) -> Vec<Decree> {
+fn page_of_votes(learner: &Learner, from: Instance, _: Instance, _: usize) -> Block {
     let decree = |instance| {
         let voted = || learner.voted(instance).last().map(|(_, decree)| decree);
-        learner.get(instance).or_else(voted).cloned()
+        learner.get(instance).or_else(voted).map(Decree::copy_of)
     };
     (from.0..learner.end().0).map(Instance).map_while(decree).collect()
 }
@@ -569,9 +569,8 @@ fn anew_if_expired(reason: Refusal) -> Verdict {
     if reason == Refusal::Expired { Verdict::Anew } else { (PAXOS.refused)(reason) }
 }
 
-fn votes_one_too_far(run: &Run) -> Vec<Vote> {
-    let later = |vote: Vote| Vote { instance: vote.instance.next(), ..vote };
-    run.votes().map(later).collect()
+fn votes_one_too_far(run: &Run) -> Run {
+    Run { first: run.first.next(), ..run.clone() }
 }
 
 /// True if the acceptor's pages are complete from some instance on, even if pages for earlier instances are missing.

@@ -66,6 +66,7 @@ mod runtime;
 #[cfg(all(feature = "check", feature = "lab"))]
 #[path = "../model/simulation/mod.rs"]
 mod simulation;
+mod table;
 #[cfg(all(test, feature = "full"))]
 #[path = "../tests/library/mod.rs"]
 mod tests;

@@ -109,9 +109,11 @@ impl Picture {
         for record in &disk.0 {
             match record {
                 Record::Promised(ballot) => promised = promised.max(*ballot),
-                Record::Voted(vote) => {
-                    promised = promised.max(vote.ballot);
-                    votes.push(Cell::of_vote(vote));
+                Record::Voted(_) | Record::VotedRun(_) => {
+                    for vote in record.votes() {
+                        promised = promised.max(vote.ballot);
+                        votes.push(Cell::of_vote(&vote));
+                    }
                 }
                 Record::Trimmed(until) => trimmed = until.0,
                 Record::Round(_) | Record::Snapshot(_) => {}
@@ -147,7 +149,9 @@ impl Picture {
                 .iter()
                 .map(|acceptor| acceptor.to_string())
                 .collect(),
-            chosen: chosen.map(|(instance, decree)| cell(instance, None, decree)).collect(),
+            chosen: chosen
+                .map(|(instance, decree)| cell(instance, None, &Decree::copy_of(decree)))
+                .collect(),
             trimmed: learner.trimmed().0,
         }
     }

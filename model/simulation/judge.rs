@@ -544,7 +544,10 @@ mod tests {
         let vote = past.votes()[0].clone();
         let (first, decrees) = (vote.instance, vec![vote.decree.clone()]);
         let learned = vec![(first, vote.decree.clone(), true)];
-        judge.trust(primary, &Message::Chosen { first, decrees, until: first.next() });
+        judge.trust(
+            primary,
+            &Message::Chosen { first, decrees: decrees.into_iter().collect(), until: first.next() },
+        );
         judge.see(Step { by: follower, learned, ..Step::default() }).unwrap();
         judge.see(Step { by: acceptor, voted: vec![vote], ..Step::default() }).unwrap();
     }

@@ -125,7 +125,7 @@ impl Saved {
         // The initial state of a role, which needs no records.
         let initial = [Record::Round(0), Record::Promised(Ballot::NONE)];
         initial.iter().chain(&records.0).for_each(|record| standing.add(record));
-        let votes = records.0.iter().filter_map(Record::as_vote);
+        let votes = records.0.iter().flat_map(Record::votes);
         let votes = votes.map(|vote| (vote.instance, vote.ballot)).collect();
         Saved { records, standing, votes }
     }
@@ -137,6 +137,7 @@ impl Saved {
                 let is_trimmed = self.standing.trimmed().is_some_and(|until| *instance < until);
                 is_trimmed || self.votes.get(instance).is_some_and(|last| last >= ballot)
             }
+            Record::VotedRun(run) => run.votes().all(|vote| self.covers(&Record::Voted(vote))),
             // No recorded life begins with a snapshot.
             Record::Snapshot(_) => false,
             Record::Round(_) | Record::Promised(_) | Record::Trimmed(_) => {
@@ -391,7 +392,7 @@ impl Replay {
             (Input::Found(records), _) => {
                 if let Some(before) = &playing.before {
                     let news = records.iter().filter(|record| !before.covers(record));
-                    playing.news.extend(news.filter_map(Record::as_vote).cloned());
+                    playing.news.extend(news.flat_map(Record::votes));
                 }
                 playing.found.0.extend(records);
                 return Ok(None);
@@ -554,7 +555,7 @@ impl Tape {
             Item::Input(Input::Found(records)) => Some(records),
             _ => None,
         });
-        let votes = found.flatten().filter_map(Record::as_vote);
+        let votes = found.flatten().flat_map(Record::votes);
         self.left.extend(votes.map(|vote| FxBuildHasher.hash_one(vote)));
     }
 }

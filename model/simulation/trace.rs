@@ -20,9 +20,7 @@ use crate::model::explorer::picture::{Cell, Picture};
 use crate::model::explorer::story::{self, Frame, Held, Story, Verdict};
 use crate::model::facts::{Fact, Facts};
 use crate::model::findings::chosen;
-use crate::paxos::{
-    Instance, Members, MembersError, Message, Node, Record, State, Storage, Timer, Vote,
-};
+use crate::paxos::{Instance, Members, MembersError, Message, Node, Record, State, Timer, Vote};
 use crate::runtime::identity::Party;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,7 +68,7 @@ impl TracedStep {
         let (mut saved, mut sent) = (Vec::new(), Vec::new());
         for effect in effects.iter() {
             match effect {
-                Effect::Save(Storage(records)) => saved.extend_from_slice(records),
+                Effect::Save(storage) => saved.extend(storage.vote_by_vote().0),
                 Effect::Send(to, message) => sent.push((Party::of(*to), message.clone())),
                 _ => {}
             }
@@ -330,7 +328,9 @@ impl StoryBuilder {
     fn save(&mut self, by: Party, records: &[Record]) -> Vec<String> {
         let shown = StoryBuilder::around(self.at);
         let matters = |record: &&Record| match record {
-            Record::Voted(vote) => shown.contains(&vote.instance),
+            Record::Voted(_) | Record::VotedRun(_) => {
+                record.votes().any(|vote| shown.contains(&vote.instance))
+            }
             Record::Trimmed(_) | Record::Snapshot(_) => false,
             Record::Round(_) | Record::Promised(_) => true,
         };

@@ -116,7 +116,7 @@ impl Recorded {
             let news = (self.known.0..learner.first_unchosen().0).map(Instance);
             let applied = leader.executor().applied();
             let news = news.filter_map(|at| {
-                Some((at, learner.get(at)?.clone(), applied.binary_search(&at).is_ok()))
+                Some((at, Decree::copy_of(learner.get(at)?), applied.binary_search(&at).is_ok()))
             });
             step.learned = news.collect();
             self.known = learner.first_unchosen();
@@ -231,7 +231,7 @@ impl Watched {
 }
 
 pub(super) fn votes_in(Storage(records): &Storage) -> impl Iterator<Item = Vote> {
-    records.iter().filter_map(Record::as_vote).cloned()
+    records.iter().flat_map(Record::votes)
 }
 
 impl Actor for Watched {

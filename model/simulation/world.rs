@@ -631,7 +631,8 @@ impl World<'_> {
         let (applied, known) = (leader.executor().applied(), leader.learner());
         let trimmed = self.learned_log.range(..known.trimmed()).map(|(_, learned)| learned.clone());
         let decrees = known.chosen();
-        let held = decrees.map(|(at, decree)| (decree.clone(), applied.binary_search(&at).is_ok()));
+        let held = decrees
+            .map(|(at, decree)| (Decree::copy_of(decree), applied.binary_search(&at).is_ok()));
         trimmed.chain(held).collect()
     }
 

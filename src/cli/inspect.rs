@@ -207,7 +207,7 @@ impl Contents {
             highest_promise: names.ballot(counted.highest_promise),
             instances: counted.instances,
             trimmed: counted.trimmed,
-            records: listed.then(|| records.into_iter().map(|it| names.record(it)).collect()),
+            records: listed.then(|| records.iter().flat_map(|it| names.records(it)).collect()),
         }
     }
 }
@@ -245,11 +245,13 @@ impl Counted {
             // Snapshots are in separate files.
             Record::Snapshot(_) => {}
             // A vote is also a promise.
-            Record::Voted(Vote { instance, ballot, .. }) => {
-                self.votes += 1;
-                self.highest_promise = self.highest_promise.max(*ballot);
-                let (first, last) = self.instances.unwrap_or((*instance, *instance));
-                self.instances = Some((first.min(*instance), last.max(*instance)));
+            Record::Voted(_) | Record::VotedRun(_) => {
+                for Vote { instance, ballot, .. } in record.votes() {
+                    self.votes += 1;
+                    self.highest_promise = self.highest_promise.max(ballot);
+                    let (first, last) = self.instances.unwrap_or((instance, instance));
+                    self.instances = Some((first.min(instance), last.max(instance)));
+                }
             }
         }
     }

@@ -54,7 +54,9 @@ pub fn rescue(
         for record in ready.storage.unwrap_or_default().0 {
             match record {
                 Record::Snapshot(snapshot) => last = snapshot,
-                Record::Voted(vote) => drop(votes.insert(vote.instance, vote.decree)),
+                Record::Voted(_) | Record::VotedRun(_) => {
+                    votes.extend(record.votes().map(|vote| (vote.instance, vote.decree)))
+                }
                 Record::Trimmed(until) => trimmed = trimmed.max(until),
                 Record::Round(_) | Record::Promised(_) => {}
             }

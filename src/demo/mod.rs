@@ -11,7 +11,7 @@ use serde::Serialize;
 pub use cluster::{Cluster, ClusterError, Config, Handle, Runtime};
 
 use crate::load::Latency;
-use crate::paxos::{AcceptorSet, Decree, Quorums, RequestId, leader};
+use crate::paxos::{AcceptorSet, Quorums, RequestId, leader};
 use crate::runtime::chain::Chain;
 use crate::runtime::status::Counts;
 
@@ -138,14 +138,13 @@ fn report(
     let answered = client.as_ref().map_or(0, |client| client.answered);
     let end = client.as_ref().and_then(|client| client.last_answer);
     let elapsed = end.map_or(Duration::ZERO, |end| end.duration_since(cluster.started));
-    let noops = |(_, decree): &(_, &Decree)| **decree == Decree::Noop;
     Report {
         commands: config.commands,
         decided: distinct.iter().copied().max().unwrap_or(0),
         answered,
         duplicates: repeated.max().unwrap_or(0),
         no_ops: known()
-            .map(|it| it.learner().chosen().filter(noops).count() as u64)
+            .map(|it| it.learner().chosen().filter(|(_, decree)| decree.is_none()).count() as u64)
             .max()
             .unwrap_or(0),
         elapsed_ms: elapsed.as_secs_f64() * 1e3,

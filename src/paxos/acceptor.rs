@@ -1,16 +1,15 @@
 //! The acceptor: it makes promises and casts votes, and never takes either back.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use stateright::actor::Id;
 
 use super::invariants::{Invariants, holds};
-use super::limits::TRIMMED;
 use super::message::{Ballot, Decree, Instance, Message, Run, Vote};
 use super::node::{Setup, Step};
 use super::promise_pages::PageRequest;
 use super::quorum::AcceptorId;
+use super::spans::{ALL, Spans, places};
 use super::storage::{Record, Storage};
 
 /// The leaders to which an acceptor sends its votes.
@@ -45,7 +44,7 @@ pub struct State {
     trimmed: Instance,
     /// The last vote in each instance. Invariant: the ballot of a vote only grows, and is at most
     /// `promised`.
-    votes: BTreeMap<Instance, (Ballot, Decree)>,
+    votes: Spans<Ballot>,
     /// The first instance without a vote, starting at `trimmed`; computed from `votes`.
     whole: Instance,
     /// The highest ballot that this acceptor had promised at its last restart after a crash.
@@ -58,44 +57,35 @@ const LOOK: usize = 4096;
 
 impl State {
     /// Restores the state from the records in storage. If an instance has several votes, the last
-    /// vote counts. The map of votes is built in one go, because inserting the votes one by one
-    /// would take twice the memory.
+    /// vote counts.
     fn recover(Storage(records): &Storage, crashed: bool) -> Self {
-        let trimmed = records.iter().filter_map(|record| match record {
-            Record::Trimmed(until) => Some(*until),
-            _ => None,
-        });
-        let trimmed = trimmed.max().unwrap_or_default();
-        let votes = records.iter().filter_map(Record::as_vote);
-        let votes = votes.filter(|vote| vote.instance >= trimmed);
-        let votes: BTreeMap<_, _> =
-            votes.map(|vote| (vote.instance, (vote.ballot, vote.decree.clone()))).collect();
-        let ballots = records.iter().filter_map(|record| match record {
-            Record::Promised(ballot) => Some(*ballot),
-            Record::Voted(vote) => Some(vote.ballot),
-            Record::Round(_) | Record::Trimmed(_) | Record::Snapshot(_) => None,
-        });
-        let promised = ballots.max().unwrap_or_default();
-        let whole = trimmed.first_missing(&votes);
-        State { promised, trimmed, votes, whole, recovered: crashed.then_some(promised) }
+        let mut state = State::default();
+        for record in records {
+            match record {
+                Record::Promised(ballot) => state.promised = state.promised.max(*ballot),
+                Record::Voted(vote) => state.vote(&Run::of(vote.clone())),
+                Record::VotedRun(run) => state.vote(run),
+                Record::Trimmed(until) => state.trimmed = state.trimmed.max(*until),
+                Record::Round(_) | Record::Snapshot(_) => {}
+            }
+        }
+        state.delete_trimmed();
+        State { recovered: crashed.then_some(state.promised), ..state }
     }
 
-    /// Deletes the votes below the trim point `until`, at most [`TRIMMED`] per call. Votes below
-    /// the trim point are no longer needed, because enough leaders have snapshots of these
-    /// instances.
-    pub(super) fn trim(&mut self, until: Instance, step: &mut Step) {
-        if until <= self.trimmed {
-            return;
+    /// Deletes the votes below the trim point `until`, at most `most` per call. Votes below the trim
+    /// point are no longer needed, because enough leaders have snapshots of these instances.
+    pub(super) fn trim(&mut self, until: Instance, most: usize, step: &mut Step) {
+        if until > self.trimmed {
+            self.trimmed = self.votes.nth(most).map_or(until, |left| left.min(until));
+            self.delete_trimmed();
+            step.save(Record::Trimmed(self.trimmed));
         }
-        let left = self.votes.range(..until).nth(TRIMMED).map(|(instance, _)| *instance);
-        self.trimmed = left.unwrap_or(until);
-        while self.votes.first_key_value().is_some_and(|(instance, _)| *instance < self.trimmed) {
-            self.votes.pop_first();
-        }
-        if self.whole < self.trimmed {
-            self.whole = self.trimmed.first_missing(&self.votes);
-        }
-        step.save(Record::Trimmed(self.trimmed));
+    }
+
+    fn delete_trimmed(&mut self) {
+        self.votes.remove(Instance(0)..self.trimmed);
+        self.whole = self.votes.first_missing(self.whole.max(self.trimmed));
     }
 
     /// The first instance whose votes the acceptor keeps.
@@ -103,13 +93,26 @@ impl State {
         self.trimmed
     }
 
-    fn vote(&mut self, vote: Vote) {
-        self.promised = self.promised.max(vote.ballot);
-        let instance = vote.instance;
-        self.votes.insert(instance, (vote.ballot, vote.decree));
-        if instance == self.whole {
-            self.whole = instance.first_missing(&self.votes);
+    fn vote(&mut self, run: &Run) {
+        self.promised = self.promised.max(run.ballot);
+        self.votes.insert(run.first, run.ballot, &run.decrees);
+        if run.instances().contains(&self.whole) {
+            self.whole = self.votes.first_missing(run.end());
         }
+    }
+
+    /// The parts of a run for which the acceptor has not cast the same votes before.
+    fn new_parts(&self, run: &Run) -> Vec<Run> {
+        let (mut parts, mut from) = (Vec::new(), run.first);
+        for (at, ballot, decree) in self.votes.entries(run.instances()) {
+            let asked = run.decrees.range(places(run.first, &(at..at.next()))).next();
+            if (ballot, Some(decree)) == (run.ballot, asked) {
+                parts.extend(run.part(from..at));
+                from = at.next();
+            }
+        }
+        parts.extend(run.part(from..ALL.end));
+        parts
     }
 
     /// All records that must survive a crash, in a canonical form.
@@ -120,11 +123,11 @@ impl State {
     }
 
     pub(super) fn invariants(&self) -> Invariants {
-        let bound = self.votes.values().all(|(ballot, _)| *ballot <= self.promised);
+        let bound = self.votes.spans(ALL).all(|(_, ballot, _)| ballot <= self.promised);
         holds(bound, "a vote is under a higher ballot than was promised")?;
-        let whole = self.trimmed.first_missing(&self.votes);
+        let whole = self.votes.first_missing(self.trimmed);
         holds(self.whole == whole, "the first instance without a vote is another")?;
-        let below = self.votes.range(..self.trimmed).next();
+        let below = self.votes.first().filter(|first| *first < self.trimmed);
         holds(below.is_none(), "a vote is remembered that was trimmed")?;
         let before = self.recovered.is_none_or(|ballot| ballot <= self.promised);
         holds(before, "it promised more before the crash than after")
@@ -134,10 +137,9 @@ impl State {
     pub(super) fn follows(&self, before: &State) -> Invariants {
         holds(self.promised >= before.promised, "a promise was taken back")?;
         holds(self.trimmed >= before.trimmed, "the trim point has gone back")?;
-        let stands = |(instance, (then, _)): (&Instance, &(Ballot, Decree))| {
-            *instance < self.trimmed || self.votes.get(instance).is_some_and(|(now, _)| now >= then)
-        };
-        holds(before.votes.iter().all(stands), "a vote was taken back")
+        let stands =
+            |(instance, then, _)| self.votes.get(instance).is_some_and(|(now, _)| now >= then);
+        holds(before.votes.entries(self.trimmed..ALL.end).all(stands), "a vote was taken back")
     }
 
     /// The highest ballot that this acceptor has promised. The acceptor no longer votes under any
@@ -158,11 +160,8 @@ impl State {
 
     /// The last vote in each instance, in order, starting at the instance `from`.
     pub fn votes_from(&self, from: Instance) -> impl Iterator<Item = Vote> {
-        self.votes.range(from..).map(|(instance, (ballot, decree))| Vote {
-            instance: *instance,
-            ballot: *ballot,
-            decree: decree.clone(),
-        })
+        let votes = self.votes.entries(from..ALL.end);
+        votes.map(|(instance, ballot, it)| Vote { instance, ballot, decree: Decree::copy_of(it) })
     }
 
     /// Returns up to `most` spans of instances below `until` in which this acceptor has not voted.
@@ -171,8 +170,8 @@ impl State {
     /// separate request for each gap would take too many messages.
     fn missed(&self, until: Instance, most: usize) -> Vec<(Instance, Instance)> {
         let (mut spans, mut from): (Vec<(Instance, Instance)>, _) = (Vec::new(), self.whole);
-        let voted = self.votes.range(from.min(until)..until).take(LOOK);
-        for end in voted.map(|(instance, _)| *instance).chain([until]) {
+        let voted = self.votes.entries(from..until).take(LOOK);
+        for end in voted.map(|(instance, ..)| instance).chain([until]) {
             if from < end {
                 match spans.get_mut(most.saturating_sub(1)) {
                     Some((_, last)) => *last = end,
@@ -282,16 +281,10 @@ impl Acceptor {
         if !(step.rules.may_accept)(state.promised, run.ballot) {
             return self.refuse(state, src, run.ballot, step);
         }
-        let Some(run) = run.split_off(state.trimmed) else { return };
-        for vote in (step.rules.votes)(&run) {
-            let cast = state.votes.get(&vote.instance);
-            let is_same = |(ballot, decree): &(Ballot, Decree)| {
-                (*ballot, decree) == (vote.ballot, &vote.decree)
-            };
-            if !cast.is_some_and(is_same) {
-                state.vote(vote.clone());
-                step.save(Record::Voted(vote));
-            }
+        let Some(run) = run.part(state.trimmed..ALL.end) else { return };
+        for part in state.new_parts(&(step.rules.votes)(&run)) {
+            state.vote(&part);
+            step.save(Record::VotedRun(part));
         }
         let accepted = Message::Accepted(run);
         match self.setup.audience {
@@ -314,7 +307,7 @@ mod tests {
         /// Casts a vote for a no-op in each of these instances.
         pub(in super::super) fn cast(&mut self, instances: std::ops::Range<u64>) {
             for instance in instances.map(Instance) {
-                self.vote(Vote { instance, ballot: ballot(1), decree: Decree::Noop });
+                self.vote(&Run::of(Vote { instance, ballot: ballot(1), decree: Decree::Noop }));
             }
         }
     }
@@ -340,7 +333,11 @@ mod tests {
         let mut before = State::default();
         before.cast(0..3);
         let mut after = before.clone();
-        after.vote(Vote { instance: Instance(1), ballot: ballot(2), decree: Decree::Noop });
+        after.vote(&Run::of(Vote {
+            instance: Instance(1),
+            ballot: ballot(2),
+            decree: Decree::Noop,
+        }));
         assert_eq!(after.follows(&before), Ok(()));
         assert!(before.follows(&after).unwrap_err().contains("promise was taken back"));
         before.promised = after.promised;

@@ -8,11 +8,12 @@ use super::leader::{
     Candidate, Leader, PendingRequests, Primary, Stall, Stance, State, Unannounced,
 };
 use super::learner::Learner;
-use super::message::{Ballot, Decree, Instance, LeaderId, Message, Vote};
+use super::message::{Ballot, Decree, Instance, LeaderId, Message, Vote, runs_of};
 use super::node::{Step, Timer};
 use super::promise_pages::{PageRequest, PromisePages};
 use super::quorum::{AcceptorId, AcceptorSet};
 use super::rules::{Adopted, Rules};
+use super::spans::Spans;
 use super::storage::Record;
 
 /// One page of a promise, from [`Message::Promise`].
@@ -77,7 +78,7 @@ impl Leader {
     fn own_commands(&self, state: &State) -> PendingRequests {
         let mut pending = PendingRequests::default();
         for command in self.backlog.iter().filter(|command| !state.executor.has(command.id)) {
-            pending.note(command, None);
+            pending.note(command);
             pending.waiting.push_back(command.clone());
         }
         pending
@@ -119,8 +120,8 @@ impl Leader {
             return;
         }
         let before = learner.first_unchosen();
-        for vote in votes.iter().cloned() {
-            learner.count(acceptor, vote, u64::MAX, &self.setup.members, step.rules);
+        for run in runs_of(&votes) {
+            learner.count(acceptor, &run, u64::MAX, &self.setup.members, step.rules);
         }
         (step.rules.adopt)(&mut candidate.adopted, votes);
         let request = pages.next_request(end, learner, self.setup.limits.pages);
@@ -164,7 +165,7 @@ impl Leader {
             .collect();
         (step.rules.still_waiting)(&mut pending.waiting, &forced);
         for command in forced.values().filter_map(Decree::command) {
-            pending.note(command, None);
+            pending.note(command);
         }
         state.failed = 0;
         state.stance = Stance::Primary(Primary {
@@ -172,7 +173,7 @@ impl Leader {
             forced,
             gaps,
             end,
-            open: BTreeMap::new(),
+            open: Spans::default(),
             next,
             stall: Stall::default(),
             unannounced: Unannounced::default(),
@@ -319,7 +320,7 @@ impl Leader {
     /// command again that was already proposed, the executor still applies the command only once.
     pub(super) fn step_down(&self, state: &mut State, primary: Option<LeaderId>, step: &mut Step) {
         if let Some(pending) = state.stance.pending_mut() {
-            for (id, (client, _)) in std::mem::take(pending).in_flight {
+            for (&id, &(client, _)) in pending.in_flight.sorted() {
                 if let Some(client) = client {
                     step.send(client, Message::Redirect { id, primary });
                 }

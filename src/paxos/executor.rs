@@ -13,7 +13,7 @@
 //! | an answer | a lease after its command was applied | the request counts as acknowledged |
 //! | a reply, the oldest first | when all replies together exceed [`Limits::reply_bytes`] | the answer stays, without the reply |
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -21,9 +21,12 @@ use serde::{Deserialize, Serialize};
 use super::invariants::{Invariants, holds};
 use super::limits::{Limits, MAX_COMMAND, REMEMBERED};
 use super::machine::{Answer, AnyStateMachine, Checkpointed, Panic};
-use super::message::{ClientId, Command, Instance, Message, Refusal, RequestId, StoreFull};
+use super::message::{
+    ClientId, Command, CommandRef, Instance, Message, Refusal, RequestId, StoreFull,
+};
 use super::rules::Rules;
 use super::snapshot::Snapshot;
+use crate::table::Table;
 
 /// The state machine, the instances of the applied commands, and the client sessions.
 ///
@@ -88,7 +91,10 @@ impl Executor {
     }
 
     /// Checks that replaying the log gives the machine's state. The check takes as long as applying the commands did.
-    pub(super) fn replay<'a>(&self, log: impl Fn(Instance) -> Option<&'a Command>) -> Invariants {
+    pub(super) fn replay<'a>(
+        &self,
+        log: impl Fn(Instance) -> Option<CommandRef<'a>>,
+    ) -> Invariants {
         self.machine.invariants(&self.applied, log)
     }
 
@@ -97,8 +103,8 @@ impl Executor {
     /// if the state machine panics.
     pub(super) fn execute<'a>(
         &mut self,
-        (instance, command): (Instance, &Command),
-        log: impl Fn(Instance) -> Option<&'a Command>,
+        (instance, command): (Instance, CommandRef<'_>),
+        log: impl Fn(Instance) -> Option<CommandRef<'a>>,
         Retention { lease, reply_bytes }: Retention,
         rules: &Rules,
     ) {
@@ -130,7 +136,8 @@ impl Executor {
 
     /// Whether the request was applied or counts as acknowledged.
     pub fn has(&self, id: RequestId) -> bool {
-        self.forgotten(id) || self.sessions.answer(id).is_some()
+        let session = self.sessions.clients.get(&id.client);
+        session.is_some_and(|it| id.sequence < it.acknowledged || it.place(id.sequence).is_ok())
     }
 
     fn forgotten(&self, id: RequestId) -> bool {
@@ -150,12 +157,13 @@ impl Executor {
         if command.payload.len() > MAX_COMMAND {
             return Err(Refusal::TooLarge);
         }
-        if self.forgotten(command.id) {
+        let session = self.sessions.clients.get(&client);
+        if session.is_some_and(|session| command.id.sequence < session.acknowledged) {
             return Err(Refusal::Forgotten);
         }
         // The lease may start at an instance that this leader has not reached yet.
         let first = instance.max(client.lease_start);
-        if !self.sessions.remembers(client) && !(rules.may_open)(client, first, limits.lease) {
+        if session.is_none() && !(rules.may_open)(client, first, limits.lease) {
             return Err(Refusal::Expired);
         }
         Ok(())
@@ -184,8 +192,7 @@ impl Executor {
         let client = command.id.client;
         // Clients acknowledge answers in later commands, so `acknowledged` may be a whole window
         // behind. A client without a session continues the sequence of an earlier session.
-        let remembers = self.sessions.remembers(client);
-        let known = remembers.then(|| self.sessions.acknowledged(client));
+        let known = self.sessions.clients.get(&client).map(|session| session.acknowledged);
         let acknowledged = known.unwrap_or(command.acknowledged);
         let reach = acknowledged.saturating_add(limits.client_window.saturating_mul(2));
         let unanswered = command.id.sequence.checked_sub(command.acknowledged);
@@ -266,7 +273,7 @@ impl Session {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Sessions {
     /// Invariant: each client's last command is in `recent`.
-    clients: BTreeMap<ClientId, Session>,
+    clients: Table<ClientId, Session>,
     /// The requests that were applied within the last lease, oldest first, including requests that are already
     /// acknowledged.
     recent: VecDeque<(Instance, RequestId)>,
@@ -282,7 +289,7 @@ impl Sessions {
         holds(in_order && self.bare <= self.recent.len(), "recent requests are out of order")?;
         // Most entries of `recent` are not a client's last command, and have no remembered answer.
         let mut last: BTreeSet<_> =
-            self.clients.iter().map(|(client, it)| (*client, it.last)).collect();
+            self.clients.sorted().map(|(client, it)| (*client, it.last)).collect();
         let mut kept: BTreeSet<RequestId> = self.answers().map(|(id, _)| id).collect();
         let asked = kept.iter().all(|id| id.sequence >= self.acknowledged(id.client));
         for (instance, id) in &self.recent {
@@ -294,7 +301,7 @@ impl Sessions {
         holds(asked && kept.is_empty(), why)?;
         let by_sequence =
             |it: &Session| it.answers.iter().is_sorted_by(|(one, _), (next, _)| one < next);
-        holds(self.clients.values().all(by_sequence), "answers are out of order")?;
+        holds(self.clients.sorted().all(|(_, it)| by_sequence(it)), "answers are out of order")?;
         let bytes = self.answers().map(|(_, done)| done.answer.reply_bytes()).sum::<u64>();
         holds(bytes == self.reply_bytes, "the replies have another number of bytes")
     }
@@ -304,7 +311,7 @@ impl Sessions {
     }
 
     pub fn answers(&self) -> impl Iterator<Item = (RequestId, &Done)> {
-        self.clients.iter().flat_map(|(client, session)| {
+        self.clients.sorted().flat_map(|(client, session)| {
             let named = |sequence| RequestId { client: *client, sequence };
             session.answers.iter().map(move |(sequence, done)| (named(*sequence), done))
         })
@@ -315,7 +322,7 @@ impl Sessions {
     }
 
     pub fn remembers(&self, client: ClientId) -> bool {
-        self.clients.contains_key(&client)
+        self.clients.get(&client).is_some()
     }
 
     /// The client's requests below this sequence number count as acknowledged. The sequence number is 0 if the client
@@ -348,15 +355,21 @@ impl Sessions {
         }
     }
 
-    fn remember(&mut self, command: &Command, done: Done) {
+    fn remember(&mut self, command: CommandRef<'_>, done: Done) {
         let (id, instance) = (command.id, done.instance);
         self.recent.push_back((instance, id));
         self.reply_bytes += done.answer.reply_bytes();
         let session = self.clients.entry(id.client).or_default();
         session.last = instance;
-        self.reply_bytes -= session.forget(id.sequence);
-        let place = session.place(id.sequence).unwrap_or_else(|place| place);
-        session.answers.insert(place, (id.sequence, done));
+        match session.place(id.sequence) {
+            Err(place) if place == session.answers.len() => {
+                session.answers.push_back((id.sequence, done))
+            }
+            Ok(place) | Err(place) => {
+                self.reply_bytes -= session.forget(id.sequence);
+                session.answers.insert(place, (id.sequence, done));
+            }
+        }
         self.reply_bytes -= session.acknowledge(command.acknowledged);
     }
 
@@ -383,18 +396,16 @@ impl Sessions {
     }
 }
 
-/// The maximum memory per entry of a `BTreeMap`, in bytes. A leaf of a `BTreeMap` has 11 slots, of which at least 5 are
-/// used. A `BTreeMap` has at most one inner node for every 5 leaves. An inner node of a `BTreeMap` has 12 pointers in
-/// addition to the contents of a leaf.
-const fn in_map<K, V>() -> usize {
-    let leaf = 11 * (size_of::<K>() + size_of::<V>()) + 32;
-    leaf / 5 + (leaf + 12 * size_of::<usize>()) / (5 * 5)
+/// The maximum memory per entry of a hash table, in bytes. A table that has just grown uses 7 of 16 slots, and has one
+/// more byte for each slot.
+const fn in_table<K, V>() -> usize {
+    (size_of::<(K, V)>() + 1) * 16 / 7
 }
 
 /// A `VecDeque` has at most twice as many slots as it needs, or four slots. The last term of this sum covers the two
 /// counters of an `Arc`, and the rounding by the allocator.
 const _: () = assert!(
-    in_map::<ClientId, Session>()
+    in_table::<ClientId, Session>()
         + 4 * size_of::<(u64, Done)>()
         + 2 * size_of::<(Instance, RequestId)>()
         + 48
@@ -403,6 +414,8 @@ const _: () = assert!(
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::super::limits::MAX_REPLY;
     use super::super::machine::{RestoreError, StateMachine};
     use super::super::rules::PAXOS;
@@ -418,7 +431,7 @@ mod tests {
     }
 
     /// An empty log, for tests in which no state machine panics.
-    fn none(_: Instance) -> Option<&'static Command> {
+    fn none(_: Instance) -> Option<CommandRef<'static>> {
         None
     }
 
@@ -429,12 +442,12 @@ mod tests {
     #[test]
     fn a_request_sent_again_gets_the_same_reply() {
         let mut executor = Executor::default();
-        executor.execute((Instance(4), &command(7, 0)), none, EVERYTHING, &PAXOS);
-        executor.execute((Instance(5), &command(8, 0)), none, EVERYTHING, &PAXOS);
+        executor.execute((Instance(4), command(7, 0).view()), none, EVERYTHING, &PAXOS);
+        executor.execute((Instance(5), command(8, 0).view()), none, EVERYTHING, &PAXOS);
         let (id, answer) = (command(8, 0).id, Answer::Reply([][..].into()));
         let done = Done { instance: Instance(5), position: 1, answer };
         assert_eq!(executor.reply(id), Some(Message::Reply { id, done }));
-        executor.execute((Instance(6), &command(8, 0)), none, EVERYTHING, &PAXOS);
+        executor.execute((Instance(6), command(8, 0).view()), none, EVERYTHING, &PAXOS);
         assert_eq!(executor.applied(), [4, 5].map(Instance));
         assert!(executor.has(command(7, 0).id) && !executor.has(command(9, 0).id));
     }
@@ -444,7 +457,7 @@ mod tests {
         let mut executor = Executor::default();
         for sequence in 0..5 {
             let next = command(sequence, sequence);
-            executor.execute((Instance(sequence), &next), none, EVERYTHING, &PAXOS);
+            executor.execute((Instance(sequence), next.view()), none, EVERYTHING, &PAXOS);
         }
         assert_eq!(executor.reply(command(3, 0).id), None);
         assert!(executor.has(command(3, 0).id));
@@ -516,7 +529,7 @@ mod tests {
         let mut history = empty();
         for (instance, command) in (0..).zip(commands) {
             let retention = Retention { lease, reply_bytes };
-            history.execute((Instance(instance), command), |_| None, retention, &PAXOS);
+            history.execute((Instance(instance), command.view()), |_| None, retention, &PAXOS);
         }
         history
     }
@@ -531,7 +544,7 @@ mod tests {
         let mut history = empty();
         let retention = Retention { lease: 5, reply_bytes: u64::MAX };
         let mut execute = |at, command: Command| {
-            history.execute((Instance(at), &command), |_| None, retention, &PAXOS);
+            history.execute((Instance(at), command.view()), |_| None, retention, &PAXOS);
             let of_first = id(1, 0).client;
             (history.sessions().remembers(of_first), history.sessions().clients())
         };
@@ -735,7 +748,7 @@ mod tests {
         for (step, command) in stream {
             instance = instance.plus(*step);
             let before = history.applied().len();
-            history.execute((instance, command), |_| None, retention, rules);
+            history.execute((instance, command.view()), |_| None, retention, rules);
             let new = history.applied().len() > before;
             if new && !applied.insert(command.id) {
                 return Some(format!("{} is applied twice", command.id));
@@ -793,7 +806,7 @@ mod tests {
                 let (mut history, mut instance) = (empty(), Instance(0));
                 for (step, command) in &stream {
                     instance = instance.plus(*step);
-                    history.execute((instance, command), |_| None, retention, &PAXOS);
+                    history.execute((instance, command.view()), |_| None, retention, &PAXOS);
                 }
                 history
             });
@@ -814,7 +827,7 @@ mod tests {
                 let command = Command { acknowledged: sequence, ..asked(client, sequence, bytes) };
                 let before = history.applied().len();
                 for _ in 0..times {
-                    history.execute((instance, &command), |_| None, retention, &PAXOS);
+                    history.execute((instance, command.view()), |_| None, retention, &PAXOS);
                     instance = instance.next();
                 }
                 prop_assert_eq!(history.applied().len(), before + 1);

@@ -7,8 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::leader;
-use super::message::{Decree, Instance};
+use super::message::{DecreeRef, Instance};
 use super::node::State;
+use super::spans::ALL;
 
 /// `Ok`, or an error that names the first broken invariant.
 pub type Invariants = Result<(), &'static str>;
@@ -43,7 +44,7 @@ impl State {
     /// as applying the commands did.
     pub fn replay(&self) -> Invariants {
         let Some(leader) = self.as_leader() else { return Ok(()) };
-        leader.executor.replay(|instance| leader.learner.get(instance)?.command())
+        leader.executor.replay(|instance| leader.learner.get(instance)?)
     }
 
     /// The number of elements that [`invariants`](State::invariants) checks.
@@ -51,7 +52,7 @@ impl State {
         match self {
             State::Leader(leader) => {
                 let (learner, executor) = (&leader.learner, &leader.executor);
-                let known = learner.prefix().len() + learner.beyond();
+                let known = learner.stored();
                 known + executor.sessions().answers().count() + executor.sessions().clients()
             }
             State::Acceptor(acceptor) => acceptor.votes_cast(),
@@ -81,9 +82,9 @@ impl leader::State {
             leader::Stance::Candidate(candidate) => candidate.invariants()?,
             leader::Stance::Primary(primary) => {
                 let known = |instance| self.learner.knows(instance);
-                let open = || primary.open.keys();
-                holds(!open().any(|at| known(*at)), "an instance is open, and known to be chosen")?;
-                holds(open().all(|at| *at < primary.next), "an instance is open that is ahead")?;
+                let open = || primary.open.entries(ALL).map(|(at, ..)| at);
+                holds(!open().any(known), "an instance is open, and known to be chosen")?;
+                holds(open().all(|at| at < primary.next), "an instance is open that is ahead")?;
                 primary.pending.invariants()?;
             }
         }
@@ -91,7 +92,7 @@ impl leader::State {
         self.snapshots.invariants(&self.learner)?;
         self.executor.sessions().invariants()?;
         let applied = self.executor.applied();
-        let is_command = |at| self.learner.get(at).is_some_and(|it| it.command().is_some());
+        let is_command = |at| self.learner.get(at).flatten().is_some();
         let is_known = |at| at < self.learner.first_unchosen() && is_command(at);
         holds(applied.is_sorted_by(|one, next| one < next), "commands are applied out of order")?;
         holds(applied.iter().all(|at| is_known(*at)), "something was applied that is not chosen")
@@ -100,7 +101,7 @@ impl leader::State {
     fn follows(&self, before: &leader::State) -> Invariants {
         holds(self.round >= before.round, "the last round has gone back")?;
         holds(self.seen >= before.seen, "the highest ballot heard of has gone back")?;
-        let stands = |(at, then): (Instance, &Decree)| {
+        let stands = |(at, then): (Instance, DecreeRef<'_>)| {
             let known = self.learner.get(at);
             known.map_or(at < self.learner.trimmed(), |now| now == then)
         };
@@ -132,7 +133,7 @@ impl leader::PendingRequests {
     fn invariants(&self) -> Invariants {
         let waiting: BTreeSet<_> = self.waiting.iter().map(|command| command.id).collect();
         holds(waiting.len() == self.waiting.len(), "a request waits twice")?;
-        let bytes = self.in_flight.values().map(|(_, bytes)| bytes).sum::<usize>();
+        let bytes = self.in_flight.sum(|(_, bytes)| *bytes);
         holds(bytes == self.bytes, "the pending commands have another number of bytes")
     }
 }
@@ -259,13 +260,13 @@ mod tests {
         assert!(broken(|it| it.round += 1).contains("not its last one"));
         assert!(broken(|it| it.seen.round += 1).contains("not the highest"));
         let forgets = |it: &mut leader::State| {
-            primary(it).pending.note(&command(7), None);
+            primary(it).pending.note(&command(7));
         };
         assert!(broken(forgets).contains("neither open nor waits"));
-        assert!(broken(|it| primary(it).open.clear()).contains("neither open nor"));
+        assert!(broken(|it| primary(it).open.remove(ALL)).contains("neither open nor"));
         let opens = |at: u64| {
             move |it: &mut leader::State| {
-                primary(it).open.insert(Instance(at), Decree::Noop);
+                primary(it).open.insert(Instance(at), (), &[Decree::Noop].into_iter().collect());
             }
         };
         let opened = |at| self::broken(sound.clone(), opens(at));
@@ -278,7 +279,7 @@ mod tests {
         let unchosen = |it: &mut leader::State| it.learner = Default::default();
         let words = broken(|it| {
             primary(it).next = Instance(0);
-            primary(it).open.clear();
+            primary(it).open.remove(ALL);
             primary(it).pending = Default::default();
             it.learner = Default::default();
         });

@@ -3,27 +3,30 @@
 //!
 //! The module [`election`](super::election) contains phase 1 and heartbeats.
 
-use std::collections::btree_map::{BTreeMap, Entry};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
 use stateright::actor::Id;
 
+use super::block::Block;
 use super::executor::Executor;
 use super::learner::Learner;
 use super::limits::{Limits, PENDING_BYTES};
 use super::machine::AnyStateMachine;
 use super::message::{
-    Ballot, ClientId, Command, Decree, Instance, LeaderId, Message, Refusal, RequestId, Run,
-    fitting, runs,
+    Ballot, ClientId, Command, CommandRef, Decree, DecreeRef, Instance, LeaderId, Message, Refusal,
+    RequestId, Run, runs,
 };
 use super::node::{Setup, Step, Timer};
 use super::promise_pages::PromisePages;
 use super::quorum::{AcceptorId, AcceptorSet};
 use super::rules::Adopted;
 use super::snapshot::Snapshots;
+use super::spans::{ALL, Spans, places, span};
 use super::storage::{Record, Storage};
+use crate::table::Table;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
@@ -101,7 +104,7 @@ pub struct Primary {
     /// The first instance that is free for new commands.
     pub(super) end: Instance,
     /// The proposed decrees that are not yet known to be chosen.
-    pub(super) open: BTreeMap<Instance, Decree>,
+    pub(super) open: Spans,
     /// The next instance in which the primary proposes a decree. Invariant: each earlier instance
     /// is open or known to be chosen.
     pub(super) next: Instance,
@@ -129,7 +132,7 @@ pub struct Unannounced {
 impl Primary {
     /// Returns the number of timeouts in a row at which the oldest open proposal was stalled.
     fn count_stalled(&mut self) -> u32 {
-        let oldest = self.open.keys().next().copied().filter(|oldest| *oldest < self.stall.below);
+        let oldest = self.open.first().filter(|oldest| *oldest < self.stall.below);
         let before = self.stall.oldest.filter(|(instance, _)| Some(*instance) == oldest);
         let times = before.map_or(0, |(_, times)| times) + 1;
         self.stall.oldest = oldest.map(|oldest| (oldest, times));
@@ -212,35 +215,35 @@ impl State {
     }
 
     /// The applied commands, in order, except trimmed ones.
-    pub fn commands(&self) -> impl Iterator<Item = &Command> {
-        self.executor.applied().iter().filter_map(|i| self.learner.get(*i)?.command())
+    pub fn commands(&self) -> impl Iterator<Item = CommandRef<'_>> {
+        self.executor.applied().iter().filter_map(|i| self.learner.get(*i)?)
     }
 
     /// The pending requests that this leader will neither propose nor answer; such requests exist
     /// only if the rules are faulty.
     pub fn forgotten(&self) -> Vec<RequestId> {
-        let nothing = BTreeMap::new();
-        let (pending, forced, open) = match &self.stance {
+        let (pending, primary) = match &self.stance {
             Stance::Follower(_) => return Vec::new(),
-            Stance::Candidate(candidate) => (&candidate.pending, &nothing, &nothing),
-            Stance::Primary(primary) => (&primary.pending, &primary.forced, &primary.open),
+            Stance::Candidate(candidate) => (&candidate.pending, None),
+            Stance::Primary(primary) => (&primary.pending, Some(primary)),
         };
-        let decrees = forced.values().chain(open.values());
+        let forced = primary.iter().flat_map(|primary| primary.forced.values().map(Decree::view));
+        let open = primary.iter().flat_map(|primary| primary.open.entries(ALL).map(|(.., it)| it));
         let chosen = self.learner.chosen().map(|(_, decree)| decree);
-        let known: BTreeSet<RequestId> = decrees
-            .chain(chosen)
-            .filter_map(Decree::command)
-            .chain(&pending.waiting)
-            .map(|command| command.id)
-            .collect();
-        pending.in_flight.keys().filter(|id| !known.contains(id)).copied().collect()
+        let known = forced.chain(open).chain(chosen).flatten();
+        let mut forgotten: BTreeSet<RequestId> =
+            pending.in_flight.sorted().map(|(id, _)| *id).collect();
+        for command in known.chain(pending.waiting.iter().map(Command::view)) {
+            forgotten.remove(&command.id);
+        }
+        forgotten.into_iter().collect()
     }
 
     /// The instances that a primary has skipped although they are neither open nor known to be
     /// chosen. Neglected instances would never be decided, and exist only if the rules are faulty.
     pub fn neglected(&self) -> Vec<Instance> {
         let Stance::Primary(primary) = &self.stance else { return Vec::new() };
-        let covered = |i: &Instance| self.learner.knows(*i) || primary.open.contains_key(i);
+        let covered = |i: &Instance| self.learner.knows(*i) || primary.open.get(*i).is_some();
         let passed = self.learner.first_unchosen().0..primary.next.0;
         passed.map(Instance).filter(|i| !covered(i)).collect()
     }
@@ -356,8 +359,9 @@ impl Leader {
             opened.extend(decree.map(|decree| (instance, decree)));
             primary.next = instance.next();
         }
-        primary.open.extend(opened.iter().cloned());
-        for run in runs(primary.ballot, opened, self.run_rules(step)) {
+        let opened = opened.iter().map(|(instance, decree)| (*instance, decree.view()));
+        for run in self.runs(primary.ballot, opened, step) {
+            primary.open.insert(run.first, (), &run.decrees);
             self.send_to_acceptors(&Message::Accept(run), step);
         }
         if learner.first_unchosen().0 >= limits.instances {
@@ -365,10 +369,15 @@ impl Leader {
         }
     }
 
-    /// The maximum size of a run in bytes, and the rule that decides whether a proposal can join a
-    /// run.
-    fn run_rules(&self, step: &Step) -> (usize, fn(&Run, Instance) -> bool) {
-        (self.setup.limits.run, step.rules.continues)
+    /// Joins proposals into runs that each fit into one message.
+    fn runs<'a>(
+        &self,
+        ballot: Ballot,
+        proposals: impl Iterator<Item = (Instance, DecreeRef<'a>)>,
+        step: &Step,
+    ) -> Vec<Run> {
+        let proposals = proposals.map(|(instance, decree)| (instance, ballot, decree));
+        runs(proposals, self.setup.limits.run, step.rules.continues)
     }
 
     /// Phase 2b: an acceptor has voted for the decrees of a run.
@@ -382,30 +391,32 @@ impl Leader {
         self.on_sign_of_life(state, run.ballot, step);
         let before = state.learner.first_unchosen();
         let Setup { members, limits, .. } = &*self.setup;
-        let mut is_decided = false;
-        for vote in run.votes() {
-            let instance = vote.instance;
-            state.learner.count(acceptor, vote, limits.window, members, step.rules);
-            if state.learner.knows(instance) {
-                self.close_proposal(state, instance);
-                is_decided = true;
-            }
-        }
-        if is_decided {
+        state.learner.count(acceptor, run, limits.window, members, step.rules);
+        let is_undecided = state.learner.unknown(run.instances()).next() == Some(run.instances());
+        if !is_undecided {
+            self.close_proposals(state, run.instances());
             self.advance(state, before, step);
         }
     }
 
-    /// Closes the proposal in an instance that is decided. If another decree was chosen in this
-    /// instance, the proposed command waits for a new instance. The executor applies the command
-    /// only once, even if it is chosen twice.
-    fn close_proposal(&self, state: &mut State, instance: Instance) {
+    /// Closes the proposals in those of these instances that are decided. If another decree was
+    /// chosen in an instance, the proposed command waits for a new instance. The executor applies
+    /// the command only once, even if it is chosen twice.
+    fn close_proposals(&self, state: &mut State, instances: Range<Instance>) {
         let State { stance: Stance::Primary(primary), learner, .. } = state else { return };
-        let Some(proposed) = primary.open.remove(&instance) else { return };
-        if learner.get(instance) != Some(&proposed)
-            && let Decree::Command(command) = proposed
-        {
-            primary.pending.waiting.push_front(command);
+        let Some(oldest) = primary.open.first() else { return };
+        for (first, chosen) in learner.blocks(instances.start.max(oldest)..instances.end) {
+            for (from, (), proposed) in primary.open.spans(span(first, &chosen)) {
+                let chosen = chosen.slice(places(first, &span(from, &proposed)));
+                if chosen != proposed {
+                    let lost =
+                        proposed.iter().zip(chosen.iter()).filter(|(own, other)| own != other);
+                    for command in lost.filter_map(|(own, _)| own) {
+                        primary.pending.waiting.push_front(command.to_command());
+                    }
+                }
+            }
+            primary.open.remove(span(first, &chosen));
         }
     }
 
@@ -416,15 +427,16 @@ impl Leader {
         let limits = &self.setup.limits;
         let retention = (step.rules.retention)(limits, stance);
         let log = |i| learner.get(i).and_then(step.rules.command_of);
-        for instance in (before.0..learner.first_unchosen().0).map(Instance) {
-            let Some(decree) = learner.get(instance) else { continue };
-            if let Some(command) = (step.rules.command_of)(decree) {
-                executor.execute((instance, command), log, retention, step.rules);
-                if let Some(pending) = stance.pending_mut() {
-                    pending.answer(command.id, executor.verdict(command.id), step);
+        for (first, decrees) in learner.blocks(before..learner.first_unchosen()) {
+            for (instance, decree) in first.number(decrees.iter()) {
+                if let Some(command) = (step.rules.command_of)(decree) {
+                    executor.execute((instance, command), log, retention, step.rules);
+                    if let Some(pending) = stance.pending_mut() {
+                        pending.answer(command.id, executor.verdict(command.id), step);
+                    }
                 }
+                snapshots.executed((instance, decree), executor, limits.snapshot, step);
             }
-            snapshots.executed((instance, decree), executor, limits.snapshot, step);
         }
         self.announce_chosen(state, before, step);
         self.propose(state, step);
@@ -447,16 +459,19 @@ impl Leader {
     }
 
     fn resend_accepts(&self, primary: &mut Primary, learner: &Learner, step: &mut Step) {
-        let mut fits = fitting(self.setup.limits.resend);
-        let stalled = primary.open.range(..primary.stall.below);
-        let stalled = stalled.take_while(|(_, decree)| fits(decree));
-        let stalled: Vec<(Instance, &Decree, AcceptorSet)> = stalled
-            .map(|(at, decree)| (*at, decree, learner.voters(*at, primary.ballot)))
-            .collect();
+        let (mut stalled, mut size) = (Vec::new(), 0);
+        for (at, (), decree) in primary.open.entries(Instance(0)..primary.stall.below) {
+            stalled.push((at, decree, learner.voters(at, primary.ballot)));
+            size += Decree::size_of(decree);
+            if size >= self.setup.limits.resend {
+                break;
+            }
+        }
         for (acceptor, id) in self.acceptors() {
             let missing = stalled.iter().filter(|(_, _, voters)| !voters.contains(acceptor));
-            let missing = missing.map(|(at, decree, _)| (*at, (*decree).clone()));
-            for run in runs(primary.ballot, missing, self.run_rules(step)) {
+            for run in
+                self.runs(primary.ballot, missing.map(|(at, decree, _)| (*at, *decree)), step)
+            {
                 step.send(id, Message::Accept(run));
             }
         }
@@ -472,15 +487,18 @@ impl Leader {
         if !self.setup.tells {
             return;
         }
-        for instance in (before.0..learner.first_unchosen().0).map(Instance) {
-            let first = if unannounced.bytes == 0 { instance } else { unannounced.from };
-            let bytes = unannounced.bytes + learner.get(instance).map_or(0, Decree::size);
-            *unannounced = Unannounced { from: first, bytes };
-            if bytes >= self.setup.limits.page {
-                let until = instance.next();
-                let decrees = (step.rules.page)(learner, first, until, usize::MAX);
-                step.broadcast(self.others(), &Message::Chosen { first, decrees, until });
-                *unannounced = Unannounced::default();
+        let page = self.setup.limits.page;
+        for (mut until, mut rest) in learner.blocks(before..learner.first_unchosen()) {
+            while !rest.is_empty() {
+                let first = if unannounced.bytes == 0 { until } else { unannounced.from };
+                let part = rest.up_to(page - unannounced.bytes);
+                *unannounced = Unannounced { from: first, bytes: unannounced.bytes + part.size() };
+                (until, rest) = (span(until, &part).end, rest.slice(part.len()..usize::MAX));
+                if unannounced.bytes >= page {
+                    let decrees = (step.rules.page)(learner, first, until, usize::MAX);
+                    step.broadcast(self.others(), &Message::Chosen { first, decrees, until });
+                    *unannounced = Unannounced::default();
+                }
             }
         }
     }
@@ -500,15 +518,14 @@ impl Leader {
             return step.send(src, Message::Snapshot(Arc::clone(snapshot)));
         }
         let Limits { page, resend, .. } = self.setup.limits;
-        let mut decrees = (step.rules.page)(&state.learner, from, until, resend);
-        let mut first = from;
-        while !decrees.is_empty() {
-            let mut fits = fitting(page);
-            let rest = decrees.split_off(decrees.iter().take_while(|it| fits(it)).count());
-            let end = first.plus(decrees.len() as u64);
+        let (mut first, mut rest) = (from, (step.rules.page)(&state.learner, from, until, resend));
+        while !rest.is_empty() {
+            let decrees = rest.up_to(page);
+            rest = rest.slice(decrees.len()..usize::MAX);
+            let end = span(first, &decrees).end;
             let until = if rest.is_empty() { until } else { end };
             step.send(src, Message::Chosen { first, decrees, until });
-            (first, decrees) = (end, rest);
+            first = end;
         }
     }
 
@@ -529,7 +546,7 @@ impl Leader {
         let Stance::Primary(primary) = &state.stance else { return };
         let limit = self.setup.limits.resend;
         let decrees = (step.rules.page)(&state.learner, from, until, limit);
-        for run in runs(primary.ballot, from.number(decrees), self.run_rules(step)) {
+        for run in self.runs(primary.ballot, from.number(decrees.iter()), step) {
             step.send(src, Message::Accept(run));
         }
     }
@@ -541,18 +558,13 @@ impl Leader {
         &self,
         state: &mut State,
         src: Id,
-        (first, decrees, until): (Instance, Vec<Decree>, Instance),
+        (first, decrees, until): (Instance, Block, Instance),
         step: &mut Step,
     ) {
         let before = state.learner.first_unchosen();
-        for (offset, decree) in (0..).zip(decrees) {
-            let instance = first.plus(offset);
-            if !state.learner.has_room(instance) {
-                break;
-            }
-            state.learner.learn(instance, decree);
-            self.close_proposal(state, instance);
-        }
+        let decrees = state.learner.with_room(first, decrees);
+        state.learner.learn(first, &decrees);
+        self.close_proposals(state, span(first, &decrees));
         let from = state.learner.first_unchosen();
         self.advance(state, before, step);
         self.continue_campaign(state, step);
@@ -569,7 +581,7 @@ pub struct PendingRequests {
     pub(super) waiting: VecDeque<Command>,
     /// All waiting and proposed requests, each with the client that gets the answer, and with the
     /// size of the command in bytes. The leader's own commands have no client.
-    pub(super) in_flight: BTreeMap<RequestId, (Option<Id>, usize)>,
+    pub(super) in_flight: Table<RequestId, (Option<Id>, usize)>,
     /// Invariant: this is the total size of the commands in `in_flight`.
     pub(super) bytes: usize,
 }
@@ -584,25 +596,29 @@ impl PendingRequests {
         (executor, must_wait): (&Executor, bool),
         Setup { limits, store, .. }: &Setup,
     ) -> Result<(), Refusal> {
-        if let Some((taken, _)) = self.in_flight.get_mut(&command.id) {
-            *taken = Some(client);
-            return Ok(());
-        }
+        let new = match self.in_flight.entry(command.id) {
+            Entry::Vacant(new) => new,
+            Entry::Occupied(mut taken) => {
+                taken.get_mut().0 = Some(client);
+                return Ok(());
+            }
+        };
         executor.has_memory(&command, must_wait, *store)?;
         let bytes = self.bytes + command.payload.len();
         if self.waiting.len() >= limits.waiting || bytes > PENDING_BYTES {
             return Err(Refusal::Overloaded);
         }
-        self.note(&command, Some(client));
+        new.insert((Some(client), command.payload.len()));
+        self.bytes = bytes;
         self.waiting.push_back(command);
         Ok(())
     }
 
-    /// Remembers which client gets the answer to a command, unless the command is already pending.
-    pub(super) fn note(&mut self, command: &Command, client: Option<Id>) {
+    /// Adds a command for whose answer no client waits, unless the command is already pending.
+    pub(super) fn note(&mut self, command: &Command) {
         if let Entry::Vacant(entry) = self.in_flight.entry(command.id) {
             let bytes = command.payload.len();
-            entry.insert((client, bytes));
+            entry.insert((None, bytes));
             self.bytes += bytes;
         }
     }

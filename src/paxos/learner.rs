@@ -1,20 +1,15 @@
 //! The learner of each leader: it counts votes, and stores the chosen decrees.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
+use std::ops::Range;
 
+use super::block::{Block, BlockBuilder};
 use super::invariants::{Invariants, holds};
 use super::limits::BEYOND;
-use super::message::{Ballot, Decree, Instance, Vote, fitting};
+use super::message::{Ballot, Decree, DecreeRef, Instance, Run};
 use super::quorum::{AcceptorId, AcceptorSet, Members};
 use super::rules::Rules;
-
-/// The votes in one instance under one ballot, which are all for the same decree.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Tally {
-    ballot: Ballot,
-    decree: Decree,
-    voters: AcceptorSet,
-}
+use super::spans::{ALL, Spans, places, span};
 
 /// The decrees that a leader knows to be chosen, and the votes that it has counted.
 ///
@@ -26,17 +21,13 @@ pub struct Learner {
     trimmed: Instance,
     /// The decrees of consecutive instances, from the instance `trimmed` up to the first instance
     /// that is not known to be chosen.
-    prefix: VecDeque<Decree>,
-    /// Invariant: this is the total size of the decrees in `prefix`, in bytes.
-    bytes: u64,
-    /// The chosen decrees above the first unchosen instance. Invariant: every key is above the
+    prefix: Spans,
+    /// The chosen decrees above the first unchosen instance. Invariant: every instance is above the
     /// first unchosen instance.
-    beyond: BTreeMap<Instance, Decree>,
-    /// The total size of the decrees in `beyond`, in bytes.
-    beyond_bytes: usize,
-    /// The votes in each instance, by ballot. Invariant: no instance in this map is known to be
-    /// chosen.
-    votes: BTreeMap<Instance, Vec<Tally>>,
+    beyond: Spans,
+    /// For each ballot with votes, the decree and the voters in each instance. Invariant: none of
+    /// these instances is known to be chosen.
+    votes: BTreeMap<Ballot, Spans<AcceptorSet>>,
 }
 
 impl Learner {
@@ -50,8 +41,14 @@ impl Learner {
         self.trimmed
     }
 
-    pub fn prefix(&self) -> &VecDeque<Decree> {
-        &self.prefix
+    /// Copies of the stored decrees before the first unchosen instance.
+    pub fn prefix(&self) -> impl Iterator<Item = Decree> {
+        self.prefix.entries(ALL).map(|(.., decree)| Decree::copy_of(decree))
+    }
+
+    /// The number of stored decrees.
+    pub fn stored(&self) -> usize {
+        self.prefix.len() + self.beyond.len()
     }
 
     pub fn first_unchosen(&self) -> Instance {
@@ -59,12 +56,19 @@ impl Learner {
     }
 
     /// Whether this instance is known to be decided, even if its decree is no longer stored.
+    #[inline]
     pub fn knows(&self, instance: Instance) -> bool {
-        instance < self.first_unchosen() || self.beyond.contains_key(&instance)
+        instance < self.first_unchosen()
+            || self.beyond.len() > 0 && self.beyond.get(instance).is_some()
+    }
+
+    /// The ranges within these instances that are not known to be decided, in order.
+    pub(super) fn unknown(&self, within: Range<Instance>) -> impl Iterator<Item = Range<Instance>> {
+        self.beyond.gaps(within.start.max(self.first_unchosen())..within.end)
     }
 
     pub fn next_unchosen(&self, from: Instance) -> Instance {
-        from.max(self.first_unchosen()).first_missing(&self.beyond)
+        self.beyond.first_missing(from.max(self.first_unchosen()))
     }
 
     /// The number of chosen decrees above the first unchosen instance.
@@ -72,172 +76,186 @@ impl Learner {
         self.beyond.len()
     }
 
-    /// Whether the learner takes the decree of this instance from another leader. If too many later
-    /// decrees are waiting for earlier ones, it takes only the first unchosen instance.
-    pub(super) fn has_room(&self, instance: Instance) -> bool {
-        instance <= self.first_unchosen() || self.beyond_bytes < BEYOND
+    /// The first decrees of a page from another leader, as many as the learner has room for. Only a
+    /// limited number of bytes may wait for earlier decrees.
+    pub(super) fn with_room(&self, first: Instance, decrees: Block) -> Block {
+        match BEYOND.saturating_sub(self.beyond.size()) {
+            _ if first <= self.first_unchosen() => decrees,
+            0 => decrees.slice(0..0),
+            room => decrees.up_to(room),
+        }
     }
 
-    pub fn last_chosen(&self) -> Option<Instance> {
-        let last = self.beyond.keys().next_back().copied();
-        last.or_else(|| self.first_unchosen().0.checked_sub(1).map(Instance))
+    /// The instance after the last instance that is known to be decided.
+    pub fn known_until(&self) -> Instance {
+        self.beyond.end().unwrap_or(self.first_unchosen())
     }
 
     /// The chosen decrees that are stored, in order of instances.
-    pub fn chosen(&self) -> impl Iterator<Item = (Instance, &Decree)> {
-        let prefix = self.trimmed.number(&self.prefix);
-        prefix.chain(self.beyond.iter().map(|(instance, decree)| (*instance, decree)))
+    pub fn chosen(&self) -> impl Iterator<Item = (Instance, DecreeRef<'_>)> {
+        let all = self.prefix.entries(ALL).chain(self.beyond.entries(ALL));
+        all.map(|(instance, (), decree)| (instance, decree))
     }
 
-    pub fn get(&self, instance: Instance) -> Option<&Decree> {
-        let place = usize::try_from(instance.0.checked_sub(self.trimmed.0)?).ok()?;
-        self.prefix.get(place).or_else(|| self.beyond.get(&instance))
+    /// The chosen decrees that are stored within these instances, in blocks with their first instances.
+    pub fn blocks(&self, within: Range<Instance>) -> impl Iterator<Item = (Instance, Block)> {
+        let all = self.prefix.spans(within.clone()).chain(self.beyond.spans(within));
+        all.map(|(first, (), block)| (first, block))
+    }
+
+    pub fn get(&self, instance: Instance) -> Option<DecreeRef<'_>> {
+        self.prefix.get(instance).or_else(|| self.beyond.get(instance)).map(|((), decree)| decree)
     }
 
     /// The instance after the last instance that has a vote or a chosen decree.
     pub fn end(&self) -> Instance {
-        let last = self.beyond.keys().next_back().max(self.votes.keys().next_back());
-        last.map_or(self.first_unchosen(), |last| last.next())
+        self.votes.values().filter_map(Spans::end).fold(self.known_until(), Instance::max)
     }
 
     pub fn voters(&self, instance: Instance, ballot: Ballot) -> AcceptorSet {
-        let mut tallies = self.votes.get(&instance).into_iter().flatten();
-        let tally = tallies.find(|tally| tally.ballot == ballot);
-        tally.map_or(AcceptorSet::default(), |tally| tally.voters)
+        let tally = self.votes.get(&ballot).and_then(|votes| votes.get(instance));
+        tally.map_or(AcceptorSet::default(), |(voters, _)| voters)
     }
 
     /// The decrees with votes in this instance, by ballot.
-    pub fn voted(&self, instance: Instance) -> impl Iterator<Item = (Ballot, &Decree)> {
-        let tallies = self.votes.get(&instance).into_iter().flatten();
-        tallies.map(|tally| (tally.ballot, &tally.decree))
+    pub fn voted(&self, instance: Instance) -> impl Iterator<Item = (Ballot, DecreeRef<'_>)> {
+        self.votes.iter().filter_map(move |(ballot, votes)| Some((*ballot, votes.get(instance)?.1)))
     }
 
     pub(super) fn invariants(&self) -> Invariants {
         let first = self.first_unchosen();
-        let beyond = self.beyond.keys().all(|instance| *instance > first);
+        let beyond = self.beyond.first().is_none_or(|instance| instance > first);
         holds(beyond, "an instance is not beyond the first unchosen one")?;
-        let bytes = self.prefix.iter().map(|decree| decree.size() as u64).sum::<u64>();
-        holds(bytes == self.bytes, "the log has another number of bytes")?;
-        let open = !self.votes.keys().any(|instance| self.knows(*instance));
-        holds(open, "votes are counted in an instance that is known to be chosen")?;
-        let bytes = self.beyond.values().map(Decree::size).sum::<usize>();
-        holds(bytes == self.beyond_bytes, "the decrees beyond a gap have another number of bytes")
+        holds(self.prefix.first_missing(self.trimmed) == first, "the log has a gap")?;
+        let mut counted = self.votes.values().flat_map(|votes| votes.entries(ALL));
+        let open = !counted.any(|(instance, ..)| self.knows(instance));
+        holds(open, "votes are counted in an instance that is known to be chosen")
     }
 
     pub(super) fn with_acceptors_renamed(&self, name: &dyn Fn(AcceptorId) -> AcceptorId) -> Self {
         let mut learner = self.clone();
-        for tally in learner.votes.values_mut().flatten() {
-            tally.voters = tally.voters.iter().map(name).collect();
+        for voters in learner.votes.values_mut().flat_map(Spans::tags_mut) {
+            *voters = voters.iter().map(name).collect();
         }
         learner
     }
 
-    /// Counts a vote. A decree is chosen once a phase-2 quorum has voted for it under one ballot
-    /// (PMS 2.2, 2.3). Ignores votes that are `window` or more instances above the first unchosen
-    /// instance. The leader asks for the decrees of ignored votes when it catches up. A candidate
-    /// counts all votes that promises report.
+    /// Counts the votes of a run. A decree is chosen once a phase-2 quorum has voted for it under
+    /// one ballot (PMS 2.2, 2.3). Ignores votes that are `window` or more instances above the first
+    /// unchosen instance. The leader asks for the decrees of ignored votes when it catches up. A
+    /// candidate counts all votes that promises report.
     pub fn count(
         &mut self,
         acceptor: AcceptorId,
-        vote: Vote,
+        run: &Run,
         window: u64,
         members: &Members,
         rules: &Rules,
     ) {
-        let Vote { instance, ballot, decree } = vote;
-        if self.knows(instance) || instance >= self.first_unchosen().plus(window) {
-            return;
-        }
-        let tallies = self.votes.entry(instance).or_insert_with(|| Vec::with_capacity(1));
-        let place = tallies.partition_point(|tally| tally.ballot < ballot);
-        if tallies.get(place).is_none_or(|tally| tally.ballot != ballot) {
-            tallies.insert(place, Tally { ballot, decree, voters: AcceptorSet::default() });
-        }
-        let Some(tally) = tallies.get_mut(place) else { return };
-        (rules.count)(&mut tally.voters, acceptor);
-        if (rules.is_chosen)(members, tally.voters) {
-            let decree = tally.decree.clone();
-            self.learn(instance, decree);
+        let mut from = run.first;
+        // Each pass counts consecutive instances that have the same voters so far.
+        loop {
+            let reach = run.end().min(self.first_unchosen().plus(window));
+            let Some(Range { start, end }) = self.unknown(from..reach).next() else { return };
+            let votes = self.votes.entry(run.ballot).or_default();
+            let (mut voters, decrees) = match votes.spans(start..end).next() {
+                Some((first, voters, decrees)) if first == start => (voters, decrees),
+                later => {
+                    let uncounted = start..later.map_or(end, |(first, ..)| first);
+                    (AcceptorSet::default(), run.decrees.slice(places(run.first, &uncounted)))
+                }
+            };
+            (rules.count)(&mut voters, acceptor);
+            match (rules.is_chosen)(members, voters) {
+                true => self.learn(start, &decrees),
+                false => votes.insert(start, voters, &decrees),
+            }
+            from = span(start, &decrees).end;
         }
     }
 
-    pub fn learn(&mut self, instance: Instance, decree: Decree) {
-        if self.knows(instance) {
-            return;
+    /// Learns that these decrees are chosen, from the instance `first` on.
+    pub fn learn(&mut self, first: Instance, decrees: &Block) {
+        self.forget_votes(span(first, decrees));
+        for new in self.unknown(span(first, decrees)).collect::<Vec<_>>() {
+            let is_next = new.start == self.first_unchosen();
+            let known = if is_next { &mut self.prefix } else { &mut self.beyond };
+            known.insert(new.start, (), &decrees.slice(places(first, &new)));
+            self.join();
         }
-        self.votes.remove(&instance);
-        if instance > self.first_unchosen() {
-            self.beyond_bytes += decree.size();
-            self.beyond.insert(instance, decree);
-            return;
-        }
-        self.push(decree);
-        self.join();
     }
 
-    fn push(&mut self, decree: Decree) {
-        self.bytes += decree.size() as u64;
-        self.prefix.push_back(decree);
+    fn forget_votes(&mut self, instances: Range<Instance>) {
+        self.votes.retain(|_, votes| {
+            votes.remove(instances.clone());
+            votes.len() > 0
+        });
+    }
+
+    /// Moves decrees from `beyond` to `prefix` once the gap between them is closed.
+    fn join(&mut self) {
+        let Some(from) = self.beyond.first().filter(|first| *first == self.first_unchosen()) else {
+            return;
+        };
+        let joined = from..self.beyond.first_missing(from);
+        for (first, (), decrees) in self.beyond.spans(joined.clone()) {
+            self.prefix.insert(first, (), &decrees);
+        }
+        self.beyond.remove(joined);
     }
 
     /// The total size of the stored decrees up to the first unchosen instance, in bytes.
     pub(super) fn bytes(&self) -> u64 {
-        self.bytes
+        self.prefix.size() as u64
     }
 
     /// The instance from which on the stored decrees before `until` have at most `bytes` bytes
     /// together; 0 if all stored decrees before `until` fit.
     pub(super) fn last_within(&self, until: Instance, bytes: u64) -> Instance {
         let mut size = 0;
-        let exceeds = |instance: &Instance| {
-            size += self.get(*instance).map_or(0, |decree| decree.size() as u64);
-            size > bytes
-        };
-        let last = (self.trimmed.0..until.0).rev().map(Instance).find(exceeds);
-        last.map_or(Instance(0), Instance::next)
-    }
-
-    /// Moves decrees from `beyond` to `prefix` once the gap between them is closed.
-    fn join(&mut self) {
-        while let Some(decree) = self.beyond.remove(&self.first_unchosen()) {
-            self.beyond_bytes -= decree.size();
-            self.push(decree);
+        for (first, (), decrees) in self.prefix.spans(self.trimmed..until).rev() {
+            size += decrees.size() as u64;
+            if size > bytes {
+                return span(first, &decrees.up_to((size - bytes) as usize)).end;
+            }
         }
+        Instance(0)
     }
 
     pub(super) fn trim(&mut self, until: Instance, most: usize) {
-        for _ in 0..most {
-            if self.trimmed >= until {
-                return;
-            }
-            let Some(decree) = self.prefix.pop_front() else { return };
-            self.bytes -= decree.size() as u64;
-            self.trimmed = self.trimmed.next();
-        }
+        let until =
+            until.clamp(self.trimmed, self.trimmed.plus(most.min(self.prefix.len()) as u64));
+        self.prefix.remove(self.trimmed..until);
+        self.trimmed = until;
     }
 
     /// Continues after a snapshot that covers all instances below `until`.
     pub(super) fn skip_to(&mut self, until: Instance) {
-        let (beyond, votes) = (self.beyond.split_off(&until), self.votes.split_off(&until));
-        let beyond_bytes = beyond.values().map(Decree::size).sum();
-        *self = Learner { beyond, beyond_bytes, votes, ..Learner::after(until) };
+        (self.trimmed, self.prefix) = (until, Spans::default());
+        self.beyond.remove(Instance(0)..until);
+        self.forget_votes(Instance(0)..until);
         self.join();
     }
 
     /// The chosen decrees in the instances `from..until`, up to the first unchosen instance. The
     /// page is empty if `from` is trimmed. The page ends once it has `bytes` bytes, but it has at
     /// least one decree if any decree is left.
-    pub fn page(&self, from: Instance, until: Instance, bytes: usize) -> Vec<Decree> {
-        let mut fits = fitting(bytes);
-        let known =
-            (from.0..until.0.min(self.first_unchosen().0)).map_while(|i| self.get(Instance(i)));
-        known.take_while(|decree| fits(decree)).cloned().collect()
+    pub fn page(&self, from: Instance, until: Instance, bytes: usize) -> Block {
+        let mut page = BlockBuilder::default();
+        for (.., decrees) in self.prefix.spans(from..until) {
+            if from < self.trimmed || page.size() >= bytes.max(1) {
+                break;
+            }
+            page.append(&decrees.up_to(bytes.saturating_sub(page.size())));
+        }
+        page.finish()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::message::LeaderId;
+    use super::super::block::tests::decrees;
+    use super::super::message::{LeaderId, Vote};
     use super::super::quorum::Quorums;
     use super::super::rules::PAXOS;
     use super::*;
@@ -249,9 +267,37 @@ mod tests {
     }
 
     fn count(learner: &mut Learner, acceptor: u8, vote: Vote) {
+        count_run(learner, acceptor, &Run::of(vote));
+    }
+
+    fn count_run(learner: &mut Learner, acceptor: u8, run: &Run) {
         let members =
             Members::new(vec![Id::from(0)], (1..4).map(Id::from).collect(), Quorums::Majority);
-        learner.count(AcceptorId(acceptor), vote, 8, &members.unwrap(), &PAXOS);
+        learner.count(AcceptorId(acceptor), run, 8, &members.unwrap(), &PAXOS);
+    }
+
+    impl Learner {
+        pub(crate) fn learn_one(&mut self, instance: Instance, decree: Decree) {
+            self.learn(instance, &Block::from_iter([decree]));
+        }
+    }
+
+    proptest::proptest! {
+        #![proptest_config(proptest::test_runner::Config { failure_persistence: None, ..Default::default() })]
+
+        /// The checked systems have only short runs. This law carries their results over to long ones.
+        #[test]
+        fn a_run_counts_like_its_votes_one_by_one(
+            runs in proptest::collection::vec((0..3_u8, 1..3_u32, 0..12_u64, decrees()), 0..20),
+        ) {
+            let (mut at_once, mut one_by_one) = (Learner::default(), Learner::default());
+            for (acceptor, round, first, decrees) in runs {
+                let run = Run { decrees: Block::from_iter(decrees), ..Run::of(vote(first, round)) };
+                count_run(&mut at_once, acceptor, &run);
+                run.votes().for_each(|vote| count(&mut one_by_one, acceptor, vote));
+                assert_eq!((&at_once, at_once.invariants()), (&one_by_one, Ok(())));
+            }
+        }
     }
 
     #[test]
@@ -270,10 +316,10 @@ mod tests {
     #[test]
     fn what_is_chosen_beyond_a_gap_joins_the_prefix_when_the_gap_closes() {
         let mut learner = Learner::default();
-        learner.learn(Instance(2), Decree::Noop);
-        learner.learn(Instance(1), Decree::Noop);
+        learner.learn_one(Instance(2), Decree::Noop);
+        learner.learn_one(Instance(1), Decree::Noop);
         assert_eq!((learner.first_unchosen(), learner.end()), (Instance(0), Instance(3)));
-        learner.learn(Instance(0), Decree::Noop);
+        learner.learn_one(Instance(0), Decree::Noop);
         assert_eq!(learner.first_unchosen(), Instance(3));
         assert_eq!(learner.chosen().count(), 3);
     }
@@ -281,20 +327,20 @@ mod tests {
     #[test]
     fn a_broken_learner_is_found() {
         let mut learner = Learner::default();
-        learner.learn(Instance(0), Decree::Noop);
+        learner.learn_one(Instance(0), Decree::Noop);
         count(&mut learner, 0, vote(2, 1));
         assert_eq!(learner.invariants(), Ok(()));
         let mut adjacent = learner.clone();
-        adjacent.beyond.insert(Instance(1), Decree::Noop);
+        adjacent.beyond.insert(Instance(1), (), &Block::from_iter([Decree::Noop]));
         assert!(adjacent.invariants().unwrap_err().contains("not beyond"));
-        learner.beyond.insert(Instance(2), Decree::Noop);
+        learner.beyond.insert(Instance(2), (), &Block::from_iter([Decree::Noop]));
         assert!(learner.invariants().unwrap_err().contains("votes are counted"));
     }
 
     #[test]
     fn the_last_decrees_within_some_bytes_are_found() {
         let mut learner = Learner::default();
-        (0..9).for_each(|i| learner.learn(Instance(i), Decree::Noop));
+        (0..9).for_each(|i| learner.learn_one(Instance(i), Decree::Noop));
         learner.trim(Instance(2), 9);
         let size = Decree::Noop.size() as u64;
         assert_eq!(learner.bytes(), 7 * size);
@@ -315,7 +361,7 @@ mod tests {
     #[test]
     fn pages_hold_at_least_one_decree_and_no_more_than_fits() {
         let mut learner = Learner::default();
-        (0..5).for_each(|i| learner.learn(Instance(i), Decree::Noop));
+        (0..5).for_each(|i| learner.learn_one(Instance(i), Decree::Noop));
         let page = |from, until, bytes| learner.page(Instance(from), Instance(until), bytes).len();
         assert_eq!(page(0, 9, 1), 1);
         assert_eq!(page(1, 9, Decree::Noop.size() + 1), 2);

@@ -18,8 +18,8 @@ pub const REMEMBERED: usize = 640;
 pub const PAGE: usize = 16 * 1024;
 
 /// The maximum number of trimmed decrees or votes that are deleted in one step, so that no step
-/// takes long.
-pub const TRIMMED: usize = 8 * 1024;
+/// takes long. Members trim once for each heartbeat, and must keep up with the fastest primary.
+pub const TRIMMED: usize = 64 * 1024;
 
 /// A leader that lacks earlier decrees keeps at most this many bytes of later decrees, except the
 /// last one, which may exceed the limit. It requests the others again once it has the earlier ones.

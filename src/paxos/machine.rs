@@ -13,7 +13,7 @@ use thiserror::Error;
 
 use super::invariants::{Invariants, holds};
 use super::limits::MAX_REPLY;
-use super::message::{Command, Instance};
+use super::message::{CommandRef, Instance};
 
 /// A replicated state machine.
 ///
@@ -338,13 +338,13 @@ impl AnyStateMachine {
 
     /// Executes a command of the log: activates a version, or applies the command. After an error,
     /// the state is undefined, and the machine must not be used again.
-    pub(crate) fn execute(&mut self, command: &Command) -> Result<Answer, Panicked> {
-        let nothing = Answer::Reply([][..].into());
+    pub(crate) fn execute(&mut self, command: CommandRef<'_>) -> Result<Answer, Panicked> {
+        let nothing = || Answer::Reply([][..].into());
         // An outdated state machine applies nothing, and its leader stops before it sends anything.
-        if self.knows(self.1).is_err() {
-            return Ok(nothing);
+        if self.1 > 0 && self.knows(self.1).is_err() {
+            return Ok(nothing());
         }
-        let Some(version) = command.activates() else { return self.apply(&command.payload) };
+        let Some(version) = command.activates() else { return self.apply(command.payload) };
         if version > self.1 {
             self.1 = version;
             if self.knows(version).is_ok() {
@@ -352,7 +352,7 @@ impl AnyStateMachine {
                 catch_unwind(upgrade).map_err(|_| Panicked)?;
             }
         }
-        Ok(nothing)
+        Ok(nothing())
     }
 
     /// Applies a command. After an error, the state is undefined, and the machine must not be used
@@ -568,7 +568,7 @@ impl Checkpointed {
     pub(super) fn invariants<'a>(
         &self,
         before: &[Instance],
-        log: impl Fn(Instance) -> Option<&'a Command>,
+        log: impl Fn(Instance) -> Option<CommandRef<'a>>,
     ) -> Invariants {
         let mut machine = AnyStateMachine::clone(&self.checkpoint);
         let mut since =
@@ -589,9 +589,9 @@ impl Checkpointed {
     /// earlier, and `log` returns these commands.
     pub(super) fn apply<'a>(
         &mut self,
-        (instance, command): (Instance, &Command),
+        (instance, command): (Instance, CommandRef<'_>),
         before: &[Instance],
-        log: impl Fn(Instance) -> Option<&'a Command>,
+        log: impl Fn(Instance) -> Option<CommandRef<'a>>,
     ) -> Answer {
         if let Ok(answer) = self.machine.execute(command) {
             return answer;
@@ -608,12 +608,13 @@ impl Checkpointed {
 
     /// Applies these commands, none of which has panicked before, to a copy of the checkpoint. A
     /// command that panics during the rebuild is skipped.
-    fn rebuild(&mut self, commands: &[(Instance, &Command)]) -> AnyStateMachine {
+    fn rebuild(&mut self, commands: &[(Instance, CommandRef<'_>)]) -> AnyStateMachine {
         let mut left_out = BTreeSet::new();
         loop {
             let mut machine = AnyStateMachine::clone(&self.checkpoint);
             let mut kept = commands.iter().filter(|(instance, _)| !left_out.contains(instance));
-            let panics = |(_, command): &&(Instance, &Command)| machine.execute(command).is_err();
+            let panics =
+                |(_, command): &&(Instance, CommandRef<'_>)| machine.execute(*command).is_err();
             let Some((instance, _)) = kept.find(panics) else { return machine };
             left_out.insert(*instance);
             self.note(Panic { instance: *instance, again: true });
@@ -663,6 +664,7 @@ impl fmt::Debug for Checkpointed {
 
 #[cfg(test)]
 mod tests {
+    use super::super::message::Command;
     use super::super::message::{ClientId, RequestId};
     use super::*;
     use proptest::prelude::*;
@@ -765,7 +767,9 @@ mod tests {
         let mut machine = Checkpointed::new(AnyStateMachine::new(machine));
         let at: Vec<Instance> = (0..log.len() as u64).map(Instance).collect();
         let answers = log.iter().enumerate().map(|(n, command)| {
-            machine.apply((at[n], command), &at[..n], |i| log.get(i.0 as usize))
+            machine.apply((at[n], command.view()), &at[..n], |i| {
+                log.get(i.0 as usize).map(Command::view)
+            })
         });
         let answers = answers.collect();
         (machine, answers)

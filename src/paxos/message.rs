@@ -1,14 +1,17 @@
 //! Ballots, instances, commands, votes, and the messages that carry them.
 
-use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::block::{Block, BlockBuilder};
 use super::executor::Done;
+use super::limits::PAGE;
 use super::snapshot::Snapshot;
+use super::spans::places;
 
 /// The index of a leader among the cluster's leaders, counted from 0. Leaders are displayed as
 /// `L1`, `L2` and so on.
@@ -92,18 +95,6 @@ impl Instance {
         items: impl IntoIterator<Item = T>,
     ) -> impl Iterator<Item = (Instance, T)> {
         (0..).zip(items).map(move |(offset, item)| (self.plus(offset), item))
-    }
-
-    /// The first instance that is not a key of `map`, searching from this instance on.
-    pub(super) fn first_missing<V>(self, map: &BTreeMap<Instance, V>) -> Instance {
-        let mut next = self;
-        for (known, _) in map.range(self..) {
-            if *known != next {
-                break;
-            }
-            next = next.next();
-        }
-        next
     }
 }
 
@@ -197,12 +188,39 @@ impl Command {
         Command { id: RequestId { client, sequence: 0 }, acknowledged: 0, payload }
     }
 
+    #[inline]
+    pub(crate) fn view(&self) -> CommandRef<'_> {
+        CommandRef { id: self.id, acknowledged: self.acknowledged, payload: &self.payload }
+    }
+}
+
+/// A [`Command`] whose payload is borrowed, usually from a [`Block`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct CommandRef<'a> {
+    pub id: RequestId,
+    pub acknowledged: u64,
+    pub payload: &'a [u8],
+}
+
+impl CommandRef<'_> {
+    pub fn to_command(self) -> Command {
+        Command { id: self.id, acknowledged: self.acknowledged, payload: self.payload.into() }
+    }
+
     /// The version of the state machine that this command activates; `None` for all other commands.
+    #[inline]
     pub fn activates(&self) -> Option<u32> {
-        let version = || self.payload[..].try_into().map_or(0, u32::from_le_bytes);
+        let version = || self.payload.try_into().map_or(0, u32::from_le_bytes);
         (self.id.client.number == ACTIVATOR).then(version)
     }
 }
+
+/// A borrowed [`Decree`]; `None` is the no-op.
+pub type DecreeRef<'a> = Option<CommandRef<'a>>;
+
+/// The [size](Decree::size) of a decree without its payload. The places of snapshots and the digests
+/// of histories depend on it, so it never changes.
+pub(super) const DECREE: usize = 54;
 
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -238,21 +256,21 @@ impl Decree {
 
     /// An upper bound on the encoded size, in bytes.
     pub fn size(&self) -> usize {
-        /// The size of a tag, one integer of at most 17 bytes, three integers of at most 9 bytes,
-        /// and the payload's length.
-        const FIXED: usize = 1 + 17 + 4 * 9;
-        FIXED + self.command().map_or(0, |command| command.payload.len())
+        Decree::size_of(self.view())
     }
-}
 
-/// Returns a filter that always accepts the first decree, and accepts more decrees until they have
-/// `bytes` bytes together.
-pub(super) fn fitting(bytes: usize) -> impl FnMut(&Decree) -> bool {
-    let mut size = 0;
-    move |decree| {
-        let fits = size < bytes.max(1);
-        size += decree.size();
-        fits
+    #[inline]
+    pub(crate) fn size_of(decree: DecreeRef<'_>) -> usize {
+        DECREE + decree.map_or(0, |command| command.payload.len())
+    }
+
+    #[inline]
+    pub(crate) fn view(&self) -> DecreeRef<'_> {
+        self.command().map(Command::view)
+    }
+
+    pub(crate) fn copy_of(decree: DecreeRef<'_>) -> Self {
+        decree.map_or(Decree::Noop, |command| Decree::Command(command.to_command()))
     }
 }
 
@@ -291,41 +309,37 @@ pub struct Run {
     /// The instance of the first decree.
     pub first: Instance,
     /// The decrees, of which there is at least one.
-    pub decrees: Vec<Decree>,
+    pub decrees: Block,
 }
 
 impl Run {
     pub fn of(Vote { instance, ballot, decree }: Vote) -> Self {
-        Run { ballot, first: instance, decrees: vec![decree] }
+        Run { ballot, first: instance, decrees: Block::from_iter([decree]) }
     }
 
     pub fn end(&self) -> Instance {
         self.first.plus(self.decrees.len() as u64)
     }
 
-    /// Returns this run without the decrees below `from`, or `None` if no decrees are left.
-    pub(super) fn split_off(mut self, from: Instance) -> Option<Run> {
-        let below = from.0.saturating_sub(self.first.0);
-        if below > 0 {
-            let below = usize::try_from(below).unwrap_or(usize::MAX).min(self.decrees.len());
-            self.decrees.drain(..below);
-            self.first = from;
-        }
-        Some(self).filter(|run| !run.decrees.is_empty())
+    pub fn instances(&self) -> Range<Instance> {
+        self.first..self.end()
     }
 
-    fn proposals(&self) -> impl Iterator<Item = (Instance, &Decree)> {
-        self.first.number(&self.decrees)
+    /// The part of this run that is within these instances; `None` if there is no such part.
+    pub fn part(&self, within: Range<Instance>) -> Option<Run> {
+        let decrees = self.decrees.slice(places(self.first, &within));
+        let run = Run { ballot: self.ballot, first: self.first.max(within.start), decrees };
+        Some(run).filter(|run| !run.decrees.is_empty())
+    }
+
+    fn proposals(&self) -> impl Iterator<Item = (Instance, Decree)> {
+        self.first.number(self.decrees.decrees())
     }
 
     /// Returns one vote for each decree, in order.
     pub fn votes(&self) -> impl Iterator<Item = Vote> {
         let ballot = self.ballot;
-        self.proposals().map(move |(instance, decree)| Vote {
-            instance,
-            ballot,
-            decree: decree.clone(),
-        })
+        self.proposals().map(move |(instance, decree)| Vote { instance, ballot, decree })
     }
 
     /// Whether the run has decrees and all its instances are below `end`.
@@ -345,25 +359,32 @@ impl fmt::Display for Run {
     }
 }
 
-/// Joins proposals for consecutive instances into runs. Each run has at most `bytes` bytes, or has
-/// a single decree.
-pub(super) fn runs(
-    ballot: Ballot,
-    proposals: impl IntoIterator<Item = (Instance, Decree)>,
-    (bytes, continues): (usize, fn(&Run, Instance) -> bool),
+/// Joins decrees for consecutive instances under the same ballot into runs. Each run has at most
+/// `bytes` bytes, or has a single decree.
+pub(super) fn runs<'a>(
+    decrees: impl IntoIterator<Item = (Instance, Ballot, DecreeRef<'a>)>,
+    bytes: usize,
+    continues: fn(Instance, Instance) -> bool,
 ) -> Vec<Run> {
-    let (mut runs, mut size) = (Vec::<Run>::new(), 0);
-    for (instance, decree) in proposals {
-        size += decree.size();
-        match runs.last_mut().filter(|run| size <= bytes && continues(run, instance)) {
-            Some(run) => run.decrees.push(decree),
-            None => {
-                size = decree.size();
-                runs.push(Run::of(Vote { instance, ballot, decree }));
-            }
+    let (mut runs, mut block) = (Vec::new(), BlockBuilder::default());
+    let mut decrees = decrees.into_iter().peekable();
+    while let Some((first, ballot, decree)) = decrees.next() {
+        block.push(decree);
+        while let Some((.., decree)) = decrees.next_if(|(instance, under, decree)| {
+            let fits = block.size() + Decree::size_of(*decree) <= bytes;
+            fits && *under == ballot && continues(first.plus(block.len() as u64), *instance)
+        }) {
+            block.push(decree);
         }
+        runs.push(Run { ballot, first, decrees: block.finish() });
     }
     runs
+}
+
+/// Joins votes into runs of at most one page, in the same order.
+pub(super) fn runs_of<'a>(votes: impl IntoIterator<Item = &'a Vote>) -> Vec<Run> {
+    let votes = votes.into_iter().map(|vote| (vote.instance, vote.ballot, vote.decree.view()));
+    runs(votes, PAGE, |end, instance| end == instance)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -498,7 +519,7 @@ pub enum Message {
         /// The instance of the first decree.
         first: Instance,
         /// The decrees of consecutive instances.
-        decrees: Vec<Decree>,
+        decrees: Block,
         /// The instance after the last requested instance. If the page ends before this instance,
         /// the receiver asks for the remaining decrees.
         until: Instance,
@@ -672,8 +693,8 @@ mod tests {
             most in 1..5_usize,
         ) {
             let (size, ballot) = (Decree::Noop.size(), Ballot::default());
-            let proposals = instances.iter().map(|at| (Instance(*at), Decree::Noop));
-            let joined = runs(ballot, proposals, (most * size + size / 2, PAXOS.continues));
+            let proposals = instances.iter().map(|at| (Instance(*at), ballot, None));
+            let joined = runs(proposals, most * size + size / 2, PAXOS.continues);
             let said = joined.iter().flat_map(Run::votes).map(|vote| vote.instance.0);
             prop_assert_eq!(said.collect::<Vec<_>>(), instances.into_iter().collect::<Vec<_>>());
             prop_assert!(joined.iter().all(|run| run.decrees.len() <= most));
@@ -688,7 +709,7 @@ mod tests {
         let run = |first, decrees| Run {
             ballot: Ballot::default(),
             first: Instance(first),
-            decrees: vec![Decree::Noop; decrees],
+            decrees: Block::from_iter(vec![Decree::Noop; decrees]),
         };
         let within = [run(0, 1), run(0, 3), run(2, 1)];
         assert!(within.iter().all(|run| run.is_within(3)));

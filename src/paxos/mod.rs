@@ -13,7 +13,7 @@
 //! Complex" (2015). The last column of this table shows the names in the proof, which `proofs/spec/vocabulary.rs`
 //! defines. Safety does not depend on messages that have no name in the proof.
 //!
-//! An accept request and its acceptance each carry a [`Run`]: the decrees of consecutive instances.
+//! An accept request and its acceptance each carry a [`Run`]: the decrees of consecutive instances, in one [`Block`].
 //!
 //! | here | PMS | PMMC | proof |
 //! | --- | --- | --- | --- |
@@ -32,6 +32,7 @@
 //! | [`Stance::Primary`] | distinguished proposer | active leader | none |
 
 pub mod acceptor;
+mod block;
 pub mod client;
 pub mod election;
 pub mod executor;
@@ -47,9 +48,11 @@ pub mod quorum;
 mod rules;
 mod session;
 pub mod snapshot;
+mod spans;
 mod storage;
 
 pub use acceptor::{Acceptor, Audience};
+pub use block::Block;
 pub use client::{Client, Script};
 pub use executor::{Done, Executor, Retention};
 pub use invariants::{Checks, Invariants, holds};
@@ -57,8 +60,8 @@ pub use leader::{Leader, Stance, Start};
 pub use limits::Limits;
 pub use machine::{Answer, AnyStateMachine, Outdated, Panic, RestoreError, StateMachine};
 pub use message::{
-    Ballot, ClientId, Command, Decree, Instance, LeaderId, Message, Refusal, RequestId, Run,
-    StoreFull, Vote,
+    Ballot, ClientId, Command, CommandRef, Decree, DecreeRef, Instance, LeaderId, Message, Refusal,
+    RequestId, Run, StoreFull, Vote,
 };
 pub use node::{Node, Role, Setup, State, Timer, Timing};
 pub use quorum::{AcceptorId, AcceptorSet, MAX_ACCEPTORS, Members, MembersError, Quorums};

@@ -11,7 +11,7 @@ use super::acceptor::{self, Acceptor, Audience};
 use super::client::{self, Client};
 use super::election::Page;
 use super::leader::{self, Leader};
-use super::limits::Limits;
+use super::limits::{Limits, TRIMMED};
 use super::message::Message;
 use super::promise_pages::PageRequest;
 use super::quorum::{AcceptorId, Members};
@@ -182,7 +182,7 @@ fn leader_admits(leader: &Leader, src: Id, message: &Message) -> bool {
     let from_acceptor = || members.acceptor_at(src).is_some();
     match message {
         // Only the leader itself may activate a version of its state machine.
-        Message::Request(command) if command.activates().is_some() => {
+        Message::Request(command) if command.view().activates().is_some() => {
             members.leader_at(src) == Some(leader.me)
         }
         Message::Request(_) | Message::Open { .. } => true,
@@ -350,7 +350,7 @@ impl Acceptor {
                 self.on_heartbeat(state, src, (ballot, chosen), step);
             }
             Message::Accept(run) => self.on_accept(state, src, run, step),
-            Message::Trimmed { until } => state.trim(until, step),
+            Message::Trimmed { until } => state.trim(until, self.setup.trims, step),
             _ => {}
         }
     }
@@ -453,6 +453,8 @@ pub struct Setup {
     /// apply this limit, and only before they propose a command, so members may have different
     /// limits.
     pub store: u64,
+    /// The maximum number of trimmed decrees or votes that are deleted in one step.
+    pub trims: usize,
     pub audience: Audience,
     /// Whether a primary sends the chosen decrees to the other leaders, page by page. Progress does
     /// not depend on this setting, because the other leaders ask for missed decrees at each
@@ -477,9 +479,20 @@ pub struct Setup {
 impl Setup {
     /// The settings of a running cluster: all options are on.
     pub fn new(members: Members, limits: Limits) -> Self {
-        let (store, audience) = (u64::MAX, Audience::Proposer);
+        let (store, trims, audience) = (u64::MAX, TRIMMED, Audience::Proposer);
         let [tells, nacks, candidacies, upkeep, gathers] = [true; 5];
-        Setup { members, limits, store, audience, tells, nacks, candidacies, upkeep, gathers }
+        Setup {
+            members,
+            limits,
+            store,
+            trims,
+            audience,
+            tells,
+            nacks,
+            candidacies,
+            upkeep,
+            gathers,
+        }
     }
 }
 

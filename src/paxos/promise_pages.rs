@@ -207,7 +207,7 @@ mod tests {
                 prop_assert_eq!(promise.invariants(), Ok(()));
             }
             let mut learner = Learner::default();
-            chosen.iter().for_each(|i| learner.learn(Instance(*i), Decree::Noop));
+            chosen.iter().for_each(|i| learner.learn_one(Instance(*i), Decree::Noop));
             let expected = (from..=END).find(|i| !known.contains(i) && !chosen.contains(i));
             prop_assert_eq!(promise.missing(Instance(from), &learner), expected.map(Instance));
         }
@@ -291,7 +291,7 @@ mod tests {
     #[test]
     fn what_is_known_is_not_asked_for() {
         let mut learner = Learner::default();
-        (1..50).for_each(|i| learner.learn(Instance(i), Decree::Noop));
+        (1..50).for_each(|i| learner.learn_one(Instance(i), Decree::Noop));
         let mut promise = PromisePages::new(Instance(0));
         promise.receive(Instance(0), Some(Instance(10)));
         let asked = promise.next_request(Some(Instance(10)), &learner, 4);

@@ -9,13 +9,15 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
+use super::block::Block;
 use super::executor::{Executor, Retention, Sessions};
 use super::leader::Stance;
 use super::learner::Learner;
 use super::limits::Limits;
 use super::machine::Answer;
 use super::message::{
-    Ballot, ClientId, Command, Decree, Instance, LeaderId, Message, Refusal, RequestId, Run, Vote,
+    Ballot, ClientId, Command, CommandRef, Decree, DecreeRef, Instance, LeaderId, Message, Refusal,
+    RequestId, Run, Vote,
 };
 use super::promise_pages::PromisePages;
 use super::quorum::{AcceptorId, AcceptorSet, Members};
@@ -51,12 +53,12 @@ pub struct Rules {
     /// and all later instances, except those known to be chosen (PMS 2.2, phase 1b, and PMS 3, for
     /// all instances at once).
     pub is_whole: fn(pages: &PromisePages, first: Instance, learner: &Learner) -> bool,
-    /// Whether a proposal for `instance` can be added to `run`: only if `instance` is the next
+    /// Whether a proposal for `instance` can be added to a run: only if `instance` is `end`, the
     /// instance after the run. Instances are decided independently, so proposals for consecutive
     /// instances can share a message (PMS 3).
-    pub continues: fn(run: &Run, instance: Instance) -> bool,
+    pub continues: fn(end: Instance, instance: Instance) -> bool,
     /// The votes that an acceptor casts for a run: one vote for each decree (PMS 2.2, phase 2b).
-    pub votes: fn(run: &Run) -> Vec<Vote>,
+    pub votes: fn(run: &Run) -> Run,
     /// Adds an acceptor to the set of acceptors that have answered. A quorum is a set of acceptors,
     /// not a number of answers (PMS 2.2).
     pub count: fn(answered: &mut AcceptorSet, acceptor: AcceptorId),
@@ -68,7 +70,7 @@ pub struct Rules {
     pub is_chosen: fn(members: &Members, voters: AcceptorSet) -> bool,
     /// The decrees that a leader sends to members that have missed them. The leader sends only
     /// chosen decrees (PMS 2.3).
-    pub page: fn(learner: &Learner, from: Instance, until: Instance, bytes: usize) -> Vec<Decree>,
+    pub page: fn(learner: &Learner, from: Instance, until: Instance, bytes: usize) -> Block,
     /// The first instance that a promise covers. A promise does not cover trimmed instances. The
     /// acceptor may have voted in a trimmed instance before it deleted its votes, so it must not
     /// claim that it has no vote in this instance (PMS 2.2, phase 1b).
@@ -100,7 +102,7 @@ pub struct Rules {
     /// `pmax`).
     pub still_waiting: fn(waiting: &mut VecDeque<Command>, forced: &BTreeMap<Instance, Decree>),
     /// The command of a chosen decree; `None` for the no-op (PMS 3).
-    pub command_of: fn(decree: &Decree) -> Option<&Command>,
+    pub command_of: fn(decree: DecreeRef<'_>) -> Option<CommandRef<'_>>,
     /// Whether a chosen command must be applied. A command is applied only the first time that it
     /// is chosen (PMMC, the replica's `perform`).
     pub is_new: fn(history: &Executor, id: RequestId) -> bool,
@@ -155,8 +157,8 @@ pub const PAXOS: Rules = Rules {
     reported_ballot: |vote, _promised| vote.ballot,
     adopt: adopt_highest,
     is_whole: |pages, first, learner| pages.missing(first, learner).is_none(),
-    continues: |run, instance| run.end() == instance,
-    votes: |run| run.votes().collect(),
+    continues: |end, instance| end == instance,
+    votes: Run::clone,
     count: |answered, acceptor| answered.insert(acceptor),
     may_propose: |members, promised, _ballot| members.phase1(promised),
     is_chosen: Members::phase2,
@@ -170,7 +172,7 @@ pub const PAXOS: Rules = Rules {
     last_round,
     gaps: |first, end| first.0..end.0,
     still_waiting,
-    command_of: Decree::command,
+    command_of: |decree| decree,
     is_new: |history, id| !history.has(id),
     may_open: |client, instance, lease| {
         client.lease_start <= instance && instance < client.lease_start.plus(lease)

@@ -28,9 +28,9 @@ use super::executor::{Executor, Retention, Sessions};
 use super::invariants::{Invariants, holds};
 use super::leader::{Leader, Stance, State};
 use super::learner::Learner;
-use super::limits::{KEPT_BYTES, LOG_SLACK, TRIMMED};
+use super::limits::{KEPT_BYTES, LOG_SLACK};
 use super::machine::AnyStateMachine;
-use super::message::{Decree, Instance, LeaderId, Message};
+use super::message::{Decree, DecreeRef, Instance, LeaderId, Message};
 use super::node::{Step, Timer};
 use super::rules::PAXOS;
 use super::storage::{Record, Storage};
@@ -66,9 +66,9 @@ impl Snapshot {
         retention: Retention,
     ) -> Snapshot {
         let mut executor = Executor::after(self);
-        let log = |at: Instance| decrees.get(&at).and_then(Decree::command);
+        let log = |at: Instance| decrees.get(&at).and_then(Decree::view);
         for (instance, decree) in decrees {
-            if let Some(command) = decree.command() {
+            if let Some(command) = decree.view() {
                 executor.execute((*instance, command), log, retention, &PAXOS);
             }
         }
@@ -132,14 +132,15 @@ impl Snapshots {
 
     /// Counts an executed decree, and makes a snapshot if one is due. No snapshot is made while
     /// another snapshot is being written.
+    #[inline]
     pub(super) fn executed(
         &mut self,
-        (instance, decree): (Instance, &Decree),
+        (instance, decree): (Instance, DecreeRef<'_>),
         executor: &mut Executor,
         limit: u64,
         step: &mut Step,
     ) {
-        self.bytes += decree.size() as u64;
+        self.bytes += Decree::size_of(decree) as u64;
         if self.bytes < limit || self.bytes < executor.machine().size() {
             return;
         }
@@ -208,10 +209,10 @@ impl State {
         *known = until.max(*known);
     }
 
-    /// Deletes trimmed decrees, at most [`TRIMMED`] per call.
-    fn trim(&mut self) {
+    /// Deletes trimmed decrees, at most `most` per call.
+    fn trim(&mut self, most: usize) {
         let Snapshots { trimmed, before, .. } = self.snapshots;
-        self.learner.trim(trimmed.min(before), TRIMMED);
+        self.learner.trim(trimmed.min(before), most);
         self.executor.forget(self.learner.trimmed());
     }
 }
@@ -229,7 +230,7 @@ impl Leader {
             step.broadcast(self.others(), &trimmed);
             self.send_to_acceptors(&trimmed, step);
         }
-        state.trim();
+        state.trim(self.setup.trims);
     }
 
     /// Tells the primary the end of the last durable snapshot, unless everything below that end is
@@ -239,7 +240,7 @@ impl Leader {
         if until > state.snapshots.trimmed {
             step.send(primary, Message::Kept { until });
         }
-        state.trim();
+        state.trim(self.setup.trims);
     }
 
     /// Members may have deleted their votes and decrees below `until`. A candidate that does not

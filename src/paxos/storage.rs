@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::message::{Ballot, Instance, Vote};
+use super::message::{Ballot, Instance, Run, Vote};
 use super::snapshot::Snapshot;
 
 /// One record of a node's durable state.
@@ -23,6 +23,8 @@ pub enum Record {
     /// An acceptor has deleted its votes below this instance, and no longer reports anything about
     /// them.
     Trimmed(Instance),
+    /// An acceptor has voted for each decree of this run, which means the same as one `Voted` for each.
+    VotedRun(Run),
     /// A leader has made this snapshot, or has taken it over from another leader. Snapshots are not
     /// written to the journal, but to separate files.
     #[serde(skip)]
@@ -30,10 +32,21 @@ pub enum Record {
 }
 
 impl Record {
-    /// The vote, if this record is a vote.
-    pub fn as_vote(&self) -> Option<&Vote> {
+    /// The votes in this record.
+    pub fn votes(&self) -> impl Iterator<Item = Vote> {
+        let (vote, run) = match self {
+            Record::Voted(vote) => (Some(vote.clone()), None),
+            Record::VotedRun(run) => (None, Some(run)),
+            _ => (None, None),
+        };
+        vote.into_iter().chain(run.into_iter().flat_map(Run::votes))
+    }
+
+    /// The instance of the last vote in this record.
+    pub fn last_vote(&self) -> Option<Instance> {
         match self {
-            Record::Voted(vote) => Some(vote),
+            Record::Voted(vote) => Some(vote.instance),
+            Record::VotedRun(run) => run.end().0.checked_sub(1).map(Instance),
             _ => None,
         }
     }
@@ -46,6 +59,7 @@ impl fmt::Display for Record {
             Record::Promised(ballot) => write!(f, "promised {ballot}"),
             Record::Trimmed(until) => write!(f, "trimmed below {until}"),
             Record::Snapshot(snapshot) => snapshot.fmt(f),
+            Record::VotedRun(run) => write!(f, "voted under {run}"),
             Record::Voted(Vote { instance, ballot, decree }) => {
                 write!(f, "voted in {instance} under {ballot} for {decree}")
             }
@@ -66,7 +80,9 @@ impl Standing {
     pub fn add(&mut self, record: &Record) {
         match record {
             Record::Round(round) => self.round = self.round.max(Some(*round)),
-            Record::Promised(ballot) | Record::Voted(Vote { ballot, .. }) => {
+            Record::Promised(ballot)
+            | Record::Voted(Vote { ballot, .. })
+            | Record::VotedRun(Run { ballot, .. }) => {
                 self.promised = self.promised.max(Some(*ballot));
             }
             Record::Trimmed(until) => self.trimmed = self.trimmed.max(Some(*until)),
@@ -90,6 +106,20 @@ impl Standing {
 /// records of all its saves together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Storage(pub Vec<Record>);
+
+impl Storage {
+    /// The same records, with one [`Record::Voted`] for each vote.
+    pub fn vote_by_vote(&self) -> Storage {
+        let mut records = Vec::new();
+        for record in &self.0 {
+            match record {
+                Record::VotedRun(run) => records.extend(run.votes().map(Record::Voted)),
+                _ => records.push(record.clone()),
+            }
+        }
+        Storage(records)
+    }
+}
 
 /// Which records a node passes to its storage at each save.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::paxos::learner::Learner;
-use crate::paxos::{Decree, Instance, Invariants, holds};
+use crate::paxos::{ClientId, CommandRef, Decree, DecreeRef, Instance, Invariants, holds};
 
 /// The first 128 bits of the BLAKE3 hash of a history.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -68,15 +68,14 @@ struct Mark {
 }
 
 /// Writes the bytes that identify a decree.
-fn write(decree: &Decree, bytes: &mut Vec<u8>) {
-    let Some(command) = decree.command() else { return bytes.push(0) };
-    let id = command.id;
+fn write(decree: DecreeRef<'_>, bytes: &mut Vec<u8>) {
+    let Some(CommandRef { id, payload, .. }) = decree else { return bytes.push(0) };
+    let ClientId { lease_start, number } = id.client;
+    let words =
+        [number as u64, (number >> 64) as u64, lease_start.0, id.sequence, payload.len() as u64];
     bytes.push(1);
-    bytes.extend(id.client.number.to_le_bytes());
-    for word in [id.client.lease_start.0, id.sequence, command.payload.len() as u64] {
-        bytes.extend(word.to_le_bytes());
-    }
-    bytes.extend_from_slice(&command.payload);
+    bytes.extend_from_slice(words.map(u64::to_le_bytes).as_flattened());
+    bytes.extend_from_slice(payload);
 }
 
 impl Chain {
@@ -88,21 +87,26 @@ impl Chain {
         self.size >= BYTES || self.end.saturating_sub(self.last_mark().at) >= INSTANCES
     }
 
+    fn add(&mut self, decree: DecreeRef<'_>) {
+        self.size += Decree::size_of(decree);
+        write(decree, &mut self.since);
+        self.end += 1;
+        if self.is_mark_due() {
+            let digest = self.digest();
+            self.marks.push(Mark { at: self.end, digest: Some(digest) });
+            self.since.clear();
+            self.since.extend(digest.0);
+            self.size = 0;
+        }
+    }
+
     /// Adds the decrees of a history to the chain, up to an instance.
     pub fn follow(&mut self, history: &Learner, until: Instance) {
-        while self.end < until.0
-            && let Some(decree) = history.get(Instance(self.end))
-        {
-            self.size += decree.size();
-            write(decree, &mut self.since);
-            self.end += 1;
-            if self.is_mark_due() {
-                let digest = self.digest();
-                self.marks.push(Mark { at: self.end, digest: Some(digest) });
-                self.since.clear();
-                self.since.extend(digest.0);
-                self.size = 0;
+        for (first, decrees) in history.blocks(Instance(self.end)..until) {
+            if first.0 != self.end {
+                break;
             }
+            decrees.iter().for_each(|decree| self.add(decree));
         }
         // The marks in the trimmed part of the history are no longer needed, because nobody can ask for a digest there.
         if self.marks.first().is_some_and(|first| first.at < history.trimmed().0) {
@@ -160,7 +164,7 @@ mod tests {
     /// A learner that knows these decrees, starting at the first instance.
     fn knows(history: &[Decree]) -> Learner {
         let mut learner = Learner::default();
-        (0..).zip(history).for_each(|(at, decree)| learner.learn(Instance(at), decree.clone()));
+        (0..).zip(history).for_each(|(at, decree)| learner.learn_one(Instance(at), decree.clone()));
         learner
     }
 
@@ -211,7 +215,7 @@ mod tests {
         let mut later = chain.end();
         assert_eq!(later.marks.len(), 1);
         let mut trimmed = Learner::after(Instance(2222));
-        (2222..5000).for_each(|at| trimmed.learn(Instance(at), decree(at)));
+        (2222..5000).for_each(|at| trimmed.learn_one(Instance(at), decree(at)));
         follow(&mut later, &trimmed);
         follow(&mut chain, &whole);
         assert_eq!(later.invariants(Instance(5000)), Ok(()));

@@ -528,15 +528,19 @@ impl Names {
         self.ballot(ballot).map_or_else(|| ballot.to_string(), |ballot| ballot.to_string())
     }
 
-    pub fn record(&self, record: Record) -> NamedRecord {
+    /// A record for display, with one item for each of its votes.
+    pub fn records(&self, record: &Record) -> Vec<NamedRecord> {
+        let voted = |Vote { instance, ballot, decree }| NamedRecord::Voted {
+            instance,
+            ballot: self.ballot(ballot),
+            decree,
+        };
         match record {
-            Record::Round(round) => NamedRecord::Round(round),
-            Record::Promised(ballot) => NamedRecord::Promised(self.ballot(ballot)),
-            Record::Voted(Vote { instance, ballot, decree }) => {
-                NamedRecord::Voted { instance, ballot: self.ballot(ballot), decree }
-            }
-            Record::Trimmed(until) => NamedRecord::Trimmed(until),
-            Record::Snapshot(snapshot) => NamedRecord::Snapshot(snapshot.until),
+            Record::Round(round) => vec![NamedRecord::Round(*round)],
+            Record::Promised(ballot) => vec![NamedRecord::Promised(self.ballot(*ballot))],
+            Record::Voted(_) | Record::VotedRun(_) => record.votes().map(voted).collect(),
+            Record::Trimmed(until) => vec![NamedRecord::Trimmed(*until)],
+            Record::Snapshot(snapshot) => vec![NamedRecord::Snapshot(snapshot.until)],
         }
     }
 }
@@ -778,7 +782,7 @@ mod tests {
         assert_eq!(names.ballot_in_words(Ballot::NONE), "none");
         assert_eq!(names.party(Party::Acceptor(AcceptorId(0))), "store");
         assert_eq!(names.leader(LeaderId(2)), "L3", "the file has two leaders");
-        assert_eq!(names.record(Record::Promised(ballot)).to_string(), "promised 3.west");
+        assert_eq!(names.records(&Record::Promised(ballot))[0].to_string(), "promised 3.west");
         assert_eq!(Names::default().ballot_in_words(ballot), "3.L2");
     }
 }

@@ -171,7 +171,7 @@ fn after<'a>(
                     message.hash(&mut digest);
                 }
             }
-            Command::Save(storage) => storage.hash(&mut digest),
+            Command::Save(storage) => storage.vote_by_vote().hash(&mut digest),
             // The durations of timers are not part of the protocol.
             Command::SetTimer(..) | Command::CancelTimer(_) | Command::ChooseRandom(..) => {}
         }

@@ -223,7 +223,7 @@ impl RoleStatus {
                 let (learner, (stance, ballot)) = (leader.learner(), leader.stance_name());
                 let beyond = learner.beyond() as u64;
                 let first_unchosen = learner.first_unchosen();
-                let known_until = learner.last_chosen().map_or(first_unchosen, Instance::next);
+                let known_until = learner.known_until();
                 RoleStatus::Leader(LeaderStatus {
                     stance: stance.to_owned(),
                     primary: match leader.stance() {
@@ -256,7 +256,7 @@ impl Page {
         let first = from.max(leader.learner().trimmed());
         let decrees = leader.learner().page(first, first_unchosen, PAGE);
         let was_applied = |instance| applied.binary_search(&instance).is_ok();
-        let numbered = first.number(decrees);
+        let numbered = first.number(decrees.decrees());
         let entries = numbered.map(|(at, decree)| (decree, was_applied(at))).collect();
         Page { asked: from, first, entries, first_unchosen }
     }

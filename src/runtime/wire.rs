@@ -433,8 +433,13 @@ mod tests {
     }
 
     fn runs() -> impl Strategy<Value = Run> {
-        (ballots(), instances(), page(decrees(), Decree::size))
-            .prop_map(|(ballot, first, decrees)| Run { ballot, first, decrees })
+        (ballots(), instances(), page(decrees(), Decree::size)).prop_map(
+            |(ballot, first, decrees)| Run {
+                ballot,
+                first,
+                decrees: decrees.into_iter().collect(),
+            },
+        )
     }
 
     fn messages() -> impl Strategy<Value = Message> {
@@ -465,8 +470,9 @@ mod tests {
             (instances(), instances()).prop_map(|(from, until)| Message::CatchUp { from, until }),
             instances().prop_map(|until| Message::Kept { until }),
             instances().prop_map(|until| Message::Trimmed { until }),
-            (instances(), some_decrees, instances())
-                .prop_map(|(first, decrees, until)| { Message::Chosen { first, decrees, until } }),
+            (instances(), some_decrees, instances()).prop_map(|(first, decrees, until)| {
+                Message::Chosen { first, decrees: decrees.into_iter().collect(), until }
+            }),
             commands().prop_map(|c| Message::Redirect { id: c.id, primary: Some(LeaderId(1)) }),
             commands().prop_map(|c| Message::Refused { id: c.id, reason: Refusal::Overloaded }),
             any::<u128>().prop_map(|number| Message::Open { number }),
@@ -588,7 +594,11 @@ mod tests {
             end: None,
         };
         assert!(encode_one(HEADERS, &promise).unwrap().len() <= MAX_DATAGRAM);
-        let chosen = Message::Chosen { first: last, decrees: vec![decree; count], until: last };
+        let chosen = Message::Chosen {
+            first: last,
+            decrees: vec![decree; count].into_iter().collect(),
+            until: last,
+        };
         assert!(encode_one(HEADERS, &chosen).unwrap().len() <= MAX_DATAGRAM);
     }
 

@@ -145,7 +145,11 @@ fn forgeries() -> Vec<Message> {
         Message::Accepted(Run::of(Vote { ballot, instance, decree: decree.clone() })),
         Message::Nack { ballot, promised: ballot },
         Message::Heartbeat { ballot, chosen: Instance(u64::MAX) },
-        Message::Chosen { first: instance, decrees: vec![decree; 3], until: Instance(u64::MAX) },
+        Message::Chosen {
+            first: instance,
+            decrees: vec![decree; 3].into_iter().collect(),
+            until: Instance(u64::MAX),
+        },
         Message::CatchUp { from: instance, until: Instance(u64::MAX) },
         Message::Trimmed { until: Instance(u64::MAX) },
         Message::Kept { until: Instance(u64::MAX) },

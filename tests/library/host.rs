@@ -130,7 +130,11 @@ fn prepare(leader: u16) -> Message {
 }
 
 fn accept(leader: u16) -> Message {
-    Message::Accept(Run { ballot: ballot(leader), first: Instance(0), decrees: vec![Decree::Noop] })
+    Message::Accept(Run {
+        ballot: ballot(leader),
+        first: Instance(0),
+        decrees: vec![Decree::Noop].into_iter().collect(),
+    })
 }
 
 fn start<J: Journal>(
@@ -220,7 +224,11 @@ fn a_member_that_cannot_save_says_what_to_do_before_the_next_start() {
 #[test]
 fn the_largest_turn_is_in_the_journal_that_the_host_leaves() {
     let accept = |n, decree| {
-        Message::Accept(Run { ballot: ballot(0), first: Instance(n), decrees: vec![decree] })
+        Message::Accept(Run {
+            ballot: ballot(0),
+            first: Instance(n),
+            decrees: vec![decree].into_iter().collect(),
+        })
     };
     let large = |n: u64| {
         let id = RequestId { client: ClientId::original(1), sequence: n };
@@ -487,7 +495,11 @@ fn a_follower_knows_the_decrees_after_a_fetched_snapshot_at_once() {
 
     let header = me(leader(0)).header(leader(1), 0);
     let decrees = vec![Decree::Noop; 4];
-    let later = Message::Chosen { first: Instance(5), decrees, until: Instance(9) };
+    let later = Message::Chosen {
+        first: Instance(5),
+        decrees: decrees.into_iter().collect(),
+        until: Instance(9),
+    };
     host.turn(&mut vec![from(header, &[later])]).unwrap();
     let known = |host: &Host<Node, Log, MemoryJournal>| {
         host.state().as_leader().unwrap().learner().first_unchosen()
@@ -515,7 +527,11 @@ fn a_backup_leaves_the_log_as_it_is() {
     let ready = Ready { keeper, ..Ready::new(me(leader(1)), follower(Timing::NEVER), journal) };
     let mut host = Host::start(ready, sent.clone(), Arc::default(), environment).unwrap();
     let decrees = vec![Decree::Noop; 4];
-    let chosen = Message::Chosen { first: Instance(0), decrees, until: Instance(4) };
+    let chosen = Message::Chosen {
+        first: Instance(0),
+        decrees: decrees.into_iter().collect(),
+        until: Instance(4),
+    };
     host.turn(&mut vec![from(me(leader(0)).header(leader(1), 0), &[chosen])]).unwrap();
     let before = host.state().clone();
     let mut want = |below| {
@@ -645,7 +661,11 @@ fn known(age: u64) -> Option<Remembered> {
 
 fn accept_at(instance: u64) -> Message {
     let ballot = Ballot { round: 1, leader: LeaderId(1) };
-    Message::Accept(Run { ballot, first: Instance(instance), decrees: vec![Decree::Noop] })
+    Message::Accept(Run {
+        ballot,
+        first: Instance(instance),
+        decrees: vec![Decree::Noop].into_iter().collect(),
+    })
 }
 
 /// An acceptor whose journal has the id 3. The acceptor asks all other roles what they remember about this journal.
@@ -827,7 +847,11 @@ fn leaders_with_different_histories_report_different_digests() {
         let environment = environment(&VirtualClock::default(), 1);
         let mut host = Host::start(ready, sent.clone(), Arc::default(), environment).unwrap();
         let decrees = vec![Decree::Noop, last];
-        let chosen = Message::Chosen { first: Instance(0), decrees, until: Instance(2) };
+        let chosen = Message::Chosen {
+            first: Instance(0),
+            decrees: decrees.into_iter().collect(),
+            until: Instance(2),
+        };
         host.turn(&mut vec![from(me(leader(0)).header(leader(1), 0), &[chosen])]).unwrap();
         [1, 2].map(|until| {
             sent.take();

@@ -565,10 +565,10 @@ fn later_vote(instance: u64, bytes: usize) -> Record {
 
 /// Returns the information in these records that a member still needs: the latest round and promise, and the votes that
 /// are not trimmed.
-fn memory(records: &[Record]) -> (Standing, BTreeMap<Instance, &Vote>) {
+fn memory(records: &[Record]) -> (Standing, BTreeMap<Instance, Vote>) {
     let mut standing = Standing::default();
     records.iter().for_each(|record| standing.add(record));
-    let votes = records.iter().filter_map(Record::as_vote).map(|vote| (vote.instance, vote));
+    let votes = records.iter().flat_map(Record::votes).map(|vote| (vote.instance, vote));
     let is_needed = |(instance, _): &(Instance, _)| Some(*instance) >= standing.trimmed();
     (standing, votes.filter(is_needed).collect())
 }

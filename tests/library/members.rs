@@ -199,7 +199,7 @@ fn histories(mut cluster: Cluster) -> Vec<Vec<Vec<u8>>> {
         let leader = state.as_leader().unwrap();
         let payload = |instance| {
             let decree = leader.learner().get(instance).unwrap();
-            decree.command().unwrap().payload.to_vec()
+            decree.unwrap().payload.to_vec()
         };
         leader.executor().applied().iter().copied().map(payload).collect()
     };

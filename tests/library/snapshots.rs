@@ -50,7 +50,7 @@ fn machine() -> Machine {
 /// Creates a snapshot that covers this number of instances, and has values of this total size.
 pub(super) fn stored(until: u64, bytes: usize) -> Stored {
     let (mut history, mut chain) = (Learner::default(), Chain::default());
-    (0..until).for_each(|at| history.learn(Instance(at), Decree::Noop));
+    (0..until).for_each(|at| history.learn_one(Instance(at), Decree::Noop));
     chain.follow(&history, Instance(until));
     let mut machine = AnyStateMachine::new(KvStore::default());
     let mut left = bytes;

@@ -261,12 +261,12 @@ impl Applied {
         for (position, (instance, (decree, _))) in (0..).zip(applied) {
             let Some(command) = decree.command() else { continue };
             let before = machine.clone();
-            let answer = machine.execute(command).unwrap_or_else(|_| {
+            let answer = machine.execute(command.view()).unwrap_or_else(|_| {
                 machine = before;
                 Answer::Panicked
             });
             // No client requests a new version of the state machine.
-            if command.activates().is_some() {
+            if command.view().activates().is_some() {
                 continue;
             }
             match requests.take(command) {

@@ -213,7 +213,7 @@ impl World {
         });
         let before = self.executor.applied().len();
         let retention = (PAXOS.retention)(&LIMITS(), &super::super::leader::Stance::Follower(None));
-        self.executor.execute((instance, &command), |_| None, retention, &PAXOS);
+        self.executor.execute((instance, command.view()), |_| None, retention, &PAXOS);
         if self.executor.applied().len() > before && command.id.client != stranger {
             assert!(self.applied.insert(name(command.id)), "{command} is applied twice");
         }

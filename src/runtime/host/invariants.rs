@@ -32,6 +32,7 @@ impl Saved {
                 Record::Round(round) => self.round = self.round.max(*round),
                 Record::Promised(ballot) => self.promised = self.promised.max(*ballot),
                 Record::Voted(vote) => self.promised = self.promised.max(vote.ballot),
+                Record::VotedRun(run) => self.promised = self.promised.max(run.ballot),
                 Record::Trimmed(_) | Record::Snapshot(_) => {}
             }
         }
@@ -158,7 +159,7 @@ mod tests {
         assert_eq!(broken.invariants(), Err("it is broken"));
         let mut ahead = sound(leader);
         let mut history = Learner::default();
-        history.learn(Instance(0), Decree::Noop);
+        history.learn_one(Instance(0), Decree::Noop);
         ahead.chain.follow(&history, Instance(1));
         assert!(ahead.invariants().unwrap_err().contains("digests"));
     }

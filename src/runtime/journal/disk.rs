@@ -81,7 +81,7 @@ struct Open {
 }
 
 fn last_vote<'a>(records: impl IntoIterator<Item = &'a Record>) -> Option<Instance> {
-    records.into_iter().filter_map(|record| Some(record.as_vote()?.instance)).max()
+    records.into_iter().filter_map(Record::last_vote).max()
 }
 
 /// Turns a file full of zeros into a segment. The segment is durable when the call returns.

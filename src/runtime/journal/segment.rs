@@ -318,30 +318,28 @@ pub(super) fn encode_entry(
     payload: &[u8],
     out: &mut Vec<u8>,
 ) {
-    let mut groups = Vec::with_capacity(groups_size(payload.len()));
-    for part in payload.chunks(GROUP - 1) {
-        groups.extend_from_slice(part);
-        close_group(&mut groups);
+    let mut groups = vec![[0; GROUP]; groups_size(payload.len()) / GROUP];
+    let (whole, rest) = payload.as_chunks::<{ GROUP - 1 }>();
+    for (group, part) in groups.iter_mut().zip(whole) {
+        let [data @ .., mark] = group;
+        (*data, *mark) = (*part, MARK);
     }
-    if !groups.len().is_multiple_of(ALIGN) {
-        close_group(&mut groups);
+    let mut rest = rest.iter().copied();
+    for [data @ .., mark] in groups.iter_mut().skip(whole.len()) {
+        data.fill_with(|| rest.next().unwrap_or(0));
+        *mark = MARK;
     }
+    let groups = groups.as_flattened();
     let mut header = Vec::with_capacity(ENTRY_HEADER);
     header.extend_from_slice(ENTRY_MAGIC);
     header.extend_from_slice(&(payload.len() as u32).to_le_bytes());
     header.extend_from_slice(&sequence.to_le_bytes());
     header.extend_from_slice(&batch.to_le_bytes());
-    header.extend_from_slice(&crc(&[&groups]).to_le_bytes());
+    header.extend_from_slice(&crc(&[groups]).to_le_bytes());
     let checksum = crc(&[owner, &header]);
     header.extend_from_slice(&checksum.to_le_bytes());
     out.extend_from_slice(&header);
-    out.extend_from_slice(&groups);
-}
-
-/// Fills the last group with zeros, and adds the mark.
-fn close_group(groups: &mut Vec<u8>) {
-    groups.resize((groups.len() / GROUP + 1) * GROUP - 1, 0);
-    groups.push(MARK);
+    out.extend_from_slice(groups);
 }
 
 /// The size of an entry whose payload has this length, in bytes.

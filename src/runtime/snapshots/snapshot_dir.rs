@@ -208,7 +208,7 @@ impl SnapshotDir {
     pub fn begin_with(&self, file: &SnapshotFile) -> Result<Stored, SnapshotError> {
         let machine = Arc::new(file.machine(&self.machine)?);
         let (mut history, mut chain) = (Learner::default(), Chain::default());
-        history.learn(Instance(0), Decree::Noop);
+        history.learn(Instance(0), &[Decree::Noop].into_iter().collect());
         chain.follow(&history, BEGINNING);
         let (until, sessions) = (BEGINNING, Sessions::default());
         let snapshot = Arc::new(Snapshot { until, applied: 0, sessions, machine });

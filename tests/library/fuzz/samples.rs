@@ -166,7 +166,11 @@ fn message(random: &mut Rng) -> Message {
                 end: maybe(random, instance),
             }
         }
-        6 => Message::Accept(Run { ballot: one, first: from, decrees: list(random, 40, decree) }),
+        6 => Message::Accept(Run {
+            ballot: one,
+            first: from,
+            decrees: list(random, 40, decree).into_iter().collect(),
+        }),
         7 => Message::Accepted(Run::of(vote(random))),
         8 => Message::Nack { ballot: one, promised: two },
         9 => Message::Heartbeat { ballot: one, chosen: from },
@@ -181,7 +185,7 @@ fn message(random: &mut Rng) -> Message {
         15 => Message::Handover { ballot: one },
         16 => Message::Kept { until },
         17 => Message::Trimmed { until },
-        _ => Message::Chosen { first: from, decrees: decrees(random), until },
+        _ => Message::Chosen { first: from, decrees: decrees(random).into_iter().collect(), until },
     }
 }
 

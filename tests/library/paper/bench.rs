@@ -118,7 +118,7 @@ impl Bench {
                 Effect::Save(storage) => {
                     saves += 1;
                     assert!(saves == 1 && sent.is_empty() && timers == 0, "saved late");
-                    self.saved.push(storage);
+                    self.saved.push(storage.vote_by_vote());
                 }
                 Effect::Send(to, message) => {
                     assert!(timers == 0, "sent after a timer was changed");
@@ -305,5 +305,5 @@ pub(crate) fn catch_up(from: u64, until: u64) -> Message {
 
 pub(crate) fn chosen(first: u64, decrees: &[Decree], until: u64) -> Message {
     let (first, until) = (Instance(first), Instance(until));
-    Message::Chosen { first, decrees: decrees.to_vec(), until }
+    Message::Chosen { first, decrees: decrees.iter().cloned().collect(), until }
 }

@@ -40,8 +40,13 @@ fn votes() -> impl Strategy<Value = Vote> {
 
 /// Generates runs, which have the decrees of one to three consecutive instances.
 fn runs() -> impl Strategy<Value = Run> {
-    (ballots(), 0u64..6, prop::collection::vec(decrees(), 1..4))
-        .prop_map(|(ballot, first, decrees)| Run { ballot, first: Instance(first), decrees })
+    (ballots(), 0u64..6, prop::collection::vec(decrees(), 1..4)).prop_map(
+        |(ballot, first, decrees)| Run {
+            ballot,
+            first: Instance(first),
+            decrees: decrees.into_iter().collect(),
+        },
+    )
 }
 
 /// Generates messages from leaders to an acceptor. Each leader uses only its own ballots.

@@ -49,10 +49,10 @@ fn a_decree_is_chosen_by_a_quorum_under_one_ballot() {
     let told = [(0, ballot(2, 1)), (0, ballot(2, 1)), (1, ballot(2, 0)), (1, ballot(2, 2))];
     for (n, b) in told {
         bench.hear(acceptor(n), vote(b));
-        assert_eq!(*bench.as_leader().learner().prefix(), []);
+        assert_eq!(Vec::from_iter(bench.as_leader().learner().prefix()), []);
     }
     bench.hear(acceptor(1), vote(ballot(2, 1)));
-    assert_eq!(*bench.as_leader().learner().prefix(), [decree(0)]);
+    assert_eq!(Vec::from_iter(bench.as_leader().learner().prefix()), [decree(0)]);
     assert!(bench.as_leader().learner().voters(Instance(0), ballot(2, 1)).is_empty(), "counted");
     let before = bench.state.clone();
     bench.hear(acceptor(2), vote(ballot(2, 1)));
@@ -93,7 +93,7 @@ fn a_client_is_answered_once_its_command_is_chosen_and_applied() {
     assert_eq!(bench.as_leader().commands().count(), 0);
     let sent = bench.hear_votes(2, &vote(MINE, 0, decree(0)));
     assert_eq!(sent, [(client(0), reply(0, 0, 0)), (client(1), reply(1, 1, 1))]);
-    assert!(bench.as_leader().commands().eq(&[command(0), command(1)]));
+    assert!(bench.as_leader().commands().eq([command(0).view(), command(1).view()]));
 }
 
 /// PMMC 3: a client repeats a request until it gets a response. PMMC 2.1: `perform` recognises a repeated command.
@@ -119,7 +119,7 @@ fn a_command_that_is_chosen_twice_is_applied_once_and_a_no_op_never() {
     for (decree, i) in history.iter().zip(0..) {
         bench.hear_votes(2, &vote(MINE, i, decree.clone()));
     }
-    assert_eq!(*bench.as_leader().learner().prefix(), history);
+    assert_eq!(Vec::from_iter(bench.as_leader().learner().prefix()), history);
     assert_eq!(bench.as_leader().executor().applied(), [Instance(1), Instance(4)]);
     for (n, instance) in [(0, 1), (1, 4)] {
         assert_eq!(bench.hear(client(0), request(n)), [(client(0), reply(n, instance, n))]);
@@ -249,7 +249,7 @@ fn the_log_does_not_outgrow_the_memory_while_a_snapshot_is_written() {
     let until = Instance(count + 1);
     bench.hear(leader(1), Message::Kept { until });
     bench.fire(Timer::Heartbeat);
-    let kept = bench.as_leader().learner().prefix().len() as u64;
+    let kept = bench.as_leader().learner().prefix().count() as u64;
     assert!((2..=limits::KEPT_BYTES / limits::MAX_COMMAND as u64 + 1).contains(&kept), "{kept}");
 }
 
@@ -525,9 +525,9 @@ fn votes_in_runs_that_overlap_are_counted_for_each_instance() {
     let mut bench = Bench::follower(1, Limits::default());
     bench.hear(acceptor(0), Message::Accepted(run(0, &[0, 1])));
     bench.hear(acceptor(1), Message::Accepted(run(1, &[1, 2])));
-    assert_eq!(*bench.as_leader().learner().prefix(), []);
+    assert_eq!(Vec::from_iter(bench.as_leader().learner().prefix()), []);
     bench.hear(acceptor(2), Message::Accepted(run(0, &[0])));
-    assert_eq!(*bench.as_leader().learner().prefix(), [decree(0), decree(1)]);
+    assert_eq!(Vec::from_iter(bench.as_leader().learner().prefix()), [decree(0), decree(1)]);
 }
 
 fn decrees(range: std::ops::Range<u64>) -> Vec<Decree> {
@@ -551,7 +551,7 @@ fn every_leader_learns_from_votes() {
     assert_eq!(bench.as_leader().learner().chosen().count(), 1);
     assert_eq!(bench.as_leader().commands().count(), 0, "instance 0 comes first");
     assert_eq!(bench.hear_votes(2, &vote(ballot(1, 0), 0, decree(0))), []);
-    assert!(bench.as_leader().commands().eq(&[command(0), command(1)]));
+    assert!(bench.as_leader().commands().eq([command(0).view(), command(1).view()]));
 }
 
 /// PMS 2.1: "Only a single value is chosen".

@@ -1,0 +1,230 @@
+//! A map from instances to decrees, which stores whole [blocks](super::block).
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::ops::Range;
+
+use super::block::Block;
+use super::message::{Decree, DecreeRef, Instance};
+
+/// All instances.
+pub const ALL: Range<Instance> = Instance(0)..Instance(u64::MAX);
+
+/// A decree and a tag, such as a ballot, for some instances. A span is a block with the instance of
+/// its first decree, and one tag for all its decrees.
+///
+/// Two maps are equal if they have the same entries, however these are divided into spans. The model
+/// checker relies on this equality, so what an actor does must not depend on the division.
+#[derive(Clone, Default)]
+pub struct Spans<T = ()> {
+    /// Invariant: no block is empty, and no two spans overlap.
+    by_first: BTreeMap<Instance, (T, Block)>,
+    len: usize,
+    size: usize,
+}
+
+/// The instances of a block that begins at `first`.
+pub fn span(first: Instance, block: &Block) -> Range<Instance> {
+    first..first.plus(block.len() as u64)
+}
+
+/// The places of these instances in a block that begins at `first`.
+pub fn places(first: Instance, instances: &Range<Instance>) -> Range<usize> {
+    let place = |at: Instance| at.0.saturating_sub(first.0).try_into().unwrap_or(usize::MAX);
+    place(instances.start)..place(instances.end)
+}
+
+impl<T: Copy> Spans<T> {
+    /// The number of instances with a decree.
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// The sum of the [sizes](Decree::size) of all decrees.
+    pub fn size(&self) -> usize {
+        self.size
+    }
+
+    pub fn first(&self) -> Option<Instance> {
+        self.by_first.first_key_value().map(|(first, _)| *first)
+    }
+
+    /// The instance after the last decree.
+    pub fn end(&self) -> Option<Instance> {
+        self.by_first.last_key_value().map(|(first, (_, block))| span(*first, block).end)
+    }
+
+    /// The spans that contain any of these instances, in order.
+    fn touching(
+        &self,
+        Range { start, end }: Range<Instance>,
+    ) -> impl DoubleEndedIterator<Item = (&Instance, &(T, Block))> {
+        if start >= end || Some(start) >= self.end() {
+            return Default::default();
+        }
+        let before = self.by_first.range(..=start).next_back();
+        let around = before.filter(|(first, (_, block))| span(**first, block).end > start);
+        self.by_first.range(around.map_or(start, |(first, _)| *first)..end)
+    }
+
+    /// The parts of all spans that are within these instances, in order.
+    pub fn spans(
+        &self,
+        within: Range<Instance>,
+    ) -> impl DoubleEndedIterator<Item = (Instance, T, Block)> {
+        self.touching(within.clone()).map(move |(first, (tag, block))| {
+            (within.start.max(*first), *tag, block.slice(places(*first, &within)))
+        })
+    }
+
+    /// The entries within these instances, in order.
+    pub fn entries(
+        &self,
+        within: Range<Instance>,
+    ) -> impl Iterator<Item = (Instance, T, DecreeRef<'_>)> {
+        self.touching(within.clone()).flat_map(move |(first, (tag, block))| {
+            let decrees = within.start.max(*first).number(block.range(places(*first, &within)));
+            decrees.map(|(instance, decree)| (instance, *tag, decree))
+        })
+    }
+
+    pub fn get(&self, instance: Instance) -> Option<(T, DecreeRef<'_>)> {
+        let (first, (tag, block)) = self.by_first.range(..=instance).next_back()?;
+        Some((*tag, block.range(places(*first, &(instance..instance.next()))).next()?))
+    }
+
+    /// The longest ranges without decrees within these instances, in order.
+    pub fn gaps(&self, within: Range<Instance>) -> impl Iterator<Item = Range<Instance>> {
+        let Range { start: mut from, end } = within;
+        let taken = self.touching(within).map(|(first, (_, block))| span(*first, block));
+        let between = taken
+            .chain([end..end])
+            .map(move |taken| std::mem::replace(&mut from, taken.end)..taken.start);
+        between.filter(|gap| !gap.is_empty())
+    }
+
+    /// The first instance without a decree, searching from this instance on.
+    pub fn first_missing(&self, from: Instance) -> Instance {
+        self.gaps(from..ALL.end).next().map_or(ALL.end, |gap| gap.start)
+    }
+
+    /// The instance of the entry that has `count` entries before it.
+    pub fn nth(&self, mut count: usize) -> Option<Instance> {
+        for (first, (_, block)) in &self.by_first {
+            match count.checked_sub(block.len()) {
+                Some(left) => count = left,
+                None => return Some(first.plus(count as u64)),
+            }
+        }
+        None
+    }
+
+    /// Adds a span, which replaces the entries of its instances.
+    pub fn insert(&mut self, first: Instance, tag: T, block: &Block) {
+        self.remove(span(first, block));
+        self.add(first, tag, block.slice(places(first, &ALL)));
+    }
+
+    fn add(&mut self, first: Instance, tag: T, block: Block) {
+        if !block.is_empty() {
+            self.len += block.len();
+            self.size += block.size();
+            self.by_first.insert(first, (tag, block));
+        }
+    }
+
+    pub fn remove(&mut self, instances: Range<Instance>) {
+        loop {
+            let first = self.touching(instances.clone()).next().map(|(first, _)| *first);
+            let Some((first, (tag, block))) = first.and_then(|it| self.by_first.remove_entry(&it))
+            else {
+                return;
+            };
+            self.len -= block.len();
+            self.size -= block.size();
+            let removed = places(first, &instances);
+            self.add(first, tag, block.slice(0..removed.start));
+            self.add(instances.end, tag, block.slice(removed.end..usize::MAX));
+        }
+    }
+
+    pub fn tags_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        self.by_first.values_mut().map(|(tag, _)| tag)
+    }
+}
+
+impl<T: Copy + PartialEq> PartialEq for Spans<T> {
+    fn eq(&self, other: &Self) -> bool {
+        self.by_first == other.by_first
+            || self.len == other.len && self.entries(ALL).eq(other.entries(ALL))
+    }
+}
+
+impl<T: Copy + Eq> Eq for Spans<T> {}
+
+impl<T: Copy + Hash> Hash for Spans<T> {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.len.hash(hasher);
+        for (first, (tag, block)) in &self.by_first {
+            first.number(block.iter()).for_each(|entry| (entry, tag).hash(hasher));
+        }
+    }
+}
+
+impl<T: Copy + fmt::Debug> fmt::Debug for Spans<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let entries =
+            self.entries(ALL).map(|(at, tag, decree)| (at, (tag, Decree::copy_of(decree))));
+        f.debug_map().entries(entries).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::hash::BuildHasher;
+
+    use proptest::prelude::*;
+    use rustc_hash::FxBuildHasher;
+
+    use super::super::block::tests::decrees;
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
+
+        /// The second range of instances reaches the last possible one, which never has a decree.
+        #[test]
+        fn spans_are_a_map_of_single_decrees(
+            base in prop_oneof![Just(Instance(0)), Just(Instance(u64::MAX - 24))],
+            steps in prop::collection::vec((0..24_u64, 0..4_u8, decrees()), 0..12),
+            (from, until) in (0..24_u64, 0..32_u64),
+        ) {
+            let (mut spans, mut map) = (Spans::default(), BTreeMap::new());
+            for (first, tag, decrees) in steps {
+                let (first, block) = (base.plus(first), Block::from_iter(decrees.clone()));
+                if tag == 0 {
+                    spans.remove(span(first, &block));
+                    map.retain(|at, _| !span(first, &block).contains(at));
+                } else {
+                    spans.insert(first, tag, &block);
+                    map.extend(first.number(decrees).map(|(at, decree)| (at, (tag, decree))));
+                    map.remove(&ALL.end);
+                }
+            }
+            let within = base.plus(from)..base.plus(until);
+            let entries = map.iter().map(|(at, (tag, decree))| (*at, *tag, decree.view()));
+            prop_assert!(spans.entries(within.clone()).eq(entries.filter(|it| within.contains(&it.0))));
+            prop_assert_eq!(spans.get(within.start), map.get(&within.start).map(|it| (it.0, it.1.view())));
+            prop_assert_eq!(spans.nth(from as usize), map.keys().nth(from as usize).copied());
+            let missing = (within.start.0..within.end.0).filter(|at| !map.contains_key(&Instance(*at)));
+            prop_assert!(spans.gaps(within).flat_map(|gap| gap.start.0..gap.end.0).eq(missing));
+
+            let mut singly = Spans::default();
+            map.into_iter().for_each(|(at, (tag, it))| singly.insert(at, tag, &Block::from_iter([it])));
+            let summary = |it: &Spans<u8>| (it.len(), it.size(), it.first(), it.end(), FxBuildHasher.hash_one(it));
+            prop_assert_eq!(summary(&spans), summary(&singly));
+            prop_assert_eq!(spans, singly);
+        }
+    }
+}
