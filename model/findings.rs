@@ -150,7 +150,7 @@ pub(super) fn chosen_but_not_applied(_: &Members, facts: &Facts) -> Judged<Strin
         let in_prefix = (0..instance.0).all(|i| learned.contains_key(&(*leader, Instance(i))));
         let in_time = !facts.contains(&Fact::Late(*leader, *instance))
             && !facts.contains(&Fact::Waived(*leader, *instance));
-        let id = decree.command()?.id;
+        let id = decree.view().filter(|command| command.time().is_none())?.id;
         (in_prefix && in_time).then_some((*leader, instance, id))
     });
     let each = due.map(|(leader, instance, id)| {

@@ -322,7 +322,16 @@ pub static SHORTCUTS: [Mutant; 7] = [
     },
 ];
 
-pub static CLIENTS: [Mutant; 14] = [
+pub static CLIENTS: [Mutant; 15] = [
+    Mutant {
+        name: "evicted-sessions-open-again",
+        fault: "a session that goes early, to save memory, may be opened again until its time has passed",
+        rules: Rules { release: |_, _| {}, ..PAXOS },
+        system: "ticks",
+        property: "nothing is applied twice",
+        strays: Strays::No,
+        ..SOUND
+    },
     Mutant {
         name: "expired-sessions-open-again",
         fault: "a client whose session has expired may open another under the same name",

@@ -25,6 +25,8 @@ pub struct LeaderBounds {
     pub asks: &'static [u8],
     /// The number of commands that the leader itself submits.
     pub commands: u64,
+    /// The times of the ticks that the leader submits after its own commands.
+    pub ticks: &'static [u64],
     /// Those timers of the leader that may fire, at any time and any number of times.
     pub timers: &'static [Timer],
     /// True if the leader sends proposals for consecutive instances in one message. If the leader sends each proposal
@@ -244,7 +246,7 @@ impl Bounds {
                 me: LeaderId(i),
                 start: bounds.start,
                 asks: bounds.asks.iter().map(|a| AcceptorId(a - 1)).collect(),
-                backlog: own_commands(i, bounds.commands),
+                backlog: own_commands(i, bounds),
                 machine: machine.clone(),
                 setup: Arc::new(Setup { limits, ..Setup::clone(&setup) }),
             };
@@ -289,13 +291,14 @@ impl Bounds {
 
 /// The commands that a leader itself submits. The client numbers of these commands start at 100, above the numbers of
 /// all clients in the system.
-fn own_commands(leader: u16, count: u64) -> Vec<Command> {
+fn own_commands(leader: u16, bounds: &LeaderBounds) -> Vec<Command> {
     let command = |sequence: u64| Command {
         id: RequestId { client: ClientId::original(100 + u128::from(leader)), sequence },
         acknowledged: 0,
         payload: sequence.to_string().into_bytes().into(),
     };
-    (0..count).map(command).collect()
+    let ticks = bounds.ticks.iter().map(|time| Command::tick(*time, Instance(*time)));
+    (0..bounds.commands).map(command).chain(ticks).collect()
 }
 
 fn timing(timers: &[Timer]) -> Timing {

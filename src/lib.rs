@@ -61,6 +61,7 @@ mod paxos;
 #[cfg(feature = "check")]
 #[path = "../proofs/mod.rs"]
 mod proof;
+mod queue_map;
 #[cfg(not(target_family = "wasm"))]
 mod runtime;
 #[cfg(all(feature = "check", feature = "lab"))]

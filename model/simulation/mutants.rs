@@ -16,6 +16,10 @@ pub enum ShellFault {
     Unnoticed(Mistake),
     /// The start of a member does not make its journals older.
     StartUnmarked,
+    /// Votes without decrees count for the leader's present proposals, whatever their ballot.
+    VotesOfAnyBallot,
+    /// Votes without decrees also count for all earlier proposals.
+    VotesForUnseen,
     /// The lock of a data directory does not prevent a second process from starting.
     StartedTwice,
     /// Clients derive their ids from a clock, so two clients may get the same id.
@@ -126,6 +130,16 @@ pub static SHELL_MUTANTS: &[ShellMutant] = &[
         "start-unmarked",
         "a start does not make a journal older, so a copy from before it passes for the journal",
         ShellFault::StartUnmarked,
+    ),
+    mutant(
+        "votes-of-any-ballot",
+        "a vote under an earlier ballot counts for what is proposed there now",
+        ShellFault::VotesOfAnyBallot,
+    ),
+    mutant(
+        "votes-for-unseen",
+        "a vote also counts for earlier blocks, which the acceptor has never seen",
+        ShellFault::VotesForUnseen,
     ),
     mutant("started-twice", "two processes use one data directory", ShellFault::StartedTwice),
     mutant("weak-names", "two clients draw one name", ShellFault::WeakNames),

@@ -15,14 +15,13 @@ use super::mutants::ShellFault;
 use super::scenario::{self, LATEST, Time, magnitude};
 use crate::cluster::config::ClusterConfig;
 use crate::cluster::net::Link;
-use crate::paxos::Message;
 use crate::paxos::limits::MAX_DATAGRAM;
 use crate::runtime::identity::Party;
 use crate::runtime::parts::{self, Assembly};
 use crate::runtime::pump::{Datagram, Received};
 use crate::runtime::snapshots::Transfer;
 use crate::runtime::udp::{self, Transport};
-use crate::runtime::wire::{Kind, open};
+use crate::runtime::wire::{Framed, Kind, open};
 
 /// The number of a party in a run. A party is either a role of a member, or a client. The members' roles get the first
 /// numbers, in the order of [`ClusterConfig::parties`], and the clients get the numbers after them.
@@ -246,7 +245,7 @@ fn without_sync(frame: &[u8]) -> Vec<u8> {
     frame
 }
 
-pub(super) fn messages_in(sent: &[Sent]) -> Vec<Message> {
+pub(super) fn messages_in<M: Framed>(sent: &[Sent]) -> Vec<M> {
     let (mut assembly, mut messages) = (Assembly::default(), Vec::new());
     for Sent { bytes, to, .. } in sent {
         let Ok(opened) = open(bytes) else { continue };

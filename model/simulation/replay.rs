@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher, Hash};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustc_hash::{FxBuildHasher, FxHashSet};
@@ -19,7 +20,8 @@ use super::watched::{ActiveRules, Step, StepLog, Watched, votes_in};
 use crate::cluster::config::ClusterConfig;
 use crate::model::explorer::story::Story;
 use crate::paxos::{
-    Ballot, Instance, MembersError, Message, Node, Record, Saving, Standing, State, Storage, Vote,
+    Acceptor, Ballot, Instance, Leader, MembersError, Message, Node, Record, Role, Saving, Setup,
+    Standing, State, Storage, Vote,
 };
 use crate::runtime::host::HostedActor;
 use crate::runtime::identity::{ClusterIdentity, Party};
@@ -412,6 +414,10 @@ impl Replay {
             (Input::TimedOut(timer), Some(state)) => {
                 actor.on_timeout(actor.id, state, &timer, &mut out);
             }
+            (Input::Blocks, _) => {
+                playing.actor.node = self.nodes.get(&party).cloned().unwrap_or(actor.node);
+                return Ok(None);
+            }
             (Input::Full, state) => {
                 (*state, playing.before) = (None, None);
                 return Ok(None);
@@ -423,7 +429,7 @@ impl Replay {
     }
 
     fn begin_life(&mut self, party: Party) {
-        let Some(node) = self.nodes.get(&party).cloned() else { return };
+        let Some(node) = self.nodes.get(&party).map(before_blocks) else { return };
         let (id, record) =
             (party.id().unwrap_or_default(), StepLog::new(self.tracer.level(), None));
         let actor = Watched { id, node, fault: None, record };
@@ -463,6 +469,15 @@ impl Replay {
         }
         Ok(())
     }
+}
+
+/// The same node, with the limits of the versions whose recordings have no [`Input::Blocks`].
+fn before_blocks(node: &Node<ActiveRules>) -> Node<ActiveRules> {
+    let mut role = node.role().clone();
+    if let Role::Leader(Leader { setup, .. }) | Role::Acceptor(Acceptor { setup, .. }) = &mut role {
+        *setup = Arc::new(Setup { block: 0, trims: 8 * 1024, ..Setup::clone(setup) });
+    }
+    Node::with_rulebook(role, Saving::Changes, node.timing().clone(), ActiveRules::default())
 }
 
 /// The recordings that one role has made.

@@ -6,13 +6,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use stateright::actor::{Actor, Command as Effect, Id, Out};
 
 use super::mutants::ShellFault;
+use super::network::{Sent, messages_in};
 use super::trace::{Cause, TraceLevel, TracedStep};
 use crate::paxos::{
     Checks, Command, Decree, Instance, Invariants, Message, Node, PAXOS, Record, Rulebook, Rules,
-    State, Storage, Timer, Vote,
+    Run, Setup, State, Storage, Timer, Vote, leader,
 };
 use crate::runtime::host::HostedActor;
 use crate::runtime::identity::Party;
+use crate::runtime::wire::Votes;
 
 /// The rules of the protocol, which are chosen when a run begins: the rules of Paxos, or the rules of a mutant.
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +56,11 @@ pub(super) struct Step {
 impl Step {
     /// Returns these steps without the details that are unknown because the steps' turn failed. Of the messages that
     /// belong to the failed steps, the actor has sent only those in `sent`.
-    pub(super) fn cut_off(steps: Vec<Step>, sent: Vec<Message>) -> Vec<Step> {
+    pub(super) fn cut_off(steps: Vec<Step>, sent: &[Sent]) -> Vec<Step> {
+        let (votes, mut sent): (Vec<Votes>, Vec<Message>) = (messages_in(sent), messages_in(sent));
+        let is_sent =
+            |it: &&Message| matches!(it, Message::Accepted(run) if votes.contains(&Votes::of(run)));
+        sent.extend(steps.iter().flat_map(|step| &step.said).filter(is_sent).cloned());
         let by = steps.first().map(|step| step.by).unwrap_or_default();
         let tried = |step: Step| {
             let told = step.told.map(|told| told.cut_off(&sent));
@@ -264,6 +270,20 @@ impl Actor for Watched {
 }
 
 impl HostedActor for Watched {
+    fn leader_setup(&self) -> Option<&Setup> {
+        self.node.leader_setup()
+    }
+
+    fn voted_for(&self, leader: &leader::State, votes: Votes) -> Vec<Run> {
+        let Votes { mut ballot, mut instances } = votes;
+        match self.fault {
+            Some(ShellFault::VotesOfAnyBallot) => ballot = leader.seen(),
+            Some(ShellFault::VotesForUnseen) => instances.start = Instance(0),
+            _ => {}
+        }
+        leader.proposed(ballot, instances)
+    }
+
     fn admits(&self, src: Id, message: &Message) -> bool {
         self.node.admits(src, message)
     }

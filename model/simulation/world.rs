@@ -12,7 +12,7 @@ use super::backups::BackupClient;
 use super::client::Client;
 use super::judge::{Cases, Judge};
 use super::member::{Member, Past, Refusal, Role, Running, Start, StartOptions, fragile_machine};
-use super::network::{Links, Net, Place, Sent, address, messages_in};
+use super::network::{Links, Net, Place, Sent, address};
 use super::operator::OngoingMistake;
 use super::scenario::{self, Fault, Scenario, Time};
 use super::trace::Tracer;
@@ -319,10 +319,9 @@ impl<'s> World<'s> {
         let next = deadline.map(|at| member.global(at)).filter(|_| !has_more);
         let next = next.map_or(now + took, |at| at.max(now + took));
         self.turns += 1;
-        let said = if turned.is_ok() { Vec::new() } else { messages_in(&sent) };
-        self.carry((place, member_number, local), sent);
         let steps = record.take_steps();
-        let steps = if turned.is_ok() { steps } else { Step::cut_off(steps, said) };
+        let steps = if turned.is_ok() { steps } else { Step::cut_off(steps, &sent) };
+        self.carry((place, member_number, local), sent);
         for step in steps {
             let member = self.members.get(member_number);
             let name = || member.map(|member| member.name.clone()).unwrap_or_default();

@@ -8,6 +8,7 @@ use super::{
     ALONE, BASE, CLIENT, NONE_BIND, NONE_FINAL, NONE_OVER, NONE_REJECTED, NONE_TRUE, NONE_UNKNOWN,
     RETRYING, SYSTEM, campaigner, elector,
 };
+use crate::paxos::log_time::LEASE_TIME;
 use crate::paxos::{Audience, Quorums, Start, Timer};
 
 /// Bounds with a single acceptor, so that one vote is enough to choose a decree.
@@ -22,7 +23,7 @@ const UNKNOWN: &str = "an outcome is unknown";
 const LATE: &str = "a client that came late is served";
 
 /// Systems with clients that retry requests, give up requests, send requests too late, are forgotten, or come back.
-pub(super) static SESSIONS: [System; 10] = [
+pub(super) static SESSIONS: [System; 11] = [
     System {
         name: "given-up",
         about: "a client gives requests up at any time, sent or not",
@@ -163,6 +164,24 @@ pub(super) static SESSIONS: [System; 10] = [
         also: &[ASKED, UNKNOWN, LATE, "a session has expired"],
         left_out: &[NONE_REJECTED, ALONE, NONE_FINAL, NONE_TRUE, NONE_OVER, NONE_BIND],
         states: 619_853,
+        ..SYSTEM
+    },
+    System {
+        name: "ticks",
+        about: "time prolongs leases, until the memory is full or another primary's clock is ahead",
+        bounds: Bounds {
+            leaders: &[
+                LeaderBounds { ticks: &[0], ..FIRST },
+                LeaderBounds { ticks: &[LEASE_TIME], ..FIRST },
+            ],
+            instances: 4,
+            lease: 1,
+            clients: &[CLIENT, CLIENT],
+            ..ONE
+        },
+        also: &[ASKED, UNKNOWN],
+        left_out: &[],
+        states: 1,
         ..SYSTEM
     },
     System {

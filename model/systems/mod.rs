@@ -30,14 +30,14 @@ pub fn measured_system(name: &str) -> Option<&'static System> {
 
 /// A leader that campaigns at once, submits its own commands, and has no timers.
 pub(super) const fn campaigner(asks: &'static [u8], commands: u64) -> LeaderBounds {
-    LeaderBounds { start: Start::Campaign, asks, commands, timers: &[], joins: false }
+    LeaderBounds { start: Start::Campaign, asks, commands, ticks: &[], timers: &[], joins: false }
 }
 
 /// A leader that campaigns when no heartbeat comes. When this leader is the primary, it sends heartbeats to the other
 /// leaders.
 pub(super) const fn elector(asks: &'static [u8], commands: u64) -> LeaderBounds {
     let timers = &[Timer::Election, Timer::Heartbeat];
-    LeaderBounds { start: Start::Follow, asks, commands, timers, joins: false }
+    LeaderBounds { start: Start::Follow, asks, commands, ticks: &[], timers, joins: false }
 }
 
 pub(super) const BASE: Bounds = Bounds {
@@ -209,6 +209,7 @@ pub static GRID: [Point; 16] = [
 ];
 
 const RESTLESS: LeaderBounds = LeaderBounds {
+    ticks: &[],
     start: Start::Follow,
     asks: &[1, 2, 3],
     commands: 1,

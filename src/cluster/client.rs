@@ -3,7 +3,7 @@
 //! Each request has a unique name. A client sends a request again under the same name until the cluster answers, and
 //! the cluster applies the request only once. Reads go through the log like writes, so they are linearizable.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
@@ -13,6 +13,7 @@ use std::task::{Context, Poll, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use smallvec::SmallVec;
 use thiserror::Error;
 
 use super::config::ClusterConfig;
@@ -21,6 +22,7 @@ use super::net::Net;
 use crate::paxos::{
     ClientId, Handle, Instance, LeaderId, Outcome, Rejected, RequestId, Session, StoreFull, Unknown,
 };
+use crate::queue_map::QueueMap;
 
 /// The maximum time to wait for an outcome: a year.
 pub(super) const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -261,7 +263,7 @@ impl SharedClient {
             session,
             queue: Arc::clone(&queue),
             submissions: VecDeque::new(),
-            waiting: BTreeMap::new(),
+            waiting: QueueMap::default(),
             deadlines: BTreeSet::new(),
         };
         thread::Builder::new().name("synod-client".to_owned()).spawn(move || worker.run())?;
@@ -344,7 +346,7 @@ struct Worker {
     submissions: VecDeque<Submission>,
     /// For each request, the callers that wait for its outcome. A request has several callers if it was submitted again
     /// before its outcome was known.
-    waiting: BTreeMap<Handle, Vec<Caller>>,
+    waiting: QueueMap<Handle, SmallVec<[Caller; 1]>>,
     /// The deadlines of all callers that have submitted an earlier request again. The driver repeats a request until the
     /// last deadline of its callers.
     deadlines: BTreeSet<(Instant, Handle)>,
@@ -403,7 +405,9 @@ impl Worker {
         if id.is_some() {
             self.deadlines.insert((deadline, handle));
         }
-        self.waiting.entry(handle).or_default().push(Caller { settler, id, bytes, deadline });
+        let mut callers = self.waiting.remove(&handle).unwrap_or_default();
+        callers.push(Caller { settler, id, bytes, deadline });
+        self.waiting.insert(handle, callers);
         Ok(())
     }
 
@@ -427,7 +431,8 @@ impl Worker {
         {
             self.deadlines.pop_first();
             let Some(callers) = self.waiting.get_mut(&handle) else { continue };
-            for caller in callers.extract_if(.., |caller| caller.deadline <= now) {
+            while let Some(late) = callers.iter().position(|caller| caller.deadline <= now) {
+                let caller = callers.remove(late);
                 self.queue.release(caller.bytes);
                 caller.settler.settle(caller.id, Outcome::Unknown(Unknown::Silence));
             }

@@ -19,13 +19,15 @@ use crate::paxos::{
     Asking, Handle, LeaderId, Message, Outcome, Refusal, Rejected, RequestId, Session, Settled,
     StoreFull,
 };
+use crate::queue_map::QueueMap;
 use crate::runtime::identity::Party;
 use crate::runtime::notice::Notice;
 use crate::runtime::wire::{Frame, Kind, Opened, WireError};
+use crate::table::Table;
 
 /// The idle time after which a session gives up its lease. A request sent under an expired lease has an unknown
-/// outcome. An idle session gives up its lease before the lease can expire: a lease of 262,144 instances lasts three
-/// seconds at the highest measured rate. A new lease costs one round trip.
+/// outcome. An idle session gives up its lease before the lease can expire: a lease lasts 30 seconds, unless other
+/// clients fill the leaders' memory. A new lease costs one round trip.
 const IDLE: Duration = Duration::from_secs(1);
 
 /// The reason why a client cannot send a request.
@@ -79,7 +81,7 @@ pub(crate) struct Driver {
     window: u64,
     sessions: Vec<Driven>,
     /// The session of each client, by the client's number.
-    numbers: BTreeMap<u128, SessionKey>,
+    numbers: Table<u128, SessionKey>,
     /// For each resumed request of another client, the session that sends the request again.
     resumed: BTreeMap<RequestId, SessionKey>,
     /// For each session with a running timer, the time at which the driver next checks the session's timers. The driver
@@ -115,7 +117,7 @@ impl Driver {
             retry_timeout: RetryTimeout::new(least),
             window: config.limits.client_window,
             sessions: Vec::new(),
-            numbers: BTreeMap::new(),
+            numbers: Table::default(),
             resumed: BTreeMap::new(),
             alarms: BTreeSet::new(),
             outbox: Outbox::default(),
@@ -321,8 +323,8 @@ impl Driver {
         input: impl FnOnce(&mut Session, &mut Asking<'_>) -> Option<(Handle, Instant)>,
     ) -> Result<(), ClientError> {
         let Some(driven) = self.sessions.get_mut(key.0) else { return Ok(()) };
-        let (was_idle, mut asking) = (driven.session.is_idle(), std::mem::take(&mut self.asking));
-        if let Some((handle, deadline)) = input(&mut driven.session, &mut asking) {
+        let (was_idle, asking) = (driven.session.is_idle(), &mut self.asking);
+        if let Some((handle, deadline)) = input(&mut driven.session, asking) {
             driven.timers.wait(handle, now, deadline);
         }
         let is_sent_again = !was_idle && !asking.sends.is_empty();
@@ -354,7 +356,6 @@ impl Driver {
             };
             driven.timers.set_retry(is_set.then(|| now + wait()));
         }
-        self.asking = asking;
         let is_at_rest = driven.session.is_idle() && driven.session.client().is_some();
         driven.timers.rest(is_at_rest, now, IDLE);
         self.arm(key);
@@ -523,9 +524,9 @@ struct Timers {
     retry: Option<Instant>,
     close: Option<Instant>,
     /// Invariant: this set contains exactly the deadlines in `waits`, sorted by time.
-    deadlines: BTreeSet<(Instant, Handle)>,
+    deadlines: QueueMap<(Instant, Handle), ()>,
     /// The requests of the session that have no outcome yet.
-    waits: BTreeMap<Handle, Wait>,
+    waits: QueueMap<Handle, Wait>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -557,11 +558,10 @@ impl Timers {
     /// Starts to measure the time of a request with this deadline. If the request is already waiting, because it was
     /// submitted again, its start stays the same, and the later deadline counts.
     fn wait(&mut self, handle: Handle, since: Instant, deadline: Instant) {
-        let new = Wait { since, deadline };
-        let wait = self.waits.entry(handle).or_insert(new);
-        self.deadlines.remove(&(wait.deadline, handle));
-        wait.deadline = wait.deadline.max(deadline);
-        self.deadlines.insert((wait.deadline, handle));
+        let deadline = self.waits.get(&handle).map_or(deadline, |it| it.deadline.max(deadline));
+        let since = self.end(handle).unwrap_or(since);
+        self.waits.insert(handle, Wait { since, deadline });
+        self.deadlines.insert((deadline, handle), ());
     }
 
     /// Removes a request from the timers, and returns the time at which the request started.
@@ -572,18 +572,18 @@ impl Timers {
     }
 
     fn waited_for(&self) -> Vec<Handle> {
-        self.waits.keys().copied().collect()
+        self.waits.iter().map(|(handle, _)| *handle).collect()
     }
 
     fn next(&self) -> Option<Instant> {
-        let deadline = self.deadlines.first().map(|(at, _)| *at);
-        [self.retry, self.close, deadline].into_iter().flatten().min()
+        let deadline = self.deadlines.first_key().map(|(at, _)| *at);
+        self.retry.into_iter().chain(self.close).chain(deadline).min()
     }
 
     /// Removes and returns a timer that is due; deadlines of requests come before retries.
     fn take_due(&mut self, now: Instant) -> Option<Due> {
         let is_due = |at: &mut Instant| *at <= now;
-        if let Some((at, handle)) = self.deadlines.first().copied()
+        if let Some((at, handle)) = self.deadlines.first_key().copied()
             && at <= now
         {
             self.end(handle);

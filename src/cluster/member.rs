@@ -14,6 +14,7 @@ use super::client::LONGEST;
 use super::config::{Address, BEGINS, ClusterConfig, MemberConfig, check_name};
 use super::memory::store_limit;
 use super::resolver::keep_placed;
+use crate::paxos::limits::MAX_COMMAND;
 use crate::paxos::{
     Acceptor, AcceptorId, AcceptorSet, AnyStateMachine, Leader, LeaderId, Limits, Members,
     MembersError, Node, Record, Role, Saving, Setup, Start,
@@ -603,6 +604,9 @@ impl<'a> Installation<'a> {
     }
 }
 
+/// The number of datagrams that a block of new commands may fill. The loss of one of them loses the block.
+const BLOCK_DATAGRAMS: usize = 8;
+
 impl ClusterConfig {
     /// All members of the cluster, in the form that the protocol uses.
     pub(crate) fn roster(&self) -> Result<Members, MembersError> {
@@ -621,11 +625,13 @@ impl ClusterConfig {
     ) -> Result<Role, MembersError> {
         let members = self.roster()?;
         let asks = AcceptorSet::all(members.acceptors().len());
-        // A run is a message with the decrees of several instances. Each run fits into one datagram, so the loss of a
-        // datagram loses at most one run.
+        // A run is a message with the decrees of several instances. A run may take several datagrams at first, which
+        // share a system call. If it must be sent again, each run fits into one datagram.
+        let block = self.path().saturating_mul(BLOCK_DATAGRAMS).min(MAX_COMMAND);
         let run = self.path().min(BUNDLE).saturating_sub(HEADER);
         let setup = Setup::new(members, Limits { run, ..self.limits.clone() });
-        let setup = Arc::new(Setup { store: self.store_limit().unwrap_or(u64::MAX), ..setup });
+        let setup =
+            Arc::new(Setup { store: self.store_limit().unwrap_or(u64::MAX), block, ..setup });
         Ok(match party {
             Party::Acceptor(me) => Role::Acceptor(Acceptor { me, setup }),
             Party::Leader(me) => {

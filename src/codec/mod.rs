@@ -75,6 +75,7 @@ struct Bounded<'a> {
 }
 
 impl Writer for Bounded<'_> {
+    #[inline(always)]
     fn write(&mut self, bytes: &[u8]) -> Result<(), Refusal> {
         if bytes.len() > self.end.saturating_sub(self.out.len()) {
             self.full = true;
@@ -87,6 +88,7 @@ impl Writer for Bounded<'_> {
 
 /// Appends the encoding of a value to `out`. The encoding may have at most `most` bytes. After an
 /// error, `out` is unchanged.
+#[inline]
 pub(crate) fn encode<T: Serialize + ?Sized>(
     value: &T,
     most: usize,
@@ -111,6 +113,7 @@ pub(crate) fn to_vec<T: Serialize + ?Sized>(
 }
 
 /// Decodes a value from all of these bytes. Returns an error if there are more than `most` bytes.
+#[inline]
 pub(crate) fn decode<'de, T: Deserialize<'de>>(
     bytes: &'de [u8],
     most: usize,
@@ -125,6 +128,7 @@ pub(crate) fn decode<'de, T: Deserialize<'de>>(
 
 /// Decodes a value from the front of `bytes`, and removes the value's bytes from `bytes` unless
 /// there is an error.
+#[inline]
 pub(crate) fn take<'de, T: Deserialize<'de>>(bytes: &mut &'de [u8]) -> Result<T, DecodeError> {
     let decoded = seed_decode_from_slice(Untrusted(PhantomData::<T>), bytes, standard());
     let (value, used) = decoded.map_err(|error| match error {

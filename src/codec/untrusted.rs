@@ -17,6 +17,7 @@ pub(super) struct Untrusted<T>(pub(super) T);
 
 macro_rules! forward {
     ($($method:ident)*) => {$(
+        #[inline]
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
             self.0.$method(Untrusted(visitor))
         }
@@ -34,14 +35,17 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Untrusted<D> {
         deserialize_ignored_any
     }
 
+    #[inline]
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
         self.deserialize_str(visitor)
     }
 
+    #[inline]
     fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
         self.deserialize_bytes(visitor)
     }
 
+    #[inline]
     fn deserialize_unit_struct<V: Visitor<'de>>(
         self,
         name: &'static str,
@@ -50,6 +54,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Untrusted<D> {
         self.0.deserialize_unit_struct(name, Untrusted(visitor))
     }
 
+    #[inline]
     fn deserialize_newtype_struct<V: Visitor<'de>>(
         self,
         name: &'static str,
@@ -58,6 +63,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Untrusted<D> {
         self.0.deserialize_newtype_struct(name, Untrusted(visitor))
     }
 
+    #[inline]
     fn deserialize_tuple<V: Visitor<'de>>(
         self,
         len: usize,
@@ -66,6 +72,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Untrusted<D> {
         self.0.deserialize_tuple(len, Untrusted(visitor))
     }
 
+    #[inline]
     fn deserialize_tuple_struct<V: Visitor<'de>>(
         self,
         name: &'static str,
@@ -75,6 +82,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Untrusted<D> {
         self.0.deserialize_tuple_struct(name, len, Untrusted(visitor))
     }
 
+    #[inline]
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         name: &'static str,
@@ -84,6 +92,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Untrusted<D> {
         self.0.deserialize_struct(name, fields, Untrusted(visitor))
     }
 
+    #[inline]
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         name: &'static str,
@@ -93,6 +102,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Untrusted<D> {
         self.0.deserialize_enum(name, variants, Untrusted(visitor))
     }
 
+    #[inline]
     fn is_human_readable(&self) -> bool {
         self.0.is_human_readable()
     }
@@ -100,6 +110,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Untrusted<D> {
 
 macro_rules! visit {
     ($($method:ident: $value:ty,)*) => {$(
+        #[inline]
         fn $method<E: Error>(self, value: $value) -> Result<V::Value, E> {
             self.0.$method(value)
         }
@@ -122,30 +133,37 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Untrusted<V> {
         visit_bytes: &[u8], visit_borrowed_bytes: &'de [u8],
     }
 
+    #[inline]
     fn visit_none<E: Error>(self) -> Result<V::Value, E> {
         self.0.visit_none()
     }
 
+    #[inline]
     fn visit_unit<E: Error>(self) -> Result<V::Value, E> {
         self.0.visit_unit()
     }
 
+    #[inline]
     fn visit_some<D: Deserializer<'de>>(self, from: D) -> Result<V::Value, D::Error> {
         self.0.visit_some(Untrusted(from))
     }
 
+    #[inline]
     fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<V::Value, D::Error> {
         self.0.visit_newtype_struct(Untrusted(from))
     }
 
+    #[inline]
     fn visit_seq<A: SeqAccess<'de>>(self, elements: A) -> Result<V::Value, A::Error> {
         self.0.visit_seq(Untrusted(elements))
     }
 
+    #[inline]
     fn visit_map<A: MapAccess<'de>>(self, entries: A) -> Result<V::Value, A::Error> {
         self.0.visit_map(Untrusted(entries))
     }
 
+    #[inline]
     fn visit_enum<A: EnumAccess<'de>>(self, from: A) -> Result<V::Value, A::Error> {
         self.0.visit_enum(Untrusted(from))
     }
@@ -154,6 +172,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Untrusted<V> {
 impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for Untrusted<T> {
     type Value = T::Value;
 
+    #[inline]
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<T::Value, D::Error> {
         self.0.deserialize(Untrusted(from))
     }
@@ -164,6 +183,7 @@ impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for Untrusted<T> {
 impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Untrusted<A> {
     type Error = A::Error;
 
+    #[inline]
     fn next_element_seed<T: DeserializeSeed<'de>>(
         &mut self,
         seed: T,
@@ -175,6 +195,7 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Untrusted<A> {
 impl<'de, A: MapAccess<'de>> MapAccess<'de> for Untrusted<A> {
     type Error = A::Error;
 
+    #[inline]
     fn next_key_seed<K: DeserializeSeed<'de>>(
         &mut self,
         seed: K,
@@ -182,6 +203,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Untrusted<A> {
         self.0.next_key_seed(Untrusted(seed))
     }
 
+    #[inline]
     fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, A::Error> {
         self.0.next_value_seed(Untrusted(seed))
     }
@@ -191,6 +213,7 @@ impl<'de, A: EnumAccess<'de>> EnumAccess<'de> for Untrusted<A> {
     type Error = A::Error;
     type Variant = Untrusted<A::Variant>;
 
+    #[inline]
     fn variant_seed<T: DeserializeSeed<'de>>(
         self,
         seed: T,
@@ -203,18 +226,22 @@ impl<'de, A: EnumAccess<'de>> EnumAccess<'de> for Untrusted<A> {
 impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Untrusted<A> {
     type Error = A::Error;
 
+    #[inline]
     fn unit_variant(self) -> Result<(), A::Error> {
         self.0.unit_variant()
     }
 
+    #[inline]
     fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, A::Error> {
         self.0.newtype_variant_seed(Untrusted(seed))
     }
 
+    #[inline]
     fn tuple_variant<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, A::Error> {
         self.0.tuple_variant(len, Untrusted(visitor))
     }
 
+    #[inline]
     fn struct_variant<V: Visitor<'de>>(
         self,
         fields: &'static [&'static str],

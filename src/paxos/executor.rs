@@ -7,6 +7,8 @@
 //! on limits that all members share, so all leaders forget the same things at the same instance. (Ongaro's dissertation
 //! on Raft, 6.3: servers diverge if they do not agree on when a session expires.)
 //!
+//! A lease lasts a number of instances, and also [some time](super::log_time).
+//!
 //! | what is forgotten | when | then |
 //! | --- | --- | --- |
 //! | a client | a lease after its last command | it needs a new name |
@@ -20,12 +22,14 @@ use serde::{Deserialize, Serialize};
 
 use super::invariants::{Invariants, holds};
 use super::limits::{Limits, MAX_COMMAND, REMEMBERED};
+use super::log_time::LogTime;
 use super::machine::{Answer, AnyStateMachine, Checkpointed, Panic};
 use super::message::{
     ClientId, Command, CommandRef, Instance, Message, Refusal, RequestId, StoreFull,
 };
 use super::rules::Rules;
 use super::snapshot::Snapshot;
+use crate::queue_map::QueueMap;
 use crate::table::Table;
 
 /// The state machine, the instances of the applied commands, and the client sessions.
@@ -108,11 +112,14 @@ impl Executor {
         Retention { lease, reply_bytes }: Retention,
         rules: &Rules,
     ) {
+        if let Some(time) = command.time() {
+            return self.sessions.tick(instance, time, lease);
+        }
         self.sessions.expire(instance, lease, rules);
-        let id = command.id;
+        let (id, lease) = (command.id, self.sessions.time.lease_at(instance, lease));
         let in_time =
-            self.sessions.remembers(id.client) || (rules.may_open)(id.client, instance, lease);
-        if (rules.is_new)(self, id) && in_time {
+            || (rules.may_open)(id.client, instance, lease) || self.sessions.remembers(id.client);
+        if (rules.is_new)(self, id) && in_time() {
             let answer = self.machine.apply((instance, command), &self.applied, log);
             let done = Done { instance, position: self.count(), answer };
             self.applied.push(instance);
@@ -137,7 +144,9 @@ impl Executor {
     /// Whether the request was applied or counts as acknowledged.
     pub fn has(&self, id: RequestId) -> bool {
         let session = self.sessions.clients.get(&id.client);
-        session.is_some_and(|it| id.sequence < it.acknowledged || it.place(id.sequence).is_ok())
+        session.is_some_and(|it| {
+            id.sequence < it.acknowledged || it.answers.get(&id.sequence).is_some()
+        })
     }
 
     fn forgotten(&self, id: RequestId) -> bool {
@@ -163,7 +172,8 @@ impl Executor {
         }
         // The lease may start at an instance that this leader has not reached yet.
         let first = instance.max(client.lease_start);
-        if session.is_none() && !(rules.may_open)(client, first, limits.lease) {
+        let lease = self.sessions.time.lease_at(first, limits.lease);
+        if session.is_none() && !(rules.may_open)(client, first, lease) {
             return Err(Refusal::Expired);
         }
         Ok(())
@@ -183,7 +193,8 @@ impl Executor {
             false if must_wait => Refusal::Overloaded,
             false => return Ok(()),
         };
-        if self.machine().may_grow(&command.payload) { Err(refusal) } else { Ok(()) }
+        let may_grow = !command.is_reserved() && self.machine().may_grow(&command.payload);
+        if may_grow { Err(refusal) } else { Ok(()) }
     }
 
     /// Checks that a command is within its client's window. The result is reliable only if this
@@ -231,31 +242,14 @@ struct Session {
     acknowledged: u64,
     /// The instance of the client's last applied command.
     last: Instance,
-    /// The remembered answers, ordered by sequence number. Most new answers are added at the end, and most acknowledged
-    /// answers are removed from the front.
-    answers: VecDeque<(u64, Done)>,
+    /// The remembered answers, by sequence number.
+    answers: QueueMap<u64, Done>,
 }
 
 impl Session {
-    /// The index of an answer, or the index at which to insert it.
-    fn place(&self, sequence: u64) -> Result<usize, usize> {
-        match self.answers.back() {
-            Some((last, _)) if *last >= sequence => {
-                self.answers.binary_search_by_key(&sequence, |(sequence, _)| *sequence)
-            }
-            _ => Err(self.answers.len()),
-        }
-    }
-
-    fn answer(&self, sequence: u64) -> Option<&Done> {
-        self.answers.get(self.place(sequence).ok()?).map(|(_, done)| done)
-    }
-
     /// Forgets an answer, and returns the size of its reply in bytes.
     fn forget(&mut self, sequence: u64) -> u64 {
-        let place = self.place(sequence).ok();
-        let forgotten = place.and_then(|place| self.answers.remove(place));
-        forgotten.map_or(0, |(_, done)| done.answer.reply_bytes())
+        self.answers.remove(&sequence).map_or(0, |done| done.answer.reply_bytes())
     }
 
     /// Marks the requests below a sequence number as acknowledged, and forgets their answers. Returns the total size of
@@ -263,7 +257,7 @@ impl Session {
     fn acknowledge(&mut self, below: u64) -> u64 {
         self.acknowledged = self.acknowledged.max(below);
         let mut bytes = 0;
-        while let Some((_, done)) = self.answers.pop_front_if(|(sequence, _)| *sequence < below) {
+        while let Some(done) = self.answers.pop_below(&below) {
             bytes += done.answer.reply_bytes();
         }
         bytes
@@ -274,13 +268,16 @@ impl Session {
 pub struct Sessions {
     /// Invariant: each client's last command is in `recent`.
     clients: Table<ClientId, Session>,
-    /// The requests that were applied within the last lease, oldest first, including requests that are already
-    /// acknowledged.
+    /// The requests that were applied within the last lease, oldest first. Acknowledged requests stay until a tick
+    /// removes them. Invariant: there are at most as many entries as a lease has instances.
     recent: VecDeque<(Instance, RequestId)>,
     /// The number of entries at the front of `recent` whose replies were dropped.
     bare: usize,
     /// Invariant: this is the total size of all remembered replies, in bytes.
     reply_bytes: u64,
+    /// Snapshot files of earlier versions have no time, so it has a place of its own in the file.
+    #[serde(skip)]
+    pub time: LogTime,
 }
 
 impl Sessions {
@@ -332,15 +329,36 @@ impl Sessions {
     }
 
     pub fn answer(&self, id: RequestId) -> Option<&Done> {
-        self.clients.get(&id.client)?.answer(id.sequence)
+        self.clients.get(&id.client)?.answers.get(&id.sequence)
     }
 
-    /// Forgets the answers to commands that were applied at least `lease` instances before this instance. Also forgets
-    /// each client whose last command was applied at least `lease` instances before this instance.
+    /// Executes a tick, and removes the entries of `recent` that have no effect any more, if they are at least half.
+    /// Ticks are in the log, so all leaders have equally many entries, and run out of memory at the same instance.
+    fn tick(&mut self, instance: Instance, time: u64, lease: u64) {
+        self.time.tick(instance, time, lease);
+        if 2 * self.clients.sum(|session| session.answers.len().max(1)) > self.recent.len() {
+            return;
+        }
+        let last_bare =
+            self.bare.checked_sub(1).and_then(|last| self.recent.get(last)).map(|(at, _)| *at);
+        let answered = self.answers().map(|(_, done)| done.instance);
+        let needed: BTreeSet<Instance> =
+            answered.chain(self.clients.sorted().map(|(_, it)| it.last)).collect();
+        let mut needed = needed.iter().peekable();
+        self.recent.retain(|(at, _)| needed.next_if_eq(&at).is_some());
+        self.bare = self.recent.partition_point(|(at, _)| Some(*at) <= last_bare);
+    }
+
+    /// Forgets the answers and the clients whose lease has ended at this instance. To make room for the next command,
+    /// the oldest entry goes even if only its instances have passed, and not its time.
+    #[inline]
     fn expire(&mut self, instance: Instance, lease: u64, rules: &Rules) {
         while let Some((applied, id)) = self.recent.front().copied()
             && applied.plus(lease) <= instance
+            && (self.recent.len() as u64 >= lease
+                || applied.plus(self.time.lease_at(instance, lease)) <= instance)
         {
+            (rules.release)(&mut self.time, applied.next());
             self.recent.pop_front();
             self.bare = self.bare.saturating_sub(1);
             let Some(session) = self.clients.get_mut(&id.client) else { continue };
@@ -361,15 +379,8 @@ impl Sessions {
         self.reply_bytes += done.answer.reply_bytes();
         let session = self.clients.entry(id.client).or_default();
         session.last = instance;
-        match session.place(id.sequence) {
-            Err(place) if place == session.answers.len() => {
-                session.answers.push_back((id.sequence, done))
-            }
-            Ok(place) | Err(place) => {
-                self.reply_bytes -= session.forget(id.sequence);
-                session.answers.insert(place, (id.sequence, done));
-            }
-        }
+        let replaced = session.answers.insert(id.sequence, done);
+        self.reply_bytes -= replaced.map_or(0, |done| done.answer.reply_bytes());
         self.reply_bytes -= session.acknowledge(command.acknowledged);
     }
 
@@ -381,10 +392,7 @@ impl Sessions {
         {
             self.bare += 1;
             let Some(session) = self.clients.get_mut(&id.client) else { continue };
-            let place = session.place(id.sequence).ok();
-            let Some((_, done)) = place.and_then(|place| session.answers.get_mut(place)) else {
-                continue;
-            };
+            let Some(done) = session.answers.get_mut(&id.sequence) else { continue };
             match (rules.without_reply)(&done.answer) {
                 Some(answer) => {
                     self.reply_bytes -= done.answer.reply_bytes();
@@ -753,7 +761,7 @@ mod tests {
             if new && !applied.insert(command.id) {
                 return Some(format!("{} is applied twice", command.id));
             }
-            let Sessions { clients, recent, bare, reply_bytes } = history.sessions();
+            let Sessions { clients, recent, bare, reply_bytes, .. } = history.sessions();
             let answers = || history.sessions().answers();
             let counted: u64 = answers().map(|(_, done)| done.answer.reply_bytes()).sum();
             if *reply_bytes != counted || counted > retention.reply_bytes {

@@ -214,6 +214,17 @@ impl State {
         self.round
     }
 
+    /// The open proposals that this leader has made under this ballot in these instances.
+    pub fn proposed(&self, ballot: Ballot, instances: Range<Instance>) -> Vec<Run> {
+        match &self.stance {
+            Stance::Primary(primary) if primary.ballot == ballot => {
+                let open = primary.open.spans(instances);
+                open.map(|(first, (), decrees)| Run { ballot, first, decrees }).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
     /// The applied commands, in order, except trimmed ones.
     pub fn commands(&self) -> impl Iterator<Item = CommandRef<'_>> {
         self.executor.applied().iter().filter_map(|i| self.learner.get(*i)?)
@@ -359,8 +370,8 @@ impl Leader {
             opened.extend(decree.map(|decree| (instance, decree)));
             primary.next = instance.next();
         }
-        let opened = opened.iter().map(|(instance, decree)| (*instance, decree.view()));
-        for run in self.runs(primary.ballot, opened, step) {
+        let opened = opened.iter().map(|(at, decree)| (*at, primary.ballot, decree.view()));
+        for run in runs(opened, limits.run.max(self.setup.block), step.rules.continues) {
             primary.open.insert(run.first, (), &run.decrees);
             self.send_to_acceptors(&Message::Accept(run), step);
         }
@@ -369,7 +380,7 @@ impl Leader {
         }
     }
 
-    /// Joins proposals into runs that each fit into one message.
+    /// Joins proposals that are sent again into runs. The runs are short, because the network has lost longer ones.
     fn runs<'a>(
         &self,
         ballot: Ballot,

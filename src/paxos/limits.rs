@@ -62,7 +62,9 @@ pub struct Limits {
     pub client_window: u64,
     /// The number of instances for which leaders remember a client. Leaders remember a client for
     /// this many instances after its last command, and an answer for this many instances after the
-    /// answered command. The lease also bounds the number of clients, and the number of answers of
+    /// answered command. A fast cluster remembers both for 30 seconds, if this is longer.
+    ///
+    /// The lease also bounds the number of clients, and the number of answers of
     /// all clients together. The lease decides which commands are applied, so the lease must be the
     /// same at every leader and must never change.
     pub lease: u64,

@@ -137,7 +137,10 @@ impl ClientId {
 
 impl fmt::Display for ClientId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "C{}", self.number.saturating_add(1))
+        match self.number {
+            CLOCK => f.write_str("clock"),
+            number => write!(f, "C{}", number.saturating_add(1)),
+        }
     }
 }
 
@@ -180,12 +183,28 @@ pub struct Command {
 /// No other client has this number.
 const ACTIVATOR: u128 = u128::MAX;
 
+/// The number of the client in whose name a primary proposes [ticks](super::log_time).
+const CLOCK: u128 = u128::MAX - 1;
+
 impl Command {
+    /// A tick with this time, in milliseconds since 1970. The log ends at `end`.
+    pub(crate) fn tick(time: u64, end: Instance) -> Self {
+        Command::own(CLOCK, end, &time.to_le_bytes())
+    }
+
     /// The command that activates a version of the state machine. The log ends at `end`.
     pub fn activate(version: u32, end: Instance) -> Self {
-        let client = ClientId { lease_start: end, number: ACTIVATOR };
-        let payload = version.to_le_bytes()[..].into();
-        Command { id: RequestId { client, sequence: 0 }, acknowledged: 0, payload }
+        Command::own(ACTIVATOR, end, &version.to_le_bytes())
+    }
+
+    fn own(number: u128, lease_start: Instance, payload: &[u8]) -> Self {
+        let client = ClientId { lease_start, number };
+        Command { id: RequestId { client, sequence: 0 }, acknowledged: 0, payload: payload.into() }
+    }
+
+    /// Whether only a primary may submit this command.
+    pub(super) fn is_reserved(&self) -> bool {
+        matches!(self.id.client.number, CLOCK | ACTIVATOR)
     }
 
     #[inline]
@@ -212,6 +231,13 @@ impl CommandRef<'_> {
     pub fn activates(&self) -> Option<u32> {
         let version = || self.payload.try_into().map_or(0, u32::from_le_bytes);
         (self.id.client.number == ACTIVATOR).then(version)
+    }
+
+    /// The time of a tick; `None` for all other commands.
+    #[inline]
+    pub fn time(&self) -> Option<u64> {
+        let time = || self.payload.try_into().map_or(0, u64::from_le_bytes);
+        (self.id.client.number == CLOCK).then(time)
     }
 }
 
@@ -267,6 +293,11 @@ impl Decree {
     #[inline]
     pub(crate) fn view(&self) -> DecreeRef<'_> {
         self.command().map(Command::view)
+    }
+
+    /// The decree as users see it. A tick changes nothing in their state machine, so it is a no-op.
+    pub(crate) fn shown(decree: DecreeRef<'_>) -> Self {
+        Decree::copy_of(decree.filter(|command| command.time().is_none()))
     }
 
     pub(crate) fn copy_of(decree: DecreeRef<'_>) -> Self {

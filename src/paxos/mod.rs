@@ -40,6 +40,7 @@ mod invariants;
 pub mod leader;
 pub mod learner;
 pub mod limits;
+pub mod log_time;
 pub mod machine;
 mod message;
 mod node;

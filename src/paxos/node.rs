@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::time::Duration;
 
+use smallvec::SmallVec;
 use stateright::actor::{Actor, Id, Out};
 
 use super::acceptor::{self, Acceptor, Audience};
@@ -60,6 +61,14 @@ impl<R: Rulebook> Node<R> {
 
     pub fn role(&self) -> &Role {
         &self.role
+    }
+
+    /// The settings of a leader; `None` for other roles.
+    pub fn leader_setup(&self) -> Option<&Setup> {
+        match &self.role {
+            Role::Leader(leader) => Some(&leader.setup),
+            Role::Acceptor(_) | Role::Client(_) => None,
+        }
     }
 
     pub fn timing(&self) -> &Timing {
@@ -181,8 +190,8 @@ fn leader_admits(leader: &Leader, src: Id, message: &Message) -> bool {
     let from_peer = || members.leader_at(src).is_some_and(|peer| peer != leader.me);
     let from_acceptor = || members.acceptor_at(src).is_some();
     match message {
-        // Only the leader itself may activate a version of its state machine.
-        Message::Request(command) if command.view().activates().is_some() => {
+        // Only the leader itself may tell the time, or activate a version of its state machine.
+        Message::Request(command) if command.is_reserved() => {
             members.leader_at(src) == Some(leader.me)
         }
         Message::Request(_) | Message::Open { .. } => true,
@@ -290,8 +299,10 @@ impl<R: Rulebook> Actor for Node<R> {
 impl Leader {
     fn on_message(&self, state: &mut leader::State, src: Id, message: Message, step: &mut Step) {
         let members = &self.setup.members;
+        if let Message::Request(command) = message {
+            return self.on_request(state, src, command, step);
+        }
         match (message, members.acceptor_at(src), members.leader_at(src)) {
-            (Message::Request(command), ..) => self.on_request(state, src, command, step),
             (Message::Open { number }, ..) => self.on_open(state, src, number, step),
             (Message::Promise { ballot, from, votes, next, end }, Some(acceptor), _) => {
                 let page = Page { from, votes, next, end };
@@ -402,7 +413,7 @@ pub struct Effects {
     /// The messages to send, in this order.
     pub sends: Vec<(Id, Message)>,
     /// The timers to change, in this order.
-    pub timers: Vec<TimerChange>,
+    pub timers: SmallVec<[TimerChange; 4]>,
 }
 
 /// One step of one actor, to which the handlers add their effects.
@@ -455,6 +466,9 @@ pub struct Setup {
     pub store: u64,
     /// The maximum number of trimmed decrees or votes that are deleted in one step.
     pub trims: usize,
+    /// The maximum size of a run that is proposed for the first time, in bytes, if this is more than
+    /// [`Limits::run`].
+    pub block: usize,
     pub audience: Audience,
     /// Whether a primary sends the chosen decrees to the other leaders, page by page. Progress does
     /// not depend on this setting, because the other leaders ask for missed decrees at each
@@ -479,13 +493,14 @@ pub struct Setup {
 impl Setup {
     /// The settings of a running cluster: all options are on.
     pub fn new(members: Members, limits: Limits) -> Self {
-        let (store, trims, audience) = (u64::MAX, TRIMMED, Audience::Proposer);
+        let (store, trims, block, audience) = (u64::MAX, TRIMMED, 0, Audience::Proposer);
         let [tells, nacks, candidacies, upkeep, gathers] = [true; 5];
         Setup {
             members,
             limits,
             store,
             trims,
+            block,
             audience,
             tells,
             nacks,

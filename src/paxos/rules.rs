@@ -14,6 +14,7 @@ use super::executor::{Executor, Retention, Sessions};
 use super::leader::Stance;
 use super::learner::Learner;
 use super::limits::Limits;
+use super::log_time::LogTime;
 use super::machine::Answer;
 use super::message::{
     Ballot, ClientId, Command, CommandRef, Decree, DecreeRef, Instance, LeaderId, Message, Refusal,
@@ -110,6 +111,9 @@ pub struct Rules {
     /// client's first lease, so that an expired session is never opened again (Ongaro 6.3, where a
     /// client opens a session with a special command).
     pub may_open: fn(client: ClientId, instance: Instance, lease: u64) -> bool,
+    /// Ends all leases that began before an instance, because the memory for sessions is full. A
+    /// session that is forgotten early must not be opened again either (Ongaro 6.3).
+    pub release: fn(time: &mut LogTime, before: Instance),
     /// The limits on how much leaders remember about clients. The limits are the same for primaries
     /// and followers, because all leaders must forget the same things (Ongaro 6.3: otherwise
     /// servers diverge).
@@ -177,6 +181,7 @@ pub const PAXOS: Rules = Rules {
     may_open: |client, instance, lease| {
         client.lease_start <= instance && instance < client.lease_start.plus(lease)
     },
+    release: LogTime::release,
     retention: |limits, _stance| Retention { lease: limits.lease, reply_bytes: limits.reply_bytes },
     acknowledge_forgotten: |acknowledged, sequence| acknowledged.max(sequence.saturating_add(1)),
     without_reply: |answer| Some(answer.without_reply()),

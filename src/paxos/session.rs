@@ -7,7 +7,7 @@
 //! when it is first sent, and keeps the name when it is sent again, so its command is applied at
 //! most once.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use thiserror::Error;
@@ -17,6 +17,7 @@ use super::invariants::{Invariants, holds};
 use super::limits::MAX_COMMAND;
 use super::message::{ClientId, Command, Instance, LeaderId, Message, Refusal, RequestId};
 use super::rules::{PAXOS, Rules};
+use crate::queue_map::QueueMap;
 
 /// What a client knows about the outcome of its request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -191,7 +192,7 @@ pub struct Session {
     /// The requests that were never sent, in order. An entry without a command only reserves a
     /// name.
     waiting: VecDeque<(Handle, Option<Arc<[u8]>>)>,
-    sent: BTreeMap<RequestId, Sent>,
+    sent: QueueMap<RequestId, Sent>,
     route: Route,
 }
 
@@ -208,7 +209,7 @@ impl Session {
             next: 0,
             apart: 0,
             waiting: VecDeque::new(),
-            sent: BTreeMap::new(),
+            sent: QueueMap::default(),
             route: Route::new(leaders, first),
         }
     }
@@ -307,8 +308,7 @@ impl Session {
             Lease::Opening { .. } | Lease::Closed => Rejected::Unreachable,
         };
         let place = self.waiting.iter().position(|(waiting, _)| *waiting == handle);
-        let mut sent = self.sent.iter();
-        let sent = sent.find(|(_, sent)| sent.handle == handle).map(|(id, _)| *id);
+        let sent = self.sent.iter().find(|(_, sent)| sent.handle == handle).map(|(id, _)| *id);
         let client = if let Some(place) = place {
             self.waiting.remove(place);
             let outcome = (asking.rules.given_up)(Some(unsent));
@@ -430,7 +430,7 @@ impl Session {
     }
 
     fn on_refused(&mut self, id: RequestId, reason: Refusal, asking: &mut Asking) {
-        if !self.sent.contains_key(&id) {
+        if self.sent.get(&id).is_none() {
             return;
         }
         if reason == Refusal::Expired && self.leave(id.client) {
@@ -504,7 +504,7 @@ impl Session {
         while let Some((handle, _)) = self.waiting.front() {
             let id = RequestId { client, sequence: handle.0 };
             let first = RequestId { client, sequence: 0 };
-            let oldest = self.sent.range(first..id).next().map_or(id, |(oldest, _)| *oldest);
+            let oldest = self.sent.key_from(&first).map_or(id, |oldest| id.min(*oldest));
             let span = id.sequence - oldest.sequence;
             let Some((handle, payload)) = self.waiting.pop_front_if(|_| span < self.window) else {
                 return;
@@ -525,8 +525,9 @@ impl Session {
         asking: &mut Asking,
     ) {
         let asked = self.route.leader();
+        let command = Command { id, acknowledged, payload: Arc::clone(&payload) };
         self.sent.insert(id, Sent { handle, acknowledged, payload, overdue: false, asked });
-        self.send(id, asking);
+        asking.sends.push((asked, Message::Request(command)));
     }
 
     fn send(&mut self, id: RequestId, asking: &mut Asking) {

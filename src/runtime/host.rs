@@ -41,10 +41,12 @@ use super::snapshots::{Keeper, SnapshotError, Stored, Transfer};
 use super::status::{Counters, Noticed, StatusRequest, StoreStatus, report};
 use super::udp::Transport;
 use super::wire::{
-    BUNDLE, Encoded, Frame, Framed, Header, Kind, Opened, WireError, encode_one, open,
+    BUNDLE, Frame, Framed, Header, Kind, Opened, Votes, WireError, encode_one, open,
 };
+use crate::paxos::log_time::tick_interval;
 use crate::paxos::{
-    Instance, Message, Node, Outdated, Panic, Record, Role, Stance, State, Storage, Timer,
+    self, Instance, Message, Node, Outdated, Panic, Record, Run, Setup, Stance, State, Storage,
+    Timer, leader,
 };
 
 pub trait HostedActor:
@@ -61,9 +63,14 @@ pub trait HostedActor:
         None
     }
 
-    /// The size at which this leader refuses to let the state machine grow, in bytes.
-    fn store_limit(&self) -> u64 {
-        u64::MAX
+    /// The settings of a leader whose host reports the size of its store, and tells it the time.
+    fn leader_setup(&self) -> Option<&Setup> {
+        None
+    }
+
+    /// The open proposals of a leader for which an acceptor has voted.
+    fn voted_for(&self, leader: &leader::State, votes: Votes) -> Vec<Run> {
+        leader.proposed(votes.ballot, votes.instances)
     }
 }
 
@@ -80,11 +87,8 @@ impl HostedActor for Node {
         self.timing().election.as_ref().map(|range| range.start)
     }
 
-    fn store_limit(&self) -> u64 {
-        match self.role() {
-            Role::Leader(leader) => leader.setup.store,
-            Role::Acceptor(_) | Role::Client(_) => u64::MAX,
-        }
+    fn leader_setup(&self) -> Option<&Setup> {
+        Node::leader_setup(self)
     }
 }
 
@@ -211,6 +215,8 @@ pub struct Host<A: HostedActor, T, J> {
     chain: Chain,
     monitor: Monitor,
     rollout: Rollout,
+    /// The end of the log when this host last submitted a tick.
+    ticked: Instance,
     /// The effects of the actor's start, which the host holds back until the role takes part; `None` from then on.
     held: Option<Effects>,
     saved: Saved,
@@ -256,6 +262,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             keeper,
             monitor: Monitor::new(me.party(), me.cluster()),
             rollout: Rollout::default(),
+            ticked: Instance(0),
             held: Some(effects),
             saved,
             me,
@@ -357,6 +364,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             }
         }
         self.roll_out(&mut effects);
+        self.tick(&mut effects);
         // A primary gathers all requests of one batch, and proposes them together when this timer runs out.
         for timer in effects.take_immediate() {
             self.time_out(timer, &mut effects);
@@ -372,6 +380,22 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let mut effects = Effects::default();
         due.into_iter().for_each(|timer| self.time_out(timer, &mut effects));
         self.perform(effects)
+    }
+
+    /// Adds a [tick](paxos::log_time) to the commands that a primary is about to propose, if one is due.
+    fn tick(&mut self, effects: &mut Effects) {
+        let leader =
+            self.state.as_leader().filter(|_| effects.timers.contains_key(&Timer::Propose));
+        let interval =
+            self.actor.leader_setup().and_then(|setup| tick_interval(setup.limits.lease));
+        let Some((leader, interval)) = leader.zip(interval) else { return };
+        let last = leader.executor().sessions().time.last_tick().unwrap_or_default();
+        let end = leader.learner().first_unchosen();
+        if end >= last.max(self.ticked).plus(interval) {
+            self.ticked = end;
+            let tick = paxos::Command::tick(self.environment.since_1970().as_millis() as u64, end);
+            self.tell(self.id, Message::Request(tick), effects);
+        }
     }
 
     fn time_out(&mut self, timer: Timer, effects: &mut Effects) {
@@ -410,6 +434,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let src = from.id().unwrap_or_else(|| self.transport.id(datagram.from));
         let handled = match opened.kind {
             Kind::Protocol => self.on_messages(src, &opened, effects),
+            Kind::Votes => self.on_votes(src, &opened, effects),
             Kind::StatusRequest => {
                 opened.message().map(|request| effects.status_requests.push((src, request)))
             }
@@ -464,25 +489,69 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         opened: &Opened<'_>,
         effects: &mut Effects,
     ) -> Result<(), WireError> {
-        let Header { from, sync, .. } = opened.header;
-        let (messages, now) = (opened.messages()?, self.environment.now());
-        self.disk_latency.add_peer(from, Duration::from_millis(sync.into()));
-        let trusted = self.trusts(&opened.header);
-        if trusted && self.held.is_none() {
+        let (from, messages, now) =
+            (opened.header.from, opened.messages()?, self.environment.now());
+        let listens = self.listens_to(&opened.header);
+        if listens {
             self.recorder.hear(src, opened.body());
         }
+        let mut out = Out::new();
         for message in messages {
-            if self.held.is_some() || !trusted || !self.actor.admits(src, &message) {
+            if listens && self.actor.admits(src, &message) {
+                self.monitor.hear(from, &message, now);
+                self.deliver(src, message, &mut out);
+            } else {
                 self.reject(from, &message);
-                continue;
             }
-            self.monitor.hear(from, &message, now);
-            let mut out = Out::new();
-            self.actor.on_admitted(&mut self.state, src, message, &mut out);
-            self.recorder.note(out.iter());
-            effects.add(out);
+        }
+        effects.add(out);
+        Ok(())
+    }
+
+    /// Restores the messages that an acceptor has sent as [`Votes`], and passes them to the leader.
+    fn on_votes(
+        &mut self,
+        src: Id,
+        opened: &Opened<'_>,
+        effects: &mut Effects,
+    ) -> Result<(), WireError> {
+        let (from, all) = (opened.header.from, opened.messages::<Votes>()?);
+        let listens = matches!(from, Party::Acceptor(_)) && self.listens_to(&opened.header);
+        for votes in all {
+            let Some(leader) = self.state.as_leader().filter(|_| listens) else {
+                self.reject(from, &votes);
+                continue;
+            };
+            self.monitor.on_answer(from);
+            for run in self.actor.voted_for(leader, votes) {
+                self.tell(src, Message::Accepted(run), effects);
+            }
         }
         Ok(())
+    }
+
+    /// Notes what a header says about its sender. Returns true if the actor may get the sender's messages.
+    fn listens_to(&mut self, header: &Header) -> bool {
+        self.disk_latency.add_peer(header.from, Duration::from_millis(header.sync.into()));
+        self.trusts(header) && self.held.is_none()
+    }
+
+    /// Passes a message that the host has made to the actor, as if it had arrived in a datagram.
+    fn tell(&mut self, src: Id, message: Message, effects: &mut Effects) {
+        if !self.actor.admits(src, &message) {
+            return self.reject(Party::of(src), &message);
+        }
+        let mut out = Out::new();
+        self.recorder.hear_one(src, &message);
+        self.deliver(src, message, &mut out);
+        effects.add(out);
+    }
+
+    #[inline]
+    fn deliver(&mut self, src: Id, message: Message, out: &mut Out<A>) {
+        let before = out.len();
+        self.actor.on_admitted(&mut self.state, src, message, out);
+        self.recorder.note(out.iter().skip(before));
     }
 
     /// Drops a datagram that comes from another cluster or is addressed to another role. If the sender expects an
@@ -567,6 +636,7 @@ struct Effects {
 
 impl Effects {
     fn add<A: HostedActor>(&mut self, out: Out<A>) {
+        self.sends.reserve(out.len());
         for command in out {
             match command {
                 // The journal does not save snapshots, because each snapshot has its own file and is already durable.
@@ -638,7 +708,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             }
             self.monitor.send(Party::of(*to), message, now);
         }
-        self.send(sends);
+        self.send(&sends);
         // A report may contain state that has changed in this turn, so the report is sent after the records are saved.
         for (to, request) in status_requests {
             let network = self.drops.network(&self.transport, now);
@@ -667,7 +737,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let slow_disk = self.disk_watch.slow_disk(&self.disk_latency, now);
         let store = self.state.as_leader().map(|leader| StoreStatus {
             bytes: leader.executor().machine().footprint(),
-            limit: self.actor.store_limit(),
+            limit: self.actor.leader_setup().map_or(u64::MAX, |setup| setup.store),
         });
         let refused = self.admission.as_ref().map(Admission::refused).unwrap_or_default();
         Noticed { slow_disk, silent: self.monitor.silent(now), store, refused }
@@ -687,35 +757,38 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
 // Sending.
 
 impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
-    /// Sends messages in order. Messages to the same destination share frames.
-    fn send(&self, sends: Vec<(Id, Message)>) {
-        let mut frames: BTreeMap<Id, Frame> = BTreeMap::new();
-        // A broadcast message is encoded once.
-        let mut last: Option<(Message, Encoded<Message>)> = None;
+    /// Sends messages in order, except that votes may overtake others. Messages to the same destination share frames.
+    fn send(&self, sends: &[(Id, Message)]) {
+        let (mut votes, mut others) = (BTreeMap::new(), BTreeMap::new());
         // Nobody waits for the answers to the host's own requests.
-        for (to, message) in sends.into_iter().filter(|(to, _)| *to != self.id) {
-            // A snapshot is too large for a message. So the host only offers the snapshot file, and the receiver
-            // fetches the file in pieces.
-            if let Message::Snapshot(snapshot) = &message {
-                let offer = self.keeper.offer(snapshot.until);
-                offer.into_iter().for_each(|offer| self.send_one(to, &offer));
-                continue;
-            }
-            let encoded = match last.take() {
-                Some(same) if same.0 == message => Ok(same),
-                _ => Encoded::new(&message).map(|encoded| (message, encoded)),
-            };
-            match encoded {
-                Ok(encoded) => {
-                    let new = || Frame::new(self.header(to), self.bundle);
-                    let frame = frames.entry(to).or_insert_with(new);
-                    let full = frame.push_encoded(&encoded.1);
-                    full.into_iter().for_each(|bytes| self.send_frame(to, &bytes));
-                    last = Some(encoded);
+        for (to, message) in sends.iter().filter(|(to, _)| *to != self.id) {
+            match message {
+                // A snapshot is too large for a message. So the host only offers the snapshot file, and the receiver
+                // fetches the file in pieces.
+                Message::Snapshot(snapshot) => {
+                    let offer = self.keeper.offer(snapshot.until);
+                    offer.into_iter().for_each(|offer| self.send_one(*to, &offer));
                 }
-                Err(error) => self.cannot_send(to, &error),
+                Message::Accepted(run) if Party::of(*to) == Party::Leader(run.ballot.leader) => {
+                    self.push(&mut votes, *to, &Votes::of(run));
+                }
+                _ => self.push(&mut others, *to, message),
             }
         }
+        self.flush(votes);
+        self.flush(others);
+    }
+
+    /// Adds a message to the frame for its destination, and sends the frame if it is full.
+    fn push<M: Framed>(&self, frames: &mut BTreeMap<Id, Frame<M>>, to: Id, message: &M) {
+        let frame = frames.entry(to).or_insert_with(|| Frame::new(self.header(to), self.bundle));
+        match frame.push(message) {
+            Ok(full) => full.into_iter().for_each(|bytes| self.send_frame(to, &bytes)),
+            Err(error) => self.cannot_send(to, &error),
+        }
+    }
+
+    fn flush<M: Framed>(&self, frames: BTreeMap<Id, Frame<M>>) {
         for (to, mut frame) in frames {
             frame.finish().into_iter().for_each(|bytes| self.send_frame(to, &bytes));
         }

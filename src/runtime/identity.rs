@@ -533,7 +533,7 @@ impl Names {
         let voted = |Vote { instance, ballot, decree }| NamedRecord::Voted {
             instance,
             ballot: self.ballot(ballot),
-            decree,
+            decree: Decree::shown(decree.view()),
         };
         match record {
             Record::Round(round) => vec![NamedRecord::Round(*round)],

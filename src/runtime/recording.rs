@@ -37,6 +37,9 @@ pub enum Input {
     TimedOut(Timer),
     /// The last input of an incomplete recording, which has reached its maximum size.
     Full,
+    /// The actor proposes and trims with the limits for blocks. This input follows the start, except in recordings of
+    /// earlier versions.
+    Blocks,
 }
 
 /// An entry of a block, in its encoded form.
@@ -293,7 +296,8 @@ impl Recorder {
             for records in storage.iter().flat_map(|storage| storage.0.chunks(RECORDS_PER_ENTRY)) {
                 writer.add(&Input::Found(records.to_vec()))?;
             }
-            writer.add(&Input::Start(storage.is_some()))
+            writer.add(&Input::Start(storage.is_some()))?;
+            writer.add(&Input::Blocks)
         });
     }
 
@@ -304,6 +308,10 @@ impl Recorder {
     /// Adds the messages of a received frame to the recording, in their encoded form.
     pub fn hear(&mut self, from: Id, messages: &[u8]) {
         self.with(|writer| writer.write(&Entry::Frame(number(from), messages.into())));
+    }
+
+    pub fn hear_one(&mut self, from: Id, message: &Message) {
+        self.with(|writer| writer.add(&Input::Heard(number(from), message.clone())));
     }
 
     pub fn note<'a>(

@@ -256,7 +256,7 @@ impl Page {
         let first = from.max(leader.learner().trimmed());
         let decrees = leader.learner().page(first, first_unchosen, PAGE);
         let was_applied = |instance| applied.binary_search(&instance).is_ok();
-        let numbered = first.number(decrees.decrees());
+        let numbered = first.number(decrees.iter().map(Decree::shown));
         let entries = numbered.map(|(at, decree)| (decree, was_applied(at))).collect();
         Page { asked: from, first, entries, first_unchosen }
     }

@@ -3,7 +3,8 @@
 //! ```text
 //! 0..4    CRC-32 of all bytes that follow
 //! 4..6    the kind of the contents: "sy" protocol messages, "si" status request, "sr" report,
-//!         "sh" handshake, "sn" notice, "sp" part of a larger frame, "st" transfer of a snapshot
+//!         "sh" handshake, "sn" notice, "sp" part of a larger frame, "st" transfer of a snapshot,
+//!         "sv" votes
 //! 6       version of the format
 //! 7..23   digest of the cluster's identity
 //! 23..26  the sender: its role, and its index among the members with that role (u16)
@@ -20,17 +21,18 @@
 
 use std::marker::PhantomData;
 use std::net::SocketAddr;
+use std::ops::Range;
 
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::identity::{ClusterDigest, DIGEST};
 use super::identity::{PARTY, Party};
 use super::pump::Datagram;
 use crate::codec::{self, DecodeError, EncodeError};
-use crate::paxos::Message;
 use crate::paxos::limits::MAX_DATAGRAM;
+use crate::paxos::{Ballot, Instance, Message, Run};
 
 /// A type of message that is sent in frames.
 pub trait Framed: Serialize + DeserializeOwned {
@@ -39,6 +41,26 @@ pub trait Framed: Serialize + DeserializeOwned {
 
 impl Framed for Message {
     const KIND: Kind = Kind::Protocol;
+}
+
+/// A [`Message::Accepted`] to the leader that has proposed its decrees, without these decrees.
+///
+/// A ballot proposes only one decree in each instance, so the leader's host restores the message from the leader's own
+/// proposals. Votes for proposals that are no longer open count as lost.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Votes {
+    pub ballot: Ballot,
+    pub instances: Range<Instance>,
+}
+
+impl Votes {
+    pub fn of(run: &Run) -> Self {
+        Votes { ballot: run.ballot, instances: run.instances() }
+    }
+}
+
+impl Framed for Votes {
+    const KIND: Kind = Kind::Votes;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,10 +75,11 @@ pub enum Kind {
     Part,
     /// The frame contains a message about a snapshot file.
     Transfer,
+    Votes,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 7] = [
+    pub const ALL: [Kind; 8] = [
         Kind::Protocol,
         Kind::StatusRequest,
         Kind::Report,
@@ -64,6 +87,7 @@ impl Kind {
         Kind::Notice,
         Kind::Part,
         Kind::Transfer,
+        Kind::Votes,
     ];
 
     const fn name(self) -> [u8; 2] {
@@ -75,6 +99,7 @@ impl Kind {
             Kind::Notice => *b"sn",
             Kind::Part => *b"sp",
             Kind::Transfer => *b"st",
+            Kind::Votes => *b"sv",
         }
     }
 }
@@ -105,9 +130,16 @@ impl Header {
         age: 0,
         sync: 0,
     };
+
+    fn version(&self) -> u8 {
+        if [self.from, self.to].contains(&Party::Client) { CLIENT_VERSION } else { VERSION }
+    }
 }
 
-const VERSION: u8 = 6;
+/// The version of frames between members.
+const VERSION: u8 = 7;
+/// The version of frames from or to a client, which need not be upgraded together with the members.
+const CLIENT_VERSION: u8 = 6;
 /// The number of bytes before the digest, which contain the checksum, the kind and the version.
 const PREFIX: usize = 7;
 /// The number of bytes before the first message of a frame.
@@ -155,17 +187,6 @@ pub enum WireError {
 /// The maximum size of all messages in a frame, in bytes.
 const BODY: usize = MAX_DATAGRAM - HEADER;
 
-/// An encoded message, which can be added to the frames for several destinations.
-#[derive(Debug)]
-pub struct Encoded<T>(Vec<u8>, PhantomData<T>);
-
-impl<T: Framed> Encoded<T> {
-    /// Encodes a message. Returns an error if the message does not fit into a datagram.
-    pub fn new(message: &T) -> Result<Self, WireError> {
-        Ok(Encoded(codec::to_vec(message, BODY)?, PhantomData))
-    }
-}
-
 /// A frame that is being filled with messages to one destination.
 #[derive(Debug)]
 pub struct Frame<T = Message> {
@@ -193,13 +214,6 @@ impl<T: Framed> Frame<T> {
         Ok(self.close_at(end))
     }
 
-    /// Adds an encoded message to the frame, as [`push`](Frame::push) does with a message.
-    pub fn push_encoded(&mut self, message: &Encoded<T>) -> Option<Vec<u8>> {
-        let end = self.end();
-        self.bytes.extend_from_slice(&message.0);
-        self.close_at(end)
-    }
-
     /// The offset at which the next message begins.
     fn end(&mut self) -> usize {
         if self.bytes.is_empty() {
@@ -215,10 +229,11 @@ impl<T: Framed> Frame<T> {
         if end == HEADER || self.bytes.len() <= self.bundle {
             return None;
         }
-        let last = Encoded(self.bytes.split_off(end), PhantomData);
-        let full = self.finish();
-        self.push_encoded(&last);
-        full
+        let mut next = Vec::with_capacity(self.bytes.len());
+        next.resize(HEADER, 0);
+        next.extend_from_slice(self.bytes.get(end..)?);
+        self.bytes.truncate(end);
+        seal(T::KIND, self.header, std::mem::replace(&mut self.bytes, next))
     }
 
     /// Returns the bytes of the frame, and empties it. Returns `None` if the frame contains no message.
@@ -236,7 +251,7 @@ pub(super) fn seal(kind: Kind, header: Header, mut bytes: Vec<u8>) -> Option<Vec
     let [one, two] = kind.name();
     let (life, age, sync) = (life.to_le_bytes(), age.to_le_bytes(), sync.to_le_bytes());
     let (from, to) = (from.encode(), to.encode());
-    let fields = [&[one, two, VERSION][..], &digest, &from, &to, &life, &age, &sync];
+    let fields = [&[one, two, header.version()][..], &digest, &from, &to, &life, &age, &sync];
     bytes.get_mut(4..HEADER)?.copy_from_slice(&fields.concat());
     let crc = crc(bytes.get(4..)?).to_le_bytes();
     bytes.get_mut(..4)?.copy_from_slice(&crc);
@@ -307,9 +322,10 @@ pub fn open(bytes: &[u8]) -> Result<Opened<'_>, WireError> {
         let header = Header { cluster, from, to, life, age, sync };
         Some(Opened { kind, header, body })
     };
-    match checked.get(2) {
-        Some(&VERSION) => header().ok_or(WireError::Header),
-        version => Err(WireError::Version(version.copied().unwrap_or_default())),
+    match (checked.get(2).copied().unwrap_or_default(), header()) {
+        (version, Some(opened)) if version == opened.header.version() => Ok(opened),
+        (VERSION, _) | (CLIENT_VERSION, None) => Err(WireError::Header),
+        (version, _) => Err(WireError::Version(version)),
     }
 }
 
@@ -541,7 +557,7 @@ mod tests {
         ) {
             let standard = bincode::config::standard();
             let mut bytes = bincode::serde::encode_to_vec(&message, standard).unwrap();
-            prop_assert_eq!(&Encoded::new(&message).unwrap().0, &bytes);
+            prop_assert_eq!(&codec::to_vec(&message, BODY).unwrap(), &bytes);
             let at = at.index(bytes.len().min(60));
             bytes[at] = byte;
             let theirs = taken_by_bincode::<Message>(&bytes);
@@ -630,7 +646,7 @@ mod tests {
             let payload = vec![7; payload].into();
             Message::Request(Command { id: RequestId::default(), acknowledged: 0, payload })
         };
-        let fixed = Encoded::new(&request(MAX_COMMAND)).unwrap().0.len() - MAX_COMMAND;
+        let fixed = codec::to_vec(&request(MAX_COMMAND), BODY).unwrap().len() - MAX_COMMAND;
         for less in 0..300 {
             let message = request(BODY - fixed - less);
             let frame = encode_one(HEADERS, &message).unwrap();

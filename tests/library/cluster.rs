@@ -235,7 +235,7 @@ fn assert_unharmed(mut cluster: Cluster, commands: u64) {
     for leader in cluster.leaders() {
         let state = leader.last_state().unwrap().as_leader().unwrap();
         assert_eq!(state.commands().count() as u64, commands, "{}", leader.name);
-        assert!(state.commands().all(|command| &*command.payload != b"forged"));
+        assert!(state.commands().all(|command| command.payload != b"forged"));
         assert!(state.round() < 1_000, "{} has believed a forged ballot", leader.name);
     }
 }

@@ -156,7 +156,10 @@ impl World {
         for (leader, message) in sends {
             match &message {
                 Message::Request(command) => {
-                    assert!(self.session.sent.contains_key(&command.id), "{command} is unanswered");
+                    assert!(
+                        self.session.sent.get(&command.id).is_some(),
+                        "{command} is unanswered"
+                    );
                     self.requests.entry(command.id).or_insert_with(|| command.clone());
                 }
                 Message::Open { .. } => assert!(!self.session.waiting.is_empty()),
@@ -302,7 +305,7 @@ fn a_broken_session_is_noticed() {
     assert!(broken(|it| it.waiting.push_back((Handle(0), None))).contains("one handle"));
     assert!(
         broken(|it| {
-            it.sent.clear();
+            it.sent = QueueMap::default();
             it.next = 0;
         })
         .contains("given again")

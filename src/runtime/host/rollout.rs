@@ -9,13 +9,11 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use super::{Effects, Host, HostedActor};
-use crate::codec;
 use crate::paxos::{Command, Message};
 use crate::runtime::identity::Party;
 use crate::runtime::journal::Journal;
 use crate::runtime::status::{Report, StatusRequest};
 use crate::runtime::udp::Transport;
-use stateright::actor::Out;
 
 /// The interval at which a primary asks the other leaders for their versions.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -58,22 +56,10 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 "{}: all leaders have version {version} of the state machine",
                 self.me.name()
             );
-            self.request(Command::activate(version, end), effects);
+            self.tell(self.id, Message::Request(Command::activate(version, end)), effects);
         }
         for other in others.into_iter().filter_map(Party::id) {
             self.send_one(other, &StatusRequest::Versions);
         }
-    }
-
-    /// Passes a request of the host to the actor, as if the request had arrived in a message.
-    fn request(&mut self, command: Command, effects: &mut Effects) {
-        let request = Message::Request(command);
-        if let Ok(encoded) = codec::to_vec(&request, usize::MAX) {
-            self.recorder.hear(self.id, &encoded);
-        }
-        let mut out = Out::new();
-        self.actor.on_admitted(&mut self.state, self.id, request, &mut out);
-        self.recorder.note(out.iter());
-        effects.add(out);
     }
 }

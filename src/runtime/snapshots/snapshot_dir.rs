@@ -3,13 +3,13 @@
 //! ```text
 //! file    = "syns", version (u32), size of the state in bytes (u64), state, machine, digest
 //! state   = identity of the cluster as text, first instance after the snapshot, number of commands applied,
-//!           hash chain of the history, sessions, and in version 2 the active version of the state machine; all
-//!           encoded by the codec
+//!           hash chain of the history, sessions, from version 2 on the active version of the state machine, and in
+//!           version 3 the time of the log; all encoded by the codec
 //! machine = the pieces of the state machine's snapshot; each piece has its size in bytes (u64), and its bytes
 //! digest  = BLAKE3 hash of all bytes before the digest
 //! ```
 //!
-//! All numbers are little-endian. Files have version 2 only if the active version of the state machine is not 0.
+//! All numbers are little-endian. A file has the lowest version that can hold its state.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -319,7 +319,7 @@ impl SnapshotDir {
 }
 
 const MAGIC: &[u8; 4] = b"syns";
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 /// The number of bytes in a snapshot file before the state.
 const HEAD: usize = 16;
 const DIGEST: usize = 32;
@@ -395,9 +395,13 @@ fn write(
     let Snapshot { until, applied, ref sessions, ref machine } = **snapshot;
     let (chain, sessions) = (Cow::Borrowed(chain), Cow::Borrowed(sessions));
     let state = State { cluster: cluster.to_string().into(), until, applied, chain, sessions };
+    let time = &snapshot.sessions.time;
     let (version, state) = match machine.active() {
+        active if time.last_tick().is_some() => {
+            (VERSION, codec::to_vec(&(state, active, time), usize::MAX))
+        }
         0 => (1, codec::to_vec(&state, usize::MAX)),
-        active => (VERSION, codec::to_vec(&(state, active), usize::MAX)),
+        active => (2, codec::to_vec(&(state, active), usize::MAX)),
     };
     let state = state.map_err(io::Error::other)?;
     let mut hasher = blake3::Hasher::new();
@@ -466,7 +470,13 @@ impl SnapshotFile {
         }
         let state = state.get(HEAD..).unwrap_or_default();
         let (state, active): (State<'static>, u32) = match version {
-            VERSION => codec::decode(state, usize::MAX)?,
+            VERSION => {
+                let (mut state, active, time): (State<'_>, _, _) =
+                    codec::decode(state, usize::MAX)?;
+                state.sessions.to_mut().time = time;
+                (state, active)
+            }
+            2 => codec::decode(state, usize::MAX)?,
             _ => (codec::decode(state, usize::MAX)?, 0),
         };
         state.sessions.invariants().map_err(SnapshotError::Unsound)?;

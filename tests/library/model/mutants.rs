@@ -237,8 +237,14 @@ pub(super) static IN_TURN: System = System {
     ..RETRY
 };
 
-const RETRY_LEADER: LeaderBounds =
-    LeaderBounds { start: Start::Campaign, asks: &[1, 2], commands: 0, timers: &[], joins: false };
+const RETRY_LEADER: LeaderBounds = LeaderBounds {
+    start: Start::Campaign,
+    asks: &[1, 2],
+    commands: 0,
+    ticks: &[],
+    timers: &[],
+    joins: false,
+};
 
 /// Phase 1 can force a new primary to propose a command, and a faulty primary may then propose this command a second
 /// time. The command can then be chosen at two instances, but is still applied only once.

@@ -1,0 +1,168 @@
+//! The time in the log, by which a lease lasts long enough at any pace.
+//!
+//! A lease is a number of instances, which a fast cluster decides in less than a second. So a busy
+//! primary proposes a **tick** with the time of its clock, several times in each lease. A lease ends
+//! only when its instances have passed, and the ticks show that [`LEASE_TIME`] has passed too.
+//!
+//! Safety does not depend on any clock. The time is a function of the log, so all leaders agree on
+//! it. It only moves the instance before which leases have ended, and this instance never goes back.
+
+use std::collections::VecDeque;
+use std::hash::{Hash, Hasher};
+
+use serde::{Deserialize, Serialize};
+
+use super::message::Instance;
+
+/// The shortest duration of a lease, in milliseconds, as long as the sessions fit into their memory.
+pub const LEASE_TIME: u64 = 30_000;
+
+/// The maximum number of remembered ticks. Older ticks count as passed, even if the time stands still.
+const MOST_TICKS: usize = 4096;
+
+/// The number of instances from one tick to the next; `None` if the lease is too short for ticks.
+pub fn tick_interval(lease: u64) -> Option<u64> {
+    Some(lease / 16).filter(|interval| *interval >= 4)
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LogTime {
+    /// The ticks within the last [`LEASE_TIME`], each with its instance and the highest time so far.
+    /// The clock of a new primary may be behind.
+    ticks: VecDeque<(Instance, u64)>,
+    /// Leases that began at this instance or later have not ended; `None` before the first tick.
+    /// Invariant: this instance only grows.
+    held: Option<Instance>,
+}
+
+impl LogTime {
+    pub fn last_tick(&self) -> Option<Instance> {
+        self.ticks.back().map(|(instance, _)| *instance)
+    }
+
+    /// The length of a lease at this instance, which is at least `lease` instances.
+    #[inline]
+    pub(super) fn lease_at(&self, instance: Instance, lease: u64) -> u64 {
+        self.held.map_or(lease, |held| lease.max(instance.next().0.saturating_sub(held.0)))
+    }
+
+    /// Executes the tick at this instance.
+    pub(super) fn tick(&mut self, instance: Instance, time: u64, lease: u64) {
+        // The first tick does not bring back leases that have ended.
+        self.held.get_or_insert(Instance(instance.next().0.saturating_sub(lease)));
+        let now = self.ticks.back().map_or(time, |(_, last)| time.max(*last));
+        self.ticks.push_back((instance, now));
+        while let Some((oldest, then)) = self.ticks.front().copied()
+            && (now.saturating_sub(then) >= LEASE_TIME || self.ticks.len() > MOST_TICKS)
+        {
+            self.ticks.pop_front();
+            self.release(oldest);
+        }
+    }
+
+    /// From now on, time does not prolong the leases that began before this instance.
+    pub fn release(&mut self, before: Instance) {
+        self.held = self.held.map(|held| held.max(before));
+    }
+}
+
+/// A log without ticks adds nothing to a hash. Stored recordings contain such hashes.
+impl Hash for LogTime {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.held.iter().for_each(|held| (held, &self.ticks).hash(hasher));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::super::{ClientId, Command, Executor, Limits, PAXOS, Refusal, RequestId, Retention};
+    use super::*;
+
+    struct Log {
+        executor: Executor,
+        end: Instance,
+        lease: u64,
+    }
+
+    impl Log {
+        fn new(lease: u64) -> Self {
+            Log { executor: Executor::default(), end: Instance(0), lease }
+        }
+
+        /// Returns true if the command is applied.
+        fn add(&mut self, command: &Command) -> bool {
+            let (before, retention) =
+                (self.executor.count(), Retention { lease: self.lease, reply_bytes: 0 });
+            self.executor.execute((self.end, command.view()), |_| None, retention, &PAXOS);
+            self.end = self.end.next();
+            assert_eq!(self.executor.sessions().invariants(), Ok(()));
+            self.executor.count() > before
+        }
+
+        fn tick(&mut self, time: u64) {
+            assert!(!self.add(&Command::tick(time, self.end)));
+        }
+
+        /// Adds this number of commands of one busy client, each after a tick with this time.
+        fn pass(&mut self, commands: usize, time: u64) {
+            for _ in 0..commands {
+                self.tick(time);
+                assert!(self.add(&command((9, 0), self.end.0)));
+            }
+        }
+    }
+
+    fn command((number, start): (u128, u64), sequence: u64) -> Command {
+        let id = RequestId { client: ClientId { lease_start: Instance(start), number }, sequence };
+        Command { id, acknowledged: sequence, payload: [][..].into() }
+    }
+
+    #[test]
+    fn a_lease_ends_when_both_its_instances_and_its_time_have_passed() {
+        let is_remembered = |commands, later| {
+            let (mut log, first) = (Log::new(16), command((1, 0), 0));
+            log.add(&first);
+            log.tick(1000);
+            log.pass(commands, later);
+            let is_remembered = log.executor.reply(first.id).is_some();
+            assert!(!log.add(&first), "it is applied twice");
+            assert_eq!(log.add(&command((2, 0), 0)), is_remembered, "a name that was not used yet");
+            is_remembered
+        };
+        assert!(is_remembered(100, 1000 + LEASE_TIME - 1));
+        assert!(!is_remembered(100, 1000 + LEASE_TIME));
+        assert!(is_remembered(5, u64::MAX), "an outage costs no lease");
+        assert!(is_remembered(100, 0), "the clock goes back");
+        assert!(!is_remembered(MOST_TICKS, 1000), "the clock stands still");
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
+
+        #[test]
+        fn no_clock_lets_a_command_be_applied_twice_or_after_its_refusal(
+            lease in 1..12_u64,
+            steps in prop::collection::vec((0..4_u128, 0..3_u64, 0..9_u64), 0..120),
+        ) {
+            let (mut log, mut over) = (Log::new(lease), BTreeSet::new());
+            let limits = Limits { lease, ..Limits::default() };
+            for (number, start, sequence) in steps {
+                if number == 0 {
+                    log.tick(sequence * LEASE_TIME / 4);
+                    continue;
+                }
+                let command = command((number, start * 9), sequence);
+                if log.executor.admit(&command, log.end, &limits, &PAXOS) == Err(Refusal::Expired) {
+                    over.insert(command.id);
+                }
+                prop_assert!(!log.add(&command) || over.insert(command.id), "{command} at {}", log.end);
+                let sessions = log.executor.sessions();
+                prop_assert!(sessions.answers().count().max(sessions.clients()) as u64 <= lease);
+            }
+        }
+    }
+}
