@@ -211,8 +211,9 @@ impl<'a> Requester<'a> {
             not_applied => (None, self.not_applied(not_applied, is_read)),
         };
         if let (Outcome::Unknown(Unknown::Silence), Some(name)) = (outcome, name) {
-            shown.words +=
-                &format!("; to ask again, without doing it twice: the same, and --again {name}");
+            shown.words += &format!(
+                "; to ask again without doing it twice, repeat this command with --again {name}"
+            );
         }
         match (self.common.json, &shown.value, shown.verdict) {
             (true, ..) => json(&Json::new(at, name, &shown)),

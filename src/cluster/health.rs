@@ -169,6 +169,7 @@ impl Survey<'_> {
         match primaries.as_slice() {
             [] => {
                 let next = match self.has_quorum() {
+                    true if !self.snapshots().is_empty() => "this needs a snapshot",
                     true => {
                         "an election usually ends within a second, so ask again. If there is still none, \
                          the members' logs say why"
@@ -213,6 +214,12 @@ impl Survey<'_> {
         let words = format!("{up} of {all} acceptors {answer}, {needed}");
         match self.has_quorum() {
             true => finding("quorum", State::Healthy, words),
+            false if !self.strangers().is_empty() => {
+                let words = format!(
+                    "there is no quorum with this cluster.toml: {words}. Members with another file may be well"
+                );
+                finding("quorum", State::Down, words)
+            }
             false => {
                 let words = format!(
                     "the quorum is lost: {words}. Clients are served again as soon as enough acceptors answer"
@@ -307,7 +314,7 @@ impl Survey<'_> {
         let words = format!(
             "no answer from {members} ({roles}): not up, or not to be reached{since}{}. See whether it runs. If not, \
              the end of its log says why, and docs/recovery.md says what to do. If the log gives no reason, the \
-             member was killed: start it again. If it runs, it may be paused (state T in ps), cut off from the \
+             member was killed: start it again. If it runs, it may be paused (state T in ps; kill -CONT resumes it), cut off from the \
              network, or of another version of synod",
             longest.join(", ")
         );
@@ -455,7 +462,8 @@ impl Survey<'_> {
         };
         let words = format!(
             "no leader that answers has a snapshot of the state below instance {trimmed}: {first}bring a snapshot \
-             back, or create a new cluster from a backup with synod init NAME --from FILE"
+             back. If there is none, keep all data directories, and read \"All snapshots are lost\" in docs/recovery.md: a \
+             new cluster from a backup would lack all later writes"
         );
         finding("snapshots", State::Down, words)
     }

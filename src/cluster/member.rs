@@ -342,7 +342,7 @@ impl ClusterConfig {
     }
 
     /// The address at which a role listens, and the other addresses of the same name. IPv4 addresses come first, because
-    /// members of earlier versions expect each other there.
+    /// clients of earlier versions contact members only at their IPv4 addresses.
     fn listens_at(
         &self,
         member: &MemberConfig,

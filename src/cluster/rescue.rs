@@ -25,8 +25,8 @@ pub enum RescueError {
     Member(#[from] MemberError),
     /// The member has deleted votes that its last snapshot does not cover.
     #[error(
-        "{0} has deleted its votes below log entry {1}, and its last snapshot ends before that: use this \
-         snapshot, or a backup. See docs/recovery.md"
+        "{0} has deleted its votes below log entry {1}, and has no snapshot that reaches this entry. Try \
+         another member. An older snapshot or a backup lacks all later writes. See docs/recovery.md"
     )]
     Trimmed(String, Instance),
 }

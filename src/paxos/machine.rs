@@ -30,8 +30,8 @@ use super::message::{CommandRef, Instance};
 /// panics, even after a restart, because the panic depends only on the state and the command.
 ///
 /// After a panic, the leader clones an earlier state and applies the later commands to it again.
-/// The recovery from a panic costs two clones, and at most the time to apply all commands since the
-/// last panic. The recovery from panics is meant for bugs, not for rejecting commands.
+/// This recovery clones the state twice, and replays at most the commands since the previous
+/// panic. The recovery from panics is meant for bugs, not for rejecting commands.
 ///
 /// A state machine must not do any of the following, because leaders cannot recover from it:
 /// - end the process (overflow the stack, run out of memory, abort, panic during a panic, or be

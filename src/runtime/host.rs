@@ -131,8 +131,8 @@ pub enum HostError {
     /// A peer remembers a different journal for this role.
     #[error(
         "{member} has run before with another journal ({peer} remembers it): its disk is lost, and so is \
-         what it promised, so it must not vote again: leave it down, the others go on without it. See \
-         docs/recovery.md"
+         what it promised, so it must not vote again: leave it down, the others go on without it. If \
+         you still have its latest data directory, put that back. See docs/recovery.md"
     )]
     Lost {
         /// The name of the role that has run before.
@@ -144,7 +144,8 @@ pub enum HostError {
     #[error(
         "{member} began with a journal of {found} entries, and {peer} remembers that it had {remembered}: \
          this is an older copy, such as a backup, and the promises made since are missing in it, so it must \
-         not vote again: leave it down, the others go on without it. See docs/recovery.md"
+         not vote again: leave it down, the others go on without it. If you still have its latest data \
+         directory, put that back. See docs/recovery.md"
     )]
     WentBack {
         /// The name of the role whose journal is an older copy.

@@ -111,7 +111,8 @@ fn wait_for_primary(log: &Log, members: &[Member]) -> &'static str {
             stances.get(member.name).is_some_and(|stance| stance.contains(words))
         };
         let is_primary_for_all = |primary: &&Member| {
-            let follows = format!("follower from now on: {} is primary, under ", primary.name);
+            let follows =
+                format!("follower from now on: {} leads or campaigns, under ", primary.name);
             members.iter().all(|member| {
                 let own = member.name == primary.name;
                 is(member, if own { "primary from now on, under " } else { &follows })

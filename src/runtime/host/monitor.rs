@@ -225,7 +225,7 @@ impl Monitor {
                 )
             }
             Seen::Follower(Some(leader)) => format!(
-                "{before}follower from now on: {} is primary, under {}",
+                "{before}follower from now on: {} leads or campaigns, under {}",
                 self.names.leader(leader),
                 ballot(state.seen())
             ),
@@ -319,8 +319,8 @@ impl Monitor {
             self.no_snapshot_told = true;
             let words = format!(
                 "lacks the state below instance {trimmed}, and no leader sends a snapshot of it. Start the members \
-                 that are down. If all leaders have lost their snapshots, bring a snapshot back, or create a new \
-                 cluster from a backup: synod init NAME --from FILE. See docs/recovery.md"
+                 that are down. If all leaders have lost their snapshots, bring a snapshot back. If there is none, keep \
+                 all data directories: a new cluster from a backup would lack all later writes. See docs/recovery.md"
             );
             // Without a snapshot, leaders elect for ever, and the messages about elections use up the rate limit.
             tracing::warn!("{}: {words}", self.me);

@@ -223,8 +223,8 @@ pub(super) fn scan(owner: &[u8], bytes: &[u8], position: Position) -> Result<Sca
     }
 }
 
-/// Finds the end of a torn batch that begins at the offset `from`. Returns an error if the bytes from this offset on
-/// cannot belong to a single batch. The function `may_be` returns true if a batch can have this name.
+/// Finds the end of a torn batch that begins at the offset `from`. Returns an error if one torn batch cannot
+/// explain these bytes. The function `may_be` returns true if a batch can have this name.
 fn remains(
     owner: &[u8],
     bytes: &[u8],
