@@ -616,8 +616,8 @@ mod tests {
             known.push((is_end, tape.has_left(&vote)));
             tape.take();
         }
-        // The first life has a life mark, a start and an end. The second life also has the records found on disk.
+        // The first life has a life mark, a start, its limits and an end. The second one also finds records.
         let [no, yes, end] = [(false, false), (false, true), (true, false)];
-        assert_eq!(known, [no, no, end, yes, yes, yes, end]);
+        assert_eq!(known, [no, no, no, end, yes, yes, yes, no, end]);
     }
 }

@@ -444,8 +444,10 @@ fn bearing(message: &Message, at: Instance) -> Bearing {
 
 #[cfg(test)]
 mod tests {
+    use super::super::network::Sent;
     use super::*;
     use crate::paxos::{AcceptorId, Ballot};
+    use crate::runtime::wire::{Header, encode_one};
 
     /// After a failed turn, the trace must show only those messages that were really sent.
     #[test]
@@ -462,7 +464,8 @@ mod tests {
             after: Some(Picture::no_leader()),
         };
         let step = Step { told: Some(told), ..Step::default() };
-        let left = Step::cut_off(vec![step], vec![sent.clone()]);
+        let bytes = encode_one(Header::NOBODYS, &sent).unwrap();
+        let left = Step::cut_off(vec![step], &[Sent { at: Duration::ZERO, to: 0, bytes }]);
         let told = left.into_iter().find_map(|step| step.told).unwrap();
         assert_eq!((told.saved, told.sent, told.after), (vec![], vec![(to, sent)], None));
     }

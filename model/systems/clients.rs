@@ -172,7 +172,7 @@ pub(super) static SESSIONS: [System; 11] = [
         bounds: Bounds {
             leaders: &[
                 LeaderBounds { ticks: &[0], ..FIRST },
-                LeaderBounds { ticks: &[LEASE_TIME], ..FIRST },
+                LeaderBounds { commands: 1, ticks: &[LEASE_TIME], ..FIRST },
             ],
             instances: 4,
             lease: 1,
@@ -181,7 +181,7 @@ pub(super) static SESSIONS: [System; 11] = [
         },
         also: &[ASKED, UNKNOWN],
         left_out: &[],
-        states: 1,
+        states: 1_181_881,
         ..SYSTEM
     },
     System {

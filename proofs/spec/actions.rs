@@ -81,7 +81,7 @@ fn promise() -> Action {
                 "where the acceptor says that it has not voted, it has not: it reports its last \
                  vote, and that is the highest (PMS 2.2, phase 1b)",
                 &[
-                    (ACCEPTOR, "self.promised = self.promised.max(vote.ballot);"),
+                    (ACCEPTOR, "self.promised = self.promised.max(run.ballot);"),
                     (RULES, "recall: |storage| storage.map_or_else("),
                 ],
                 forall([I, X], ABSTAIN.of([I, X]).implies(forall([V], !VOTED.of([N, X, I, V])))),
@@ -250,7 +250,7 @@ fn learn() -> Action {
             "a quorum has voted",
             "all of a phase-2 quorum have voted for the value under one ballot (PMS 2.2, 2.3)",
             &[
-                (LEARNER, "if (rules.is_chosen)(members, tally.voters) {"),
+                (LEARNER, "match (rules.is_chosen)(members, voters) {"),
                 (RULES, "is_chosen: Members::phase2"),
                 (RULES, "page: Learner::page"),
             ],

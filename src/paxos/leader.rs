@@ -214,6 +214,12 @@ impl State {
         self.round
     }
 
+    /// The number of blocks for which a primary awaits votes. Equal states may differ in this
+    /// number, so only the durations of timers may depend on it.
+    pub fn open_blocks(&self) -> usize {
+        if let Stance::Primary(primary) = &self.stance { primary.open.blocks() } else { 0 }
+    }
+
     /// The open proposals that this leader has made under this ballot in these instances.
     pub fn proposed(&self, ballot: Ballot, instances: Range<Instance>) -> Vec<Run> {
         match &self.stance {

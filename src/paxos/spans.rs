@@ -46,6 +46,10 @@ impl<T: Copy> Spans<T> {
         self.size
     }
 
+    pub fn blocks(&self) -> usize {
+        self.by_first.len()
+    }
+
     pub fn first(&self) -> Option<Instance> {
         self.by_first.first_key_value().map(|(first, _)| *first)
     }

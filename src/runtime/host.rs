@@ -307,6 +307,11 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
 
 // Turns.
 
+/// The number of open blocks that keep acceptors busy: they save one while the next is on its way.
+const BUSY: usize = 2;
+/// The longest time for which a command waits for others. It matters where a round trip takes longer.
+const LINGER: Duration = Duration::from_millis(1);
+
 impl<A: HostedActor, T: Transport, J: Journal> Turn for Host<A, T, J> {
     type Error = HostError;
 
@@ -366,6 +371,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
         self.roll_out(&mut effects);
         self.tick(&mut effects);
+        self.linger(&mut effects);
         // A primary gathers all requests of one batch, and proposes them together when this timer runs out.
         for timer in effects.take_immediate() {
             self.time_out(timer, &mut effects);
@@ -396,6 +402,18 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             self.ticked = end;
             let tick = paxos::Command::tick(self.environment.since_1970().as_millis() as u64, end);
             self.tell(self.id, Message::Request(tick), effects);
+        }
+    }
+
+    /// Lets new commands wait while the acceptors are busy, so that blocks grow with the load. The primary proposes these
+    /// commands as soon as a block is decided, or after [`LINGER`].
+    fn linger(&mut self, effects: &mut Effects) {
+        let is_busy = self.state.as_leader().is_some_and(|leader| leader.open_blocks() >= BUSY);
+        if is_busy && effects.timers.remove(&Timer::Propose).is_some() {
+            self.timers
+                .due
+                .entry(Timer::Propose)
+                .or_insert_with(|| self.environment.now() + LINGER);
         }
     }
 

@@ -688,4 +688,19 @@ mod tests {
         assert!(matches!(opened.messages::<StatusRequest>(), Err(WireError::Kind(Kind::Protocol))));
         assert!(matches!(open(&bytes[..HEADER]), Err(WireError::Short(HEADER))));
     }
+
+    /// A member of version 6 would apply ticks as commands.
+    #[test]
+    fn clients_of_version_6_are_understood_and_members_are_not() {
+        let of_version_6 = |from| {
+            let header = Header { from, to: Party::Leader(LeaderId(0)), ..Header::NOBODYS };
+            let mut bytes = encode_one(header, &Message::Open { number: 1 }).unwrap();
+            bytes[6] = 6;
+            let checksum = crc(&bytes[4..]).to_le_bytes();
+            bytes[..4].copy_from_slice(&checksum);
+            open(&bytes).map(drop)
+        };
+        assert!(of_version_6(Party::Client).is_ok());
+        assert!(matches!(of_version_6(Party::Leader(LeaderId(1))), Err(WireError::Version(6))));
+    }
 }

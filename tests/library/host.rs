@@ -153,7 +153,7 @@ fn host<J: Journal>(storage: Option<Storage>, journal: J, log: &Log) -> Host<Nod
 }
 
 #[test]
-fn a_batch_is_saved_once_before_anything_is_sent_and_each_destination_gets_one_datagram() {
+fn a_batch_is_saved_once_before_anything_is_sent() {
     let log = Log::default();
     let mut host = host(None, log.clone(), &log);
     let mut batch = vec![datagram(0, &[prepare(0), accept(0)]), datagram(1, &[prepare(1)])];
@@ -161,7 +161,11 @@ fn a_batch_is_saved_once_before_anything_is_sent_and_each_destination_gets_one_d
     assert!(batch.is_empty());
     let events = log.take();
     let vote = Vote { instance: Instance(0), ballot: ballot(0), decree: Decree::Noop };
-    let saved = vec![Record::Promised(ballot(0)), Record::Voted(vote), Record::Promised(ballot(1))];
+    let saved = vec![
+        Record::Promised(ballot(0)),
+        Record::VotedRun(Run::of(vote)),
+        Record::Promised(ballot(1)),
+    ];
     assert_eq!(events[0], Event::Saved(saved));
     let destinations: Vec<Party> = events[1..]
         .iter()
@@ -170,7 +174,11 @@ fn a_batch_is_saved_once_before_anything_is_sent_and_each_destination_gets_one_d
             Event::Saved(_) => panic!("saved after sending: {events:?}"),
         })
         .collect();
-    assert_eq!(destinations, vec![leader(0), leader(1)]);
+    assert_eq!(
+        destinations,
+        vec![leader(0), leader(0), leader(1)],
+        "votes have a frame of their own"
+    );
 }
 
 /// While the disk is slow, many heartbeats may arrive before the next turn.
@@ -243,8 +251,8 @@ fn the_largest_turn_is_in_the_journal_that_the_host_leaves() {
         let datagrams = 0..(BATCH_BYTES / MAX_DATAGRAM) as u64;
         host.turn(&mut datagrams.clone().map(|n| datagram(0, &messages(n))).collect()).unwrap();
         drop(host);
-        let asked = datagrams.flat_map(messages).flat_map(|message| match message {
-            Message::Accept(run) => run.votes().map(Record::Voted).collect::<Vec<_>>(),
+        let asked = datagrams.flat_map(messages).map(|message| match message {
+            Message::Accept(run) => Record::VotedRun(run),
             _ => unreachable!(),
         });
         assert!(open_journal(&disk).unwrap().1.into_iter().eq(asked));
@@ -598,10 +606,10 @@ fn a_host_stops_before_it_says_what_it_has_not_saved() {
 type Datagrams = Vec<(Party, Vec<u8>)>;
 
 #[derive(Clone, Default)]
-struct Sent(Arc<Mutex<Datagrams>>);
+pub(super) struct Sent(Arc<Mutex<Datagrams>>);
 
 impl Sent {
-    fn take(&self) -> Datagrams {
+    pub(super) fn take(&self) -> Datagrams {
         std::mem::take(&mut self.0.lock().unwrap())
     }
 }
@@ -634,7 +642,7 @@ impl Journal for Counted {
 const OWN_LEADER: Party = Party::Leader(LeaderId(0));
 const PEER: Party = Party::Leader(LeaderId(1));
 
-fn received(bytes: Vec<u8>) -> Datagram {
+pub(super) fn received(bytes: Vec<u8>) -> Datagram {
     Datagram { from: "127.0.0.1:7".parse().unwrap(), bytes }
 }
 

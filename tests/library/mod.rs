@@ -17,6 +17,7 @@ mod members;
 mod memory;
 mod model;
 mod paper;
+mod primary;
 mod proof;
 mod recording;
 mod recovery;

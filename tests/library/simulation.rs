@@ -178,8 +178,10 @@ fn a_run_without_a_primary_for_long_can_be_sound() {
 #[test]
 fn a_run_is_told_in_words_or_as_a_story() {
     let part = Reduction { commands: Some(16), ..Reduction::default() };
-    let (scenario, mut simulator) = (part.of(12), Simulator::default());
+    let mut simulator = Simulator::default();
     let options = Options::default().with_rules(&mutant("stale-accept").unwrap().rules);
+    let fails = |scenario: &Scenario| simulator.run(scenario, &options).failure.is_some();
+    let scenario = (12..200).map(|seed| part.of(seed)).find(fails).unwrap();
     let mut run = |telling| simulator.run(&scenario, &options.with_trace(telling));
     let whole = run(TraceLevel::Words(usize::MAX));
     let last = run(TraceLevel::Words(7));
@@ -194,5 +196,5 @@ fn a_run_is_told_in_words_or_as_a_story() {
     let (step, property, _) = story.violation().unwrap();
     assert_eq!((step, property), (story.frames.len() - 1, failure.broken[0].0));
     let words = &story.frames[step].event;
-    assert!(words.contains("hears from L1: Accept"), "the step that strays is the last: {words}");
+    assert!(words.contains(": Accept "), "the step that strays is the last: {words}");
 }

@@ -15,7 +15,9 @@ use crate::lab::cleanup::Scratch;
 use crate::machine::kv::{KvCommand, KvStore};
 use crate::paxos::executor::Sessions;
 use crate::paxos::learner::Learner;
-use crate::paxos::{AnyStateMachine, Decree, Instance, RestoreError, Snapshot, StateMachine};
+use crate::paxos::{
+    AnyStateMachine, Command, Decree, Instance, RestoreError, Retention, Snapshot, StateMachine,
+};
 use crate::runtime::chain::Chain;
 use crate::runtime::environment::Environment;
 use crate::runtime::identity::{ClusterId, ClusterIdentity};
@@ -465,4 +467,20 @@ proptest! {
         }
         prop_assert!(false, "it does not arrive");
     }
+}
+
+/// A leader that restarts without the time would end leases earlier than the other leaders.
+#[test]
+fn a_snapshot_keeps_the_time_of_the_log() {
+    let Stored { snapshot, mut chain } = stored(3, 10);
+    let tick = Decree::Command(Command::tick(77, Instance(3)));
+    let retention = Retention { lease: 7, reply_bytes: 0 };
+    let snapshot = Arc::new(snapshot.followed_by(&[(Instance(3), tick.clone())].into(), retention));
+    assert_eq!(snapshot.sessions.time.last_tick(), Some(Instance(3)));
+    let mut history = Learner::after(Instance(3));
+    history.learn_one(Instance(3), tick);
+    chain.follow(&history, Instance(4));
+    let shelf = machine().shelf;
+    shelf.put(&Stored { snapshot: Arc::clone(&snapshot), chain }, None).unwrap();
+    assert_eq!(shelf.last().unwrap().unwrap().snapshot, snapshot);
 }

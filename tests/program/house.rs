@@ -27,6 +27,7 @@ pub(super) fn sources(paths: &[&str]) -> Vec<(PathBuf, String)> {
 /// Removes comments and the module of unit tests from the text of a file.
 fn code(text: &str) -> String {
     let body = text.split("#[cfg(test)]\nmod ").next().unwrap_or_default();
+    let body = body.split("#[cfg(test)]\npub(super) mod ").next().unwrap_or_default();
     body.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
 }
 

@@ -25,7 +25,7 @@ use crate::runtime::journal::segment::SMALLEST_SEGMENT;
 use crate::runtime::notice::Notice;
 use crate::runtime::parts::{Assembly, LEAST_PATH, cut};
 use crate::runtime::status::{Report, StatusRequest};
-use crate::runtime::wire::{Framed, HEADER, Header, WireError, encode_one, open};
+use crate::runtime::wire::{Framed, HEADER, Header, Votes, WireError, encode_one, open};
 use crate::simulation::disk::Disk;
 use fastrand::Rng;
 use serde::Serialize;
@@ -301,6 +301,7 @@ fn targets(samples: &Samples) -> Vec<Target> {
         framed::<StatusRequest>("inquiry", 40, &samples.inquiries),
         framed::<Report>("report", 100, &samples.reports),
         framed::<Handshake>("handshake", 60, &samples.handshakes),
+        framed::<Votes>("votes", 40, &votes(&samples.messages)),
         framed::<Notice>("notice", 40, &samples.notices),
         part(&samples.messages),
         bare("command", 200, &samples.commands, |bytes| {
@@ -427,6 +428,14 @@ fn part(samples: &[Message]) -> Target {
     };
     let (wrap, read) = (Box::new(wrap), Box::new(read));
     Target { name: "part", weight: 40, bodies, wrap, read, fixed: 1 << 17 }
+}
+
+fn votes(messages: &[Message]) -> Vec<Votes> {
+    let votes = messages.iter().filter_map(|message| match message {
+        Message::Accept(run) | Message::Accepted(run) => Some(Votes::of(run)),
+        _ => None,
+    });
+    votes.collect()
 }
 
 /// Creates a target that reads a whole frame. The test adds the checksum.

@@ -129,7 +129,7 @@ fn record(random: &mut Rng) -> Record {
 /// size. A few pages are larger than leaders send, but still fit into a datagram.
 fn decrees(random: &mut Rng) -> Vec<Decree> {
     match random.u8(..64) {
-        0 => vec![Decree::Noop; random.usize(..MAX_DATAGRAM / 2 - 100)],
+        0 => vec![Decree::Noop; random.usize(..MAX_DATAGRAM / Decree::Noop.size())],
         1..8 => vec![Decree::Noop; random.usize(..PAGE / Decree::Noop.size())],
         _ => list(random, 20, decree),
     }

@@ -130,6 +130,7 @@ systems! {
     two_at_once: "two-at-once";
     late: "late";
     expired: "expired";
+    ticks: "ticks";
     rests: "rests";
     next_life: "next-life";
     pages: "pages";

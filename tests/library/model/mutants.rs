@@ -87,6 +87,7 @@ mutants! {
     part_of_a_run: "part-of-a-run" in 5;
     run_one_too_far: "run-one-too-far" in 5;
     catch_up_trusts_votes: "catch-up-trusts-votes" in 15;
+    evicted_sessions_open_again: "evicted-sessions-open-again" in 13;
     expired_sessions_open_again: "expired-sessions-open-again" in 25;
     answer_lost_with_its_reply: "answer-lost-with-its-reply" in 11;
     forgotten_not_acknowledged: "forgotten-not-acknowledged" in 17;

@@ -1,0 +1,143 @@
+//! What the host of a primary adds to its actor: votes without decrees, blocks that grow with the load, and ticks.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::common::environment;
+use super::host::{Sent, received};
+use crate::cluster::config::ClusterConfig;
+use crate::paxos::*;
+use crate::runtime::host::{Host, Ready};
+use crate::runtime::identity::{Me, Party};
+use crate::runtime::journal::MemoryJournal;
+use crate::runtime::pump::Turn;
+use crate::runtime::status::{Report, StatusRequest};
+use crate::runtime::wire::{Framed, Votes, encode_one, open};
+use crate::simulation::environment::VirtualClock;
+
+const LEADER: Party = Party::Leader(LeaderId(0));
+const ACCEPTOR: Party = Party::Acceptor(AcceptorId(0));
+const BALLOT: Ballot = Ballot { round: 1, leader: LeaderId(0) };
+
+/// The primary of a cluster with one acceptor.
+struct Primary {
+    config: ClusterConfig,
+    host: Host<Node, Sent, MemoryJournal>,
+    sent: Sent,
+    clock: VirtualClock,
+}
+
+impl Primary {
+    fn new(lease: u64) -> Self {
+        let mut config: ClusterConfig =
+            ClusterConfig::sample("one", 1, 7101).unwrap().parse().unwrap();
+        config.limits.lease = lease;
+        let role = config.role(LEADER, AnyStateMachine::default()).unwrap();
+        let actor = Node::new(role, Saving::Changes, config.timing.clone());
+        let ready = Ready::new(
+            Me::new(LEADER, Arc::new(config.identity())),
+            actor,
+            MemoryJournal::default(),
+        );
+        let (sent, clock) = (Sent::default(), VirtualClock::default());
+        let host =
+            Host::start(ready, sent.clone(), Arc::default(), environment(&clock, 1)).unwrap();
+        let mut primary = Primary { config, host, sent, clock };
+        primary.wait(Duration::from_secs(1));
+        let (from, votes) = (Instance(0), Vec::new());
+        primary.hear(
+            ACCEPTOR,
+            &Message::Promise { ballot: BALLOT, from, votes, next: None, end: None },
+        );
+        primary
+    }
+
+    fn wait(&mut self, time: Duration) {
+        self.clock.pass(time);
+        self.host.turn(&mut Vec::new()).unwrap();
+    }
+
+    fn hear(&mut self, from: Party, message: &impl Framed) {
+        let header = Me::new(from, Arc::new(self.config.identity())).header(LEADER, 0);
+        self.host.turn(&mut vec![received(encode_one(header, message).unwrap())]).unwrap();
+    }
+
+    /// Sends the first request of each of these clients, each in a turn of its own.
+    fn request(&mut self, clients: Range<u128>) {
+        for client in clients.map(ClientId::original) {
+            let id = RequestId { client, sequence: 0 };
+            self.hear(
+                Party::Client,
+                &Message::Request(Command { id, acknowledged: 0, payload: [].into() }),
+            );
+        }
+    }
+
+    /// Returns the number of instances that are chosen after these votes.
+    fn vote(&mut self, from: Party, ballot: Ballot, Range { start, end }: Range<u64>) -> u64 {
+        self.hear(from, &Votes { ballot, instances: Instance(start)..Instance(end) });
+        self.host.state().as_leader().unwrap().learner().first_unchosen().0
+    }
+
+    fn said<M: Framed>(&self) -> impl Iterator<Item = M> {
+        self.sent
+            .take()
+            .into_iter()
+            .flat_map(|(_, bytes)| open(&bytes).unwrap().messages().unwrap_or_default())
+    }
+
+    /// The lengths of the blocks that were proposed since the last call.
+    fn proposed(&self) -> Vec<usize> {
+        let length = |message| {
+            if let Message::Accept(run) = message { Some(run.decrees.len()) } else { None }
+        };
+        self.said().filter_map(length).collect()
+    }
+}
+
+#[test]
+fn votes_count_only_for_what_was_proposed_under_their_ballot_in_their_instances() {
+    let mut primary = Primary::new(4096);
+    assert_eq!(primary.vote(ACCEPTOR, BALLOT, 0..u64::MAX), 0, "nothing is proposed");
+    primary.request(0..2);
+    assert_eq!(primary.vote(ACCEPTOR, Ballot { round: 2, ..BALLOT }, 0..2), 0);
+    assert_eq!(primary.vote(Party::Client, BALLOT, 0..2), 0);
+    assert_eq!(
+        primary.vote(Party::Acceptor(AcceptorId(1)), BALLOT, 0..2),
+        0,
+        "there is no such acceptor"
+    );
+    assert_eq!(primary.vote(ACCEPTOR, BALLOT, Range { start: 2, end: 0 }), 0);
+    assert_eq!(primary.vote(ACCEPTOR, BALLOT, 1..2), 0);
+    assert_eq!(primary.vote(ACCEPTOR, BALLOT, 0..1), 2);
+}
+
+#[test]
+fn commands_share_a_block_while_the_acceptors_are_busy() {
+    let mut primary = Primary::new(4096);
+    primary.request(0..9);
+    assert_eq!(primary.proposed(), [1, 1]);
+    primary.vote(ACCEPTOR, BALLOT, 0..1);
+    assert_eq!(primary.proposed(), [7], "as soon as a block is decided");
+    for client in 9..13 {
+        primary.request(client..client + 1);
+        primary.wait(Duration::from_micros(250));
+    }
+    assert_eq!(primary.proposed(), [4], "after a millisecond, however many more come");
+}
+
+#[test]
+fn only_a_busy_primary_adds_ticks_and_users_see_them_as_no_ops() {
+    let mut primary = Primary::new(64);
+    primary.hear(Party::Client, &Message::Request(Command::tick(1, Instance(0))));
+    for client in 0..9 {
+        primary.request(client..client + 1);
+        primary.vote(ACCEPTOR, BALLOT, 0..u64::MAX);
+        primary.wait(Duration::from_secs(1));
+    }
+    assert_eq!(primary.proposed(), [1, 1, 1, 1, 2, 1, 1, 1, 2]);
+    primary.hear(Party::Client, &StatusRequest::Log(Instance(5)));
+    let Some(Report::Log(page)) = primary.said().next() else { panic!("no page") };
+    assert_eq!(page.entries[0], (Decree::Noop, false));
+}
