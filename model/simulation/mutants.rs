@@ -16,8 +16,6 @@ pub enum ShellFault {
     Unnoticed(Mistake),
     /// The start of a member does not make its journals older.
     StartUnmarked,
-    /// Votes without decrees count for the leader's present proposals, whatever their ballot.
-    VotesOfAnyBallot,
     /// Votes without decrees also count for all earlier proposals.
     VotesForUnseen,
     /// The lock of a data directory does not prevent a second process from starting.
@@ -61,6 +59,7 @@ impl ShellFault {
             ShellFault::Unnoticed(mistake) => {
                 planned.any(|fault| matches!(fault, Fault::Mistake(_, made) if *made == mistake))
             }
+            ShellFault::StartUnmarked => scenario.hides_a_copy(),
             ShellFault::StartedTwice => planned.any(|fault| matches!(fault, Fault::Twice(_))),
             ShellFault::FailedSyncIgnored => planned.any(|fault| matches!(fault, Fault::Fail(_))),
             ShellFault::FailedWriteIgnored => planned.any(|fault| matches!(fault, Fault::Full(_))),
@@ -130,11 +129,6 @@ pub static SHELL_MUTANTS: &[ShellMutant] = &[
         "start-unmarked",
         "a start does not make a journal older, so a copy from before it passes for the journal",
         ShellFault::StartUnmarked,
-    ),
-    mutant(
-        "votes-of-any-ballot",
-        "a vote under an earlier ballot counts for what is proposed there now",
-        ShellFault::VotesOfAnyBallot,
     ),
     mutant(
         "votes-for-unseen",

@@ -126,6 +126,11 @@ impl Network {
 }
 
 impl Scenario {
+    /// True if the faults of [`Fault::hide_copy`] are planned, which alone have a restart without a pause.
+    pub(crate) fn hides_a_copy(&self) -> bool {
+        self.faults.iter().any(|planned| planned.lasts.is_zero())
+    }
+
     pub fn draw(seed: u64) -> Self {
         let random = &mut Rng::with_seed(seed);
         let members = members(random);

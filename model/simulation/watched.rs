@@ -275,11 +275,9 @@ impl HostedActor for Watched {
     }
 
     fn voted_for(&self, leader: &leader::State, votes: Votes) -> Vec<Run> {
-        let Votes { mut ballot, mut instances } = votes;
-        match self.fault {
-            Some(ShellFault::VotesOfAnyBallot) => ballot = leader.seen(),
-            Some(ShellFault::VotesForUnseen) => instances.start = Instance(0),
-            _ => {}
+        let Votes { ballot, mut instances } = votes;
+        if self.fault == Some(ShellFault::VotesForUnseen) {
+            instances.start = Instance(0);
         }
         leader.proposed(ballot, instances)
     }

@@ -71,7 +71,10 @@ impl SortedPage {
     fn write(&mut self, key: &[u8], value: &[u8]) -> Slot {
         let slot =
             Slot { at: self.buffer.len() as u32, key: key.len() as u32, value: value.len() as u32 };
-        self.buffer.reserve(slot.size());
+        // A buffer that doubles would leave up to half of the store's memory unused.
+        if self.buffer.capacity() < self.buffer.len() + slot.size() {
+            self.buffer.reserve_exact(slot.size().max(self.buffer.len() / 4));
+        }
         self.buffer.extend_from_slice(key);
         self.buffer.extend_from_slice(value);
         slot
@@ -140,7 +143,7 @@ impl SortedPage {
 
     pub fn remove(&mut self, place: usize) {
         self.waste += self.slots.remove(place).1.size();
-        if self.waste > self.bytes() / 2 || self.len() < self.slots.capacity() / 4 {
+        if self.waste > self.bytes() / 4 || self.len() < self.slots.capacity() / 4 {
             *self = SortedPage::of(self.entries());
         }
     }

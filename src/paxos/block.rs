@@ -31,10 +31,9 @@ use super::message::{ClientId, CommandRef, DECREE, Decree, DecreeRef, Instance, 
 const HEAD: usize = 45;
 /// The place of the payload's end in a head.
 const END: usize = 40;
-const COUNT: usize = size_of::<u32>();
 
 /// The size of a decree is an upper bound for its share of an encoded block.
-const _: () = assert!(HEAD + COUNT + 4 <= DECREE);
+const _: () = assert!(HEAD <= DECREE);
 
 type Head = [u8; HEAD];
 
@@ -266,13 +265,15 @@ impl fmt::Debug for Block {
     }
 }
 
-/// A block is written as the number 0 and its bytes. In its place, recordings of earlier versions
-/// have a list of decrees, which begins with its length and is never empty. People see a list, too.
+/// The number that precedes the bytes of a block. In its place, recordings of earlier versions have
+/// the length of a list of decrees. A list of this length does not fit into a datagram.
+const PACKED: u64 = 0xffff;
+
 impl Serialize for Block {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
         match out.is_human_readable() {
             true => out.collect_seq(self.decrees()),
-            false => (0_u64, Bytes::new(&self.encoded())).serialize(out),
+            false => (PACKED, Bytes::new(&self.encoded())).serialize(out),
         }
     }
 }
@@ -298,7 +299,7 @@ impl<'de> Visitor<'de> for BytesOrList {
     fn visit_seq<A: SeqAccess<'de>>(self, mut fields: A) -> Result<Block, A::Error> {
         let malformed = || A::Error::custom("the bytes are not a block of decrees");
         match fields.next_element::<u64>()?.ok_or_else(malformed)? {
-            0 => fields.next_element()?.and_then(Block::decode).ok_or_else(malformed),
+            PACKED => fields.next_element()?.and_then(Block::decode).ok_or_else(malformed),
             length => (0..length).map(|_| fields.next_element()?.ok_or_else(malformed)).collect(),
         }
     }
@@ -344,7 +345,7 @@ pub(super) mod tests {
             prop_assert_eq!(FxBuildHasher.hash_one(&block), FxBuildHasher.hash_one(&list));
             prop_assert_eq!(block.cmp(&Block::from_iter(other.clone())), list.cmp(&other));
             prop_assert_eq!(&read(&block), &block);
-            prop_assert!(list.is_empty() || read(&list) == block, "as earlier versions wrote it");
+            prop_assert!(read(&list) == block, "as earlier versions wrote it");
 
             let page = block.up_to(bytes);
             prop_assert!(page == block || page.size() >= bytes.max(1));

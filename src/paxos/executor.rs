@@ -193,8 +193,7 @@ impl Executor {
             false if must_wait => Refusal::Overloaded,
             false => return Ok(()),
         };
-        let may_grow = !command.is_reserved() && self.machine().may_grow(&command.payload);
-        if may_grow { Err(refusal) } else { Ok(()) }
+        if self.machine().may_grow(&command.payload) { Err(refusal) } else { Ok(()) }
     }
 
     /// Checks that a command is within its client's window. The result is reliable only if this

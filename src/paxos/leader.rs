@@ -620,10 +620,13 @@ impl PendingRequests {
                 return Ok(());
             }
         };
-        executor.has_memory(&command, must_wait, *store)?;
         let bytes = self.bytes + command.payload.len();
-        if self.waiting.len() >= limits.waiting || bytes > PENDING_BYTES {
-            return Err(Refusal::Overloaded);
+        // The host submits only few commands, and ticks matter most when clients must wait.
+        if !command.is_reserved() {
+            executor.has_memory(&command, must_wait, *store)?;
+            if self.waiting.len() >= limits.waiting || bytes > PENDING_BYTES {
+                return Err(Refusal::Overloaded);
+            }
         }
         new.insert((Some(client), command.payload.len()));
         self.bytes = bytes;

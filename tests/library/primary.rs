@@ -29,10 +29,10 @@ struct Primary {
 }
 
 impl Primary {
-    fn new(lease: u64) -> Self {
+    fn new(limits: Limits) -> Self {
         let mut config: ClusterConfig =
             ClusterConfig::sample("one", 1, 7101).unwrap().parse().unwrap();
-        config.limits.lease = lease;
+        config.limits = limits;
         let role = config.role(LEADER, AnyStateMachine::default()).unwrap();
         let actor = Node::new(role, Saving::Changes, config.timing.clone());
         let ready = Ready::new(
@@ -98,7 +98,7 @@ impl Primary {
 
 #[test]
 fn votes_count_only_for_what_was_proposed_under_their_ballot_in_their_instances() {
-    let mut primary = Primary::new(4096);
+    let mut primary = Primary::new(Limits::default());
     assert_eq!(primary.vote(ACCEPTOR, BALLOT, 0..u64::MAX), 0, "nothing is proposed");
     primary.request(0..2);
     assert_eq!(primary.vote(ACCEPTOR, Ballot { round: 2, ..BALLOT }, 0..2), 0);
@@ -115,7 +115,7 @@ fn votes_count_only_for_what_was_proposed_under_their_ballot_in_their_instances(
 
 #[test]
 fn commands_share_a_block_while_the_acceptors_are_busy() {
-    let mut primary = Primary::new(4096);
+    let mut primary = Primary::new(Limits::default());
     primary.request(0..9);
     assert_eq!(primary.proposed(), [1, 1]);
     primary.vote(ACCEPTOR, BALLOT, 0..1);
@@ -127,9 +127,10 @@ fn commands_share_a_block_while_the_acceptors_are_busy() {
     assert_eq!(primary.proposed(), [4], "after a millisecond, however many more come");
 }
 
+/// Each request fills the queue, which must not keep a tick out.
 #[test]
 fn only_a_busy_primary_adds_ticks_and_users_see_them_as_no_ops() {
-    let mut primary = Primary::new(64);
+    let mut primary = Primary::new(Limits { lease: 64, waiting: 1, ..Limits::default() });
     primary.hear(Party::Client, &Message::Request(Command::tick(1, Instance(0))));
     for client in 0..9 {
         primary.request(client..client + 1);

@@ -11,7 +11,7 @@ use crate::model::systems::system;
 use crate::paxos::Answer;
 use crate::simulation::coverage::{Choice, Covered, Runs};
 use crate::simulation::mutants::{SHELL_MUTANTS, ShellFault};
-use crate::simulation::scenario::{Planned, Reduction, Scenario};
+use crate::simulation::scenario::{Reduction, Scenario};
 use crate::simulation::trace::TraceLevel;
 use crate::simulation::{Found, Options, Simulator};
 
@@ -78,10 +78,7 @@ fn faults_of_the_surroundings_are_found() {
 /// the member starts from the copy, and only the third member answers, which must notice the copy.
 #[test]
 fn a_copy_from_before_the_last_start_is_noticed_by_a_member_that_was_there() {
-    let is_hidden = |seed: &u64| {
-        let restarts = |planned: &Planned| planned.lasts.is_zero();
-        Scenario::draw(*seed).faults.iter().any(restarts)
-    };
+    let is_hidden = |seed: &u64| Scenario::draw(*seed).hides_a_copy();
     let mutant = SHELL_MUTANTS.iter().find(|mutant| mutant.name == "start-unmarked").unwrap();
     let mut simulator = Simulator::default();
     let mut fails = |seed, options: &Options| simulator.run(&Scenario::draw(seed), options).failure;
