@@ -244,7 +244,7 @@ fn the_largest_turn_is_in_the_journal_that_the_host_leaves() {
         vec![accept(n, Decree::Command(Command { id, acknowledged: 0, payload }))]
     };
     let small =
-        |n: u64| (n * 700..(n + 1) * 700).map(|n| accept(n, Decree::Noop)).collect::<Vec<_>>();
+        |n: u64| (n * 120..(n + 1) * 120).map(|n| accept(n, Decree::Noop)).collect::<Vec<_>>();
     for messages in [&large as &dyn Fn(u64) -> Vec<Message>, &small] {
         let disk = new_journal(SEGMENT);
         let mut host = host(None, open_journal(&disk).unwrap().0, &Log::default());
