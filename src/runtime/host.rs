@@ -43,6 +43,7 @@ use super::udp::Transport;
 use super::wire::{
     BUNDLE, Frame, Framed, Header, Kind, Opened, Votes, WireError, encode_one, open,
 };
+use crate::paxos::limits::PAGE;
 use crate::paxos::log_time::tick_interval;
 use crate::paxos::{
     self, Instance, Message, Node, Outdated, Panic, Record, Run, Setup, Stance, State, Storage,
@@ -218,6 +219,8 @@ pub struct Host<A: HostedActor, T, J> {
     rollout: Rollout,
     /// The end of the log when this host last submitted a tick.
     ticked: Instance,
+    /// The time at which the last full page of decrees arrived in order.
+    paged_at: Option<Instant>,
     /// The effects of the actor's start, which the host holds back until the role takes part; `None` from then on.
     held: Option<Effects>,
     saved: Saved,
@@ -264,6 +267,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             monitor: Monitor::new(me.party(), me.cluster()),
             rollout: Rollout::default(),
             ticked: Instance(0),
+            paged_at: None,
             held: Some(effects),
             saved,
             me,
@@ -431,6 +435,9 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
 
 // Receiving.
 
+/// The time for which a leader waits for the next page of decrees before it asks again.
+const NEXT_PAGE: Duration = Duration::from_millis(100);
+
 impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     fn on_datagram(&mut self, datagram: &Datagram, effects: &mut Effects) -> Result<(), HostError> {
         let opened = match open(&datagram.bytes) {
@@ -518,13 +525,36 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         for message in messages {
             if listens && self.actor.admits(src, &message) {
                 self.monitor.hear(from, &message, now);
-                self.deliver(src, message, &mut out);
+                if self.must_not_ask(&message, now) {
+                    let mut own = Out::new();
+                    self.deliver(src, message, &mut own);
+                    let asks = |it: &_| matches!(it, Command::Send(_, Message::CatchUp { .. }));
+                    out.append::<A>(&mut own.into_iter().filter(|it| !asks(it)).collect());
+                } else {
+                    self.deliver(src, message, &mut out);
+                }
             } else {
                 self.reject(from, &message);
             }
         }
         effects.add(out);
         Ok(())
+    }
+
+    /// Notes when full pages of decrees arrive in order. Returns true for a heartbeat in this time.
+    ///
+    /// A leader that is behind asks for decrees after each answer, and also at each heartbeat, in case an answer is lost.
+    /// On a slow link, the repeated answers would leave no room for new ones.
+    fn must_not_ask(&mut self, message: &Message, now: Instant) -> bool {
+        if let (Message::Chosen { first, decrees, .. }, Some(leader)) =
+            (message, self.state.as_leader())
+            && *first <= leader.learner().first_unchosen()
+            && decrees.size() >= PAGE
+        {
+            self.paged_at = Some(now);
+        }
+        matches!(message, Message::Heartbeat { .. })
+            && self.paged_at.is_some_and(|at| now < at + NEXT_PAGE)
     }
 
     /// Restores the messages that an acceptor has sent as [`Votes`], and passes them to the leader.
