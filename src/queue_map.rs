@@ -1,7 +1,7 @@
 //! An ordered map for keys that usually come and go in order, such as those of open requests.
 //!
 //! Adding a new highest key and removing the lowest key take constant time, and do not allocate. Other changes move up
-//! to half of the entries, so the map suits some thousand entries.
+//! to half of the entries, so the map suits a few thousand entries.
 
 use std::collections::VecDeque;
 

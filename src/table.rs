@@ -1,4 +1,4 @@
-//! A hash table that never shows the order of its hashes.
+//! A hash table that never exposes its hash order.
 //!
 //! The protocol must be deterministic, and looks up a client several times for each command. A table behaves exactly
 //! like a `BTreeMap`, but finds a key faster, and sorts its entries whenever somebody lists them. Its hashes are keyed,

@@ -211,7 +211,7 @@ fn fetch(
     download.finish()
 }
 
-/// The client's side of a backup, without the network: what the client asks a leader, and what follows from the answers.
+/// The client's side of a backup, without the network: it decides what to ask a leader, and handles the answers.
 #[derive(Debug)]
 pub(crate) struct Download {
     /// The name of the leader's member.
@@ -283,8 +283,8 @@ impl Download {
         Ok(Some(Transfer::Want(self.below)))
     }
 
-    /// The error for a leader that cannot give the backup. `BackupError` lists all its variants to its users, so it can
-    /// get no new ones.
+    /// The error for a leader that cannot give the backup. `BackupError` is a public exhaustive enum, so it cannot gain
+    /// a variant.
     fn refused(&self, reason: std::fmt::Arguments<'_>) -> BackupError {
         BackupError::File { path: self.path.clone(), source: io::Error::other(reason.to_string()) }
     }

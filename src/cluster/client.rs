@@ -129,7 +129,7 @@ impl Client {
     }
 
     /// Describes a process that answered at the address of a leader but is not that leader. Returns `None` if no
-    /// process other than the leader itself has answered at the address.
+    /// such process has answered.
     pub fn stranger(&self) -> Option<&str> {
         self.driver.stranger()
     }
@@ -331,7 +331,7 @@ impl Queue {
         state.is_closed
     }
 
-    /// Counts a request as ended, and thus makes room for new requests; the command of the request has this many bytes.
+    /// Frees the capacity that a finished request held, given the size of its command in bytes.
     fn release(&self, bytes: usize) {
         let mut state = self.state();
         state.requests = state.requests.saturating_sub(1);

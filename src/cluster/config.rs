@@ -569,9 +569,9 @@ pub struct Address {
 
 /// The settings of a cluster that are newer than its first releases.
 ///
-/// Programs may build [`ClusterConfig`] and [`Limits`] field by field, so these types can get no new fields. An address
-/// is the only part of a configuration that has private fields, so each address carries these settings. They do not
-/// count when addresses are compared.
+/// Programs may build [`ClusterConfig`] and [`Limits`] field by field, so a new field would break those programs. An
+/// address is the only part of a configuration that has private fields, so each address carries these settings.
+/// Comparisons of addresses ignore the settings.
 #[derive(Clone, Debug, Default, Eq)]
 struct LaterSettings {
     store: Option<u64>,

@@ -204,9 +204,8 @@ impl Driver {
     /// Starts to reserve a name for a new request, and returns the session that reserves the name. If the session has
     /// no name by the deadline, it gives up and reports an outcome instead.
     ///
-    /// With each new request, a client acknowledges its earlier requests, and the cluster then forgets the answers to
-    /// these earlier requests. Each reserved name belongs to a client of its own, so that no later request of the same
-    /// client acknowledges the request with this name.
+    /// Each new request acknowledges the client's earlier requests, and the cluster then forgets their answers. So each
+    /// reserved name gets its own client, and no later request can acknowledge it.
     pub(crate) fn name(&mut self, deadline: Instant) -> Result<(SessionKey, Handle), ClientError> {
         let (key, now) = (self.naming_session()?, self.now());
         let mut handle = Handle(0);

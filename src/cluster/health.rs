@@ -425,9 +425,8 @@ impl Survey<'_> {
         }
     }
 
-    /// Finds the acceptors that lack votes for chosen instances. An acceptor may have no votes for some instances. If
-    /// an acceptor has no vote in an instance, the cluster has fewer copies of the decree that was chosen in this
-    /// instance. If an instance is still open, a missing vote does not count.
+    /// Finds the acceptors that lack votes for chosen instances. Such gaps are allowed, but each one leaves the cluster
+    /// with fewer copies of a chosen decree. If an instance is still open, a missing vote does not count.
     fn votes(&self) -> Vec<Finding> {
         let most = self.most();
         let lacking = statuses(self.found).filter_map(|(asked, status)| {

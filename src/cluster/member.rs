@@ -386,8 +386,8 @@ impl ClusterConfig {
     }
 }
 
-/// Binds a socket to the address `own`. If this machine does not have this address, for example because it has only IPv6,
-/// the socket is bound to one of the others.
+/// Binds a socket to the address `own`. Falls back to one of `others` if the machine does not have that address, for
+/// example because it has only IPv6.
 fn bind_first(own: SocketAddr, others: &[SocketAddr], path: usize) -> Result<Udp, MemberError> {
     let bound = Udp::bind_to_path(own, path).or_else(|source| match source.kind() {
         io::ErrorKind::AddrInUse => Err(source),
@@ -543,8 +543,8 @@ impl<'a> Installation<'a> {
         Ok(())
     }
 
-    /// Turns the state with which the cluster begins into the leader's first snapshot. Returns `None` if this machine
-    /// does not have the file with this state, and the leader then fetches the snapshot from another leader.
+    /// Turns the state with which the cluster begins into the leader's first snapshot. Returns `None` if the file with
+    /// that state is not on this machine. The leader then fetches the snapshot from another leader.
     fn begin(
         &self,
         snapshots: &SnapshotDir,
@@ -604,7 +604,7 @@ impl<'a> Installation<'a> {
     }
 }
 
-/// The number of datagrams that a block of new commands may fill. The loss of one of them loses the block.
+/// The number of datagrams that a block of new commands may fill. If one datagram is lost, the whole block is lost.
 const BLOCK_DATAGRAMS: usize = 8;
 
 impl ClusterConfig {

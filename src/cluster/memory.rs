@@ -1,4 +1,4 @@
-//! The memory that a member may use, from which the default size of its store follows.
+//! The memory that a member may use, which determines the default size of its store.
 
 use std::fs;
 use std::path::Path;

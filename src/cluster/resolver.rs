@@ -24,8 +24,8 @@ const SOON: Duration = Duration::from_secs(1);
 const LATER: u32 = 10;
 /// The maximum time to wait for the first lookups. Most names are resolved within this time.
 const FIRST: Duration = Duration::from_millis(50);
-/// The times to wait for an answer from one address of a host before the next address is asked, in the first round and in
-/// the second.
+/// How long the resolver waits at one address of a host before it tries the next: one timeout for each of the two
+/// rounds.
 const ROUNDS: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(250)];
 
 /// Finds the addresses of a host. Tests replace [`Address::look_up`], so that they need no name server.
@@ -111,8 +111,8 @@ impl Name {
         }
     }
 
-    /// Returns the addresses of a lookup that a socket at the address `own` reaches, in the order in which the resolver
-    /// tries them. The last known address comes first, because name servers may change the order of the addresses.
+    /// Returns the resolved addresses that are reachable from `own`, in the order in which the resolver tries them. The
+    /// last known address comes first, because name servers may change the order of the addresses.
     fn in_order(&self, own: IpAddr, found: &[SocketAddr]) -> Vec<IpAddr> {
         let reached = found.iter().map(SocketAddr::ip).filter(|ip| reaches(own, *ip));
         let mut reached: Vec<IpAddr> = reached.collect();

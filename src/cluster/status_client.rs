@@ -111,8 +111,7 @@ struct Heard {
 }
 
 impl Heard {
-    /// Joins the descriptions of all processes that have answered in place of a role into one text. Returns `None` if
-    /// no process has answered in place of a role.
+    /// Describes in one text all processes that have answered in place of a role; `None` if there are none.
     fn strangers_words(&self) -> Option<String> {
         let mut words: Vec<&str> = self.strangers.values().map(String::as_str).collect();
         words.dedup();
@@ -190,8 +189,8 @@ impl StatusClient {
         Ok(self.ask_everybody(within)?.0)
     }
 
-    /// Asks all roles for everything from which the [health](Checkup::health) of the cluster follows. The client waits at
-    /// most `within` for the answers to each of its questions.
+    /// Asks all roles for the data that determines the cluster's [health](Checkup::health). The client waits at most
+    /// `within` for the answers to each of its questions.
     pub fn check_up(&self, within: Duration) -> Result<Checkup, StatusError> {
         let (found, noticed) = self.ask_everybody(within)?;
         let found: Vec<Place> = self.members.iter().cloned().zip(found).collect();

@@ -1,5 +1,5 @@
-//! An ordered map whose clones share memory: a B+ tree that copies a node before it changes it, if a
-//! clone still has this node. A clone costs nothing, and a change allocates only when a page grows.
+//! An ordered map whose clones share memory: a copy-on-write B+ tree, which copies a node only if a
+//! clone still shares it. A clone costs nothing, and a change allocates only when a page grows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ struct Node {
 }
 
 impl Node {
-    /// The place of the child that has this key, or would have it.
+    /// The index of the child that has this key, or would have it.
     #[inline]
     fn child_for(&self, key: &[u8]) -> usize {
         self.page.find(key).map_or_else(|place| place, |place| place + 1)
@@ -89,7 +89,7 @@ impl SharedMap {
         Some(node.page.entry(node.page.find(key).ok()?).1)
     }
 
-    /// Sets the value of a key. Returns what `look` makes of the previous value.
+    /// Sets the value of a key. Returns the result of calling `look` on the previous value.
     pub fn insert<T>(
         &mut self,
         key: &[u8],

@@ -4,7 +4,7 @@
 //! bytes after this common prefix as a number. A search compares these numbers, and reads a whole
 //! key only where they are equal.
 
-/// The place of a key in the buffer. Its value follows it.
+/// The offset of a key in the buffer. Its value follows it.
 #[derive(Clone, Copy, Debug, Default)]
 struct Slot {
     at: u32,
@@ -14,16 +14,16 @@ struct Slot {
 
 #[derive(Clone, Debug, Default)]
 pub struct SortedPage {
-    /// Invariant: all keys have this many first bytes in common.
+    /// Invariant: all keys share a prefix of this many bytes.
     prefix: usize,
-    /// Each key's [`head`] and place, in the order of the keys.
+    /// Each key's [`head`] and offset, in the order of the keys.
     slots: Vec<(u64, Slot)>,
     buffer: Vec<u8>,
     /// The number of bytes in the buffer that belong to no entry any more.
     waste: usize,
 }
 
-/// The eight bytes of a key after a prefix, filled up with zeros. A lower head means a lower key.
+/// The eight bytes of a key after a prefix, padded with zeros. A lower head means a lower key.
 #[inline]
 fn head(key: &[u8], prefix: usize) -> u64 {
     let rest = key.get(prefix..).unwrap_or_default();
@@ -89,7 +89,7 @@ impl SortedPage {
         self.buffer.len() - self.waste
     }
 
-    /// The key and the value at a place; both are empty if there is no such place.
+    /// The key and the value at an index; both are empty if the index is out of range.
     #[inline]
     pub fn entry(&self, place: usize) -> (&[u8], &[u8]) {
         self.slots.get(place).map(|(_, slot)| slot.read(&self.buffer)).unwrap_or_default()
@@ -103,7 +103,7 @@ impl SortedPage {
         self.entry(0).0.get(..self.prefix).unwrap_or_default()
     }
 
-    /// The place of a key, or the place at which to insert it.
+    /// The index of a key, or the index at which to insert it.
     #[inline]
     pub fn find(&self, key: &[u8]) -> Result<usize, usize> {
         if !key.starts_with(self.common()) {
@@ -118,7 +118,7 @@ impl SortedPage {
         place.map(|place| first + place).map_err(|place| first + place)
     }
 
-    /// Inserts a new key at the place that [`find`](Self::find) has returned.
+    /// Inserts a new key at the index that [`find`](Self::find) has returned.
     pub fn insert(&mut self, place: usize, key: &[u8], value: &[u8]) {
         let has_prefix = self.len() > 0 && key.starts_with(self.common());
         let slot = self.write(key, value);
@@ -128,7 +128,7 @@ impl SortedPage {
         }
     }
 
-    /// Replaces the value of the key at this place.
+    /// Replaces the value of the key at this index.
     pub fn replace(&mut self, place: usize, key: &[u8], value: &[u8]) {
         let Some((_, slot)) = self.slots.get(place) else { return };
         let start = slot.at as usize + key.len();
@@ -148,7 +148,7 @@ impl SortedPage {
         }
     }
 
-    /// Removes and returns the entries from this place on.
+    /// Removes and returns the entries from this index on.
     pub fn split_off(&mut self, place: usize) -> Self {
         let later = SortedPage::of(self.entries().skip(place));
         *self = SortedPage::of(self.entries().take(place));

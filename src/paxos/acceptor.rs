@@ -101,7 +101,7 @@ impl State {
         }
     }
 
-    /// The parts of a run for which the acceptor has not cast the same votes before.
+    /// The parts of a run that do not repeat the acceptor's earlier votes.
     fn new_parts(&self, run: &Run) -> Vec<Run> {
         let (mut parts, mut from) = (Vec::new(), run.first);
         for (at, ballot, decree) in self.votes.entries(run.instances()) {

@@ -13,7 +13,8 @@
 //!         end of the payload among all payloads (u32), 1 for a command or 0 for a no-op (u8)
 //! ```
 //!
-//! All numbers are little-endian. Heads have one size, so any part of a block is found at once.
+//! All numbers are little-endian. Heads have a fixed size, so finding any part of a block takes
+//! constant time.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -29,7 +30,7 @@ use serde_bytes::Bytes;
 use super::message::{ClientId, CommandRef, DECREE, Decree, DecreeRef, Instance, RequestId};
 
 const HEAD: usize = 45;
-/// The place of the payload's end in a head.
+/// The offset of the field "end of the payload" in a head.
 const END: usize = 40;
 
 /// The size of a decree is an upper bound for its share of an encoded block.
@@ -98,7 +99,7 @@ impl Block {
         Cow::Owned(builder.encode())
     }
 
-    /// The heads of the decrees at these places, the start of the first one's payload, and all payloads.
+    /// The heads of the decrees at these indexes, the start of the first one's payload, and all payloads.
     #[inline]
     fn parts(&self, places: Range<usize>) -> (&[Head], usize, &[u8]) {
         let Range { start, end: until } = self.within(places);
@@ -130,12 +131,12 @@ impl Block {
         heads.len() * DECREE + heads.last().map_or(0, |last| end(last) - start)
     }
 
-    /// The decrees at these places, as far as there are any.
+    /// The decrees in this range of indexes, clamped to the block's length.
     pub fn slice(&self, places: Range<usize>) -> Block {
         Block { own: self.within(places), ..self.clone() }
     }
 
-    /// The first decrees, up to and including the one with which they reach this size.
+    /// The shortest non-empty prefix of at least this size, or the whole block if it is smaller.
     pub fn up_to(&self, bytes: usize) -> Block {
         if self.size() < bytes {
             return self.clone();
@@ -265,8 +266,9 @@ impl fmt::Debug for Block {
     }
 }
 
-/// The number that precedes the bytes of a block. In its place, recordings of earlier versions have
-/// the length of a list of decrees. A list of this length does not fit into a datagram.
+/// The marker that precedes the bytes of a block. Recordings of earlier versions store the length
+/// of a list of decrees there. The two cannot be confused: a list this long does not fit into a
+/// datagram.
 const PACKED: u64 = 0xffff;
 
 impl Serialize for Block {

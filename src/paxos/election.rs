@@ -316,8 +316,8 @@ impl Leader {
     }
 
     /// Stops proposing or campaigning, and redirects waiting clients to the new primary, if it is
-    /// known. Commands that this leader has proposed may still be chosen. If a client sends a
-    /// command again that was already proposed, the executor still applies the command only once.
+    /// known. Commands that this leader has proposed may still be chosen. If a client resends such
+    /// a command, the executor still applies it only once.
     pub(super) fn step_down(&self, state: &mut State, primary: Option<LeaderId>, step: &mut Step) {
         if let Some(pending) = state.stance.pending_mut() {
             for (&id, &(client, _)) in pending.in_flight.sorted() {

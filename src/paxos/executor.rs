@@ -274,7 +274,7 @@ pub struct Sessions {
     bare: usize,
     /// Invariant: this is the total size of all remembered replies, in bytes.
     reply_bytes: u64,
-    /// Snapshot files of earlier versions have no time, so it has a place of its own in the file.
+    /// Snapshot files store the time separately, because files of earlier versions do not have it.
     #[serde(skip)]
     pub time: LogTime,
 }
@@ -331,8 +331,8 @@ impl Sessions {
         self.clients.get(&id.client)?.answers.get(&id.sequence)
     }
 
-    /// Executes a tick, and removes the entries of `recent` that have no effect any more, if they are at least half.
-    /// Ticks are in the log, so all leaders have equally many entries, and run out of memory at the same instance.
+    /// Executes a tick, and removes the obsolete entries of `recent` if they make up at least half of it. Ticks are in
+    /// the log, so all leaders have equally many entries, and run out of memory at the same instance.
     fn tick(&mut self, instance: Instance, time: u64, lease: u64) {
         self.time.tick(instance, time, lease);
         if 2 * self.clients.sum(|session| session.answers.len().max(1)) > self.recent.len() {
@@ -349,7 +349,7 @@ impl Sessions {
     }
 
     /// Forgets the answers and the clients whose lease has ended at this instance. To make room for the next command,
-    /// the oldest entry goes even if only its instances have passed, and not its time.
+    /// the oldest entry is evicted once its lease has run out in instances, even if it has time left.
     #[inline]
     fn expire(&mut self, instance: Instance, lease: u64, rules: &Rules) {
         while let Some((applied, id)) = self.recent.front().copied()

@@ -386,7 +386,7 @@ impl Leader {
         }
     }
 
-    /// Joins proposals that are sent again into runs. The runs are short, because the network has lost longer ones.
+    /// Groups resent proposals into runs. The runs are short, because the network has lost longer ones.
     fn runs<'a>(
         &self,
         ballot: Ballot,
@@ -416,9 +416,9 @@ impl Leader {
         }
     }
 
-    /// Closes the proposals in those of these instances that are decided. If another decree was
-    /// chosen in an instance, the proposed command waits for a new instance. The executor applies
-    /// the command only once, even if it is chosen twice.
+    /// Closes the proposals of the decided instances in this range. If another decree was chosen in
+    /// an instance, the proposed command waits for a new instance. The executor applies the command
+    /// only once, even if it is chosen twice.
     fn close_proposals(&self, state: &mut State, instances: Range<Instance>) {
         let State { stance: Stance::Primary(primary), learner, .. } = state else { return };
         let Some(oldest) = primary.open.first() else { return };
@@ -634,7 +634,7 @@ impl PendingRequests {
         Ok(())
     }
 
-    /// Adds a command for whose answer no client waits, unless the command is already pending.
+    /// Adds a command that has no waiting client, unless it is already pending.
     pub(super) fn note(&mut self, command: &Command) {
         if let Entry::Vacant(entry) = self.in_flight.entry(command.id) {
             let bytes = command.payload.len();

@@ -76,8 +76,8 @@ impl Learner {
         self.beyond.len()
     }
 
-    /// The first decrees of a page from another leader, as many as the learner has room for. Only a
-    /// limited number of bytes may wait for earlier decrees.
+    /// The first decrees of a page from another leader, as many as the learner has room for. The
+    /// buffer for out-of-order decrees has a size limit.
     pub(super) fn with_room(&self, first: Instance, decrees: Block) -> Block {
         match BEYOND.saturating_sub(self.beyond.size()) {
             _ if first <= self.first_unchosen() => decrees,
@@ -209,8 +209,8 @@ impl Learner {
         self.prefix.size() as u64
     }
 
-    /// The instance from which on the stored decrees before `until` have at most `bytes` bytes
-    /// together; 0 if all stored decrees before `until` fit.
+    /// The start of the longest suffix of the stored decrees before `until` that fits into `bytes`
+    /// bytes; 0 if they all fit.
     pub(super) fn last_within(&self, until: Instance, bytes: u64) -> Instance {
         let mut size = 0;
         for (first, (), decrees) in self.prefix.spans(self.trimmed..until).rev() {
@@ -285,7 +285,8 @@ mod tests {
     proptest::proptest! {
         #![proptest_config(proptest::test_runner::Config { failure_persistence: None, ..Default::default() })]
 
-        /// The checked systems have only short runs. This law carries their results over to long ones.
+        /// The checked systems have only short runs. This property extends their results to long
+        /// runs.
         #[test]
         fn a_run_counts_like_its_votes_one_by_one(
             runs in proptest::collection::vec((0..3_u8, 1..3_u32, 0..12_u64, decrees()), 0..20),

@@ -9,9 +9,9 @@ pub const MAX_COMMAND: usize = 32 * 1024;
 /// The maximum size of a state machine's reply, in bytes.
 pub const MAX_REPLY: usize = 32 * 1024;
 
-/// The maximum memory that a leader uses for each command that it remembers, in bytes. The memory
-/// for a remembered command covers the client's session, the answer without its reply, and the
-/// entry in the queue of recent requests.
+/// The maximum memory that a leader uses for each command that it remembers, in bytes. It covers
+/// the client's session, the answer without its reply, and the entry in the queue of recent
+/// requests.
 pub const REMEMBERED: usize = 640;
 
 /// A page of votes or of chosen decrees ends once it has this many bytes.
@@ -21,19 +21,19 @@ pub const PAGE: usize = 16 * 1024;
 /// takes long. Members trim once for each heartbeat, and must keep up with the fastest primary.
 pub const TRIMMED: usize = 64 * 1024;
 
-/// A leader that lacks earlier decrees keeps at most this many bytes of later decrees, except the
-/// last one, which may exceed the limit. It requests the others again once it has the earlier ones.
+/// A leader that lacks earlier decrees keeps at most this many bytes of later decrees. The last
+/// decree kept may exceed the limit. The leader requests the rest again once it has filled the gap.
 pub const BEYOND: usize = 8 << 20;
 
 /// The maximum size of all commands that a leader has taken and not yet answered, in bytes.
 pub const PENDING_BYTES: usize = 32 << 20;
 
-/// The maximum size of the decrees that a leader keeps for other leaders although its own last
-/// snapshot covers them, in bytes.
+/// A leader keeps at most this many bytes of the decrees that its last snapshot covers, to serve
+/// other leaders.
 pub const KEPT_BYTES: u64 = 8 << 20;
 
-/// While a primary writes a snapshot, its log may have this many bytes more than two full state
-/// machines.
+/// While a primary writes a snapshot, its log may reach twice the size of a full state machine,
+/// plus this many bytes.
 pub const LOG_SLACK: u64 = 64 << 20;
 
 /// The maximum size of a message without its decrees and payloads, in bytes.
@@ -65,14 +65,14 @@ pub struct Limits {
     /// answered command. A fast cluster remembers both for 30 seconds, if this is longer.
     ///
     /// The lease also bounds the number of clients, and the number of answers of
-    /// all clients together. The lease decides which commands are applied, so the lease must be the
-    /// same at every leader and must never change.
+    /// all clients together. It decides which commands are applied, so it must be the same at every
+    /// leader and must never change.
     pub lease: u64,
     /// The maximum size of all replies that leaders remember for repeated requests, in bytes. If
-    /// the replies exceed the limit, the oldest replies are dropped first. The limit on replies
-    /// must be at least 32 KiB, the maximum size of one reply, so that a waiting client gets its
-    /// reply. The limit on replies decides which replies clients get, so this limit must be the
-    /// same at every leader and must never change.
+    /// the replies exceed the limit, the oldest replies are dropped first. The limit must be at
+    /// least 32 KiB, the maximum size of one reply, so that a waiting client gets its reply. It
+    /// decides which replies clients get, so it must be the same at every leader and must never
+    /// change.
     pub reply_bytes: u64,
     /// A leader makes a snapshot after this many bytes of decrees. Between two snapshots, members
     /// keep up to twice this many bytes of the log in memory, and acceptors also keep them on disk.

@@ -1,11 +1,12 @@
-//! The time in the log, by which a lease lasts long enough at any pace.
+//! Timestamps in the log, which make a lease last long enough at any throughput.
 //!
 //! A lease is a number of instances, which a fast cluster decides in less than a second. So a busy
 //! primary proposes a **tick** with the time of its clock, several times in each lease. A lease ends
 //! only when its instances have passed, and the ticks show that [`LEASE_TIME`] has passed too.
 //!
 //! Safety does not depend on any clock. The time is a function of the log, so all leaders agree on
-//! it. It only moves the instance before which leases have ended, and this instance never goes back.
+//! it. It only advances a watermark: the instance before which leases have ended. The watermark
+//! never moves back.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};

@@ -116,15 +116,15 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
         None
     }
 
-    /// The newest version of its behaviour that the state machine has. Only a state machine with a
-    /// name of its own may have versions other than 0.
+    /// The newest version of behaviour that the state machine implements. Only a state machine with
+    /// a name of its own may have versions other than 0.
     fn version() -> u32 {
         0
     }
 
-    /// Behaves like this version from now on. A state machine begins with version 0, and gets each
-    /// new version at the same place in the log on all leaders. In version N, `apply`, `snapshot`
-    /// and `restore` must behave like those of the program whose newest version is N.
+    /// Switches to the behaviour of the given version. A state machine begins with version 0, and
+    /// gets each new version at the same place in the log on all leaders. In version N, `apply`,
+    /// `snapshot` and `restore` must behave like those of the program whose newest version is N.
     ///
     /// A leader also calls this method after each [`restore`](StateMachine::restore), so snapshots
     /// need not contain the version. A state that already has this version must not change.
@@ -434,8 +434,8 @@ impl AnyStateMachine {
         self.0.footprint()
     }
 
-    /// Whether this command may make the state larger. A command for which the machine panics may
-    /// do so.
+    /// Whether this command may make the state larger. Returns true if the state machine panics
+    /// during the check.
     pub fn may_grow(&self, command: &[u8]) -> bool {
         catch_unwind(AssertUnwindSafe(|| self.0.may_grow(command))).unwrap_or(true)
     }

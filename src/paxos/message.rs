@@ -179,11 +179,11 @@ pub struct Command {
     pub payload: Arc<[u8]>,
 }
 
-/// The number of the client in whose name a primary activates a new version of the state machine.
-/// No other client has this number.
+/// The client number under which a primary activates a new version of the state machine. No other
+/// client has this number.
 const ACTIVATOR: u128 = u128::MAX;
 
-/// The number of the client in whose name a primary proposes [ticks](super::log_time).
+/// The client number under which a primary proposes [ticks](super::log_time).
 const CLOCK: u128 = u128::MAX - 1;
 
 impl Command {
@@ -444,8 +444,8 @@ pub enum Refusal {
 
 /// The refusal of a command because the state machine has reached its maximum size at the primary.
 ///
-/// The outcome of the request is [`Unknown::Silence`](super::Unknown::Silence): if the network has delivered an earlier copy of
-/// the request, or still delivers one once there is room, the command is applied all the same.
+/// The outcome of the request is [`Unknown::Silence`](super::Unknown::Silence). The command may still be applied if an
+/// earlier copy of the request has already arrived, or arrives once there is room.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Error,
 )]

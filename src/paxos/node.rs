@@ -466,17 +466,16 @@ pub struct Setup {
     pub store: u64,
     /// The maximum number of trimmed decrees or votes that are deleted in one step.
     pub trims: usize,
-    /// The maximum size of a run that is proposed for the first time, in bytes, if this is more than
-    /// [`Limits::run`].
+    /// The maximum size of a run that is proposed for the first time, in bytes. Applies only if it
+    /// exceeds [`Limits::run`].
     pub block: usize,
     pub audience: Audience,
     /// Whether a primary sends the chosen decrees to the other leaders, page by page. Progress does
     /// not depend on this setting, because the other leaders ask for missed decrees at each
     /// heartbeat.
     pub tells: bool,
-    /// Whether an acceptor answers the messages that it refuses. Progress depends on the answers to
-    /// refused messages, but safety does not. The setting `nacks` is false only in models that must
-    /// stay small.
+    /// Whether an acceptor answers the messages that it refuses. Progress depends on these answers,
+    /// but safety does not. The setting `nacks` is false only in models that must stay small.
     pub nacks: bool,
     /// Whether a leader tells the other leaders at once when it campaigns and when it becomes
     /// primary. Progress depends on this setting if phase 1 takes about as long as an election

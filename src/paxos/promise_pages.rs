@@ -132,10 +132,10 @@ impl PromisePages {
         Some(PageRequest { from, pages: self.pages })
     }
 
-    /// Returns the requests to repeat after a timeout. The candidate repeats its requests for pages
-    /// only after the pages count as lost. The candidate requests the missing pages between
-    /// received pages one at a time. A repeated page begins and ends at the same instances as
-    /// before, because votes below a promised ballot do not change.
+    /// Returns the requests to repeat after a timeout. The candidate repeats a request only once
+    /// its pages count as lost. It fills gaps between received pages one page at a time. A repeated
+    /// page begins and ends at the same instances as before, because votes below a promised ballot
+    /// do not change.
     pub fn on_timeout(&mut self, first: Instance, learner: &Learner) -> Vec<PageRequest> {
         self.quiet = if std::mem::take(&mut self.new_page) { 0 } else { self.quiet + 1 };
         self.round_trip = self.round_trip.map(|timeouts| timeouts + 1);

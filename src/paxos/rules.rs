@@ -130,9 +130,9 @@ pub struct Rules {
     /// (PMMC, the replica's `perform`).
     pub answer: fn(executor: &Executor, id: RequestId) -> Option<Message>,
     /// Whether a client follows a redirect from the leader `from`. `asked` is the leader to which
-    /// the client last sent the request. The client ignores late redirects from other leaders,
-    /// because each of them would cause one more copy of the request, and copies would multiply if
-    /// a round trip takes longer than the retry timer.
+    /// the client last sent the request. The client ignores late redirects from other leaders. Each
+    /// would cause one more copy of the request, and copies would multiply if a round trip takes
+    /// longer than the retry timer.
     pub sends_on: fn(from: LeaderId, asked: LeaderId) -> bool,
     /// What a client does after a refusal. The request counts as rejected only if no leader can
     /// have queued or proposed it (Herlihy and Wing 1990: an operation without a response may have
@@ -144,9 +144,8 @@ pub struct Rules {
     /// The acknowledged sequence number that a request carries. `oldest` is the sequence number of
     /// the client's oldest unanswered request, which may be this request (Ongaro 6.3).
     pub acknowledges: fn(oldest: u64, sequence: u64) -> u64,
-    /// The acknowledged sequence number of a request that is resumed after a restart. The
-    /// acknowledged sequence number of a resumed request covers only earlier requests that do not
-    /// fit into the same window as this request.
+    /// The acknowledged sequence number of a request that is resumed after a restart. It covers
+    /// only earlier requests that do not fit into the same window as the resumed one.
     pub resumed_acknowledges: fn(sequence: u64, window: u64) -> u64,
     /// The sequence number of a client's first request under its next lease. Sequence numbers do
     /// not start again at 0, so no two commands have the same name.

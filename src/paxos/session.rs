@@ -185,9 +185,9 @@ pub struct Session {
     /// sequence number.
     next: u64,
     /// The number of requests that do not use a sequence number of this client, because they were
-    /// resumed or were refused at once. Resumed and refused requests have separate handles, because
-    /// ordinary handles would leave gaps in the sequence numbers, and a leader refuses a request
-    /// whose sequence number is far ahead.
+    /// resumed or were refused at once. They have separate handles: ordinary handles would leave
+    /// gaps in the sequence numbers, and a leader refuses a request whose sequence number is far
+    /// ahead.
     apart: u64,
     /// The requests that were never sent, in order. An entry without a command only reserves a
     /// name.
@@ -348,8 +348,8 @@ impl Session {
         self.go_on(idle, asking);
     }
 
-    /// The retry timer has expired. Sends the next leader all requests that have been unanswered
-    /// since the last retry.
+    /// The retry timer has expired. Requests that have been unanswered since the last retry go to
+    /// the next leader.
     pub fn on_retry(&mut self, asking: &mut Asking) {
         if self.is_idle() {
             return;

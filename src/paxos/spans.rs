@@ -11,7 +11,7 @@ use super::message::{Decree, DecreeRef, Instance};
 /// All instances.
 pub const ALL: Range<Instance> = Instance(0)..Instance(u64::MAX);
 
-/// A decree and a tag, such as a ballot, for some instances. A span is a block with the instance of
+/// Maps instances to a decree and a tag, such as a ballot. A span is a block with the instance of
 /// its first decree, and one tag for all its decrees.
 ///
 /// Two maps are equal if they have the same entries, however these are divided into spans. The model
@@ -29,7 +29,7 @@ pub fn span(first: Instance, block: &Block) -> Range<Instance> {
     first..first.plus(block.len() as u64)
 }
 
-/// The places of these instances in a block that begins at `first`.
+/// The indexes of these instances in a block that begins at `first`.
 pub fn places(first: Instance, instances: &Range<Instance>) -> Range<usize> {
     let place = |at: Instance| at.0.saturating_sub(first.0).try_into().unwrap_or(usize::MAX);
     place(instances.start)..place(instances.end)

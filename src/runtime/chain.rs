@@ -2,8 +2,7 @@
 //! histories.
 //!
 //! Two histories of the same length have equal digests exactly if the histories are equal. At regular intervals, the
-//! chain stores a digest, which is called a mark, so that the digest of all decrees before any instance is cheap to
-//! compute.
+//! chain stores a digest, called a mark. Marks make it cheap to compute the digest of all decrees before any instance.
 
 use std::fmt;
 

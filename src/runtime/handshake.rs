@@ -9,7 +9,7 @@
 //!
 //! Each start of a role begins a new **life**, which has a name of 128 random bits. A handshake contains the number of
 //! entries that the sender's journal had when its life began. If a peer remembers a larger number of entries from an
-//! earlier life, then entries are missing, even if the journal has more entries by now than the peer remembers.
+//! earlier life, then entries are missing, even if the journal has since grown past that number.
 //!
 //! # When a role may take part
 //!
@@ -35,8 +35,8 @@
 //! Once a role that has run before is admitted, it adds an entry to its journal, and sends handshakes until each peer
 //! remembers this entry. These peers then notice any copy from before the start, even if the role saves nothing else.
 //!
-//! From then on, the peers also refuse the original if the role has started from a copy. A copy of a member's disk may
-//! be out of date for only one of its roles. So the roles of a member are admitted together or not at all, and a refused
+//! If the role has started from a copy, the peers refuse the original from then on. A copy of a member's disk may be
+//! out of date for only one of its roles. So the roles of a member are admitted together or not at all, and a refused
 //! start leaves the original disk valid.
 //!
 //! # Limits
@@ -45,9 +45,9 @@
 //!   received from another role, but only if the sender has sent a handshake in the same life. The role saves this age
 //!   within [`LAG`](super::journal::peers::LAG), or at an orderly stop.
 //! - A copy that was made after the last start lacks only the entries since then. Peers that were away when these
-//!   entries were written do not miss them. The role can take part if no peer that remembers the missing entries
-//!   answers in time. Such a peer objects when it comes back, but the messages that the role has sent until then cannot
-//!   be undone.
+//!   entries were written cannot tell that they are missing. The role can take part if no peer that remembers the
+//!   missing entries answers in time. Such a peer objects when it comes back, but the messages that the role has sent
+//!   until then cannot be undone.
 //! - If a role has sent a handshake with one journal, its peers refuse any other journal for this role, even if the
 //!   role has promised nothing with the first journal. A peer forgets all journals if its file `peers` is deleted while
 //!   the peer is down.
@@ -73,10 +73,10 @@ use super::wire::{Framed, Kind};
 
 /// The interval at which a waiting role sends handshakes.
 const WAITING_INTERVAL: Duration = Duration::from_millis(50);
-/// The interval at which a role sends handshakes after it has started to take part. After a role has started to take
-/// part, it sends handshakes only to the roles that have not confirmed its journal.
+/// The interval at which a role sends handshakes after it has started to take part. These handshakes go only to the
+/// roles that have not confirmed its journal.
 const RUNNING_INTERVAL: Duration = Duration::from_secs(1);
-/// The interval at which a role looks at the other role of its member, if it waits for nobody else.
+/// The interval at which a role polls the other role of its member, if it waits for nobody else.
 const GLANCE: Duration = Duration::from_millis(5);
 /// The interval at which a waiting role logs what it is waiting for.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -121,7 +121,7 @@ pub struct Admission {
     is_confirmed: Arc<AtomicBool>,
     /// The other role of the member, if both are admitted together: its name, and its `is_confirmed`.
     sibling: Option<(String, Arc<AtomicBool>)>,
-    /// The time at which the role looks again whether the journal of its sibling is confirmed.
+    /// The time at which the role next checks whether the journal of its sibling is confirmed.
     glances_at: Option<Instant>,
     /// The age that a peer must remember to confirm the journal; 0 until the start has made the journal older.
     announced: u64,
@@ -158,7 +158,7 @@ enum Heard {
         /// The number of entries that its journal had when this life began.
         began: u64,
     },
-    /// The other role has a different journal than the remembered journal, or an older copy of the remembered journal.
+    /// The other role's journal is not the remembered one, or is an older copy of it.
     Unsound,
 }
 
@@ -331,8 +331,7 @@ impl Admission {
         asks.into_iter().chain(self.peers.save_at()).chain(self.glances_at).min()
     }
 
-    /// Saves the ages of the peers' journals if it is time to do so. Returns true if the ages of the peers' journals
-    /// were saved.
+    /// Saves the ages of the peers' journals if a save is due. Returns true if they were saved.
     pub(super) fn save(&mut self, now: Instant) -> io::Result<bool> {
         self.peers.save(now)
     }
@@ -350,8 +349,8 @@ impl Admission {
         self.missing().map(|(role, other)| (*role, self.handshake(&other.name, true))).collect()
     }
 
-    /// Returns false if another role has a different journal than the remembered journal, or an older copy of the
-    /// remembered journal. A role ignores all messages from a role whose journal is wrong or too old.
+    /// Returns false if another role's journal is not the remembered one, or is an older copy of it. A role ignores all
+    /// messages from a role whose journal is wrong or too old.
     pub(super) fn trusts(&self, from: Party) -> bool {
         self.others.get(&from).is_none_or(|other| other.heard != Heard::Unsound)
     }

@@ -168,7 +168,7 @@ fn remedy(error: &io::Error) -> &'static str {
     }
 }
 
-/// `HostError` lists all its variants to its users, so it can get no new ones.
+/// `HostError` is a public exhaustive enum, so it cannot gain a variant.
 impl From<Outdated> for HostError {
     fn from(outdated: Outdated) -> Self {
         // The role ends with this error, so each role leaks at most one text.
@@ -541,7 +541,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         Ok(())
     }
 
-    /// Notes when full pages of decrees arrive in order. Returns true for a heartbeat in this time.
+    /// Notes when full pages of decrees arrive in order. Returns true for a heartbeat that arrives within `NEXT_PAGE`
+    /// of the last such page.
     ///
     /// A leader that is behind asks for decrees after each answer, and also at each heartbeat, in case an answer is lost.
     /// On a slow link, the repeated answers would leave no room for new ones.
@@ -664,7 +665,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
 
 // Effects.
 
-/// The number of messages after which a turn saves its records and sends its messages before it handles the next
+/// Above this many outgoing messages, a turn saves its records and sends the messages before it handles the next
 /// datagram. A datagram may contain tens of thousands of short requests, and each answer takes more memory than its
 /// request.
 const MOST_SENDS: usize = 16 * 1024;

@@ -39,7 +39,7 @@ pub fn wrap_hook() {
 }
 
 /// Calls `work`. If `work` catches a panic, the program's panic hook does not handle this panic. If `work` itself
-/// panics, the message is logged, and the panic goes on.
+/// panics, the message is logged, and the panic propagates.
 pub fn holding_panics<T>(work: impl FnOnce() -> T) -> T {
     HELD.set(Some(String::new()));
     let done = catch_unwind(AssertUnwindSafe(work));

@@ -2,9 +2,8 @@
 //!
 //! A turn is one call of the actor's host, which handles a batch of datagrams. The pump has three threads. Two threads
 //! read the socket, and a thread that has read a datagram also runs the actor's turn if the actor is free. While one
-//! thread runs a turn, the other thread continues to read the socket. The thread that a datagram wakes also handles
-//! this datagram, and even a long turn does not stop the reading of the socket. The third thread runs a turn when a
-//! timer has run out.
+//! thread runs a turn, the other thread continues to read the socket. So a datagram is handled by the thread that it
+//! wakes, and even a long turn does not block reading. The third thread runs a turn when a timer has run out.
 //!
 //! The pump handles every datagram that it puts into the queue. If the queue is full, the pump drops the datagram and
 //! counts it as dropped.

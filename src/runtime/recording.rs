@@ -325,8 +325,8 @@ impl Recorder {
         });
     }
 
-    /// Ends a turn after its records have become durable. The recorder writes the block to the file if messages may be
-    /// sent only after this write. If no message depends on the block, the block may continue to grow in the next turn.
+    /// Ends a turn after its records have become durable. The recorder writes the block to the file if a message
+    /// depends on it. Otherwise the block may continue to grow in the next turn.
     pub fn end_turn(&mut self) {
         self.with(|writer| match writer.is_due || writer.block.len() >= FULL_BLOCK {
             true => writer.write_block(),

@@ -122,7 +122,7 @@ impl Running {
         Arc::clone(&self.counters)
     }
 
-    /// True once the role takes part in the cluster. Before, it waits for answers from other members.
+    /// True once the role takes part in the cluster. Until then, it waits for answers from other members.
     pub fn takes_part(&self) -> bool {
         self.takes_part.load(Ordering::Relaxed)
     }

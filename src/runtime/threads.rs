@@ -1,5 +1,4 @@
-//! The thread primitives that the [`pump`](super::pump) uses. The loom proof replaces the thread primitives with its
-//! own primitives.
+//! The thread primitives that the [`pump`](super::pump) uses. The loom proof replaces them with its own.
 
 use std::fmt::Debug;
 use std::sync::{Mutex, PoisonError};

@@ -30,9 +30,9 @@ pub(crate) const PATIENCE: Duration = Duration::from_millis(250);
 ///
 /// **Architecture invariant: no send waits.** If the operating system has no room for a datagram, the send fails. For
 /// some seconds, the operating system keeps datagrams to a machine that is off, and counts them against the socket that
-/// has sent them. So a member sends to each other member through a socket of its own, and a machine that is off costs
-/// only the datagrams to itself. Those sockets have ports of their own, so nothing may depend on the source port of a
-/// member's datagram.
+/// has sent them. So a member sends to each other member through a socket of its own. If a machine is off, only the
+/// datagrams to that machine are lost. The sending sockets have ports of their own, so nothing may depend on the source
+/// port of a member's datagram.
 #[derive(Debug)]
 pub struct Udp {
     socket: UdpSocket,
@@ -444,8 +444,8 @@ pub fn canonical(address: SocketAddr) -> SocketAddr {
 ///
 /// The actor id of a member contains its role ([`Party`]), so the member may have any address. The actor id of a client
 /// contains its address. A Stateright id has 64 bits, which is enough for an IPv4 address with its port, but not for an
-/// IPv6 address. Each node assigns numbers to the IPv6 addresses that it meets. The numbers of IPv6 addresses are valid
-/// only at the node that assigned them, and are never sent.
+/// IPv6 address. Each node assigns numbers to the IPv6 addresses that it meets. These numbers are valid only at the
+/// node that assigned them, and are never sent.
 #[derive(Debug, Default)]
 pub struct Addresses(Mutex<Met>);
 

@@ -43,7 +43,7 @@ impl Framed for Message {
     const KIND: Kind = Kind::Protocol;
 }
 
-/// A [`Message::Accepted`] to the leader that has proposed its decrees, without these decrees.
+/// A [`Message::Accepted`] without its decrees, sent to the leader that proposed them.
 ///
 /// A ballot proposes only one decree in each instance, so the leader's host restores the message from the leader's own
 /// proposals. Votes for proposals that are no longer open count as lost.

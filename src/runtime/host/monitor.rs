@@ -26,8 +26,8 @@ const NO_SNAPSHOT: Duration = Duration::from_secs(5);
 const MOST_BEHIND: u64 = 1000;
 /// The number of resend periods after which a new primary logs which acceptors have not answered its campaign.
 const PERIODS: u32 = 2;
-/// The time after which a follower that knows as much as the primary has learned all commands from before its start.
-/// The first heartbeat of a new primary may not cover all of these commands yet.
+/// Once a follower has caught up with the primary, it gets this much longer to learn all commands from before its own
+/// start. The first heartbeat of a new primary may not cover all of these commands yet.
 const SETTLING: Duration = Duration::from_secs(1);
 
 /// Logs changes that a leader notices in its cluster.
@@ -118,7 +118,7 @@ impl Monitor {
         }
     }
 
-    /// Stores that a role has sent something, so that it owes no message.
+    /// Records that a role has sent something, so that it owes no message.
     pub(super) fn on_answer(&mut self, from: Party) {
         if let Party::Acceptor(AcceptorId(place)) = from
             && let Some(peer) = self.acceptors.get_mut(usize::from(place))
@@ -307,8 +307,8 @@ impl Monitor {
         }
     }
 
-    /// The argument `lacks` is the end of the deleted part of the log, if this leader lacks this part, and no snapshot of
-    /// it is arriving.
+    /// The argument `lacks` is the end of the deleted part of the log. It is set only if the leader lacks that part and
+    /// no snapshot of it is arriving.
     fn look_at_snapshots(&mut self, lacks: Option<Instance>, now: Instant) {
         let Some(trimmed) = lacks else {
             (self.no_snapshot_since, self.no_snapshot_told) = (None, false);
@@ -359,8 +359,8 @@ impl Peer {
 /// Notices when the syncs of this member's disk take longer than a leader waits for the primary.
 ///
 /// While a member syncs, it neither sends nor receives. On a faster disk, the election timeout covers the syncs of a
-/// healthy primary. On a slower disk, the leaders replace no healthy primary only because they [extend their
-/// timeouts](DiskLatency::extend).
+/// healthy primary. On a slower disk, a healthy primary stays in place only because the leaders
+/// [extend their timeouts](DiskLatency::extend).
 #[derive(Debug)]
 pub(super) struct DiskWatch {
     /// The shortest election timeout.

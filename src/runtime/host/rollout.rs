@@ -20,9 +20,9 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 pub(super) struct Rollout {
-    /// The newest versions of the other leaders, as they have answered to the last question.
+    /// The newest version that each other leader reported in the last poll.
     newest: BTreeMap<Party, u32>,
-    /// The time of the next question; `None` before the first one.
+    /// The time of the next poll; `None` before the first one.
     asks_at: Option<Instant>,
 }
 

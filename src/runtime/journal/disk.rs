@@ -215,8 +215,8 @@ impl DiskJournal {
     }
 
     /// Starts the next segment, and then seals the open segment. Returns the number of the oldest segment that the
-    /// journal still needs. The oldest needed segment is the first segment with a vote that is not trimmed, or the new
-    /// segment if there is no such vote.
+    /// journal still needs. That is the first segment with a vote that is not trimmed, or the new segment if there is
+    /// no such vote.
     fn begin_segment(&mut self) -> io::Result<u64> {
         let Open { number, last, .. } = self.open;
         self.sealed.push_back((number, last));
@@ -429,8 +429,7 @@ pub struct Recovered {
     pub entries: u64,
     /// The number of segments in the journal.
     pub segments: u64,
-    /// The size of the last batch in bytes, if it was written only in part. No message depends on a batch that was
-    /// written only in part.
+    /// The size of the last batch in bytes, if it was written only in part. No message depends on such a batch.
     pub torn: usize,
     /// The names of files in the folder that do not belong to a journal. The journal does not touch these files.
     pub foreign: Vec<String>,

@@ -30,8 +30,8 @@ pub trait Journal: Send {
     /// nothing.
     fn append(&mut self, records: Vec<Record>) -> io::Result<()>;
 
-    /// Makes the journal older by one durable entry, which contains nothing that the role needs. A copy from before
-    /// the start of a role is then an older copy, even if the role saves nothing else.
+    /// Increases the journal's age by appending one durable entry, which contains nothing that the role needs. A copy
+    /// from before the start of a role is then an older copy, even if the role saves nothing else.
     fn mark_start(&mut self) -> io::Result<()> {
         Ok(())
     }

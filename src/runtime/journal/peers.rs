@@ -4,9 +4,9 @@
 //! disk cannot know that entries are missing. The peers of a member remember its journal, and report in the
 //! [`handshake`](crate::runtime::handshake) what they remember.
 //!
-//! The remembered journal of a role never changes, and its age never decreases. The size of the file about remembered
-//! journals depends only on the number of members. Before a role confirms the journal of another role, it saves the id
-//! of that journal. New ages of journals are saved later, within [`LAG`].
+//! The remembered journal of a role never changes, and its age never decreases. The size of the file depends only on
+//! the number of members. Before a role confirms the journal of another role, it saves the id of that journal. New ages
+//! of journals are saved later, within [`LAG`].
 //!
 //! | version | contents |
 //! | --- | --- |
@@ -193,8 +193,8 @@ impl Peers {
         }
     }
 
-    /// Remembers the journal of another role, unless this role already remembers a journal for the other role. Returns
-    /// the remembered journal, whose id is durable when the call returns.
+    /// Remembers the journal of another role, unless one is already remembered for it. Returns the remembered journal,
+    /// whose id is durable when the call returns.
     pub fn remember(&mut self, peer: &str, heard: Remembered) -> io::Result<Remembered> {
         if self.of(peer).is_none() {
             self.change(|known| {
@@ -220,8 +220,8 @@ impl Peers {
         self.save_at
     }
 
-    /// Saves new ages of the peers' journals if it is time to do so. Returns true if the ages of the peers' journals
-    /// were saved. After an error, the next attempt follows after [`LAG`].
+    /// Saves new ages of the peers' journals if a save is due. Returns true if they were saved. After an error, the
+    /// next attempt follows after [`LAG`].
     pub fn save(&mut self, now: Instant) -> io::Result<bool> {
         if self.save_at.is_none_or(|at| at > now) {
             return Ok(false);
@@ -232,8 +232,7 @@ impl Peers {
         Ok(true)
     }
 
-    /// Saves new ages of the peers' journals immediately. The ages of the peers' journals are durable when the call
-    /// returns.
+    /// Saves new ages of the peers' journals immediately. They are durable when the call returns.
     pub fn save_now(&mut self) -> io::Result<()> {
         if self.save_at.is_some() { self.change(|_| ()) } else { Ok(()) }
     }

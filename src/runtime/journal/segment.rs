@@ -31,8 +31,8 @@
 //! # Power cuts and damage
 //!
 //! A disk writes each sector of 512 bytes completely or not at all, and may write the sectors in any order. If the
-//! power fails before a disk sync returns, some sectors of the batch are written and all others still contain zeros,
-//! which is called a torn batch. No group of an entry consists only of zeros, so a reader can distinguish a torn batch
+//! power fails before a disk sync returns, some sectors of the batch are written and all others still contain zeros.
+//! The result is a torn batch. No group of an entry consists only of zeros, so a reader can distinguish a torn batch
 //! from damage. A sector with a changed bit contains neither what was written nor only zeros.
 
 use thiserror::Error;

@@ -11,8 +11,8 @@
 //! while others fetch it, the snapshots that it is writing and fetching, and two snapshots for backups while clients
 //! fetch them.
 //!
-//! **Architecture invariant: a turn of the leader never waits for a background thread.** Only the end of the leader
-//! waits, so that no thread uses the folder after the folder is unlocked.
+//! **Architecture invariant: a turn of the leader never waits for a background thread.** The leader waits only at
+//! shutdown, so that no thread uses the folder after the folder is unlocked.
 
 mod snapshot_dir;
 
@@ -382,7 +382,7 @@ pub enum Transfer {
     /// A client asks for a snapshot that covers at least the history before this instance. If the leader has no
     /// snapshot that covers this history, it makes a new snapshot.
     Want(Instance),
-    /// The leader has continued to make the snapshot since its last answer, so the client must ask again.
+    /// The snapshot is not ready, but has progressed since the leader's last answer. The client must ask again.
     Soon,
     /// The sender has a snapshot that the addressee lacks.
     Offer {
@@ -496,7 +496,7 @@ impl Fetch {
         self.due
     }
 
-    /// Postpones everything by the longest time between two requests.
+    /// Postpones the next request by the longest time between two requests.
     fn rest(&mut self, now: Instant) {
         self.due = now + LONGEST_WAIT;
     }
