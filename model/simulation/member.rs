@@ -297,8 +297,8 @@ impl Role {
     }
 }
 
-/// The journal of a simulated role: the product's real journal, except that simulated faults can make it save each batch
-/// too late, or let it start without growing.
+/// The journal of a simulated role: the product's real journal, except that simulated faults can make it save each
+/// batch too late, or let it start without growing.
 #[derive(Debug)]
 pub(super) struct SimulatedJournal {
     journal: DiskJournal,

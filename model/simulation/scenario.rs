@@ -448,10 +448,10 @@ impl Fault {
         (all, now + REST)
     }
 
-    /// The faults that hide an older copy in a cluster of three. The member is down while its disks are copied, and then
-    /// starts again. The third member is up for this moment, so that it can hear of the start, and is then down while the
-    /// member saves more. When the member starts from the copy, the third member comes back, and the member `other`, which
-    /// knows what is missing, is paused.
+    /// The faults that hide an older copy in a cluster of three. The member is down while its disks are copied, and
+    /// then starts again. The third member is up for this moment, so that it can hear of the start, and is then down
+    /// while the member saves more. When the member starts from the copy, the third member comes back, and the member
+    /// `other`, which knows what is missing, is paused.
     fn hide_copy(
         (member, other): (usize, usize),
         (now, lasts): (Time, Time),

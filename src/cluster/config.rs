@@ -104,8 +104,8 @@ impl ClusterConfig {
         }
     }
 
-    /// The [size of the state machine](crate::StateMachine::footprint) at which a primary refuses commands that may make
-    /// it larger, in bytes. Without this setting, each member derives a limit from the memory that it may use.
+    /// The [size of the state machine](crate::StateMachine::footprint) at which a primary refuses commands that may
+    /// make it larger, in bytes. Without this setting, each member derives a limit from the memory that it may use.
     pub fn store_limit(&self) -> Option<u64> {
         self.members
             .iter()

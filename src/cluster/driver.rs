@@ -554,8 +554,8 @@ impl Timers {
         self.close = is_at_rest.then(|| self.close.unwrap_or(now + time));
     }
 
-    /// Starts to measure the time of a request with this deadline. If the request is already waiting, because it was
-    /// submitted again, its start stays the same, and the later deadline counts.
+    /// Records the start and the deadline of a request. If the request is already waiting, because it was submitted
+    /// again, its start stays the same, and the later deadline counts.
     fn wait(&mut self, handle: Handle, since: Instant, deadline: Instant) {
         let deadline = self.waits.get(&handle).map_or(deadline, |it| it.deadline.max(deadline));
         let since = self.end(handle).unwrap_or(since);

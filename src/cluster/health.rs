@@ -274,10 +274,13 @@ impl Survey<'_> {
         words.into_iter().flat_map(|it| finding("stranger", State::Degraded, it.clone())).collect()
     }
 
-    fn refused(&self) -> Vec<Finding> {
+    fn refused_members(&self) -> Vec<&str> {
         let roles = self.noticed().flat_map(|(_, noticed)| &noticed.refused);
-        let members = distinct(roles.filter_map(|role| role.split('/').next()));
-        let refused = members.into_iter().flat_map(|member| {
+        distinct(roles.filter_map(|role| role.split('/').next()))
+    }
+
+    fn refused(&self) -> Vec<Finding> {
+        let refused = self.refused_members().into_iter().flat_map(|member| {
             let words = format!(
                 "the others refuse {member}: it was last started with an empty disk, or with an older copy of its \
                  disk. If you have its latest data directory, put it back and start {member}. If not, leave {member} \
@@ -289,14 +292,19 @@ impl Survey<'_> {
     }
 
     fn silent(&self) -> Vec<Finding> {
+        // A refused member has a finding of its own, and must not simply be started again.
+        let refused = self.refused_members();
+        let is_silent = |(asked, found): &&Place| {
+            *found == Found::Silence && !refused.contains(&&*asked.member)
+        };
         let silent = |part: Option<RoleKind>| {
-            let silent = self.found.iter().filter(|(_, found)| *found == Found::Silence);
+            let silent = self.found.iter().filter(is_silent);
             silent.filter(move |(asked, _)| part.is_none_or(|part| asked.part == part)).count()
         };
         if silent(None) == 0 {
             return Vec::new();
         }
-        let roles = self.found.iter().filter(|(_, found)| *found == Found::Silence);
+        let roles = self.found.iter().filter(is_silent);
         let members = distinct(roles.map(|(asked, _)| asked.member.as_str()));
         let roles = match (silent(Some(RoleKind::Leader)), silent(Some(RoleKind::Acceptor))) {
             (0, acceptors) => format!("acceptors: {acceptors}"),
@@ -314,8 +322,8 @@ impl Survey<'_> {
         let words = format!(
             "no answer from {members} ({roles}): not up, or not to be reached{since}{}. See whether it runs. If not, \
              the end of its log says why, and docs/recovery.md says what to do. If the log gives no reason, the \
-             member was killed: start it again. If it runs, it may be paused (state T in ps; kill -CONT resumes it), cut off from the \
-             network, or of another version of synod",
+             member was killed: start it again. If it runs, it may be paused (state T in ps; kill -CONT resumes \
+             it), cut off from the network, or of another version of synod",
             longest.join(", ")
         );
         finding("silent", State::Degraded, words)
@@ -366,14 +374,15 @@ impl Survey<'_> {
         let next = match others().all(is_role) {
             true => {
                 "If one of them has ended, the end of its log says why, and docs/recovery.md says whether to start \
-                 it again. If all of them run, look whether they have the same cluster.toml, and reach each other"
+                 it again. If all of them run, look whether they have the same cluster.toml and version of synod, \
+                 and reach each other"
             }
             false if others().any(|other| other.contains(" runs the state machine ")) => {
                 "Start the same program on all members"
             }
             false => {
-                "Compare its cluster.toml with that of the others: docs/recovery.md says which settings cannot be \
-                 changed"
+                "Compare its cluster.toml with that of the others: members cannot be added, and docs/recovery.md says \
+                 which other settings cannot be changed"
             }
         };
         let words = format!("{members} {them} {}. {next}", listed(others().map(String::as_str)));
@@ -461,8 +470,8 @@ impl Survey<'_> {
         };
         let words = format!(
             "no leader that answers has a snapshot of the state below instance {trimmed}: {first}bring a snapshot \
-             back. If there is none, keep all data directories, and read \"All snapshots are lost\" in docs/recovery.md: a \
-             new cluster from a backup would lack all later writes"
+             back. If there is none, keep all data directories, and read \"All snapshots are lost\" in \
+             docs/recovery.md: a new cluster from a backup would lack all later writes"
         );
         finding("snapshots", State::Down, words)
     }

@@ -550,9 +550,9 @@ impl Leader {
     /// acceptor to vote for the missed decrees, so that as many acceptors as possible store these
     /// decrees.
     ///
-    /// Proposing a chosen decree again is safe even in an instance that no promise covers: no other
-    /// decree can be chosen there, and a quorum has promised this ballot. The proof calls this step
-    /// "propose what is chosen".
+    /// Proposing a chosen decree again is safe even in an instance whose votes phase 1 has not
+    /// reported: no other decree can be chosen there, and a quorum has promised this ballot. The
+    /// proof calls this step "propose what is chosen".
     pub(super) fn on_missed(
         &self,
         state: &State,

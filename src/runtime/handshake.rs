@@ -319,8 +319,8 @@ impl Admission {
         let why = self.rule.words();
         format!(
             "{member} does not take part yet: {why}. No answer from {}. Start those that are down. Those that are up \
-             may be slow, or may not reach {member}: if it has moved, restart them with the file that has its new address. A member \
-             that will never answer can be named in `without`; read docs/recovery.md first",
+             may be slow, or may not reach {member}: if it has moved, restart them with the file that has its new \
+             address. A member that will never answer can be named in `without`; read docs/recovery.md first",
             self.waits_for().join(", ")
         )
     }

@@ -409,8 +409,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
     }
 
-    /// Lets new commands wait while the acceptors are busy, so that blocks grow with the load. The primary proposes these
-    /// commands as soon as a block is decided, or after [`LINGER`].
+    /// Lets new commands wait while the acceptors are busy, so that blocks grow with the load. The primary proposes
+    /// these commands as soon as a block is decided, or after [`LINGER`].
     fn linger(&mut self, effects: &mut Effects) {
         let is_busy = self.state.as_leader().is_some_and(|leader| leader.open_blocks() >= BUSY);
         if is_busy && effects.timers.remove(&Timer::Propose).is_some() {
@@ -544,8 +544,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     /// Notes when full pages of decrees arrive in order. Returns true for a heartbeat that arrives within `NEXT_PAGE`
     /// of the last such page.
     ///
-    /// A leader that is behind asks for decrees after each answer, and also at each heartbeat, in case an answer is lost.
-    /// On a slow link, the repeated answers would leave no room for new ones.
+    /// A leader that is behind asks for decrees after each answer, and also at each heartbeat, in case an answer is
+    /// lost. On a slow link, the repeated answers would leave no room for new ones.
     fn must_not_ask(&mut self, message: &Message, now: Instant) -> bool {
         if let (Message::Chosen { first, decrees, .. }, Some(leader)) =
             (message, self.state.as_leader())
