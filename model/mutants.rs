@@ -11,10 +11,11 @@ use super::error::CheckError;
 use crate::paxos::executor::Sessions;
 use crate::paxos::learner::Learner;
 use crate::paxos::promise_pages::PromisePages;
+use crate::paxos::spans::ALL;
 use crate::paxos::{
-    AcceptorId, AcceptorSet, Adopted, Answer, Block, Decree, Done, Executor, Instance, Limits,
-    Message, Outcome, PAXOS, Record, Refusal, Rejected, RequestId, Retention, Rulebook, Rules, Run,
-    Stance, Storage, Unknown, Verdict, Vote,
+    AcceptorId, AcceptorSet, Adopted, Answer, Block, Decree, Done, Executor, Instance, LeaderId,
+    Limits, Message, Outcome, PAXOS, Record, Refusal, Rejected, RequestId, Retention, Rulebook,
+    Rules, Run, Stance, Storage, Unknown, Verdict, Vote, leader,
 };
 
 pub type Origin = (&'static str, &'static [Mutant]);
@@ -163,7 +164,7 @@ pub static ORIGINAL: [Mutant; 12] = [
         rules: Rules {
             still_waiting: |waiting, forced| {
                 (PAXOS.still_waiting)(waiting, forced);
-                waiting.drain(..forced.len().min(waiting.len()));
+                forced.keys().for_each(|_| _ = waiting.pop_front());
             },
             ..PAXOS
         },
@@ -175,7 +176,7 @@ pub static ORIGINAL: [Mutant; 12] = [
     Mutant {
         name: "double-decide",
         fault: "a command that phase 1 forces is proposed again in a new instance, and applied again",
-        rules: Rules { still_waiting: |_, _| {}, is_new: |_, _| true, ..PAXOS },
+        rules: Rules { still_waiting: |_, _| {}, is_new: |_| true, ..PAXOS },
         system: "retry",
         property: "nothing is applied twice",
         strays: Strays::No,
@@ -256,7 +257,7 @@ pub static CRASHES: [Mutant; 4] = [
 ];
 
 /// Mutants that take a wrong shortcut when they count promises or votes, or when they send several things at once.
-pub static SHORTCUTS: [Mutant; 7] = [
+pub static SHORTCUTS: [Mutant; 9] = [
     Mutant {
         name: "quorums-that-do-not-meet",
         fault: "one promise is enough to propose",
@@ -318,6 +319,24 @@ pub static SHORTCUTS: [Mutant; 7] = [
         system: "runs",
         property: "one value per ballot",
         strays: Strays::Yes,
+        ..SOUND
+    },
+    Mutant {
+        name: "block-half-applied",
+        fault: "a leader applies only the first half of a chosen block",
+        rules: Rules { executed: |block| block.slice(0..block.len().div_ceil(2)), ..PAXOS },
+        system: "gathered",
+        property: "every chosen command is applied",
+        strays: Strays::No,
+        ..SOUND
+    },
+    Mutant {
+        name: "answer-from-lost-block",
+        fault: "a deposed primary answers from the blocks that it has proposed",
+        rules: Rules { abandoned: answer_as_proposed, ..PAXOS },
+        system: "redirected",
+        property: "done is chosen and applied",
+        strays: Strays::No,
         ..SOUND
     },
 ];
@@ -565,6 +584,16 @@ fn answer_at_once(executor: &Executor, id: RequestId) -> Option<Message> {
     let position = executor.applied().len() as u64;
     let done = Done { instance: Instance(position), position, answer: Answer::TooLong(0) };
     (PAXOS.answer)(executor, id).or(Some(Message::Reply { id, done }))
+}
+
+fn answer_as_proposed(state: &leader::State, id: RequestId, primary: Option<LeaderId>) -> Message {
+    let open = state.proposed(state.stance().ballot().unwrap_or_default(), ALL);
+    let is_it = |vote: &Vote| vote.decree.command().is_some_and(|command| command.id == id);
+    let Some(Vote { instance, .. }) = open.iter().flat_map(Run::votes).find(is_it) else {
+        return (PAXOS.abandoned)(state, id, primary);
+    };
+    let (position, answer) = (state.executor().count(), Answer::TooLong(0));
+    Message::Reply { id, done: Done { instance, position, answer } }
 }
 
 fn rejected_if(reason: Refusal, wrong: Refusal) -> Verdict {

@@ -225,6 +225,7 @@ impl Bounds {
             candidacies,
             upkeep,
             gathers,
+            blocks: (gathers && tells).then_some(limits.run),
             ..Setup::new(members, limits)
         })
     }

@@ -13,7 +13,9 @@ use thiserror::Error;
 use crate::cluster::config::ClusterConfig;
 use crate::cluster::driver::{ClientError, Driver, Ended, SessionKey};
 use crate::cluster::net::Net;
-use crate::machine::kv::{KvCommand, MAX_ENTRY, TooLong};
+use crate::codec::fields::Writer;
+use crate::machine::kv::{MAX_ENTRY, PUT, TooLong};
+use crate::paxos::limits::MAX_COMMAND;
 use crate::paxos::{Outcome, Rejected, RequestId, StoreFull, Unknown};
 
 /// The prefix of all keys.
@@ -119,10 +121,23 @@ struct Seen {
 
 /// Encodes the put with this number, with a value of `size` bytes.
 pub fn put(number: u64, keys: u64, size: usize) -> Result<Arc<[u8]>, TooLong> {
-    let key = format!("{PREFIX}{:08}", number % keys.max(1)).into_bytes();
-    let mut value = number.to_le_bytes().repeat(size.div_ceil(8));
-    value.truncate(size);
-    Ok(KvCommand::Put { key, value }.encode()?.into())
+    let (mut rest, mut digits, mut length) = (number % keys.max(1), [b'0'; 20], 0);
+    for digit in digits.iter_mut().rev() {
+        (*digit, rest, length) = (b'0' + (rest % 10) as u8, rest / 10, length + 1);
+        if rest == 0 {
+            break;
+        }
+    }
+    let (_, digits) = digits.split_at(digits.len() - length.max(8));
+    let mut put = Vec::with_capacity(size + 64);
+    Writer(&mut put).variant(PUT).u64((PREFIX.len() + digits.len()) as u64);
+    put.extend_from_slice(PREFIX.as_bytes());
+    put.extend_from_slice(digits);
+    let end = Writer(&mut put).u64(size as u64).0.len() + size;
+    while put.len() < end {
+        put.extend_from_slice([number.to_le_bytes(); 4].as_flattened());
+    }
+    put.get(..end).filter(|_| end <= MAX_COMMAND).map(Arc::from).ok_or(TooLong(end))
 }
 
 /// Runs the load on a cluster. Calls `told` for each put when the put has an outcome.
@@ -155,7 +170,7 @@ pub fn run(
             match settled.outcome {
                 Outcome::Done(_) => {
                     seen.latency.saturating_record(settled.latency.as_micros() as u64);
-                    seen.last = Instant::now();
+                    seen.last = seen.last.max(settled.at);
                 }
                 Outcome::Rejected(why) if settled.id.is_none() => seen.unsent = Some(why),
                 Outcome::Unknown(_) => seen.refused = settled.full.or(seen.refused),
@@ -214,6 +229,8 @@ pub struct Settled {
     /// command was due, even if all clients were busy then; otherwise the results would hide the time that commands
     /// wait because of slow answers (coordinated omission).
     pub latency: Duration,
+    /// The time at which the outcome became known.
+    pub at: Instant,
     pub outcome: Outcome,
     /// The reason why the command was refused, if the store is full.
     pub full: Option<StoreFull>,
@@ -297,7 +314,7 @@ impl LoadGenerator {
                 && let Some(client) = idle.front().copied()
                 && let Some(command) = commands.next()
             {
-                self.driver.propose(client, command, deadline)?;
+                self.driver.propose_at(now, client, command, deadline)?;
                 idle.pop_front();
                 if self.every.is_some() {
                     waited.insert(client, if all_wait { now - due } else { Duration::ZERO });
@@ -310,14 +327,38 @@ impl LoadGenerator {
             }
             all_wait = idle.is_empty();
             self.driver.turn(if has_more && !all_wait { due.min(deadline) } else { deadline })?;
+            let at = self.driver.now();
             while let Some(Ended { session, settled: ended, took, full }) = self.driver.next_ended()
             {
                 idle.push_back(session);
                 tally.count(&ended.outcome);
                 goes_on &= !is_given_up(&ended.outcome);
-                let latency = took + waited.remove(&session).unwrap_or_default();
-                settled(Settled { id: ended.id, latency, outcome: ended.outcome, full });
+                let latency = self
+                    .every
+                    .and_then(|_| waited.remove(&session))
+                    .map_or(took, |waited| waited + took);
+                settled(Settled { id: ended.id, latency, at, outcome: ended.outcome, full });
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machine::kv::KvCommand;
+
+    #[test]
+    fn a_put_is_encoded_like_any_other() {
+        for (number, size) in
+            [(0, 0), (9_999, 13), (123_456_789, 300), (u64::MAX - 1, LONGEST), (1, 40_000)]
+        {
+            let key = format!("{PREFIX}{number:08}").into_bytes();
+            let value = number.to_le_bytes().into_iter().cycle().take(size).collect();
+            assert_eq!(
+                put(number, u64::MAX, size),
+                KvCommand::Put { key, value }.encode().map(Arc::from)
+            );
         }
     }
 }

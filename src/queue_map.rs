@@ -17,15 +17,18 @@ impl<K, V> Default for QueueMap<K, V> {
 }
 
 impl<K: Ord, V> QueueMap<K, V> {
-    #[inline]
+    #[inline(always)]
     fn place(&self, key: &K) -> Result<usize, usize> {
         match (self.0.front(), self.0.back()) {
             (Some((first, _)), _) if first == key => Ok(0),
-            (_, Some((last, _))) if last >= key => {
-                self.0.binary_search_by(|(other, _)| other.cmp(key))
-            }
+            (_, Some((last, _))) if last >= key => self.search(key),
             _ => Err(self.0.len()),
         }
+    }
+
+    #[inline(never)]
+    fn search(&self, key: &K) -> Result<usize, usize> {
+        self.0.binary_search_by(|(other, _)| other.cmp(key))
     }
 
     pub fn len(&self) -> usize {

@@ -69,18 +69,20 @@ struct Answered {
     first: Option<Duration>,
     before_last: Option<Duration>,
     /// The instance at which each put was applied.
-    done: HashMap<RequestId, Instance>,
+    done: Vec<(RequestId, Instance)>,
 }
 
 impl Answered {
     fn new(all: u64) -> Self {
-        let done = HashMap::with_capacity_and_hasher(all as usize, Default::default());
+        // The memory is touched now, so that its page faults are not measured.
+        let mut done = vec![Default::default(); all as usize];
+        done.clear();
         Answered { start: Instant::now(), all, first: None, before_last: None, done }
     }
 
     fn add(&mut self, settled: &Settled) {
         let (Some(id), Outcome::Done(done)) = (settled.id, &settled.outcome) else { return };
-        self.done.insert(id, done.instance);
+        self.done.push((id, done.instance));
         let count = self.done.len() as u64;
         if count == ENDS.min(self.all) {
             self.first = Some(self.start.elapsed());
@@ -167,7 +169,7 @@ fn syncs(status_client: &StatusClient, patience: Duration) -> Result<u64, Status
 /// the restart to the first answer, and the first difference between the answers and the logs, if there is one.
 fn verify(
     cluster: &mut Processes,
-    (done, warmed_up): (&HashMap<RequestId, Instance>, u64),
+    (done, warmed_up): (&[(RequestId, Instance)], u64),
     patience: Duration,
 ) -> Result<(Duration, Option<String>), ExperimentError> {
     let names: Vec<String> = cluster.config().members.iter().map(|m| m.name.clone()).collect();
@@ -210,7 +212,7 @@ fn verify(
 /// client's answer names. The search for missing commands skips instances that the leader has deleted.
 fn missing(
     (first, history): &(Instance, Vec<(Decree, bool)>),
-    done: &HashMap<RequestId, Instance>,
+    done: &[(RequestId, Instance)],
 ) -> Option<String> {
     let mut found = HashMap::default();
     for (instance, (decree, _)) in (first.0..).zip(history).filter(|(_, (_, applied))| *applied) {
@@ -219,8 +221,8 @@ fn missing(
             return Some(format!("{} was applied at {before} and at {instance}", command.id));
         }
     }
-    let held = |(_, instance): &(_, &Instance)| *instance >= first;
-    let lost = done.iter().filter(held).find(|(id, instance)| found.get(id) != Some(*instance));
+    let held = |(_, instance): &&(_, Instance)| instance >= first;
+    let lost = done.iter().filter(held).find(|(id, instance)| found.get(id) != Some(instance));
     lost.map(|(id, instance)| format!("{id} is not at {instance}, as its client was told"))
 }
 

@@ -25,7 +25,7 @@ use crate::machine::Machine;
 use crate::machine::kv::TooLong;
 use crate::paxos::Node;
 use crate::runtime::environment::{Clock, Environment};
-use crate::runtime::host::{Host, HostError};
+use crate::runtime::host::{Host, HostError, Ready};
 use crate::runtime::identity::Party;
 use crate::runtime::journal::disk::DiskJournal;
 use crate::runtime::journal::folder::SystemFiles;
@@ -106,11 +106,12 @@ impl Cluster {
             let environment = environment(clock, number);
             let installation = Installation::new(config, folder, &member.name, &environment)?;
             installation.create_journals()?;
-            for (kind, _) in installation.roles() {
-                let Some(place) = net.places.get(&installation.party(kind)) else { continue };
-                let machine = Machine::Kv.start();
-                let PreparedRole { ready, .. } =
-                    installation.prepare(kind, &machine, &BTreeSet::new())?;
+            let prepare =
+                |(kind, _)| installation.prepare(kind, &Machine::Kv.start(), &BTreeSet::new());
+            let mut prepared = installation.roles().map(prepare).collect::<Result<Vec<_>, _>>()?;
+            Ready::together(prepared.iter_mut().map(|role| &mut role.ready));
+            for PreparedRole { ready, .. } in prepared {
+                let Some(place) = net.places.get(&ready.me.party()) else { continue };
                 let end = End::new(clock, net);
                 let host = Host::start(ready, end.clone(), Arc::default(), environment.clone())?;
                 roles.insert(*place, Role { host, end, inbox: Queue::new(QUEUE) });

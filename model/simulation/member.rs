@@ -23,7 +23,6 @@ use crate::paxos::{
     Node, Record, RequestId, RestoreError, Saving, State, StateMachine, Vote,
 };
 use crate::runtime::environment::Environment;
-use crate::runtime::handshake::Admission;
 use crate::runtime::host::{Host, HostError, Ready};
 use crate::runtime::identity::{ClusterIdentity, Party};
 use crate::runtime::journal::disk::DiskJournal;
@@ -180,7 +179,7 @@ impl Member {
         }
         let prepared = self.roles.iter().map(|role| self.prepare(role, start));
         let mut prepared = prepared.collect::<Result<Vec<_>, _>>()?;
-        Admission::together(prepared.iter_mut().filter_map(|role| role.ready.admission.as_mut()));
+        Ready::together(prepared.iter_mut().map(|role| &mut role.ready));
         for (role, PreparedRole { ready, .. }) in self.roles.iter_mut().zip(prepared) {
             role.running = Some(role.run(ready, start).map_err(Refusal::End)?);
         }
@@ -264,7 +263,8 @@ impl Role {
         ready: Ready<Node, DiskJournal>,
         start: &Start<'_>,
     ) -> Result<Running, HostError> {
-        let Ready { me, admission, actor, storage, journal, chain, keeper, recorder } = ready;
+        let Ready { me, admission, actor, storage, journal, chain, keeper, recorder, references } =
+            ready;
         let (fault, end) = (start.net.fault, End::new(&self.clock, start.net));
         let journal = SimulatedJournal::new(journal, fault);
         let admission = admission.filter(|_| !start.options.is_rash);
@@ -273,7 +273,8 @@ impl Role {
         let (role, timing) = (actor.role().clone(), actor.timing().clone());
         let node = Node::with_rulebook(role, Saving::Changes, timing, start.rules);
         let actor = Watched { id, node, fault, record: record.clone() };
-        let ready = Ready { me, admission, actor, storage, journal, chain, keeper, recorder };
+        let ready =
+            Ready { me, admission, actor, storage, journal, chain, keeper, recorder, references };
         let host = Host::start(ready, end.clone(), Arc::default(), self.environment.clone())?;
         let most = if fault == Some(ShellFault::UnboundedQueue) { usize::MAX } else { start.queue };
         let (inbox, free_at, wakes_at) = (Queue::new(most), Time::ZERO, None);
@@ -402,6 +403,15 @@ impl StateMachine for Fragile {
 
     fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
         KvStore::restore(snapshot).map(Fragile)
+    }
+
+    /// The stores of simulations are small, so they claim to be larger. Many snapshots are incremental then.
+    fn size(&self) -> u64 {
+        8 * self.0.size()
+    }
+
+    fn snapshot_interval(&self) -> u64 {
+        0
     }
 }
 

@@ -475,7 +475,7 @@ impl Replay {
 fn before_blocks(node: &Node<ActiveRules>) -> Node<ActiveRules> {
     let mut role = node.role().clone();
     if let Role::Leader(Leader { setup, .. }) | Role::Acceptor(Acceptor { setup, .. }) = &mut role {
-        *setup = Arc::new(Setup { block: 0, trims: 8 * 1024, ..Setup::clone(setup) });
+        *setup = Arc::new(Setup { blocks: None, trims: 8 * 1024, ..Setup::clone(setup) });
     }
     Node::with_rulebook(role, Saving::Changes, node.timing().clone(), ActiveRules::default())
 }

@@ -14,7 +14,7 @@ use crate::paxos::{
 };
 use crate::runtime::host::HostedActor;
 use crate::runtime::identity::Party;
-use crate::runtime::wire::Votes;
+use crate::runtime::references::Reference;
 
 /// The rules of the protocol, which are chosen when a run begins: the rules of Paxos, or the rules of a mutant.
 #[derive(Clone, Copy, Debug)]
@@ -57,9 +57,9 @@ impl Step {
     /// Returns these steps without the details that are unknown because the steps' turn failed. Of the messages that
     /// belong to the failed steps, the actor has sent only those in `sent`.
     pub(super) fn cut_off(steps: Vec<Step>, sent: &[Sent]) -> Vec<Step> {
-        let (votes, mut sent): (Vec<Votes>, Vec<Message>) = (messages_in(sent), messages_in(sent));
-        let is_sent =
-            |it: &&Message| matches!(it, Message::Accepted(run) if votes.contains(&Votes::of(run)));
+        let (votes, mut sent): (Vec<Reference>, Vec<Message>) =
+            (messages_in(sent), messages_in(sent));
+        let is_sent = |it: &&Message| matches!(it, Message::Accept(run) | Message::Accepted(run) if votes.contains(&Reference::of(run)));
         sent.extend(steps.iter().flat_map(|step| &step.said).filter(is_sent).cloned());
         let by = steps.first().map(|step| step.by).unwrap_or_default();
         let tried = |step: Step| {
@@ -274,8 +274,8 @@ impl HostedActor for Watched {
         self.node.leader_setup()
     }
 
-    fn voted_for(&self, leader: &leader::State, votes: Votes) -> Vec<Run> {
-        let Votes { ballot, mut instances } = votes;
+    fn voted_for(&self, leader: &leader::State, votes: Reference) -> Vec<Run> {
+        let Reference { ballot, mut instances } = votes;
         if self.fault == Some(ShellFault::VotesForUnseen) {
             instances.start = Instance(0);
         }

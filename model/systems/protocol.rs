@@ -525,7 +525,7 @@ pub(super) static FULL: [System; 22] = [
 
 /// Systems in which promises consist of several pages, or in which leaders and acceptors send more messages than are
 /// needed for safety.
-pub(super) static UPKEEP: [System; 11] = [
+pub(super) static UPKEEP: [System; 12] = [
     System {
         name: "pages",
         about: "a promise has a page for each vote; two are asked for at a time",
@@ -645,6 +645,26 @@ pub(super) static UPKEEP: [System; 11] = [
         also: &["a command is chosen", "a request is answered"],
         left_out: &[NONE_UNKNOWN],
         states: 403_887,
+        ..SYSTEM
+    },
+    System {
+        name: "blocks",
+        about: "a primary announces chosen blocks of one or two commands, while another leader takes over",
+        bounds: Bounds {
+            leaders: &[
+                LeaderBounds { timers: &[Timer::Propose], joins: true, ..campaigner(&[1], 0) },
+                LeaderBounds { joins: true, ..campaigner(&[1], 1) },
+            ],
+            acceptors: 1,
+            instances: 3,
+            audience: Audience::Proposer,
+            tells: true,
+            clients: &[ClientBounds { commands: 2, at_once: 2, ..CLIENT }],
+            ..BASE
+        },
+        also: &["a command is chosen", "a request is answered"],
+        left_out: &[NONE_UNKNOWN],
+        states: 400_001,
         ..SYSTEM
     },
     System {

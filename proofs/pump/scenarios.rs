@@ -72,6 +72,11 @@ macro_rules! script {
                 }
             }
 
+            fn has_more(&self) -> bool {
+                let inner = self.inner.lock().unwrap();
+                inner.next < inner.datagrams || inner.then_fails
+            }
+
             fn wake(&self) {
                 self.inner.lock().unwrap().wake_ups += 1;
                 self.changed.notify_all();
@@ -203,6 +208,19 @@ pub(crate) fn the_socket_ends<W: World>() {
     assert!(matches!(end, End::Source(_)), "{end:?}");
     assert_eq!(counts.received, 2);
     settle_without_loss(counts, actor);
+}
+
+/// A single reader handles what it has taken, even if the pump is stopped or the socket fails before the turn.
+pub(crate) fn one_reader_takes_several<W: World>() {
+    let counters = Arc::new(Counters::default());
+    let pump = Pump::<W, _>::new(Arc::new(W::Script::new(3, true)), 3, Arc::clone(&counters));
+    let stopper = pump.stopper();
+    W::spawn_stopper(move || stopper.stop());
+    let due = Some((W::begin(), false));
+    let (end, actor) = pump.with_one_reader().run(Memory { due, ..Memory::default() });
+    let counts = counters.read();
+    assert!(matches!((&end, counts.received), (End::Stopped, 0) | (End::Source(_), 3)), "{end:?}");
+    settle_without_loss(counts, actor.unwrap());
 }
 
 /// The actor fails, so all threads end, and the remaining datagrams count as abandoned.

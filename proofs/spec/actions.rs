@@ -143,7 +143,7 @@ fn propose() -> Action {
             "it was asked for",
             "the value was submitted, or is the no-op (PMS 2.1, PMS 3)",
             &[
-                (LEADER, "primary.pending.next_command(executor, step)"),
+                (LEADER, "primary.pending.open_next(executor, step, open)"),
                 (LEADER, "then_some(Decree::Noop)"),
             ],
             SUBMITTED.of([V]) | equal(V, NOOP),

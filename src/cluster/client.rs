@@ -304,6 +304,7 @@ impl Queue {
         within: Duration,
     ) -> Result<Pending, ClientError> {
         let deadline = self.net.now() + within.min(LONGEST);
+        let (settler, pending) = request();
         let mut state = self.state();
         if let Some(reason) = &state.failure {
             return Err(ClientError::Ended(reason.clone()));
@@ -313,7 +314,6 @@ impl Queue {
         }
         state.requests += 1;
         state.bytes += command.len();
-        let (settler, pending) = request();
         state.submissions.push_back(Submission { id, command: command.into(), deadline, settler });
         let is_woken = std::mem::replace(&mut state.is_woken, true);
         drop(state);
@@ -382,8 +382,9 @@ impl Worker {
     fn work(&mut self) -> Result<(), ClientError> {
         loop {
             let is_closed = self.queue.take(&mut self.submissions);
+            let now = self.driver.now();
             while let Some(submission) = self.submissions.pop_front() {
-                self.ask(submission)?;
+                self.ask(submission, now)?;
             }
             if is_closed && self.waiting.is_empty() {
                 return Ok(());
@@ -395,12 +396,12 @@ impl Worker {
         }
     }
 
-    fn ask(&mut self, submission: Submission) -> Result<(), ClientError> {
+    fn ask(&mut self, submission: Submission, now: Instant) -> Result<(), ClientError> {
         let Submission { id, command, deadline, settler } = submission;
         let bytes = command.len();
         let handle = match id {
             Some(id) => self.driver.resume(self.session, (id, command), deadline)?,
-            None => self.driver.propose(self.session, command, deadline)?,
+            None => self.driver.propose_at(now, self.session, command, deadline)?,
         };
         if id.is_some() {
             self.deadlines.insert((deadline, handle));
@@ -459,6 +460,8 @@ struct Slot {
 struct SlotState {
     end: Option<(Option<RequestId>, Outcome)>,
     waker: Option<Waker>,
+    /// True if a thread waits. Notifying costs a system call even if none does.
+    has_sleeper: bool,
 }
 
 impl Slot {
@@ -470,9 +473,11 @@ impl Slot {
         let mut state = self.state();
         if state.end.is_none() {
             state.end = Some((id, outcome));
-            let waker = state.waker.take();
+            let (waker, has_sleeper) = (state.waker.take(), state.has_sleeper);
             drop(state);
-            self.has_ended.notify_all();
+            if has_sleeper {
+                self.has_ended.notify_all();
+            }
             waker.into_iter().for_each(Waker::wake);
         }
     }
@@ -508,6 +513,7 @@ impl Pending {
             match &state.end {
                 Some((_, outcome)) => return outcome.clone(),
                 None => {
+                    state.has_sleeper = true;
                     let waited = self.0.has_ended.wait(state);
                     state = waited.unwrap_or_else(PoisonError::into_inner);
                 }

@@ -174,8 +174,21 @@ impl Driver {
         payload: Arc<[u8]>,
         deadline: Instant,
     ) -> Result<Handle, ClientError> {
-        // Runs the timers first, so that an idle session gives up its old lease before it sends the command.
-        let now = self.run_timers()?;
+        self.propose_at(self.now(), key, payload, deadline)
+    }
+
+    /// Like [`propose`](Self::propose), for callers that read the clock once for many commands.
+    pub(crate) fn propose_at(
+        &mut self,
+        now: Instant,
+        key: SessionKey,
+        payload: Arc<[u8]>,
+        deadline: Instant,
+    ) -> Result<Handle, ClientError> {
+        // An idle session gives up its old lease before it sends the command.
+        if self.sessions.get(key.0).is_some_and(|driven| driven.alarm.is_some_and(|at| at <= now)) {
+            self.run_timers()?;
+        }
         let mut handle = Handle(0);
         self.step(key, now, |session, asking| {
             handle = session.propose(payload, asking);
@@ -294,7 +307,9 @@ impl Driver {
                 session.on_message(from, message, asking);
                 None
             })?;
-            self.ended.iter_mut().skip(ended).for_each(|ended| ended.full = full);
+            if full.is_some() {
+                self.ended.iter_mut().skip(ended).for_each(|ended| ended.full = full);
+            }
         }
         Ok(())
     }
@@ -327,27 +342,33 @@ impl Driver {
             driven.timers.wait(handle, now, deadline);
         }
         let is_sent_again = !was_idle && !asking.sends.is_empty();
-        for (leader, message) in asking.sends.drain(..) {
-            if let Message::Request(command) = &message
+        let queued = asking.sends.iter().try_for_each(|(leader, message)| {
+            if let Message::Request(command) = message
                 && command.id.client.number != driven.session.number()
             {
                 self.resumed.insert(command.id, key);
             }
-            self.outbox.push(&self.net, key, (leader, &message))?;
-        }
-        for settled in asking.settled.drain(..) {
+            self.outbox.push(&self.net, key, (*leader, message))
+        });
+        asking.sends.clear();
+        queued?;
+        asking.settled.reverse();
+        while let Some(settled) = asking.settled.pop() {
             let since = driven.timers.end(settled.handle).unwrap_or(now);
             let took = now.saturating_duration_since(since);
             if let Outcome::Done(_) = &settled.outcome {
                 self.retry_timeout.observe(took);
             }
-            settled.id.and_then(|id| self.resumed.remove(&id));
+            if !self.resumed.is_empty() {
+                settled.id.and_then(|id| self.resumed.remove(&id));
+            }
             self.ended.push_back(Ended { session: key, settled, took, full: None });
         }
-        for (handle, id) in asking.named.drain(..) {
+        for (handle, id) in asking.named.iter().copied() {
             driven.timers.end(handle);
             self.named.push_back((key, handle, id));
         }
+        asking.named.clear();
         if let Some(is_set) = asking.retry.take() {
             let wait = || match driven.is_cut_off {
                 true => self.retry_timeout.if_unreachable(),
@@ -357,7 +378,9 @@ impl Driver {
         }
         let is_at_rest = driven.session.is_idle() && driven.session.client().is_some();
         driven.timers.rest(is_at_rest, now, IDLE);
-        self.arm(key);
+        if driven.alarm.is_none_or(|alarm| driven.timers.is_due_before(alarm)) {
+            self.arm(key);
+        }
         Ok(())
     }
 
@@ -470,7 +493,7 @@ impl Outbox {
 }
 
 /// The maximum time between two retries, as a multiple of the minimum.
-const LONGEST_RETRY: u32 = 20;
+const LONGEST_RETRY: u64 = 20;
 
 /// The minimum time between two retries.
 const SHORTEST_RETRY: Duration = Duration::from_millis(1);
@@ -479,33 +502,38 @@ const SHORTEST_RETRY: Duration = Duration::from_millis(1);
 /// overload a slow cluster.
 #[derive(Debug)]
 struct RetryTimeout {
-    least: Duration,
+    /// Both times are in nanoseconds, because dividing a `Duration` is slow.
+    least: u64,
     /// The smoothed response time, in which each new measurement has a weight of one eighth, as in RFC 6298.
-    answer: Duration,
+    answer: u64,
 }
 
 impl RetryTimeout {
     /// Creates a timeout that is never shorter than `least`.
     fn new(least: Duration) -> Self {
+        let least = least.as_nanos() as u64;
         RetryTimeout { least, answer: least / 2 }
     }
 
     fn observe(&mut self, answer: Duration) {
-        self.answer = self.answer * 7 / 8 + answer / 8;
+        self.answer = self.answer / 8 * 7 + answer.as_nanos() as u64 / 8;
     }
 
     /// The time until the next retry. The session resends its request at the second retry, so each retry takes half of
     /// the timeout. After the first leader has not answered, the session gives each of the next leaders less time,
     /// because one of them will soon be primary. The session always gives a leader enough time for one response.
     fn until_retry(&self, is_sent_again: bool) -> Duration {
-        let wait = (self.answer * 2).clamp(self.least, self.least * LONGEST_RETRY);
+        let wait = self
+            .answer
+            .saturating_mul(2)
+            .clamp(self.least, self.least.saturating_mul(LONGEST_RETRY));
         let turn = if is_sent_again { self.answer.clamp(wait / 4, wait / 2) } else { wait / 2 };
-        turn.max(SHORTEST_RETRY)
+        Duration::from_nanos(turn).max(SHORTEST_RETRY)
     }
 
     /// The time until the next retry if the operating system refuses to send to the leader.
     fn if_unreachable(&self) -> Duration {
-        (self.least / 20).max(SHORTEST_RETRY)
+        Duration::from_nanos(self.least / 20).max(SHORTEST_RETRY)
     }
 }
 
@@ -557,8 +585,10 @@ impl Timers {
     /// Records the start and the deadline of a request. If the request is already waiting, because it was submitted
     /// again, its start stays the same, and the later deadline counts.
     fn wait(&mut self, handle: Handle, since: Instant, deadline: Instant) {
-        let deadline = self.waits.get(&handle).map_or(deadline, |it| it.deadline.max(deadline));
-        let since = self.end(handle).unwrap_or(since);
+        let (since, deadline) = match self.waits.get(&handle).copied() {
+            Some(before) => (self.end(handle).unwrap_or(since), before.deadline.max(deadline)),
+            None => (since, deadline),
+        };
         self.waits.insert(handle, Wait { since, deadline });
         self.deadlines.insert((deadline, handle), ());
     }
@@ -572,6 +602,13 @@ impl Timers {
 
     fn waited_for(&self) -> Vec<Handle> {
         self.waits.iter().map(|(handle, _)| *handle).collect()
+    }
+
+    #[inline]
+    fn is_due_before(&self, time: Instant) -> bool {
+        let deadline = self.deadlines.first_key().map(|(at, _)| *at);
+        let is_before = |at: Option<Instant>| at.is_some_and(|at| at < time);
+        is_before(self.retry) || is_before(self.close) || is_before(deadline)
     }
 
     fn next(&self) -> Option<Instant> {

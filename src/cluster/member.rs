@@ -40,7 +40,7 @@ use crate::runtime::snapshots::{
     BEGINNING, Keeper, SnapshotDir, SnapshotError, SnapshotFile, Stored,
 };
 use crate::runtime::udp::{Network, Udp};
-use crate::runtime::wire::{BUNDLE, HEADER};
+use crate::runtime::wire::HEADER;
 use crate::text::unknown;
 
 /// The kind of a role: leader or acceptor.
@@ -166,9 +166,7 @@ impl Member {
             let socket = config.bind((installation.member, kind), address)?;
             roles.push((kind, prepared, socket));
         }
-        Admission::together(
-            roles.iter_mut().filter_map(|(_, role, _)| role.ready.admission.as_mut()),
-        );
+        Ready::together(roles.iter_mut().map(|(_, role, _)| &mut role.ready));
         let play = |(kind, prepared, socket)| {
             let PreparedRole { mut ready, recovered } = prepared;
             ready.recorder = conditions.recorder(&environment, &ready.me)?;
@@ -606,6 +604,8 @@ impl<'a> Installation<'a> {
 
 /// The number of datagrams that a block of new commands may fill. If one datagram is lost, the whole block is lost.
 const BLOCK_DATAGRAMS: usize = 8;
+/// The maximum size of a frame with a run that is sent again, in bytes. Stored recordings depend on it.
+const RESENT_FRAME: usize = 8 * 1024;
 
 impl ClusterConfig {
     /// All members of the cluster, in the form that the protocol uses.
@@ -627,11 +627,11 @@ impl ClusterConfig {
         let asks = AcceptorSet::all(members.acceptors().len());
         // A run is a message with the decrees of several instances. A run may take several datagrams at first, which
         // share a system call. If it must be sent again, each run fits into one datagram.
-        let block = self.path().saturating_mul(BLOCK_DATAGRAMS).min(MAX_COMMAND);
-        let run = self.path().min(BUNDLE).saturating_sub(HEADER);
+        let blocks = Some(self.path().saturating_mul(BLOCK_DATAGRAMS).min(MAX_COMMAND));
+        let run = self.path().min(RESENT_FRAME).saturating_sub(HEADER);
         let setup = Setup::new(members, Limits { run, ..self.limits.clone() });
         let setup =
-            Arc::new(Setup { store: self.store_limit().unwrap_or(u64::MAX), block, ..setup });
+            Arc::new(Setup { store: self.store_limit().unwrap_or(u64::MAX), blocks, ..setup });
         Ok(match party {
             Party::Acceptor(me) => Role::Acceptor(Acceptor { me, setup }),
             Party::Leader(me) => {

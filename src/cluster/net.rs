@@ -38,7 +38,7 @@ impl Link for Arc<Udp> {
     }
 
     fn receive(&self, buffer: &mut [u8], until: Instant) -> io::Result<Received> {
-        self.receive_by(buffer, until)
+        self.receive_before(buffer, until)
     }
 
     fn address(&self, of: Party) -> Option<SocketAddr> {

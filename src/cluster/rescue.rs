@@ -14,6 +14,7 @@ use thiserror::Error;
 
 use super::config::ClusterConfig;
 use super::member::{Installation, MemberError};
+use crate::paxos::learner::Learner;
 use crate::paxos::{Instance, Record, Retention, Snapshot};
 use crate::runtime::environment::Environment;
 use crate::runtime::snapshots::Stored;
@@ -65,11 +66,12 @@ pub fn rescue(
     if last.until < trimmed {
         return Err(RescueError::Trimmed(name.to_owned(), trimmed));
     }
-    let later = votes.split_off(&last.until);
+    let mut later = Learner::after(last.until);
+    votes.into_iter().for_each(|(at, decree)| later.learn(at, &[decree].into_iter().collect()));
     let retention =
         Retention { lease: config.limits.lease, reply_bytes: config.limits.reply_bytes };
     let snapshot = Arc::new(last.followed_by(&later, retention));
-    let missing = (snapshot.until.0 - last.until.0).saturating_sub(later.len() as u64);
+    let missing = (snapshot.until.0 - last.until.0).saturating_sub(later.stored() as u64);
     Stored { snapshot, chain: Default::default() }
         .save_as(to, &config.identity())
         .map_err(|source| MemberError::Folder { path: to.to_owned(), source })?;

@@ -14,6 +14,7 @@
 //! The encoding of each element of a sequence must have at least one byte, which is true for all
 //! types that the project encodes.
 
+pub(crate) mod fields;
 mod untrusted;
 
 use std::marker::PhantomData;
@@ -167,7 +168,7 @@ pub(crate) mod tests {
     struct Wrapped(u32);
 
     /// Numbers of all sizes, especially numbers at which the size of the encoding changes.
-    fn numbers() -> impl Strategy<Value = u128> {
+    pub(crate) fn numbers() -> impl Strategy<Value = u128> {
         let edges = prop_oneof![
             Just(250u128),
             Just(251),

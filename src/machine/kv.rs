@@ -8,6 +8,7 @@ use thiserror::Error;
 
 use super::shared_map::SharedMap;
 use super::{encode, restore};
+use crate::codec::fields::{Reader, Writer};
 use crate::codec::{self, LENGTH};
 use crate::paxos::limits::{MAX_COMMAND, MAX_REPLY};
 use crate::paxos::{RestoreError, StateMachine};
@@ -92,13 +93,26 @@ pub enum KvReply {
     },
 }
 
-/// The first variants of [`KvReply`], with the same encoding. They borrow their value from the store.
-#[derive(Serialize)]
-enum ValueReply<'a> {
-    Value(#[serde(with = "serde_bytes")] Option<&'a [u8]>),
-    Replaced(#[serde(with = "serde_bytes")] Option<&'a [u8]>),
-    Differs(#[serde(with = "serde_bytes")] Option<&'a [u8]>),
+/// The first variants of [`KvReply`], in the same order.
+enum ValueReply {
+    Value,
+    Replaced,
+    Differs,
 }
+
+impl ValueReply {
+    /// Encodes the reply with a value that is borrowed from the store.
+    #[inline]
+    fn write(self, value: Option<&[u8]>, out: &mut Vec<u8>) {
+        let out = Writer(out).variant(self as u8).variant(value.is_some().into());
+        if let Some(value) = value {
+            out.bytes(value);
+        }
+    }
+}
+
+/// The index of [`KvCommand::Put`] in its enum.
+pub(crate) const PUT: u8 = 1;
 
 /// The error for a command that is too long to send. The field is the length of the command in
 /// bytes.
@@ -132,8 +146,14 @@ impl KvCommand {
 
 impl<'a> KvCommand<&'a [u8]> {
     /// Decodes a command; `None` if the bytes are not a command of this store.
+    #[inline]
     pub fn decode(command: &'a [u8]) -> Option<Self> {
-        codec::decode(command, MAX_COMMAND).ok()
+        let put = |mut from: Reader<'a>| {
+            from.variant(PUT)?;
+            let put = KvCommand::Put { key: from.bytes()?, value: from.bytes()? };
+            (from.0.is_empty() && command.len() <= MAX_COMMAND).then_some(put)
+        };
+        put(Reader(command)).or_else(|| codec::decode(command, MAX_COMMAND).ok())
     }
 }
 
@@ -187,22 +207,24 @@ impl KvStore {
         self.0.len()
     }
 
-    /// Performs a command, and returns the encoded reply.
-    fn perform(&mut self, command: KvCommand<&[u8]>) -> Bytes {
-        let replaced = |before: Option<&[u8]>| encode(&ValueReply::Replaced(before));
+    /// Performs a command, and writes the encoded reply to `out`.
+    #[inline]
+    fn perform(&mut self, command: KvCommand<&[u8]>, out: &mut Vec<u8>) {
+        let mut replaced = |before: Option<&[u8]>| ValueReply::Replaced.write(before, out);
         match command {
-            KvCommand::Get { key } => encode(&ValueReply::Value(self.0.get(key))),
+            KvCommand::Get { key } => ValueReply::Value.write(self.0.get(key), out),
             KvCommand::Put { key, value } => self.0.insert(key, value, replaced),
             KvCommand::Delete { key } => {
-                let reply = replaced(self.0.get(key));
+                replaced(self.0.get(key));
                 self.0.remove(key);
-                reply
             }
             KvCommand::CompareAndSet { key, expected, value } => match self.0.get(key) {
                 found if found == expected => self.0.insert(key, value, replaced),
-                found => encode(&ValueReply::Differs(found)),
+                found => ValueReply::Differs.write(found, out),
             },
-            KvCommand::List { prefix, after, limit } => self.list(prefix, after, limit).encode(),
+            KvCommand::List { prefix, after, limit } => {
+                *out = self.list(prefix, after, limit).encode()
+            }
         }
     }
 
@@ -224,8 +246,16 @@ impl KvStore {
 
 impl StateMachine for KvStore {
     fn apply(&mut self, command: &[u8]) -> Vec<u8> {
-        let command = KvCommand::decode(command);
-        command.map_or_else(|| KvReply::NoCommand.encode(), |command| self.perform(command))
+        let mut reply = Vec::new();
+        self.apply_into(command, &mut reply);
+        reply
+    }
+
+    fn apply_into(&mut self, command: &[u8], reply: &mut Vec<u8>) {
+        match KvCommand::decode(command) {
+            Some(command) => self.perform(command, reply),
+            None => *reply = KvReply::NoCommand.encode(),
+        }
     }
 
     fn snapshot(&self) -> Vec<u8> {
@@ -267,6 +297,10 @@ impl StateMachine for KvStore {
 
     fn size(&self) -> u64 {
         self.0.bytes()
+    }
+
+    fn snapshot_interval(&self) -> u64 {
+        self.0.bytes() / 32
     }
 
     fn footprint(&self) -> u64 {

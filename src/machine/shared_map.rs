@@ -58,6 +58,7 @@ impl Node {
         result
     }
 
+    #[inline]
     fn is_too_large(&self) -> bool {
         let fewest = if self.children.is_empty() { 2 } else { 7 };
         self.page.len() > KEYS || self.page.bytes() > BYTES && self.page.len() >= fewest

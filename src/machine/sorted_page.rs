@@ -1,23 +1,37 @@
-//! A page of a tree: some keys in order, with their values, in one buffer.
+//! A page of a tree: some keys in order, with their short values, in one buffer.
 //!
 //! The keys of a page usually begin with the same bytes. For each key, the page keeps the eight
 //! bytes after this common prefix as a number. A search compares these numbers, and reads a whole
 //! key only where they are equal.
 
-/// The offset of a key in the buffer. Its value follows it.
-#[derive(Clone, Copy, Debug, Default)]
+use std::sync::Arc;
+
+/// A value of at least this many bytes has memory of its own, which copies of the page share.
+const LONG: usize = 256;
+
+#[derive(Clone, Debug)]
 struct Slot {
+    /// The key's [`head`].
+    head: u64,
+    /// The offset of the key in the buffer, and its length.
     at: u32,
     key: u32,
-    value: u32,
+    value: Value,
+}
+
+#[derive(Clone, Debug)]
+enum Value {
+    /// The value has this length, and follows its key in the buffer.
+    Short(u32),
+    Long(Arc<[u8]>),
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct SortedPage {
-    /// Invariant: all keys share a prefix of this many bytes.
+    /// Invariant: all keys share a prefix of this many bytes, and the buffer begins with it.
     prefix: usize,
-    /// Each key's [`head`] and offset, in the order of the keys.
-    slots: Vec<(u64, Slot)>,
+    /// The entries, in the order of their keys.
+    slots: Vec<Slot>,
     buffer: Vec<u8>,
     /// The number of bytes in the buffer that belong to no entry any more.
     waste: usize,
@@ -39,52 +53,52 @@ pub fn common_prefix(one: &[u8], other: &[u8]) -> usize {
 }
 
 impl Slot {
+    /// The number of the entry's bytes in the buffer.
     #[inline]
-    fn read(self, buffer: &[u8]) -> (&[u8], &[u8]) {
-        let both = buffer.get(self.at as usize..self.at as usize + self.size());
-        both.and_then(|both| both.split_at_checked(self.key as usize)).unwrap_or_default()
+    fn size(&self) -> usize {
+        self.key as usize + if let Value::Short(length) = self.value { length as usize } else { 0 }
     }
 
-    fn size(self) -> usize {
-        self.key as usize + self.value as usize
+    #[inline]
+    fn bytes<'a>(&self, buffer: &'a [u8]) -> &'a [u8] {
+        buffer.get(self.at as usize..self.at as usize + self.size()).unwrap_or_default()
+    }
+
+    #[inline]
+    fn read<'a>(&'a self, buffer: &'a [u8]) -> (&'a [u8], &'a [u8]) {
+        let (key, short) =
+            self.bytes(buffer).split_at_checked(self.key as usize).unwrap_or_default();
+        (key, if let Value::Long(long) = &self.value { long } else { short })
     }
 }
 
 impl SortedPage {
-    /// Creates a page from entries in the order of their keys.
-    pub fn of<'a>(entries: impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone) -> Self {
-        let bytes = entries.clone().map(|(key, value)| key.len() + value.len()).sum();
-        let mut page = SortedPage { buffer: Vec::with_capacity(bytes), ..SortedPage::default() };
-        page.slots = entries.map(|(key, value)| (0, page.write(key, value))).collect();
-        page.index();
+    /// Creates a page without waste from some entries of another page.
+    fn of(mut slots: Vec<Slot>, old: &[u8]) -> Self {
+        let mut buffer = Vec::with_capacity(slots.iter().map(Slot::size).sum());
+        for slot in &mut slots {
+            let bytes = slot.bytes(old);
+            slot.at = buffer.len() as u32;
+            buffer.extend_from_slice(bytes);
+        }
+        slots.shrink_to_fit();
+        let mut page = SortedPage { slots, buffer, ..SortedPage::default() };
+        page.index(common_prefix(page.entry(0).0, page.entry(page.len().saturating_sub(1)).0));
         page
     }
 
-    fn index(&mut self) {
-        self.prefix = common_prefix(self.entry(0).0, self.entry(self.len().saturating_sub(1)).0);
-        for (number, slot) in &mut self.slots {
-            *number = head(slot.read(&self.buffer).0, self.prefix);
+    fn index(&mut self, prefix: usize) {
+        self.prefix = prefix;
+        for slot in &mut self.slots {
+            slot.head = head(slot.read(&self.buffer).0, prefix);
         }
-    }
-
-    #[inline]
-    fn write(&mut self, key: &[u8], value: &[u8]) -> Slot {
-        let slot =
-            Slot { at: self.buffer.len() as u32, key: key.len() as u32, value: value.len() as u32 };
-        // A buffer that doubles would leave up to half of the store's memory unused.
-        if self.buffer.capacity() < self.buffer.len() + slot.size() {
-            self.buffer.reserve_exact(slot.size().max(self.buffer.len() / 4));
-        }
-        self.buffer.extend_from_slice(key);
-        self.buffer.extend_from_slice(value);
-        slot
     }
 
     pub fn len(&self) -> usize {
         self.slots.len()
     }
 
-    /// The total size of all keys and values, in bytes.
+    /// The total size of all keys and short values, in bytes.
     pub fn bytes(&self) -> usize {
         self.buffer.len() - self.waste
     }
@@ -92,15 +106,16 @@ impl SortedPage {
     /// The key and the value at an index; both are empty if the index is out of range.
     #[inline]
     pub fn entry(&self, place: usize) -> (&[u8], &[u8]) {
-        self.slots.get(place).map(|(_, slot)| slot.read(&self.buffer)).unwrap_or_default()
+        self.slots.get(place).map(|slot| slot.read(&self.buffer)).unwrap_or_default()
     }
 
-    pub fn entries(&self) -> impl Iterator<Item = (&[u8], &[u8])> + Clone {
-        self.slots.iter().map(|(_, slot)| slot.read(&self.buffer))
+    pub fn entries(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.slots.iter().map(|slot| slot.read(&self.buffer))
     }
 
+    #[inline]
     fn common(&self) -> &[u8] {
-        self.entry(0).0.get(..self.prefix).unwrap_or_default()
+        self.buffer.get(..self.prefix).unwrap_or_default()
     }
 
     /// The index of a key, or the index at which to insert it.
@@ -110,30 +125,56 @@ impl SortedPage {
             return Err(if key < self.common() { 0 } else { self.len() });
         }
         let wanted = head(key, self.prefix);
-        let first = self.slots.partition_point(|(head, _)| *head < wanted);
+        let first = self.slots.partition_point(|slot| slot.head < wanted);
+        match self.slots.get(first).filter(|slot| slot.head == wanted) {
+            None => Err(first),
+            // The prefix and the head are the whole key.
+            Some(slot) if slot.key as usize == key.len() && key.len() <= self.prefix + 8 => {
+                Ok(first)
+            }
+            Some(_) => self.find_among_equal_heads(key, wanted, first),
+        }
+    }
+
+    fn find_among_equal_heads(&self, key: &[u8], head: u64, first: usize) -> Result<usize, usize> {
         let later = self.slots.get(first..).unwrap_or_default();
-        let (alike, _) =
-            later.split_at(later.iter().take_while(|(head, _)| *head == wanted).count());
-        let place = alike.binary_search_by_key(&key, |(_, slot)| slot.read(&self.buffer).0);
+        let (alike, _) = later.split_at(later.iter().take_while(|slot| slot.head == head).count());
+        let place = alike.binary_search_by_key(&key, |slot| slot.read(&self.buffer).0);
         place.map(|place| first + place).map_err(|place| first + place)
     }
 
     /// Inserts a new key at the index that [`find`](Self::find) has returned.
     pub fn insert(&mut self, place: usize, key: &[u8], value: &[u8]) {
-        let has_prefix = self.len() > 0 && key.starts_with(self.common());
-        let slot = self.write(key, value);
-        self.slots.insert(place, (head(key, self.prefix), slot));
-        if !has_prefix {
-            self.index();
+        if self.buffer.is_empty() && self.slots.is_empty() {
+            self.prefix = key.len();
+        } else if !key.starts_with(self.common()) {
+            self.index(common_prefix(key, self.common()));
         }
+        let (short, value) = match value.len() {
+            length @ ..LONG => (value, Value::Short(length as u32)),
+            _ => (&[][..], Value::Long(value.into())),
+        };
+        let (head, at) = (head(key, self.prefix), self.buffer.len() as u32);
+        let slot = Slot { head, at, key: key.len() as u32, value };
+        // A buffer that doubles would leave up to half of the store's memory unused.
+        if self.buffer.capacity() < self.buffer.len() + slot.size() {
+            self.buffer.reserve_exact(slot.size().max(self.buffer.len() / 2));
+        }
+        self.buffer.extend_from_slice(key);
+        self.buffer.extend_from_slice(short);
+        self.slots.insert(place, slot);
     }
 
     /// Replaces the value of the key at this index.
+    #[inline]
     pub fn replace(&mut self, place: usize, key: &[u8], value: &[u8]) {
-        let Some((_, slot)) = self.slots.get(place) else { return };
+        let Some(slot) = self.slots.get_mut(place) else { return };
         let start = slot.at as usize + key.len();
-        match self.buffer.get_mut(start..start + slot.value as usize) {
-            Some(old) if old.len() == value.len() => old.copy_from_slice(value),
+        match (&mut slot.value, self.buffer.get_mut(start..start + value.len())) {
+            (Value::Short(length), Some(old)) if *length as usize == value.len() => {
+                old.copy_from_slice(value)
+            }
+            (Value::Long(old), _) if value.len() >= LONG => *old = value.into(),
             _ => {
                 self.remove(place);
                 self.insert(place, key, value);
@@ -142,16 +183,20 @@ impl SortedPage {
     }
 
     pub fn remove(&mut self, place: usize) {
-        self.waste += self.slots.remove(place).1.size();
+        self.waste += self.slots.remove(place).size();
         if self.waste > self.bytes() / 4 || self.len() < self.slots.capacity() / 4 {
-            *self = SortedPage::of(self.entries());
+            self.compact();
         }
+    }
+
+    fn compact(&mut self) {
+        *self = SortedPage::of(std::mem::take(&mut self.slots), &self.buffer);
     }
 
     /// Removes and returns the entries from this index on.
     pub fn split_off(&mut self, place: usize) -> Self {
-        let later = SortedPage::of(self.entries().skip(place));
-        *self = SortedPage::of(self.entries().take(place));
+        let later = SortedPage::of(self.slots.split_off(place), &self.buffer);
+        self.compact();
         later
     }
 }

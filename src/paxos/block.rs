@@ -68,7 +68,7 @@ fn read<'a>(head: &Head, payload: &'a [u8]) -> DecreeRef<'a> {
 #[derive(Clone)]
 pub struct Block {
     /// Invariant: these bytes are an encoded block of `count` decrees.
-    bytes: Arc<[u8]>,
+    bytes: Arc<Vec<u8>>,
     count: u32,
     /// The decrees in `bytes` that belong to this block.
     own: Range<u32>,
@@ -87,7 +87,11 @@ impl Block {
             };
             is_sound.then_some(end(head))
         });
-        (last == Some(payloads.len())).then(|| Block { bytes: bytes.into(), count, own: 0..count })
+        (last == Some(payloads.len())).then(|| Block {
+            bytes: Arc::new(bytes.to_vec()),
+            count,
+            own: 0..count,
+        })
     }
 
     fn encoded(&self) -> Cow<'_, [u8]> {
@@ -175,6 +179,11 @@ pub struct BlockBuilder {
 }
 
 impl BlockBuilder {
+    /// Creates a builder with room for this many decrees, and this many bytes of payloads.
+    pub fn with_capacity(decrees: usize, bytes: usize) -> Self {
+        BlockBuilder { heads: Vec::with_capacity(decrees), payloads: Vec::with_capacity(bytes) }
+    }
+
     pub fn len(&self) -> usize {
         self.heads.len()
     }

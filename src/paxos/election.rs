@@ -79,7 +79,7 @@ impl Leader {
         let mut pending = PendingRequests::default();
         for command in self.backlog.iter().filter(|command| !state.executor.has(command.id)) {
             pending.note(command);
-            pending.waiting.push_back(command.clone());
+            pending.waiting.push_back(command.view());
         }
         pending
     }
@@ -319,10 +319,12 @@ impl Leader {
     /// known. Commands that this leader has proposed may still be chosen. If a client resends such
     /// a command, the executor still applies it only once.
     pub(super) fn step_down(&self, state: &mut State, primary: Option<LeaderId>, step: &mut Step) {
-        if let Some(pending) = state.stance.pending_mut() {
+        if let Stance::Candidate(Candidate { pending, .. })
+        | Stance::Primary(Primary { pending, .. }) = &state.stance
+        {
             for (&id, &(client, _)) in pending.in_flight.sorted() {
                 if let Some(client) = client {
-                    step.send(client, Message::Redirect { id, primary });
+                    step.send(client, (step.rules.abandoned)(state, id, primary));
                 }
             }
         }

@@ -24,9 +24,7 @@ use super::invariants::{Invariants, holds};
 use super::limits::{Limits, MAX_COMMAND, REMEMBERED};
 use super::log_time::LogTime;
 use super::machine::{Answer, AnyStateMachine, Checkpointed, Panic};
-use super::message::{
-    ClientId, Command, CommandRef, Instance, Message, Refusal, RequestId, StoreFull,
-};
+use super::message::{ClientId, CommandRef, Instance, Message, Refusal, RequestId, StoreFull};
 use super::rules::Rules;
 use super::snapshot::Snapshot;
 use crate::queue_map::QueueMap;
@@ -105,6 +103,7 @@ impl Executor {
     /// Executes the command of the next instance. Removes expired sessions, and then applies the command unless it was
     /// applied before or its session has expired. The function `log` returns earlier commands, which are applied again
     /// if the state machine panics.
+    #[inline]
     pub(super) fn execute<'a>(
         &mut self,
         (instance, command): (Instance, CommandRef<'_>),
@@ -115,25 +114,42 @@ impl Executor {
         if let Some(time) = command.time() {
             return self.sessions.tick(instance, time, lease);
         }
-        self.sessions.expire(instance, lease, rules);
-        let (id, lease) = (command.id, self.sessions.time.lease_at(instance, lease));
-        let in_time =
-            || (rules.may_open)(id.client, instance, lease) || self.sessions.remembers(id.client);
-        if (rules.is_new)(self, id) && in_time() {
-            let answer = self.machine.apply((instance, command), &self.applied, log);
-            let done = Done { instance, position: self.count(), answer };
-            self.applied.push(instance);
-            self.sessions.remember(command, done);
+        if self.sessions.recent.front().is_some_and(|(oldest, _)| oldest.plus(lease) <= instance) {
+            self.sessions.expire(instance, lease, rules);
+        }
+        let (id, position) = (command.id, self.count());
+        let Sessions { clients, recent, reply_bytes: kept, time, .. } = &mut self.sessions;
+        let session = match clients.get_mut(&id.client) {
+            Some(session) => session,
+            None if (rules.may_open)(id.client, instance, time.lease_at(instance, lease)) => {
+                clients.entry(id.client).or_default()
+            }
+            None => return,
+        };
+        if !(rules.is_new)(session.has(id.sequence)) {
+            return;
+        }
+        // The new reply takes over the memory of one that the client has acknowledged.
+        let spare = session.answers.pop_below(&command.acknowledged).map(|done| done.answer);
+        *kept -= spare.as_ref().map_or(0, Answer::reply_bytes);
+        let answer = self.machine.apply((instance, command), &self.applied, log, spare);
+        *kept += answer.reply_bytes();
+        *kept -= session.remember(command, Done { instance, position, answer });
+        recent.push_back((instance, id));
+        self.applied.push(instance);
+        if *kept > reply_bytes {
             self.sessions.keep(reply_bytes, rules);
         }
     }
 
     /// The reply to a request. Returns `None` if the request was not applied, or if its answer is forgotten.
+    #[inline]
     pub fn reply(&self, id: RequestId) -> Option<Message> {
         self.sessions.answer(id).cloned().map(|done| Message::Reply { id, done })
     }
 
     /// The message that answers a request after its command was chosen and executed.
+    #[inline]
     pub fn verdict(&self, id: RequestId) -> Message {
         self.reply(id).unwrap_or_else(|| {
             let reason = if self.forgotten(id) { Refusal::Forgotten } else { Refusal::Expired };
@@ -142,11 +158,9 @@ impl Executor {
     }
 
     /// Whether the request was applied or counts as acknowledged.
+    #[inline]
     pub fn has(&self, id: RequestId) -> bool {
-        let session = self.sessions.clients.get(&id.client);
-        session.is_some_and(|it| {
-            id.sequence < it.acknowledged || it.answers.get(&id.sequence).is_some()
-        })
+        self.sessions.clients.get(&id.client).is_some_and(|session| session.has(id.sequence))
     }
 
     fn forgotten(&self, id: RequestId) -> bool {
@@ -154,10 +168,12 @@ impl Executor {
     }
 
     /// Checks whether this leader may accept a command from a client. If the leader accepts the command, the command
-    /// can be chosen only at `instance` or later.
+    /// can be chosen only at `instance` or later. [`Refusal::WindowExceeded`] is reliable only if this leader has
+    /// executed all chosen decrees.
+    #[inline]
     pub fn admit(
         &self,
-        command: &Command,
+        command: CommandRef<'_>,
         instance: Instance,
         limits: &Limits,
         rules: &Rules,
@@ -172,9 +188,18 @@ impl Executor {
         }
         // The lease may start at an instance that this leader has not reached yet.
         let first = instance.max(client.lease_start);
-        let lease = self.sessions.time.lease_at(first, limits.lease);
-        if session.is_none() && !(rules.may_open)(client, first, lease) {
+        let lease = || self.sessions.time.lease_at(first, limits.lease);
+        if session.is_none() && !(rules.may_open)(client, first, lease()) {
             return Err(Refusal::Expired);
+        }
+        // Clients acknowledge answers in later commands, so `acknowledged` may be a whole window
+        // behind. A client without a session continues the sequence of an earlier session.
+        let known = session.map(|session| session.acknowledged);
+        let acknowledged = known.unwrap_or(command.acknowledged);
+        let reach = acknowledged.saturating_add(limits.client_window.saturating_mul(2));
+        let unanswered = command.id.sequence.checked_sub(command.acknowledged);
+        if command.id.sequence >= reach || unanswered.is_none_or(|u| u >= limits.client_window) {
+            return Err(Refusal::WindowExceeded);
         }
         Ok(())
     }
@@ -183,7 +208,7 @@ impl Executor {
     /// whether the log must become shorter first.
     pub(super) fn has_memory(
         &self,
-        command: &Command,
+        payload: &[u8],
         must_wait: bool,
         limit: u64,
     ) -> Result<(), Refusal> {
@@ -193,23 +218,7 @@ impl Executor {
             false if must_wait => Refusal::Overloaded,
             false => return Ok(()),
         };
-        if self.machine().may_grow(&command.payload) { Err(refusal) } else { Ok(()) }
-    }
-
-    /// Checks that a command is within its client's window. The result is reliable only if this
-    /// leader has executed all chosen decrees.
-    pub fn has_room(&self, command: &Command, limits: &Limits) -> Result<(), Refusal> {
-        let client = command.id.client;
-        // Clients acknowledge answers in later commands, so `acknowledged` may be a whole window
-        // behind. A client without a session continues the sequence of an earlier session.
-        let known = self.sessions.clients.get(&client).map(|session| session.acknowledged);
-        let acknowledged = known.unwrap_or(command.acknowledged);
-        let reach = acknowledged.saturating_add(limits.client_window.saturating_mul(2));
-        let unanswered = command.id.sequence.checked_sub(command.acknowledged);
-        if command.id.sequence >= reach || unanswered.is_none_or(|u| u >= limits.client_window) {
-            return Err(Refusal::WindowExceeded);
-        }
-        Ok(())
+        if self.machine().may_grow(payload) { Err(refusal) } else { Ok(()) }
     }
 }
 
@@ -246,6 +255,21 @@ struct Session {
 }
 
 impl Session {
+    /// Whether the request was applied or counts as acknowledged.
+    #[inline]
+    fn has(&self, sequence: u64) -> bool {
+        sequence < self.acknowledged || self.answers.get(&sequence).is_some()
+    }
+
+    /// Adds the answer to a command. Returns the total size of the replies that are forgotten now, in bytes.
+    #[inline]
+    fn remember(&mut self, command: CommandRef<'_>, done: Done) -> u64 {
+        self.last = done.instance;
+        let replaced = self.answers.insert(command.id.sequence, done);
+        replaced.map_or(0, |done| done.answer.reply_bytes())
+            + self.acknowledge(command.acknowledged)
+    }
+
     /// Forgets an answer, and returns the size of its reply in bytes.
     fn forget(&mut self, sequence: u64) -> u64 {
         self.answers.remove(&sequence).map_or(0, |done| done.answer.reply_bytes())
@@ -253,6 +277,7 @@ impl Session {
 
     /// Marks the requests below a sequence number as acknowledged, and forgets their answers. Returns the total size of
     /// the forgotten replies in bytes.
+    #[inline]
     fn acknowledge(&mut self, below: u64) -> u64 {
         self.acknowledged = self.acknowledged.max(below);
         let mut bytes = 0;
@@ -327,6 +352,7 @@ impl Sessions {
         self.clients.get(&client).map_or(0, |session| session.acknowledged)
     }
 
+    #[inline]
     pub fn answer(&self, id: RequestId) -> Option<&Done> {
         self.clients.get(&id.client)?.answers.get(&id.sequence)
     }
@@ -350,7 +376,6 @@ impl Sessions {
 
     /// Forgets the answers and the clients whose lease has ended at this instance. To make room for the next command,
     /// the oldest entry is evicted once its lease has run out in instances, even if it has time left.
-    #[inline]
     fn expire(&mut self, instance: Instance, lease: u64, rules: &Rules) {
         while let Some((applied, id)) = self.recent.front().copied()
             && applied.plus(lease) <= instance
@@ -370,17 +395,6 @@ impl Sessions {
                 self.reply_bytes -= session.acknowledge(acknowledged);
             }
         }
-    }
-
-    fn remember(&mut self, command: CommandRef<'_>, done: Done) {
-        let (id, instance) = (command.id, done.instance);
-        self.recent.push_back((instance, id));
-        self.reply_bytes += done.answer.reply_bytes();
-        let session = self.clients.entry(id.client).or_default();
-        session.last = instance;
-        let replaced = session.answers.insert(id.sequence, done);
-        self.reply_bytes -= replaced.map_or(0, |done| done.answer.reply_bytes());
-        self.reply_bytes -= session.acknowledge(command.acknowledged);
     }
 
     /// Drops the oldest replies until the remaining replies have at most `reply_bytes` bytes
@@ -427,6 +441,7 @@ mod tests {
     use super::super::machine::{RestoreError, StateMachine};
     use super::super::rules::PAXOS;
     use super::*;
+    use crate::paxos::Command;
     use proptest::prelude::*;
 
     const CLIENT: ClientId = ClientId::original(1);
@@ -469,7 +484,7 @@ mod tests {
         assert_eq!(executor.reply(command(3, 0).id), None);
         assert!(executor.has(command(3, 0).id));
         let limits = Limits::default();
-        let refused = executor.admit(&command(3, 0), Instance(5), &limits, &PAXOS);
+        let refused = executor.admit(command(3, 0).view(), Instance(5), &limits, &PAXOS);
         assert_eq!(refused, Err(Refusal::Forgotten));
         assert_eq!(executor.verdict(command(3, 0).id), refusal(3, Refusal::Forgotten));
     }
@@ -478,10 +493,8 @@ mod tests {
     fn a_client_beyond_its_bounds_is_refused() {
         let limits = Limits { client_window: 2, lease: 8, ..Limits::default() };
         let executor = Executor::default();
-        let admit = |command, at| {
-            executor.admit(&command, Instance(at), &limits, &PAXOS)?;
-            executor.has_room(&command, &limits)
-        };
+        let admit =
+            |command: Command, at| executor.admit(command.view(), Instance(at), &limits, &PAXOS);
         assert_eq!(admit(command(1, 0), 0), Ok(()));
         assert_eq!(admit(command(2, 0), 0), Err(Refusal::WindowExceeded));
         assert_eq!(admit(command(0, 1), 0), Err(Refusal::WindowExceeded));
@@ -792,7 +805,7 @@ mod tests {
             Rules { acknowledge_forgotten: |acknowledged, _| acknowledged, ..PAXOS },
             Rules { acknowledge_forgotten: |_, sequence| sequence + 2, ..PAXOS },
             Rules { may_open: |_, _, _| true, ..PAXOS },
-            Rules { is_new: |_, _| true, ..PAXOS },
+            Rules { is_new: |_| true, ..PAXOS },
         ];
         assert_eq!(fault(&stream, retention, &PAXOS), None);
         for (number, rules) in faulty.iter().enumerate() {

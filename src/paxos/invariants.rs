@@ -273,7 +273,7 @@ mod tests {
         assert!(opened(0).contains("known to be chosen"));
         assert!(opened(9).contains("ahead"));
         let twice = |it: &mut leader::State| {
-            primary(it).pending.waiting.extend([command(7), command(7)]);
+            (0..2).for_each(|_| primary(it).pending.waiting.push_back(command(7).view()));
         };
         assert!(broken(twice).contains("waits twice"));
         let unchosen = |it: &mut leader::State| it.learner = Default::default();

@@ -4,20 +4,21 @@
 //! The module [`election`](super::election) contains phase 1 and heartbeats.
 
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
 use stateright::actor::Id;
 
-use super::block::Block;
+use super::block::{Block, BlockBuilder};
+use super::command_queue::CommandQueue;
 use super::executor::Executor;
 use super::learner::Learner;
-use super::limits::{Limits, PENDING_BYTES};
+use super::limits::{Limits, PENDING_BYTES, WINDOW_BYTES};
 use super::machine::AnyStateMachine;
 use super::message::{
     Ballot, ClientId, Command, CommandRef, Decree, DecreeRef, Instance, LeaderId, Message, Refusal,
-    RequestId, Run, runs,
+    RequestId, Run, RunsBuilder, runs,
 };
 use super::node::{Setup, Step, Timer};
 use super::promise_pages::PromisePages;
@@ -250,7 +251,7 @@ impl State {
         let known = forced.chain(open).chain(chosen).flatten();
         let mut forgotten: BTreeSet<RequestId> =
             pending.in_flight.sorted().map(|(id, _)| *id).collect();
-        for command in known.chain(pending.waiting.iter().map(Command::view)) {
+        for command in known.chain(pending.waiting.iter()) {
             forgotten.remove(&command.id);
         }
         forgotten.into_iter().collect()
@@ -309,7 +310,14 @@ impl Leader {
         state
     }
 
-    pub(super) fn on_request(&self, state: &mut State, src: Id, command: Command, step: &mut Step) {
+    #[inline]
+    pub(super) fn on_request(
+        &self,
+        state: &mut State,
+        src: Id,
+        command: CommandRef<'_>,
+        step: &mut Step,
+    ) {
         let id = command.id;
         if let Some(reply) = (step.rules.answer)(&state.executor, id) {
             return step.send(src, reply);
@@ -317,10 +325,9 @@ impl Leader {
         let limits = &self.setup.limits;
         let first = state.learner.first_unchosen();
         let is_current = state.is_current();
-        let admitted = state.executor.admit(&command, first, limits, step.rules);
-        let has_room = || state.executor.has_room(&command, limits);
+        let admitted = state.executor.admit(command, first, limits, step.rules);
         let must_wait = state.must_wait_for_snapshot(self.setup.store);
-        let taken = match (admitted.and_then(|()| has_room()), &mut state.stance) {
+        let taken = match (admitted, &mut state.stance) {
             (Ok(()) | Err(Refusal::WindowExceeded), Stance::Follower(primary)) => {
                 return step.send(src, Message::Redirect { id, primary: *primary });
             }
@@ -364,20 +371,30 @@ impl Leader {
         };
         let limits = &self.setup.limits;
         let reach = learner.first_unchosen().plus(limits.window).min(Instance(limits.instances));
-        let mut opened = Vec::new();
-        while primary.next < reach {
-            let instance = primary.next;
-            let known = learner.knows(instance);
-            let mut decree = if known { None } else { primary.forced_decree(instance) };
-            if !known && decree.is_none() && instance >= primary.end {
-                let Some(command) = primary.pending.next_command(executor, step) else { break };
-                decree = Some(Decree::Command(command));
+        let (bytes, mut room) = match self.setup.blocks {
+            Some(bytes) => (bytes, WINDOW_BYTES.saturating_sub(primary.open.size())),
+            None => (limits.run, usize::MAX),
+        };
+        let mut runs =
+            RunsBuilder::new(bytes, step.rules.continues, primary.pending.builder(bytes));
+        while primary.next < reach && room > 0 {
+            let (instance, ballot) = (primary.next, primary.ballot);
+            let mut open = |decree: DecreeRef<'_>| {
+                room = room.saturating_sub(Decree::size_of(decree));
+                runs.push(instance, ballot, decree);
+            };
+            if !learner.knows(instance) {
+                if let Some(decree) = primary.forced_decree(instance) {
+                    open(decree.view());
+                } else if instance >= primary.end
+                    && !primary.pending.open_next(executor, step, open)
+                {
+                    break;
+                }
             }
-            opened.extend(decree.map(|decree| (instance, decree)));
             primary.next = instance.next();
         }
-        let opened = opened.iter().map(|(at, decree)| (*at, primary.ballot, decree.view()));
-        for run in runs(opened, limits.run.max(self.setup.block), step.rules.continues) {
+        for run in runs.finish() {
             primary.open.insert(run.first, (), &run.decrees);
             self.send_to_acceptors(&Message::Accept(run), step);
         }
@@ -429,7 +446,7 @@ impl Leader {
                     let lost =
                         proposed.iter().zip(chosen.iter()).filter(|(own, other)| own != other);
                     for command in lost.filter_map(|(own, _)| own) {
-                        primary.pending.waiting.push_front(command.to_command());
+                        primary.pending.waiting.push_front(command);
                     }
                 }
             }
@@ -445,14 +462,14 @@ impl Leader {
         let retention = (step.rules.retention)(limits, stance);
         let log = |i| learner.get(i).and_then(step.rules.command_of);
         for (first, decrees) in learner.blocks(before..learner.first_unchosen()) {
-            for (instance, decree) in first.number(decrees.iter()) {
+            for (instance, decree) in first.number((step.rules.executed)(&decrees).iter()) {
                 if let Some(command) = (step.rules.command_of)(decree) {
                     executor.execute((instance, command), log, retention, step.rules);
                     if let Some(pending) = stance.pending_mut() {
                         pending.answer(command.id, executor.verdict(command.id), step);
                     }
                 }
-                snapshots.executed((instance, decree), executor, limits.snapshot, step);
+                snapshots.executed((instance, decree), executor, &self.setup, step);
             }
         }
         self.announce_chosen(state, before, step);
@@ -495,13 +512,20 @@ impl Leader {
         primary.stall.below = primary.next;
     }
 
-    /// Sends newly chosen decrees to the other leaders, starting at instance `before`, as soon as
-    /// these decrees fill a page (PMS 2.3, the "distinguished learner"). Leaders that already have
+    /// Sends newly chosen decrees to the other leaders, starting at instance `before`, block by
+    /// block or page by page (PMS 2.3, the "distinguished learner"). Leaders that already have
     /// the chosen decrees can take over at once.
     fn announce_chosen(&self, state: &mut State, before: Instance, step: &mut Step) {
         let learner = &state.learner;
         let Stance::Primary(Primary { unannounced, .. }) = &mut state.stance else { return };
         if !self.setup.tells {
+            return;
+        }
+        if self.setup.blocks.is_some() {
+            for (first, decrees) in learner.blocks(before..learner.first_unchosen()) {
+                let until = span(first, &decrees).end;
+                step.broadcast(self.others(), &Message::Chosen { first, decrees, until });
+            }
             return;
         }
         let page = self.setup.limits.page;
@@ -535,15 +559,8 @@ impl Leader {
             return step.send(src, Message::Snapshot(Arc::clone(snapshot)));
         }
         let Limits { page, resend, .. } = self.setup.limits;
-        let (mut first, mut rest) = (from, (step.rules.page)(&state.learner, from, until, resend));
-        while !rest.is_empty() {
-            let decrees = rest.up_to(page);
-            rest = rest.slice(decrees.len()..usize::MAX);
-            let end = span(first, &decrees).end;
-            let until = if rest.is_empty() { until } else { end };
-            step.send(src, Message::Chosen { first, decrees, until });
-            first = end;
-        }
+        let decrees = (step.rules.page)(&state.learner, from, until, resend);
+        pages(from..until, decrees, page).for_each(|page| step.send(src, page));
     }
 
     /// An acceptor has missed the decrees in the instances `from..until`. The primary asks the
@@ -591,11 +608,26 @@ impl Leader {
     }
 }
 
+/// The answer to a leader that has asked for these instances: the decrees of the first of them, in
+/// pages of this size.
+pub fn pages(asked: Range<Instance>, decrees: Block, page: usize) -> impl Iterator<Item = Message> {
+    let (mut end, mut rest) = (asked.start, decrees);
+    std::iter::from_fn(move || {
+        let (first, decrees) = (end, Some(rest.up_to(page)).filter(|page| !page.is_empty())?);
+        (end, rest) = (span(first, &decrees).end, rest.slice(decrees.len()..usize::MAX));
+        Some(Message::Chosen {
+            first,
+            decrees,
+            until: if rest.is_empty() { asked.end } else { end },
+        })
+    })
+}
+
 /// The requests that a leader has queued or proposed, but has not answered yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct PendingRequests {
     /// The commands that have no instance yet, in order of arrival.
-    pub(super) waiting: VecDeque<Command>,
+    pub(super) waiting: CommandQueue,
     /// All waiting and proposed requests, each with the client that gets the answer, and with the
     /// size of the command in bytes. The leader's own commands have no client.
     pub(super) in_flight: Table<RequestId, (Option<Id>, usize)>,
@@ -606,10 +638,11 @@ pub struct PendingRequests {
 impl PendingRequests {
     /// Queues a request, unless too many requests are waiting, or there is no memory for it. If the
     /// request is already pending, the leader only changes which client gets the answer.
+    #[inline]
     fn take(
         &mut self,
         client: Id,
-        command: Command,
+        command: CommandRef<'_>,
         (executor, must_wait): (&Executor, bool),
         Setup { limits, store, .. }: &Setup,
     ) -> Result<(), Refusal> {
@@ -623,7 +656,7 @@ impl PendingRequests {
         let bytes = self.bytes + command.payload.len();
         // The host submits only few commands, and ticks matter most when clients must wait.
         if !command.is_reserved() {
-            executor.has_memory(&command, must_wait, *store)?;
+            executor.has_memory(command.payload, must_wait, *store)?;
             if self.waiting.len() >= limits.waiting || bytes > PENDING_BYTES {
                 return Err(Refusal::Overloaded);
             }
@@ -643,18 +676,37 @@ impl PendingRequests {
         }
     }
 
-    /// Removes and returns the next command to propose.
-    fn next_command(&mut self, executor: &Executor, step: &mut Step) -> Option<Command> {
+    /// A builder with room for the waiting commands, in blocks of at most this size.
+    fn builder(&self, bytes: usize) -> BlockBuilder {
+        match self.waiting.len() {
+            0 => BlockBuilder::default(),
+            waiting => BlockBuilder::with_capacity(
+                waiting.min(bytes / Decree::size_of(None)),
+                self.bytes.min(bytes),
+            ),
+        }
+    }
+
+    /// Removes the next command to propose, and passes it to `open`. Returns false if none is waiting.
+    #[inline]
+    fn open_next(
+        &mut self,
+        executor: &Executor,
+        step: &mut Step,
+        open: impl FnOnce(DecreeRef<'_>),
+    ) -> bool {
         while let Some(command) = self.waiting.pop_front() {
             let id = command.id;
             if !executor.has(id) {
-                return Some(command);
+                open(Some(command));
+                return true;
             }
             self.answer(id, executor.verdict(id), step);
         }
-        None
+        false
     }
 
+    #[inline]
     fn answer(&mut self, id: RequestId, answer: Message, step: &mut Step) {
         let Some((client, bytes)) = self.in_flight.remove(&id) else { return };
         self.bytes -= bytes;
@@ -664,7 +716,7 @@ impl PendingRequests {
     }
 
     fn refuse_all(&mut self, reason: Refusal, step: &mut Step) {
-        for id in std::mem::take(&mut self.waiting).into_iter().map(|command| command.id) {
+        for id in std::mem::take(&mut self.waiting).iter().map(|command| command.id) {
             self.answer(id, Message::Refused { id, reason }, step);
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::block::{Block, BlockBuilder};
+use super::block::Block;
 use super::invariants::{Invariants, holds};
 use super::limits::BEYOND;
 use super::message::{Ballot, Decree, DecreeRef, Instance, Run};
@@ -241,14 +241,7 @@ impl Learner {
     /// page is empty if `from` is trimmed. The page ends once it has `bytes` bytes, but it has at
     /// least one decree if any decree is left.
     pub fn page(&self, from: Instance, until: Instance, bytes: usize) -> Block {
-        let mut page = BlockBuilder::default();
-        for (.., decrees) in self.prefix.spans(from..until) {
-            if from < self.trimmed || page.size() >= bytes.max(1) {
-                break;
-            }
-            page.append(&decrees.up_to(bytes.saturating_sub(page.size())));
-        }
-        page.finish()
+        self.prefix.page(from..if from < self.trimmed { from } else { until }, bytes)
     }
 }
 

@@ -28,6 +28,9 @@ pub const BEYOND: usize = 8 << 20;
 /// The maximum size of all commands that a leader has taken and not yet answered, in bytes.
 pub const PENDING_BYTES: usize = 32 << 20;
 
+/// A primary proposes no more decrees while its open proposals have this many bytes.
+pub const WINDOW_BYTES: usize = 8 << 20;
+
 /// A leader keeps at most this many bytes of the decrees that its last snapshot covers, to serve
 /// other leaders.
 pub const KEPT_BYTES: u64 = 8 << 20;

@@ -157,7 +157,7 @@ mod tests {
                     continue;
                 }
                 let command = command((number, start * 9), sequence);
-                if log.executor.admit(&command, log.end, &limits, &PAXOS) == Err(Refusal::Expired) {
+                if log.executor.admit(command.view(), log.end, &limits, &PAXOS) == Err(Refusal::Expired) {
                     over.insert(command.id);
                 }
                 prop_assert!(!log.add(&command) || over.insert(command.id), "{command} at {}", log.end);

@@ -83,6 +83,12 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     /// it is longer, the client gets only its length: [`Answer::TooLong`].
     fn apply(&mut self, command: &[u8]) -> Vec<u8>;
 
+    /// Does the same as [`apply`](StateMachine::apply), but writes the reply to an empty buffer
+    /// that the leader reuses. Implement this method to save an allocation for each command.
+    fn apply_into(&mut self, command: &[u8], reply: &mut Vec<u8>) {
+        *reply = self.apply(command);
+    }
+
     /// Encodes the whole state. Equal states must give equal bytes, and different states different
     /// bytes.
     fn snapshot(&self) -> Vec<u8>;
@@ -102,11 +108,21 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
         Self::restore(&pieces.collect::<Vec<_>>().concat())
     }
 
-    /// The approximate size of a snapshot, in bytes. A leader makes the next snapshot only after at
+    /// The approximate size of a snapshot, in bytes. A leader writes the whole state only after at
     /// least this many bytes of commands, so that it does not write a large state again for a few
     /// changes. The default size is 0, which is right for a small state machine.
     fn size(&self) -> u64 {
         0
+    }
+
+    /// The minimum number of bytes of commands between two snapshots, for each of which a leader
+    /// clones the state machine. Members keep these commands in memory.
+    ///
+    /// If clones are cheap, return a fraction of [`size`](StateMachine::size). Snapshots are then
+    /// incremental: a leader writes only the new commands to disk, and writes the whole state once
+    /// they add up to its size.
+    fn snapshot_interval(&self) -> u64 {
+        self.size()
     }
 
     /// The name of the state machine: up to 32 letters, digits, `-` and `_`. Members take part
@@ -192,6 +208,22 @@ pub enum Answer {
 }
 
 impl Answer {
+    /// The answer with this reply. It uses the memory of `spare` if that fits and is not shared.
+    #[inline]
+    fn of(reply: &[u8], spare: Option<Answer>) -> Answer {
+        if let Some(Answer::Reply(mut spare)) = spare
+            && spare.len() == reply.len()
+            && let Some(bytes) = Arc::get_mut(&mut spare)
+        {
+            bytes.copy_from_slice(reply);
+            return Answer::Reply(spare);
+        }
+        match reply.len() {
+            0..=MAX_REPLY => Answer::Reply(reply.into()),
+            length => Answer::TooLong(length as u64),
+        }
+    }
+
     /// The length of the reply in bytes; 0 if the answer has no reply.
     pub fn reply_bytes(&self) -> u64 {
         match self {
@@ -255,7 +287,7 @@ pub struct AnyStateMachine(Box<dyn Object>, u32);
 
 /// An object-safe version of [`StateMachine`].
 trait Object: Send + Sync {
-    fn apply(&mut self, command: &[u8]) -> Vec<u8>;
+    fn apply_into(&mut self, command: &[u8], reply: &mut Vec<u8>);
     fn snapshot(&self) -> Vec<u8>;
     fn restore(&self, snapshot: &[u8]) -> Result<AnyStateMachine, RestoreError>;
     fn pieces(&self) -> Box<dyn Iterator<Item = Vec<u8>> + '_>;
@@ -264,6 +296,7 @@ trait Object: Send + Sync {
         pieces: &mut dyn Iterator<Item = Vec<u8>>,
     ) -> Result<AnyStateMachine, RestoreError>;
     fn size(&self) -> u64;
+    fn snapshot_interval(&self) -> u64;
     fn name(&self) -> Option<&'static str>;
     fn version(&self) -> u32;
     fn upgrade(&mut self, version: u32);
@@ -274,8 +307,8 @@ trait Object: Send + Sync {
 }
 
 impl<M: StateMachine> Object for M {
-    fn apply(&mut self, command: &[u8]) -> Vec<u8> {
-        StateMachine::apply(self, command)
+    fn apply_into(&mut self, command: &[u8], reply: &mut Vec<u8>) {
+        StateMachine::apply_into(self, command, reply);
     }
 
     fn snapshot(&self) -> Vec<u8> {
@@ -299,6 +332,10 @@ impl<M: StateMachine> Object for M {
 
     fn size(&self) -> u64 {
         StateMachine::size(self)
+    }
+
+    fn snapshot_interval(&self) -> u64 {
+        StateMachine::snapshot_interval(self)
     }
 
     fn name(&self) -> Option<&'static str> {
@@ -339,12 +376,23 @@ impl AnyStateMachine {
     /// Executes a command of the log: activates a version, or applies the command. After an error,
     /// the state is undefined, and the machine must not be used again.
     pub(crate) fn execute(&mut self, command: CommandRef<'_>) -> Result<Answer, Panicked> {
-        let nothing = || Answer::Reply([][..].into());
+        let mut reply = Vec::new();
+        self.execute_into(command, &mut reply).map(|()| Answer::of(&reply, None))
+    }
+
+    #[inline]
+    fn execute_into(
+        &mut self,
+        command: CommandRef<'_>,
+        reply: &mut Vec<u8>,
+    ) -> Result<(), Panicked> {
         // An outdated state machine applies nothing, and its leader stops before it sends anything.
         if self.1 > 0 && self.knows(self.1).is_err() {
-            return Ok(nothing());
+            return Ok(());
         }
-        let Some(version) = command.activates() else { return self.apply(command.payload) };
+        let Some(version) = command.activates() else {
+            return self.apply_into(command.payload, reply);
+        };
         if version > self.1 {
             self.1 = version;
             if self.knows(version).is_ok() {
@@ -352,19 +400,20 @@ impl AnyStateMachine {
                 catch_unwind(upgrade).map_err(|_| Panicked)?;
             }
         }
-        Ok(nothing())
+        Ok(())
     }
 
     /// Applies a command. After an error, the state is undefined, and the machine must not be used
     /// again.
     pub fn apply(&mut self, command: &[u8]) -> Result<Answer, Panicked> {
+        let mut reply = Vec::new();
+        self.apply_into(command, &mut reply).map(|()| Answer::of(&reply, None))
+    }
+
+    #[inline]
+    fn apply_into(&mut self, command: &[u8], reply: &mut Vec<u8>) -> Result<(), Panicked> {
         // Unwind safety: the caller drops a machine that has panicked.
-        let apply = AssertUnwindSafe(|| self.0.apply(command));
-        let reply = catch_unwind(apply).map_err(|_| Panicked)?;
-        Ok(match reply.len() {
-            0..=MAX_REPLY => Answer::Reply(reply.into()),
-            length => Answer::TooLong(length as u64),
-        })
+        catch_unwind(AssertUnwindSafe(|| self.0.apply_into(command, reply))).map_err(|_| Panicked)
     }
 
     /// Encodes the whole state.
@@ -398,6 +447,10 @@ impl AnyStateMachine {
     /// The approximate size of a snapshot, in bytes; 0 for a small state machine.
     pub fn size(&self) -> u64 {
         self.0.size()
+    }
+
+    pub(crate) fn snapshot_interval(&self) -> u64 {
+        self.0.snapshot_interval()
     }
 
     /// The name of the state machine, if it has one of its own.
@@ -528,6 +581,8 @@ pub(super) struct Checkpointed {
     /// The last panics, at most [`KEPT`] of them.
     panics: Vec<Panic>,
     count: u64,
+    /// The buffer for replies, which is empty between two commands.
+    reply: Vec<u8>,
 }
 
 const KEPT: usize = 16;
@@ -539,7 +594,14 @@ impl Checkpointed {
 
     pub(super) fn at(checkpoint: Arc<AnyStateMachine>) -> Self {
         let machine = AnyStateMachine::clone(&checkpoint);
-        Checkpointed { machine, checkpoint, applied: 0, panics: Vec::new(), count: 0 }
+        Checkpointed {
+            machine,
+            checkpoint,
+            applied: 0,
+            panics: Vec::new(),
+            count: 0,
+            reply: Vec::new(),
+        }
     }
 
     /// Makes a checkpoint. `applied` is the number of applied commands that are still in the log.
@@ -587,15 +649,29 @@ impl Checkpointed {
 
     /// Applies a command. `before` contains the instances of the commands that were applied
     /// earlier, and `log` returns these commands.
+    #[inline]
     pub(super) fn apply<'a>(
         &mut self,
         (instance, command): (Instance, CommandRef<'_>),
         before: &[Instance],
         log: impl Fn(Instance) -> Option<CommandRef<'a>>,
+        spare: Option<Answer>,
     ) -> Answer {
-        if let Ok(answer) = self.machine.execute(command) {
-            return answer;
-        }
+        let answer = match self.machine.execute_into(command, &mut self.reply) {
+            Ok(()) => Answer::of(&self.reply, spare),
+            Err(Panicked) => self.recover(instance, before, log),
+        };
+        self.reply.clear();
+        answer
+    }
+
+    #[cold]
+    fn recover<'a>(
+        &mut self,
+        instance: Instance,
+        before: &[Instance],
+        log: impl Fn(Instance) -> Option<CommandRef<'a>>,
+    ) -> Answer {
         self.note(Panic { instance, again: false });
         let since = before.get(self.applied..).unwrap_or_default();
         let commands: Vec<_> = since.iter().filter_map(|i| Some((*i, log(*i)?))).collect();
@@ -767,9 +843,12 @@ mod tests {
         let mut machine = Checkpointed::new(AnyStateMachine::new(machine));
         let at: Vec<Instance> = (0..log.len() as u64).map(Instance).collect();
         let answers = log.iter().enumerate().map(|(n, command)| {
-            machine.apply((at[n], command.view()), &at[..n], |i| {
-                log.get(i.0 as usize).map(Command::view)
-            })
+            machine.apply(
+                (at[n], command.view()),
+                &at[..n],
+                |i| log.get(i.0 as usize).map(Command::view),
+                None,
+            )
         });
         let answers = answers.collect();
         (machine, answers)

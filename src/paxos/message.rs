@@ -202,11 +202,6 @@ impl Command {
         Command { id: RequestId { client, sequence: 0 }, acknowledged: 0, payload: payload.into() }
     }
 
-    /// Whether only a primary may submit this command.
-    pub(super) fn is_reserved(&self) -> bool {
-        matches!(self.id.client.number, CLOCK | ACTIVATOR)
-    }
-
     #[inline]
     pub(crate) fn view(&self) -> CommandRef<'_> {
         CommandRef { id: self.id, acknowledged: self.acknowledged, payload: &self.payload }
@@ -222,6 +217,12 @@ pub struct CommandRef<'a> {
 }
 
 impl CommandRef<'_> {
+    /// Whether only a primary may submit this command.
+    #[inline]
+    pub fn is_reserved(&self) -> bool {
+        matches!(self.id.client.number, CLOCK | ACTIVATOR)
+    }
+
     pub fn to_command(self) -> Command {
         Command { id: self.id, acknowledged: self.acknowledged, payload: self.payload.into() }
     }
@@ -392,24 +393,58 @@ impl fmt::Display for Run {
 
 /// Joins decrees for consecutive instances under the same ballot into runs. Each run has at most
 /// `bytes` bytes, or has a single decree.
+pub(super) struct RunsBuilder {
+    bytes: usize,
+    continues: fn(Instance, Instance) -> bool,
+    full: Vec<Run>,
+    /// The ballot and the first instance of the decrees in `block`, if there are any.
+    head: Option<(Ballot, Instance)>,
+    block: BlockBuilder,
+}
+
+impl RunsBuilder {
+    pub(super) fn new(
+        bytes: usize,
+        continues: fn(Instance, Instance) -> bool,
+        block: BlockBuilder,
+    ) -> Self {
+        RunsBuilder { bytes, continues, full: Vec::new(), head: None, block }
+    }
+
+    #[inline]
+    pub(super) fn push(&mut self, instance: Instance, ballot: Ballot, decree: DecreeRef<'_>) {
+        let fits = self.block.size() + Decree::size_of(decree) <= self.bytes;
+        let continues = self.head.is_some_and(|(under, first)| {
+            under == ballot && (self.continues)(first.plus(self.block.len() as u64), instance)
+        });
+        if !(fits && continues) {
+            self.close();
+            self.head = Some((ballot, instance));
+        }
+        self.block.push(decree);
+    }
+
+    fn close(&mut self) {
+        if let Some((ballot, first)) = self.head.take() {
+            self.full.push(Run { ballot, first, decrees: self.block.finish() });
+        }
+    }
+
+    pub(super) fn finish(mut self) -> Vec<Run> {
+        self.close();
+        self.full
+    }
+}
+
+/// Passes all these decrees to a [`RunsBuilder`].
 pub(super) fn runs<'a>(
     decrees: impl IntoIterator<Item = (Instance, Ballot, DecreeRef<'a>)>,
     bytes: usize,
     continues: fn(Instance, Instance) -> bool,
 ) -> Vec<Run> {
-    let (mut runs, mut block) = (Vec::new(), BlockBuilder::default());
-    let mut decrees = decrees.into_iter().peekable();
-    while let Some((first, ballot, decree)) = decrees.next() {
-        block.push(decree);
-        while let Some((.., decree)) = decrees.next_if(|(instance, under, decree)| {
-            let fits = block.size() + Decree::size_of(*decree) <= bytes;
-            fits && *under == ballot && continues(first.plus(block.len() as u64), *instance)
-        }) {
-            block.push(decree);
-        }
-        runs.push(Run { ballot, first, decrees: block.finish() });
-    }
-    runs
+    let mut runs = RunsBuilder::new(bytes, continues, BlockBuilder::default());
+    decrees.into_iter().for_each(|(instance, ballot, decree)| runs.push(instance, ballot, decree));
+    runs.finish()
 }
 
 /// Joins votes into runs of at most one page, in the same order.

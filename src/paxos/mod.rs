@@ -34,6 +34,7 @@
 pub mod acceptor;
 mod block;
 pub mod client;
+mod command_queue;
 pub mod election;
 pub mod executor;
 mod invariants;
@@ -49,7 +50,7 @@ pub mod quorum;
 mod rules;
 mod session;
 pub mod snapshot;
-mod spans;
+pub mod spans;
 mod storage;
 
 pub use acceptor::{Acceptor, Audience};

@@ -6,14 +6,14 @@ use std::ops::Range;
 use std::time::Duration;
 
 use smallvec::SmallVec;
-use stateright::actor::{Actor, Id, Out};
+use stateright::actor::{Actor, Command, Id, Out};
 
 use super::acceptor::{self, Acceptor, Audience};
 use super::client::{self, Client};
 use super::election::Page;
 use super::leader::{self, Leader};
 use super::limits::{Limits, TRIMMED};
-use super::message::Message;
+use super::message::{CommandRef, Message};
 use super::promise_pages::PageRequest;
 use super::quorum::{AcceptorId, Members};
 use super::rules::{Paxos, Rulebook, Rules};
@@ -107,6 +107,22 @@ impl<R: Rulebook> Node<R> {
         });
     }
 
+    /// Handles admitted requests one after the other, like [`on_admitted`](Node::on_admitted), but
+    /// without a message for each of them.
+    pub fn on_requests(
+        &self,
+        state: &mut Cow<State>,
+        src: Id,
+        commands: &[CommandRef<'_>],
+        out: &mut Out<Self>,
+    ) {
+        self.step(state, out, |state, step| {
+            if let (Role::Leader(leader), State::Leader(state)) = (&self.role, state) {
+                commands.iter().for_each(|command| leader.on_request(state, src, *command, step));
+            }
+        });
+    }
+
     /// Returns the effects of a step in the only safe order: first the saves, then the sends, then
     /// the timers.
     fn emit(&self, effects: Effects, state: &State, out: &mut Out<Self>) {
@@ -117,7 +133,12 @@ impl<R: Rulebook> Node<R> {
                 Saving::Nothing => {}
             }
         }
-        effects.sends.into_iter().for_each(|(to, message)| out.send(to, message));
+        let sends = effects.sends.into_iter().map(|(to, message)| Command::Send(to, message));
+        // Collecting reuses the memory of a block's many replies.
+        match out.is_empty() {
+            true => *out = sends.collect(),
+            false => out.append::<Self>(&mut sends.collect()),
+        }
         for change in effects.timers {
             match change {
                 TimerChange::Cancel(timer) => out.cancel_timer(timer),
@@ -191,7 +212,7 @@ fn leader_admits(leader: &Leader, src: Id, message: &Message) -> bool {
     let from_acceptor = || members.acceptor_at(src).is_some();
     match message {
         // Only the leader itself may tell the time, or activate a version of its state machine.
-        Message::Request(command) if command.is_reserved() => {
+        Message::Request(command) if command.view().is_reserved() => {
             members.leader_at(src) == Some(leader.me)
         }
         Message::Request(_) | Message::Open { .. } => true,
@@ -300,7 +321,7 @@ impl Leader {
     fn on_message(&self, state: &mut leader::State, src: Id, message: Message, step: &mut Step) {
         let members = &self.setup.members;
         if let Message::Request(command) = message {
-            return self.on_request(state, src, command, step);
+            return self.on_request(state, src, command.view(), step);
         }
         match (message, members.acceptor_at(src), members.leader_at(src)) {
             (Message::Open { number }, ..) => self.on_open(state, src, number, step),
@@ -447,7 +468,10 @@ impl<'a> Step<'a> {
 
     /// Starts or restarts a timer. The upper end of the timer's range is doubled `doublings` times.
     pub fn set_longer(&mut self, timer: Timer, doublings: u32) {
-        self.effects.timers.push(TimerChange::Set(timer, doublings));
+        let change = TimerChange::Set(timer, doublings);
+        if self.effects.timers.last() != Some(&change) {
+            self.effects.timers.push(change);
+        }
     }
 
     pub fn cancel(&mut self, timer: Timer) {
@@ -466,9 +490,10 @@ pub struct Setup {
     pub store: u64,
     /// The maximum number of trimmed decrees or votes that are deleted in one step.
     pub trims: usize,
-    /// The maximum size of a run that is proposed for the first time, in bytes. Applies only if it
-    /// exceeds [`Limits::run`].
-    pub block: usize,
+    /// The maximum size of a block of new commands, in bytes. With blocks, a primary announces each
+    /// chosen block by itself, its window has a limit in bytes, and snapshots may be incremental.
+    /// `None` in most models, and when recordings of earlier versions are replayed.
+    pub blocks: Option<usize>,
     pub audience: Audience,
     /// Whether a primary sends the chosen decrees to the other leaders, page by page. Progress does
     /// not depend on this setting, because the other leaders ask for missed decrees at each
@@ -492,14 +517,14 @@ pub struct Setup {
 impl Setup {
     /// The settings of a running cluster: all options are on.
     pub fn new(members: Members, limits: Limits) -> Self {
-        let (store, trims, block, audience) = (u64::MAX, TRIMMED, 0, Audience::Proposer);
+        let (store, trims, blocks, audience) = (u64::MAX, TRIMMED, None, Audience::Proposer);
         let [tells, nacks, candidacies, upkeep, gathers] = [true; 5];
         Setup {
             members,
             limits,
             store,
             trims,
-            block,
+            blocks,
             audience,
             tells,
             nacks,

@@ -6,18 +6,19 @@
 //! [`Rulebook`].
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::block::Block;
+use super::command_queue::CommandQueue;
 use super::executor::{Executor, Retention, Sessions};
-use super::leader::Stance;
+use super::leader::{Stance, State};
 use super::learner::Learner;
 use super::limits::Limits;
 use super::log_time::LogTime;
 use super::machine::Answer;
 use super::message::{
-    Ballot, ClientId, Command, CommandRef, Decree, DecreeRef, Instance, LeaderId, Message, Refusal,
+    Ballot, ClientId, CommandRef, Decree, DecreeRef, Instance, LeaderId, Message, Refusal,
     RequestId, Run, Vote,
 };
 use super::promise_pages::PromisePages;
@@ -101,12 +102,17 @@ pub struct Rules {
     /// Removes the waiting commands that phase 1 has also found in votes, because the primary
     /// proposes these commands again anyway (PMMC, where the leader updates its proposals with
     /// `pmax`).
-    pub still_waiting: fn(waiting: &mut VecDeque<Command>, forced: &BTreeMap<Instance, Decree>),
+    pub still_waiting: fn(waiting: &mut CommandQueue, forced: &BTreeMap<Instance, Decree>),
+    /// The decrees of a chosen block that a leader executes: all of them, in order (PMS 3).
+    pub executed: fn(chosen: &Block) -> Block,
+    /// What a leader that steps down tells the client of an unanswered request: only where to ask
+    /// again. Another block may be chosen in the instances of the leader's proposal (PMS 3).
+    pub abandoned: fn(state: &State, id: RequestId, primary: Option<LeaderId>) -> Message,
     /// The command of a chosen decree; `None` for the no-op (PMS 3).
     pub command_of: fn(decree: DecreeRef<'_>) -> Option<CommandRef<'_>>,
     /// Whether a chosen command must be applied. A command is applied only the first time that it
     /// is chosen (PMMC, the replica's `perform`).
-    pub is_new: fn(history: &Executor, id: RequestId) -> bool,
+    pub is_new: fn(was_applied: bool) -> bool,
     /// Whether a client without a session may open a session at this instance: only within the
     /// client's first lease, so that an expired session is never opened again (Ongaro 6.3, where a
     /// client opens a session with a special command).
@@ -175,8 +181,10 @@ pub const PAXOS: Rules = Rules {
     last_round,
     gaps: |first, end| first.0..end.0,
     still_waiting,
+    executed: Block::clone,
+    abandoned: |_, id, primary| Message::Redirect { id, primary },
     command_of: |decree| decree,
-    is_new: |history, id| !history.has(id),
+    is_new: |was_applied| !was_applied,
     may_open: |client, instance, lease| {
         client.lease_start <= instance && instance < client.lease_start.plus(lease)
     },
@@ -243,7 +251,7 @@ fn last_round(storage: Option<&Storage>) -> u32 {
     records.iter().filter_map(round).max().unwrap_or(0)
 }
 
-fn still_waiting(waiting: &mut VecDeque<Command>, forced: &BTreeMap<Instance, Decree>) {
+fn still_waiting(waiting: &mut CommandQueue, forced: &BTreeMap<Instance, Decree>) {
     let ids: BTreeSet<_> = forced.values().filter_map(Decree::command).map(|c| c.id).collect();
     waiting.retain(|command| !ids.contains(&command.id));
 }

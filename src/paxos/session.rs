@@ -246,6 +246,7 @@ impl Session {
         waiting.chain(self.sent.values().map(|sent| sent.handle)).min()
     }
 
+    #[inline]
     pub fn propose(&mut self, payload: Arc<[u8]>, asking: &mut Asking) -> Handle {
         if payload.len() > MAX_COMMAND {
             return self.refuse_too_large(asking);
@@ -333,6 +334,7 @@ impl Session {
         }
     }
 
+    #[inline]
     pub fn on_message(&mut self, from: LeaderId, message: Message, asking: &mut Asking) {
         let idle = self.is_idle();
         match message {
@@ -413,6 +415,7 @@ impl Session {
     }
 
     /// Reports the outcome of a request, unless the request already has an outcome.
+    #[inline]
     fn settle(&mut self, id: RequestId, outcome: Outcome, asking: &mut Asking) {
         if let Some(Sent { handle, .. }) = self.sent.remove(&id) {
             asking.settled.push(Settled { handle, id: Some(id), outcome });
@@ -479,6 +482,7 @@ impl Session {
 
     /// Opens a session if requests wait, and sends the requests that may be sent. Keeps the retry
     /// timer running exactly while requests are unanswered.
+    #[inline]
     fn go_on(&mut self, was_idle: bool, asking: &mut Asking) {
         match self.lease {
             Lease::Closed if !self.waiting.is_empty() => {
@@ -487,8 +491,8 @@ impl Session {
                 self.open(asking);
             }
             Lease::Opening { .. } if self.waiting.is_empty() => self.lease = Lease::Closed,
-            Lease::Held(_) => self.send_waiting(asking),
-            Lease::Closed | Lease::Opening { .. } => {}
+            Lease::Held(_) if !self.waiting.is_empty() => self.send_waiting(asking),
+            Lease::Held(_) | Lease::Closed | Lease::Opening { .. } => {}
         }
         if self.is_idle() {
             self.route.rest();
@@ -518,6 +522,7 @@ impl Session {
         }
     }
 
+    #[inline]
     fn send_new(
         &mut self,
         id: RequestId,

@@ -2,8 +2,8 @@
 //!
 //! A leader makes a snapshot once the decrees since the last snapshot have at least
 //! [`Limits::snapshot`](super::Limits::snapshot) bytes, and at least as many bytes as the
-//! [state machine](super::StateMachine::size). Leaders with the same limit make their snapshots at
-//! the same instances. Once a snapshot is on disk, the leader tells the primary.
+//! [state machine asks for](super::StateMachine::snapshot_interval). Leaders with the same limit make
+//! their snapshots at the same instances. Once a snapshot is on disk, the leader tells the primary.
 //!
 //! Once a majority of leaders has a snapshot on disk, the log entries that all these snapshots
 //! cover are **trimmed**: acceptors delete their votes for these entries, and leaders delete the
@@ -31,7 +31,7 @@ use super::learner::Learner;
 use super::limits::{KEPT_BYTES, LOG_SLACK};
 use super::machine::AnyStateMachine;
 use super::message::{Decree, DecreeRef, Instance, LeaderId, Message};
-use super::node::{Step, Timer};
+use super::node::{Setup, Step, Timer};
 use super::rules::PAXOS;
 use super::storage::{Record, Storage};
 
@@ -59,21 +59,15 @@ impl fmt::Debug for Snapshot {
 }
 
 impl Snapshot {
-    /// The state after the snapshot and these later decrees. Instances without a decree count as no-ops.
-    pub fn followed_by(
-        &self,
-        decrees: &BTreeMap<Instance, Decree>,
-        retention: Retention,
-    ) -> Snapshot {
+    /// The state after the snapshot and the later decrees in this log. Instances without a decree count as no-ops.
+    pub fn followed_by(&self, log: &Learner, retention: Retention) -> Snapshot {
         let mut executor = Executor::after(self);
-        let log = |at: Instance| decrees.get(&at).and_then(Decree::view);
-        for (instance, decree) in decrees {
-            if let Some(command) = decree.view() {
-                executor.execute((*instance, command), log, retention, &PAXOS);
+        for (instance, decree) in log.chosen().skip_while(|(instance, _)| *instance < self.until) {
+            if let Some(command) = decree {
+                executor.execute((instance, command), |at| log.get(at)?, retention, &PAXOS);
             }
         }
-        let until = decrees.keys().next_back().map_or(self.until, |last| last.next());
-        executor.snapshot(until, &PAXOS)
+        executor.snapshot(self.until.max(log.known_until()), &PAXOS)
     }
 }
 
@@ -137,11 +131,15 @@ impl Snapshots {
         &mut self,
         (instance, decree): (Instance, DecreeRef<'_>),
         executor: &mut Executor,
-        limit: u64,
+        setup: &Setup,
         step: &mut Step,
     ) {
         self.bytes += Decree::size_of(decree) as u64;
-        if self.bytes < limit || self.bytes < executor.machine().size() {
+        let interval = || match setup.blocks {
+            Some(_) => executor.machine().snapshot_interval(),
+            None => executor.machine().size(),
+        };
+        if self.bytes < setup.limits.snapshot || self.bytes < interval() {
             return;
         }
         self.bytes = 0;

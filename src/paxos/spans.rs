@@ -5,7 +5,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::ops::Range;
 
-use super::block::Block;
+use super::block::{Block, BlockBuilder};
 use super::message::{Decree, DecreeRef, Instance};
 
 /// All instances.
@@ -151,6 +151,27 @@ impl<T: Copy> Spans<T> {
             self.add(first, tag, block.slice(0..removed.start));
             self.add(instances.end, tag, block.slice(removed.end..usize::MAX));
         }
+    }
+
+    /// Removes the first span.
+    pub fn pop_first(&mut self) {
+        if let Some((_, (_, block))) = self.by_first.pop_first() {
+            self.len -= block.len();
+            self.size -= block.size();
+        }
+    }
+
+    /// Copies the first decrees within these instances into one block. The block ends once it has
+    /// `bytes` bytes, but it has at least one decree if there is any.
+    pub fn page(&self, within: Range<Instance>, bytes: usize) -> Block {
+        let mut page = BlockBuilder::default();
+        for (.., decrees) in self.spans(within) {
+            if page.size() >= bytes.max(1) {
+                break;
+            }
+            page.append(&decrees.up_to(bytes.saturating_sub(page.size())));
+        }
+        page.finish()
     }
 
     pub fn tags_mut(&mut self) -> impl Iterator<Item = &mut T> {

@@ -37,17 +37,18 @@ use super::panics::holding_panics;
 use super::parts::Assembly;
 use super::pump::{Datagram, Turn};
 use super::recording::Recorder;
+use super::references::{Proposals, Reference, References, Route};
+use super::requests;
 use super::snapshots::{Keeper, SnapshotError, Stored, Transfer};
 use super::status::{Counters, Noticed, StatusRequest, StoreStatus, report};
 use super::udp::Transport;
-use super::wire::{
-    BUNDLE, Frame, Framed, Header, Kind, Opened, Votes, WireError, encode_one, open,
-};
+use super::wire::{BUNDLE, Frame, Framed, Header, Kind, Opened, WireError, encode_one, open};
 use crate::paxos::limits::PAGE;
 use crate::paxos::log_time::tick_interval;
+use crate::paxos::spans::{Spans, places};
 use crate::paxos::{
-    self, Instance, Message, Node, Outdated, Panic, Record, Run, Setup, Stance, State, Storage,
-    Timer, leader,
+    self, CommandRef, Instance, Message, Node, Outdated, Panic, Record, Run, Setup, Stance, State,
+    Storage, Timer, leader,
 };
 
 pub trait HostedActor:
@@ -58,6 +59,19 @@ pub trait HostedActor:
 
     /// Handles a message that [`admits`](HostedActor::admits) has allowed.
     fn on_admitted(&self, state: &mut Cow<State>, src: Id, message: Message, out: &mut Out<Self>);
+
+    /// Handles requests that a leader admits from any sender.
+    fn on_requests(
+        &self,
+        state: &mut Cow<State>,
+        src: Id,
+        commands: &[CommandRef<'_>],
+        out: &mut Out<Self>,
+    ) {
+        for command in commands {
+            self.on_admitted(state, src, Message::Request(command.to_command()), out);
+        }
+    }
 
     /// The shortest time after which a leader that hears no primary campaigns; `None` if that never happens.
     fn election_timeout(&self) -> Option<Duration> {
@@ -70,7 +84,7 @@ pub trait HostedActor:
     }
 
     /// The open proposals of a leader for which an acceptor has voted.
-    fn voted_for(&self, leader: &leader::State, votes: Votes) -> Vec<Run> {
+    fn voted_for(&self, leader: &leader::State, votes: Reference) -> Vec<Run> {
         leader.proposed(votes.ballot, votes.instances)
     }
 }
@@ -82,6 +96,16 @@ impl HostedActor for Node {
 
     fn on_admitted(&self, state: &mut Cow<State>, src: Id, message: Message, out: &mut Out<Self>) {
         Node::on_admitted(self, state, src, message, out);
+    }
+
+    fn on_requests(
+        &self,
+        state: &mut Cow<State>,
+        src: Id,
+        commands: &[CommandRef<'_>],
+        out: &mut Out<Self>,
+    ) {
+        Node::on_requests(self, state, src, commands, out);
     }
 
     fn election_timeout(&self) -> Option<Duration> {
@@ -108,6 +132,7 @@ pub struct Ready<A, J> {
     /// Writes and fetches snapshots, and offers them to other leaders.
     pub keeper: Keeper,
     pub recorder: Recorder,
+    pub references: References,
 }
 
 impl<A, J> Ready<A, J> {
@@ -115,7 +140,30 @@ impl<A, J> Ready<A, J> {
     pub fn new(me: Me, actor: A, journal: J) -> Self {
         let (admission, storage, recorder) = (None, None, Recorder::default());
         let (chain, keeper) = (Chain::default(), Keeper::default());
-        Ready { me, admission, actor, storage, journal, chain, keeper, recorder }
+        Ready {
+            me,
+            admission,
+            actor,
+            storage,
+            journal,
+            chain,
+            keeper,
+            recorder,
+            references: References::default(),
+        }
+    }
+
+    /// Connects the roles of one member: they are admitted together, and share the decrees that one of them has.
+    pub fn together<'a>(roles: impl Iterator<Item = &'a mut Self>)
+    where
+        Self: 'a,
+    {
+        let (proposals, mut admissions) = (Proposals::default(), Vec::new());
+        for role in roles {
+            role.references = References::new(&role.me, &proposals);
+            admissions.extend(&mut role.admission);
+        }
+        Admission::together(admissions.into_iter());
     }
 }
 
@@ -199,6 +247,9 @@ pub struct Host<A: HostedActor, T, J> {
     keeper: Keeper,
     journal: J,
     recorder: Recorder,
+    references: References,
+    /// The instances that each other leader has last asked for.
+    asked: BTreeMap<Id, Range<Instance>>,
     transport: T,
     environment: Environment,
     timers: Timers,
@@ -235,7 +286,17 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         counters: Arc<Counters>,
         environment: Environment,
     ) -> Result<Self, HostError> {
-        let Ready { me, admission, actor, storage, journal, chain, keeper, mut recorder } = ready;
+        let Ready {
+            me,
+            admission,
+            actor,
+            storage,
+            journal,
+            chain,
+            keeper,
+            mut recorder,
+            references,
+        } = ready;
         let mut out = Out::new();
         let id = me.party().id().unwrap_or_default();
         let saved = Saved::new(storage.as_ref(), admission.as_ref());
@@ -252,6 +313,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             state,
             journal,
             recorder,
+            references,
+            asked: BTreeMap::new(),
             timers: Timers::default(),
             counters,
             admission,
@@ -282,10 +345,13 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         &self.state
     }
 
+    fn is_primary(&self) -> bool {
+        self.state.as_leader().is_some_and(|leader| matches!(leader.stance(), Stance::Primary(_)))
+    }
+
     /// Tells a primary to hand over to another leader before the member stops. Returns true if this leader was primary.
     pub fn hand_over(&mut self) -> bool {
-        let leader = self.state.as_leader();
-        if !leader.is_some_and(|leader| matches!(leader.stance(), Stance::Primary(_))) {
+        if !self.is_primary() {
             return false;
         }
         let mut effects = Effects::default();
@@ -460,7 +526,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let src = from.id().unwrap_or_else(|| self.transport.id(datagram.from));
         let handled = match opened.kind {
             Kind::Protocol => self.on_messages(src, &opened, effects),
-            Kind::Votes => self.on_votes(src, &opened, effects),
+            Kind::References => self.on_references(src, &opened, effects),
             Kind::StatusRequest => {
                 opened.message().map(|request| effects.status_requests.push((src, request)))
             }
@@ -515,6 +581,18 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         opened: &Opened<'_>,
         effects: &mut Effects,
     ) -> Result<(), WireError> {
+        // A recording needs the effects of each single request.
+        if opened.header.from == Party::Client
+            && self.state.as_leader().is_some()
+            && !self.recorder.is_on()
+            && let Some(commands) = requests::commands(opened.body())
+            && self.listens_to(&opened.header)
+        {
+            let mut out = Out::new();
+            self.actor.on_requests(&mut self.state, src, &commands, &mut out);
+            effects.add(out);
+            return Ok(());
+        }
         let (from, messages, now) =
             (opened.header.from, opened.messages()?, self.environment.now());
         let listens = self.listens_to(&opened.header);
@@ -525,6 +603,11 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         for message in messages {
             if listens && self.actor.admits(src, &message) {
                 self.monitor.hear(from, &message, now);
+                match &message {
+                    Message::Accept(run) => self.references.on_proposal(run),
+                    Message::CatchUp { from, until } => drop(self.asked.insert(src, *from..*until)),
+                    _ => {}
+                }
                 if self.must_not_ask(&message, now) {
                     let mut own = Out::new();
                     self.deliver(src, message, &mut own);
@@ -558,23 +641,30 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             && self.paged_at.is_some_and(|at| now < at + NEXT_PAGE)
     }
 
-    /// Restores the messages that an acceptor has sent as [`Votes`], and passes them to the leader.
-    fn on_votes(
+    /// Restores the messages that were sent [without their decrees](super::references), and passes them to the actor.
+    fn on_references(
         &mut self,
         src: Id,
         opened: &Opened<'_>,
         effects: &mut Effects,
     ) -> Result<(), WireError> {
-        let (from, all) = (opened.header.from, opened.messages::<Votes>()?);
-        let listens = matches!(from, Party::Acceptor(_)) && self.listens_to(&opened.header);
-        for votes in all {
-            let Some(leader) = self.state.as_leader().filter(|_| listens) else {
-                self.reject(from, &votes);
-                continue;
-            };
-            self.monitor.on_answer(from);
-            for run in self.actor.voted_for(leader, votes) {
-                self.tell(src, Message::Accepted(run), effects);
+        let (from, all) = (opened.header.from, opened.messages::<Reference>()?);
+        let listens = self.listens_to(&opened.header);
+        for reference in all {
+            match (from, self.state.as_leader()) {
+                (Party::Acceptor(_), Some(leader)) if listens => {
+                    self.monitor.on_answer(from);
+                    self.references.on_votes(from, &reference);
+                    for run in self.actor.voted_for(leader, reference) {
+                        self.tell(src, Message::Accepted(run), effects);
+                    }
+                }
+                (Party::Leader(sender), _) if listens && sender == reference.ballot.leader => {
+                    if let Some(message) = self.references.restore(self.me.party(), reference) {
+                        self.tell(src, message, effects);
+                    }
+                }
+                _ => self.reject(from, &reference),
             }
         }
         Ok(())
@@ -721,6 +811,7 @@ impl Effects {
     ///
     /// While a member waits for a slow disk, heartbeats queue up, and each heartbeat causes another request for the
     /// same decrees. Each answer to a repeated request would give the disk even more to save.
+    #[inline]
     fn send(&mut self, to: Id, message: Message) {
         match message {
             Message::CatchUp { from, .. } if !self.asked.insert((to, from)) => {}
@@ -806,30 +897,66 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
 
 // Sending.
 
+/// The frames that are being filled, by destination.
+#[derive(Default)]
+struct Frames {
+    references: BTreeMap<Id, Frame<Reference>>,
+    whole: BTreeMap<Id, Frame>,
+}
+
 impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
-    /// Sends messages in order, except that votes may overtake others. Messages to the same destination share frames.
-    fn send(&self, sends: &[(Id, Message)]) {
-        let (mut votes, mut others) = (BTreeMap::new(), BTreeMap::new());
-        // Nobody waits for the answers to the host's own requests.
-        for (to, message) in sends.iter().filter(|(to, _)| *to != self.id) {
-            match message {
-                // A snapshot is too large for a message. So the host only offers the snapshot file, and the receiver
-                // fetches the file in pieces.
-                Message::Snapshot(snapshot) => {
-                    let offer = self.keeper.offer(snapshot.until);
-                    offer.into_iter().for_each(|offer| self.send_one(*to, &offer));
+    /// Sends messages in order, except that references may overtake others, and chosen blocks may wait for the next
+    /// heartbeat. Messages to the same destination share frames.
+    fn send(&mut self, sends: &[(Id, Message)]) {
+        let mut frames = Frames::default();
+        for (to, message) in sends {
+            if matches!(message, Message::Heartbeat { .. } | Message::Handover { .. }) {
+                self.announce(true, &mut frames);
+            }
+            match (self.references.route(*to, message), message) {
+                // Nobody waits for the answers to the host's own requests.
+                _ if *to == self.id => {}
+                (_, Message::Snapshot(snapshot)) => self.send_trimmed(*to, snapshot.until),
+                (Route::Whole, _) => self.push(&mut frames.whole, *to, message),
+                (Route::Reference(reference), _) => {
+                    self.push(&mut frames.references, *to, &reference)
                 }
-                Message::Accepted(run) if Party::of(*to) == Party::Leader(run.ballot.leader) => {
-                    self.push(&mut votes, *to, &Votes::of(run));
-                }
-                _ => self.push(&mut others, *to, message),
+                (Route::Later, _) => {}
             }
         }
-        self.flush(votes);
-        self.flush(others);
+        self.announce(!self.is_primary(), &mut frames);
+        self.flush(frames.references);
+        self.flush(frames.whole);
+    }
+
+    /// Announces the chosen blocks that are due, or all of them.
+    fn announce(&mut self, all: bool, frames: &mut Frames) {
+        for (to, message, reference) in self.references.due(all) {
+            match reference {
+                Some(reference) => self.push(&mut frames.references, to, &reference),
+                None => self.push(&mut frames.whole, to, &message),
+            }
+        }
+    }
+
+    /// Answers a leader that has asked for trimmed decrees, with these decrees if they are still on disk. Otherwise
+    /// the host offers a snapshot file, which the other leader fetches in pieces.
+    fn send_trimmed(&mut self, to: Id, kept: Instance) {
+        let asked = self.asked.get(&to).cloned().unwrap_or_default();
+        let most = self.actor.leader_setup().map_or(PAGE, |setup| setup.limits.resend);
+        match self.keeper.decrees(asked.start).inspect_err(|error| self.snapshot_failed(error)) {
+            Ok(Some(decrees)) => {
+                let decrees = decrees.slice(places(asked.start, &asked)).up_to(most);
+                leader::pages(asked, decrees, PAGE).for_each(|page| self.send_one(to, &page));
+            }
+            Ok(None) | Err(_) => {
+                self.keeper.offer(kept).iter().for_each(|offer| self.send_one(to, offer))
+            }
+        }
     }
 
     /// Adds a message to the frame for its destination, and sends the frame if it is full.
+    #[inline]
     fn push<M: Framed>(&self, frames: &mut BTreeMap<Id, Frame<M>>, to: Id, message: &M) {
         let frame = frames.entry(to).or_insert_with(|| Frame::new(self.header(to), self.bundle));
         match frame.push(message) {
@@ -971,7 +1098,15 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let known = history.first_unchosen();
         if let Some(saving) = saving.filter(|saving| !self.keeper.has(saving.until)) {
             self.chain.follow(history, saving.until);
-            self.keeper.keep(saving, self.chain.end());
+            let (machine, mut since) = (&saving.machine, Spans::default());
+            let interval =
+                self.actor.leader_setup().map_or(u64::MAX, |setup| setup.limits.snapshot);
+            // A full snapshot of a small state costs little more than an increment.
+            if machine.size() / 2 > interval.max(machine.snapshot_interval()) {
+                let blocks = history.blocks(leader.snapshots().kept_until()..saving.until);
+                blocks.for_each(|(first, block)| since.insert(first, (), &block));
+            }
+            self.keeper.keep(saving, self.chain.end(), since);
         }
         match self.keeper.go_on() {
             Ok(false) => {}

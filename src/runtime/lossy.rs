@@ -63,6 +63,10 @@ impl<S: Source> Source for Lossy<S> {
         }
     }
 
+    fn has_more(&self) -> bool {
+        self.source.has_more()
+    }
+
     fn wake(&self) {
         self.source.wake();
     }

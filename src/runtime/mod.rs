@@ -26,6 +26,8 @@ pub mod panics;
 pub mod parts;
 pub mod pump;
 pub mod recording;
+pub mod references;
+mod requests;
 pub mod run;
 pub mod snapshots;
 pub mod status;

@@ -5,6 +5,9 @@
 //! thread runs a turn, the other thread continues to read the socket. So a datagram is handled by the thread that it
 //! wakes, and even a long turn does not block reading. The third thread runs a turn when a timer has run out.
 //!
+//! Waking a thread costs more than a short turn. So a pump may also have a single reader, which takes all datagrams that
+//! have arrived before it runs the next turn.
+//!
 //! The pump handles every datagram that it puts into the queue. If the queue is full, the pump drops the datagram and
 //! counts it as dropped.
 //!
@@ -80,6 +83,12 @@ pub trait Source: Send + Sync + 'static {
     /// together, the buffer gets all of them. After an error, the source cannot be used any more.
     fn receive(&self, buffer: &mut [u8]) -> io::Result<Received>;
 
+    /// True if the next call of [`receive`](Source::receive) is known to return at once, provided that no other thread
+    /// reads first.
+    fn has_more(&self) -> bool {
+        false
+    }
+
     /// Makes one waiting call of [`receive`](Source::receive) return early. If no call is waiting, the next call
     /// returns early.
     fn wake(&self);
@@ -146,13 +155,20 @@ pub struct Pump<T: Threads, S> {
     stopper: Stopper<T, S>,
     counters: Arc<Counters>,
     queue: usize,
+    readers: usize,
 }
 
 impl<T: Threads, S: Source> Pump<T, S> {
     /// Creates a pump whose queue holds at most `queue` datagrams.
     pub fn new(source: Arc<S>, queue: usize, counters: Arc<Counters>) -> Self {
         let stopped = Arc::new(T::Lock::new(false));
-        Pump { stopper: Stopper { stopped, source }, counters, queue }
+        Pump { stopper: Stopper { stopped, source }, counters, queue, readers: 2 }
+    }
+
+    /// Lets a single thread read the source. Datagrams that arrive during a turn then wake no thread, but the source
+    /// must have room for them.
+    pub fn with_one_reader(self) -> Self {
+        Pump { readers: 1, ..self }
     }
 
     pub fn stopper(&self) -> Stopper<T, S> {
@@ -165,15 +181,17 @@ impl<T: Threads, S: Source> Pump<T, S> {
     where
         U: Turn<Error: Send> + Send + 'static,
     {
-        let Pump { stopper, counters, queue } = self;
+        let Pump { stopper, counters, queue, readers } = self;
         let (queue, free) = (Queue::new(queue), Some(Box::new(actor)));
         let mailbox = T::Lock::new(Mailbox { queue, free, failed: None, alarm: None });
         let own =
             Arc::new(Shared { stopper, counters, mailbox, timekeeper: T::Sleeper::current() });
-        let readers = [(); 2].map(|()| {
+        let reads_alone = readers == 1;
+        let readers = (0..readers).map(|_| {
             let shared = Arc::clone(&own);
-            T::spawn("synod-reader", move || shared.read())
+            T::spawn("synod-reader", move || shared.read(reads_alone))
         });
+        let readers: Vec<_> = readers.collect();
         let ended = match readers.iter().all(Result::is_ok) {
             true => own.keep_time(),
             false => {
@@ -181,11 +199,11 @@ impl<T: Threads, S: Source> Pump<T, S> {
                 Ok(())
             }
         };
-        let readers = readers.map(|reader| match reader {
+        let readers = readers.into_iter().map(|reader| match reader {
             Ok(reader) => T::join(reader).unwrap_or(Err(End::Panicked)),
             Err(error) => Err(End::Thread(error)),
         });
-        let end = [ended].into_iter().chain(readers).find_map(Result::err);
+        let end = readers.fold(ended, Result::and).err();
         let (left, actor) = own.mailbox.with(Mailbox::close);
         own.counters.abandoned.add(left);
         (end.unwrap_or(End::Stopped), actor.map(|actor| *actor))
@@ -277,14 +295,32 @@ impl<T: Threads, S: Source> Drop for StopsOthers<'_, T, S> {
 
 impl<T: Threads, S: Source, U: Turn + Send + 'static> Shared<T, S, U> {
     /// Reads the socket, and runs the actor's turns for the datagrams.
-    fn read(&self) -> Result<(), End<U::Error>> {
+    fn read(&self, reads_alone: bool) -> Result<(), End<U::Error>> {
         let _guard = StopsOthers(&self.stopper, &self.timekeeper);
         let (mut buffer, mut came, mut batch) = (vec![0; MAX_DATAGRAM + 1], Vec::new(), Vec::new());
         while !self.stopper.is_stopped() {
-            let received = self.stopper.source.receive(&mut buffer).map_err(End::Source)?;
-            came.extend(received.datagrams(&buffer));
+            let received = self.receive(&mut buffer, &mut came, reads_alone);
             if !came.is_empty() {
                 self.take_turns(&mut came, &mut batch, None).map_err(End::Turn)?;
+            }
+            received.map_err(End::Source)?;
+        }
+        Ok(())
+    }
+
+    /// Waits for a datagram. A single reader also takes those that have arrived behind it, up to a full turn.
+    fn receive(
+        &self,
+        buffer: &mut [u8],
+        came: &mut Vec<Datagram>,
+        reads_alone: bool,
+    ) -> io::Result<()> {
+        let (source, mut bytes) = (&self.stopper.source, 0);
+        while let received @ Received::Datagrams { length, .. } = source.receive(buffer)? {
+            came.extend(received.datagrams(buffer));
+            bytes += length;
+            if !(reads_alone && has_room(came.len(), bytes) && source.has_more()) {
+                break;
             }
         }
         Ok(())

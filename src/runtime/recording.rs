@@ -301,6 +301,10 @@ impl Recorder {
         });
     }
 
+    pub fn is_on(&self) -> bool {
+        self.0.is_some()
+    }
+
     pub fn time_out(&mut self, timer: Timer) {
         self.with(|writer| writer.add(&Input::TimedOut(timer)));
     }

@@ -13,11 +13,12 @@ use crossbeam_channel::{Receiver, bounded};
 use super::environment::Environment;
 use super::handshake::Admission;
 use super::host::{Host, HostError, HostedActor, Ready};
+use super::identity::Party;
 use super::journal::Journal;
 use super::pump::{Datagram, End, Pump, Source, Turn};
 use super::status::Counters;
 use super::threads::Native;
-use super::udp::Udp;
+use super::udp::{Network, Udp};
 use crate::paxos::State;
 use crate::paxos::limits::MAX_DATAGRAM;
 
@@ -58,8 +59,12 @@ pub fn run<A: HostedActor, S: Source>(
     let counted = Arc::clone(&counters);
     let (alive, ended) = bounded(0);
     let (clock, ear) = (environment.clone(), Arc::clone(&socket));
+    // An acceptor waits for its disk in most turns, and the socket's buffer could overflow in that time.
+    let Network { buffer, buffer_wanted, .. } = socket.network();
+    let needs_one_reader = matches!(ready.me.party(), Party::Leader(_)) && buffer >= buffer_wanted;
     let start = move || Host::start(ready, socket, counted, environment);
     let pump: Pump<Native, S> = Pump::new(source, QUEUE, Arc::clone(&counters));
+    let pump = if needs_one_reader { pump.with_one_reader() } else { pump };
     let stopper = pump.stopper();
     let body = move || {
         let ended = live(pump, start, |host| redirect_clients(host, &ear, &clock));

@@ -16,7 +16,6 @@ use super::environment::{Clock, Random, SystemClock, SystemRandom};
 use super::identity::Party;
 use super::parts::{self, LEAST_PATH};
 use super::pump::{Received, Source};
-use super::wire::BUNDLE;
 use crate::paxos::limits::MAX_DATAGRAM;
 
 /// The size of the receive buffer that a socket requests, in bytes. The kernel may provide a smaller buffer.
@@ -50,6 +49,8 @@ pub struct Udp {
     name: AtomicU64,
     /// True once the socket has logged the warning that its datagrams are too large for the network.
     has_warned: AtomicBool,
+    /// The socket's read timeout.
+    patience: Mutex<Duration>,
 }
 
 /// A socket that only sends, to one member.
@@ -124,7 +125,18 @@ impl Udp {
         addresses.keep(address);
         let name = AtomicU64::new(SystemRandom.unique()? as u64);
         let (outgoing, has_warned) = (Mutex::default(), AtomicBool::new(false));
-        Ok(Udp { socket, offload, address, outgoing, addresses, path, buffer, name, has_warned })
+        Ok(Udp {
+            socket,
+            offload,
+            address,
+            outgoing,
+            addresses,
+            path,
+            buffer,
+            name,
+            has_warned,
+            patience: Mutex::new(PATIENCE),
+        })
     }
 
     /// Binds a socket that can send to any address, at a port that the operating system chooses. The socket uses only
@@ -157,8 +169,21 @@ impl Udp {
         self.receive(buffer)
     }
 
+    /// Like [`receive_by`](Self::receive_by), but may give up after half of the time. Most calls then need no system call
+    /// to change the timeout.
+    pub fn receive_before(&self, buffer: &mut [u8], until: Instant) -> io::Result<Received> {
+        let millis = until.saturating_duration_since(SystemClock.now()).as_millis() as u64;
+        self.set_patience(Duration::from_millis(1 << millis.max(1).ilog2()))?;
+        self.receive(buffer)
+    }
+
     pub(crate) fn set_patience(&self, patience: Duration) -> io::Result<()> {
-        self.socket.set_read_timeout(Some(patience))
+        let mut current = self.patience.lock().unwrap_or_else(PoisonError::into_inner);
+        if *current != patience {
+            self.socket.set_read_timeout(Some(patience))?;
+            *current = patience;
+        }
+        Ok(())
     }
 
     /// Converts an address to the form that this socket needs. An IPv6 socket reaches IPv4 addresses in their mapped
@@ -316,6 +341,10 @@ impl Source for Udp {
         }
     }
 
+    fn has_more(&self) -> bool {
+        cfg!(unix) && SockRef::from(&self.socket).recv_with_flags(&mut [], PEEK | DONT_WAIT).is_ok()
+    }
+
     /// Wakes the waiting thread by sending an empty datagram to the socket itself. If the empty datagram is lost, the
     /// waiting thread still checks after [`PATIENCE`] whether it must stop.
     fn wake(&self) {
@@ -352,6 +381,12 @@ const DONT_WAIT: i32 = libc::MSG_DONTWAIT;
 #[cfg(not(unix))]
 const DONT_WAIT: i32 = 0;
 
+/// The flag with which a datagram stays in the socket's buffer.
+#[cfg(unix)]
+const PEEK: i32 = libc::MSG_PEEK;
+#[cfg(not(unix))]
+const PEEK: i32 = 0;
+
 /// The default maximum size of a datagram to another machine, in bytes. Every IPv6 link can carry datagrams of this
 /// size without fragmentation (RFC 8200, section 5), and so can the usual tunnels.
 pub const PATH: usize = 1280 - HEADERS;
@@ -383,10 +418,10 @@ impl Default for Network {
 }
 
 /// The maximum size of a datagram over the loopback interface, in bytes. The size depends on the MTU of the interface,
-/// and is [`BUNDLE`] if the MTU is unknown.
+/// and is 8 KiB if the MTU is unknown.
 pub fn loopback_path() -> usize {
     let fits = |mtu: usize| mtu.saturating_sub(HEADERS).clamp(LEAST_PATH, MAX_DATAGRAM);
-    mtu_of_loopback().map_or(BUNDLE, fits)
+    mtu_of_loopback().map_or(8 * 1024, fits)
 }
 
 /// The MTU of the loopback interface in the network namespace of this process. Returns `None` on operating systems

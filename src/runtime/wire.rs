@@ -4,7 +4,7 @@
 //! 0..4    CRC-32 of all bytes that follow
 //! 4..6    the kind of the contents: "sy" protocol messages, "si" status request, "sr" report,
 //!         "sh" handshake, "sn" notice, "sp" part of a larger frame, "st" transfer of a snapshot,
-//!         "sv" votes
+//!         "sv" references to runs
 //! 6       version of the format
 //! 7..23   digest of the cluster's identity
 //! 23..26  the sender: its role, and its index among the members with that role (u16)
@@ -21,46 +21,46 @@
 
 use std::marker::PhantomData;
 use std::net::SocketAddr;
-use std::ops::Range;
 
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::identity::{ClusterDigest, DIGEST};
 use super::identity::{PARTY, Party};
 use super::pump::Datagram;
+use super::requests;
 use crate::codec::{self, DecodeError, EncodeError};
+use crate::paxos::Message;
 use crate::paxos::limits::MAX_DATAGRAM;
-use crate::paxos::{Ballot, Instance, Message, Run};
 
 /// A type of message that is sent in frames.
 pub trait Framed: Serialize + DeserializeOwned {
     const KIND: Kind;
+
+    /// Appends the encoded message to a frame.
+    fn write(&self, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        codec::encode(self, BODY, out)
+    }
+
+    /// Decodes a message, and removes it from the front of `bytes`.
+    fn take(bytes: &mut &[u8]) -> Result<Self, DecodeError> {
+        codec::take(bytes)
+    }
 }
 
 impl Framed for Message {
     const KIND: Kind = Kind::Protocol;
-}
 
-/// A [`Message::Accepted`] without its decrees, sent to the leader that proposed them.
-///
-/// A ballot proposes only one decree in each instance, so the leader's host restores the message from the leader's own
-/// proposals. Votes for proposals that are no longer open count as lost.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Votes {
-    pub ballot: Ballot,
-    pub instances: Range<Instance>,
-}
-
-impl Votes {
-    pub fn of(run: &Run) -> Self {
-        Votes { ballot: run.ballot, instances: run.instances() }
+    #[inline]
+    fn write(&self, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        if requests::write(self, out) { Ok(()) } else { codec::encode(self, BODY, out) }
     }
-}
 
-impl Framed for Votes {
-    const KIND: Kind = Kind::Votes;
+    #[inline]
+    fn take(bytes: &mut &[u8]) -> Result<Self, DecodeError> {
+        requests::take_reply(bytes).map_or_else(|| codec::take(bytes), Ok)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ pub enum Kind {
     Part,
     /// The frame contains a message about a snapshot file.
     Transfer,
-    Votes,
+    References,
 }
 
 impl Kind {
@@ -87,7 +87,7 @@ impl Kind {
         Kind::Notice,
         Kind::Part,
         Kind::Transfer,
-        Kind::Votes,
+        Kind::References,
     ];
 
     const fn name(self) -> [u8; 2] {
@@ -99,7 +99,7 @@ impl Kind {
             Kind::Notice => *b"sn",
             Kind::Part => *b"sp",
             Kind::Transfer => *b"st",
-            Kind::Votes => *b"sv",
+            Kind::References => *b"sv",
         }
     }
 }
@@ -148,7 +148,7 @@ pub const HEADER: usize = PREFIX + DIGEST + 2 * PARTY + 4 + 8 + 2;
 /// The maximum size of a frame with several messages, in bytes. The network path may require a smaller size. The limit
 /// is large enough to spread the cost of a datagram over many messages, and small enough for a burst to fit into the
 /// kernel's receive buffer.
-pub const BUNDLE: usize = 8 * 1024;
+pub const BUNDLE: usize = 32 * 1024;
 
 /// The reason why bytes are not a valid frame, or why a message does not fit into a frame.
 #[derive(Debug, Error)]
@@ -208,27 +208,28 @@ impl<T: Framed> Frame<T> {
 
     /// Adds a message to the frame. If the message does not fit, the message starts the next frame, and the bytes of
     /// the full frame are returned.
+    #[inline]
     pub fn push(&mut self, message: &T) -> Result<Option<Vec<u8>>, WireError> {
         let end = self.end();
-        codec::encode(message, BODY, &mut self.bytes)?;
-        Ok(self.close_at(end))
+        message.write(&mut self.bytes)?;
+        let is_full = end > HEADER && self.bytes.len() > self.bundle;
+        Ok(if is_full { self.close_at(end) } else { None })
     }
 
     /// The offset at which the next message begins.
+    #[inline]
     fn end(&mut self) -> usize {
         if self.bytes.is_empty() {
             self.bytes.reserve(codec::USUAL);
             self.bytes.resize(HEADER, 0);
+        } else if self.bytes.capacity() < self.bundle.min(BUNDLE / 4) {
+            self.bytes.reserve_exact(self.bundle.min(BUNDLE / 4));
         }
         self.bytes.len()
     }
 
-    /// If the frame has become too large, its last message, which begins at `end`, moves to the next frame. Returns the
-    /// bytes of the full frame.
+    /// Moves the last message, which begins at `end`, to the next frame. Returns the bytes of the full frame.
     fn close_at(&mut self, end: usize) -> Option<Vec<u8>> {
-        if end == HEADER || self.bytes.len() <= self.bundle {
-            return None;
-        }
         let mut next = Vec::with_capacity(self.bytes.len());
         next.resize(HEADER, 0);
         next.extend_from_slice(self.bytes.get(end..)?);
@@ -342,9 +343,10 @@ impl Opened<'_> {
         if self.kind != T::KIND {
             return Err(WireError::Kind(self.kind));
         }
-        let (mut messages, mut body) = (Vec::new(), self.body);
+        let mut messages = Vec::with_capacity(self.body.len() / size_of::<T>().max(1));
+        let mut body = self.body;
         while !body.is_empty() {
-            messages.push(codec::take(&mut body)?);
+            messages.push(T::take(&mut body)?);
         }
         Ok(messages)
     }

@@ -36,7 +36,7 @@ use crate::simulation::environment::{Disks, Seeded, VirtualClock};
 use crate::tests::common::{
     Temporary, environment, identity_of, new_journal, open as open_journal,
 };
-use crate::tests::snapshots::{Gate, stored};
+use crate::tests::snapshots::{Gate, Incremental, numbered_put, stored};
 use stateright::actor::{self, Actor, Id, Out};
 
 /// A log of all saved records and sent messages, in order.
@@ -521,6 +521,29 @@ fn a_follower_knows_the_decrees_after_a_fetched_snapshot_at_once() {
     }
     host.turn(&mut Vec::new()).unwrap();
     assert_eq!(known(&host), Instance(9));
+}
+
+#[test]
+fn a_leader_sends_trimmed_decrees_from_its_increments() {
+    let (clock, disks) = (Arc::new(VirtualClock::default()), Arc::new(Disks::default()));
+    let environment = Environment::new(clock, Arc::new(Seeded::new(1)), disks);
+    let (cluster, machine) =
+        (Arc::new(me(ACCEPTOR).cluster().clone()), AnyStateMachine::new(KvStore::default()));
+    let mut saved =
+        Incremental::new(&SnapshotDir::new(&environment, Path::new("own"), &cluster, &machine));
+    saved.apply(4, 5);
+    let (keeper, chain, log) = (saved.keeper, saved.last.chain, Log::default());
+    let storage = Some(Storage(vec![Record::Snapshot(saved.last.snapshot)]));
+    let ready = Ready::new(me(leader(1)), follower(Timing::NEVER), MemoryJournal::default());
+    let ready = Ready { keeper, chain, storage, ..ready };
+    let mut host = Host::start(ready, log.clone(), Arc::default(), environment).unwrap();
+
+    let (first, until) = (Instance(3), Instance(9));
+    let header = me(leader(0)).header(leader(1), 0);
+    host.turn(&mut vec![from(header, &[Message::CatchUp { from: first, until }])]).unwrap();
+    let page =
+        Message::Chosen { first, decrees: (3..5).map(|at| numbered_put(at, 5)).collect(), until };
+    assert!(matches!(&log.take()[..], [Event::Sent(_, sent)] if *sent == [page]));
 }
 
 #[test]

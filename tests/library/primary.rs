@@ -12,8 +12,9 @@ use crate::runtime::host::{Host, Ready};
 use crate::runtime::identity::{Me, Party};
 use crate::runtime::journal::MemoryJournal;
 use crate::runtime::pump::Turn;
+use crate::runtime::references::Reference;
 use crate::runtime::status::{Report, StatusRequest};
-use crate::runtime::wire::{Framed, Votes, encode_one, open};
+use crate::runtime::wire::{Framed, encode_one, open};
 use crate::simulation::environment::VirtualClock;
 
 const LEADER: Party = Party::Leader(LeaderId(0));
@@ -76,7 +77,7 @@ impl Primary {
 
     /// Returns the number of instances that are chosen after these votes.
     fn vote(&mut self, from: Party, ballot: Ballot, Range { start, end }: Range<u64>) -> u64 {
-        self.hear(from, &Votes { ballot, instances: Instance(start)..Instance(end) });
+        self.hear(from, &Reference { ballot, instances: Instance(start)..Instance(end) });
         self.host.state().as_leader().unwrap().learner().first_unchosen().0
     }
 
@@ -141,4 +142,18 @@ fn only_a_busy_primary_adds_ticks_and_users_see_them_as_no_ops() {
     primary.hear(Party::Client, &StatusRequest::Log(Instance(5)));
     let Some(Report::Log(page)) = primary.said().next() else { panic!("no page") };
     assert_eq!(page.entries[0], (Decree::Noop, false));
+}
+
+#[test]
+fn the_window_has_a_limit_in_bytes() {
+    let mut primary = Primary::new(Limits::default());
+    for client in (0..300).map(ClientId::original) {
+        let (id, payload) =
+            (RequestId { client, sequence: 0 }, vec![0; limits::MAX_COMMAND].into());
+        primary.hear(Party::Client, &Message::Request(Command { id, acknowledged: 0, payload }));
+    }
+    primary.wait(Duration::from_millis(1));
+    assert_eq!(primary.proposed().len(), limits::WINDOW_BYTES / limits::MAX_COMMAND);
+    primary.vote(ACCEPTOR, BALLOT, 0..3);
+    assert_eq!(primary.proposed().len(), 3);
 }

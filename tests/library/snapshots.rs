@@ -15,6 +15,7 @@ use crate::lab::cleanup::Scratch;
 use crate::machine::kv::{KvCommand, KvStore};
 use crate::paxos::executor::Sessions;
 use crate::paxos::learner::Learner;
+use crate::paxos::spans::Spans;
 use crate::paxos::{
     AnyStateMachine, Command, Decree, Instance, RestoreError, Retention, Snapshot, StateMachine,
 };
@@ -96,7 +97,7 @@ fn a_snapshot_is_read_from_a_real_disk() {
     let shelf = SnapshotDir::new(&Environment::system(), scratch.path(), &cluster(7), &store);
     let stored = stored(40, 3_000_000);
     let mut keeper = Keeper::new(shelf.clone());
-    keeper.keep(&stored.snapshot, stored.chain);
+    keeper.keep(&stored.snapshot, stored.chain, Spans::default());
     while !keeper.go_on().unwrap() {
         std::thread::yield_now();
     }
@@ -139,7 +140,7 @@ fn a_snapshot_of_another_cluster_is_refused() {
 fn a_snapshot_that_cannot_be_written_is_tried_again() {
     let Machine { clock, disk, shelf, .. } = machine();
     let (mut keeper, stored) = (Keeper::new(shelf.clone()), stored(9, 100));
-    keeper.keep(&stored.snapshot, stored.chain.clone());
+    keeper.keep(&stored.snapshot, stored.chain.clone(), Spans::default());
     assert!(keeper.has(Instance(9)) && !keeper.has(Instance(8)));
     disk.fill(true);
     assert!(!keeper.go_on().unwrap());
@@ -299,7 +300,7 @@ impl Gate {
             }
             assert!(keeper.next_question(Instance(3)).unwrap().is_none());
         } else {
-            keeper.keep(&stored.snapshot, stored.chain);
+            keeper.keep(&stored.snapshot, stored.chain, Spans::default());
             assert!(!keeper.go_on().unwrap());
         }
         gate.await_snapshot();
@@ -336,10 +337,10 @@ fn a_turn_does_not_wait_for_an_earlier_snapshot() {
     let machine = AnyStateMachine::new(gate.clone());
     let shelf = SnapshotDir::new(&Environment::system(), scratch.path(), &cluster(7), &machine);
     let mut keeper = Keeper::new(shelf);
-    keeper.keep(&snapshot(3, machine.clone()), Chain::default());
+    keeper.keep(&snapshot(3, machine.clone()), Chain::default(), Spans::default());
     assert!(!keeper.go_on().unwrap());
     gate.await_snapshot();
-    keeper.keep(&snapshot(4, machine), Chain::default());
+    keeper.keep(&snapshot(4, machine), Chain::default(), Spans::default());
     assert!(!keeper.go_on().unwrap());
     gate.open();
     gate.open();
@@ -475,7 +476,9 @@ fn a_snapshot_keeps_the_time_of_the_log() {
     let Stored { snapshot, mut chain } = stored(3, 10);
     let tick = Decree::Command(Command::tick(77, Instance(3)));
     let retention = Retention { lease: 7, reply_bytes: 0 };
-    let snapshot = Arc::new(snapshot.followed_by(&[(Instance(3), tick.clone())].into(), retention));
+    let mut log = Learner::after(Instance(3));
+    log.learn(Instance(3), &[tick.clone()].into_iter().collect());
+    let snapshot = Arc::new(snapshot.followed_by(&log, retention));
     assert_eq!(snapshot.sessions.time.last_tick(), Some(Instance(3)));
     let mut history = Learner::after(Instance(3));
     history.learn_one(Instance(3), tick);
@@ -483,4 +486,102 @@ fn a_snapshot_keeps_the_time_of_the_log() {
     let shelf = machine().shelf;
     shelf.put(&Stored { snapshot: Arc::clone(&snapshot), chain }, None).unwrap();
     assert_eq!(shelf.last().unwrap().unwrap().snapshot, snapshot);
+}
+
+/// A leader with a full snapshot of a store of 2 MB, which then makes incremental snapshots.
+pub(super) struct Incremental {
+    pub(super) keeper: Keeper,
+    pub(super) last: Stored,
+}
+
+impl Incremental {
+    pub(super) fn new(shelf: &SnapshotDir) -> Self {
+        let last = stored(1, 2_000_000);
+        put(shelf, &last);
+        Incremental { keeper: Keeper::new(shelf.clone()), last }
+    }
+
+    /// Applies this many puts of this size, and makes a snapshot.
+    pub(super) fn apply(&mut self, puts: u64, bytes: usize) {
+        let (first, mut since) = (self.last.snapshot.until, Spans::default());
+        let decrees = (first.0..first.0 + puts).map(|at| numbered_put(at, bytes)).collect();
+        let mut log = Learner::after(first);
+        log.learn(first, &decrees);
+        since.insert(first, (), &decrees);
+        let ClusterIdentity { lease, reply_bytes, .. } = *cluster(7);
+        self.last.snapshot =
+            Arc::new(self.last.snapshot.followed_by(&log, Retention { lease, reply_bytes }));
+        self.last.chain.follow(&log, log.first_unchosen());
+        self.keeper.keep(&self.last.snapshot, self.last.chain.end(), since);
+        while !self.keeper.go_on().unwrap() {}
+    }
+
+    fn is_on(&self, shelf: &SnapshotDir) -> bool {
+        let found = shelf.last().unwrap().unwrap();
+        (&found.snapshot, found.chain) == (&self.last.snapshot, self.last.chain.end())
+    }
+}
+
+pub(super) fn numbered_put(sequence: u64, bytes: usize) -> Decree {
+    let id = crate::paxos::RequestId { sequence, ..Default::default() };
+    Decree::Command(Command {
+        id,
+        acknowledged: sequence,
+        payload: crate::load::put(sequence, 3, bytes).unwrap(),
+    })
+}
+
+#[test]
+fn a_snapshot_costs_what_has_changed_and_the_files_do_not_pile_up() {
+    let Machine { disk, shelf, .. } = machine();
+    let (mut leader, mut written) = (Incremental::new(&shelf), std::collections::BTreeMap::new());
+    for _ in 0..30 {
+        leader.apply(30, 10_000);
+        assert!(leader.is_on(&shelf));
+        let files = disk.files();
+        assert!(files.values().map(Vec::len).sum::<usize>() < 9_000_000);
+        written.extend(files.into_iter().map(|(name, bytes)| (name, bytes.len())));
+    }
+    assert!(written.values().sum::<usize>() < 21_000_000, "full snapshots would have 60 MB");
+
+    // Another leader gets a full snapshot, and all decrees after it.
+    assert!(leader.keeper.decrees(Instance(5)).unwrap().is_none());
+    let Some(Transfer::Offer { until, .. }) = leader.keeper.offer(Instance(901)) else { panic!() };
+    assert!(until < Instance(901));
+    for at in until.0..901 {
+        let decrees = leader.keeper.decrees(Instance(at)).unwrap().unwrap();
+        assert_eq!(decrees.decrees().next(), Some(numbered_put(at, 10_000)));
+    }
+}
+
+#[test]
+fn a_damaged_increment_is_named_or_gives_the_right_state() {
+    let Machine { disk, shelf, .. } = machine();
+    let mut leader = Incremental::new(&shelf);
+    leader.apply(1, 5);
+    let (name, whole) = disk.files().pop_first().unwrap();
+    for at in 0..whole.len() {
+        disk.corrupt(&name, |bytes| bytes[at] ^= 1 << (at % 8));
+        assert!(
+            shelf.last().is_err_and(|(file, _)| file == name) || leader.is_on(&shelf),
+            "byte {at}"
+        );
+        disk.corrupt(&name, |bytes| bytes.truncate(at));
+        assert!(leader.keeper.decrees(Instance(1)).is_err(), "{at} bytes");
+        disk.corrupt(&name, |bytes| bytes.clone_from(&whole));
+    }
+}
+
+#[test]
+fn after_a_missing_file_the_next_snapshot_is_a_full_one() {
+    for (missing, reach) in [(0, Some(1)), (1, Some(3)), (2, None)] {
+        let Machine { disk, shelf, environment, .. } = machine();
+        let mut leader = Incremental::new(&shelf);
+        (0..2).for_each(|_| leader.apply(2, 5));
+        let name = disk.files().into_keys().nth(missing).unwrap();
+        environment.look_at_folder(Path::new("/data")).remove(&name).unwrap();
+        assert_eq!(shelf.last().unwrap().map(|it| it.snapshot.until.0), reach);
+        leader.apply(2, 5);
+        assert!(leader.is_on(&shelf));
+    }
 }

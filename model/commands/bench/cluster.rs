@@ -187,9 +187,14 @@ fn measure_all(
     bar: &ProgressBar,
 ) -> Result<Vec<Report>, ExperimentError> {
     let mut all: Vec<Vec<Report>> = benches.iter().map(|_| Vec::new()).collect();
+    let is_shown = !bar.is_hidden();
     for _ in 0..rounds {
         for (bench, reports) in benches.iter().zip(&mut all) {
-            reports.push(measure(bench, |_| bar.inc(1))?);
+            reports.push(measure(bench, |_| {
+                if is_shown {
+                    bar.inc(1)
+                }
+            })?);
         }
     }
     let median = |mut reports: Vec<Report>| {

@@ -192,8 +192,7 @@ impl World {
         if let Some(reply) = self.executor.reply(id) {
             return reply;
         }
-        let admitted = self.executor.admit(&command, self.next, &LIMITS(), &PAXOS);
-        let room = admitted.and_then(|()| self.executor.has_room(&command, &LIMITS()));
+        let room = self.executor.admit(command.view(), self.next, &LIMITS(), &PAXOS);
         if let Err(reason) = room {
             return Message::Refused { id, reason };
         }

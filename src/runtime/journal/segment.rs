@@ -318,18 +318,21 @@ pub(super) fn encode_entry(
     payload: &[u8],
     out: &mut Vec<u8>,
 ) {
-    let mut groups = vec![[0; GROUP]; groups_size(payload.len()) / GROUP];
-    let (whole, rest) = payload.as_chunks::<{ GROUP - 1 }>();
-    for (group, part) in groups.iter_mut().zip(whole) {
-        let [data @ .., mark] = group;
-        (*data, *mark) = (*part, MARK);
+    let start = out.len() + ENTRY_HEADER;
+    out.reserve(entry_space(payload.len()));
+    out.resize(start, 0);
+    let mut rest = payload;
+    // The mark overwrites the first byte of the next group, because copying 16 bytes is faster than copying 15.
+    while let Some(mut group) = rest.first_chunk::<GROUP>().copied() {
+        group[GROUP - 1] = MARK;
+        out.extend_from_slice(&group);
+        rest = rest.split_at(GROUP - 1).1;
     }
-    let mut rest = rest.iter().copied();
-    for [data @ .., mark] in groups.iter_mut().skip(whole.len()) {
-        data.fill_with(|| rest.next().unwrap_or(0));
-        *mark = MARK;
+    let mut rest = rest.iter().copied().chain(std::iter::repeat(0));
+    while out.len() < start + groups_size(payload.len()) {
+        out.extend(rest.by_ref().take(GROUP - 1).chain([MARK]));
     }
-    let groups = groups.as_flattened();
+    let (before, groups) = out.split_at_mut(start);
     let mut header = Vec::with_capacity(ENTRY_HEADER);
     header.extend_from_slice(ENTRY_MAGIC);
     header.extend_from_slice(&(payload.len() as u32).to_le_bytes());
@@ -338,8 +341,7 @@ pub(super) fn encode_entry(
     header.extend_from_slice(&crc(&[groups]).to_le_bytes());
     let checksum = crc(&[owner, &header]);
     header.extend_from_slice(&checksum.to_le_bytes());
-    out.extend_from_slice(&header);
-    out.extend_from_slice(groups);
+    before.split_at_mut(start - ENTRY_HEADER).1.copy_from_slice(&header);
 }
 
 /// The size of an entry whose payload has this length, in bytes.
@@ -367,7 +369,7 @@ const fn groups_size(payload: usize) -> usize {
 }
 
 /// The CRC-32 checksum of these parts, in this order.
-pub(super) fn crc(parts: &[&[u8]]) -> u32 {
+pub(crate) fn crc(parts: &[&[u8]]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     parts.iter().for_each(|part| hasher.update(part));
     hasher.finalize()
@@ -468,13 +470,13 @@ impl Header {
 /// Encodes records into payloads of at most `most` bytes each.
 pub(super) fn payloads(records: &[Record], most: usize) -> Result<Vec<Payload>, EntryError> {
     let room = most.saturating_sub(codec::LENGTH);
-    let (mut payloads, mut open) = (Vec::new(), Part::default());
+    let (mut payloads, mut open) = (Vec::new(), Part::new(&[]));
     for record in records {
         let before = open.bytes.len();
         codec::encode(record, room, &mut open.bytes)?;
-        if open.bytes.len() > room {
+        if open.bytes.len() - 1 > room {
             let last = open.bytes.split_off(before);
-            payloads.push(std::mem::replace(&mut open, Part { records: 0, bytes: last }).close()?);
+            payloads.push(std::mem::replace(&mut open, Part::new(&last)).close()?);
         }
         open.records += 1;
     }
@@ -482,20 +484,21 @@ pub(super) fn payloads(records: &[Record], most: usize) -> Result<Vec<Payload>, 
     Ok(payloads)
 }
 
-/// Encoded records, without the count that precedes them in a payload.
-#[derive(Default)]
+/// Encoded records, after one byte that is reserved for their number.
 struct Part {
     records: usize,
     bytes: Vec<u8>,
 }
 
 impl Part {
+    fn new(first: &[u8]) -> Self {
+        Part { records: 0, bytes: [&[0], first].concat() }
+    }
+
     /// Creates the payload, which consists of the number of records and the records themselves.
-    fn close(self) -> Result<Payload, EncodeError> {
-        let mut bytes = Vec::with_capacity(codec::LENGTH + self.bytes.len());
-        codec::encode(&(self.records as u64), codec::LENGTH, &mut bytes)?;
-        bytes.extend_from_slice(&self.bytes);
-        Ok(Payload { records: self.records, bytes })
+    fn close(mut self) -> Result<Payload, EncodeError> {
+        self.bytes.splice(..1, codec::to_vec(&(self.records as u64), codec::LENGTH)?);
+        Ok(Payload { records: self.records, bytes: self.bytes })
     }
 }
 

@@ -1,7 +1,8 @@
 //! Stores snapshots on disk, each in its own file beside the leader's journal.
 //!
 //! The module works in the background: it writes a leader's snapshots, and fetches snapshots from other leaders. The
-//! module `snapshot_dir` defines the format of the snapshot files, and the folder that contains them.
+//! module `snapshot_dir` defines the format of the snapshot files, and the folder that contains them. Most snapshots
+//! of a large state are only an [increment].
 //!
 //! **Architecture invariant: a snapshot file is either complete or does not exist.** The file is written under a
 //! temporary name, synced to disk, and then renamed. Each snapshot file ends with a digest of all its bytes, and a
@@ -9,11 +10,12 @@
 //!
 //! **Architecture invariant: the number of files is limited.** A leader keeps its last two snapshots, one older snapshot
 //! while others fetch it, the snapshots that it is writing and fetching, and two snapshots for backups while clients
-//! fetch them.
+//! fetch them. It keeps the increments after the oldest of its snapshots.
 //!
 //! **Architecture invariant: a turn of the leader never waits for a background thread.** The leader waits only at
 //! shutdown, so that no thread uses the folder after the folder is unlocked.
 
+mod increment;
 mod snapshot_dir;
 
 use std::collections::BTreeSet;
@@ -32,7 +34,8 @@ use self::snapshot_dir::{Form, Progress};
 use super::chain::Chain;
 use super::journal::folder::Medium;
 use super::wire::{Framed, Kind};
-use crate::paxos::{Instance, Snapshot};
+use crate::paxos::spans::Spans;
+use crate::paxos::{Block, Instance, Snapshot};
 
 /// The time after which a leader tries again to write a snapshot, if the first attempt has failed.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
@@ -45,11 +48,13 @@ const MOST_BACKUPS: usize = 2;
 #[derive(Debug, Default)]
 pub struct Keeper {
     dir: Option<SnapshotDir>,
-    /// The snapshot that must be written next.
-    next: Option<Stored>,
+    /// The snapshot that must be written next, and the decrees since the last one if an increment is enough.
+    next: Option<(Stored, Arc<Spans>)>,
     /// The thread that is writing a snapshot, and the first instance after this snapshot. The thread may still be
     /// writing an earlier snapshot than `next`.
-    writing: Option<(Instance, Background<()>)>,
+    writing: Option<(Instance, Background<bool>)>,
+    /// The thread that is writing a full snapshot, which replaces increments.
+    compacting: Option<Background<()>>,
     /// The time of the next attempt after an error.
     rests_until: Option<Instant>,
     incoming: Option<Incoming>,
@@ -131,13 +136,15 @@ impl Keeper {
 
     /// True if the leader is writing the snapshot of the history before this instance.
     pub fn has(&self, until: Instance) -> bool {
-        self.next.as_ref().is_some_and(|next| next.snapshot.until == until)
+        self.next.as_ref().is_some_and(|(next, _)| next.snapshot.until == until)
     }
 
     /// Starts to write a snapshot, together with the hash chain at the end of the snapshot. If an earlier snapshot is
     /// still unfinished, the keeper gives up the earlier snapshot.
-    pub fn keep(&mut self, snapshot: &Arc<Snapshot>, chain: Chain) {
-        self.next = Some(Stored { snapshot: Arc::clone(snapshot), chain });
+    ///
+    /// `since` has the decrees since the last durable snapshot if an increment is enough, and is empty otherwise.
+    pub fn keep(&mut self, snapshot: &Arc<Snapshot>, chain: Chain, since: Spans) {
+        self.next = Some((Stored { snapshot: Arc::clone(snapshot), chain }, Arc::new(since)));
         self.rests_until = None;
         if let Some((_, writing)) = &self.writing {
             writing.progress.stop();
@@ -150,13 +157,26 @@ impl Keeper {
         self.remove_backups();
         let Some(dir) = &self.dir else { return Ok(false) };
         let now = dir.environment().now();
+        if let Some(compacted) = self.compacting.as_ref().and_then(Background::result) {
+            self.compacting = None;
+            compacted?;
+        }
         if let Some((until, writing)) = &self.writing {
             let (until, Some(written)) = (*until, writing.result()) else { return Ok(false) };
             self.writing = None;
             // The result does not matter if the keeper has given up this snapshot.
             if self.has(until) {
-                written.inspect_err(|_| self.rests_until = Some(now + RETRY_AFTER))?;
-                self.next = None;
+                let is_full_due =
+                    written.inspect_err(|_| self.rests_until = Some(now + RETRY_AFTER))?;
+                if let Some((stored, _)) =
+                    self.next.take().filter(|_| is_full_due && self.compacting.is_none())
+                {
+                    // After any failure, the next increment finds the full snapshot due again.
+                    self.compacting = Background::begin(dir, move |dir, progress| {
+                        dir.put(&stored, Some(progress))
+                    })
+                    .ok();
+                }
                 return Ok(true);
             }
         }
@@ -165,9 +185,10 @@ impl Keeper {
         {
             // If no thread can be started, the next attempt comes later, too.
             self.rests_until = Some(now + RETRY_AFTER);
-            let (until, next) = (next.snapshot.until, next.clone());
-            let writing =
-                Background::begin(dir, move |dir, progress| dir.put(&next, Some(progress)))?;
+            let (until, (next, since)) = (next.0.snapshot.until, next.clone());
+            let writing = Background::begin(dir, move |dir, progress| {
+                dir.put_after(&next, &since, progress)
+            })?;
             self.writing = Some((until, writing));
         }
         Ok(false)
@@ -239,9 +260,14 @@ impl Keeper {
         }
     }
 
-    /// Creates the offer of a snapshot to a leader that lacks this snapshot. Returns `None` if this leader has no file
-    /// with the snapshot.
+    /// Reads some trimmed decrees from this instance on; `None` if no increment has this instance.
+    pub fn decrees(&self, from: Instance) -> Result<Option<Block>, SnapshotError> {
+        self.dir.as_ref().map_or(Ok(None), |dir| dir.decrees(from))
+    }
+
+    /// Creates the offer of the last full snapshot up to this instance, if there is one.
     pub fn offer(&self, until: Instance) -> Option<Transfer> {
+        let until = self.dir.as_ref()?.last_full(until)?;
         let bytes = self.dir.as_ref()?.length(Form::Complete, until).ok()?;
         Some(Transfer::Offer { until, bytes })
     }

@@ -14,6 +14,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,15 +23,19 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::LONGEST_WAIT;
+use super::{LONGEST_WAIT, increment};
 use crate::codec::{self, DecodeError};
 use crate::paxos::executor::Sessions;
 use crate::paxos::learner::Learner;
-use crate::paxos::{AnyStateMachine, Decree, Instance, Outdated, RestoreError, Snapshot};
+use crate::paxos::spans::Spans;
+use crate::paxos::{
+    AnyStateMachine, Block, Decree, Instance, Outdated, RestoreError, Retention, Snapshot,
+};
 use crate::runtime::chain::Chain;
 use crate::runtime::environment::Environment;
 use crate::runtime::identity::{ClusterIdentity, NoIdentity, StateDigest};
 use crate::runtime::journal::folder::{Directory, Folder, Medium, UNFINISHED};
+use crate::runtime::panics::holding_panics;
 
 /// The prefix in the file names of snapshots.
 pub const PREFIX: &str = "snapshot-";
@@ -43,8 +48,8 @@ pub const BEGINNING: Instance = Instance(1);
 const SYNCED_BYTES: usize = 256 << 10;
 
 /// The pause of the background thread after each piece, as a multiple of the time that the piece took. The pauses help
-/// other members that share the disk.
-const REST_FACTOR: u32 = 2;
+/// the journals on the same disk, but the old state stays in memory for longer.
+const REST_FACTOR: u32 = 1;
 
 /// The number of snapshots to keep: the last snapshot and the previous snapshot. One older snapshot stays for as long as
 /// another leader fetches it.
@@ -97,8 +102,9 @@ fn end(name: &str) -> Option<Instance> {
     (self::name(until) == name).then_some(until)
 }
 
+/// True for full snapshots and for increments.
 pub fn is_snapshot(name: &str) -> bool {
-    end(name).is_some()
+    end(name).is_some() || increment::instances(name).is_some()
 }
 
 /// True for the files that a starting member deletes.
@@ -192,12 +198,91 @@ impl SnapshotDir {
         Ok(all)
     }
 
-    /// Reads the last snapshot, if there is one. An error is returned together with the name of the snapshot file.
+    /// Reads the last full snapshot, if there is one, and applies the increments after it. An error is returned
+    /// together with the name of its file.
     pub fn last(&self) -> Result<Option<Stored>, (String, SnapshotError)> {
         let folder = self.folder();
         let ends = Self::ends(&*folder).map_err(|error| (PREFIX.to_owned(), error.into()))?;
         let Some(name) = ends.first().copied().map(name) else { return Ok(None) };
-        self.read(&name).map(Some).map_err(|error| (name, error))
+        let mut last = self.read(&name).map_err(|error| (name, error))?;
+        let later = Self::increments_from(&*folder, last.snapshot.until);
+        for instances in later.map_err(|error| (PREFIX.to_owned(), error.into()))? {
+            last = self
+                .follow(last, &instances)
+                .map_err(|error| (increment::name(&instances), error))?;
+        }
+        Ok(Some(last))
+    }
+
+    /// Applies the increment with these instances to a snapshot.
+    fn follow(&self, before: Stored, instances: &Range<Instance>) -> Result<Stored, SnapshotError> {
+        let Stored { snapshot, mut chain } = before;
+        let (mut log, file) =
+            (Learner::after(snapshot.until), (&*self.folder(), &*increment::name(instances)));
+        while log.first_unchosen() < instances.end {
+            let from = log.first_unchosen();
+            log.learn(from, &increment::read_from(file, self.cluster.digest(), from)?);
+        }
+        chain.follow(&log, log.first_unchosen());
+        let retention =
+            Retention { lease: self.cluster.lease, reply_bytes: self.cluster.reply_bytes };
+        let snapshot = Arc::new(holding_panics(|| snapshot.followed_by(&log, retention)));
+        snapshot.machine.knows(snapshot.machine.active())?;
+        Ok(Stored { snapshot, chain: chain.end() })
+    }
+
+    /// The instances of the increments that continue the history from this instance on without a gap, in order.
+    fn increments_from(
+        folder: &dyn Folder,
+        mut from: Instance,
+    ) -> io::Result<Vec<Range<Instance>>> {
+        let mut chain = Vec::new();
+        for instances in folder.names()?.iter().filter_map(|name| increment::instances(name)) {
+            if instances.contains(&from) {
+                from = instances.end;
+                chain.push(instances);
+            }
+        }
+        Ok(chain)
+    }
+
+    /// Some decrees from this instance on; `None` if no increment has this instance.
+    pub(super) fn decrees(&self, from: Instance) -> Result<Option<Block>, SnapshotError> {
+        let folder = self.folder();
+        let name = Self::increments_from(&*folder, from)?.first().map(increment::name);
+        name.map(|name| increment::read_from((&*folder, &name), self.cluster.digest(), from))
+            .transpose()
+    }
+
+    /// The end of the last full snapshot that does not reach beyond this instance.
+    pub(super) fn last_full(&self, within: Instance) -> Option<Instance> {
+        Self::ends(&*self.folder()).ok()?.into_iter().find(|until| *until <= within)
+    }
+
+    /// Makes a snapshot durable, given the last decrees before its end. Writes only these decrees if the folder has all
+    /// earlier history. Returns true if a full snapshot is due, because the increments are as large as the state.
+    pub(super) fn put_after(
+        &self,
+        stored: &Stored,
+        decrees: &Spans,
+        progress: &Progress,
+    ) -> io::Result<bool> {
+        let (mut folder, until) = (self.folder(), stored.snapshot.until);
+        let (full, first) = (self.last_full(until), decrees.first().unwrap_or(until));
+        let before = Self::increments_from(&*folder, full.unwrap_or(until))?;
+        let reach = full.map(|full| before.last().map_or(full, |last| last.end));
+        if first == until || reach < Some(first) {
+            return self.put(stored, Some(progress)).map(|()| false);
+        }
+        // The log grows in memory until the increment is durable, so there are no pauses.
+        self.write_file((Form::Written, until), Some(progress), 0, |out| {
+            increment::write(self.cluster.digest(), decrees, out)
+        })?;
+        folder.rename(&Form::Written.name(until), &increment::name(&(first..until)))?;
+        folder.sync()?;
+        let bytes: u64 =
+            before.iter().filter_map(|it| folder.length(&increment::name(it)).ok()).sum();
+        Ok(bytes + decrees.size() as u64 >= stored.snapshot.machine.size())
     }
 
     fn read(&self, name: &str) -> Result<Stored, SnapshotError> {
@@ -274,6 +359,13 @@ impl SnapshotDir {
         }
         // Another thread may have deleted some of them. If a file cannot be deleted, the next snapshot tries again.
         old.into_iter().for_each(|old| self.remove(Form::Complete, old));
+        // Whoever fetches a snapshot needs the increments after it next.
+        let oldest = Self::ends(&*folder)?.pop().unwrap_or_default();
+        for name in folder.names()? {
+            if increment::instances(&name).is_some_and(|instances| instances.end <= oldest) {
+                let _ = folder.remove(&name);
+            }
+        }
         Ok(())
     }
 
@@ -295,19 +387,30 @@ impl SnapshotDir {
         form: Form,
         progress: Option<&Progress>,
     ) -> io::Result<()> {
-        let until = stored.snapshot.until;
+        let rest = if progress.is_some() { REST_FACTOR } else { 0 };
+        self.write_file((form, stored.snapshot.until), progress, rest, |out| {
+            write(&self.cluster, stored, out)
+        })
+    }
+
+    /// Writes what `encode` produces. After each piece, the call pauses `rest` times as long as the piece took.
+    fn write_file(
+        &self,
+        (form, until): (Form, Instance),
+        progress: Option<&Progress>,
+        rest: u32,
+        encode: impl FnOnce(&mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()>,
+    ) -> io::Result<()> {
         let (mut file, mut at) = (self.folder().make(&form.name(until))?, 0);
         let (mut unsynced, mut since) = (0, self.environment.now());
-        let written = write(&self.cluster, stored, &mut |part| {
+        let written = encode(&mut |part| {
             for piece in part.chunks(SYNCED_BYTES) {
                 file.write_at(at, piece)?;
                 (at, unsynced) = (at + piece.len(), unsynced + piece.len());
                 progress.map_or(Ok(()), |progress| progress.add(piece.len()))?;
                 if unsynced >= SYNCED_BYTES {
                     file.sync()?;
-                    if progress.is_some() {
-                        self.environment.rest(since, REST_FACTOR);
-                    }
+                    self.environment.rest(since, rest);
                     (unsynced, since) = (0, self.environment.now());
                 }
             }
@@ -319,7 +422,7 @@ impl SnapshotDir {
 }
 
 const MAGIC: &[u8; 4] = b"syns";
-const VERSION: u32 = 3;
+pub(super) const VERSION: u32 = 3;
 /// The number of bytes in a snapshot file before the state.
 const HEAD: usize = 16;
 const DIGEST: usize = 32;
@@ -547,7 +650,11 @@ impl SnapshotFile {
 }
 
 /// Reads all bytes of a file between two offsets. If the file ends before the second offset, it is damaged.
-fn read(folder: &dyn Folder, name: &str, (from, to): (u64, u64)) -> Result<Vec<u8>, SnapshotError> {
+pub(super) fn read(
+    folder: &dyn Folder,
+    name: &str,
+    (from, to): (u64, u64),
+) -> Result<Vec<u8>, SnapshotError> {
     let length = usize::try_from(to - from).map_err(io::Error::other)?;
     let bytes = folder.read_part(name, from, length)?;
     if bytes.len() == length { Ok(bytes) } else { Err(SnapshotError::Damaged) }

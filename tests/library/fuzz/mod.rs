@@ -24,8 +24,9 @@ use crate::runtime::journal::identity::{Identity, JournalId};
 use crate::runtime::journal::segment::SMALLEST_SEGMENT;
 use crate::runtime::notice::Notice;
 use crate::runtime::parts::{Assembly, LEAST_PATH, cut};
+use crate::runtime::references::Reference;
 use crate::runtime::status::{Report, StatusRequest};
-use crate::runtime::wire::{Framed, HEADER, Header, Votes, WireError, encode_one, open};
+use crate::runtime::wire::{Framed, HEADER, Header, WireError, encode_one, open};
 use crate::simulation::disk::Disk;
 use fastrand::Rng;
 use serde::Serialize;
@@ -301,7 +302,7 @@ fn targets(samples: &Samples) -> Vec<Target> {
         framed::<StatusRequest>("inquiry", 40, &samples.inquiries),
         framed::<Report>("report", 100, &samples.reports),
         framed::<Handshake>("handshake", 60, &samples.handshakes),
-        framed::<Votes>("votes", 40, &votes(&samples.messages)),
+        framed::<Reference>("votes", 40, &votes(&samples.messages)),
         framed::<Notice>("notice", 40, &samples.notices),
         part(&samples.messages),
         bare("command", 200, &samples.commands, |bytes| {
@@ -430,9 +431,9 @@ fn part(samples: &[Message]) -> Target {
     Target { name: "part", weight: 40, bodies, wrap, read, fixed: 1 << 17 }
 }
 
-fn votes(messages: &[Message]) -> Vec<Votes> {
+fn votes(messages: &[Message]) -> Vec<Reference> {
     let votes = messages.iter().filter_map(|message| match message {
-        Message::Accept(run) | Message::Accepted(run) => Some(Votes::of(run)),
+        Message::Accept(run) | Message::Accepted(run) => Some(Reference::of(run)),
         _ => None,
     });
     votes.collect()

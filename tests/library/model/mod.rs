@@ -140,6 +140,7 @@ systems! {
     missed_by_one: "missed-by-one";
     runs: "runs";
     gathered: "gathered";
+    blocks: "blocks";
     told: "told";
     told_by_two: "told-by-two";
     handover: "handover";

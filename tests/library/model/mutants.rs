@@ -86,6 +86,8 @@ mutants! {
     runs_over_gaps: "runs-over-gaps" in 13;
     part_of_a_run: "part-of-a-run" in 5;
     run_one_too_far: "run-one-too-far" in 5;
+    block_half_applied: "block-half-applied" in 6;
+    answer_from_lost_block: "answer-from-lost-block" in 8;
     catch_up_trusts_votes: "catch-up-trusts-votes" in 15;
     evicted_sessions_open_again: "evicted-sessions-open-again" in 13;
     expired_sessions_open_again: "expired-sessions-open-again" in 25;
@@ -114,7 +116,7 @@ mutants! {
 #[test]
 fn the_check_of_fair_runs_catches_what_stops_progress() {
     let chosen = property("a stable leader's commands are chosen").unwrap();
-    let idle = Rules { still_waiting: |waiting, _| waiting.clear(), ..PAXOS };
+    let idle = Rules { still_waiting: |waiting, _| waiting.retain(|_| false), ..PAXOS };
     for (rules, steps) in [(mutant("silent-reject").unwrap().rules, 5), (idle, 9)] {
         let (comeback, backend) = (system("comeback").unwrap(), Backend::Explicit);
         let hunt = hunt(comeback, &mutant_with(rules), DiskModel::Sound, chosen, backend, &|_| {})

@@ -1,0 +1,323 @@
+//! Sends a run without its decrees if the addressee's member has them already.
+//!
+//! A ballot proposes only one decree in each instance, so a ballot and a range of instances identify the decrees. The
+//! receiving host restores the very message that the sending actor has made. If it lacks the decrees, the message counts
+//! as lost. So the actors see only a network that delays and loses messages, as in their models.
+//!
+//! | message | from, to | where the receiving host finds the decrees |
+//! | --- | --- | --- |
+//! | `Accept` | the primary, the acceptor of its own member | the member's [`Proposals`] |
+//! | `Accepted` | an acceptor, the primary | the primary's open proposals |
+//! | `Chosen` | the primary, a leader whose acceptor has voted | the member's [`Proposals`] |
+//!
+//! A repeated `Accept` or `Chosen` always has its decrees, so progress does not depend on what a member remembers.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use serde::{Deserialize, Serialize};
+use stateright::actor::Id;
+
+use super::identity::{Me, Party};
+use super::wire::{Framed, Kind};
+use crate::paxos::limits::{MAX_DATAGRAM, WINDOW_BYTES};
+use crate::paxos::spans::{Spans, span};
+use crate::paxos::{Ballot, Block, Instance, Message, Run};
+
+/// A [`Run`] without its decrees.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reference {
+    pub ballot: Ballot,
+    pub instances: Range<Instance>,
+}
+
+impl Reference {
+    pub fn of(run: &Run) -> Self {
+        Reference { ballot: run.ballot, instances: run.instances() }
+    }
+}
+
+impl Framed for Reference {
+    const KIND: Kind = Kind::References;
+}
+
+/// A primary announces chosen blocks once they have this many bytes, so that followers wake rarely.
+const ANNOUNCED_BYTES: usize = 128 << 10;
+/// The maximum size of the chosen blocks that wait for the vote of a follower's acceptor, in bytes.
+const WAITING_BYTES: usize = 2 << 20;
+/// The maximum size of a member's [`Proposals`], in bytes. They share their memory with the log.
+const PROPOSED_BYTES: usize = WINDOW_BYTES + 2 * WAITING_BYTES;
+/// The number of separate ranges of votes that a primary remembers for each acceptor.
+const RANGES: usize = 32;
+
+/// The latest proposals under the highest ballot that a member has seen. Its leader and its acceptor share them.
+#[derive(Clone, Debug, Default)]
+pub struct Proposals(Arc<Mutex<(Ballot, Spans)>>);
+
+impl Proposals {
+    fn lock(&self) -> MutexGuard<'_, (Ballot, Spans)> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn add(&self, run: &Run) {
+        let (ballot, spans) = &mut *self.lock();
+        if run.ballot > *ballot {
+            (*ballot, *spans) = (run.ballot, Spans::default());
+        }
+        if run.ballot == *ballot {
+            spans.insert(run.first, (), &run.decrees);
+        }
+        while spans.size() > PROPOSED_BYTES {
+            spans.pop_first();
+        }
+    }
+
+    /// The run to which this reference refers; `None` unless all its decrees are here.
+    fn get(&self, Reference { ballot, instances }: Reference) -> Option<Run> {
+        let (highest, spans) = &*self.lock();
+        let blocks = || spans.spans(instances.clone()).map(|(.., block)| block);
+        let is_whole = |block: &Block| span(instances.start, block) == instances;
+        let mut decrees = blocks().next().filter(|_| ballot == *highest)?;
+        if !is_whole(&decrees) {
+            decrees = spans.page(instances.clone(), MAX_DATAGRAM);
+        }
+        is_whole(&decrees).then_some(Run { ballot, first: instances.start, decrees })
+    }
+}
+
+/// The form in which a message is sent.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Route {
+    Whole,
+    Reference(Reference),
+    /// The message waits, and [`References::due`] returns it later.
+    Later,
+}
+
+/// Decides for one role which messages go without their decrees.
+#[derive(Debug, Default)]
+pub struct References {
+    proposals: Proposals,
+    /// The acceptor that shares `proposals` with this leader.
+    own_acceptor: Option<Party>,
+    /// The highest ballot under which this leader has proposed, and the end of these proposals.
+    proposed: (Ballot, Instance),
+    followers: Vec<Follower>,
+}
+
+#[derive(Debug, Default)]
+struct Follower {
+    id: Id,
+    /// The acceptor of the follower's member.
+    acceptor: Option<Party>,
+    /// The latest votes of that acceptor, in order of arrival.
+    votes: VecDeque<Reference>,
+    /// The chosen blocks that are not announced yet, in order, and their total size in bytes.
+    waiting: VecDeque<Run>,
+    bytes: usize,
+    /// The end of all blocks that have ever waited.
+    end: Instance,
+}
+
+impl References {
+    /// Creates the references of a role. All roles of its member must get clones of the same `proposals`.
+    pub fn new(me: &Me, proposals: &Proposals) -> Self {
+        let roles = || me.cluster().roles();
+        let beside = |member| {
+            roles().find(|it| it.2 == member && matches!(it.0, Party::Acceptor(_))).map(|it| it.0)
+        };
+        let mut references = References { proposals: proposals.clone(), ..References::default() };
+        for (role, _, member) in roles().filter(|(role, ..)| matches!(role, Party::Leader(_))) {
+            match role.id().filter(|_| role != me.party()) {
+                Some(id) => references.followers.push(Follower {
+                    id,
+                    acceptor: beside(member),
+                    ..Follower::default()
+                }),
+                None => references.own_acceptor = beside(member),
+            }
+        }
+        references
+    }
+
+    /// Remembers a proposal that this acceptor has received.
+    pub fn on_proposal(&self, run: &Run) {
+        self.proposals.add(run);
+    }
+
+    /// Remembers that an acceptor has voted, so that its member has these decrees.
+    pub fn on_votes(&mut self, from: Party, votes: &Reference) {
+        let Some(follower) = self.followers.iter_mut().find(|it| it.acceptor == Some(from)) else {
+            return;
+        };
+        match follower.votes.back_mut() {
+            Some(last)
+                if (last.ballot, last.instances.end) == (votes.ballot, votes.instances.start) =>
+            {
+                last.instances.end = votes.instances.end;
+            }
+            _ => follower.votes.push_back(votes.clone()),
+        }
+        if follower.votes.len() > RANGES {
+            follower.votes.pop_front();
+        }
+    }
+
+    /// Restores the message that a leader has sent to this role.
+    pub fn restore(&self, to: Party, reference: Reference) -> Option<Message> {
+        let run = self.proposals.get(reference)?;
+        Some(if matches!(to, Party::Acceptor(_)) { Message::Accept(run) } else { chosen(run) })
+    }
+
+    #[inline]
+    pub fn route(&mut self, to: Id, message: &Message) -> Route {
+        match message {
+            Message::Accepted(run) if Party::of(to) == Party::Leader(run.ballot.leader) => {
+                Route::Reference(Reference::of(run))
+            }
+            Message::Accept(run) => self.route_proposal(Party::of(to), run),
+            Message::Chosen { first, decrees, until } if span(*first, decrees).end == *until => {
+                self.route_chosen(
+                    to,
+                    Run { ballot: self.proposed.0, first: *first, decrees: decrees.clone() },
+                )
+            }
+            _ => Route::Whole,
+        }
+    }
+
+    fn route_proposal(&mut self, to: Party, run: &Run) -> Route {
+        if (run.ballot, run.first) < self.proposed || self.own_acceptor.is_some_and(|own| own != to)
+        {
+            return Route::Whole;
+        }
+        self.proposed = (run.ballot, run.end());
+        self.proposals.add(run);
+        self.own_acceptor.map_or(Route::Whole, |_| Route::Reference(Reference::of(run)))
+    }
+
+    fn route_chosen(&mut self, to: Id, run: Run) -> Route {
+        let follower = self.followers.iter_mut().find(|it| it.id == to && run.first >= it.end);
+        // Other decrees than this leader's may have been chosen, under a higher ballot.
+        let is_own = || self.proposals.get(Reference::of(&run)).as_ref() == Some(&run);
+        let Some(follower) = follower.filter(|_| is_own()) else { return Route::Whole };
+        (follower.end, follower.bytes) = (run.end(), follower.bytes + run.decrees.size());
+        follower.waiting.push_back(run);
+        Route::Later
+    }
+
+    /// Removes the announcements that are due, or all of them. Each comes with its reference if that is enough.
+    pub fn due(&mut self, all: bool) -> Vec<(Id, Message, Option<Reference>)> {
+        let mut due = Vec::new();
+        for follower in self.followers.iter_mut().filter(|it| all || it.bytes >= ANNOUNCED_BYTES) {
+            let Follower { id, acceptor, votes, waiting, bytes, .. } = follower;
+            let last = votes.back().map(|last| (last.ballot, last.instances.end));
+            let may_vote = |run: &Run| acceptor.is_some() && last < Some((run.ballot, run.end()));
+            while let Some(run) =
+                waiting.pop_front_if(|run| all || *bytes > WAITING_BYTES || !may_vote(run))
+            {
+                *bytes -= run.decrees.size();
+                let has_voted = votes.iter().rev().any(|Reference { ballot, instances }| {
+                    *ballot == run.ballot
+                        && instances.start <= run.first
+                        && run.end() <= instances.end
+                });
+                let reference = has_voted.then(|| Reference::of(&run));
+                due.push((*id, chosen(run), reference));
+            }
+        }
+        due
+    }
+}
+
+fn chosen(run: Run) -> Message {
+    Message::Chosen { first: run.first, until: run.end(), decrees: run.decrees }
+}
+
+#[cfg(all(test, feature = "full"))]
+mod tests {
+    use super::*;
+    use crate::paxos::{AcceptorId, Command, Decree, LeaderId};
+    use crate::tests::common::identity_of;
+
+    const LEADERS: [Party; 2] = [Party::Leader(LeaderId(0)), Party::Leader(LeaderId(1))];
+    const ACCEPTORS: [Party; 2] = [Party::Acceptor(AcceptorId(0)), Party::Acceptor(AcceptorId(1))];
+
+    /// The decrees of a run have 16 KiB each, and differ from round to round.
+    fn run(round: u8, instances: Range<u64>) -> Run {
+        let command = |acknowledged| Command {
+            id: Default::default(),
+            acknowledged,
+            payload: vec![round; 16 << 10].into(),
+        };
+        let ballot = Ballot { round: round.into(), leader: LeaderId(0) };
+        Run {
+            ballot,
+            first: Instance(instances.start),
+            decrees: instances.map(command).map(Decree::Command).collect(),
+        }
+    }
+
+    fn primary() -> References {
+        let cluster = identity_of(&[("n1", true, true), ("n2", true, true)]);
+        References::new(&Me::new(LEADERS[0], Arc::new(cluster)), &Proposals::default())
+    }
+
+    fn propose(primary: &mut References, run: &Run) -> [Route; 2] {
+        ACCEPTORS.map(|to| primary.route(to.id().unwrap(), &Message::Accept(run.clone())))
+    }
+
+    fn announce(primary: &mut References, run: Run) -> Route {
+        primary.route(LEADERS[1].id().unwrap(), &chosen(run))
+    }
+
+    #[test]
+    fn a_reference_gives_all_decrees_of_its_own_ballot_or_nothing() {
+        let proposals = Proposals::default();
+        for seen in [run(1, 0..4), run(2, 0..2), run(2, 2..3), run(1, 3..4), run(2, 4..5)] {
+            proposals.add(&seen);
+        }
+        for known in [run(2, 0..2), run(2, 1..2), run(2, 1..3)] {
+            assert_eq!(proposals.get(Reference::of(&known)), Some(known));
+        }
+        for unknown in
+            [run(1, 0..2), run(3, 0..2), run(2, 3..4), run(2, 2..5), run(2, 3..5), run(2, 1..1)]
+        {
+            assert_eq!(proposals.get(Reference::of(&unknown)), None, "{unknown}");
+        }
+    }
+
+    #[test]
+    fn repeated_messages_and_the_decrees_of_other_ballots_go_whole() {
+        let (mut primary, own) = (primary(), run(1, 0..1));
+        assert_eq!(
+            propose(&mut primary, &own),
+            [Route::Reference(Reference::of(&own)), Route::Whole]
+        );
+        assert_eq!(propose(&mut primary, &own), [Route::Whole, Route::Whole]);
+        assert_eq!(announce(&mut primary, run(2, 0..1)), Route::Whole);
+        assert_eq!(announce(&mut primary, own.clone()), Route::Later);
+        assert_eq!(announce(&mut primary, own), Route::Whole);
+    }
+
+    #[test]
+    fn a_follower_gets_the_decrees_only_where_its_acceptor_has_not_voted() {
+        let mut primary = primary();
+        let mut are_references = Vec::new();
+        for at in 0..1_000 {
+            propose(&mut primary, &run(1, at..at + 1));
+            announce(&mut primary, run(1, at..at + 1));
+            are_references.extend(primary.due(false).iter().map(|it| it.2.is_some()));
+            if at < 20 && at != 3 {
+                primary.on_votes(ACCEPTORS[1], &Reference::of(&run(1, at..at + 1)));
+            }
+        }
+        assert!(
+            primary.followers[0].bytes <= WAITING_BYTES
+                && primary.proposals.lock().1.size() <= PROPOSED_BYTES
+        );
+        are_references.extend(primary.due(true).iter().map(|it| it.2.is_some()));
+        assert!(are_references.into_iter().eq((0..1_000).map(|at| at < 20 && at != 3)));
+    }
+}

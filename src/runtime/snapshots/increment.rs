@@ -1,0 +1,96 @@
+//! An increment is a file with the chosen decrees between two snapshots of a leader.
+//!
+//! A full snapshot and the increments after it give the state of a later snapshot. So that snapshot costs what has
+//! changed, and members need not keep the log in memory until the next full one. A leader also reads its increments for
+//! other leaders that have missed these decrees.
+//!
+//! ```text
+//! file  = "syni", version (u32), chunks, table, number of chunks (u32)
+//! table = for each chunk, its first instance (u64) and its size in bytes (u64)
+//! chunk = CRC-32 of the cluster's digest and the rest of the chunk (u32), then the first instance and a block of
+//!         decrees, both encoded by the codec
+//! ```
+//!
+//! All numbers are little-endian.
+
+use std::io;
+use std::ops::Range;
+
+use super::snapshot_dir::{SnapshotError, VERSION, read};
+use crate::codec;
+use crate::paxos::spans::{ALL, Spans, places, span};
+use crate::paxos::{Block, Instance};
+use crate::runtime::identity::ClusterDigest;
+use crate::runtime::journal::folder::Folder;
+use crate::runtime::journal::segment::crc;
+
+const MAGIC: &[u8; 4] = b"syni";
+/// The number of bytes before the first chunk.
+const HEAD: u64 = 8;
+/// A chunk ends once its decrees have this many bytes.
+const CHUNK: usize = 256 << 10;
+/// The maximum number of chunks in a file that is read. They would have 256 GiB.
+const MOST_CHUNKS: u32 = 1 << 20;
+
+/// The file name of the increment with these instances.
+pub(super) fn name(instances: &Range<Instance>) -> String {
+    format!("increment-{:020}-{:020}", instances.start.0, instances.end.0)
+}
+
+/// The instances of the increment with this file name; `None` if the file is not an increment.
+pub fn instances(name: &str) -> Option<Range<Instance>> {
+    let (first, end) = name.strip_prefix("increment-")?.split_once('-')?;
+    let instances = Instance(first.parse().ok()?)..Instance(end.parse().ok()?);
+    (self::name(&instances) == name).then_some(instances)
+}
+
+/// Encodes consecutive decrees as an increment, and passes its bytes to `write` part by part.
+pub(super) fn write(
+    cluster: ClusterDigest,
+    decrees: &Spans,
+    write: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    let (mut first, mut table) = (decrees.first().unwrap_or_default(), Vec::new());
+    write([*MAGIC, VERSION.to_le_bytes()].as_flattened())?;
+    while Some(first) < decrees.end() {
+        let block = decrees.page(first..ALL.end, CHUNK);
+        let chunk = codec::to_vec(&(first, &block), usize::MAX).map_err(io::Error::other)?;
+        write(&crc(&[&cluster.0, &chunk]).to_le_bytes())?;
+        write(&chunk)?;
+        table.push([first.0, 4 + chunk.len() as u64].map(u64::to_le_bytes));
+        first = span(first, &block).end;
+    }
+    write(&[table.as_flattened().as_flattened(), &(table.len() as u32).to_le_bytes()].concat())
+}
+
+/// Reads the decrees from this instance to the end of its chunk. The result has at least one decree.
+pub(super) fn read_from(
+    (folder, name): (&dyn Folder, &str),
+    cluster: ClusterDigest,
+    from: Instance,
+) -> Result<Block, SnapshotError> {
+    use SnapshotError::Damaged;
+    let number = |bytes: &[u8]| bytes.try_into().ok().map(u32::from_le_bytes);
+    let version =
+        read(folder, name, (0, HEAD))?.strip_prefix(MAGIC).and_then(number).ok_or(Damaged)?;
+    if version > VERSION {
+        return Err(SnapshotError::Newer(version));
+    }
+    let end = folder.length(name)?.saturating_sub(4);
+    let count = number(&read(folder, name, (end, end + 4))?);
+    let count = count.filter(|count| *count <= MOST_CHUNKS).ok_or(Damaged)?;
+    let table = read(folder, name, (end.checked_sub(16 * u64::from(count)).ok_or(Damaged)?, end))?;
+    let rows =
+        table.as_chunks().0.as_chunks().0.iter().map(|row: &[_; 2]| row.map(u64::from_le_bytes));
+    let rows = rows.take_while(|[first, _]| *first <= from.0);
+    let offsets = rows
+        .fold((HEAD, HEAD), |(_, start), [_, size]| (start, start + size.min(2 * CHUNK as u64)));
+    let chunk = read(folder, name, offsets)?;
+    let (checksum, chunk) = chunk.split_first_chunk().ok_or(Damaged)?;
+    if *checksum != crc(&[&cluster.0, chunk]).to_le_bytes() {
+        return Err(Damaged);
+    }
+    let (first, block): (Instance, Block) = codec::decode(chunk, usize::MAX)?;
+    let rest = block.slice(places(first, &(from..ALL.end)));
+    span(first, &block).contains(&from).then_some(rest).ok_or(Damaged)
+}
