@@ -87,6 +87,7 @@ scenarios! {
     stop_before_it_runs: Some(3);
     two_stops_at_once: Some(1);
     the_socket_ends: Some(2);
+    one_reader_is_ahead_of_the_timers: Some(3);
     one_reader_takes_several: Some(3);
     the_actor_gives_up: Some(3);
     the_actor_gives_up_at_once: Some(3);

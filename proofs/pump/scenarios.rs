@@ -21,6 +21,9 @@ pub(crate) trait World: Threads + Sized {
 /// A socket that delivers a given number of datagrams, numbered from 0, and then either fails or stays silent.
 pub(crate) trait Scripted: Source {
     fn new(datagrams: u8, then_fails: bool) -> Self;
+
+    /// Lets one more datagram arrive.
+    fn add(&self);
 }
 
 /// Defines the socket that follows a script. The definition uses the `Mutex` and the `Condvar` that are in scope.
@@ -49,6 +52,11 @@ macro_rules! script {
                 let inner = Inner { next: 0, datagrams, then_fails, wake_ups: 0 };
                 let (inner, changed) = (Mutex::new(inner), Condvar::new());
                 Script { inner, changed }
+            }
+
+            fn add(&self) {
+                self.inner.lock().unwrap().datagrams += 1;
+                self.changed.notify_all();
             }
         }
 
@@ -221,6 +229,28 @@ pub(crate) fn one_reader_takes_several<W: World>() {
     let counts = counters.read();
     assert!(matches!((&end, counts.received), (End::Stopped, 0) | (End::Source(_), 3)), "{end:?}");
     settle_without_loss(counts, actor.unwrap());
+}
+
+/// During a long turn, a heartbeat arrives, and the election timer runs out. The next turn must have the heartbeat.
+pub(crate) fn one_reader_is_ahead_of_the_timers<W: World>() {
+    struct Follower<W: World>(Arc<W::Script>, Option<Instant>);
+    impl<W: World> Turn for Follower<W> {
+        /// The number of datagrams in the second turn.
+        type Error = usize;
+
+        fn deadline(&self) -> Option<Instant> {
+            self.1
+        }
+
+        fn turn(&mut self, batch: &mut Vec<Datagram>) -> Result<(), usize> {
+            self.0.add();
+            self.1.replace(W::begin()).map_or(Ok(()), |_| Err(batch.len()))
+        }
+    }
+    let script = Arc::new(W::Script::new(1, false));
+    let pump = Pump::<W, _>::new(Arc::clone(&script), 2, Arc::default()).with_one_reader();
+    let (end, _) = pump.run(Follower::<W>(script, None));
+    assert!(matches!(end, End::Turn(1)), "{end:?}");
 }
 
 /// The actor fails, so all threads end, and the remaining datagrams count as abandoned.

@@ -299,9 +299,19 @@ impl<T: Threads, S: Source, U: Turn + Send + 'static> Shared<T, S, U> {
         let _guard = StopsOthers(&self.stopper, &self.timekeeper);
         let (mut buffer, mut came, mut batch) = (vec![0; MAX_DATAGRAM + 1], Vec::new(), Vec::new());
         while !self.stopper.is_stopped() {
-            let received = self.receive(&mut buffer, &mut came, reads_alone);
+            let mut received = self.receive(&mut buffer, &mut came, reads_alone);
+            // After a long turn, the actor must see what has arrived before the timekeeper can run its timers.
+            let read_on = |came: &mut Vec<Datagram>| {
+                if reads_alone
+                    && received.is_ok()
+                    && !self.stopper.is_stopped()
+                    && self.stopper.source.has_more()
+                {
+                    received = self.receive(&mut buffer, came, reads_alone);
+                }
+            };
             if !came.is_empty() {
-                self.take_turns(&mut came, &mut batch, None).map_err(End::Turn)?;
+                self.take_turns(&mut came, &mut batch, None, read_on).map_err(End::Turn)?;
             }
             received.map_err(End::Source)?;
         }
@@ -332,7 +342,7 @@ impl<T: Threads, S: Source, U: Turn + Send + 'static> Shared<T, S, U> {
         let mut batch = Vec::new();
         while !self.stopper.is_stopped() {
             let now = Some(self.timekeeper.now());
-            self.take_turns(&mut Vec::new(), &mut batch, now).map_err(End::Turn)?;
+            self.take_turns(&mut Vec::new(), &mut batch, now, |_| {}).map_err(End::Turn)?;
             let alarm = self.mailbox.with(|mailbox| {
                 mailbox.alarm = mailbox.deadline();
                 mailbox.alarm
@@ -344,15 +354,16 @@ impl<T: Threads, S: Source, U: Turn + Send + 'static> Shared<T, S, U> {
     }
 
     /// Queues received datagrams, and runs the actor's turns as long as a turn is due and no other thread holds the
-    /// actor.
+    /// actor. After each turn, `read_on` may add more datagrams.
     fn take_turns(
         &self,
         came: &mut Vec<Datagram>,
         batch: &mut Vec<Datagram>,
         now: Option<Instant>,
+        mut read_on: impl FnMut(&mut Vec<Datagram>),
     ) -> Result<(), U::Error> {
         let mut back = None;
-        let mut next = |back, batch: &mut Vec<Datagram>| {
+        let next = |back, came: &mut Vec<Datagram>, batch: &mut Vec<Datagram>| {
             self.mailbox.with(|mailbox| {
                 came.drain(..).for_each(|datagram| self.queue(mailbox, datagram));
                 let next = mailbox.next(back, batch, now);
@@ -362,7 +373,7 @@ impl<T: Threads, S: Source, U: Turn + Send + 'static> Shared<T, S, U> {
                 next
             })
         };
-        while let Some(mut actor) = next(back.take(), batch) {
+        while let Some(mut actor) = next(back.take(), came, batch) {
             self.counters.handled.add(batch.len() as u64);
             let turned = actor.turn(batch);
             batch.clear();
@@ -374,6 +385,7 @@ impl<T: Threads, S: Source, U: Turn + Send + 'static> Shared<T, S, U> {
                 self.mailbox.with(|mailbox| mailbox.free = Some(actor));
                 return Ok(());
             }
+            read_on(came);
             back = Some(actor);
         }
         Ok(())
