@@ -533,11 +533,11 @@ impl<'a> Installation<'a> {
                 .map_err(|source| MemberError::Snapshot { path: self.base.join(BEGINS), source })?,
             (last, _) => last,
         };
+        ready.keeper = Keeper::new(snapshots).after(last.clone());
         if let Some(Stored { snapshot, chain }) = last {
             ready.storage.get_or_insert_default().0.push(Record::Snapshot(snapshot));
             ready.chain = chain;
         }
-        ready.keeper = Keeper::new(snapshots);
         Ok(())
     }
 

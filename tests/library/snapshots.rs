@@ -567,9 +567,18 @@ fn a_damaged_increment_is_named_or_gives_the_right_state() {
             "byte {at}"
         );
         disk.corrupt(&name, |bytes| bytes.truncate(at));
-        assert!(leader.keeper.decrees(Instance(1)).is_err(), "{at} bytes");
+        assert!(Keeper::new(shelf.clone()).decrees(Instance(1)).is_err(), "{at} bytes");
         disk.corrupt(&name, |bytes| bytes.clone_from(&whole));
     }
+
+    // A leader that needs these decrees gets a new full snapshot instead.
+    disk.corrupt(&name, Vec::clear);
+    assert!(leader.keeper.decrees(Instance(1)).is_err());
+    assert!(matches!(
+        leader.keeper.offer(Instance(2)),
+        Some(Transfer::Offer { until: Instance(2), .. })
+    ));
+    assert!(leader.is_on(&shelf));
 }
 
 #[test]

@@ -53,13 +53,43 @@ pub struct Keeper {
     /// The thread that is writing a snapshot, and the first instance after this snapshot. The thread may still be
     /// writing an earlier snapshot than `next`.
     writing: Option<(Instance, Background<bool>)>,
-    /// The thread that is writing a full snapshot, which replaces increments.
-    compacting: Option<Background<()>>,
+    compaction: Compaction,
     /// The time of the next attempt after an error.
     rests_until: Option<Instant>,
     incoming: Option<Incoming>,
     /// The snapshots for backups, oldest first.
     backups: Vec<Backup>,
+}
+
+/// Replaces increments by a full snapshot.
+#[derive(Debug, Default)]
+struct Compaction {
+    /// The last durable snapshot, unless it was fetched. It shares its memory with the actor's.
+    last: Option<Stored>,
+    writing: Option<Background<()>>,
+    /// The time of the next attempt after an error.
+    rests_until: Option<Instant>,
+}
+
+impl Compaction {
+    /// Starts to write the last durable snapshot in full, unless an attempt is running or has just failed.
+    fn begin(&mut self, dir: &SnapshotDir) {
+        if self.writing.is_none()
+            && self.rests_until <= Some(dir.environment().now())
+            && let Some(last) = self.last.clone()
+        {
+            self.writing =
+                Background::begin(dir, move |dir, progress| dir.compact(&last, progress)).ok();
+        }
+    }
+
+    fn go_on(&mut self, now: Instant) -> io::Result<()> {
+        let Some(written) = self.writing.as_ref().and_then(Background::result) else {
+            return Ok(());
+        };
+        self.writing = None;
+        written.inspect_err(|_| self.rests_until = Some(now + RETRY_AFTER))
+    }
 }
 
 /// A snapshot that this leader is receiving from another leader.
@@ -134,6 +164,12 @@ impl Keeper {
         Keeper { dir: Some(dir), ..Keeper::default() }
     }
 
+    /// Tells the keeper which snapshot the leader has found at its start.
+    pub fn after(mut self, last: Option<Stored>) -> Self {
+        self.compaction.last = last;
+        self
+    }
+
     /// True if the leader is writing the snapshot of the history before this instance.
     pub fn has(&self, until: Instance) -> bool {
         self.next.as_ref().is_some_and(|(next, _)| next.snapshot.until == until)
@@ -157,10 +193,7 @@ impl Keeper {
         self.remove_backups();
         let Some(dir) = &self.dir else { return Ok(false) };
         let now = dir.environment().now();
-        if let Some(compacted) = self.compacting.as_ref().and_then(Background::result) {
-            self.compacting = None;
-            compacted?;
-        }
+        self.compaction.go_on(now)?;
         if let Some((until, writing)) = &self.writing {
             let (until, Some(written)) = (*until, writing.result()) else { return Ok(false) };
             self.writing = None;
@@ -168,14 +201,9 @@ impl Keeper {
             if self.has(until) {
                 let is_full_due =
                     written.inspect_err(|_| self.rests_until = Some(now + RETRY_AFTER))?;
-                if let Some((stored, _)) =
-                    self.next.take().filter(|_| is_full_due && self.compacting.is_none())
-                {
-                    // After any failure, the next increment finds the full snapshot due again.
-                    self.compacting = Background::begin(dir, move |dir, progress| {
-                        dir.put(&stored, Some(progress))
-                    })
-                    .ok();
+                self.compaction.last = self.next.take().map(|(stored, _)| stored);
+                if is_full_due {
+                    self.compaction.begin(dir);
                 }
                 return Ok(true);
             }
@@ -185,9 +213,11 @@ impl Keeper {
         {
             // If no thread can be started, the next attempt comes later, too.
             self.rests_until = Some(now + RETRY_AFTER);
+            // During a compaction, the folder still has the increments that it replaces.
+            let is_compacting = self.compaction.writing.is_some();
             let (until, (next, since)) = (next.0.snapshot.until, next.clone());
             let writing = Background::begin(dir, move |dir, progress| {
-                dir.put_after(&next, &since, progress)
+                Ok(dir.put_after(&next, &since, progress)? && !is_compacting)
             })?;
             self.writing = Some((until, writing));
         }
@@ -261,8 +291,16 @@ impl Keeper {
     }
 
     /// Reads some trimmed decrees from this instance on; `None` if no increment has this instance.
-    pub fn decrees(&self, from: Instance) -> Result<Option<Block>, SnapshotError> {
-        self.dir.as_ref().map_or(Ok(None), |dir| dir.decrees(from))
+    ///
+    /// If no full snapshot covers the instance either, a file is damaged or lost, and the keeper writes a new one.
+    pub fn decrees(&mut self, from: Instance) -> Result<Option<Block>, SnapshotError> {
+        let Some(dir) = &self.dir else { return Ok(None) };
+        let decrees = dir.decrees(from);
+        let until = self.compaction.last.as_ref().map_or(from, |last| last.snapshot.until);
+        if !matches!(decrees, Ok(Some(_))) && from < until && dir.last_full(until) <= Some(from) {
+            self.compaction.begin(dir);
+        }
+        decrees
     }
 
     /// Creates the offer of the last full snapshot up to this instance, if there is one.
@@ -384,7 +422,9 @@ impl Keeper {
             return Ok(None);
         };
         self.incoming = None;
-        read.map(|stored| Some((from, stored)))
+        let stored = read?;
+        self.compaction.last = None;
+        Ok(Some((from, stored)))
     }
 }
 

@@ -350,7 +350,19 @@ impl SnapshotDir {
         let mut folder = self.folder();
         folder.rename(&form.name(until), &name(until))?;
         folder.sync()?;
-        let old = Self::ends(&*folder)?.into_iter().skip(SNAPSHOTS_KEPT);
+        self.prune(SNAPSHOTS_KEPT)
+    }
+
+    /// Writes a full snapshot of a state that is already durable. Deletes older files first, to make room.
+    pub(super) fn compact(&self, stored: &Stored, progress: &Progress) -> io::Result<()> {
+        self.prune(1)?;
+        self.put(stored, Some(progress))
+    }
+
+    /// Deletes all full snapshots but this many, and the increments before the remaining ones.
+    fn prune(&self, kept: usize) -> io::Result<()> {
+        let mut folder = self.folder();
+        let old = Self::ends(&*folder)?.into_iter().skip(kept);
         let mut old: Vec<Instance> = old.collect();
         // If several old snapshots are being fetched, the oldest one stays, because it was requested first.
         let is_fetched = |old: &Instance| self.is_requested(Form::Complete, *old);
