@@ -254,6 +254,6 @@ mod tests {
         let cost = measure(&commands, folder.path()).unwrap();
         assert_eq!(cost.puts, 200);
         // Each put needs a request, an answer, proposals and votes, but eight clients share each datagram.
-        assert!(cost.datagrams > 1.0 && cost.datagrams < 3.0, "{cost:?}");
+        assert!((1.0..1.2).contains(&cost.datagrams), "{cost:?}");
     }
 }

@@ -12,7 +12,7 @@ use crate::tests::common::alone;
 use stateright::actor::{Actor, Id, Out};
 
 /// The memory that each instance takes in the log, in bytes. This test does not trim the log.
-const LOGGED: u64 = 256;
+const LOGGED: u64 = 304;
 
 /// A leader that learns chosen commands.
 struct Learning {
