@@ -257,7 +257,7 @@ pub static CRASHES: [Mutant; 4] = [
 ];
 
 /// Mutants that take a wrong shortcut when they count promises or votes, or when they send several things at once.
-pub static SHORTCUTS: [Mutant; 9] = [
+pub static SHORTCUTS: [Mutant; 10] = [
     Mutant {
         name: "quorums-that-do-not-meet",
         fault: "one promise is enough to propose",
@@ -317,6 +317,15 @@ pub static SHORTCUTS: [Mutant; 9] = [
         fault: "an acceptor takes a run to begin one instance later",
         rules: Rules { votes: votes_one_too_far, ..PAXOS },
         system: "runs",
+        property: "one value per ballot",
+        strays: Strays::Yes,
+        ..SOUND
+    },
+    Mutant {
+        name: "outvoted-proposes-again",
+        fault: "a primary proposes a chosen decree where it has proposed another one before",
+        rules: Rules { proposes_chosen: |_| true, ..PAXOS },
+        system: "outvoted",
         property: "one value per ballot",
         strays: Strays::Yes,
         ..SOUND

@@ -352,7 +352,9 @@ const NOT_HERE: [&str; 4] =
 /// Faults that the search for all faults leaves out. The model checker finds both. With `trim-by-one`, votes are dropped
 /// once one leader has a snapshot, but in a simulation each leader comes back with its snapshot. With
 /// `snapshot-goes-back`, a leader takes on an old snapshot, but the runtime gives up the transfer of such a snapshot.
-const LEFT_OUT: [&str; 2] = ["trim-by-one", "snapshot-goes-back"];
+///
+/// `outvoted-proposes-again` needs a primary that hears a rival's decree, but never the rival's ballot.
+const LEFT_OUT: [&str; 3] = ["trim-by-one", "snapshot-goes-back", "outvoted-proposes-again"];
 
 #[derive(Debug, Serialize)]
 struct Hunted {

@@ -525,7 +525,7 @@ pub(super) static FULL: [System; 22] = [
 
 /// Systems in which promises consist of several pages, or in which leaders and acceptors send more messages than are
 /// needed for safety.
-pub(super) static UPKEEP: [System; 12] = [
+pub(super) static UPKEEP: [System; 13] = [
     System {
         name: "pages",
         about: "a promise has a page for each vote; two are asked for at a time",
@@ -598,6 +598,21 @@ pub(super) static UPKEEP: [System; 12] = [
         ..SYSTEM
     },
     System {
+        name: "outvoted",
+        about: "a primary is told that its proposal has lost, and an acceptor has missed that instance",
+        bounds: Bounds {
+            leaders: &[elector(&[1, 2], 1), campaigner(&[2, 3], 1)],
+            audience: Audience::Proposer,
+            upkeep: true,
+            tells: true,
+            page: 1,
+            ..BASE
+        },
+        also: &["a command is chosen", "two primaries at once"],
+        states: 25_466,
+        ..SYSTEM
+    },
+    System {
         name: "missed-by-one",
         about: "one vote chooses, and the other acceptor is asked to vote for what was chosen without it",
         bounds: Bounds {
@@ -664,7 +679,7 @@ pub(super) static UPKEEP: [System; 12] = [
         },
         also: &["a command is chosen", "a request is answered"],
         left_out: &[NONE_UNKNOWN],
-        states: 400_001,
+        states: 264_637,
         ..SYSTEM
     },
     System {

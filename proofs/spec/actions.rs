@@ -120,6 +120,7 @@ fn one_proposal() -> Guard {
             (ELECTION, "step.save(Record::Round(ballot.round));"),
             (RULES, "fn last_round("),
             (LEADER, "primary.next = instance.next();"),
+            (LEADER, "(step.rules.proposes_chosen)(primary.is_outvoted)"),
         ],
         forall([W], !PROPOSED.of([B, I, W])),
     )

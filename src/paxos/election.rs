@@ -177,6 +177,7 @@ impl Leader {
             next,
             stall: Stall::default(),
             unannounced: Unannounced::default(),
+            is_outvoted: false,
             pending,
         });
         step.set(Timer::Handover);

@@ -111,6 +111,9 @@ pub struct Primary {
     pub(super) next: Instance,
     pub(super) stall: Stall,
     pub(super) unannounced: Unannounced,
+    /// Whether a higher ballot has chosen another decree than this primary has proposed. Only
+    /// [upkeep](Setup::upkeep) depends on it, so it stays false without upkeep.
+    pub(super) is_outvoted: bool,
     pub(super) pending: PendingRequests,
 }
 
@@ -443,6 +446,7 @@ impl Leader {
             for (from, (), proposed) in primary.open.spans(span(first, &chosen)) {
                 let chosen = chosen.slice(places(first, &span(from, &proposed)));
                 if chosen != proposed {
+                    primary.is_outvoted = self.setup.upkeep;
                     let lost =
                         proposed.iter().zip(chosen.iter()).filter(|(own, other)| own != other);
                     for command in lost.filter_map(|(own, _)| own) {
@@ -578,6 +582,9 @@ impl Leader {
         step: &mut Step,
     ) {
         let Stance::Primary(primary) = &state.stance else { return };
+        if !(step.rules.proposes_chosen)(primary.is_outvoted) {
+            return;
+        }
         let limit = self.setup.limits.resend;
         let decrees = (step.rules.page)(&state.learner, from, until, limit);
         for run in self.runs(primary.ballot, from.number(decrees.iter()), step) {

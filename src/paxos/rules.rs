@@ -73,6 +73,10 @@ pub struct Rules {
     /// The decrees that a leader sends to members that have missed them. The leader sends only
     /// chosen decrees (PMS 2.3).
     pub page: fn(learner: &Learner, from: Instance, until: Instance, bytes: usize) -> Block,
+    /// Whether a primary proposes chosen decrees again, to acceptors that have missed them. It
+    /// stops once one of its proposals has lost to another decree, because a ballot proposes only
+    /// one decree in each instance (PMS 2.2, "different proposals have different numbers").
+    pub proposes_chosen: fn(is_outvoted: bool) -> bool,
     /// The first instance that a promise covers. A promise does not cover trimmed instances. The
     /// acceptor may have voted in a trimmed instance before it deleted its votes, so it must not
     /// claim that it has no vote in this instance (PMS 2.2, phase 1b).
@@ -172,6 +176,7 @@ pub const PAXOS: Rules = Rules {
     may_propose: |members, promised, _ballot| members.phase1(promised),
     is_chosen: Members::phase2,
     page: Learner::page,
+    proposes_chosen: |is_outvoted| !is_outvoted,
     tells_from: |from, trimmed| from.max(trimmed),
     kept: Snapshots::kept_until,
     trim_point,

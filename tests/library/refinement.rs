@@ -114,6 +114,7 @@ faults! {
     runs_over_gaps: "runs-over-gaps", "leaders propose as specified", 11;
     part_of_a_run: "part-of-a-run", "acceptors promise as specified", 6;
     run_one_too_far: "run-one-too-far", "acceptors vote as specified", 6;
+    outvoted: "outvoted-proposes-again", "leaders propose as specified", 17;
     trimmed_looks_empty: "trimmed-looks-empty", "acceptors promise as specified", 16;
     trimmed_counts_as_told: "trimmed-counts-as-told", "leaders propose as specified", 19;
 }

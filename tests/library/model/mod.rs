@@ -141,6 +141,7 @@ systems! {
     runs: "runs";
     gathered: "gathered";
     blocks: "blocks";
+    outvoted: "outvoted";
     told: "told";
     told_by_two: "told-by-two";
     handover: "handover";

@@ -86,6 +86,7 @@ mutants! {
     runs_over_gaps: "runs-over-gaps" in 13;
     part_of_a_run: "part-of-a-run" in 5;
     run_one_too_far: "run-one-too-far" in 5;
+    outvoted_proposes_again: "outvoted-proposes-again" in 17;
     block_half_applied: "block-half-applied" in 6;
     answer_from_lost_block: "answer-from-lost-block" in 8;
     catch_up_trusts_votes: "catch-up-trusts-votes" in 15;
