@@ -574,8 +574,10 @@ impl World<'_> {
         roles.all(|role| role.running.as_ref().is_some_and(|it| it.host.takes_part()))
     }
 
+    /// The highest round that is known to have been used. It stays known while all leaders are down.
     fn highest_round(&self) -> u32 {
-        self.leaders().flatten().map(|leader| leader.seen().round).max().unwrap_or_default()
+        let rounds = self.leaders().flatten().map(|leader| leader.seen().round.max(leader.round()));
+        rounds.fold(self.calm_round, u32::max)
     }
 
     /// Returns the number of campaigns since the time at which the faults had ended and all members took part again.

@@ -49,6 +49,15 @@ fn a_seed_repeats_a_run_to_the_byte() {
     assert_eq!(alone, beside);
 }
 
+/// In these runs, the only member stops once more after the last fault has ended.
+#[test]
+fn campaigns_during_faults_do_not_count_as_late() {
+    for seed in [1_100_048, 3_900_993] {
+        let report = Simulator::default().run(&Scenario::draw(seed), &Options::default());
+        assert!(report.failure.is_none() && report.late_rounds <= 2, "{:?}", report.failure);
+    }
+}
+
 /// Checks that one of 200 runs detects a fault.
 fn is_found(name: &str, options: &Options) -> Found {
     let mut runs = 0..200;
