@@ -29,6 +29,7 @@ impl AcceptorSymmetry {
         let everybody = |asks: &[u8]| (1..=bounds.acceptors).all(|a| asks.contains(&a));
         let alike = bounds.leaders.iter().all(|leader| everybody(leader.asks))
             && !leaders_crash
+            && bounds.epochs.is_none()
             && (may_crash == 0 || may_crash == acceptors)
             && !matches!(bounds.quorums, Quorums::Sets { .. });
         let (leaders, clients) = (bounds.leaders.len(), bounds.clients.len());

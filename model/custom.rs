@@ -15,7 +15,9 @@ use super::properties::{Find, Judge, Kind, Property};
 use super::report::{Outcome, Report, Verdict};
 use super::system::{Bounds, ClientBounds, Crashes, Effort, LeaderBounds, System};
 use super::systems::{BASE, CLIENT, RETRYING, campaigner};
-use crate::paxos::{Answer, AnyStateMachine, Audience, Decree, Executor, LeaderId, StateMachine};
+use crate::paxos::{
+    Answer, AnyStateMachine, Audience, Context, Decree, Executor, Instance, LeaderId, StateMachine,
+};
 
 /// The reason why a check could not be run.
 #[derive(Debug, Error)]
@@ -436,8 +438,8 @@ fn property(name: &'static str, find: Finding) -> &'static Property {
 fn otherwise(start: &AnyStateMachine, execution: &Execution<'_>) -> Option<String> {
     let mut machine = start.clone();
     let mut answers = Vec::new();
-    for command in &execution.commands {
-        answers.push(apply(&mut machine, command));
+    for (at, command) in execution.executor.applied().iter().zip(&execution.commands) {
+        answers.push(apply(&mut machine, *at, command));
     }
     let remembered = execution.executor.sessions().answers();
     for (_, done) in remembered {
@@ -455,9 +457,9 @@ fn otherwise(start: &AnyStateMachine, execution: &Execution<'_>) -> Option<Strin
 }
 
 /// Applies a command. A command that panics leaves the state machine unchanged.
-fn apply(machine: &mut AnyStateMachine, command: &[u8]) -> Answer {
+fn apply(machine: &mut AnyStateMachine, instance: Instance, command: &[u8]) -> Answer {
     let mut next = machine.clone();
-    match next.apply(command) {
+    match next.apply_in(Context { instance, ..Context::default() }, command) {
         Ok(answer) => {
             *machine = next;
             answer
@@ -485,7 +487,8 @@ fn lost_by_snapshot(execution: &Execution<'_>, commands: &[Vec<u8>]) -> Option<S
     }
     commands.iter().find_map(|command| {
         let (mut original, mut other) = (machine.clone(), restored.clone());
-        let (one, two) = (apply(&mut original, command), apply(&mut other, command));
+        let at = execution.executor.applied().last().map_or(Instance(0), |last| last.next());
+        let (one, two) = (apply(&mut original, at, command), apply(&mut other, at, command));
         let same = one == two && original == other;
         let command = quoted(command);
         let what = format!("takes {command} otherwise once it is restored: {two}, and not {one}");
@@ -505,9 +508,9 @@ fn broken_command<M: StateMachine>(
     holds: &OfCommand<M>,
 ) -> Option<String> {
     let mut machine = start.clone();
-    for command in &execution.commands {
+    for (at, command) in execution.executor.applied().iter().zip(&execution.commands) {
         let before = machine.clone();
-        let answer = apply(&mut machine, command);
+        let answer = apply(&mut machine, *at, command);
         let (one, two) = (before.downcast_ref()?, machine.downcast_ref()?);
         if !holds(&Applied { before: one, command, answer: &answer, after: two }) {
             let (command, from, to) = (quoted(command), shown(&before), shown(&machine));

@@ -12,9 +12,9 @@ use stateright::actor::Id;
 
 use crate::paxos::leader::{self, Stance};
 use crate::paxos::{
-    AcceptorId, Ballot, ClientId, Command, Decree, Done, Executor, Instance, Leader, LeaderId,
-    Members, Message, Outcome, Record, Refusal, RequestId, Role, Session, Settled, Snapshot, State,
-    Storage, Vote, client,
+    Acceptor, AcceptorId, Ballot, ClientId, Command, Decree, DiskId, Done, Epoch, Executor,
+    Instance, Leader, LeaderId, Members, Message, Outcome, Record, Refusal, RequestId, Role,
+    Session, Settled, Snapshot, State, Storage, Vote, client,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -55,6 +55,18 @@ pub enum Topic {
     Settled,
     /// The topic of [`Fact::Kept`], [`Fact::Resumed`] and [`Fact::Trimmed`].
     Snapshots,
+    /// The topic of [`Fact::InPrefix`] and [`Fact::Reached`].
+    Log,
+    /// The topic of [`Fact::Serves`]. A property with this topic sees all epochs at once.
+    Epochs,
+}
+
+impl Topic {
+    /// True if the facts of this topic have a meaning only among the members of one epoch.
+    pub(super) fn is_of_one_epoch(self) -> bool {
+        use Topic::{Cast, Page, Pledged, Promised, Proposed, Snapshots, Told, Voted};
+        matches!(self, Promised | Voted | Pledged | Told | Page | Cast | Proposed | Snapshots)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -115,9 +127,26 @@ pub enum Fact {
     WasChosen(Instance, Decree),
     /// A remembered fact: the first request was answered before the second request was sent.
     Precedes(RequestId, RequestId),
+    /// The leader knows this decree and all before it, so it has applied the decree.
+    InPrefix(LeaderId, Instance, Decree),
+    /// The leader has applied everything before this instance, and acts in this epoch.
+    Reached(LeaderId, Instance, Epoch),
+    Serves(AcceptorId, DiskId, Epoch),
+    /// Somebody takes this later epoch to have begun.
+    Began(Epoch),
+    /// A fact about this later epoch.
+    In(u32, Box<Fact>),
 }
 
 impl Fact {
+    pub(super) fn in_epoch(self, number: u32) -> Fact {
+        if number == 0 { self } else { Fact::In(number, Box::new(self)) }
+    }
+
+    pub(super) fn parts(&self) -> (u32, &Fact) {
+        if let Fact::In(number, inner) = self { (*number, inner) } else { (0, self) }
+    }
+
     /// Restricts a proposal or a page to one ballot and instance, and leaves other facts unchanged. Returns `None` if
     /// the fact says nothing about the given ballot and instance.
     pub(super) fn at(self, (ballot, instance): Place) -> Option<Fact> {
@@ -134,6 +163,7 @@ impl Fact {
                 votes.retain(|vote| vote.instance == instance);
                 Some(Fact::Page(acceptor, to, instance, Some(instance.next()), votes))
             }
+            Fact::In(number, inner) => Some(inner.at((ballot, instance))?.in_epoch(number)),
             other => Some(other),
         }
     }
@@ -164,15 +194,19 @@ impl Observed<'_> {
                     facts.extend(leader.backlog.iter().cloned().map(Fact::Submitted));
                 }
                 if let Some(State::Leader(state)) = self.state {
-                    topics.iter().for_each(|topic| observe_leader(*topic, leader, state, facts));
+                    in_epoch(state.epoch(), facts, |facts| {
+                        topics
+                            .iter()
+                            .for_each(|topic| observe_leader(*topic, leader, state, facts));
+                    });
                 }
             }
             Role::Acceptor(acceptor) => {
                 let saved = self.storage.map_or(&[][..], |storage| &storage.0);
-                observe_memory(acceptor.me, Memory::Saved, saved, topics, facts);
+                observe_epochs(acceptor, Memory::Saved, saved, topics, facts);
                 if let Some(State::Acceptor(state)) = self.state {
                     let live = state.durable();
-                    observe_memory(acceptor.me, Memory::Live, &live.0, topics, facts);
+                    observe_epochs(acceptor, Memory::Live, &live.0, topics, facts);
                     if topics.contains(&Topic::Recovered) {
                         facts.extend(state.recovered().map(|b| Fact::Recovered(acceptor.me, b)));
                     }
@@ -192,10 +226,50 @@ impl Observed<'_> {
 /// A ballot and an instance. For each pair of a ballot and an instance, at most one decree is proposed.
 pub type Place = (Ballot, Instance);
 
-fn observe_memory(
-    me: AcceptorId,
+fn in_epoch(epoch: &Epoch, facts: &mut Facts, observe: impl FnOnce(&mut Facts)) {
+    if epoch.number == 0 {
+        return observe(facts);
+    }
+    let mut own = Facts::new();
+    observe(&mut own);
+    facts.extend(own.into_iter().map(|fact| fact.in_epoch(epoch.number)));
+    facts.insert(Fact::Began(epoch.clone()));
+}
+
+fn observe_epochs(
+    acceptor: &Acceptor,
     memory: Memory,
     records: &[Record],
+    topics: &[Topic],
+    facts: &mut Facts,
+) {
+    let founding = (!matches!(records.last(), Some(Record::Released(_)))).then(Epoch::default);
+    let later = records
+        .iter()
+        .filter_map(|record| if let Record::Began(epoch) = record { Some(epoch) } else { None });
+    for epoch in founding.iter().chain(later) {
+        let own = records
+            .iter()
+            .map(Record::parts)
+            .filter(|(of, _)| *of == epoch.number)
+            .map(|(_, record)| record);
+        // A release deletes the votes before the epoch.
+        let released = records
+            .contains(&Record::Released(epoch.number))
+            .then_some(Record::Trimmed(epoch.begin));
+        in_epoch(epoch, facts, |facts| {
+            observe_memory(acceptor.me, memory, own.chain(&released), topics, facts)
+        });
+        if epoch.number > 0 && topics.contains(&Topic::Epochs) {
+            facts.insert(Fact::Serves(acceptor.me, acceptor.setup.disk, epoch.clone()));
+        }
+    }
+}
+
+fn observe_memory<'r>(
+    me: AcceptorId,
+    memory: Memory,
+    records: impl Iterator<Item = &'r Record>,
     topics: &[Topic],
     facts: &mut Facts,
 ) {
@@ -203,6 +277,7 @@ fn observe_memory(
     for record in records {
         match record {
             Record::Round(_) | Record::Snapshot(_) => {}
+            Record::In(..) | Record::Began(_) | Record::Released(_) => {}
             Record::Trimmed(until) => {
                 if topics.iter().any(|topic| matches!(topic, Topic::Voted | Topic::Snapshots)) {
                     facts.insert(Fact::Trimmed(me, memory, *until));
@@ -233,6 +308,16 @@ fn observe_leader(topic: Topic, leader: &Leader, state: &leader::State, facts: &
         Topic::Learned => {
             let chosen = state.learner().chosen();
             facts.extend(chosen.map(|(i, decree)| Fact::Learned(me, i, Decree::copy_of(decree))));
+        }
+        Topic::Log => {
+            let learner = state.learner();
+            facts.extend(
+                learner
+                    .trimmed()
+                    .number(learner.prefix())
+                    .map(|(at, it)| Fact::InPrefix(me, at, it)),
+            );
+            facts.insert(Fact::Reached(me, learner.first_unchosen(), state.epoch().clone()));
         }
         Topic::Applied => {
             let (executor, applied) = (state.executor(), state.executor().applied());
@@ -285,8 +370,22 @@ fn executed(state: &leader::State) -> Vec<Decree> {
 /// Returns the facts that a sent message shows about the given topics. The facts that a message shows do not depend on
 /// when the actor sent the message.
 pub fn said(members: &Members, src: Id, message: &Message, topics: &[Topic]) -> Vec<Fact> {
+    // The acceptors of a system have consecutive ids, and the founders come first.
+    let place = members
+        .acceptors()
+        .first()
+        .and_then(|first| usize::from(src).checked_sub(usize::from(*first)));
+    let (number, message) = message.parts();
+    if let Message::Begin(epoch) = message {
+        return vec![Fact::Began(epoch.clone())];
+    }
+    let facts = said_by(place.map(|place| AcceptorId(place as u8)), message, topics);
+    facts.into_iter().map(|fact| fact.in_epoch(number)).collect()
+}
+
+fn said_by(acceptor: Option<AcceptorId>, message: &Message, topics: &[Topic]) -> Vec<Fact> {
     let shown = |topic, fact: Option<Fact>| fact.filter(|_| topics.contains(&topic));
-    let acceptor = || members.acceptor_at(src);
+
     let facts = match message {
         Message::Request(command) => [
             shown(Topic::Submitted, Some(Fact::Submitted(command.clone()))),
@@ -302,7 +401,7 @@ pub fn said(members: &Members, src: Id, message: &Message, topics: &[Topic]) -> 
             return run.votes().map(Fact::Proposed).collect();
         }
         Message::Promise { ballot, from, votes, next, .. } => {
-            let Some(a) = acceptor() else { return Vec::new() };
+            let Some(a) = acceptor else { return Vec::new() };
             let promised = shown(Topic::Promised, Some(Fact::SaidPromised(a, *ballot)));
             let pledged = shown(Topic::Pledged, Some(Fact::Pledged(a, *ballot)));
             let page = Fact::Page(a, *ballot, *from, *next, votes.clone());
@@ -311,7 +410,7 @@ pub fn said(members: &Members, src: Id, message: &Message, topics: &[Topic]) -> 
             return facts.into_iter().flatten().chain(told).collect();
         }
         Message::Accepted(run) => {
-            return run.votes().flat_map(|vote| said_vote(acceptor(), &vote, topics)).collect();
+            return run.votes().flat_map(|vote| said_vote(acceptor, &vote, topics)).collect();
         }
         _ => [None, None],
     };

@@ -150,7 +150,7 @@ pub(super) fn chosen_but_not_applied(_: &Members, facts: &Facts) -> Judged<Strin
         let in_prefix = (0..instance.0).all(|i| learned.contains_key(&(*leader, Instance(i))));
         let in_time = !facts.contains(&Fact::Late(*leader, *instance))
             && !facts.contains(&Fact::Waived(*leader, *instance));
-        let id = decree.view().filter(|command| command.time().is_none())?.id;
+        let id = decree.view().filter(|command| command.is_for_machine())?.id;
         (in_prefix && in_time).then_some((*leader, instance, id))
     });
     let each = due.map(|(leader, instance, id)| {
@@ -444,7 +444,7 @@ fn dropped(facts: &Facts) -> impl Iterator<Item = (AcceptorId, Instance)> {
 pub(super) fn trimmed_but_not_kept(members: &Members, facts: &Facts) -> Judged<String> {
     let each = dropped(facts).map(|(acceptor, until)| {
         let having = kept(facts).filter(|(_, snapshot)| snapshot.until >= until);
-        let leaders: BTreeSet<LeaderId> = having.map(|(leader, _)| leader).collect();
+        let leaders: BTreeSet<LeaderId> = having.map(|(leader, _)| leader).filter(|it| members.leader(*it).is_some()).collect();
         (leaders.len() < members.copies()).then(|| {
             let (count, needed) = (leaders.len(), members.copies());
             format!(

@@ -25,6 +25,7 @@ pub mod backend;
 pub mod check;
 pub mod custom;
 pub mod engine;
+mod epochs;
 pub mod error;
 pub mod explorer;
 pub mod facts;

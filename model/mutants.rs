@@ -13,19 +13,20 @@ use crate::paxos::learner::Learner;
 use crate::paxos::promise_pages::PromisePages;
 use crate::paxos::spans::ALL;
 use crate::paxos::{
-    AcceptorId, AcceptorSet, Adopted, Answer, Block, Decree, Done, Executor, Instance, LeaderId,
-    Limits, Message, Outcome, PAXOS, Record, Refusal, Rejected, RequestId, Retention, Rulebook,
-    Rules, Run, Stance, Storage, Unknown, Verdict, Vote, leader,
+    AcceptorId, AcceptorSet, Adopted, Answer, Block, Decree, Done, Epoch, Executor, Instance,
+    LeaderId, Limits, Message, Outcome, PAXOS, Record, Refusal, Rejected, RequestId, Retention,
+    Rulebook, Rules, Run, Stance, Storage, Unknown, Verdict, Vote, leader,
 };
 
 pub type Origin = (&'static str, &'static [Mutant]);
 
-pub static ORIGINS: [Origin; 5] = [
+pub static ORIGINS: [Origin; 6] = [
     ("The program of 2009 that this project rebuilds had them", &ORIGINAL),
     ("Disks and restarts do this to whoever trusts them", &CRASHES),
     ("Shortcuts that are easily taken", &SHORTCUTS),
     ("What clients are told, and what is remembered of them", &CLIENTS),
     ("Snapshots, and votes that are dropped", &SNAPSHOTS),
+    ("Members that come and go", &EPOCHS),
 ];
 
 pub fn mutants() -> impl Iterator<Item = &'static Mutant> {
@@ -45,6 +46,8 @@ pub enum Strays {
     /// The fault is in a client. The specification does not restrict clients, so there is nothing to check. A system
     /// with a client that retries also has too many states to check its steps.
     OfClient,
+    /// The fault is between two epochs, and the specification of Paxos describes only one.
+    OfEpochs,
 }
 
 /// A mutant, with the system and the property that must detect its fault.
@@ -625,3 +628,129 @@ fn is_whole_but_for_trimmed(pages: &PromisePages, first: Instance, learner: &Lea
     let mut later = (first.0..first.0 + 9).map(Instance);
     later.any(|from| pages.missing(from, learner).is_none())
 }
+
+static EPOCHS: [Mutant; 12] = [
+    Mutant {
+        name: "applies-past-close",
+        fault: "a leader keeps what the old epoch has chosen above its Close",
+        rules: Rules { void: |_, _| {}, ..PAXOS },
+        system: "closed",
+        property: "one log through all epochs",
+        strays: Strays::OfEpochs,
+        ..SOUND
+    },
+    Mutant {
+        name: "any-close-ends",
+        fault: "a Close that was meant for another epoch ends this one",
+        rules: Rules { closes: |_, instance, close| Epoch::after(instance, close), ..PAXOS },
+        system: "closed",
+        property: "one log through all epochs",
+        strays: Strays::OfEpochs,
+        ..SOUND
+    },
+    Mutant {
+        name: "begins-at-close",
+        fault: "the next epoch decides the instance of the Close once more",
+        rules: Rules {
+            closes: |epoch, begin, close| {
+                Some(Epoch { begin, ..(PAXOS.closes)(epoch, begin, close)? })
+            },
+            ..PAXOS
+        },
+        system: "closed",
+        property: "one log through all epochs",
+        strays: Strays::OfEpochs,
+        ..SOUND
+    },
+    Mutant {
+        name: "old-messages-count",
+        fault: "a leader counts promises and votes of an earlier epoch",
+        rules: Rules { counts_in: |_, _| true, ..PAXOS },
+        system: "closed",
+        property: "only what is chosen is learned",
+        strays: Strays::Yes,
+        ..SOUND
+    },
+    Mutant {
+        name: "void-votes-are-kept",
+        fault: "an acceptor takes its votes above the Close into the next epoch",
+        rules: Rules {
+            begins_with: |state, epoch| {
+                Storage(
+                    state.votes().map(|vote| Record::Voted(vote).in_epoch(epoch.number)).collect(),
+                )
+            },
+            ..PAXOS
+        },
+        system: "closed",
+        property: "named disks begin an epoch empty",
+        strays: Strays::Yes,
+        ..SOUND
+    },
+    Mutant {
+        name: "old-quorum-counts",
+        fault: "a quorum of the founders decides in a later epoch",
+        rules: Rules { members: |founders, _| Some(founders.clone()), ..PAXOS },
+        system: "grown",
+        property: "only what is chosen is learned",
+        strays: Strays::Yes,
+        ..SOUND
+    },
+    Mutant {
+        name: "unnamed-disk-votes",
+        fault: "a disk acts in its place although the epoch names another",
+        rules: Rules { is_named: |seat, place, _| seat.place == place, ..PAXOS },
+        system: "old-disk",
+        property: "named disks begin an epoch empty",
+        strays: Strays::OfEpochs,
+        ..SOUND
+    },
+    Mutant {
+        name: "released-at-once",
+        fault: "an acceptor deletes the old epoch as soon as the next one speaks",
+        rules: Rules { releases: |_, _| true, ..PAXOS },
+        system: "released",
+        property: "what is trimmed is kept",
+        strays: Strays::OfEpochs,
+        ..SOUND
+    },
+    Mutant {
+        name: "only-founders-act",
+        fault: "a disk that has joined never finds itself among the members",
+        rules: Rules {
+            is_named: |seat, place, disk| disk.0 == 0 && (PAXOS.is_named)(seat, place, disk),
+            ..PAXOS
+        },
+        system: "removed-primary",
+        property: "the next epoch can begin",
+        strays: Strays::OfEpochs,
+        ..SOUND
+    },
+    Mutant {
+        name: "released-by-one",
+        fault: "the old epoch is deleted once the primary alone has a snapshot",
+        rules: Rules { trim_point: |_, own, _| own, ..PAXOS },
+        system: "released",
+        property: "what is trimmed is kept",
+        strays: Strays::OfEpochs,
+        ..SOUND
+    },
+    Mutant {
+        name: "released-begins-again",
+        fault: "a late message makes an acceptor begin a deleted epoch anew",
+        rules: Rules { serves: |_, _| true, ..PAXOS },
+        system: "slept",
+        property: "memory never goes back",
+        strays: Strays::OfEpochs,
+        ..SOUND
+    },
+    Mutant {
+        name: "snapshot-forgets-epoch",
+        fault: "a snapshot does not say who the members are",
+        rules: Rules { epoch_kept: |_| Epoch::default(), ..PAXOS },
+        system: "released",
+        property: "one log through all epochs",
+        strays: Strays::OfEpochs,
+        ..SOUND
+    },
+];

@@ -7,6 +7,9 @@ use std::fmt;
 
 use super::engine::bridge::MOST_PROPERTIES;
 use super::engine::observe::{Judged, Scope};
+use super::epochs::{
+    self, begun_wrongly, has_later, next_epoch_decides, strays_from_the_chain, void_chosen,
+};
 use super::facts::{Fact, Facts, Topic};
 use super::findings::*;
 use super::linearizability::{no_order_explains, what_came_first};
@@ -130,6 +133,11 @@ impl Property {
 
     pub fn judge(&self, members: &Members, facts: &Facts) -> Judged<String> {
         match self.finds {
+            Find::InStates(find) | Find::InEachActor(find)
+                if has_later(facts) && !self.topics.contains(&Topic::Epochs) =>
+            {
+                epochs::each(members, self.topics, [facts], |members, [facts]| find(members, facts))
+            }
             Find::InStates(find) | Find::InEachActor(find) => find(members, facts),
             Find::InEachActorBy(judge) => judge.0(facts),
             Find::InSteps(_) => Judged::Nothing,
@@ -139,6 +147,12 @@ impl Property {
     pub fn judge_step(&self, members: &Members, step: &StepSeen<'_>) -> Judged<String> {
         match self.finds {
             Find::InStates(_) | Find::InEachActor(_) | Find::InEachActorBy(_) => Judged::Nothing,
+            Find::InSteps(find) if has_later(step.all) || has_later(step.after) => epochs::each(
+                members,
+                self.topics,
+                [step.all, step.before, step.after],
+                |members, [all, before, after]| find(members, &StepSeen { all, before, after }),
+            ),
             Find::InSteps(find) => find(members, step),
         }
     }
@@ -160,8 +174,8 @@ impl Property {
 }
 
 /// All properties of the protocol. Every system is checked against all properties of kind [`Kind::Always`]. Properties
-/// about snapshots apply only to systems with snapshots.
-pub static PROPERTIES: [Property; 39] = [
+/// about snapshots or epochs apply only to systems that have them.
+pub static PROPERTIES: [Property; 44] = [
     Property::new("one value per instance", Kind::Always, &[Topic::Cast], two_values_chosen),
     Property::new(
         "only what is chosen is learned",
@@ -319,7 +333,24 @@ pub static PROPERTIES: [Property; 39] = [
         &[Topic::Requested, Topic::Answered],
         all_requests_are_answered,
     ),
+    Property::new(
+        "one log through all epochs",
+        Kind::Always,
+        &[Topic::Epochs, Topic::Cast, Topic::Log],
+        strays_from_the_chain,
+    ),
+    Property::new(
+        "named disks begin an epoch empty",
+        Kind::Always,
+        &[Topic::Epochs, Topic::Cast, Topic::Proposed],
+        begun_wrongly,
+    ),
+    Property::new("a void decree is chosen", Kind::Sometimes, CHAIN, void_chosen),
+    Property::new("the next epoch decides", Kind::Sometimes, CHAIN, next_epoch_decides),
+    Property::new("the next epoch can begin", Kind::AlwaysReachable, CHAIN, next_epoch_decides),
 ];
+
+const CHAIN: &[Topic] = &[Topic::Epochs, Topic::Cast];
 
 /// A Stateright model supports at most this number of properties.
 const _: () = assert!(PROPERTIES.len() <= MOST_PROPERTIES);

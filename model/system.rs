@@ -12,9 +12,9 @@ use super::facts::{Place, Topic};
 use super::properties::{Kind, PROPERTIES, Property};
 use crate::machine::Ledger;
 use crate::paxos::{
-    Acceptor, AcceptorId, AnyStateMachine, Audience, Ballot, Client, ClientId, Command, Instance,
-    Leader, LeaderId, Limits, Members, MembersError, Node, Quorums, RequestId, Role, Rulebook,
-    Saving, Script, Session, Setup, Start, Timer, Timing,
+    Acceptor, AcceptorId, AnyStateMachine, Audience, Ballot, Client, ClientId, Command, DiskId,
+    Instance, Leader, LeaderId, Limits, Members, MembersError, Node, Quorums, RequestId, Role,
+    Roster, Rulebook, Saving, Script, Seat, Session, Setup, Start, Timer, Timing,
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -94,6 +94,30 @@ pub struct Bounds {
     pub pages: u32,
     pub clients: &'static [ClientBounds],
     pub crashes: Crashes,
+    /// `None` if all leaders and acceptors are members for ever.
+    pub epochs: Option<Epochs>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Epochs {
+    /// The number of leaders that are founders, and below of acceptors. All others join with new disks.
+    pub leaders: usize,
+    pub acceptors: usize,
+    pub closes: &'static [Close],
+}
+
+/// A Close that leaders submit by themselves. Leaders and acceptors are counted from 1.
+#[derive(Clone, Copy, Debug)]
+pub struct Close {
+    pub by: &'static [u16],
+    /// The number of a leader's own commands that it submits before.
+    pub after: usize,
+    /// The number of the epoch that follows.
+    pub number: u32,
+    pub leaders: &'static [u16],
+    pub acceptors: &'static [u16],
+    /// The acceptors whose places get another disk than the one that runs in the system.
+    pub lost: &'static [u16],
 }
 
 /// Which actors may crash and recover, and how many times.
@@ -149,7 +173,11 @@ pub struct System {
 impl System {
     pub fn properties(&self) -> impl Iterator<Item = &'static Property> + use<> {
         let (also, has_snapshots) = (self.also, self.bounds.snapshot < u64::MAX);
-        let concerns = move |p: &Property| has_snapshots || !p.topics.contains(&Topic::Snapshots);
+        let has_epochs = self.bounds.epochs.is_some();
+        let concerns = move |p: &Property| {
+            (has_snapshots || !p.topics.contains(&Topic::Snapshots))
+                && (has_epochs || !p.topics.contains(&Topic::Epochs))
+        };
         let held =
             move |p: &&Property| p.kind == Kind::Always && concerns(p) || also.contains(&p.name);
         PROPERTIES.iter().filter(held)
@@ -192,12 +220,53 @@ impl ClientBounds {
 }
 
 impl Bounds {
+    /// The actor ids of the founding leaders and acceptors.
+    fn founders(&self) -> [std::ops::Range<usize>; 2] {
+        let all = self.leaders.len();
+        let (leaders, acceptors) =
+            self.epochs.map_or((all, self.acceptors.into()), |it| (it.leaders, it.acceptors));
+        [0..leaders, all..all + acceptors]
+    }
+
+    fn disk(&self, actor: usize) -> DiskId {
+        let is_founder = self.founders().iter().any(|ids| ids.contains(&actor));
+        if is_founder { DiskId::FOUNDER } else { DiskId(actor as u128) }
+    }
+
+    /// The commands of a leader with its Closes.
+    fn backlog(&self, leader: u16, bounds: &LeaderBounds) -> Vec<Command> {
+        let mut commands = own_commands(leader, bounds);
+        let seats = |numbers: &[u16], first: usize, lost: &[u16]| {
+            let seat = |number: &u16| {
+                let actor = first + usize::from(number - 1);
+                let disk = if lost.contains(number) { DiskId(u128::MAX) } else { self.disk(actor) };
+                Seat { place: number - 1, id: actor.into(), disk }
+            };
+            numbers.iter().map(seat).collect()
+        };
+        let closes = (0..).zip(self.epochs.iter().flat_map(|epochs| epochs.closes));
+        for (sequence, close) in closes.filter(|(_, close)| close.by.contains(&(leader + 1))) {
+            let (leaders, acceptors) = (
+                seats(close.leaders, 0, &[]),
+                seats(close.acceptors, self.leaders.len(), close.lost),
+            );
+            let roster = Roster {
+                number: close.number,
+                leaders,
+                acceptors,
+                quorums: Quorums::Majority,
+                details: Vec::new(),
+            };
+            let mut command = Command::close(&roster.encode(), Instance(0));
+            command.id.sequence = sequence;
+            commands.insert(close.after, command);
+        }
+        commands
+    }
+
     fn setup(&self) -> Result<Setup, MembersError> {
-        let leaders = self.leaders.len();
-        let ids = |range: std::ops::Range<usize>| range.map(Id::from).collect();
-        let acceptors = leaders + usize::from(self.acceptors);
-        let quorums = self.quorums.clone();
-        let members = Members::new(ids(0..leaders), ids(leaders..acceptors), quorums)?;
+        let [leaders, acceptors] = self.founders().map(|ids| ids.map(Id::from).collect());
+        let members = Members::new(leaders, acceptors, self.quorums.clone())?;
         let Bounds { rounds, instances, window, waiting, client_window, .. } = *self;
         let Bounds { lease, reply_bytes, snapshot, page, pages, .. } = *self;
         let (backoff, missed) = (0, 1);
@@ -225,6 +294,7 @@ impl Bounds {
             candidacies,
             upkeep,
             gathers,
+            may_be_member: |_| true,
             blocks: (gathers && tells).then_some(limits.run),
             ..Setup::new(members, limits)
         })
@@ -247,15 +317,26 @@ impl Bounds {
                 me: LeaderId(i),
                 start: bounds.start,
                 asks: bounds.asks.iter().map(|a| AcceptorId(a - 1)).collect(),
-                backlog: own_commands(i, bounds),
+                backlog: self.backlog(i, bounds),
                 machine: machine.clone(),
-                setup: Arc::new(Setup { limits, ..Setup::clone(&setup) }),
+                setup: Arc::new(Setup {
+                    limits,
+                    disk: self.disk(i.into()),
+                    ..Setup::clone(&setup)
+                }),
             };
             node(Role::Leader(leader), bounds.timers)
         });
-        let acceptors = (0..self.acceptors)
-            .map(AcceptorId)
-            .map(|me| node(Role::Acceptor(Acceptor { me, setup: Arc::clone(&setup) }), &[]));
+        let acceptors = (0..self.acceptors).map(AcceptorId).map(|me| {
+            let disk = self.disk(self.leaders.len() + usize::from(me.0));
+            node(
+                Role::Acceptor(Acceptor {
+                    me,
+                    setup: Arc::new(Setup { disk, ..Setup::clone(&setup) }),
+                }),
+                &[],
+            )
+        });
         let clients = (0..)
             .zip(self.clients)
             .map(|(i, bounds)| node(Role::Client(bounds.client(i, &setup)), bounds.timers));
@@ -332,6 +413,7 @@ impl fmt::Display for Bounds {
         if !self.clients.is_empty() {
             parts.push(count(self.clients.len() as u64, "client"));
         }
+        parts.extend(self.epochs.map(|epochs| count(epochs.closes.len() as u64, "Close")));
         match self.quorums {
             Quorums::Majority => {}
             Quorums::Sizes { phase1, phase2 } => {

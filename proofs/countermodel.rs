@@ -365,6 +365,9 @@ impl fmt::Display for Explanation<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Countermodel { structure, values } = self.countermodel;
         writeln!(f, "  there are   {}", self.things())?;
+        if !self.specification.fixed.contains(&&BELOW) {
+            writeln!(f, "  for which   {}", self.facts(&self.specification.fixed, structure))?;
+        }
         writeln!(f, "  said so far {}", self.facts(&self.specification.state, structure))?;
         let mut after = structure.clone();
         if let Some(action) = self.action() {

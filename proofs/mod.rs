@@ -8,6 +8,7 @@
 //! | --- | --- |
 //! | [`logic`] | formulas, and finite structures in which they are true or false |
 //! | [`spec`] | the specification: actions, invariant, safety properties |
+//! | [`chain`] | a second specification, of the epochs in which members change |
 //! | [`obligation`] | the proof obligations, each as a single formula |
 //! | [`ground`] | the prover: finds instances of the hypotheses that cannot all be true, and checks them |
 //! | [`countermodel`] | small structures in which an obligation fails, and their explanation in words |
@@ -15,6 +16,7 @@
 //! | [`smt`] | obligations for other solvers, as SMT-LIB 2 |
 //! | `pump` | a separate proof: loom scenarios of the message pump, compiled for tests only |
 
+pub mod chain;
 pub mod countermodel;
 pub mod ground;
 pub mod logic;

@@ -9,7 +9,7 @@ use super::logic::{Element, Sort};
 use super::obligation::Obligation;
 use super::spec::faults::{FAULTS, Fault};
 use super::spec::vocabulary::{BALLOT, INSTANCE, NODE, QUORUM1, QUORUM2, VALUE};
-use super::spec::{Specification, paxos};
+use super::spec::{Specification, specifications};
 
 /// The maximum number of elements of each sort in countermodels of changed specifications.
 pub const SMALL: [(Sort, Element); 6] =
@@ -50,7 +50,7 @@ impl Specification {
             let holds = if problem.is_stratified() {
                 matches!(prove(&problem)?, Outcome::Proved(_))
             } else {
-                obligation.countermodel(&SMALL).is_none()
+                obligation.countermodel(self.small).is_none()
             };
             if !holds {
                 fails.push(obligation);
@@ -62,14 +62,17 @@ impl Specification {
 
 /// Returns all possible changes: the removal of each axiom, conjunct and guard, and the addition of each fault.
 pub fn changes() -> Vec<Without> {
-    let whole = paxos();
+    let faults = FAULTS.iter().map(|fault| Without::Fault(fault.name));
+    specifications().iter().flat_map(parts).chain(faults).collect()
+}
+
+fn parts(whole: &Specification) -> Vec<Without> {
     let axioms = whole.axioms.iter().map(|axiom| Without::Axiom(axiom.name));
     let conjuncts = whole.invariant.iter().map(|conjunct| Without::Conjunct(conjunct.name));
     let guards = whole.actions.iter().flat_map(|action| {
         action.guards.iter().map(|guard| Without::Guard(action.name, guard.named.name))
     });
-    let faults = FAULTS.iter().map(|fault| Without::Fault(fault.name));
-    axioms.chain(conjuncts).chain(guards).chain(faults).collect()
+    axioms.chain(conjuncts).chain(guards).collect()
 }
 
 /// Makes one change after another to the specification, and returns the proof obligations that fail after each change.
@@ -90,8 +93,14 @@ impl fmt::Display for Without {
 }
 
 impl Without {
+    /// The specification to which this change applies.
+    pub fn whole(self) -> Specification {
+        let [paxos, chain] = specifications();
+        if parts(&chain).contains(&self) { chain } else { paxos }
+    }
+
     pub fn specification(self) -> Specification {
-        let mut specification = paxos();
+        let mut specification = self.whole();
         match self {
             Without::Axiom(name) => specification.axioms.retain(|axiom| axiom.name != name),
             Without::Conjunct(name) => specification.invariant.retain(|part| part.name != name),
@@ -112,8 +121,8 @@ impl Without {
         let specification = self.specification();
         // A change to one action does not affect the obligations of the other actions. The obligations of the other
         // actions are already proved.
-        let fails = specification.unprovable_beside(&paxos().obligations())?;
-        let countermodel = fails.first().and_then(|first| first.countermodel(&SMALL));
+        let fails = specification.unprovable_beside(&self.whole().obligations())?;
+        let countermodel = fails.first().and_then(|first| first.countermodel(specification.small));
         let countermodel = countermodel.map(|countermodel| (specification, countermodel));
         Ok(Row { without: self, fails, countermodel })
     }

@@ -3,7 +3,7 @@
 //!
 //! To embed `synod`, implement [`StateMachine`], read a [`ClusterConfig`], start each [`Member`], and send commands
 //! with a [`Client`] or a [`SharedClient`]. [`StatusClient::check_up`] reports the health of the cluster, and
-//! [`Backup`] saves its state.
+//! [`Backup`] saves its state. A [`Change`] adds, removes or replaces a member.
 //!
 //! The feature `check` adds the model checker for your state machine. The feature `lab` adds experiments on clusters,
 //! and `cli` adds the command line. `docs/architecture.md` describes the parts of the project.
@@ -76,21 +76,25 @@ mod text;
 #[cfg(not(target_family = "wasm"))]
 pub use cluster::{
     backup::{Backup, BackupError},
+    census::{ListedMember, ListedRole, MemberList, RoleState},
+    change::{Change, ChangeError},
     client::{
         Client, MOST_BYTES, MOST_REQUESTS, NoRequestName, Pending, RequestName, SharedClient,
     },
     config::{Address, ClusterConfig, ConfigError, MemberConfig},
     driver::ClientError,
+    events::Event,
     health::{Finding, Health, State as HealthState, judge},
     member::{Conditions, FailedRole, Member, MemberError, RoleKind, RunningRole},
+    rescue::{RescueError, Rescued},
     status_client::{Checkup, Endpoint, Found, StatusClient, StatusError, VersionError},
 };
 pub use machine::Machine;
 pub use machine::kv::{KvCommand, KvReply, KvStore, MAX_ENTRY, TooLong};
 pub use paxos::{
-    AcceptorId, Answer, AnyStateMachine, Ballot, ClientId, Decree, Done, Instance, LeaderId,
-    Limits, Outcome, Quorums, Rejected, RequestId, RestoreError, StateMachine, StoreFull, Timing,
-    Unknown,
+    AcceptorId, Answer, AnyStateMachine, Ballot, ClientId, Context, Decree, Done, Instance,
+    LeaderId, Limits, Outcome, Quorums, Rejected, RequestId, RestoreError, StateMachine, StoreFull,
+    Timing, Unknown,
 };
 #[cfg(not(target_family = "wasm"))]
 pub use runtime::{

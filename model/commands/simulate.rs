@@ -37,6 +37,7 @@ use crate::text::unknown;
   synod simulate
   synod simulate --seed 17
   synod simulate --seed 1 --for 600 --shard 0/2 --json
+  synod simulate --seed 0 --for 60 --shard 2/3     only runs whose members change
   synod simulate --seed 17 --story
   synod simulate --coverage dueling --for 60")]
 pub(in crate::cli) struct Args {
@@ -97,6 +98,8 @@ struct Sums {
     faults: u64,
     /// The number of times that a leader became primary.
     elections: u64,
+    /// The number of epochs that were closed, by changes of members or of versions.
+    epochs: u64,
     /// The longest time that a cluster needed to recover after the last fault of its run, in seconds.
     slowest_recovery_seconds: f64,
     slowest_seed: u64,
@@ -128,6 +131,7 @@ impl Sums {
         self.datagrams += report.datagrams;
         self.acts_judged += report.judged;
         self.commands += report.commands;
+        self.epochs += report.epochs;
         self.elections += report.primaries.len() as u64;
         if report.healed.as_secs_f64() > self.slowest_recovery_seconds {
             self.slowest_recovery_seconds = report.healed.as_secs_f64();
@@ -264,6 +268,7 @@ fn show(sums: &Sums) {
         ("commands", grouped(sums.commands)),
         ("faults", grouped(sums.faults)),
         ("elections", grouped(sums.elections)),
+        ("epochs closed", grouped(sums.epochs)),
         (
             "slowest recovery after the last fault",
             format!("{:.1} s, of seed {}", sums.slowest_recovery_seconds, sums.slowest_seed),
@@ -349,12 +354,21 @@ const LONGEST: u64 = 600;
 const NOT_HERE: [&str; 4] =
     ["no-op-is-a-value", "silent-reject", "never-sent-is-unknown", "resumed-acknowledges-all"];
 
-/// Faults that the search for all faults leaves out. The model checker finds both. With `trim-by-one`, votes are dropped
+/// Faults that the search for all faults leaves out. The model checker finds them. With `trim-by-one`, votes are dropped
 /// once one leader has a snapshot, but in a simulation each leader comes back with its snapshot. With
 /// `snapshot-goes-back`, a leader takes on an old snapshot, but the runtime gives up the transfer of such a snapshot.
 ///
 /// `outvoted-proposes-again` needs a primary that hears a rival's decree, but never the rival's ballot.
-const LEFT_OUT: [&str; 3] = ["trim-by-one", "snapshot-goes-back", "outvoted-proposes-again"];
+/// `released-at-once` needs all leaders to lose a Close together. Hosts mostly hide `any-close-ends` and
+/// `unnamed-disk-votes`, because they check Closes and disks as well.
+const LEFT_OUT: [&str; 6] = [
+    "trim-by-one",
+    "snapshot-goes-back",
+    "outvoted-proposes-again",
+    "released-at-once",
+    "any-close-ends",
+    "unnamed-disk-votes",
+];
 
 #[derive(Debug, Serialize)]
 struct Hunted {

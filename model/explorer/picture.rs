@@ -107,7 +107,12 @@ impl Picture {
         let mut promised = Ballot::NONE;
         let (mut votes, mut trimmed) = (Vec::new(), 0);
         for record in &disk.0 {
-            match record {
+            match record.parts().1 {
+                // The picture shows the last epoch.
+                Record::Began(epoch) => {
+                    (promised, votes, trimmed) = (Ballot::NONE, Vec::new(), epoch.begin.0)
+                }
+                Record::In(..) | Record::Released(_) => {}
                 Record::Promised(ballot) => promised = promised.max(*ballot),
                 Record::Voted(_) | Record::VotedRun(_) => {
                     for vote in record.votes() {

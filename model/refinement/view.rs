@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::super::facts::{Fact, Facts};
 use crate::paxos::{
-    AcceptorId, AcceptorSet, Ballot, Decree, Instance, LeaderId, MAX_ACCEPTORS, Members, Vote,
+    AcceptorId, AcceptorSet, Ballot, Decree, Instance, MAX_ACCEPTORS, Members, Vote,
 };
 use crate::proof::logic::{Element, Relation, Sort, Structure, Valuation, Var, values_in_words};
 use crate::proof::spec::vocabulary::*;
@@ -54,10 +54,11 @@ impl View {
     /// `others` mention.
     pub(super) fn of(members: &Members, facts: &Facts, others: &Facts) -> Self {
         let (ballots, instances, decrees) = things(members, facts.iter().chain(others));
-        let acceptors = members.acceptors().len();
+        let seated: AcceptorSet = members.numbered_acceptors().map(|(place, _)| place).collect();
+        let acceptors = seated.iter().last().map_or(0, |last| usize::from(last.0) + 1);
         let (phase1, phase2) = (
-            quorums(acceptors, |set| members.phase1(set)),
-            quorums(acceptors, |set| members.phase2(set)),
+            quorums(acceptors, |set| seated.includes(set) && members.phase1(set)),
+            quorums(acceptors, |set| seated.includes(set) && members.phase2(set)),
         );
         let structure = Structure::new([
             (NODE, acceptors as Element),
@@ -259,7 +260,7 @@ fn things<'f>(
         }
     }
     let round = ballots.last().map_or(0, |ballot: &Ballot| ballot.round);
-    let leaders = (0..members.leaders().len() as u16).map(LeaderId);
+    let leaders = members.leader_places();
     let of_round = |round| leaders.clone().map(move |leader| Ballot { round, leader });
     ballots.extend((1..=round).flat_map(of_round));
     let all = (ballots.into_iter().collect(), instances.into_iter().collect());

@@ -97,6 +97,7 @@ impl Client {
     ) -> Result<Self, ClientError> {
         let clock = VirtualClock::default();
         let end = End::new(&clock, network);
+        end.learn(config.parties());
         // With this fault, clients that start at the same time draw the same numbers.
         let is_weak = network.fault == Some(ShellFault::WeakNames);
         let random = Arc::new(Seeded::new(if is_weak { 0 } else { seed }));

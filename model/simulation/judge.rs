@@ -16,10 +16,97 @@ use crate::model::facts::{Fact, Facts};
 use crate::model::properties::{PROPERTIES, Property, StepSeen};
 use crate::model::refinement;
 use crate::paxos::{
-    AcceptorId, Ballot, ClientId, Command, Decree, Instance, LeaderId, Members, Message, RequestId,
-    Vote,
+    AcceptorId, Ballot, ClientId, Command, Decree, Epoch, Instance, LeaderId, Members, Message,
+    Quorums, RequestId, Vote,
 };
 
+/// Judges each epoch by itself. The Closes in the log say which epoch must have chosen a decree that a leader applies.
+#[derive(Debug)]
+pub(super) struct Judges {
+    /// Each epoch with its first instance.
+    epochs: Vec<(Instance, Judge)>,
+    /// The cases of all kinds of clusters, and the commands of all epochs. A judge borrows them for each step.
+    cases: Vec<Cases>,
+    submitted: BTreeSet<Command>,
+}
+
+impl Judges {
+    pub(super) fn new(founders: Members, past: &Past, cases: Vec<Cases>) -> Self {
+        let mut first = Judge::new(founders, past);
+        Judges {
+            submitted: std::mem::take(&mut first.submitted),
+            epochs: vec![(Instance(0), first)],
+            cases,
+        }
+    }
+
+    pub(super) fn see(&mut self, mut step: Step) -> Result<(), Failure> {
+        let learned = std::mem::take(&mut step.learned);
+        self.submitted.extend(step.submitted.take());
+        if !step.voted.is_empty() || !step.said.is_empty() {
+            self.with(step.epoch as usize, |judge| judge.see(step))?;
+        }
+        for (at, decree, _) in learned {
+            let next = self.epochs.partition_point(|(begin, _)| *begin <= at);
+            self.with(next - 1, |judge| judge.act(at, &decree, Act::Learned))?;
+            let close = decree.view().filter(|it| it.is_close() && next == self.epochs.len());
+            let roster = close.and_then(|it| Epoch::after(at, it.payload)?.roster());
+            if let Some(members) =
+                roster.filter(|it| it.number as usize == next).and_then(|it| it.members())
+            {
+                // Without the gaps between places, epochs of one size share their cases.
+                let (leaders, acceptors) =
+                    (members.leaders().to_vec(), members.acceptors().to_vec());
+                let members = Members::new(leaders, acceptors, members.quorums().clone())
+                    .map_err(Failure::new)?;
+                self.epochs.push((at.next(), Judge::new(members, &Past::default())));
+            }
+        }
+        Ok(())
+    }
+
+    fn with(
+        &mut self,
+        epoch: usize,
+        act: impl FnOnce(&mut Judge) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let Some((_, judge)) = self.epochs.get_mut(epoch) else {
+            return Err(Failure::new(format!(
+                "a member acts in epoch {epoch}, whose Close nobody has applied"
+            )));
+        };
+        if !self.cases.iter().any(|cases| cases.are_of(&judge.members)) {
+            self.cases.push(Cases::new(judge.members.clone()));
+        }
+        let Some(cases) = self.cases.iter_mut().find(|cases| cases.are_of(&judge.members)) else {
+            return Ok(());
+        };
+        let mut swap = |judge: &mut Judge| {
+            std::mem::swap(&mut judge.cases, cases);
+            std::mem::swap(&mut judge.submitted, &mut self.submitted);
+        };
+        swap(judge);
+        let judged = act(judge);
+        swap(judge);
+        judged
+    }
+
+    pub(super) fn closed(&self) -> u64 {
+        self.epochs.len() as u64 - 1
+    }
+
+    pub(super) fn last(&self) -> Option<Instance> {
+        self.epochs.iter().filter_map(|(_, judge)| judge.last()).max()
+    }
+
+    /// Ends the run. Hands the judged cases on to the next run, and returns the number of judged acts.
+    pub(super) fn finish(self, cases: &mut Vec<Cases>) -> u64 {
+        *cases = self.cases;
+        self.epochs.iter().map(|(_, judge)| judge.steps).sum()
+    }
+}
+
+/// The judge of one epoch.
 #[derive(Debug)]
 pub(super) struct Judge {
     members: Members,
@@ -87,11 +174,9 @@ impl Place {
 }
 
 impl Judge {
-    /// Creates the judge for a run with these members. The argument `cases` contains the cases that the judge has
-    /// already checked in earlier runs with the same members.
-    pub(super) fn new((members, past): (Members, &Past), cases: Option<Cases>) -> Self {
+    pub(super) fn new(members: Members, past: &Past) -> Self {
         let mut judge = Judge {
-            cases: cases.unwrap_or_else(|| Cases::new(members.clone())),
+            cases: Cases::new(members.clone()),
             members,
             places: BTreeMap::new(),
             promises: BTreeMap::new(),
@@ -160,11 +245,6 @@ impl Judge {
         }
     }
 
-    /// Ends the run. Returns the judged cases, which the next run reuses, together with the number of judged acts.
-    pub(super) fn finish(self) -> (Cases, u64) {
-        (self.cases, self.steps)
-    }
-
     pub(super) fn last(&self) -> Option<Instance> {
         self.places.last_key_value().map(|(instance, _)| *instance)
     }
@@ -175,6 +255,12 @@ impl Judge {
 
     pub(super) fn see(&mut self, step: Step) -> Result<(), Failure> {
         self.submitted.extend(step.submitted);
+        if !step.voted.is_empty() && self.members.acceptor_at(step.by).is_none() {
+            return Err(Failure::new(format!(
+                "an acceptor votes in epoch {}, which does not name it",
+                step.epoch
+            )));
+        }
         step.voted.iter().try_for_each(|vote| self.voted(step.by, vote))?;
         for message in step.said {
             match message {
@@ -436,7 +522,10 @@ impl Cases {
     }
 
     pub(super) fn are_of(&self, members: &Members) -> bool {
-        self.members == *members
+        fn shape(of: &Members) -> (usize, usize, &Quorums) {
+            (of.leaders().len(), of.acceptors().len(), of.quorums())
+        }
+        shape(&self.members) == shape(members)
     }
 
     pub(super) fn len(&self) -> usize {
@@ -540,7 +629,7 @@ mod tests {
         let members = vec![primary, follower];
         let members = Members::new(members, vec![acceptor, Id::from(3)], Quorums::Majority);
         let past = Past::new(1, &[]);
-        let mut judge = Judge::new((members.unwrap(), &past), None);
+        let mut judge = Judge::new(members.unwrap(), &past);
         let vote = past.votes()[0].clone();
         let (first, decrees) = (vote.instance, vec![vote.decree.clone()]);
         let learned = vec![(first, vote.decree.clone(), true)];

@@ -28,6 +28,7 @@ use crate::runtime::identity::{ClusterIdentity, Party};
 use crate::runtime::journal::disk::DiskJournal;
 use crate::runtime::journal::{Journal, JournalStats};
 use crate::runtime::pump::Queue;
+use crate::runtime::wire::VERSION;
 
 #[derive(Debug)]
 pub(super) struct Member {
@@ -39,6 +40,25 @@ pub(super) struct Member {
     pub(super) is_paused: bool,
     /// The number of faults that currently keep the member down.
     pub(super) kept_down: usize,
+    pub(super) standing: Standing,
+    /// The file of a member that is started with `--join`.
+    pub(super) joins_with: Option<ClusterConfig>,
+    /// The newest version of the protocol that the member's program speaks.
+    pub(super) speaks: u8,
+}
+
+/// What a machine is to the administrator. The cluster needs nothing from the first two kinds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
+pub(super) enum Standing {
+    /// The machine is not in use.
+    Spare,
+    /// Its member has been removed or replaced, and may still run.
+    Former,
+    /// Its member is being removed.
+    Leaving,
+    /// Its member is down, and is being replaced on another machine.
+    Lost,
+    Listed,
 }
 
 #[derive(Debug)]
@@ -155,6 +175,9 @@ impl Member {
             is_up: false,
             is_paused: false,
             kept_down: 0,
+            standing: Standing::Listed,
+            joins_with: None,
+            speaks: VERSION,
         })
     }
 
@@ -175,13 +198,24 @@ impl Member {
         match (start.options.is_new, self.is_made) {
             (true, false) => self.install(start)?,
             (true, true) => self.make_journals(start)?,
-            (false, _) => {}
+            (false, _) => {
+                if let Some(role) = self.roles.first().filter(|_| self.joins_with.is_some()) {
+                    self.installed(role, start)?.create_to_join().map_err(Refusal::Start)?;
+                }
+            }
         }
         let prepared = self.roles.iter().map(|role| self.prepare(role, start));
         let mut prepared = prepared.collect::<Result<Vec<_>, _>>()?;
         Ready::together(prepared.iter_mut().map(|role| &mut role.ready));
         for (role, PreparedRole { ready, .. }) in self.roles.iter_mut().zip(prepared) {
-            role.running = Some(role.run(ready, start).map_err(Refusal::End)?);
+            role.running = Some(
+                role.run(
+                    ready,
+                    start,
+                    (self.joins_with.as_ref().unwrap_or(start.config), self.speaks),
+                )
+                .map_err(Refusal::End)?,
+            );
         }
         self.is_up = true;
         Ok(())
@@ -208,7 +242,12 @@ impl Member {
         role: &'a Role,
         start: &'a Start<'_>,
     ) -> Result<Installation<'a>, Refusal> {
-        let installed = Installation::new(start.config, base(), &self.name, &role.environment);
+        let installed = Installation::new(
+            self.joins_with.as_ref().unwrap_or(start.config),
+            base(),
+            &self.name,
+            &role.environment,
+        );
         let installed = installed.map_err(Refusal::Start)?.with_segments(start.segment);
         Ok(match &start.options.identity {
             Some(identity) => installed.with_identity(identity.clone()),
@@ -260,21 +299,26 @@ impl Member {
 impl Role {
     fn run(
         &self,
-        ready: Ready<Node, DiskJournal>,
+        mut ready: Ready<Node, DiskJournal>,
         start: &Start<'_>,
+        (config, speaks): (&ClusterConfig, u8),
     ) -> Result<Running, HostError> {
-        let Ready { me, admission, actor, storage, journal, chain, keeper, recorder, references } =
-            ready;
         let (fault, end) = (start.net.fault, End::new(&self.clock, start.net));
-        let journal = SimulatedJournal::new(journal, fault);
-        let admission = admission.filter(|_| !start.options.is_rash);
-        let record = StepLog::new(start.level, fault);
-        let id = me.party().id().unwrap_or_default();
-        let (role, timing) = (actor.role().clone(), actor.timing().clone());
-        let node = Node::with_rulebook(role, Saving::Changes, timing, start.rules);
-        let actor = Watched { id, node, fault, record: record.clone() };
-        let ready =
-            Ready { me, admission, actor, storage, journal, chain, keeper, recorder, references };
+        ready.admission.take_if(|_| start.options.is_rash);
+        if let Some(gossip) = &mut ready.gossip {
+            gossip.observer = Some(Box::new((end.clone(), config.clone())));
+            gossip.speaks = speaks;
+        }
+        let (record, id) =
+            (StepLog::new(start.level, fault), ready.me.party().id().unwrap_or_default());
+        let ready = ready.map(|actor, journal| {
+            let (role, timing) = (actor.role().clone(), actor.timing().clone());
+            let node = Node::with_rulebook(role, Saving::Changes, timing, start.rules);
+            (
+                Watched { id, node, fault, record: record.clone() },
+                SimulatedJournal::new(journal, fault),
+            )
+        });
         let host = Host::start(ready, end.clone(), Arc::default(), self.environment.clone())?;
         let most = if fault == Some(ShellFault::UnboundedQueue) { usize::MAX } else { start.queue };
         let (inbox, free_at, wakes_at) = (Queue::new(most), Time::ZERO, None);

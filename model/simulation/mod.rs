@@ -11,6 +11,7 @@
 //! | [`scenario`] | all that a seed decides before a run: cluster, machines, network, load, faults |
 //! | `world` | the event loop, the starts of members, and the checks at the end of a run |
 //! | `operator` | the beginning and the end of each fault, and operators' mistakes |
+//! | `changes` | the administrator who adds, removes, replaces, moves and upgrades members |
 //! | `member`, `client`, `backups` | simulated members and simulated clients |
 //! | `watched` | the real actor, which also logs its steps |
 //! | `judge` | the judge of steps |
@@ -22,6 +23,7 @@
 //! | [`replay`] | recordings of real members, judged in the same way |
 
 mod backups;
+mod changes;
 mod client;
 pub mod cost;
 pub mod coverage;
@@ -43,7 +45,8 @@ use std::time::Duration;
 
 use crate::lab::chaos::verdict::Exchange;
 use crate::model::explorer::story::Story;
-use crate::model::mutants::mutant;
+use crate::model::mutants::{mutant, mutants};
+use crate::model::systems::system;
 use crate::paxos::{Ballot, Instance, Rules};
 use judge::{Broken, Cases};
 use mutants::ShellFault;
@@ -79,6 +82,10 @@ impl Options {
         };
         if OF_SNAPSHOTS.iter().any(has_rules_of) {
             return scenario.may_exceed(|limits| limits.snapshot);
+        }
+        let changes = |name| system(name).is_some_and(|system| system.bounds.epochs.is_some());
+        if mutants().any(|mutant| has_rules_of(&mutant.name) && changes(mutant.system)) {
+            return !scenario.spares.is_empty();
         }
         if has_rules_of(&"answer-lost-with-its-reply") {
             return scenario.may_exceed(|limits| limits.reply_bytes);
@@ -142,6 +149,8 @@ pub struct Report {
     pub under_way: usize,
     /// The number of acts that were judged, where an act is something that an actor does at one instance.
     pub judged: u64,
+    /// The number of epochs that were closed.
+    pub epochs: u64,
     /// The number of client requests that have an outcome.
     pub commands: u64,
     pub failure: Option<Failure>,
@@ -214,8 +223,8 @@ impl Simulator {
         let primaries = std::mem::take(&mut world.primaries);
         let failure = ended.err();
         let (words, story) = world.tracer.end(failure.as_ref());
-        let (cases, judged) = world.judge.finish();
-        self.cases.push(cases);
+        let epochs = world.judge.closed();
+        let judged = world.judge.finish(&mut self.cases);
         if self.cases.iter().map(Cases::len).sum::<usize>() > MOST_CASES {
             self.cases.clear();
         }
@@ -229,6 +238,7 @@ impl Simulator {
             datagrams,
             under_way,
             judged,
+            epochs,
             commands,
             failure,
             words,

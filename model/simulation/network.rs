@@ -13,10 +13,12 @@ use super::Failure;
 use super::environment::VirtualClock;
 use super::mutants::ShellFault;
 use super::scenario::{self, LATEST, Time, magnitude};
-use crate::cluster::config::ClusterConfig;
+use crate::cluster::config::{Address, ClusterConfig};
 use crate::cluster::net::Link;
 use crate::paxos::limits::MAX_DATAGRAM;
-use crate::runtime::identity::Party;
+use crate::runtime::host::Observer;
+use crate::runtime::identity::{Me, Party};
+use crate::runtime::membership::Membership;
 use crate::runtime::parts::{self, Assembly};
 use crate::runtime::pump::{Datagram, Received};
 use crate::runtime::snapshots::Transfer;
@@ -48,6 +50,8 @@ pub(super) struct Net {
     /// The maximum size of a sent datagram, in bytes.
     pub(super) datagram: usize,
     pub(super) places: Arc<BTreeMap<Party, Place>>,
+    /// The place of each configured address.
+    addresses: Arc<BTreeMap<Address, Place>>,
     /// The places of roles on machines that are off.
     off: Arc<Mutex<BTreeSet<Place>>>,
     pub(super) fault: Option<ShellFault>,
@@ -57,7 +61,8 @@ impl Net {
     pub(super) fn new(config: &ClusterConfig, fault: Option<ShellFault>) -> Self {
         let places = config.parties().enumerate().map(|(place, (party, _))| (party, place));
         let (places, off) = (Arc::new(places.collect()), Arc::default());
-        Net { datagram: config.path(), places, off, fault }
+        let addresses = Arc::new(config.parties().map(|(_, at)| at.clone()).zip(0..).collect());
+        Net { datagram: config.path(), places, addresses, off, fault }
     }
 
     /// Switches the machine with these roles off or on.
@@ -94,6 +99,8 @@ struct Inner {
 
 #[derive(Debug, Default)]
 struct Boxes {
+    /// The places at which this party expects the members.
+    book: BTreeMap<Party, Place>,
     sent: Vec<Sent>,
     /// The number of the last frame that was split into several datagrams.
     cut: u64,
@@ -113,7 +120,11 @@ impl End {
             net.datagram = MAX_DATAGRAM;
         }
         // The clock's value is higher than all frame numbers that earlier processes of this party have used.
-        let boxes = Boxes { cut: clock.elapsed().as_nanos() as u64, ..Boxes::default() };
+        let boxes = Boxes {
+            book: BTreeMap::clone(&net.places),
+            cut: clock.elapsed().as_nanos() as u64,
+            ..Boxes::default()
+        };
         End(Arc::new(Inner { clock, net, boxes: Mutex::new(boxes) }))
     }
 
@@ -177,7 +188,24 @@ impl End {
     }
 
     fn place(&self, of: Party) -> io::Result<Place> {
-        self.0.net.places.get(&of).copied().ok_or(io::ErrorKind::NotFound.into())
+        self.boxes().book.get(&of).copied().ok_or(io::ErrorKind::NotFound.into())
+    }
+
+    pub(super) fn knows_any(&self, places: &[Place]) -> bool {
+        self.boxes().book.values().any(|known| places.contains(known))
+    }
+
+    pub(super) fn learn<'a>(&self, book: impl Iterator<Item = (Party, &'a Address)>) {
+        self.boxes().book =
+            book.filter_map(|(party, at)| Some((party, *self.0.net.addresses.get(at)?))).collect();
+    }
+}
+
+impl Observer for (End, ClusterConfig) {
+    fn on_members(&mut self, membership: &Membership) -> Vec<Party> {
+        let (book, seeds) = self.1.address_book(membership);
+        self.0.learn(book.iter().map(|(party, at)| (*party, at)));
+        seeds
     }
 }
 
@@ -211,6 +239,10 @@ impl Transport for End {
 }
 
 impl Link for End {
+    fn place(&self, _: &Me, book: &[(Party, Address)]) {
+        self.learn(book.iter().map(|(party, at)| (*party, at)));
+    }
+
     fn send(&self, to: Party, frame: &[u8]) -> io::Result<()> {
         self.send_to(self.place(to)?, frame)
     }

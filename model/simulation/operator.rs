@@ -145,7 +145,7 @@ impl World<'_> {
         }
     }
 
-    fn copies(&self, member: usize) -> Vec<Disk> {
+    pub(super) fn copies(&self, member: usize) -> Vec<Disk> {
         let member = self.members.get(member).into_iter();
         member.flat_map(|member| member.disks().map(|(_, disk)| disk.copy())).collect()
     }
@@ -157,7 +157,7 @@ impl World<'_> {
         }
     }
 
-    fn stop(&mut self, number: usize) {
+    pub(super) fn stop(&mut self, number: usize) {
         if let Some(trial) = &mut self.trial {
             let mut roles = self.members.get(trial.member).into_iter().flat_map(|it| &it.roles);
             trial.is_hidden |=
@@ -170,7 +170,7 @@ impl World<'_> {
         sent.into_iter().for_each(|(place, sent)| self.carry((place, number, local), sent));
     }
 
-    fn bring_up(&mut self, number: usize) {
+    pub(super) fn bring_up(&mut self, number: usize) {
         if let Some(member) = self.members.get_mut(number) {
             member.kept_down = member.kept_down.saturating_sub(1);
             self.plan(self.now, Event::Start(number));
@@ -253,12 +253,12 @@ impl World<'_> {
         Ok(file.and_then(|file| file.to_string().parse().ok()))
     }
 
-    fn replace(&self, member: usize, disks: &[Disk]) {
+    pub(super) fn replace(&self, member: usize, disks: &[Disk]) {
         let member = self.members.get(member).into_iter().flat_map(|member| member.disks());
         member.zip(disks).for_each(|((_, disk), from)| disk.restore(from));
     }
 
-    fn empty(&self, member: usize) {
+    pub(super) fn empty(&self, member: usize) {
         self.roles_of(member, |role| role.disk.restore(&Disk::default()));
     }
 

@@ -142,8 +142,8 @@ impl Saved {
             Record::VotedRun(run) => run.votes().all(|vote| self.covers(&Record::Voted(vote))),
             // No recorded life begins with a snapshot.
             Record::Snapshot(_) => false,
-            Record::Round(_) | Record::Promised(_) | Record::Trimmed(_) => {
-                let mut both = self.standing;
+            _ => {
+                let mut both = self.standing.clone();
                 both.add(record);
                 both == self.standing
             }
@@ -241,7 +241,7 @@ impl Replay {
     ) -> Result<Self, ReplayError> {
         let tape = |(party, _)| (party, Tape::new(&config.identity(), party));
         let node = |(party, _)| {
-            let role = config.role(party, config.machine.start())?;
+            let role = config.role((party, Default::default()), config.machine.start())?;
             let timing = config.timing.clone();
             Ok((party, Node::with_rulebook(role, Saving::Changes, timing, ActiveRules::default())))
         };
@@ -250,7 +250,7 @@ impl Replay {
             folders: folders.to_vec(),
             nodes: config.parties().map(node).collect::<Result<_, MembersError>>()?,
             playing: BTreeMap::new(),
-            judge: Judge::new((config.roster()?, &Past::default()), None),
+            judge: Judge::new(config.roster()?, &Past::default()),
             sent: Sent::default(),
             tracer: Tracer::new(level, config)?,
             replayed: Replayed::default(),

@@ -25,6 +25,8 @@ pub struct Scenario {
     /// The seed of the scenario. All random choices during the run also follow from the scenario's seed.
     pub seed: u64,
     pub file: File,
+    /// Further machines, for new members. The members change only in runs that have some.
+    pub spares: Vec<FileMember>,
     pub machines: Vec<Machine>,
     pub network: Network,
     pub load: Load,
@@ -166,12 +168,7 @@ impl Scenario {
         };
         let faults = with_other_machines(seed, faults);
         let is_slow = machines.iter().any(|machine| machine.sync > SLOW);
-        let segment = match random.u16(..400) {
-            0 => SEGMENT,
-            // A new segment needs several syncs, so slow disks get large segments.
-            _ if is_slow => 1 << 20,
-            _ => magnitude(random, SMALLEST_SEGMENT as u64, 1 << 18) as usize,
-        };
+        let segment = segment(random, is_slow);
         let queue = match random.u8(..8) {
             // The queue has room for all parts of several large frames.
             0 if past == 0 => magnitude(random, 1024, QUEUE as u64) as usize,
@@ -181,9 +178,10 @@ impl Scenario {
         let gaps = gaps.map(|_| random.choice([0, 0, 0, 1, 2, 10]).unwrap_or_default()).collect();
         let has_stranger = random.u8(..8) == 0;
         let backups = backups(seed, file.members.len());
-        Scenario {
+        let scenario = Scenario {
             seed,
             file,
+            spares: Vec::new(),
             machines,
             network,
             load,
@@ -195,6 +193,38 @@ impl Scenario {
             queue,
             past,
             gaps,
+        };
+        if Scenario::changes_members(seed) { scenario.with_changes() } else { scenario }
+    }
+
+    pub fn changes_members(seed: u64) -> bool {
+        seed % 3 == 2
+    }
+
+    /// Adds spare machines, and draws faults for all machines. Mistakes and backups need fixed members, and are left out.
+    fn with_changes(mut self) -> Self {
+        let random = &mut Rng::with_seed(self.seed ^ 0x0c4a_96e5);
+        for (number, like) in
+            (101..).zip([self.file.members.first(), self.file.members.last()].into_iter().flatten())
+        {
+            let (leader, acceptor) =
+                (like.leader.and(Some(7000 + number)), like.acceptor.and(Some(8000 + number)));
+            self.spares.push(FileMember { name: format!("spare{number}"), leader, acceptor });
+            self.machines.push(Machine::draw(random, 5_000));
+        }
+        (self.faults, self.calm) = Fault::draw_all(random, &self.all_machines());
+        self.faults.retain(|it| {
+            !it.lasts.is_zero() && !matches!(it.fault, Fault::Mistake(..) | Fault::Flip(_))
+        });
+        Scenario { backups: None, past: self.past.min(2_000), ..self }
+    }
+
+    /// A file that lists the spare machines too.
+    pub(super) fn all_machines(&self) -> File {
+        File {
+            members: [&self.file.members[..], &self.spares].concat(),
+            quorums: None,
+            ..self.file.clone()
         }
     }
 
@@ -222,6 +252,7 @@ impl Scenario {
             ("values over 1,000 bytes", load.value > 1_000),
             ("a client of another cluster", self.has_stranger),
             ("backups", self.backups.is_some()),
+            ("changes of members", !self.spares.is_empty()),
         ];
         let is_so = kinds.into_iter().filter(|(_, is_so)| *is_so).map(|(kind, _)| kind);
         is_so.chain(self.faults.iter().map(|planned| planned.fault.kind())).collect()
@@ -257,6 +288,15 @@ fn members(random: &mut Rng) -> Vec<FileMember> {
     let leaders = (1..=random.choice([1, 1, 2, 3]).unwrap_or(1))
         .map(|number| member("l", number, true, false));
     leaders.chain((1..=size).map(|number| member("a", number, false, true))).collect()
+}
+
+fn segment(random: &mut Rng, is_slow: bool) -> usize {
+    match random.u16(..400) {
+        0 => SEGMENT,
+        // A new segment needs several syncs, so slow disks get large segments.
+        _ if is_slow => 1 << 20,
+        _ => magnitude(random, SMALLEST_SEGMENT as u64, 1 << 18) as usize,
+    }
 }
 
 pub(super) fn network(random: &mut Rng) -> Network {

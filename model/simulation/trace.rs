@@ -327,7 +327,8 @@ impl StoryBuilder {
 
     fn save(&mut self, by: Party, records: &[Record]) -> Vec<String> {
         let shown = StoryBuilder::around(self.at);
-        let matters = |record: &&Record| match record {
+        let matters = |record: &&Record| match record.parts().1 {
+            Record::In(..) | Record::Began(_) | Record::Released(_) => false,
             Record::Voted(_) | Record::VotedRun(_) => {
                 record.votes().any(|vote| shown.contains(&vote.instance))
             }

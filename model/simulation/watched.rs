@@ -1,6 +1,7 @@
 //! Wraps the real actor, and logs what each step does for the judge and the trace.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use stateright::actor::{Actor, Command as Effect, Id, Out};
@@ -39,6 +40,8 @@ pub(super) type Learned = (Instance, Decree, bool);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Step {
     pub(super) by: Id,
+    /// The epoch of the votes and messages below, which have no envelopes.
+    pub(super) epoch: u32,
     pub(super) submitted: Option<Command>,
     /// True for the actor's first step after a start.
     pub(super) is_first: bool,
@@ -57,14 +60,23 @@ impl Step {
     /// Returns these steps without the details that are unknown because the steps' turn failed. Of the messages that
     /// belong to the failed steps, the actor has sent only those in `sent`.
     pub(super) fn cut_off(steps: Vec<Step>, sent: &[Sent]) -> Vec<Step> {
-        let (votes, mut sent): (Vec<Reference>, Vec<Message>) =
-            (messages_in(sent), messages_in(sent));
-        let is_sent = |it: &&Message| matches!(it, Message::Accept(run) | Message::Accepted(run) if votes.contains(&Reference::of(run)));
+        let epochs: BTreeSet<u32> = steps.iter().map(|step| step.epoch).collect();
+        let own = |epoch| steps.iter().filter(|step| step.epoch == epoch).cloned().collect();
+        epochs.into_iter().flat_map(|epoch| Step::cut_off_in(epoch, own(epoch), sent)).collect()
+    }
+
+    fn cut_off_in(epoch: u32, steps: Vec<Step>, sent: &[Sent]) -> Vec<Step> {
+        let votes: Vec<Reference> = messages_in(sent);
+        let sent =
+            messages_in(sent).into_iter().map(Message::into_parts).filter(|(of, _)| *of == epoch);
+        let mut sent: Vec<Message> = sent.map(|(_, message)| message).collect();
+        let is_sent = |it: &&Message| matches!(it, Message::Accept(run) | Message::Accepted(run) if votes.contains(&Reference::of(epoch, run)));
         sent.extend(steps.iter().flat_map(|step| &step.said).filter(is_sent).cloned());
         let by = steps.first().map(|step| step.by).unwrap_or_default();
         let tried = |step: Step| {
             let told = step.told.map(|told| told.cut_off(&sent));
-            Step { by, submitted: step.submitted, told, ..Step::default() }
+            let voted = if step.is_first { step.voted } else { Vec::new() };
+            Step { told, voted, said: Vec::new(), ..step }
         };
         let votes = sent.iter().filter_map(|message| match message {
             Message::Accepted(run) => Some(run.votes()),
@@ -72,7 +84,7 @@ impl Step {
         });
         let voted = votes.flatten().collect();
         let tried: Vec<Step> = steps.into_iter().map(tried).collect();
-        let said = Step { by, voted, said: sent, ..Step::default() };
+        let said = Step { by, epoch, voted, said: sent, ..Step::default() };
         tried.into_iter().chain([said]).collect()
     }
 }
@@ -215,13 +227,16 @@ impl Watched {
             let who = (self.id, self.fault);
             effects = effects.into_iter().filter(|effect| !is_left_out(who, effect)).collect();
         }
-        let mut step = Step { by: self.id, submitted, ..Step::default() };
+        let epoch = state.as_leader().map_or(0, |leader| leader.epoch().number);
+        let mut step = Step { by: self.id, submitted, epoch, ..Step::default() };
         for effect in effects.iter() {
             match effect {
-                Effect::Send(_, message)
-                    if counts(message) && step.said.last() != Some(message) =>
-                {
-                    step.said.push(message.clone());
+                Effect::Send(_, message) => {
+                    let (epoch, message) = message.parts();
+                    if counts(message) && step.said.last() != Some(message) {
+                        step.epoch = epoch;
+                        step.said.push(message.clone());
+                    }
                 }
                 Effect::Save(storage) => step.voted.extend(votes_in(storage)),
                 _ => {}
@@ -251,9 +266,15 @@ impl Actor for Watched {
         let mut effects = Out::new();
         let state = self.node.on_start(id, storage, &mut effects);
         // A process may have ended after it saved a vote, and before it sent the vote.
-        let voted = storage.iter().flat_map(votes_in).collect();
-        let found = Step { by: self.id, is_first: true, voted, ..Step::default() };
-        self.record.with(|recorded| recorded.add(found, &state));
+        let records = storage.as_ref().map_or(&[][..], |storage| &storage.0);
+        for own in records.chunk_by(|one, next| one.parts().0 == next.parts().0) {
+            let (epoch, voted) = (
+                own.first().map_or(0, |it| it.parts().0),
+                own.iter().flat_map(Record::votes).collect(),
+            );
+            let found = Step { by: self.id, epoch, is_first: true, voted, ..Step::default() };
+            self.record.with(|recorded| recorded.add(found, &state));
+        }
         if self.fault == Some(ShellFault::TimerLost) {
             effects = Out::new();
         }
@@ -275,7 +296,7 @@ impl HostedActor for Watched {
     }
 
     fn voted_for(&self, leader: &leader::State, votes: Reference) -> Vec<Run> {
-        let Reference { ballot, mut instances } = votes;
+        let Reference { ballot, mut instances, .. } = votes;
         if self.fault == Some(ShellFault::VotesForUnseen) {
             instances.start = Instance(0);
         }

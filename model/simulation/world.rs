@@ -9,9 +9,12 @@ use fastrand::Rng;
 use rustc_hash::FxHasher;
 
 use super::backups::BackupClient;
+use super::changes::Administrator;
 use super::client::Client;
-use super::judge::{Cases, Judge};
-use super::member::{Member, Past, Refusal, Role, Running, Start, StartOptions, fragile_machine};
+use super::judge::{Cases, Judges};
+use super::member::{
+    Member, Past, Refusal, Role, Running, Standing, Start, StartOptions, fragile_machine,
+};
 use super::network::{Links, Net, Place, Sent, address};
 use super::operator::OngoingMistake;
 use super::scenario::{self, Fault, Scenario, Time};
@@ -24,8 +27,10 @@ use crate::lab::chaos::verdict::{Exchange, History, Told, judge};
 use crate::lab::chaos::workload::StoreWorkload;
 use crate::paxos::leader::{self, Stance};
 use crate::paxos::{Ballot, Decree, Instance, State};
+use crate::runtime::host::HostError;
 use crate::runtime::identity::{ClusterId, Party};
 use crate::runtime::pump::{BATCH, Datagram, Turn};
+use crate::runtime::wire::VERSION;
 
 #[derive(Debug)]
 pub(super) enum Event {
@@ -62,6 +67,8 @@ pub(super) struct World<'s> {
     pub(super) clients: Vec<Client>,
     /// The client that makes backups, whose place follows the places of all other clients.
     backups: Option<BackupClient>,
+    /// The administrator has that place instead, in runs whose members change.
+    administrator: Option<Administrator>,
     pub(super) links: Links,
     /// The highest round that any leader knew when the faults ended.
     calm_round: u32,
@@ -75,7 +82,7 @@ pub(super) struct World<'s> {
     roles: Vec<(usize, usize)>,
     pub(super) net: Net,
     pub(super) past: Past,
-    pub(super) judge: Judge,
+    pub(super) judge: Judges,
     /// All decrees that leaders have learned, each with a flag that is true if a leader has applied the decree.
     learned_log: BTreeMap<Instance, (Decree, bool)>,
     /// The digest of all arrived datagrams with their arrival times.
@@ -102,6 +109,23 @@ fn placed(members: &[Member], places: usize) -> Vec<(usize, usize)> {
     roles
 }
 
+fn machines(
+    scenario: &Scenario,
+    all: &ClusterConfig,
+    net: &Net,
+) -> Result<Vec<Member>, MemberError> {
+    let new =
+        all.members.iter().zip(&scenario.machines).map(|(member, machine)| {
+            Member::new((&member.name, *machine, scenario.seed), all, net)
+        });
+    let mut members = new.collect::<Result<Vec<_>, _>>()?;
+    members
+        .iter_mut()
+        .skip(scenario.file.members.len())
+        .for_each(|spare| spare.standing = Standing::Spare);
+    Ok(members)
+}
+
 impl<'s> World<'s> {
     pub(super) fn new(
         scenario: &'s Scenario,
@@ -110,12 +134,10 @@ impl<'s> World<'s> {
     ) -> Result<Self, Failure> {
         let config = scenario.config().map_err(Failure::new)?;
         let roster = config.roster().map_err(Failure::new)?;
-        let net = Net::new(&config, options.fault);
-        let mut members = Vec::new();
-        for (member, machine) in config.members.iter().zip(&scenario.machines) {
-            let who = (member.name.as_str(), *machine, scenario.seed);
-            members.push(Member::new(who, &config, &net).map_err(Failure::new)?);
-        }
+        let all: ClusterConfig =
+            scenario.all_machines().to_string().parse().map_err(Failure::new)?;
+        let net = Net::new(&all, options.fault);
+        let members = machines(scenario, &all, &net).map_err(Failure::new)?;
         let roles = placed(&members, net.places.len());
         let client = |number: usize, config: &ClusterConfig| {
             let who = (number as u64, scenario.seed.wrapping_add(1_000 + number as u64));
@@ -134,8 +156,8 @@ impl<'s> World<'s> {
             BackupClient::new(scenario.seed, &config, &net)
         });
         let past = Past::new(scenario.past, &scenario.gaps);
-        let known = cases.iter().position(|cases| cases.are_of(&roster));
-        let cases = known.map(|known| cases.swap_remove(known));
+        let administrator = (!scenario.spares.is_empty())
+            .then(|| Administrator::new(scenario.seed, &config, all.members, &net));
         let mut world = World {
             scenario,
             now: Time::ZERO,
@@ -143,6 +165,7 @@ impl<'s> World<'s> {
             members,
             clients,
             backups,
+            administrator,
             links: Links::new(scenario.network, scenario.seed ^ 0x7a11),
             calm_round: 0,
             calm: scenario.calm,
@@ -151,7 +174,7 @@ impl<'s> World<'s> {
             planned: 0,
             roles,
             net,
-            judge: Judge::new((roster, &past), cases),
+            judge: Judges::new(roster, &past, std::mem::take(cases)),
             past,
             learned_log: BTreeMap::new(),
             digest: 0,
@@ -247,7 +270,11 @@ impl<'s> World<'s> {
         self.note(self.now.as_nanos() as u64, (place as u64) << 32 | u64::from(checksum));
         self.datagrams += 1;
         if let Some(number) = place.checked_sub(self.roles.len()) {
-            let backups = self.backups.as_ref().map(|client| &client.end);
+            let backups = self
+                .backups
+                .as_ref()
+                .map(|client| &client.end)
+                .or(self.administrator.as_ref().map(|it| &it.end));
             let end = self.clients.get(number).map(|client| &client.end).or(backups);
             if let Some(end) = end {
                 end.bring(datagram);
@@ -313,6 +340,7 @@ impl<'s> World<'s> {
         let (sent, record) = (running.end.take_sent(), running.record.clone());
         running.end.has_never_waited()?;
         let leads = leads_under(running.host.state());
+        let by = running.host.party().id().unwrap_or_default();
         if !std::mem::replace(&mut running.leads, leads.is_some()) {
             self.primaries.extend(leads.map(|ballot| (now, ballot)));
         }
@@ -322,7 +350,7 @@ impl<'s> World<'s> {
         let steps = record.take_steps();
         let steps = if turned.is_ok() { steps } else { Step::cut_off(steps, &sent) };
         self.carry((place, member_number, local), sent);
-        for step in steps {
+        for step in steps.into_iter().map(|step| Step { by, ..step }) {
             let member = self.members.get(member_number);
             let name = || member.map(|member| member.name.clone()).unwrap_or_default();
             self.tracer.step(now, name, &step);
@@ -378,7 +406,11 @@ impl<'s> World<'s> {
     }
 
     fn wake_client(&mut self, number: usize, at: Time) {
-        let backups = self.backups.as_mut().map(|client| &mut client.wakes_at);
+        let backups = self
+            .backups
+            .as_mut()
+            .map(|client| &mut client.wakes_at)
+            .or(self.administrator.as_mut().map(|it| &mut it.wakes_at));
         let client = self.clients.get_mut(number).map(|client| &mut client.wakes_at);
         let Some(wakes_at) = client.or(backups) else { return };
         if wakes_at.is_none_or(|planned| at < planned) {
@@ -390,6 +422,7 @@ impl<'s> World<'s> {
     fn client_turn(&mut self, number: usize) -> Result<(), Failure> {
         let now = self.now;
         if number >= self.clients.len() {
+            self.administrator_turn(number)?;
             return self.backup_turn(number);
         }
         let client = self.clients.get_mut(number).filter(|client| client.wakes_at == Some(now));
@@ -399,6 +432,19 @@ impl<'s> World<'s> {
         client.invariants().map_err(Failure::new)?;
         let (sent, place) = (client.end.take_sent(), self.roles.len() + number);
         self.carry((place, self.members.len() + place, now), sent);
+        next.into_iter().for_each(|at| self.wake_client(number, at));
+        Ok(())
+    }
+
+    fn administrator_turn(&mut self, number: usize) -> Result<(), Failure> {
+        let now = self.now;
+        let Some(mut admin) = self.administrator.take_if(|it| it.wakes_at == Some(now)) else {
+            return Ok(());
+        };
+        admin.wakes_at = None;
+        let (next, place) = (self.administer(&mut admin)?, self.roles.len() + number);
+        self.carry((place, self.members.len() + place, now), admin.end.take_sent());
+        self.administrator = Some(admin);
         next.into_iter().for_each(|at| self.wake_client(number, at));
         Ok(())
     }
@@ -429,6 +475,7 @@ const AGAIN: Duration = Duration::from_secs(1);
 impl World<'_> {
     pub(super) fn start(&mut self, number: usize) -> Result<(), Failure> {
         let is_new = match self.members.get(number) {
+            Some(Member { standing: Standing::Spare | Standing::Lost, .. }) => return Ok(()),
             Some(member) if member.kept_down == 0 && !member.is_up => !member.is_made,
             _ => return Ok(()),
         };
@@ -495,7 +542,15 @@ impl World<'_> {
             trial.refused = Some(refusal.to_string());
             return Ok(());
         }
-        if !was_killed && !refusal.is_of_disk() {
+        if member.standing != Standing::Listed
+            && matches!(refusal, Refusal::End(HostError::Lost { .. }))
+        {
+            return Ok(());
+        }
+        let is_outdated =
+            member.speaks == VERSION && refusal.to_string().contains("start the newer program");
+        member.speaks += u8::from(is_outdated);
+        if !was_killed && !is_outdated && !refusal.is_of_disk() {
             let name = &member.name;
             return Err(Failure::new(format!("{name} has ended, and should not have: {refusal}")));
         }
@@ -519,16 +574,17 @@ impl World<'_> {
     /// Runs until the cluster has recovered, and judges the answers to all clients.
     pub(super) fn end_well(&mut self) -> Result<(), Failure> {
         self.go_on(self.calm)?;
-        let limit = self.now + self.patience();
+        let patience = self.patience();
+        let limit = self.now + patience;
         loop {
             self.go_on(self.now + EVERY)?;
-            if !self.all_take_part() {
+            if !self.all_take_part() || self.change().is_some() {
                 // If a quorum needs the slowest member, no leader stays primary until that member takes part.
                 self.calm_round = self.highest_round();
             }
             let Some(missing) = self.missing() else { break };
             if self.now > limit {
-                let waited = self.patience().as_secs();
+                let waited = patience.as_secs();
                 let what = format!("{waited} s after the last fault, {missing}");
                 return Err(Failure::new(what).at(self.now));
             }
@@ -543,16 +599,17 @@ impl World<'_> {
     pub(super) fn patience(&self) -> Duration {
         let election = self.config.timing.election.as_ref().map_or(Duration::ZERO, |it| it.end);
         let slowest = self.scenario.machines.iter().map(|it| it.sync).max().unwrap_or_default();
-        // A new primary proposes the past again, one window at a time.
+        // A new primary proposes the past again, and then the open requests, one window at a time.
+        let asked = self.clients.iter().flat_map(|client| &client.exchanges);
+        let open = asked.clone().filter(|it| it.told == Told::Unknown).count() as u64;
         let scenario::Network { delay, jitter, .. } = self.scenario.network;
-        let windows = self.scenario.past / self.config.limits.window.max(1);
+        let windows = (self.scenario.past + open) / self.config.limits.window.max(1);
         let again = 3 * (2 * delay + jitter + slowest).mul_f64(windows as f64);
         // Each acceptor votes for all these proposals, and saves one batch with each sync.
         let again = again + 2 * slowest * (self.scenario.past / BATCH as u64) as u32;
         // A member that lacks the whole log fetches a part of it after each heartbeat.
         let again = again + Duration::from_micros(50) * self.scenario.past as u32;
         // Votes are sent in pages. A short queue drops some pages, so the time limit allows for a megabyte per second.
-        let asked = self.clients.iter().flat_map(|client| &client.exchanges);
         let told = Duration::from_micros(asked.map(|it| it.command.len() as u64).sum());
         // Until its next sync, a member still treats its disk as slow.
         let slow = self.scenario.faults.iter().map(|planned| match planned.fault {
@@ -569,9 +626,34 @@ impl World<'_> {
         self.clients.split_at(self.scenario.load.clients.min(self.clients.len()))
     }
 
-    fn all_take_part(&self) -> bool {
-        let mut roles = self.members.iter().flat_map(|member| &member.roles);
-        roles.all(|role| role.running.as_ref().is_some_and(|it| it.host.takes_part()))
+    fn listed(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.standing == Standing::Listed)
+    }
+
+    pub(super) fn listed_roles(&self) -> impl Iterator<Item = &Role> {
+        self.listed().flat_map(|member| &member.roles)
+    }
+
+    /// Says what the last change of members or of versions still waits for.
+    fn change(&self) -> Option<String> {
+        if let Some(words) = self.administrator.as_ref()?.waits_for() {
+            return Some(format!("a change waits: {words}"));
+        }
+        let version = self.listed().map(|member| member.speaks).min()?;
+        let mut known =
+            self.listed_roles().filter_map(|role| Some(role.running.as_ref()?.host.membership()));
+        let last = (self.judge.closed() as u32, true);
+        known.find(|it| (it.stage(), it.version) != (last, version)).map(|it| {
+            format!(
+                "a member is at {:?} with version {}, and not at {last:?} with {version}",
+                it.stage(),
+                it.version
+            )
+        })
+    }
+
+    pub(super) fn all_take_part(&self) -> bool {
+        self.listed_roles().all(|role| role.running.as_ref().is_some_and(|it| it.host.takes_part()))
     }
 
     /// The highest round that is known to have been used. It stays known while all leaders are down.
@@ -586,14 +668,14 @@ impl World<'_> {
     }
 
     fn leaders(&self) -> impl Iterator<Item = Option<&leader::State>> {
-        let roles = self.members.iter().flat_map(|member| &member.roles);
+        let roles = self.listed_roles();
         let leads = |role: &&Role| matches!(role.party, Party::Leader(_));
         roles.filter(leads).map(|role| role.state().and_then(State::as_leader))
     }
 
     /// Describes the first unmet condition for the cluster's recovery.
     fn missing(&self) -> Option<String> {
-        if let Some(member) = self.members.iter().find(|member| !member.is_up) {
+        if let Some(member) = self.listed().find(|member| !member.is_up) {
             return Some(format!("{} is down", member.name));
         }
         let primaries =
@@ -601,6 +683,9 @@ impl World<'_> {
         match primaries.count() {
             1 => {}
             count => return Some(format!("{count} leaders are primary")),
+        }
+        if let Some(words) = self.change() {
+            return Some(words);
         }
         if let Some(client) = self.own_clients().0.iter().position(|client| !client.is_done()) {
             return Some(format!("client {client} has requests without an outcome"));
@@ -620,7 +705,7 @@ impl World<'_> {
             }
             _ => None,
         };
-        let roles = self.members.iter().flat_map(|member| &member.roles);
+        let roles = self.listed_roles();
         let votes: Vec<u64> = roles.filter_map(votes).collect();
         let is_short = votes.iter().any(|votes| *votes < end.0);
         is_short.then(|| format!("acceptors have votes at {votes:?} of {end} instances"))

@@ -5,8 +5,10 @@
 //! | this file | shared bounds; systems to measure growth; systems that only random walks explore |
 //! | `protocol` | leaders and acceptors: campaigns, crashes, quorums, promises in pages, announced campaigns |
 //! | `clients` | clients that retry, give up or are forgotten; leaders that make snapshots |
+//! | `epochs` | members that change |
 
 mod clients;
+mod epochs;
 mod protocol;
 
 use super::system::{Bounds, ClientBounds, Crashes, Effort, LeaderBounds, LeftOut, System};
@@ -15,7 +17,7 @@ use crate::paxos::{Audience, LeaderId, Quorums, Start, Timer};
 /// All systems that the checker explores completely.
 pub fn systems() -> impl Iterator<Item = &'static System> {
     let first = protocol::SMALL.iter().chain(&protocol::FULL).chain(&clients::SESSIONS);
-    first.chain(&protocol::UPKEEP).chain(&clients::SNAPSHOTS)
+    first.chain(&protocol::UPKEEP).chain(&clients::SNAPSHOTS).chain(&epochs::EPOCHS)
 }
 
 pub fn system(name: &str) -> Option<&'static System> {
@@ -62,6 +64,7 @@ pub(super) const BASE: Bounds = Bounds {
     pages: 1,
     clients: &[],
     crashes: Crashes::NONE,
+    epochs: None,
 };
 
 /// A system that has no clients, and that can be checked in seconds.
@@ -76,7 +79,7 @@ const SYSTEM: System = System {
     stock: None,
 };
 
-pub(super) const NO_CLIENTS: &[LeftOut] = &[
+pub(super) const NO_CLIENTS: &[LeftOut; 5] = &[
     LeftOut { property: "done is chosen and applied", why: "there are no clients to be answered" },
     LeftOut { property: "one answer per request", why: "there are no clients to be answered" },
     LeftOut { property: "rejected is never done", why: "there are no clients to be answered" },

@@ -12,7 +12,7 @@ use super::{Action, Change, Effect, Guard, Named};
 
 type Upheld = &'static [(&'static str, &'static str)];
 
-fn guard(name: &'static str, words: &'static str, upheld: Upheld, formula: Formula) -> Guard {
+pub fn guard(name: &'static str, words: &'static str, upheld: Upheld, formula: Formula) -> Guard {
     Guard { named: Named { name, words, formula }, upheld }
 }
 
@@ -22,7 +22,7 @@ fn other(var: Var) -> Var {
 }
 
 /// The change that adds all tuples for which the formula `of` is true to the relation.
-fn adds<const K: usize>(
+pub fn adds<const K: usize>(
     relation: &'static Relation,
     vars: [Var; K],
     of: impl FnOnce([Var; K]) -> Formula,
@@ -32,7 +32,7 @@ fn adds<const K: usize>(
 }
 
 /// The change that adds a single tuple to the relation, made of these parameters of the action.
-fn adds_one<const K: usize>(relation: &'static Relation, params: [Var; K]) -> Change {
+pub fn adds_one<const K: usize>(relation: &'static Relation, params: [Var; K]) -> Change {
     let same = |vars: [Var; K]| vars.iter().zip(params).map(|(v, p)| equal(*v, p)).collect();
     adds(relation, params, |vars| Formula::And(same(vars)))
 }

@@ -4,7 +4,7 @@ use super::super::logic::{Formula, Var, equal, exists, forall};
 use super::Named;
 use super::vocabulary::*;
 
-fn named(name: &'static str, words: &'static str, formula: Formula) -> Named {
+pub fn named(name: &'static str, words: &'static str, formula: Formula) -> Named {
     Named { name, words, formula }
 }
 

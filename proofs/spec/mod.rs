@@ -18,14 +18,14 @@
 //! | `invariant` | axioms, invariant, safety |
 //! | `faults` | faulty versions of the specification, for which the proof must fail |
 
-mod actions;
+pub(super) mod actions;
 pub mod faults;
-mod invariant;
+pub(super) mod invariant;
 pub mod vocabulary;
 
 use std::collections::BTreeSet;
 
-use super::logic::{Formula, Relation, Structure, Valuation, Var};
+use super::logic::{Element, Formula, Relation, Sort, Structure, Valuation, Var};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Named {
@@ -87,6 +87,13 @@ pub struct Specification {
     pub invariant: Vec<Named>,
     /// The safety properties that follow from the invariant.
     pub safety: Vec<Named>,
+    /// The maximum number of elements of each sort in countermodels.
+    pub small: &'static [(Sort, Element)],
+}
+
+/// The specifications of one epoch and of the chain of epochs. No name occurs in both.
+pub fn specifications() -> [Specification; 2] {
+    [paxos(), super::chain::chain()]
 }
 
 pub fn paxos() -> Specification {
@@ -98,6 +105,7 @@ pub fn paxos() -> Specification {
         actions: actions::actions(),
         invariant: invariant::invariant(),
         safety: invariant::safety(),
+        small: &super::sensitivity::SMALL,
     }
 }
 

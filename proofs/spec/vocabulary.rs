@@ -79,8 +79,7 @@ pub fn name(sort: Sort, number: usize) -> String {
         QUORUM1 => "p",
         QUORUM2 => "q",
         BALLOT => "b",
-        INSTANCE => "i",
-        _ => "v",
+        Sort(name) => name.get(..1).unwrap_or_default(),
     };
     format!("{letter}{}", number + 1)
 }

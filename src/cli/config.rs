@@ -1,4 +1,4 @@
-//! The options `--config` and `--timeout`.
+//! The options `--config` and `--timeout`, and those for a member's addresses.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -9,7 +9,8 @@ use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 
 use super::bytes::for_shell;
-use crate::cluster::config::{ClusterConfig, MAX_FILE};
+use super::init::{PORT, address};
+use crate::cluster::config::{Address, ClusterConfig, MAX_FILE, MemberConfig, check_name};
 
 const USUAL: &str = "cluster.toml";
 
@@ -63,6 +64,58 @@ impl ConfigFile {
 
     pub(super) fn folder(&self) -> &Path {
         self.path.parent().unwrap_or(Path::new(""))
+    }
+}
+
+/// The addresses of a member that is not in the file, or has moved.
+#[derive(Debug, Default, Args)]
+pub(super) struct Addresses {
+    /// The name or the address of the member's machine, if the file lacks the member or has another machine.
+    #[arg(long, conflicts_with_all = ["leader", "acceptor"])]
+    host: Option<String>,
+    /// The port of the member's leader; its acceptor has the next. The default is that in the file, or 7101.
+    #[arg(long, requires = "host", value_parser = clap::value_parser!(u16).range(1..65_535))]
+    port: Option<u16>,
+    /// The address of the member's leader, instead of --host.
+    #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port)]
+    leader: Option<Address>,
+    /// The address of the member's acceptor, instead of --host.
+    #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port)]
+    acceptor: Option<Address>,
+}
+
+fn host_and_port(text: &str) -> Result<Address, &'static str> {
+    text.parse().map_err(|()| "say host:port, as in node4.example.org:7101")
+}
+
+impl Addresses {
+    /// The member with these addresses; `None` if none is given.
+    pub(super) fn member(
+        &self,
+        name: &str,
+        config: &ClusterConfig,
+    ) -> Result<Option<MemberConfig>, String> {
+        let (mut leader, mut acceptor, listed) =
+            (self.leader.clone(), self.acceptor.clone(), config.member(name).ok());
+        if let Some(host) = &self.host {
+            let at = |listed: Option<&Option<Address>>, offset: u16| {
+                let usual =
+                    listed.map_or(Some(PORT + offset), |role| role.as_ref().map(Address::port));
+                usual
+                    .map(|usual| address(host, self.port.map_or(usual, |port| port + offset)))
+                    .transpose()
+            };
+            (leader, acceptor) =
+                (at(listed.map(|it| &it.leader), 0)?, at(listed.map(|it| &it.acceptor), 1)?);
+        }
+        if leader.is_none() && acceptor.is_none() {
+            return Ok(None);
+        }
+        check_name(name, "a member")?;
+        let new = MemberConfig::new(name, leader, acceptor);
+        let Some(listed) = listed else { return Ok(Some(new)) };
+        let bind = listed.bind.filter(|ip| ip.is_unspecified()).or(new.bind);
+        Ok(Some(MemberConfig { data: listed.data.clone(), bind, ..new }))
     }
 }
 

@@ -30,6 +30,20 @@ use crate::runtime::journal::segment::SEGMENT;
   synod init prod --host node1.example.org --host node2.example.org --host node3.example.org
   synod init again --from monday.snapshot")]
 pub(super) struct Args {
+    #[command(flatten)]
+    layout: Layout,
+    /// Start the new cluster with the state in this file, which `synod snapshot save` has written. The old cluster does
+    /// not change, and the new cluster gets a new id.
+    #[arg(long = "from", value_name = "FILE")]
+    state: Option<PathBuf>,
+}
+
+/// The usual port of a leader.
+pub(super) const PORT: u16 = 7101;
+
+/// The name and the machines of a new cluster.
+#[derive(Debug, clap::Args)]
+pub(super) struct Layout {
     /// The name of the cluster. The command creates a folder with this name, which must not exist yet.
     name: String,
     /// The number of members. Each member is both a leader and an acceptor.
@@ -39,12 +53,8 @@ pub(super) struct Args {
     /// same two ports on all machines.
     #[arg(long = "host", value_name = "HOST", conflicts_with = "members")]
     hosts: Vec<String>,
-    /// Start the new cluster with the state in this file, which `synod snapshot save` has written. The old cluster does
-    /// not change, and the new cluster gets a new id.
-    #[arg(long = "from", value_name = "FILE")]
-    state: Option<PathBuf>,
     /// The lowest port that a member uses. Each member uses two ports.
-    #[arg(long, default_value_t = 7101, value_parser = clap::value_parser!(u16).range(1..=65_000))]
+    #[arg(long, default_value_t = PORT, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     port: u16,
 }
 
@@ -52,6 +62,11 @@ pub(super) struct Args {
 const MUCH: usize = 512;
 
 pub(super) fn run(args: &Args) -> Ended {
+    found(&args.layout, args.state.as_deref())
+}
+
+/// Creates a cluster, which begins with the state in this file if there is one.
+pub(super) fn found(args: &Layout, state: Option<&Path>) -> Ended {
     check_name(&args.name, "a cluster, and of its folder").map_err(fail_by(Verdict::BadUse))?;
     let machines = machines(&args.hosts, args.port).map_err(fail_by(Verdict::BadUse))?;
     let text = match args.hosts.is_empty() {
@@ -60,7 +75,7 @@ pub(super) fn run(args: &Args) -> Ended {
     };
     let mut text =
         text.map_err(|error| fail(format_args!("cannot draw an id: {error}"), Verdict::NotDone))?;
-    if let Some(path) = &args.state {
+    if let Some(path) = state {
         let state = open(path)?;
         text = begin_with(&text, &state.cluster().machine, state.digest());
     }
@@ -90,7 +105,7 @@ pub(super) fn run(args: &Args) -> Ended {
     if mebibytes >= MUCH {
         warn(format_args!("the journals take {} MiB of disk to begin with", grouped(mebibytes)));
     }
-    if let Err(error) = fill(&folder, &text, args.state.as_deref(), (&config, here)) {
+    if let Err(error) = fill(&folder, &text, state, (&config, here)) {
         // This command has just created the folder, so the folder contains only incomplete files.
         let left = match fs::remove_dir_all(&folder) {
             Ok(()) => "nothing is left of it".to_owned(),
@@ -109,21 +124,20 @@ fn machines(hosts: &[String], port: u16) -> Result<Vec<(Address, Address)>, Stri
         let shown = twice.escape_debug();
         return Err(format!("--host {shown} stands there twice: each machine runs one member"));
     }
-    let machine = |host: &String| {
-        let bracketed = host.parse::<Ipv6Addr>().map(|ip| format!("[{ip}]"));
-        let written = bracketed.unwrap_or_else(|_| host.clone());
-        let at = |port: u16| {
-            format!("{written}:{port}").parse::<Address>().map_err(|()| {
-                let shown = host.escape_debug();
-                unclear_number(host).map_or_else(
-                    || format!("--host {shown} is no machine: say its name or its address, without a port"),
-                    |what| format!("--host: {what}"),
-                )
-            })
-        };
-        Ok((at(port)?, at(port + 1)?))
-    };
-    hosts.iter().map(machine).collect()
+    hosts.iter().map(|host| Ok((address(host, port)?, address(host, port + 1)?))).collect()
+}
+
+/// The address of a port on the machine that `--host` names.
+pub(super) fn address(host: &str, port: u16) -> Result<Address, String> {
+    let bracketed = host.parse::<Ipv6Addr>().map(|ip| format!("[{ip}]"));
+    let written = bracketed.unwrap_or_else(|_| host.to_owned());
+    format!("{written}:{port}").parse::<Address>().map_err(|()| {
+        let shown = host.escape_debug();
+        unclear_number(host).map_or_else(
+            || format!("--host {shown} is no machine: say its name or its address, without a port"),
+            |what| format!("--host: {what}"),
+        )
+    })
 }
 
 /// Creates a file that only the current user can read. Whoever reads the configuration can use the cluster like a member.

@@ -14,6 +14,7 @@ use crate::paxos::{Ballot, Decree, Instance, Record, Vote};
 use crate::runtime::identity::{NamedBallot, NamedRecord, Names};
 use crate::runtime::journal::disk::{Inspected, JournalError, inspect};
 use crate::runtime::journal::folder::Directory;
+use crate::runtime::membership::Membership;
 
 /// Show the contents of a journal, and check every byte of it. This command does not change the journals.
 ///
@@ -152,7 +153,11 @@ fn belongs_to_a_journal(name: &str) -> bool {
 fn look(directory: PathBuf, records: bool) -> Report {
     match verify(&directory) {
         Ok(inspected) => {
-            let contents = Some(Contents::new(inspected, records));
+            let contents = Some(Contents::new(
+                inspected,
+                Membership::load(&Directory::look(&directory)),
+                records,
+            ));
             Report { directory, sound: true, error: None, damage: None, contents }
         }
         Err(Unsound { error, damage }) => {
@@ -187,10 +192,15 @@ fn verify(directory: &Path) -> Result<Inspected, Unsound> {
 impl Contents {
     fn new(
         Inspected { cluster, member, identity, segment, used, recovered }: Inspected,
+        membership: Option<Membership>,
         listed: bool,
     ) -> Self {
         let records = recovered.storage.unwrap_or_default().0;
-        let names = identity.as_ref().map(Names::of).unwrap_or_default();
+        let names = membership
+            .or(identity.as_ref().map(Membership::from))
+            .as_ref()
+            .map(Names::of)
+            .unwrap_or_default();
         let counted = Counted::of(&records);
         Contents {
             cluster,
@@ -233,6 +243,8 @@ impl Counted {
 
     fn count(&mut self, record: &Record) {
         match record {
+            Record::In(_, inner) => self.count(inner),
+            Record::Began(_) | Record::Released(_) => {}
             Record::Round(round) => {
                 self.rounds += 1;
                 self.last_round = self.last_round.max(Some(*round));

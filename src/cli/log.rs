@@ -60,7 +60,7 @@ const REST: Duration = Duration::from_millis(100);
 const TURN: Duration = Duration::from_millis(300);
 
 pub(super) fn run(args: &Args) -> Ended {
-    let config = args.file.read().map_err(fail_by(Verdict::BadUse))?;
+    let config = args.file.read().map_err(fail_by(Verdict::BadUse))?.current();
     check_leader(&config, args.leader.as_deref()).map_err(fail_by(Verdict::BadUse))?;
     let within = Duration::from_secs_f64(args.timeout);
     let status_client = StatusClient::new(&config).map_err(StatusError::from);

@@ -12,8 +12,10 @@ mod kv;
 mod load;
 mod log;
 mod log_queue;
+mod member;
 mod node;
 mod output;
+mod recover;
 mod snapshot;
 mod status;
 mod table;
@@ -57,7 +59,9 @@ enum Command {
     Propose(kv::ProposeArgs),
     Log(log::Args),
     Status(status::Args),
+    Member(member::Args),
     Snapshot(snapshot::Args),
+    Recover(recover::Args),
     Load(load::Args),
     #[cfg(feature = "full")]
     #[command(flatten)]
@@ -119,6 +123,8 @@ fn run(cli: Cli) -> Ended {
         Command::Log(args) => log::run(&args),
         Command::Status(args) => status::run(&args),
         Command::Snapshot(args) => snapshot::run(&args),
+        Command::Member(args) => member::run(&args),
+        Command::Recover(args) => recover::run(&args),
         Command::Load(args) => load::run(&args),
         #[cfg(feature = "full")]
         Command::Laboratory(command) => Ok(commands::run(command)),

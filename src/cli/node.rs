@@ -9,11 +9,12 @@ use crossbeam_channel::{Receiver, unbounded};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use super::config::ConfigFile;
+use super::config::{Addresses, ConfigFile};
 use super::output::{Ended, Verdict, announce, fail, fail_by, warn};
 use crate::cluster::config::ClusterConfig;
 use crate::cluster::member::{Conditions, FailedRole, Member, MemberError, RunningRole};
 use crate::runtime::lossy::Losses;
+use crate::runtime::wire::VERSION;
 
 /// Run one member of a cluster until it gets SIGTERM or SIGINT.
 ///
@@ -24,11 +25,12 @@ use crate::runtime::lossy::Losses;
 /// Exit code 1 means that the member cannot run now, for example because a port is in use or the disk is full: start
 /// the member again. Exit code 2 or 4 means that you must solve a problem before you start the member again: the
 /// configuration cannot be used, or the journal is missing or damaged, is an older copy, or belongs to another member.
-/// docs/recovery.md says what to do.
+/// docs/recovery.md says what to do. A member that has been removed stops with exit code 4.
 #[derive(Debug, Parser)]
 #[command(after_help = "Examples:
   synod node n1 --config local/cluster.toml
   synod node n1 --config cluster.toml --new      the first time ever
+  synod node n3 --join                           with a new disk; see `synod member`
   synod node n1 --record recordings              see `synod replay`")]
 pub(super) struct Args {
     /// The name of the member in the configuration.
@@ -38,6 +40,19 @@ pub(super) struct Args {
     /// Create new journals first. Use this option only for a member that has never run.
     #[arg(long)]
     new: bool,
+    /// If there are no journals, create them, and wait until `synod member add` or `synod member replace` names them. Unlike
+    /// --new, this option is safe at every start.
+    #[arg(long, conflicts_with = "new")]
+    join: bool,
+    #[command(flatten)]
+    addresses: Addresses,
+    /// The data directory, instead of that in the file. For a member that the file lacks, the default is data/NAME beside
+    /// the file.
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
+    /// The address of this machine to listen at, instead of `bind` in the file.
+    #[arg(long, value_name = "IP")]
+    bind: Option<std::net::IpAddr>,
     /// Do not wait for MEMBER, because it will never answer. Read docs/recovery.md first if MEMBER is only slow or
     /// unreachable: without the answer of MEMBER, the member that starts may not notice that its own disk was lost.
     /// Repeat the option for several members.
@@ -52,10 +67,46 @@ pub(super) struct Args {
     #[cfg(feature = "lab")]
     #[arg(long)]
     faults: bool,
+    /// For experiments: also speak a made-up next version of the protocol. Once all members do, they need this option for
+    /// ever.
+    #[cfg(feature = "lab")]
+    #[arg(long, hide = true)]
+    made_up_version: bool,
+}
+
+impl Args {
+    /// The cluster's file, with what the options say about this member.
+    fn config(&self) -> Result<ClusterConfig, String> {
+        let mut config = self.file.read()?;
+        if let Some(mut member) = self.addresses.member(&self.name, &config)? {
+            member.bind = self.bind.or(member.bind);
+            config = config.with_member(member).map_err(|error| error.what)?;
+        }
+        let Some(member) = config.members.iter_mut().find(|member| member.name == self.name) else {
+            return if self.join {
+                Err(format!("{} is not in the file: say where it runs, with --host", self.name))
+            } else {
+                Ok(config)
+            };
+        };
+        member.bind = self.bind.or(member.bind);
+        if let Some(data) = &self.data {
+            member.data = std::path::absolute(data).map_err(|error| format!("--data: {error}"))?;
+        }
+        Ok(config)
+    }
+
+    fn speaks(&self) -> u8 {
+        #[cfg(feature = "lab")]
+        if self.made_up_version {
+            return VERSION + 1;
+        }
+        VERSION
+    }
 }
 
 pub(super) fn run(args: &Args) -> Ended {
-    let config = args.file.read().map_err(fail_by(Verdict::BadUse))?;
+    let config = args.config().map_err(fail_by(Verdict::BadUse))?;
     if args.without.contains(&args.name) {
         let words = format!("{} cannot do without itself: --without is for others", args.name);
         return Err(fail(words, Verdict::BadUse));
@@ -65,13 +116,19 @@ pub(super) fn run(args: &Args) -> Ended {
     })?;
     let base = args.file.folder();
     let machine = config.machine.start();
-    let made = if args.new { Member::create(&config, base, &args.name) } else { Ok(()) };
+    let made = match (args.new, args.join) {
+        (true, _) => Member::create(&config, base, &args.name),
+        (_, true) => Member::join(&config, base, &args.name),
+        _ => Ok(()),
+    };
     let losses = losses(args, &config).map_err(|error| {
         fail(format_args!("cannot read the standard input: {error}"), Verdict::NotDone)
     })?;
     let without = args.without.iter().cloned().collect();
     let conditions = Conditions { without, losses, recordings: args.record.clone() };
-    let start = || Member::start_with(&config, base, &args.name, &machine, &conditions);
+    let start = || {
+        Member::start_speaking((&config, base, &args.name), &machine, &conditions, args.speaks())
+    };
     if !args.without.is_empty() {
         warn(format_args!(
             "{}: is not waiting for {}: if it has run before, they cannot say so; see docs/recovery.md",

@@ -143,7 +143,9 @@ pub(super) fn warn(text: impl Display) {
 /// An error of the library as text for users of the command line, with an option in place of the library's call.
 pub(super) fn with_options(error: impl Display) -> String {
     let words = error.to_string().replace("call `Member::create`", "start it with --new");
-    words.replace("`Member::create`", "--new")
+    words
+        .replace("`Member::create`", "--new")
+        .replace("call `Member::join`", "start it with --join")
 }
 
 /// Writes an error to the standard error, and returns the verdict.
@@ -180,6 +182,13 @@ impl Bars {
         let target =
             if shown { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
         Bars(MultiProgress::with_draw_target(target))
+    }
+
+    /// Adds a line for a message that says what a command waits for.
+    pub(super) fn spinner(&self) -> ProgressBar {
+        let spinner = self.0.add(ProgressBar::new_spinner());
+        spinner.enable_steady_tick(Duration::from_millis(250));
+        spinner
     }
 
     /// Adds a bar. `size` is the amount of work, if it is known.

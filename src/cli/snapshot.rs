@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::config::{ConfigFile, check_leader};
 use super::output::{Bars, Ended, Verdict, fail, fail_by, grouped, json, say, table, warn};
 use crate::cluster::backup::{Backup, BackupError};
-use crate::cluster::rescue::rescue;
+use crate::cluster::rescue::Rescued;
 use crate::machine::Machine;
 use crate::machine::kv::KvStore;
 use crate::runtime::snapshots::{SnapshotError, SnapshotFile};
@@ -130,7 +130,12 @@ fn rescue_member(RescueArgs { name, new, file, json }: &RescueArgs) -> Ended {
     if new.exists() {
         return Err(fail(BackupError::Exists(new.clone()), Verdict::NotDone));
     }
-    let missing = rescue(&config, file.folder(), name, new).map_err(fail_by(Verdict::NotDone))?;
+    let rescued = Rescued::read(&config, file.folder(), name, &config.machine.start(), false)
+        .map_err(fail_by(Verdict::NotDone))?;
+    rescued.save(&config, new).map_err(|source| {
+        fail(BackupError::File { path: new.clone(), source }, Verdict::NotDone)
+    })?;
+    let missing = rescued.missing;
     if missing > 0 {
         warn(format_args!(
             "{name} has not voted in {} of the last log entries, which are missing",
@@ -150,7 +155,10 @@ pub(super) fn open(path: &Path) -> Result<SnapshotFile, Verdict> {
 }
 
 fn save(args: &SaveArgs) -> Ended {
-    let config = args.file.read().map_err(fail_by(Verdict::BadUse))?;
+    let mut config = args.file.read().map_err(fail_by(Verdict::BadUse))?;
+    if args.leader.is_some() {
+        config = config.current();
+    }
     check_leader(&config, args.leader.as_deref()).map_err(fail_by(Verdict::BadUse))?;
     let within = Duration::from_secs_f64(args.timeout);
     let backup = Backup { config: &config, leader: args.leader.as_deref(), within };

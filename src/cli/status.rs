@@ -65,15 +65,17 @@ struct Row<'a> {
 }
 
 pub(super) fn run(args: &Args) -> Ended {
-    let config = args.file.read().map_err(fail_by(Verdict::BadUse))?;
-    let status_client = StatusClient::new(&config).map_err(StatusError::from);
-    let status_client = status_client.map_err(fail_by(Verdict::NotDone))?;
+    let mut config = args.file.read().map_err(fail_by(Verdict::BadUse))?;
+
     let within = Duration::from_secs_f64(args.timeout);
     loop {
+        config = config.current();
+        let status_client = StatusClient::new(&config).map_err(StatusError::from);
+        let status_client = status_client.map_err(fail_by(Verdict::NotDone))?;
         let checkup = status_client.check_up(within).map_err(fail_by(Verdict::NotDone))?;
         let (health, found) = (checkup.health(&config), &checkup.found);
         if args.json {
-            let names = Names::of(&config.identity());
+            let names = Names::of(&config.listed());
             let members = found
                 .iter()
                 .map(|found| Row::new(found, checkup.noticed.get(&found.0.party), &names))
@@ -151,7 +153,7 @@ fn text(config: &ClusterConfig, health: &Health, found: &[Place]) -> String {
         let marks = std::iter::once(mark).chain(std::iter::repeat(next));
         lines.extend(marks.zip(wrapped).map(|(mark, line)| format!("{mark}{line}")));
     }
-    let names = Names::of(&config.identity());
+    let names = Names::of(&config.listed());
     format!("{}\n\n{}\n\n{}", lines.join("\n"), leaders(found, &names), acceptors(found, &names))
 }
 

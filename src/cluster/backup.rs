@@ -83,9 +83,9 @@ impl Backup<'_> {
             return Err(BackupError::Exists(path.to_owned()));
         }
         let (mut folder, name) = Directory::of(path).map_err(failed)?;
-        let status_client = StatusClient::new(self.config).map_err(StatusError::from)?;
-        let (net, mut inbox) =
-            (Net::new(self.config).map_err(StatusError::from)?, Inbox::default());
+        let config = &self.config.current();
+        let status_client = StatusClient::new(config).map_err(StatusError::from)?;
+        let (net, mut inbox) = (Net::new(config).map_err(StatusError::from)?, Inbox::default());
         let below = self.known_to_the_primary(&status_client, (&net, &mut inbox))?;
         let leader = status_client.most_advanced_leader(self.leader, self.within())?;
         let unfinished = path.with_file_name(format!("{name}{UNFINISHED}"));

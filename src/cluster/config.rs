@@ -9,6 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::ops::{Range, RangeInclusive};
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -85,13 +86,9 @@ impl ClusterConfig {
     /// identity must be the same at every member, and must never change. Each journal contains a copy of the identity,
     /// and each datagram contains the digest of the identity.
     pub fn identity(&self) -> ClusterIdentity {
-        let ClusterConfig { id, cluster, machine, members, quorums, limits, .. } = self;
-        let acceptors = members.iter().filter(|member| member.acceptor.is_some()).count();
-        let roles = |member: &MemberConfig| MemberRoles {
-            name: member.name.clone(),
-            leader: member.leader.is_some(),
-            acceptor: member.acceptor.is_some(),
-        };
+        let ClusterConfig { id, cluster, machine, limits, .. } = self;
+        let Founders { members, quorums } = &*self.founders();
+        let acceptors = members.iter().filter(|member| member.acceptor).count();
         ClusterIdentity {
             id: *id,
             name: cluster.clone(),
@@ -99,7 +96,7 @@ impl ClusterConfig {
             lease: limits.lease,
             reply_bytes: limits.reply_bytes,
             quorums: quorums.sizes(acceptors),
-            members: members.iter().map(roles).collect(),
+            members: members.clone(),
             begins: self.begins,
         }
     }
@@ -155,6 +152,9 @@ struct Written {
     machine: Machine,
     begins: Option<Spanned<String>>,
     #[serde(default)]
+    epoch: u32,
+    founders: Option<Spanned<WrittenFounders>>,
+    #[serde(default)]
     member: Vec<Spanned<WrittenMember>>,
     quorums: Option<Spanned<Sizes>>,
     #[serde(default)]
@@ -173,6 +173,15 @@ struct WrittenMember {
     leader: Option<Spanned<String>>,
     acceptor: Option<Spanned<String>>,
     bind: Option<Spanned<String>>,
+    leader_place: Option<u8>,
+    acceptor_place: Option<u8>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WrittenFounders {
+    members: Vec<String>,
+    quorums: Option<Sizes>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -307,6 +316,7 @@ impl FromStr for ClusterConfig {
         if let Some(store) = &written.limits.store {
             config.set_store_limit(file.within(store, 1..=u64::MAX)?);
         }
+        file.founders(&mut config, written.founders.as_ref(), written.epoch)?;
         Ok(config)
     }
 }
@@ -329,6 +339,45 @@ impl File<'_> {
         id.get_ref()
             .parse()
             .or_else(|error: ClusterIdError| self.error(id.span(), error.to_string()))
+    }
+
+    fn founders(
+        &self,
+        config: &mut ClusterConfig,
+        written: Option<&Spanned<WrittenFounders>>,
+        epoch: u32,
+    ) -> Result<(), ConfigError> {
+        let advice = "take the file that `synod member list --file` prints";
+        let Some(written) = written else {
+            let is_later =
+                epoch > 0 || config.parties().any(|(_, address)| address.later.place.is_some());
+            return if is_later {
+                self.error(0..0, format!("[founders] is missing: {advice}"))
+            } else {
+                Ok(())
+            };
+        };
+        let WrittenFounders { members, quorums } = written.get_ref();
+        let members: Option<Vec<MemberRoles>> = members
+            .iter()
+            .map(|it| MemberRoles::parse(it).filter(|it| check_name(&it.name, "").is_ok()))
+            .collect();
+        let places: BTreeMap<_, _> = config.parties().collect();
+        let Some(members) = members
+            .filter(|it| it.len() <= MAX_MEMBERS && places.len() == config.parties().count())
+        else {
+            return self
+                .error(written.span(), format!("the founders or the places are wrong: {advice}"));
+        };
+        let quorums = quorums.as_ref().map_or(Quorums::Majority, |&Sizes { phase1, phase2 }| {
+            Quorums::Sizes { phase1, phase2 }
+        });
+        let founders = Arc::new(Founders { members, quorums });
+        for Address { later, .. } in config.members.iter_mut().flat_map(MemberConfig::addresses_mut)
+        {
+            (later.founders, later.epoch) = (Some(Arc::clone(&founders)), epoch);
+        }
+        Ok(())
     }
 
     fn begins(&self, digest: &Spanned<String>) -> Result<StateDigest, ConfigError> {
@@ -438,17 +487,20 @@ impl File<'_> {
         let (mut names, mut folders) = (BTreeMap::new(), BTreeMap::new());
         let mut addresses = BTreeMap::new();
         for member in written {
-            let WrittenMember { name, data, leader, acceptor, bind } = member.get_ref();
+            let WrittenMember { name, data, leader, acceptor, bind, leader_place, acceptor_place } =
+                member.get_ref();
             let name_ = self.name(name, "a member")?;
             self.once(&mut names, name_.clone(), name.span(), "a name")?;
             self.once(&mut folders, data.get_ref().clone(), data.span(), "a data directory")?;
-            let mut address = |at: &Option<Spanned<String>>| {
+            let mut address = |at: &Option<Spanned<String>>, place: &Option<u8>| {
                 let Some(at) = at else { return Ok(None) };
-                let address = self.address(at)?;
+                let mut address = self.address(at)?;
+                address.later.place = place.map(u16::from);
                 self.once(&mut addresses, address.clone(), at.span(), "an address")?;
                 Ok(Some(address))
             };
-            let (leader, acceptor) = (address(leader)?, address(acceptor)?);
+            let (leader, acceptor) =
+                (address(leader, leader_place)?, address(acceptor, acceptor_place)?);
             if leader.is_none() && acceptor.is_none() {
                 let what = format!(
                     "member '{name_}' has no role: say where it is a leader or an acceptor, as in \
@@ -469,6 +521,10 @@ impl File<'_> {
                 return self.error(written.get_ref().name.span(), what);
             }
         }
+        self.count(members)
+    }
+
+    fn count(&self, members: Vec<MemberConfig>) -> Result<Vec<MemberConfig>, ConfigError> {
         if members.len() > MAX_MEMBERS {
             let what = format!("{} members are too many: take up to {MAX_MEMBERS}", members.len());
             return self.error(self.0.len()..self.0.len(), what);
@@ -564,7 +620,7 @@ pub fn check_name(name: &str, whose: &str) -> Result<(), String> {
 pub struct Address {
     host: String,
     port: u16,
-    later: LaterSettings,
+    pub(super) later: LaterSettings,
 }
 
 /// The settings of a cluster that are newer than its first releases.
@@ -573,8 +629,23 @@ pub struct Address {
 /// address is the only part of a configuration that has private fields, so each address carries these settings.
 /// Comparisons of addresses ignore the settings.
 #[derive(Clone, Debug, Default, Eq)]
-struct LaterSettings {
-    store: Option<u64>,
+pub(super) struct LaterSettings {
+    pub(super) store: Option<u64>,
+    /// The epoch whose members the configuration lists.
+    pub(super) epoch: u32,
+    /// `None` if the configuration lists the founders themselves.
+    pub(super) founders: Option<Arc<Founders>>,
+    /// The place of the role at this address; `None` for its index.
+    pub(super) place: Option<u16>,
+    /// True if a member was told to run at this address, whatever any epoch says.
+    pub(super) is_given: bool,
+}
+
+/// The members and the quorums of epoch 0.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Founders {
+    pub(super) members: Vec<MemberRoles>,
+    pub(super) quorums: Quorums,
 }
 
 impl PartialEq for LaterSettings {

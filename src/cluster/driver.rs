@@ -296,6 +296,16 @@ impl Driver {
             return Ok(());
         }
         let now = self.now();
+        if opened.kind == Kind::Greeting
+            && let Ok(greeting) = opened.message()
+        {
+            self.net.follow(&greeting);
+            let leaders = self.net.leaders();
+            self.sessions.iter_mut().for_each(|driven| driven.session.set_leaders(leaders));
+            // The next frames need a new header.
+            self.flush(now);
+            self.outbox = Outbox::default();
+        }
         for message in opened.messages().unwrap_or_default() {
             let Some(key) = self.session_for(&message) else { continue };
             let full = match &message {
@@ -467,7 +477,7 @@ impl Outbox {
     ) -> Result<(), WireError> {
         let to = Party::Leader(leader);
         let new = || Outgoing {
-            frame: Frame::new(net.me().header(to, 0), net.bundle()),
+            frame: Frame::new(net.header(to), net.bundle()),
             from: Vec::new(),
             is_sent: true,
         };

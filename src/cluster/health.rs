@@ -9,6 +9,7 @@ use super::member::RoleKind;
 use super::status_client::{Checkup, Digests, Endpoint, Found, Place};
 use crate::runtime::chain::HistoryDigest;
 use crate::runtime::identity::{ClusterIdentity, Names, Party};
+use crate::runtime::membership::Membership;
 use crate::runtime::status::{AcceptorStatus, LeaderStatus, Noticed, RoleStatus, SlowDisk, Status};
 use crate::text::grouped;
 
@@ -61,7 +62,7 @@ pub struct Finding {
 
 /// The data on which the findings are based.
 struct Survey<'a> {
-    cluster: &'a ClusterIdentity,
+    cluster: &'a Membership,
     names: Names,
     /// The maximum number of open instances. A member counts as up to date if it lacks at most this many instances.
     window: u64,
@@ -74,17 +75,17 @@ struct Survey<'a> {
 /// instances, according to the configuration. [`Checkup::health`] also finds slow disks, full stores and cut links.
 pub fn judge(cluster: (&ClusterIdentity, u64), found: &[Place], digests: &[Digests]) -> Health {
     let (found, digests) = (found.to_vec(), digests.to_vec());
-    health(cluster, &Checkup { found, noticed: BTreeMap::new(), digests })
+    health((&cluster.0.into(), cluster.1), &Checkup { found, noticed: BTreeMap::new(), digests })
 }
 
 impl Checkup {
     /// The health of the cluster with this configuration, as `synod status` shows it.
     pub fn health(&self, config: &ClusterConfig) -> Health {
-        health((&config.identity(), config.limits.window), self)
+        health((&config.listed(), config.limits.window), self)
     }
 }
 
-fn health((cluster, window): (&ClusterIdentity, u64), checkup: &Checkup) -> Health {
+fn health((cluster, window): (&Membership, u64), checkup: &Checkup) -> Health {
     let Checkup { found, noticed, digests } = checkup;
     let survey = Survey { cluster, names: Names::of(cluster), window, found, noticed, digests };
     let parts = [
@@ -199,13 +200,13 @@ impl Survey<'_> {
     }
 
     fn has_quorum(&self) -> bool {
-        self.voters().count() >= self.cluster.quorums.0.max(self.cluster.quorums.1)
+        self.voters().count() >= self.cluster.sizes().0.max(self.cluster.sizes().1)
     }
 
     fn quorum(&self) -> Vec<Finding> {
         let up = self.voters().count();
-        let all = self.cluster.members.iter().filter(|member| member.acceptor).count();
-        let (phase1, phase2) = self.cluster.quorums;
+        let all = self.cluster.acceptors().count();
+        let (phase1, phase2) = self.cluster.sizes();
         let needed = match phase1 == phase2 {
             true => format!("{phase1} needed"),
             false => format!("{phase1} needed to elect a primary, {phase2} to decide"),
@@ -283,8 +284,8 @@ impl Survey<'_> {
         let refused = self.refused_members().into_iter().flat_map(|member| {
             let words = format!(
                 "the others refuse {member}: it was last started with an empty disk, or with an older copy of its \
-                 disk. If you have its latest data directory, put it back and start {member}. If not, leave {member} \
-                 down, and read \"One disk is lost\" in docs/recovery.md"
+                 disk. If you have its latest data directory, put it back and start {member}. If not, replace its \
+                 disk: read \"One disk is lost\" in docs/recovery.md"
             );
             finding("refused", State::Degraded, words)
         });
@@ -370,18 +371,24 @@ impl Survey<'_> {
             true => "do not take part before they have heard from",
             false => "does not take part before it has heard from",
         };
-        let is_role = |other: &String| self.cluster.roles().any(|(_, name, _)| name == *other);
+        let is_role = |other: &String| self.cluster.active().any(|post| post.name() == *other);
         let next = match others().all(is_role) {
             true => {
                 "If one of them has ended, the end of its log says why, and docs/recovery.md says whether to start \
                  it again. If all of them run, look whether they have the same cluster.toml and version of synod, \
                  and reach each other"
             }
+            false
+                if others()
+                    .any(|other| other.contains(" disk is new") || other.contains("--join")) =>
+            {
+                "See docs/members.md"
+            }
             false if others().any(|other| other.contains(" runs the state machine ")) => {
                 "Start the same program on all members"
             }
             false => {
-                "Compare its cluster.toml with that of the others: members cannot be added, and docs/recovery.md says \
+                "Compare its cluster.toml with that of the others: only `synod member` adds members, and docs/recovery.md says \
                  which other settings cannot be changed"
             }
         };
@@ -417,16 +424,25 @@ impl Survey<'_> {
             let lag = most - leader.first_unchosen.0;
             (lag > 0).then(|| {
                 let words = format!("{} is {lag} of {most} instances behind", asked.member);
-                self.catching_up("behind", lag, words)
+                self.catching_up("behind", asked, lag, words)
             })
         });
         behind.collect()
     }
 
     /// A finding about a role that lacks some instances, and gets them from the other members without an operator.
-    fn catching_up(&self, about: &'static str, lacks: u64, words: String) -> Finding {
+    fn catching_up(
+        &self,
+        about: &'static str,
+        role: &Endpoint,
+        lacks: u64,
+        words: String,
+    ) -> Finding {
+        let waits = statuses(self.found)
+            .any(|(it, status)| it.party == role.party && !status.waits_for.is_empty());
         match lacks > self.window {
             false => Finding { about, state: State::Healthy, words },
+            true if waits => Finding { about, state: State::Degraded, words },
             true => {
                 let next = "The others send what is missing. If the number does not fall, read the member's log";
                 Finding { about, state: State::Degraded, words: format!("{words}. {next}") }
@@ -444,7 +460,7 @@ impl Survey<'_> {
             let lacks = most.saturating_sub(votes);
             let words =
                 format!("acceptor {} lacks the votes of {lacks} of {most} instances", asked.member);
-            (lacks > 0).then(|| self.catching_up("votes", lacks, words))
+            (lacks > 0).then(|| self.catching_up("votes", asked, lacks, words))
         });
         lacking.collect()
     }
@@ -610,7 +626,7 @@ mod tests {
         let noticed =
             noticed.iter().map(|(place, it)| (found[*place].0.party, it.clone())).collect();
         let checkup = Checkup { found: found.to_vec(), noticed, digests: Vec::new() };
-        has(&health((&cluster(), WINDOW), &checkup), state, words);
+        has(&health((&(&cluster()).into(), WINDOW), &checkup), state, words);
     }
 
     #[test]

@@ -12,20 +12,21 @@ use thiserror::Error;
 
 use super::client::LONGEST;
 use super::config::{Address, BEGINS, ClusterConfig, MemberConfig, check_name};
+use super::events::{Event, Follower};
 use super::memory::store_limit;
-use super::resolver::keep_placed;
+
 use crate::paxos::limits::MAX_COMMAND;
 use crate::paxos::{
-    Acceptor, AcceptorId, AcceptorSet, AnyStateMachine, Leader, LeaderId, Limits, Members,
-    MembersError, Node, Record, Role, Saving, Setup, Start,
+    Acceptor, AcceptorId, AcceptorSet, AnyStateMachine, DiskId, Leader, LeaderId, Limits,
+    MAX_ACCEPTORS, Members, MembersError, Node, Record, Role, Saving, Setup, Start,
 };
 use crate::runtime::environment::Environment;
 use crate::runtime::handshake::{Admission, Opened};
-use crate::runtime::host::{HostError, Ready};
+use crate::runtime::host::{Gossip, HostError, Ready};
 use crate::runtime::identity::{ClusterIdentity, Me, Party, StateDigest};
 use crate::runtime::journal::Journal;
 use crate::runtime::journal::disk::{
-    DiskJournal, JournalError, Recovered, advice, create, is_made,
+    DiskJournal, JournalError, Recovered, advice, create, create_to_join, is_made,
 };
 use crate::runtime::journal::folder::Folder;
 use crate::runtime::journal::identity::{Identity, JournalId};
@@ -40,7 +41,7 @@ use crate::runtime::snapshots::{
     BEGINNING, Keeper, SnapshotDir, SnapshotError, SnapshotFile, Stored,
 };
 use crate::runtime::udp::{Network, Udp};
-use crate::runtime::wire::HEADER;
+use crate::runtime::wire::{HEADER, VERSION};
 use crate::text::unknown;
 
 /// The kind of a role: leader or acceptor.
@@ -89,6 +90,7 @@ pub const ROLE_KINDS: [RoleKind; 2] = [RoleKind::Leader, RoleKind::Acceptor];
 pub struct Member {
     name: String,
     roles: Vec<RunningRole>,
+    events: Receiver<Event>,
 }
 
 /// A running role of a member.
@@ -131,6 +133,12 @@ impl Member {
         Installation::new(config, base, name, &Environment::system())?.create_journals()
     }
 
+    /// Creates the journals with which a member joins a running cluster, unless it has journals. So a program may call
+    /// this before every start. With new journals, the member votes for nothing until a [`Change`](crate::Change) names it.
+    pub fn join(config: &ClusterConfig, base: &Path, name: &str) -> Result<(), MemberError> {
+        Installation::new(config, base, name, &Environment::system())?.create_to_join()
+    }
+
     /// Starts all roles of a member, each with the state from its journal. The member applies commands to the state
     /// machine `machine`. Relative paths in the configuration start at the folder `base`.
     ///
@@ -154,16 +162,32 @@ impl Member {
         machine: &AnyStateMachine,
         conditions: &Conditions,
     ) -> Result<Self, MemberError> {
+        Member::start_speaking((config, base, name), machine, conditions, VERSION)
+    }
+
+    /// Starts a member that speaks the protocol up to this version. Experiments make up a next version.
+    pub(crate) fn start_speaking(
+        (config, base, name): (&ClusterConfig, &Path, &str),
+        machine: &AnyStateMachine,
+        conditions: &Conditions,
+        speaks: u8,
+    ) -> Result<Self, MemberError> {
         wrap_hook();
         let environment = Environment::system();
         let config = &config.with_store_limit(name)?;
         let installation = Installation::new(config, base, name, &environment)?;
         conditions.without.iter().try_for_each(|other| config.member(other).map(drop))?;
-        let mut roles = Vec::new();
+        let (mut roles, mut events) = (Vec::new(), None);
         // All sockets are open before any role starts, so that the roles receive each other's handshakes.
         for (kind, address) in installation.roles() {
-            let prepared = installation.prepare(kind, machine, &conditions.without)?;
+            let mut prepared = installation.prepare(kind, machine, &conditions.without)?;
             let socket = config.bind((installation.member, kind), address)?;
+            if let Some(gossip) = &mut prepared.ready.gossip {
+                let follower = Follower::new(config, &socket);
+                events.get_or_insert_with(|| follower.events.clone());
+                gossip.observer = Some(Box::new(follower));
+                gossip.speaks = speaks;
+            }
             roles.push((kind, prepared, socket));
         }
         Ready::together(roles.iter_mut().map(|(_, role, _)| &mut role.ready));
@@ -182,7 +206,17 @@ impl Member {
             Ok(RunningRole { kind, recovered, running })
         };
         let roles = roles.into_iter().map(play).collect::<Result<_, MemberError>>()?;
-        Ok(Member { name: name.to_owned(), roles })
+        Ok(Member {
+            name: name.to_owned(),
+            roles,
+            events: events.unwrap_or_else(crossbeam_channel::never),
+        })
+    }
+
+    /// A channel with one event at the start, and one whenever the primary, the members or the epoch change. The member
+    /// never waits for the reader: it keeps the last 64 events. The channel closes when the member ends.
+    pub fn events(&self) -> &Receiver<Event> {
+        &self.events
     }
 
     /// The name of the member.
@@ -312,12 +346,13 @@ impl ClusterConfig {
     pub fn parties(&self) -> impl Iterator<Item = (Party, &Address)> {
         ROLE_KINDS.into_iter().flat_map(|kind| {
             let there = self.members.iter().filter_map(move |member| kind.address(member));
-            there.enumerate().map(move |(place, address)| (kind.party(place), address))
+            there.enumerate().map(move |(place, address)| {
+                (kind.party(address.later.place.map_or(place, usize::from)), address)
+            })
         })
     }
 
-    /// Opens the socket of a role. While the socket exists, background threads keep the addresses of all other roles up
-    /// to date.
+    /// Opens the socket of a role.
     fn bind(
         &self,
         (member, kind): (&MemberConfig, RoleKind),
@@ -335,7 +370,7 @@ impl ClusterConfig {
                 buffer_wanted >> 10
             );
         }
-        keep_placed(&socket, self);
+
         Ok(socket)
     }
 
@@ -450,6 +485,12 @@ impl<'a> Installation<'a> {
 
     /// Creates all missing or unfinished journals of a member that has never run.
     pub fn create_journals(&self) -> Result<(), MemberError> {
+        if self.cluster.members.iter().all(|founder| founder.name != self.member.name) {
+            let name = &self.member.name;
+            return Err(MemberError::Unknown(format!(
+                "{name} is not a founder of this cluster: call `Member::join`"
+            )));
+        }
         let mut folders = Vec::new();
         for (kind, _) in self.roles() {
             let path = self.path(kind);
@@ -466,6 +507,20 @@ impl<'a> Installation<'a> {
         for (path, mut folder, identity) in folders {
             let id = JournalId(self.environment.unique().map_err(MemberError::Random)?);
             create(&mut *folder, &identity, self.segment, id)
+                .map_err(|source| MemberError::Journal { path, source })?;
+        }
+        Ok(())
+    }
+
+    /// Creates the missing journals of a member that joins a running cluster.
+    pub fn create_to_join(&self) -> Result<(), MemberError> {
+        for (kind, _) in self.roles() {
+            let path = self.path(kind);
+            self.environment
+                .create_folder(&path)
+                .map_err(|source| MemberError::Folder { path: path.clone(), source })?;
+            let id = JournalId(self.environment.unique().map_err(MemberError::Random)?);
+            create_to_join(&mut *self.lock(&path)?, &self.journal_identity(kind), self.segment, id)
                 .map_err(|source| MemberError::Journal { path, source })?;
         }
         Ok(())
@@ -495,19 +550,25 @@ impl<'a> Installation<'a> {
         let peers = Peers::open(self.environment.look_at_folder(&path), &identity)
             .and_then(|peers| peers.with_machine(name))
             .map_err(|source| MemberError::Peers { path: path.clone(), source })?;
-        let me = Me::new(self.party(kind), Arc::clone(&self.cluster)).with_machine(name);
+        let (disk, founding) = (journal.disk(), self.config.founding());
+        let party =
+            founding.post(&identity.member, disk).map_or(self.party(kind), |post| post.party);
+        let me = Me::new(party, Arc::clone(&self.cluster)).with_machine(name);
+        let me = me.with_name(identity.member).with_members(party, founding);
         let life = self.environment.unique().map_err(MemberError::Random)?;
         let opened = Opened { journal: journal.id(), life, began: journal.age() };
         let now = self.environment.now();
-        let admission = Some(Admission::new((me.party(), opened), peers, without, now));
-        let role = self.config.role(me.party(), machine.clone())?;
+        let admission = Admission::new((party, opened), peers, without, now);
+        let admission = Some(if disk == DiskId::FOUNDER { admission } else { admission.joining() });
+        let gossip = Some(Gossip::new(self.environment.look_at_folder(&path), disk, now));
+        let role = self.config.role((party, disk), machine.clone())?;
         let actor = Node::new(role, Saving::Changes, self.config.timing.clone());
         let storage = recovered.storage.take();
-        let mut ready = Ready { admission, storage, ..Ready::new(me, actor, journal) };
+        let mut ready = Ready { admission, storage, gossip, ..Ready::new(me, actor, journal) };
         match kind {
             RoleKind::Leader => self.recall_snapshot(&path, machine, &mut ready)?,
             // The state with which the cluster begins is only in snapshots, so acceptors have no votes for this state.
-            RoleKind::Acceptor if self.config.begins.is_some() => {
+            RoleKind::Acceptor if self.config.begins.is_some() && disk == DiskId::FOUNDER => {
                 ready.storage.get_or_insert_default().0.push(Record::Trimmed(BEGINNING));
             }
             RoleKind::Acceptor => {}
@@ -571,7 +632,8 @@ impl<'a> Installation<'a> {
 
     /// The member's role of this kind, with its index in the cluster.
     pub(crate) fn party(&self, kind: RoleKind) -> Party {
-        kind.party(self.place(kind))
+        let given = kind.address(self.member).and_then(|address| address.later.place);
+        kind.party(given.map_or(self.place(kind), usize::from))
     }
 
     /// The folder with the role's journal.
@@ -608,30 +670,38 @@ const BLOCK_DATAGRAMS: usize = 8;
 const RESENT_FRAME: usize = 8 * 1024;
 
 impl ClusterConfig {
-    /// All members of the cluster, in the form that the protocol uses.
+    /// The founders of the cluster, in the form that the protocol uses.
     pub(crate) fn roster(&self) -> Result<Members, MembersError> {
-        let (leaders, acceptors): (Vec<Party>, Vec<Party>) =
-            self.parties().map(|(party, _)| party).partition(|it| matches!(it, Party::Leader(_)));
+        let (leaders, acceptors): (Vec<Party>, Vec<Party>) = self
+            .identity()
+            .roles()
+            .map(|(party, ..)| party)
+            .partition(|it| matches!(it, Party::Leader(_)));
         let ids = |parties: Vec<Party>| parties.into_iter().filter_map(Party::id).collect();
-        Members::new(ids(leaders), ids(acceptors), self.quorums.clone())
+        Members::new(ids(leaders), ids(acceptors), self.founders().quorums.clone())
     }
 
     /// The member's role of this kind, in the form that the protocol uses. The role applies commands to the state
     /// machine `machine`.
     pub(crate) fn role(
         &self,
-        party: Party,
+        (party, disk): (Party, DiskId),
         machine: AnyStateMachine,
     ) -> Result<Role, MembersError> {
         let members = self.roster()?;
-        let asks = AcceptorSet::all(members.acceptors().len());
+        let asks = AcceptorSet::all(MAX_ACCEPTORS);
         // A run is a message with the decrees of several instances. A run may take several datagrams at first, which
         // share a system call. If it must be sent again, each run fits into one datagram.
         let blocks = Some(self.path().saturating_mul(BLOCK_DATAGRAMS).min(MAX_COMMAND));
         let run = self.path().min(RESENT_FRAME).saturating_sub(HEADER);
         let setup = Setup::new(members, Limits { run, ..self.limits.clone() });
-        let setup =
-            Arc::new(Setup { store: self.store_limit().unwrap_or(u64::MAX), blocks, ..setup });
+        let setup = Arc::new(Setup {
+            store: self.store_limit().unwrap_or(u64::MAX),
+            blocks,
+            disk,
+            may_be_member: |id| Party::of(id) != Party::Client,
+            ..setup
+        });
         Ok(match party {
             Party::Acceptor(me) => Role::Acceptor(Acceptor { me, setup }),
             Party::Leader(me) => {

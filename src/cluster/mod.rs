@@ -1,14 +1,18 @@
 //! Everything about a whole cluster: its configuration file, its members, its clients and its health.
 
 pub mod backup;
+pub mod census;
+pub mod change;
 pub mod client;
 pub mod config;
 pub mod driver;
+pub mod events;
 pub mod health;
+mod later;
 pub mod member;
 mod memory;
 pub(crate) mod net;
-pub(crate) mod rescue;
+pub mod rescue;
 mod resolver;
 pub(crate) mod sample;
 pub mod status_client;

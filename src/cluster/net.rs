@@ -4,18 +4,19 @@ use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use super::config::{Address, ClusterConfig};
-use super::resolver::keep_placed;
+use super::resolver::{keep_placed, place};
 use crate::paxos::limits::MAX_DATAGRAM;
 use crate::runtime::environment::Environment;
 use crate::runtime::identity::{Me, Party};
+use crate::runtime::membership::{Greeting, Membership};
 use crate::runtime::parts::Assembly;
 use crate::runtime::pump::{Datagram, Received, Source};
 use crate::runtime::udp::{Udp, canonical};
-use crate::runtime::wire::{BUNDLE, Kind, OpenedDatagram, WireError};
+use crate::runtime::wire::{BUNDLE, Header, Kind, OpenedDatagram, WireError};
 
 /// Carries frames between a client and the members, over a real socket or a simulated network.
 pub(crate) trait Link: Debug + Send + Sync {
@@ -29,6 +30,9 @@ pub(crate) trait Link: Debug + Send + Sync {
 
     /// Wakes the thread that is waiting in [`receive`](Link::receive), if there is one.
     fn wake(&self) {}
+
+    /// Replaces the addresses of all parties.
+    fn place(&self, _me: &Me, _book: &[(Party, Address)]) {}
 }
 
 impl Link for Arc<Udp> {
@@ -48,6 +52,10 @@ impl Link for Arc<Udp> {
     fn wake(&self) {
         Source::wake(&**self);
     }
+
+    fn place(&self, me: &Me, book: &[(Party, Address)]) {
+        place(self, me, book);
+    }
 }
 
 /// The client's side of the network.
@@ -58,7 +66,9 @@ pub(crate) struct Net {
     bundle: usize,
     /// The client's identity as a sender in its cluster.
     me: Me,
-    members: Vec<(Party, Address)>,
+    config: ClusterConfig,
+    /// The members of the configuration, or those of a later epoch that a leader has told of.
+    members: Mutex<Membership>,
 }
 
 /// Received datagrams, and the parts of incomplete messages.
@@ -91,15 +101,51 @@ impl Net {
         config: &ClusterConfig,
         environment: Environment,
     ) -> Self {
-        let members = config.parties().map(|(party, it)| (party, it.clone())).collect();
+        let members = Mutex::new(config.listed());
         let me = Me::new(Party::Client, Arc::new(config.identity()));
-        Net { link, environment, bundle: config.path().min(BUNDLE), me, members }
+        Net {
+            link,
+            environment,
+            bundle: config.path().min(BUNDLE),
+            me,
+            config: config.clone(),
+            members,
+        }
+    }
+
+    fn members(&self) -> MutexGuard<'_, Membership> {
+        self.members.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn place(&self, book: Vec<(Party, Address)>) {
+        self.link.place(&self.me, &book);
+    }
+
+    /// Continues with the members in a greeting, if they are those of a later epoch.
+    pub(crate) fn follow(&self, greeting: &Greeting) {
+        let mut members = self.members();
+        if let Some(later) = greeting.news(&members) {
+            self.place(
+                later
+                    .active()
+                    .filter_map(|post| Some((post.party, self.config.address(post)?)))
+                    .collect(),
+            );
+            *members = later;
+        }
+    }
+
+    /// The header of requests, which asks the leader for the members of any later epoch.
+    pub(crate) fn header(&self, to: Party) -> Header {
+        self.me.header(to, u64::from(self.members().epoch.number) + 1)
     }
 
     /// The hosts of members that have no known address now.
-    pub(crate) fn without_address(&self) -> Vec<&str> {
-        let missing = self.members.iter().filter(|(party, _)| !self.knows(*party));
-        let mut hosts: Vec<&str> = missing.map(|(_, address)| address.host()).collect();
+    pub(crate) fn without_address(&self) -> Vec<String> {
+        let members = self.members();
+        let missing = members.active().filter(|post| !self.knows(post.party));
+        let mut hosts: Vec<String> =
+            missing.filter_map(|post| Some(self.config.address(post)?.host().to_owned())).collect();
         hosts.sort_unstable();
         hosts.dedup();
         hosts
@@ -121,8 +167,11 @@ impl Net {
         &self.me
     }
 
+    /// The number of places for leaders. Nothing can be sent to an empty place, so clients soon try the next.
     pub(crate) fn leaders(&self) -> usize {
-        self.members.iter().filter(|(party, _)| matches!(party, Party::Leader(_))).count()
+        let members = self.members();
+        let leaders = members.active().filter(|post| post.is_leader());
+        leaders.map(|post| usize::from(post.party.place()) + 1).max().unwrap_or(1)
     }
 
     /// The maximum size of a frame with several messages, in bytes.

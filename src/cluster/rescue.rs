@@ -10,21 +10,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use serde::Serialize;
 use thiserror::Error;
 
 use super::config::ClusterConfig;
 use super::member::{Installation, MemberError};
 use crate::paxos::learner::Learner;
-use crate::paxos::{Instance, Record, Retention, Snapshot};
+use crate::paxos::{AnyStateMachine, Decree, Instance, Record, Retention, Snapshot};
 use crate::runtime::environment::Environment;
 use crate::runtime::snapshots::Stored;
 
 /// The reason why a member's state cannot be saved.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum RescueError {
+    /// The member is running, or its files cannot be used.
     #[error(transparent)]
     Member(#[from] MemberError),
-    /// The member has deleted votes that its last snapshot does not cover.
+    /// The member with this name lacks the votes below this instance, and its last snapshot does not cover them.
     #[error(
         "{0} has deleted its votes below log entry {1}, and has no snapshot that reaches this entry. Try \
          another member. An older snapshot or a backup lacks all later writes. See docs/recovery.md"
@@ -32,48 +35,122 @@ pub enum RescueError {
     Trimmed(String, Instance),
 }
 
-/// Saves the state of a stopped member to a new file. Returns the number of instances before the last vote that are
-/// neither in the member's snapshot nor among its votes.
-pub fn rescue(
-    config: &ClusterConfig,
-    base: &Path,
-    name: &str,
-    to: &Path,
-) -> Result<u64, RescueError> {
-    let environment = Environment::system();
-    let installation = Installation::new(config, base, name, &environment)?;
-    let machine = config.machine.start();
-    let snapshot = Snapshot {
-        until: Instance(0),
-        applied: 0,
-        sessions: Default::default(),
-        machine: Arc::new(machine.clone()),
-    };
-    let (mut last, mut votes, mut trimmed) = (Arc::new(snapshot), BTreeMap::new(), Instance(0));
-    for (kind, _) in installation.roles() {
-        let ready = installation.prepare(kind, &machine, &BTreeSet::new())?.ready;
-        for record in ready.storage.unwrap_or_default().0 {
-            match record {
-                Record::Snapshot(snapshot) => last = snapshot,
-                Record::Voted(_) | Record::VotedRun(_) => {
-                    votes.extend(record.votes().map(|vote| (vote.instance, vote.decree)))
-                }
-                Record::Trimmed(until) => trimmed = trimmed.max(until),
-                Record::Round(_) | Record::Promised(_) => {}
-            }
+/// The state on the disk of a stopped member, for a cluster that has lost most of its disks for good.
+///
+/// The state is the member's last snapshot, followed by its votes. It lacks what was decided without this member, and
+/// may contain commands that were never decided.
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct Rescued {
+    /// The number of commands in the state.
+    pub commands: u64,
+    /// The number of these commands that come from votes, and not from the snapshot.
+    pub from_votes: u64,
+    /// The number of log entries before the last vote that the state lacks.
+    pub missing: u64,
+    #[serde(skip)]
+    snapshot: Arc<Snapshot>,
+}
+
+impl Rescued {
+    /// Reads the disk of a stopped member. If a part between its snapshot and its votes is deleted, the result is an error,
+    /// or with `partial` the state before that part.
+    pub fn read(
+        config: &ClusterConfig,
+        base: &Path,
+        name: &str,
+        machine: &AnyStateMachine,
+        partial: bool,
+    ) -> Result<Self, RescueError> {
+        let environment = Environment::system();
+        let installation = Installation::new(config, base, name, &environment)?;
+        let mut records = Vec::new();
+        for (kind, _) in installation.roles() {
+            records.extend(
+                installation
+                    .prepare(kind, machine, &BTreeSet::new())?
+                    .ready
+                    .storage
+                    .unwrap_or_default()
+                    .0,
+            );
+        }
+        let retention =
+            Retention { lease: config.limits.lease, reply_bytes: config.limits.reply_bytes };
+        match Rescued::of(&records, machine, retention) {
+            (_, Some(trimmed)) if !partial => Err(RescueError::Trimmed(name.to_owned(), trimmed)),
+            (rescued, _) => Ok(rescued),
         }
     }
-    if last.until < trimmed {
-        return Err(RescueError::Trimmed(name.to_owned(), trimmed));
+
+    /// Also returns the end of the deleted part, if the state ends before it.
+    pub(crate) fn of(
+        records: &[Record],
+        machine: &AnyStateMachine,
+        retention: Retention,
+    ) -> (Self, Option<Instance>) {
+        let (sessions, epoch) = Default::default();
+        let mut last = Arc::new(Snapshot {
+            until: Instance(0),
+            applied: 0,
+            sessions,
+            machine: Arc::new(machine.clone()),
+            epoch,
+        });
+        let (mut begins, mut trimmed) = (BTreeMap::new(), Instance(0));
+        for record in records {
+            match record.parts().1 {
+                Record::Snapshot(snapshot) => last = Arc::clone(snapshot),
+                Record::Began(epoch) => drop(begins.insert(epoch.number, epoch.begin)),
+                Record::Released(epoch) => {
+                    trimmed = trimmed.max(begins.get(epoch).copied().unwrap_or_default())
+                }
+                Record::Trimmed(until) => trimmed = trimmed.max(*until),
+                _ => {}
+            }
+        }
+        begins.insert(last.epoch.number, last.epoch.begin);
+        let mut votes: BTreeMap<Instance, Decree> = BTreeMap::new();
+        for (epoch, record) in records.iter().map(Record::parts) {
+            // Votes beyond the end of their epoch are void.
+            let end = begins.range(epoch.saturating_add(1)..).next().map(|(_, begin)| *begin);
+            let counts = |at: Instance| last.until <= at && end.is_none_or(|end| at < end);
+            votes.extend(
+                record
+                    .votes()
+                    .filter(|vote| counts(vote.instance))
+                    .map(|vote| (vote.instance, vote.decree)),
+            );
+        }
+        // A member that has joined has no votes from before its first epoch.
+        let first = votes.keys().next().copied();
+        let begun = begins.into_values().filter(|begin| first.is_none_or(|first| *begin <= first));
+        let trimmed = begun.fold(trimmed, Instance::max);
+        let mut later = Learner::after(last.until);
+        votes.into_iter().for_each(|(at, decree)| later.learn(at, &[decree].into_iter().collect()));
+        let (end, hole) = (
+            later.known_until().max(trimmed),
+            Some(trimmed).filter(|it| *it > later.first_unchosen()),
+        );
+        if hole.is_some() {
+            later.end_at(later.first_unchosen());
+        }
+        let snapshot = Arc::new(last.followed_by(&later, retention));
+        let missing = (end.0 - last.until.0).saturating_sub(later.stored() as u64);
+        (
+            Rescued {
+                commands: snapshot.applied,
+                from_votes: snapshot.applied - last.applied,
+                missing,
+                snapshot,
+            },
+            hole,
+        )
     }
-    let mut later = Learner::after(last.until);
-    votes.into_iter().for_each(|(at, decree)| later.learn(at, &[decree].into_iter().collect()));
-    let retention =
-        Retention { lease: config.limits.lease, reply_bytes: config.limits.reply_bytes };
-    let snapshot = Arc::new(last.followed_by(&later, retention));
-    let missing = (snapshot.until.0 - last.until.0).saturating_sub(later.stored() as u64);
-    Stored { snapshot, chain: Default::default() }
-        .save_as(to, &config.identity())
-        .map_err(|source| MemberError::Folder { path: to.to_owned(), source })?;
-    Ok(missing)
+
+    /// Writes the state to a file, with which `synod init --from` founds a new cluster.
+    pub fn save(&self, config: &ClusterConfig, to: &Path) -> std::io::Result<()> {
+        Stored { snapshot: Arc::clone(&self.snapshot), chain: Default::default() }
+            .save_as(to, &config.identity())
+    }
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use crossbeam_channel::{Sender, bounded};
+use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::config::{Address, ClusterConfig};
 use crate::paxos::limits::MAX_DATAGRAM;
@@ -38,6 +38,8 @@ struct Name {
     /// The sender of the requests that test the addresses.
     me: Me,
     parties: Vec<(Party, u16)>,
+    /// The generation of the socket's addresses to which these parties belong.
+    generation: u64,
     /// The last known address of the host.
     found: Option<IpAddr>,
     failed: bool,
@@ -53,12 +55,30 @@ pub(super) fn keep_placed(socket: &Arc<Udp>, config: &ClusterConfig) {
 
 fn keep_placed_by(socket: &Arc<Udp>, config: &ClusterConfig, look_up: LookUp) {
     let me = Me::new(Party::Client, Arc::new(config.identity()));
+    let book: Vec<_> = config.parties().map(|(party, address)| (party, address.clone())).collect();
+    let (looked_up, deadline) = (place_by(socket, &me, &book, look_up), Instant::now() + FIRST);
+    while looked_up.recv_deadline(deadline).is_ok() {}
+}
+
+/// Replaces the addresses that a socket knows, without waiting. A role keeps its address until its host is looked up.
+pub(super) fn place(socket: &Arc<Udp>, me: &Me, book: &[(Party, Address)]) {
+    place_by(socket, me, book, Address::look_up);
+}
+
+/// The returned channel closes once each name has been looked up.
+fn place_by(
+    socket: &Arc<Udp>,
+    me: &Me,
+    book: &[(Party, Address)],
+    look_up: LookUp,
+) -> Receiver<()> {
+    let generation = socket.addresses().renew(|party| book.iter().any(|(it, _)| *it == party));
     let mut names: BTreeMap<&str, Name> = BTreeMap::new();
-    for (party, address) in config.parties() {
+    for &(party, ref address) in book {
         match address.ip() {
             Some(ip) => socket.addresses().place(party, SocketAddr::new(ip, address.port())),
             None => {
-                let new = || Name::new(address, look_up, me.clone());
+                let new = || Name { generation, ..Name::new(address, look_up, me.clone()) };
                 let name = names.entry(address.host()).or_insert_with(new);
                 name.parties.push((party, address.port()));
             }
@@ -72,15 +92,22 @@ fn keep_placed_by(socket: &Arc<Udp>, config: &ClusterConfig, look_up: LookUp) {
             tracing::error!(%error, "cannot start a thread that looks up names");
         }
     }
-    drop(done);
-    let deadline = Instant::now() + FIRST;
-    while looked_up.recv_deadline(deadline).is_ok() {}
+    looked_up
 }
 
 impl Name {
     fn new(host: &Address, look_up: LookUp, me: Me) -> Self {
         let (host, parties) = (host.clone(), Vec::new());
-        Name { host, look_up, me, parties, found: None, failed: false, silent: false }
+        Name {
+            host,
+            look_up,
+            me,
+            parties,
+            generation: 0,
+            found: None,
+            failed: false,
+            silent: false,
+        }
     }
 
     /// Looks the name up repeatedly until the socket is dropped. A lookup may take long, but a lookup in progress does
@@ -90,9 +117,10 @@ impl Name {
         while let Some(own) = socket.upgrade().map(|socket| socket.address().ip()) {
             let found = (self.look_up)(&self.host).map(|found| {
                 let found = self.in_order(own, &found);
-                // The socket can already use the first address while the resolver waits for answers.
+                // A socket without an address can use the first one while the resolver waits for answers.
                 if let (Some(likely), None, Some(socket)) =
                     (found.first(), self.found, socket.upgrade())
+                    && !self.is_placed(&socket)
                 {
                     self.place(*likely, &socket);
                 }
@@ -104,7 +132,8 @@ impl Name {
             let rest = if self.failed || self.silent { 1 } else { LATER };
             for _ in 0..rest {
                 thread::sleep(SOON);
-                if socket.strong_count() == 0 {
+                if !socket.upgrade().is_some_and(|it| it.addresses().place_in(self.generation, []))
+                {
                     return;
                 }
             }
@@ -159,10 +188,15 @@ impl Name {
         Ok(None)
     }
 
+    fn is_placed(&self, socket: &Udp) -> bool {
+        self.parties
+            .iter()
+            .all(|(party, _)| party.id().and_then(|id| socket.addresses().address(id)).is_some())
+    }
+
     fn place(&self, ip: IpAddr, socket: &Udp) {
-        for (party, port) in &self.parties {
-            socket.addresses().place(*party, SocketAddr::new(ip, *port));
-        }
+        let placed = self.parties.iter().map(|(party, port)| (*party, SocketAddr::new(ip, *port)));
+        socket.addresses().place_in(self.generation, placed);
     }
 
     /// Stores the address of the host, and logs each change once. Members log these changes, but clients do not.

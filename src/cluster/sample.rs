@@ -1,9 +1,11 @@
-//! Writes the configuration file of a new cluster, with a comment on each setting.
+//! Writes configuration files. That of a new cluster has a comment on each setting.
 
 use std::fmt;
 use std::io;
 
 use super::config::{Address, BEGINS, ClusterConfig};
+use super::member::ROLE_KINDS;
+use crate::paxos::{Limits, Quorums, Timing};
 use crate::runtime::identity::{ClusterId, StateDigest};
 
 impl ClusterConfig {
@@ -59,6 +61,71 @@ impl ClusterConfig {
     }
 }
 
+impl ClusterConfig {
+    /// The text of a file with this configuration. Quorums by name and settings that only programs can make are left out.
+    pub fn to_toml(&self) -> String {
+        let ClusterConfig { cluster, id, machine, .. } = self;
+        let mut lines =
+            vec![format!("cluster = {}\nid = \"{id}\"\nmachine = \"{machine}\"", quoted(cluster))];
+        lines.extend(self.begins.map(|state| format!("begins = \"{state}\"")));
+        let founders = self.founders();
+        let names: Vec<String> = founders.members.iter().map(quoted).collect();
+        lines.push(format!("# The members below are those of this epoch. Only `synod member` changes them.\nepoch = {}\n\n\
+             # The founders are part of the cluster's identity, even after they have left.\n[founders]\nmembers = [{}]", self.epoch(), names.join(", ")));
+        if let Quorums::Sizes { phase1, phase2 } = founders.quorums {
+            lines.push(format!("quorums = {{ phase1 = {phase1}, phase2 = {phase2} }}"));
+        }
+        for member in &self.members {
+            lines.push(format!(
+                "\n[[member]]\nname = {}\ndata = {}",
+                quoted(&member.name),
+                quoted(member.data.display())
+            ));
+            for (role, address) in
+                ROLE_KINDS.iter().filter_map(|kind| Some((kind.name(), kind.address(member)?)))
+            {
+                lines.push(format!("{role} = \"{address}\""));
+                lines.extend(address.later.place.map(|place| format!("{role}_place = {place}")));
+            }
+            lines.extend(member.bind.map(|ip| format!("bind = \"{ip}\"")));
+        }
+        lines.push(self.settings());
+        lines.join("\n")
+    }
+
+    fn settings(&self) -> String {
+        let mut lines = Vec::new();
+        if let Quorums::Sizes { phase1, phase2 } = self.quorums {
+            lines.push(format!("\n[quorums]\nphase1 = {phase1}\nphase2 = {phase2}"));
+        }
+        lines.push("\n[timing]".to_owned());
+        let Timing { heartbeat, election, resend, retry, .. } = &self.timing;
+        for (name, range) in
+            [("heartbeat", heartbeat), ("election", election), ("resend", resend), ("retry", retry)]
+        {
+            lines.extend(
+                range.as_ref().map(|range| format!("{name} = {}", range.start.as_millis())),
+            );
+        }
+        let Limits { window, waiting, client_window, lease, reply_bytes, snapshot, .. } =
+            self.limits;
+        lines.push(format!("\n[limits]\nwindow = {window}\nwaiting = {waiting}\nclient_window = {client_window}\nlease = {lease}\n\
+             reply_bytes = {reply_bytes}\nsnapshot = {snapshot}"));
+        lines.extend(self.store_limit().map(|bytes| format!("store = {bytes}")));
+        lines.extend(self.datagram.map(|bytes| format!("\n[network]\ndatagram = {bytes}")));
+        lines.join("\n") + "\n"
+    }
+}
+
+/// A string of TOML.
+fn quoted(text: impl fmt::Display) -> String {
+    let escaped = |letter: char| match letter.is_control() || "\"\\".contains(letter) {
+        true => format!("\\u{:04x}", u32::from(letter)),
+        false => letter.to_string(),
+    };
+    format!("\"{}\"", text.to_string().chars().map(escaped).collect::<String>())
+}
+
 /// Changes the configuration so that the cluster begins with the given state of a state machine.
 pub fn begin_with(text: &str, machine: &str, state: StateDigest) -> String {
     let begins = format!(
@@ -83,7 +150,7 @@ fn head(title: &str, cluster: &str) -> io::Result<String> {
          # Once a member has run, do not change the id, the machine, the quorums, the lease,\n\
          # reply_bytes, or the order, names and roles of the members. A member with other values is\n\
          # refused, because two values might be chosen. Addresses, data directories, timings and the\n\
-         # other limits can be changed while members are down.\n"
+         # other limits can be changed while members are down. `synod member` changes the members.\n"
     ))
 }
 

@@ -153,7 +153,8 @@ pub struct Endpoint {
 }
 
 impl StatusClient {
-    /// Creates a status client for this cluster.
+    /// Creates a status client for the members in this configuration. If they may have changed, pass
+    /// [`ClusterConfig::current`].
     pub fn new(config: &ClusterConfig) -> io::Result<Self> {
         let mut members = Vec::new();
         let mut places = [0, 0];
@@ -161,7 +162,12 @@ impl StatusClient {
             for (part, place) in ROLE_KINDS.into_iter().zip(&mut places) {
                 let Some(address) = part.address(member) else { continue };
                 let (member, address) = (member.name.clone(), address.clone());
-                members.push(Endpoint { member, part, party: part.party(*place), address });
+                members.push(Endpoint {
+                    member,
+                    part,
+                    party: part.party(address.later.place.map_or(*place, usize::from)),
+                    address,
+                });
                 *place += 1;
             }
         }

@@ -1,5 +1,6 @@
 //! The acceptor: it makes promises and casts votes, and never takes either back.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use stateright::actor::Id;
@@ -11,6 +12,7 @@ use super::promise_pages::PageRequest;
 use super::quorum::AcceptorId;
 use super::spans::{ALL, Spans, places};
 use super::storage::{Record, Storage};
+use super::succession::Seated;
 
 /// The leaders to which an acceptor sends its votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +51,12 @@ pub struct State {
     whole: Instance,
     /// The highest ballot that this acceptor had promised at its last restart after a crash.
     recovered: Option<Ballot>,
+    /// The epoch to which the fields above belong.
+    pub(super) seated: Seated<Acceptor>,
+    /// The states in the earlier epochs that are not released.
+    pub(super) earlier: BTreeMap<u32, State>,
+    /// The first epoch that the acceptor still serves. Invariant: this number only grows.
+    pub(super) released: u32,
 }
 
 /// The maximum number of votes that an acceptor examines at each heartbeat, to find the instances
@@ -56,17 +64,22 @@ pub struct State {
 const LOOK: usize = 4096;
 
 impl State {
-    /// Restores the state from the records in storage. If an instance has several votes, the last
+    /// Restores the state in one epoch from storage. If an instance has several votes, the last
     /// vote counts.
-    fn recover(Storage(records): &Storage, crashed: bool) -> Self {
-        let mut state = State::default();
-        for record in records {
+    pub(super) fn recover(
+        seated: Seated<Acceptor>,
+        Storage(records): &Storage,
+        crashed: bool,
+    ) -> Self {
+        let (number, trimmed) = (seated.epoch.number, seated.epoch.begin);
+        let mut state = State { seated, trimmed, ..State::default() };
+        for (_, record) in records.iter().map(Record::parts).filter(|(of, _)| *of == number) {
             match record {
                 Record::Promised(ballot) => state.promised = state.promised.max(*ballot),
                 Record::Voted(vote) => state.vote(&Run::of(vote.clone())),
                 Record::VotedRun(run) => state.vote(run),
                 Record::Trimmed(until) => state.trimmed = state.trimmed.max(*until),
-                Record::Round(_) | Record::Snapshot(_) => {}
+                _ => {}
             }
         }
         state.delete_trimmed();
@@ -117,12 +130,21 @@ impl State {
 
     /// All records that must survive a crash, in a canonical form.
     pub fn durable(&self) -> Storage {
-        let trimmed = Some(Record::Trimmed(self.trimmed)).filter(|_| self.trimmed > Instance(0));
-        let facts = [Record::Promised(self.promised)].into_iter().chain(trimmed);
-        Storage(facts.chain(self.votes().map(Record::Voted)).collect())
+        let mut records = Vec::new();
+        for own in self.epochs() {
+            let epoch = own.epoch();
+            records.extend((epoch.number > 0).then(|| Record::Began(epoch.clone())));
+            let trimmed = (own.trimmed > epoch.begin).then_some(Record::Trimmed(own.trimmed));
+            let facts = [Record::Promised(own.promised)].into_iter().chain(trimmed);
+            let facts = facts.chain(own.votes().map(Record::Voted));
+            records.extend(facts.map(|record| record.in_epoch(epoch.number)));
+        }
+        records.extend((self.released > 0).then_some(Record::Released(self.released)));
+        Storage(records)
     }
 
     pub(super) fn invariants(&self) -> Invariants {
+        self.earlier.values().try_for_each(State::invariants)?;
         let bound = self.votes.spans(ALL).all(|(_, ballot, _)| ballot <= self.promised);
         holds(bound, "a vote is under a higher ballot than was promised")?;
         let whole = self.votes.first_missing(self.trimmed);
@@ -135,6 +157,14 @@ impl State {
 
     /// Checks the invariants of a step from the state `before` to this state.
     pub(super) fn follows(&self, before: &State) -> Invariants {
+        holds(self.released >= before.released, "a released epoch is served again")?;
+        before.epochs().filter(|then| then.epoch().number >= self.released).try_for_each(|then| {
+            let now = self.epochs().find(|now| now.epoch() == then.epoch());
+            now.ok_or("an epoch was deleted before its release")?.follows_in_epoch(then)
+        })
+    }
+
+    fn follows_in_epoch(&self, before: &State) -> Invariants {
         holds(self.promised >= before.promised, "a promise was taken back")?;
         holds(self.trimmed >= before.trimmed, "the trim point has gone back")?;
         let stands =
@@ -151,6 +181,16 @@ impl State {
     /// The last vote in each instance, in order.
     pub fn votes(&self) -> impl Iterator<Item = Vote> {
         self.votes_from(Instance(0))
+    }
+
+    /// The first instance without a vote that is not trimmed.
+    pub fn first_missing(&self) -> Instance {
+        self.whole
+    }
+
+    /// The size of the votes in all epochs, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.epochs().map(|own| own.votes.size()).sum()
     }
 
     /// The number of instances with a vote.
@@ -207,11 +247,6 @@ impl State {
 }
 
 impl Acceptor {
-    pub(super) fn on_start(&self, storage: Option<&Storage>, step: &mut Step) -> State {
-        let records = (step.rules.recall)(storage);
-        State::recover(&records, storage.is_some())
-    }
-
     fn refuse(&self, state: &State, src: Id, ballot: Ballot, step: &mut Step) {
         let nack = (step.rules.refusal)(ballot, state.promised).filter(|_| self.setup.nacks);
         if let Some(nack) = nack {

@@ -8,7 +8,7 @@ use super::leader::{
     Candidate, Leader, PendingRequests, Primary, Stall, Stance, State, Unannounced,
 };
 use super::learner::Learner;
-use super::message::{Ballot, Decree, Instance, LeaderId, Message, Vote, runs_of};
+use super::message::{Ballot, Command, Decree, Instance, LeaderId, Message, Vote, runs_of};
 use super::node::{Step, Timer};
 use super::promise_pages::{PageRequest, PromisePages};
 use super::quorum::{AcceptorId, AcceptorSet};
@@ -51,8 +51,18 @@ impl Leader {
     /// saves the round before it uses the ballot, so the ballot is new even after a crash (PMS
     /// 2.5).
     pub(super) fn campaign(&self, state: &mut State, step: &mut Step) {
+        self.campaign_with(PendingRequests::default(), state, step);
+    }
+
+    pub(super) fn campaign_with(
+        &self,
+        waiting: PendingRequests,
+        state: &mut State,
+        step: &mut Step,
+    ) {
+        self.announce_epoch(state, step);
         let ballot = Ballot::next(self.me, state.round, state.seen)
-            .filter(|ballot| ballot.round <= self.setup.limits.rounds);
+            .filter(|ballot| self.is_member() && ballot.round <= self.setup.limits.rounds);
         let Some(ballot) = ballot else {
             return self.restart_election_timer(state, step);
         };
@@ -66,7 +76,7 @@ impl Leader {
             pages: self.acceptors().map(|(a, _)| (a, PromisePages::new(from))).collect(),
             quiet: 0,
             adopted: Adopted::new(),
-            pending: self.own_commands(state),
+            pending: self.with_own_commands(waiting, state, step.rules),
         });
         self.send_to_acceptors(&Message::Prepare { ballot, from, pages: 1 }, step);
         self.announce_candidacy(ballot, step);
@@ -75,9 +85,17 @@ impl Leader {
         self.become_primary(state, step);
     }
 
-    fn own_commands(&self, state: &State) -> PendingRequests {
-        let mut pending = PendingRequests::default();
-        for command in self.backlog.iter().filter(|command| !state.executor.has(command.id)) {
+    fn with_own_commands(
+        &self,
+        mut pending: PendingRequests,
+        state: &State,
+        rules: &Rules,
+    ) -> PendingRequests {
+        let is_due = |command: &&Command| match command.view().is_close() {
+            true => (rules.closes)(state.epoch(), Instance(0), &command.payload).is_some(),
+            false => !state.executor.has(command.id),
+        };
+        for command in self.backlog.iter().filter(is_due) {
             pending.note(command);
             pending.waiting.push_back(command.view());
         }
@@ -135,6 +153,9 @@ impl Leader {
     /// Continues a campaign after a new page has come, or after more decrees are known to be
     /// chosen.
     pub(super) fn continue_campaign(&self, state: &mut State, step: &mut Step) {
+        if state.is_closed() {
+            return;
+        }
         let State { stance: Stance::Candidate(candidate), learner, .. } = state else { return };
         // Instances that are known to be chosen need no proposal.
         candidate.adopted = candidate.adopted.split_off(&learner.first_unchosen());
@@ -178,6 +199,7 @@ impl Leader {
             stall: Stall::default(),
             unannounced: Unannounced::default(),
             is_outvoted: false,
+            close: None,
             pending,
         });
         step.set(Timer::Handover);
@@ -268,7 +290,7 @@ impl Leader {
     pub(super) fn hand_over(&self, state: &mut State, step: &mut Step) {
         let Stance::Primary(Primary { ballot, .. }) = state.stance else { return };
         step.broadcast(self.others(), &Message::Handover { ballot });
-        let mut all = (0..self.setup.members.leaders().len() as u16).rev().map(LeaderId);
+        let mut all = self.setup.members.leader_places().rev();
         self.step_down(state, all.find(|leader| *leader != self.me), step);
     }
 

@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::epoch::Epoch;
 use super::invariants::{Invariants, holds};
 use super::limits::{Limits, MAX_COMMAND, REMEMBERED};
 use super::log_time::LogTime;
@@ -42,11 +43,17 @@ pub struct Executor {
     applied: Vec<Instance>,
     sessions: Sessions,
     machine: Checkpointed,
+    /// The epoch that decides the next instance.
+    epoch: Epoch,
 }
 
 impl Executor {
     pub fn new(machine: AnyStateMachine) -> Self {
         Executor { machine: Checkpointed::new(machine), ..Executor::default() }
+    }
+
+    pub fn epoch(&self) -> &Epoch {
+        &self.epoch
     }
 
     pub fn machine(&self) -> &AnyStateMachine {
@@ -69,16 +76,29 @@ impl Executor {
     }
 
     pub(super) fn after(snapshot: &Snapshot) -> Self {
-        let Snapshot { applied, sessions, machine, .. } = snapshot;
-        let machine = Checkpointed::at(Arc::clone(machine));
-        Executor { before: *applied, applied: Vec::new(), sessions: sessions.clone(), machine }
+        let Snapshot { applied, sessions, machine, epoch, .. } = snapshot;
+        let mut machine = Checkpointed::at(Arc::clone(machine));
+        machine.set_time(Instance(0), sessions.time.now());
+        Executor {
+            before: *applied,
+            applied: Vec::new(),
+            sessions: sessions.clone(),
+            machine,
+            epoch: epoch.clone(),
+        }
     }
 
     /// A snapshot of the state after all decrees below `until`.
     pub(super) fn snapshot(&mut self, until: Instance, rules: &Rules) -> Snapshot {
         let machine = self.machine.take(self.applied.len());
         let sessions = (rules.sessions_kept)(&self.sessions);
-        Snapshot { until, applied: self.count(), sessions, machine }
+        Snapshot {
+            until,
+            applied: self.count(),
+            sessions,
+            machine,
+            epoch: (rules.epoch_kept)(&self.epoch),
+        }
     }
 
     pub(super) fn forget(&mut self, until: Instance) {
@@ -102,7 +122,7 @@ impl Executor {
 
     /// Executes the command of the next instance. Removes expired sessions, and then applies the command unless it was
     /// applied before or its session has expired. The function `log` returns earlier commands, which are applied again
-    /// if the state machine panics.
+    /// if the state machine panics. Returns true if the command has closed the epoch.
     #[inline]
     pub(super) fn execute<'a>(
         &mut self,
@@ -110,9 +130,15 @@ impl Executor {
         log: impl Fn(Instance) -> Option<CommandRef<'a>>,
         Retention { lease, reply_bytes }: Retention,
         rules: &Rules,
-    ) {
+    ) -> bool {
         if let Some(time) = command.time() {
-            return self.sessions.tick(instance, time, lease);
+            self.sessions.tick(instance, time, lease);
+            self.machine.set_time(instance, self.sessions.time.now());
+            return false;
+        }
+        if command.is_close() {
+            let next = (rules.closes)(&self.epoch, instance, command.payload);
+            return next.map(|next| self.epoch = next).is_some();
         }
         if self.sessions.recent.front().is_some_and(|(oldest, _)| oldest.plus(lease) <= instance) {
             self.sessions.expire(instance, lease, rules);
@@ -124,10 +150,10 @@ impl Executor {
             None if (rules.may_open)(id.client, instance, time.lease_at(instance, lease)) => {
                 clients.entry(id.client).or_default()
             }
-            None => return,
+            None => return false,
         };
         if !(rules.is_new)(session.has(id.sequence)) {
-            return;
+            return false;
         }
         // The new reply takes over the memory of one that the client has acknowledged.
         let spare = session.answers.pop_below(&command.acknowledged).map(|done| done.answer);
@@ -140,6 +166,7 @@ impl Executor {
         if *kept > reply_bytes {
             self.sessions.keep(reply_bytes, rules);
         }
+        false
     }
 
     /// The reply to a request. Returns `None` if the request was not applied, or if its answer is forgotten.

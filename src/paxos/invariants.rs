@@ -63,6 +63,7 @@ impl State {
 
 impl leader::State {
     fn invariants(&self) -> Invariants {
+        holds(!self.is_closed(), "it acts in an epoch that is closed")?;
         let acts = self.stance.ballot();
         let highest = |ballot| self.seen == ballot && self.round == ballot.round;
         holds(
@@ -100,12 +101,20 @@ impl leader::State {
 
     fn follows(&self, before: &leader::State) -> Invariants {
         holds(self.round >= before.round, "the last round has gone back")?;
-        holds(self.seen >= before.seen, "the highest ballot heard of has gone back")?;
+        let (epoch, earlier) = (self.epoch().number, before.epoch().number);
+        holds(
+            (epoch, self.seen) >= (earlier, before.seen),
+            "the highest ballot heard of has gone back",
+        )?;
         let stands = |(at, then): (Instance, DecreeRef<'_>)| {
             let known = self.learner.get(at);
             known.map_or(at < self.learner.trimmed(), |now| now == then)
         };
-        let known = before.learner.chosen().all(stands);
+        let known = before
+            .learner
+            .chosen()
+            .filter(|(at, _)| epoch == earlier || *at < before.learner.first_unchosen())
+            .all(stands);
         holds(known, "what was known to be chosen is not any more")?;
         let applied = |of: &leader::State| {
             let (count, applied) = (of.executor.count(), of.executor.applied());

@@ -27,6 +27,7 @@ use super::rules::Adopted;
 use super::snapshot::Snapshots;
 use super::spans::{ALL, Spans, places, span};
 use super::storage::{Record, Storage};
+use super::succession::Seated;
 use crate::table::Table;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +58,7 @@ pub struct State {
     /// The last round that this leader has used. Invariant: the round only grows, and is saved
     /// before it is used.
     pub(super) round: u32,
-    /// The highest ballot seen in any message.
+    /// The highest ballot seen in any message of this epoch.
     pub(super) seen: Ballot,
     /// The number of failed campaigns in a row, up to [`Limits::backoff`](super::Limits::backoff).
     pub(super) failed: u32,
@@ -66,6 +67,8 @@ pub struct State {
     /// Invariant: the executor has executed exactly the chosen decrees in the learner's prefix.
     pub(super) executor: Executor,
     pub(super) snapshots: Snapshots,
+    /// Invariant: between two steps, this is the executor's epoch.
+    pub(super) seated: Seated<Leader>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -114,6 +117,9 @@ pub struct Primary {
     /// Whether a higher ballot has chosen another decree than this primary has proposed. Only
     /// [upkeep](Setup::upkeep) depends on it, so it stays false without upkeep.
     pub(super) is_outvoted: bool,
+    /// The instance of the last Close that this primary has proposed. Later proposals would be
+    /// void, so new commands wait for the next epoch.
+    pub(super) close: Option<Instance>,
     pub(super) pending: PendingRequests,
 }
 
@@ -304,10 +310,12 @@ impl Leader {
             learner: Learner::default(),
             executor: Executor::new(self.machine.clone()),
             snapshots: Snapshots::default(),
+            seated: Seated::default(),
         };
         state.recall(storage);
+        state.seated = self.seated(state.executor.epoch(), step.rules);
         match self.start {
-            Start::Campaign => self.campaign(&mut state, step),
+            Start::Campaign => self.act(&mut state, step, Leader::campaign),
             Start::Follow => step.set(Timer::Election),
         }
         state
@@ -380,11 +388,15 @@ impl Leader {
         };
         let mut runs =
             RunsBuilder::new(bytes, step.rules.continues, primary.pending.builder(bytes));
-        while primary.next < reach && room > 0 {
+        let (first, mut close) = (learner.first_unchosen(), primary.close);
+        while primary.next < reach && room > 0 && close < Some(first) {
             let (instance, ballot) = (primary.next, primary.ballot);
             let mut open = |decree: DecreeRef<'_>| {
                 room = room.saturating_sub(Decree::size_of(decree));
                 runs.push(instance, ballot, decree);
+                if decree.is_some_and(|command| command.is_close()) {
+                    close = Some(instance);
+                }
             };
             if !learner.knows(instance) {
                 if let Some(decree) = primary.forced_decree(instance) {
@@ -397,6 +409,7 @@ impl Leader {
             }
             primary.next = instance.next();
         }
+        primary.close = close;
         for run in runs.finish() {
             primary.open.insert(run.first, (), &run.decrees);
             self.send_to_acceptors(&Message::Accept(run), step);
@@ -465,16 +478,22 @@ impl Leader {
         let limits = &self.setup.limits;
         let retention = (step.rules.retention)(limits, stance);
         let log = |i| learner.get(i).and_then(step.rules.command_of);
-        for (first, decrees) in learner.blocks(before..learner.first_unchosen()) {
+        'log: for (first, decrees) in learner.blocks(before..learner.first_unchosen()) {
             for (instance, decree) in first.number((step.rules.executed)(&decrees).iter()) {
                 if let Some(command) = (step.rules.command_of)(decree) {
-                    executor.execute((instance, command), log, retention, step.rules);
+                    if executor.execute((instance, command), log, retention, step.rules) {
+                        break 'log;
+                    }
                     if let Some(pending) = stance.pending_mut() {
                         pending.answer(command.id, executor.verdict(command.id), step);
                     }
                 }
                 snapshots.executed((instance, decree), executor, &self.setup, step);
             }
+        }
+        if state.is_closed() {
+            (step.rules.void)(&mut state.learner, state.executor.epoch().begin);
+            return self.announce_chosen(state, before, step);
         }
         self.announce_chosen(state, before, step);
         self.propose(state, step);
@@ -606,8 +625,8 @@ impl Leader {
         let decrees = state.learner.with_room(first, decrees);
         state.learner.learn(first, &decrees);
         self.close_proposals(state, span(first, &decrees));
-        let from = state.learner.first_unchosen();
         self.advance(state, before, step);
+        let from = state.learner.first_unchosen();
         self.continue_campaign(state, step);
         if before < from && from < until {
             step.send(src, Message::CatchUp { from, until });
@@ -681,6 +700,22 @@ impl PendingRequests {
             entry.insert((None, bytes));
             self.bytes += bytes;
         }
+    }
+
+    /// Removes the requests of clients that have no instance yet, and returns them.
+    pub(super) fn take_waiting(&mut self) -> PendingRequests {
+        let mut taken = PendingRequests::default();
+        for command in std::mem::take(&mut self.waiting).iter() {
+            if let Some((client @ Some(_), bytes)) = self.in_flight.remove(&command.id)
+                && !command.is_reserved()
+            {
+                taken.in_flight.insert(command.id, (client, bytes));
+                taken.waiting.push_back(command);
+                taken.bytes += bytes;
+            }
+        }
+        self.bytes = self.in_flight.sum(|(_, bytes)| *bytes);
+        taken
     }
 
     /// A builder with room for the waiting commands, in blocks of at most this size.

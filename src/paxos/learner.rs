@@ -229,6 +229,12 @@ impl Learner {
         self.trimmed = until;
     }
 
+    /// Forgets everything from this instance on, and all votes.
+    pub fn end_at(&mut self, end: Instance) {
+        self.prefix.remove(end..ALL.end);
+        (self.beyond, self.votes) = Default::default();
+    }
+
     /// Continues after a snapshot that covers all instances below `until`.
     pub(super) fn skip_to(&mut self, until: Instance) {
         (self.trimmed, self.prefix) = (until, Spans::default());

@@ -21,6 +21,11 @@ pub const LEASE_TIME: u64 = 30_000;
 /// The maximum number of remembered ticks. Older ticks count as passed, even if the time stands still.
 const MOST_TICKS: usize = 4096;
 
+/// The time between two ticks for a state machine that reads the time, in milliseconds.
+pub const RESOLUTION: u64 = 10;
+
+const _: () = assert!(RESOLUTION * MOST_TICKS as u64 > LEASE_TIME);
+
 /// The number of instances from one tick to the next; `None` if the lease is too short for ticks.
 pub fn tick_interval(lease: u64) -> Option<u64> {
     Some(lease / 16).filter(|interval| *interval >= 4)
@@ -39,6 +44,11 @@ pub struct LogTime {
 impl LogTime {
     pub fn last_tick(&self) -> Option<Instance> {
         self.ticks.back().map(|(instance, _)| *instance)
+    }
+
+    /// The highest time of any tick; 0 before the first.
+    pub fn now(&self) -> u64 {
+        self.ticks.back().map_or(0, |(_, time)| *time)
     }
 
     /// The length of a lease at this instance, which is at least `lease` instances.

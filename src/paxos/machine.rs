@@ -7,6 +7,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -89,6 +90,20 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
         *reply = self.apply(command);
     }
 
+    /// Does the same as [`apply_into`](StateMachine::apply_into), and also gets the place and the
+    /// time of the command. Both are the same at all leaders, and after every restart.
+    #[inline]
+    fn apply_at(&mut self, context: Context, command: &[u8], reply: &mut Vec<u8>) {
+        let _ = context;
+        self.apply_into(command, reply);
+    }
+
+    /// Whether the state machine reads [`Context::time`]. If so, a primary writes the time to the
+    /// log every 10 ms while commands arrive. Otherwise the time may be very old.
+    fn reads_time() -> bool {
+        false
+    }
+
     /// Encodes the whole state. Equal states must give equal bytes, and different states different
     /// bytes.
     fn snapshot(&self) -> Vec<u8>;
@@ -163,6 +178,24 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     }
 }
 
+/// The place and the time of a command.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Context {
+    /// The position of the command in the log. It grows from command to command, with gaps.
+    pub instance: Instance,
+    /// The time since 1970 by the clocks of the primaries; zero until the log has a time. It never
+    /// goes back, and is only as exact as these clocks. See [`StateMachine::reads_time`].
+    pub time: Duration,
+}
+
+impl Context {
+    /// Creates a context, for example for a test of a state machine.
+    pub fn new(instance: Instance, time: Duration) -> Self {
+        Context { instance, time }
+    }
+}
+
 /// The error of a program whose state machine is older than the version that the cluster runs.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
@@ -194,7 +227,7 @@ impl RestoreError {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Answer {
     /// The reply of the state machine.
-    Reply(#[serde(with = "super::message::bytes")] Arc<[u8]>),
+    Reply(#[serde(with = "super::encoding::bytes")] Arc<[u8]>),
     /// The command was applied, but its reply was longer than 32 KiB, which is too long to send.
     /// The field is the length of the reply in bytes.
     TooLong(u64),
@@ -287,7 +320,8 @@ pub struct AnyStateMachine(Box<dyn Object>, u32);
 
 /// An object-safe version of [`StateMachine`].
 trait Object: Send + Sync {
-    fn apply_into(&mut self, command: &[u8], reply: &mut Vec<u8>);
+    fn apply_at(&mut self, context: Context, command: &[u8], reply: &mut Vec<u8>);
+    fn reads_time(&self) -> bool;
     fn snapshot(&self) -> Vec<u8>;
     fn restore(&self, snapshot: &[u8]) -> Result<AnyStateMachine, RestoreError>;
     fn pieces(&self) -> Box<dyn Iterator<Item = Vec<u8>> + '_>;
@@ -307,8 +341,12 @@ trait Object: Send + Sync {
 }
 
 impl<M: StateMachine> Object for M {
-    fn apply_into(&mut self, command: &[u8], reply: &mut Vec<u8>) {
-        StateMachine::apply_into(self, command, reply);
+    fn apply_at(&mut self, context: Context, command: &[u8], reply: &mut Vec<u8>) {
+        StateMachine::apply_at(self, context, command, reply);
+    }
+
+    fn reads_time(&self) -> bool {
+        M::reads_time()
     }
 
     fn snapshot(&self) -> Vec<u8> {
@@ -375,14 +413,19 @@ impl AnyStateMachine {
 
     /// Executes a command of the log: activates a version, or applies the command. After an error,
     /// the state is undefined, and the machine must not be used again.
-    pub(crate) fn execute(&mut self, command: CommandRef<'_>) -> Result<Answer, Panicked> {
+    pub(crate) fn execute(
+        &mut self,
+        context: Context,
+        command: CommandRef<'_>,
+    ) -> Result<Answer, Panicked> {
         let mut reply = Vec::new();
-        self.execute_into(command, &mut reply).map(|()| Answer::of(&reply, None))
+        self.execute_into(context, command, &mut reply).map(|()| Answer::of(&reply, None))
     }
 
     #[inline]
     fn execute_into(
         &mut self,
+        context: Context,
         command: CommandRef<'_>,
         reply: &mut Vec<u8>,
     ) -> Result<(), Panicked> {
@@ -391,7 +434,7 @@ impl AnyStateMachine {
             return Ok(());
         }
         let Some(version) = command.activates() else {
-            return self.apply_into(command.payload, reply);
+            return self.apply_at(context, command.payload, reply);
         };
         if version > self.1 {
             self.1 = version;
@@ -406,14 +449,28 @@ impl AnyStateMachine {
     /// Applies a command. After an error, the state is undefined, and the machine must not be used
     /// again.
     pub fn apply(&mut self, command: &[u8]) -> Result<Answer, Panicked> {
+        self.apply_in(Context::default(), command)
+    }
+
+    pub(crate) fn apply_in(
+        &mut self,
+        context: Context,
+        command: &[u8],
+    ) -> Result<Answer, Panicked> {
         let mut reply = Vec::new();
-        self.apply_into(command, &mut reply).map(|()| Answer::of(&reply, None))
+        self.apply_at(context, command, &mut reply).map(|()| Answer::of(&reply, None))
     }
 
     #[inline]
-    fn apply_into(&mut self, command: &[u8], reply: &mut Vec<u8>) -> Result<(), Panicked> {
+    fn apply_at(
+        &mut self,
+        context: Context,
+        command: &[u8],
+        reply: &mut Vec<u8>,
+    ) -> Result<(), Panicked> {
         // Unwind safety: the caller drops a machine that has panicked.
-        catch_unwind(AssertUnwindSafe(|| self.0.apply_into(command, reply))).map_err(|_| Panicked)
+        catch_unwind(AssertUnwindSafe(|| self.0.apply_at(context, command, reply)))
+            .map_err(|_| Panicked)
     }
 
     /// Encodes the whole state.
@@ -447,6 +504,10 @@ impl AnyStateMachine {
     /// The approximate size of a snapshot, in bytes; 0 for a small state machine.
     pub fn size(&self) -> u64 {
         self.0.size()
+    }
+
+    pub(crate) fn reads_time(&self) -> bool {
+        self.0.reads_time()
     }
 
     pub(crate) fn snapshot_interval(&self) -> u64 {
@@ -583,6 +644,8 @@ pub(super) struct Checkpointed {
     count: u64,
     /// The buffer for replies, which is empty between two commands.
     reply: Vec<u8>,
+    /// The time at the checkpoint and each later time, with the instance from which it holds.
+    times: Vec<(Instance, Duration)>,
 }
 
 const KEPT: usize = 16;
@@ -601,12 +664,24 @@ impl Checkpointed {
             panics: Vec::new(),
             count: 0,
             reply: Vec::new(),
+            times: Vec::new(),
         }
+    }
+
+    pub(super) fn set_time(&mut self, from: Instance, millis: u64) {
+        self.times.push((from, Duration::from_millis(millis)));
+    }
+
+    fn context(&self, instance: Instance) -> Context {
+        let (earlier, _) =
+            self.times.split_at(self.times.partition_point(|(at, _)| *at <= instance));
+        Context { instance, time: earlier.last().map_or(Duration::ZERO, |(_, time)| *time) }
     }
 
     /// Makes a checkpoint. `applied` is the number of applied commands that are still in the log.
     pub(super) fn take(&mut self, applied: usize) -> Arc<AnyStateMachine> {
         (self.checkpoint, self.applied) = (Arc::new(self.machine.clone()), applied);
+        self.times.drain(..self.times.len().saturating_sub(1));
         Arc::clone(&self.checkpoint)
     }
 
@@ -633,9 +708,12 @@ impl Checkpointed {
         log: impl Fn(Instance) -> Option<CommandRef<'a>>,
     ) -> Invariants {
         let mut machine = AnyStateMachine::clone(&self.checkpoint);
-        let mut since =
-            before.get(self.applied..).unwrap_or_default().iter().filter_map(|i| log(*i));
-        let applied = since.all(|command| machine.execute(command).is_ok());
+        let mut since = before
+            .get(self.applied..)
+            .unwrap_or_default()
+            .iter()
+            .filter_map(|i| Some((*i, log(*i)?)));
+        let applied = since.all(|(at, command)| machine.execute(self.context(at), command).is_ok());
         holds(applied && machine == self.machine, "the checkpoint does not lead to the machine")
     }
 
@@ -657,10 +735,12 @@ impl Checkpointed {
         log: impl Fn(Instance) -> Option<CommandRef<'a>>,
         spare: Option<Answer>,
     ) -> Answer {
-        let answer = match self.machine.execute_into(command, &mut self.reply) {
-            Ok(()) => Answer::of(&self.reply, spare),
-            Err(Panicked) => self.recover(instance, before, log),
-        };
+        let time = self.times.last().map_or(Duration::ZERO, |(_, time)| *time);
+        let answer =
+            match self.machine.execute_into(Context { instance, time }, command, &mut self.reply) {
+                Ok(()) => Answer::of(&self.reply, spare),
+                Err(Panicked) => self.recover(instance, before, log),
+            };
         self.reply.clear();
         answer
     }
@@ -689,8 +769,9 @@ impl Checkpointed {
         loop {
             let mut machine = AnyStateMachine::clone(&self.checkpoint);
             let mut kept = commands.iter().filter(|(instance, _)| !left_out.contains(instance));
-            let panics =
-                |(_, command): &&(Instance, CommandRef<'_>)| machine.execute(*command).is_err();
+            let panics = |(at, command): &&(Instance, CommandRef<'_>)| {
+                machine.execute(self.context(*at), *command).is_err()
+            };
             let Some((instance, _)) = kept.find(panics) else { return machine };
             left_out.insert(*instance);
             self.note(Panic { instance: *instance, again: true });

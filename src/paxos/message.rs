@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::block::{Block, BlockBuilder};
+use super::epoch::Epoch;
 use super::executor::Done;
 use super::limits::PAGE;
 use super::snapshot::Snapshot;
@@ -19,6 +20,11 @@ use super::spans::places;
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct LeaderId(pub u16);
+
+impl LeaderId {
+    /// The place of a leader that is not a member in its epoch.
+    pub(crate) const NOBODY: LeaderId = LeaderId(u16::MAX);
+}
 
 impl fmt::Display for LeaderId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -139,6 +145,7 @@ impl fmt::Display for ClientId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.number {
             CLOCK => f.write_str("clock"),
+            CLOSER => f.write_str("Close"),
             number => write!(f, "C{}", number.saturating_add(1)),
         }
     }
@@ -175,7 +182,7 @@ pub struct Command {
     /// leaders can forget these answers.
     pub acknowledged: u64,
     /// The input of the state machine, at most 32 KiB.
-    #[serde(with = "bytes")]
+    #[serde(with = "super::encoding::bytes")]
     pub payload: Arc<[u8]>,
 }
 
@@ -186,6 +193,9 @@ const ACTIVATOR: u128 = u128::MAX;
 /// The client number under which a primary proposes [ticks](super::log_time).
 const CLOCK: u128 = u128::MAX - 1;
 
+/// The client number under which a primary closes an [epoch](super::epoch).
+const CLOSER: u128 = u128::MAX - 2;
+
 impl Command {
     /// A tick with this time, in milliseconds since 1970. The log ends at `end`.
     pub(crate) fn tick(time: u64, end: Instance) -> Self {
@@ -195,6 +205,11 @@ impl Command {
     /// The command that activates a version of the state machine. The log ends at `end`.
     pub fn activate(version: u32, end: Instance) -> Self {
         Command::own(ACTIVATOR, end, &version.to_le_bytes())
+    }
+
+    /// The Close with this encoded [`Roster`](super::Roster). The log ends at `end`.
+    pub(crate) fn close(roster: &[u8], end: Instance) -> Self {
+        Command::own(CLOSER, end, roster)
     }
 
     fn own(number: u128, lease_start: Instance, payload: &[u8]) -> Self {
@@ -220,7 +235,17 @@ impl CommandRef<'_> {
     /// Whether only a primary may submit this command.
     #[inline]
     pub fn is_reserved(&self) -> bool {
-        matches!(self.id.client.number, CLOCK | ACTIVATOR)
+        matches!(self.id.client.number, CLOSER | CLOCK | ACTIVATOR)
+    }
+
+    #[inline]
+    pub fn is_close(&self) -> bool {
+        self.id.client.number == CLOSER
+    }
+
+    /// False for ticks and Closes, which only the executor reads.
+    pub fn is_for_machine(&self) -> bool {
+        !matches!(self.id.client.number, CLOSER | CLOCK)
     }
 
     pub fn to_command(self) -> Command {
@@ -296,9 +321,9 @@ impl Decree {
         self.command().map(Command::view)
     }
 
-    /// The decree as users see it. A tick changes nothing in their state machine, so it is a no-op.
+    /// The decree as users see it. What does not reach their state machine is a no-op.
     pub(crate) fn shown(decree: DecreeRef<'_>) -> Self {
-        Decree::copy_of(decree.filter(|command| command.time().is_none()))
+        Decree::copy_of(decree.filter(CommandRef::is_for_machine))
     }
 
     pub(crate) fn copy_of(decree: DecreeRef<'_>) -> Self {
@@ -612,8 +637,37 @@ pub enum Message {
     Trimmed { until: Instance },
     /// Leader to leader: a snapshot that replaces decrees that the sender has deleted. The runtime
     /// does not send the snapshot in a datagram: the receiver fetches it in pieces.
-    #[serde(skip)]
-    Snapshot(Arc<Snapshot>),
+    Snapshot(#[serde(with = "super::encoding::never")] Arc<Snapshot>),
+    /// A message between the members of this epoch. Messages of epoch 0 have no such envelope.
+    In(u32, #[serde(deserialize_with = "super::encoding::inner")] Box<Message>),
+    /// Leader to member: the sender has applied the Close with which this epoch begins.
+    Begin(Epoch),
+    /// Member to leader: asks for `Begin`.
+    NotBegun,
+}
+
+impl Message {
+    /// Whether this message goes from or to a client. Such messages belong to no epoch.
+    #[inline]
+    pub fn is_of_clients(&self) -> bool {
+        use Message::{NotOpened, Open, Opened, Redirect, Refused, Reply, Request};
+        matches!(self, Request(_) | Reply { .. } | Redirect { .. } | Refused { .. })
+            || matches!(self, Open { .. } | Opened(_) | NotOpened { .. })
+    }
+
+    pub fn in_epoch(self, number: u32) -> Message {
+        if number == 0 { self } else { Message::In(number, Box::new(self)) }
+    }
+
+    /// The number of the epoch, and the message without its envelope.
+    #[inline]
+    pub fn parts(&self) -> (u32, &Message) {
+        if let Message::In(number, inner) = self { (*number, inner) } else { (0, self) }
+    }
+
+    pub fn into_parts(self) -> (u32, Message) {
+        if let Message::In(number, inner) = self { (number, *inner) } else { (0, self) }
+    }
 }
 
 impl fmt::Display for Message {
@@ -655,6 +709,9 @@ impl fmt::Display for Message {
             Message::Kept { until } => write!(f, "Kept below {until}"),
             Message::Trimmed { until } => write!(f, "Trimmed below {until}"),
             Message::Snapshot(snapshot) => write!(f, "Snapshot: {snapshot}"),
+            Message::In(number, inner) => write!(f, "{inner} (epoch {number})"),
+            Message::Begin(epoch) => write!(f, "Begin at {}", epoch.begin),
+            Message::NotBegun => f.write_str("NotBegun"),
         }
     }
 }
@@ -668,47 +725,6 @@ fn write_votes(f: &mut fmt::Formatter<'_>, votes: &[Vote]) -> fmt::Result {
         return f.write_str(", no votes");
     }
     votes.iter().try_for_each(|v| write!(f, ", voted {} at {}: {}", v.ballot, v.instance, v.decree))
-}
-
-/// Serializes `Arc<[u8]>` as a byte string. A sequence of numbers would take the same number of
-/// bytes, but would be much slower to encode and decode.
-pub(super) mod bytes {
-    use std::fmt;
-    use std::sync::Arc;
-
-    use serde::de::{Error, SeqAccess, Visitor};
-    use serde::{Deserializer, Serializer};
-
-    pub fn serialize<S: Serializer>(bytes: &Arc<[u8]>, out: S) -> Result<S::Ok, S::Error> {
-        out.serialize_bytes(bytes)
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<[u8]>, D::Error> {
-        from.deserialize_bytes(Bytes)
-    }
-
-    struct Bytes;
-
-    impl<'de> Visitor<'de> for Bytes {
-        type Value = Arc<[u8]>;
-
-        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("bytes")
-        }
-
-        fn visit_bytes<E: Error>(self, bytes: &[u8]) -> Result<Arc<[u8]>, E> {
-            Ok(bytes.into())
-        }
-
-        /// JSON has no byte strings, only sequences of numbers.
-        fn visit_seq<A: SeqAccess<'de>>(self, mut numbers: A) -> Result<Arc<[u8]>, A::Error> {
-            let mut bytes = Vec::new();
-            while let Some(byte) = numbers.next_element()? {
-                bytes.push(byte);
-            }
-            Ok(bytes.into())
-        }
-    }
 }
 
 #[cfg(test)]

@@ -36,6 +36,8 @@ mod block;
 pub mod client;
 mod command_queue;
 pub mod election;
+mod encoding;
+pub mod epoch;
 pub mod executor;
 mod invariants;
 pub mod leader;
@@ -52,15 +54,17 @@ mod session;
 pub mod snapshot;
 pub mod spans;
 mod storage;
+pub mod succession;
 
 pub use acceptor::{Acceptor, Audience};
 pub use block::Block;
 pub use client::{Client, Script};
+pub use epoch::{DiskId, Epoch, Roster, Seat};
 pub use executor::{Done, Executor, Retention};
 pub use invariants::{Checks, Invariants, holds};
 pub use leader::{Leader, Stance, Start};
 pub use limits::Limits;
-pub use machine::{Answer, AnyStateMachine, Outdated, Panic, RestoreError, StateMachine};
+pub use machine::{Answer, AnyStateMachine, Context, Outdated, Panic, RestoreError, StateMachine};
 pub use message::{
     Ballot, ClientId, Command, CommandRef, Decree, DecreeRef, Instance, LeaderId, Message, Refusal,
     RequestId, Run, StoreFull, Vote,

@@ -11,6 +11,7 @@ use stateright::actor::{Actor, Command, Id, Out};
 use super::acceptor::{self, Acceptor, Audience};
 use super::client::{self, Client};
 use super::election::Page;
+use super::epoch::DiskId;
 use super::leader::{self, Leader};
 use super::limits::{Limits, TRIMMED};
 use super::message::{CommandRef, Message};
@@ -77,8 +78,20 @@ impl<R: Rulebook> Node<R> {
 
     /// Whether `src` may send this message to this member. The member ignores all messages that are
     /// not admitted, whatever its state. The runtime counts the ignored messages.
+    ///
+    /// The members of later epochs are part of the state, so the step checks their messages again.
     pub fn admits(&self, src: Id, message: &Message) -> bool {
         match &self.role {
+            Role::Leader(Leader { setup, .. }) | Role::Acceptor(Acceptor { setup, .. })
+                if message.parts().0 > 0 =>
+            {
+                !message.parts().1.is_of_clients() && (setup.may_be_member)(src)
+            }
+            Role::Leader(leader)
+                if matches!(message, Message::Request(_)) && (leader.setup.may_be_member)(src) =>
+            {
+                true
+            }
             Role::Leader(leader) => leader_admits(leader, src, message),
             Role::Acceptor(acceptor) => acceptor_admits(acceptor, src, message),
             Role::Client(client) => client_admits(client, src, message),
@@ -95,10 +108,10 @@ impl<R: Rulebook> Node<R> {
     ) {
         self.step(state, out, |state, step| match (&self.role, state) {
             (Role::Leader(leader), State::Leader(state)) => {
-                leader.on_message(state, src, message, step);
+                leader.receive(state, src, message, step);
             }
             (Role::Acceptor(acceptor), State::Acceptor(state)) => {
-                acceptor.on_message(state, src, message, step);
+                acceptor.receive(state, src, message, step);
             }
             (Role::Client(client), State::Client(state)) => {
                 client.on_message(state, src, message, step);
@@ -118,7 +131,11 @@ impl<R: Rulebook> Node<R> {
     ) {
         self.step(state, out, |state, step| {
             if let (Role::Leader(leader), State::Leader(state)) = (&self.role, state) {
-                commands.iter().for_each(|command| leader.on_request(state, src, *command, step));
+                leader.act(state, step, |leader, state, step| {
+                    commands
+                        .iter()
+                        .for_each(|command| leader.on_request(state, src, *command, step));
+                });
             }
         });
     }
@@ -181,7 +198,7 @@ impl<R: Rulebook> Node<R> {
     }
 }
 
-fn acceptor_admits(acceptor: &Acceptor, src: Id, message: &Message) -> bool {
+pub(super) fn acceptor_admits(acceptor: &Acceptor, src: Id, message: &Message) -> bool {
     let Setup { members, limits, .. } = &*acceptor.setup;
     match message {
         Message::Prepare { ballot, .. } | Message::Heartbeat { ballot, .. } => {
@@ -206,12 +223,12 @@ fn client_admits(client: &Client, src: Id, message: &Message) -> bool {
         }
 }
 
-fn leader_admits(leader: &Leader, src: Id, message: &Message) -> bool {
+pub(super) fn leader_admits(leader: &Leader, src: Id, message: &Message) -> bool {
     let Setup { members, limits, .. } = &*leader.setup;
     let from_peer = || members.leader_at(src).is_some_and(|peer| peer != leader.me);
     let from_acceptor = || members.acceptor_at(src).is_some();
     match message {
-        // Only the leader itself may tell the time, or activate a version of its state machine.
+        // Only the leader itself may tell the time, activate a version, or close the epoch.
         Message::Request(command) if command.view().is_reserved() => {
             members.leader_at(src) == Some(leader.me)
         }
@@ -232,7 +249,9 @@ fn leader_admits(leader: &Leader, src: Id, message: &Message) -> bool {
             from_peer() && members.owns(src, *ballot)
                 || passed_on() && members.owner(*ballot).is_some()
         }
-        Message::CatchUp { .. } | Message::Trimmed { .. } => from_peer() || from_acceptor(),
+        Message::NotBegun | Message::CatchUp { .. } | Message::Trimmed { .. } => {
+            from_peer() || from_acceptor()
+        }
         Message::Chosen { .. } | Message::Kept { .. } | Message::Snapshot(_) => from_peer(),
         _ => false,
     }
@@ -302,7 +321,10 @@ impl<R: Rulebook> Actor for Node<R> {
 
     fn on_timeout(&self, _id: Id, state: &mut Cow<State>, timer: &Timer, out: &mut Out<Self>) {
         self.step(state, out, |state, step| match (&self.role, state) {
-            (Role::Leader(leader), State::Leader(state)) => leader.on_timeout(state, *timer, step),
+            (Role::Leader(leader), State::Leader(state)) => {
+                leader
+                    .act(state, step, |leader, state, step| leader.on_timeout(state, *timer, step));
+            }
             (Role::Client(client), State::Client(state)) => client.on_timeout(state, *timer, step),
             _ => {}
         });
@@ -318,7 +340,13 @@ impl<R: Rulebook> Actor for Node<R> {
 }
 
 impl Leader {
-    fn on_message(&self, state: &mut leader::State, src: Id, message: Message, step: &mut Step) {
+    pub(super) fn on_message(
+        &self,
+        state: &mut leader::State,
+        src: Id,
+        message: Message,
+        step: &mut Step,
+    ) {
         let members = &self.setup.members;
         if let Message::Request(command) = message {
             return self.on_request(state, src, command.view(), step);
@@ -352,6 +380,7 @@ impl Leader {
             (Message::Chosen { first, decrees, until }, _, Some(_)) => {
                 self.on_chosen(state, src, (first, decrees, until), step);
             }
+            (Message::NotBegun, ..) => step.send(src, Message::Begin(state.epoch().clone())),
             (Message::Kept { until }, _, Some(peer)) => state.on_kept(peer, until),
             (Message::Trimmed { until }, ..) => self.on_trimmed(state, until, step),
             (Message::Snapshot(snapshot), _, Some(_)) => self.on_snapshot(state, snapshot, step),
@@ -373,7 +402,13 @@ impl Leader {
 }
 
 impl Acceptor {
-    fn on_message(&self, state: &mut acceptor::State, src: Id, message: Message, step: &mut Step) {
+    pub(super) fn on_message(
+        &self,
+        state: &mut acceptor::State,
+        src: Id,
+        message: Message,
+        step: &mut Step,
+    ) {
         match message {
             Message::Prepare { ballot, from, pages } => {
                 self.on_prepare(state, src, ballot, PageRequest { from, pages }, step);
@@ -449,6 +484,24 @@ impl<'a> Step<'a> {
         Step { rules, effects: Effects::default() }
     }
 
+    /// Runs a handler, and names this epoch in its records, and in its messages to members.
+    #[inline]
+    pub(super) fn in_epoch(&mut self, number: u32, handle: impl FnOnce(&mut Self)) {
+        let (saved, sent) = (self.effects.saves.len(), self.effects.sends.len());
+        handle(self);
+        if number == 0 {
+            return;
+        }
+        for record in self.effects.saves.iter_mut().skip(saved) {
+            *record = record.clone().in_epoch(number);
+        }
+        for (_, message) in self.effects.sends.iter_mut().skip(sent) {
+            if !message.is_of_clients() && message.parts().0 == 0 {
+                *message = std::mem::replace(message, Message::NotBegun).in_epoch(number);
+            }
+        }
+    }
+
     /// Saves a record. The record becomes durable before this step sends anything.
     pub fn save(&mut self, record: Record) {
         self.effects.saves.push(record);
@@ -481,7 +534,12 @@ impl<'a> Step<'a> {
 
 #[derive(Clone, Debug)]
 pub struct Setup {
+    /// A role starts with the members of epoch 0.
     pub members: Members,
+    /// The role's own disk.
+    pub disk: DiskId,
+    /// Whether an id may belong to a member of a later epoch.
+    pub may_be_member: fn(Id) -> bool,
     pub limits: Limits,
     /// Once the state machine has this [size in memory](super::StateMachine::footprint), a primary
     /// refuses commands that [may grow](super::StateMachine::may_grow) the state. Only primaries
@@ -521,6 +579,8 @@ impl Setup {
         let [tells, nacks, candidacies, upkeep, gathers] = [true; 5];
         Setup {
             members,
+            disk: DiskId::FOUNDER,
+            may_be_member: |_| false,
             limits,
             store,
             trims,

@@ -28,7 +28,7 @@ pub const MAX_ACCEPTORS: usize = 64;
 /// A set of acceptors. Votes and promises are counted with sets of acceptors, so an acceptor that
 /// answers twice counts once.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct AcceptorSet(u64);
+pub struct AcceptorSet(pub(super) u64);
 
 impl AcceptorSet {
     pub fn all(count: usize) -> Self {
@@ -227,7 +227,7 @@ fn check_sets(
     Ok(())
 }
 
-/// The members of a cluster, which never change and are the same at every node.
+/// The members of one epoch, which are the same at every node.
 ///
 /// The protocol does not interpret an [`Id`]. An id is an index in the model, and a socket address
 /// over UDP.
@@ -235,6 +235,9 @@ fn check_sets(
 pub struct Members {
     leaders: Vec<Id>,
     acceptors: Vec<Id>,
+    /// The place of each leader and of each acceptor. Removed members leave gaps.
+    leader_places: Vec<LeaderId>,
+    acceptor_places: Vec<AcceptorId>,
     quorums: Quorums,
 }
 
@@ -284,7 +287,22 @@ impl Members {
             return Err(MembersError::Twice(id.first().copied().unwrap_or_default()));
         }
         quorums.check(acceptors.len())?;
-        Ok(Members { leaders, acceptors, quorums })
+        let leader_places = (0..leaders.len() as u16).map(LeaderId).collect();
+        let acceptor_places = (0..acceptors.len() as u8).map(AcceptorId).collect();
+        Ok(Members { leaders, acceptors, leader_places, acceptor_places, quorums })
+    }
+
+    /// The same members in these places.
+    pub(super) fn at(self, leader_places: Vec<LeaderId>, acceptor_places: Vec<AcceptorId>) -> Self {
+        Members { leader_places, acceptor_places, ..self }
+    }
+
+    pub fn leader_places(&self) -> impl DoubleEndedIterator<Item = LeaderId> + Clone {
+        self.leader_places.iter().copied()
+    }
+
+    pub fn quorums(&self) -> &Quorums {
+        &self.quorums
     }
 
     pub fn leaders(&self) -> &[Id] {
@@ -298,13 +316,13 @@ impl Members {
         self.leaders.len() / 2 + 1
     }
 
-    /// The address of each acceptor, indexed by [`AcceptorId`].
+    /// The address of each acceptor, in order of places.
     pub fn acceptors(&self) -> &[Id] {
         &self.acceptors
     }
 
     pub fn leader(&self, leader: LeaderId) -> Option<Id> {
-        self.leaders.get(usize::from(leader.0)).copied()
+        self.leaders.get(self.leader_places().position(|place| place == leader)?).copied()
     }
 
     /// The address of the leader that owns this ballot. `None` if the round is 0, or if there is no
@@ -318,15 +336,15 @@ impl Members {
     }
 
     pub fn leader_at(&self, id: Id) -> Option<LeaderId> {
-        self.leaders.iter().position(|leader| *leader == id).map(|i| LeaderId(i as u16))
+        self.leader_places().nth(self.leaders.iter().position(|leader| *leader == id)?)
     }
 
     pub fn acceptor_at(&self, id: Id) -> Option<AcceptorId> {
-        self.acceptors.iter().position(|acceptor| *acceptor == id).map(|i| AcceptorId(i as u8))
+        self.numbered_acceptors().find(|(_, acceptor)| *acceptor == id).map(|(place, _)| place)
     }
 
     pub fn numbered_acceptors(&self) -> impl Iterator<Item = (AcceptorId, Id)> + '_ {
-        self.acceptors.iter().enumerate().map(|(i, id)| (AcceptorId(i as u8), *id))
+        self.acceptor_places.iter().copied().zip(self.acceptors.iter().copied())
     }
 
     /// Whether this set contains a phase-1 quorum. A candidate needs the promises of a phase-1

@@ -9,8 +9,10 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use super::acceptor;
 use super::block::Block;
 use super::command_queue::CommandQueue;
+use super::epoch::{DiskId, Epoch, Roster, Seat};
 use super::executor::{Executor, Retention, Sessions};
 use super::leader::{Stance, State};
 use super::learner::Learner;
@@ -160,6 +162,31 @@ pub struct Rules {
     /// The sequence number of a client's first request under its next lease. Sequence numbers do
     /// not start again at 0, so no two commands have the same name.
     pub sequence_of_next_lease: fn(next: u64) -> u64,
+    /// The epoch that follows a Close at this instance. A Close that was meant for another epoch
+    /// is a no-op, because the log alone must determine the members (PMS 3, last paragraph).
+    pub closes: fn(epoch: &Epoch, instance: Instance, close: &[u8]) -> Option<Epoch>,
+    /// Forgets what a closed epoch has chosen from the instance `end` on, because other members
+    /// decide these instances (PMS 3).
+    pub void: fn(learner: &mut Learner, end: Instance),
+    /// The members whose answers count in a later epoch: those that its Close lists (PMS 3).
+    pub members: fn(founders: &Members, roster: &Roster) -> Option<Members>,
+    /// Whether a leader in the epoch `own` counts a message of an epoch that is not later. Ballots
+    /// of different epochs have nothing to do with each other (PMS 2.2 holds for fixed acceptors).
+    pub counts_in: fn(epoch: u32, own: u32) -> bool,
+    /// Whether a seat belongs to the role that has started in this place with this disk. Another
+    /// disk would not know the promises of the seat (PMS 2.5, "stable storage").
+    pub is_named: fn(seat: &Seat, place: u16, disk: DiskId) -> bool,
+    /// The records with which an acceptor begins an epoch: none. Its earlier votes are for
+    /// proposals that no quorum of this epoch has made safe (PMS 2.2, P2c).
+    pub begins_with: fn(state: &acceptor::State, epoch: &Epoch) -> Storage,
+    /// Whether a trim point that the primary of an epoch announces releases all earlier epochs:
+    /// only if it covers their last instance (PMMC 5.2).
+    pub releases: fn(announced: Instance, epoch: &Epoch) -> bool,
+    /// Whether an acceptor acts in an epoch. It has forgotten its promises in released epochs, so
+    /// it never begins them again (PMS 2.5).
+    pub serves: fn(epoch: u32, released: u32) -> bool,
+    /// The epoch that a snapshot contains, because it replaces the Closes in the log (Ongaro 5.1).
+    pub epoch_kept: fn(&Epoch) -> Epoch,
 }
 
 /// The correct rules of Paxos.
@@ -204,6 +231,20 @@ pub const PAXOS: Rules = Rules {
     acknowledges: |oldest, _sequence| oldest,
     resumed_acknowledges: |sequence, window| sequence.saturating_add(1).saturating_sub(window),
     sequence_of_next_lease: |next| next,
+    closes: |epoch, instance, close| {
+        Epoch::after(instance, close)
+            .filter(|next| Some(next.number) == epoch.number.checked_add(1))
+    },
+    void: Learner::end_at,
+    members: |_founders, roster| roster.members(),
+    counts_in: |epoch, own| epoch == own,
+    is_named: |seat, place, disk| {
+        seat.disk == disk && (disk != DiskId::FOUNDER || seat.place == place)
+    },
+    begins_with: |_state, _epoch| Storage::default(),
+    releases: |announced, epoch| announced >= epoch.begin,
+    serves: |epoch, released| epoch >= released,
+    epoch_kept: Epoch::clone,
 };
 
 /// The rules of a node, as a type.

@@ -236,6 +236,11 @@ impl Session {
         self.route.leader()
     }
 
+    /// The members have changed, and all leaders have places below this number.
+    pub fn set_leaders(&mut self, leaders: usize) {
+        self.route.leaders = u16::try_from(leaders).unwrap_or(u16::MAX);
+    }
+
     /// Whether all requests are answered.
     pub fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.sent.is_empty()

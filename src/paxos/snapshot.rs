@@ -20,10 +20,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use stateright::actor::Id;
 
+use super::epoch::Epoch;
 use super::executor::{Executor, Retention, Sessions};
 use super::invariants::{Invariants, holds};
 use super::leader::{Leader, Stance, State};
@@ -36,7 +38,7 @@ use super::rules::PAXOS;
 use super::storage::{Record, Storage};
 
 /// The state after all decrees below the instance `until`.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Snapshot {
     /// The first instance that the snapshot does not cover.
     pub until: Instance,
@@ -44,6 +46,18 @@ pub struct Snapshot {
     pub applied: u64,
     pub sessions: Sessions,
     pub machine: Arc<AnyStateMachine>,
+    /// The epoch that decides the instance `until`.
+    pub epoch: Epoch,
+}
+
+/// Epoch 0 adds nothing to a hash. Stored recordings contain such hashes.
+impl Hash for Snapshot {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        (self.until, self.applied, &self.sessions, &self.machine).hash(hasher);
+        if self.epoch.number > 0 {
+            self.epoch.hash(hasher);
+        }
+    }
 }
 
 impl fmt::Display for Snapshot {
@@ -189,6 +203,7 @@ impl State {
             applied: executor.count(),
             sessions: executor.sessions().clone(),
             machine: Arc::new(executor.machine().clone()),
+            epoch: executor.epoch().clone(),
         }
     }
 
@@ -199,6 +214,22 @@ impl State {
         self.snapshots.before = last.max(self.snapshots.kept_until());
         step.save(Record::Snapshot(Arc::clone(&saved)));
         self.snapshots.kept = Some(saved);
+        self.cover_close(step);
+    }
+
+    /// A new epoch has other leaders, and needs their snapshots for its release.
+    pub(super) fn snapshot_for_epoch(&mut self, step: &mut Step) {
+        self.snapshots.others.clear();
+        self.snapshots.bytes = 0;
+        self.cover_close(step);
+    }
+
+    /// Makes a snapshot if none covers the last Close, and none is being written.
+    fn cover_close(&mut self, step: &mut Step) {
+        if self.snapshots.saving.is_none() && self.snapshots.kept_until() < self.epoch().begin {
+            let snapshot = self.executor.snapshot(self.learner.first_unchosen(), step.rules);
+            self.snapshots.save(Arc::new(snapshot), step);
+        }
     }
 
     /// Another leader has a durable snapshot of all instances below `until`.
@@ -264,6 +295,9 @@ impl Leader {
         state.executor = Executor::after(&snapshot);
         state.snapshots.bytes = 0;
         state.snapshots.save(snapshot, step);
+        if state.is_closed() {
+            return (step.rules.void)(&mut state.learner, until);
+        }
         self.advance(state, until, step);
         self.continue_campaign(state, step);
     }

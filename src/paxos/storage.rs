@@ -1,11 +1,13 @@
 //! The durable state of a node, as a list of records.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::epoch::Epoch;
 use super::message::{Ballot, Instance, Run, Vote};
 use super::snapshot::Snapshot;
 
@@ -27,14 +29,33 @@ pub enum Record {
     VotedRun(Run),
     /// A leader has made this snapshot, or has taken it over from another leader. Snapshots are not
     /// written to the journal, but to separate files.
-    #[serde(skip)]
-    Snapshot(Arc<Snapshot>),
+    Snapshot(#[serde(with = "super::encoding::never")] Arc<Snapshot>),
+    /// An acceptor's record in this epoch. Records of epoch 0 have no such envelope.
+    In(u32, #[serde(deserialize_with = "super::encoding::inner")] Box<Record>),
+    /// An acceptor has begun this epoch.
+    Began(Epoch),
+    /// An acceptor has deleted all epochs before this one, and never acts in them again.
+    Released(u32),
 }
 
 impl Record {
+    pub(crate) fn in_epoch(self, number: u32) -> Record {
+        match self {
+            // A leader's rounds and snapshots continue from epoch to epoch.
+            Record::Round(_) | Record::Snapshot(_) => self,
+            _ if number == 0 => self,
+            _ => Record::In(number, Box::new(self)),
+        }
+    }
+
+    /// The number of the epoch, and the record without its envelope.
+    pub fn parts(&self) -> (u32, &Record) {
+        if let Record::In(number, inner) = self { (*number, inner) } else { (0, self) }
+    }
+
     /// The votes in this record.
     pub fn votes(&self) -> impl Iterator<Item = Vote> {
-        let (vote, run) = match self {
+        let (vote, run) = match self.parts().1 {
             Record::Voted(vote) => (Some(vote.clone()), None),
             Record::VotedRun(run) => (None, Some(run)),
             _ => (None, None),
@@ -44,7 +65,7 @@ impl Record {
 
     /// The instance of the last vote in this record.
     pub fn last_vote(&self) -> Option<Instance> {
-        match self {
+        match self.parts().1 {
             Record::Voted(vote) => Some(vote.instance),
             Record::VotedRun(run) => run.end().0.checked_sub(1).map(Instance),
             _ => None,
@@ -59,6 +80,9 @@ impl fmt::Display for Record {
             Record::Promised(ballot) => write!(f, "promised {ballot}"),
             Record::Trimmed(until) => write!(f, "trimmed below {until}"),
             Record::Snapshot(snapshot) => snapshot.fmt(f),
+            Record::In(number, inner) => write!(f, "{inner} (epoch {number})"),
+            Record::Began(epoch) => write!(f, "began {epoch}"),
+            Record::Released(number) => write!(f, "released all before epoch {number}"),
             Record::VotedRun(run) => write!(f, "voted under {run}"),
             Record::Voted(Vote { instance, ballot, decree }) => {
                 write!(f, "voted in {instance} under {ballot} for {decree}")
@@ -69,36 +93,73 @@ impl fmt::Display for Record {
 
 /// A summary of all records except votes. The summary must be kept when the oldest records are
 /// deleted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
     round: Option<u32>,
+    released: Option<u32>,
+    /// The epochs that are not released.
+    epochs: BTreeMap<u32, EpochStanding>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct EpochStanding {
+    began: Option<Epoch>,
     promised: Option<Ballot>,
     trimmed: Option<Instance>,
 }
 
 impl Standing {
     pub fn add(&mut self, record: &Record) {
+        let (number, record) = record.parts();
         match record {
             Record::Round(round) => self.round = self.round.max(Some(*round)),
             Record::Promised(ballot)
             | Record::Voted(Vote { ballot, .. })
             | Record::VotedRun(Run { ballot, .. }) => {
-                self.promised = self.promised.max(Some(*ballot));
+                let own = self.epochs.entry(number).or_default();
+                own.promised = own.promised.max(Some(*ballot));
             }
-            Record::Trimmed(until) => self.trimmed = self.trimmed.max(Some(*until)),
-            Record::Snapshot(_) => {}
+            Record::Trimmed(until) => {
+                let own = self.epochs.entry(number).or_default();
+                own.trimmed = own.trimmed.max(Some(*until));
+            }
+            Record::Began(epoch) => {
+                self.epochs.entry(epoch.number).or_default().began = Some(epoch.clone());
+            }
+            Record::Released(number) => {
+                self.released = self.released.max(Some(*number));
+                self.epochs.retain(|earlier, _| earlier >= number);
+            }
+            Record::Snapshot(_) | Record::In(..) => {}
         }
     }
 
-    /// The instance below which votes are no longer needed, if there is one.
+    pub fn round(&self) -> u32 {
+        self.round.unwrap_or_default()
+    }
+
+    /// The highest promise in this epoch; `None` if the epoch is released.
+    pub fn promised(&self, epoch: u32) -> Option<Ballot> {
+        let promised = self.epochs.get(&epoch).and_then(|own| own.promised);
+        (Some(epoch) >= self.released).then_some(promised.unwrap_or_default())
+    }
+
+    /// The instance below which no epoch needs its votes, if there is one.
     pub fn trimmed(&self) -> Option<Instance> {
-        self.trimmed
+        let first = |own: &EpochStanding| own.trimmed.max(own.began.as_ref().map(|it| it.begin));
+        self.epochs.values().map(first).min().flatten()
     }
 
     pub fn records(&self) -> Vec<Record> {
-        let round = self.round.map(Record::Round).into_iter();
-        let promised = self.promised.map(Record::Promised);
-        round.chain(promised).chain(self.trimmed.map(Record::Trimmed)).collect()
+        let mut records = Vec::from_iter(self.round.map(Record::Round));
+        for (number, EpochStanding { began, promised, trimmed }) in &self.epochs {
+            records.extend(began.clone().map(Record::Began));
+            let own =
+                promised.map(Record::Promised).into_iter().chain(trimmed.map(Record::Trimmed));
+            records.extend(own.map(|record| record.in_epoch(*number)));
+        }
+        records.extend(self.released.map(Record::Released));
+        records
     }
 }
 

@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::identity::Party;
+use super::membership::Membership;
 use crate::paxos::Timer;
 
 /// The number of recent disk syncs that determine the latency. A member's latency is the duration of its slowest recent
@@ -38,6 +39,13 @@ impl DiskLatency {
     pub fn new((phase1, phase2): (usize, usize)) -> Self {
         let (own, peers) = (VecDeque::new(), BTreeMap::new());
         DiskLatency { quorum_size: phase1.max(phase2), own, peers }
+    }
+
+    /// Continues with the acceptors of another epoch.
+    pub fn follow(&mut self, membership: &Membership) {
+        let (phase1, phase2) = membership.sizes();
+        self.quorum_size = phase1.max(phase2);
+        self.peers.retain(|peer, _| membership.acceptors().any(|post| post.party == *peer));
     }
 
     pub fn add_own(&mut self, took: Duration) {

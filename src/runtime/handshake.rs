@@ -39,6 +39,12 @@
 //! out of date for only one of its roles. So the roles of a member are admitted together or not at all, and a refused
 //! start leaves the original disk valid.
 //!
+//! # Changes of members
+//!
+//! Roles shake hands only if they know the same epoch, and forget the journals that it has replaced. A role that joins
+//! is named by the id of its journal, so it follows the rule for later starts. A founder's first start is only confirmed
+//! by founders, because later members may never have met its lost journal.
+//!
 //! # Limits
 //!
 //! - Every datagram contains the age of the sender's journal. A role remembers the highest journal age that it has
@@ -64,12 +70,14 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use super::host::HostError;
-use super::identity::{ClusterIdentity, MemberRoles, Party};
+use super::identity::Party;
 use super::journal::Journal;
 use super::journal::identity::JournalId;
 use super::journal::peers::{Peers, Remembered};
+use super::membership::{Membership, Post};
 use super::notice::{Notice, RateLimit};
 use super::wire::{Framed, Kind};
+use crate::paxos::DiskId;
 
 /// The interval at which a waiting role sends handshakes.
 const WAITING_INTERVAL: Duration = Duration::from_millis(50);
@@ -84,6 +92,8 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// A handshake from one role to another. The header of a handshake's datagram contains the age of the sender's journal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handshake {
+    /// The last epoch that the sender knows.
+    pub epoch: u32,
     pub journal: JournalId,
     /// The name of the sender's current life.
     pub life: u128,
@@ -115,6 +125,8 @@ pub struct Admission {
     own: Opened,
     peers: Peers,
     others: BTreeMap<Party, Other>,
+    /// The last epoch that the role knows.
+    epoch: u32,
     /// The rule that must be met before the role takes part.
     rule: Rule,
     /// True once enough peers have confirmed the journal. The other role of the member reads it, too.
@@ -139,6 +151,7 @@ pub struct Admission {
 #[derive(Debug)]
 struct Other {
     name: String,
+    disk: DiskId,
     /// True if the other role has confirmed this role's journal in this life, and the other role's journal is intact.
     confirmed: bool,
     heard: Heard,
@@ -163,8 +176,14 @@ enum Heard {
 }
 
 impl Other {
-    fn new(name: String) -> Self {
-        Other { name, confirmed: false, heard: Heard::Nothing, machine: None }
+    fn new(post: &Post) -> Self {
+        Other {
+            name: post.name(),
+            disk: post.disk,
+            confirmed: false,
+            heard: Heard::Nothing,
+            machine: None,
+        }
     }
 }
 
@@ -176,16 +195,20 @@ impl Admission {
         without: &BTreeSet<String>,
         now: Instant,
     ) -> Self {
-        let others = peers.cluster().roles().filter(|(role, ..)| *role != me);
-        let others = others.map(|(role, name, _)| (role, Other::new(name)));
-        let others = others.collect();
+        let founding = Membership::from(peers.cluster());
+        let others = founding
+            .active()
+            .filter(|post| post.party != me)
+            .map(|post| (post.party, Other::new(post)))
+            .collect();
         let first = own.began == 0 && !peers.joined();
-        let rule = Rule::new(first, me, peers.cluster(), without);
+        let rule = Rule::new(first, me, founding, without);
         Admission {
             own,
             peers,
             others,
             rule,
+            epoch: 0,
             is_confirmed: Arc::default(),
             sibling: None,
             glances_at: None,
@@ -196,6 +219,44 @@ impl Admission {
             logs_at: now + LOG_INTERVAL / 10,
             warnings: RateLimit::of_warnings(),
         }
+    }
+
+    /// The admission of a role whose journal was made to join the cluster.
+    pub fn joining(mut self) -> Self {
+        self.rule.first_time = false;
+        self
+    }
+
+    /// Continues with these members, among which this role has the place `me`.
+    pub(super) fn follow(&mut self, me: Party, membership: &Membership, now: Instant) {
+        let mut before = std::mem::take(&mut self.others);
+        for post in membership.needed().filter(|post| post.party != me) {
+            let same = before
+                .remove(&post.party)
+                .filter(|it| (&it.name, it.disk) == (&post.name(), post.disk));
+            self.others.insert(post.party, same.unwrap_or_else(|| Other::new(post)));
+        }
+        if membership.epoch.number != self.epoch && !self.takes_part() {
+            // The peers that know most have ignored the handshakes so far, and must get their chance to object.
+            self.others.values_mut().for_each(|other| other.confirmed = false);
+            self.is_confirmed.store(false, Ordering::Relaxed);
+        }
+        if membership.epoch.number > 0 {
+            self.peers.retain(|role, journal| {
+                [DiskId::FOUNDER, DiskId(journal.0)]
+                    .iter()
+                    .any(|disk| membership.post(role, *disk).is_some())
+            });
+        }
+        if !self.rule.first_time {
+            self.rule = Rule::new(false, me, membership.clone(), &self.rule.excused);
+        }
+        (self.epoch, self.asks_at) = (membership.epoch.number, now);
+    }
+
+    /// False if this founder starts for the first time, and the other role has joined later.
+    fn counts(&self, other: &Other) -> bool {
+        !self.rule.first_time || other.disk == DiskId::FOUNDER
     }
 
     /// Admits the roles of one member only together. A role that has never run needs more answers, so the other role
@@ -223,6 +284,9 @@ impl Admission {
         if self.disputed {
             return vec!["an operator, as other members have another file".to_owned()];
         }
+        if self.rule.first_time && self.epoch > 0 && !self.unconfirmed().is_empty() {
+            return vec!["an operator, as the members have changed: empty its data directory, and start it with --join".to_owned()];
+        }
         if let Some(words) = self.other_machine() {
             return vec![format!("an operator, as {words}")];
         }
@@ -240,14 +304,15 @@ impl Admission {
 
     /// The roles that must still answer.
     fn silent(&self) -> impl Iterator<Item = &Other> {
+        self.unconfirmed().into_iter().filter_map(|role| self.others.get(&role))
+    }
+
+    fn unconfirmed(&self) -> Vec<Party> {
         let answers = |other: &Other| match self.takes_part() {
             true => other.machine.is_none(),
             false => other.confirmed,
         };
-        let missing = self
-            .rule
-            .missing(self.peers.cluster(), |role| self.others.get(&role).is_some_and(answers));
-        missing.into_iter().filter_map(|role| self.others.get(&role))
+        self.rule.missing(|role| self.others.get(&role).is_some_and(answers))
     }
 
     /// Names a member that must answer, and runs another state machine than this member.
@@ -303,12 +368,18 @@ impl Admission {
             return format!(
                 "{member} does not take part: members that are up have another file. Copy their cluster.toml to this \
                  machine. Do not copy this one to them: they would not start with it. If their file does not have \
-                 {member}, stop it: members cannot be added"
+                 {member}, add it with `synod member add`"
             );
         }
         if let Some(words) = self.other_machine() {
             return format!(
                 "{member} does not take part: {words}. Start the same program on all members"
+            );
+        }
+        if self.rule.first_time && self.epoch > 0 {
+            return format!(
+                "{member} does not take part: it waits for {}",
+                self.waits_for().join(", ")
             );
         }
         if let (Some((sibling, _)), None) = (&self.sibling, self.silent().next()) {
@@ -402,6 +473,10 @@ impl Admission {
         handshake: &Handshake,
         now: Instant,
     ) -> Result<Answer, HostError> {
+        if handshake.epoch != self.epoch {
+            return Ok(Answer::Nothing);
+        }
+        let counts = self.others.get(&from).is_some_and(|other| self.counts(other));
         let Some(other) = self.others.get_mut(&from) else { return Ok(Answer::Rejected) };
         let peer = other.name.clone();
         if let Some(known) = handshake.remembers {
@@ -413,6 +488,9 @@ impl Admission {
                 let (remembered, found) = (known.age, self.own.began);
                 return Err(HostError::WentBack { member, peer, remembered, found });
             }
+        }
+        if !counts {
+            return Ok(Answer::Nothing);
         }
         let Handshake { journal, life, began, .. } = *handshake;
         let known = self.peers.remember(&peer, Remembered { journal, life, age });
@@ -446,12 +524,12 @@ impl Admission {
 
     /// The roles that have not confirmed this role's journal.
     fn missing(&self) -> impl Iterator<Item = (&Party, &Other)> {
-        self.others.iter().filter(|(_, other)| !other.confirmed)
+        self.others.iter().filter(|(_, other)| !other.confirmed && self.counts(other))
     }
 
     fn handshake(&self, to: &str, asks: bool) -> Handshake {
         let Opened { journal, life, began } = self.own;
-        Handshake { journal, life, began, remembers: self.peers.of(to), asks }
+        Handshake { epoch: self.epoch, journal, life, began, remembers: self.peers.of(to), asks }
     }
 }
 
@@ -475,10 +553,11 @@ pub(super) enum Answer {
 struct Rule {
     /// True if the role has never taken part.
     first_time: bool,
-    /// The index of the role's member in the configuration file.
-    own: Option<usize>,
-    /// The indexes of the members that will never answer.
-    excused: BTreeSet<usize>,
+    membership: Membership,
+    /// The name of the role's member.
+    own: Option<String>,
+    /// The members that will never answer.
+    excused: BTreeSet<String>,
 }
 
 impl Rule {
@@ -486,13 +565,11 @@ impl Rule {
     fn new(
         first_time: bool,
         me: Party,
-        cluster: &ClusterIdentity,
+        membership: Membership,
         without: &BTreeSet<String>,
     ) -> Self {
-        let own = cluster.roles().find(|(role, ..)| *role == me).map(|(.., member)| member);
-        let members = cluster.members.iter().enumerate();
-        let excused = members.filter(|(_, member)| without.contains(&member.name));
-        Rule { first_time, own, excused: excused.map(|(at, _)| at).collect() }
+        let own = membership.needed().find(|post| post.party == me).map(|post| post.member.clone());
+        Rule { first_time, membership, own, excused: without.clone() }
     }
 
     fn words(&self) -> &'static str {
@@ -506,47 +583,32 @@ impl Rule {
     }
 
     /// The roles that have not confirmed the journal; empty if enough roles have confirmed.
-    fn missing(&self, cluster: &ClusterIdentity, confirmed: impl Fn(Party) -> bool) -> Vec<Party> {
-        let counts = |at: &usize| Some(*at) != self.own && !self.excused.contains(at);
-        let roles: Vec<(Party, usize)> =
-            cluster.roles().map(|(role, _, at)| (role, at)).filter(|(_, at)| counts(at)).collect();
+    fn missing(&self, confirmed: impl Fn(Party) -> bool) -> Vec<Party> {
+        let (own, mut others): (Vec<&Post>, Vec<&Post>) =
+            self.membership.active().partition(|post| Some(&post.member) == self.own.as_ref());
+        others.retain(|post| !self.excused.contains(&post.member));
+        let silent: Vec<&Post> =
+            others.iter().copied().filter(|post| !confirmed(post.party)).collect();
         let enough = match self.first_time {
-            true => {
-                let yes = roles.iter().filter(|(role, _)| confirmed(*role)).count();
-                2 * yes > roles.len() || roles.is_empty()
-            }
-            false => self.is_enough_again(cluster, &roles, &confirmed),
+            true => 2 * silent.len() < others.len(),
+            false => self.is_enough_again(&own, &others, &silent),
         };
-        let missing = roles.into_iter().map(|(role, _)| role);
-        missing.filter(|role| !enough && !confirmed(*role)).collect()
+        silent.iter().filter(|_| !enough).map(|post| post.party).collect()
     }
 
     /// Decides whether a role that has run before has enough answers.
-    fn is_enough_again(
-        &self,
-        cluster: &ClusterIdentity,
-        roles: &[(Party, usize)],
-        confirmed: impl Fn(Party) -> bool,
-    ) -> bool {
-        let all: BTreeSet<usize> = roles.iter().map(|(_, at)| *at).collect();
-        let silent = roles.iter().filter(|(role, _)| !confirmed(*role)).map(|(_, at)| *at);
-        let silent: BTreeSet<usize> = silent.collect();
-        let answered: BTreeSet<usize> = all.difference(&silent).copied().collect();
-        let member = |at: &usize| cluster.members.get(*at);
-        let own = self.own.as_ref().and_then(member);
-        let some = |among: &BTreeSet<usize>, plays: fn(&MemberRoles) -> bool| {
-            among.iter().filter_map(member).filter(|member| plays(member)).count()
-        };
-        let votes: fn(&MemberRoles) -> bool = |member| member.acceptor;
-        let leads: fn(&MemberRoles) -> bool = |member| member.leader;
-        let quorum = cluster.quorums.0.min(cluster.quorums.1);
-        let beside = quorum.saturating_sub(usize::from(own.is_some_and(votes)));
-        let largest = cluster.quorums.0.max(cluster.quorums.1);
-        let alone = largest <= 1 && own.is_some_and(|own| own.leader && own.acceptor);
-        let needs_leader = !own.is_some_and(leads) && some(&all, leads) > 0;
-        some(&answered, votes) >= beside.min(some(&all, votes))
-            && (some(&answered, leads) > 0 || !needs_leader)
-            && (!answered.is_empty() || all.is_empty() || alone)
+    fn is_enough_again(&self, own: &[&Post], others: &[&Post], silent: &[&Post]) -> bool {
+        let is_whole = |post: &&Post| silent.iter().all(|it| it.member != post.member);
+        let answered: Vec<&Post> = others.iter().copied().filter(is_whole).collect();
+        let leaders = |posts: &[&Post]| posts.iter().filter(|post| post.is_leader()).count();
+        let acceptors = |posts: &[&Post]| posts.len() - leaders(posts);
+        let (phase1, phase2) = self.membership.sizes();
+        let beside = phase1.min(phase2).saturating_sub(acceptors(own));
+        let alone = phase1.max(phase2) <= 1 && leaders(own) > 0 && acceptors(own) > 0;
+        let needs_leader = leaders(own) == 0 && leaders(others) > 0;
+        acceptors(&answered) >= beside.min(acceptors(others))
+            && (leaders(&answered) > 0 || !needs_leader)
+            && (!answered.is_empty() || alone)
     }
 }
 

@@ -6,6 +6,7 @@
 //! This file follows the path of a datagram: the interface of an actor, turns, receiving, effects, sending, admission,
 //! snapshots, timers.
 
+mod gossip;
 mod invariants;
 mod monitor;
 mod rollout;
@@ -17,11 +18,13 @@ use std::io;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use stateright::actor::{Actor, Command, Id, Out};
 use thiserror::Error;
 
+pub use self::gossip::{Gossip, Observer};
 use self::invariants::Saved;
 use self::monitor::{DiskWatch, Drops, Monitor};
 use self::rollout::Rollout;
@@ -43,8 +46,8 @@ use super::snapshots::{Keeper, SnapshotError, Stored, Transfer};
 use super::status::{Counters, Noticed, StatusRequest, StoreStatus, report};
 use super::udp::Transport;
 use super::wire::{BUNDLE, Frame, Framed, Header, Kind, Opened, WireError, encode_one, open};
-use crate::paxos::limits::PAGE;
-use crate::paxos::log_time::tick_interval;
+use crate::paxos::limits::{LOG_SLACK, PAGE};
+use crate::paxos::log_time::{RESOLUTION, tick_interval};
 use crate::paxos::spans::{Spans, places};
 use crate::paxos::{
     self, CommandRef, Instance, Message, Node, Outdated, Panic, Record, Run, Setup, Stance, State,
@@ -133,6 +136,10 @@ pub struct Ready<A, J> {
     pub keeper: Keeper,
     pub recorder: Recorder,
     pub references: References,
+    /// Follows the changes of members; `None` if they never change.
+    pub gossip: Option<Gossip>,
+    /// The end of the last durable snapshot of the member's leader; `None` unless the member has both roles.
+    pub kept: Option<Arc<AtomicU64>>,
 }
 
 impl<A, J> Ready<A, J> {
@@ -150,6 +157,29 @@ impl<A, J> Ready<A, J> {
             keeper,
             recorder,
             references: References::default(),
+            gossip: None,
+            kept: None,
+        }
+    }
+
+    /// The same role with its actor and its journal wrapped.
+    pub fn map<B, K>(self, wrap: impl FnOnce(A, J) -> (B, K)) -> Ready<B, K> {
+        let Ready {
+            me, admission, storage, chain, keeper, recorder, references, gossip, kept, ..
+        } = self;
+        let (actor, journal) = wrap(self.actor, self.journal);
+        Ready {
+            me,
+            admission,
+            actor,
+            storage,
+            journal,
+            chain,
+            keeper,
+            recorder,
+            references,
+            gossip,
+            kept,
         }
     }
 
@@ -159,9 +189,14 @@ impl<A, J> Ready<A, J> {
         Self: 'a,
     {
         let (proposals, mut admissions) = (Proposals::default(), Vec::new());
+        let roles: Vec<&mut Self> = roles.collect();
+        let kept = (roles.len() > 1).then(Arc::default);
         for role in roles {
+            role.kept.clone_from(&kept);
             role.references = References::new(&role.me, &proposals);
-            admissions.extend(&mut role.admission);
+            if role.gossip.as_ref().is_none_or(Gossip::was_named) {
+                admissions.extend(&mut role.admission);
+            }
         }
         Admission::together(admissions.into_iter());
     }
@@ -173,28 +208,23 @@ pub enum HostError {
     /// The journal could not make a record durable.
     #[error("cannot save, so nothing more is sent: {0}{remedy}", remedy = remedy(.0))]
     Journal(#[source] io::Error),
-    /// The program has violated one of its own invariants, which only debug builds check, or its state machine is older
+    /// The program has violated one of its own invariants, which only debug builds check, or it is older
     /// than the version that the cluster runs.
-    #[error("this is a fault of the program, so nothing more is sent: {0}")]
+    #[error("{blame}{0}", blame = blame(.0))]
     Broken(&'static str),
-    /// A peer remembers a different journal for this role.
-    #[error(
-        "{member} has run before with another journal ({peer} remembers it): its disk is lost, and so is \
-         what it promised, so it must not vote again: leave it down, the others go on without it. If \
-         you still have its latest data directory, put that back. See docs/recovery.md"
-    )]
+    /// A peer remembers a different journal for this role, or an epoch has removed or replaced the role.
+    #[error("{}", lost(member, peer))]
     Lost {
         /// The name of the role that has run before.
         member: String,
-        /// The name of the role that remembers a different journal.
+        /// The name of the role that remembers a different journal, or "epoch" and its number.
         peer: String,
     },
     /// A peer remembers more entries than this role's journal has.
     #[error(
         "{member} began with a journal of {found} entries, and {peer} remembers that it had {remembered}: \
          this is an older copy, such as a backup, and the promises made since are missing in it, so it must \
-         not vote again: leave it down, the others go on without it. If you still have its latest data \
-         directory, put that back. See docs/recovery.md"
+         not vote again. {PUT_BACK}"
     )]
     WentBack {
         /// The name of the role whose journal is an older copy.
@@ -206,6 +236,30 @@ pub enum HostError {
         /// The number of entries that the journal had at the start.
         found: u64,
     },
+}
+
+const PUT_BACK: &str = "If you still have its latest data directory, put that back. If not, start it with --join on \
+    an empty one, and say `synod member replace`. See docs/recovery.md";
+
+fn blame(words: &str) -> &'static str {
+    if words.starts_with("the cluster ") {
+        ""
+    } else {
+        "this is a fault of the program, so nothing more is sent: "
+    }
+}
+
+fn lost(member: &str, peer: &str) -> String {
+    match peer.contains('/') {
+        true => format!(
+            "{member} has run before with another journal ({peer} remembers it): its disk is lost, and so is what it \
+             promised, so it must not vote again. {PUT_BACK}"
+        ),
+        false => format!(
+            "{member} was removed, or has got another disk: {peer} does not name this one, so it is refused. Switch the \
+             machine off, or empty its data directory and start it with --join"
+        ),
+    }
 }
 
 /// What an operator can do after an error of the journal, as the end of a sentence.
@@ -225,6 +279,18 @@ impl From<Outdated> for HostError {
 }
 
 impl HostError {
+    fn unnamed(member: String, epoch: u32) -> Self {
+        HostError::Lost { member, peer: format!("epoch {epoch}") }
+    }
+
+    fn outdated(version: u8, speaks: u8) -> Self {
+        let words = format!(
+            "the cluster speaks version {version} of the protocol, and this program speaks up to {speaks}: start the \
+             newer program"
+        );
+        HostError::Broken(words.leak())
+    }
+
     /// True if the member may be started again. False if the other members refuse the member's journal, or if the
     /// program has a fault.
     pub fn may_pass(&self) -> bool {
@@ -248,6 +314,8 @@ pub struct Host<A: HostedActor, T, J> {
     journal: J,
     recorder: Recorder,
     references: References,
+    gossip: Option<Gossip>,
+    kept: Option<Arc<AtomicU64>>,
     /// The instances that each other leader has last asked for.
     asked: BTreeMap<Id, Range<Instance>>,
     transport: T,
@@ -270,6 +338,8 @@ pub struct Host<A: HostedActor, T, J> {
     rollout: Rollout,
     /// The end of the log when this host last submitted a tick.
     ticked: Instance,
+    /// The time of the last tick for a state machine that reads the time, in milliseconds since 1970.
+    told_time: u64,
     /// The time at which the last full page of decrees arrived in order.
     paged_at: Option<Instant>,
     /// The effects of the actor's start, which the host holds back until the role takes part; `None` from then on.
@@ -286,17 +356,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         counters: Arc<Counters>,
         environment: Environment,
     ) -> Result<Self, HostError> {
-        let Ready {
-            me,
-            admission,
-            actor,
-            storage,
-            journal,
-            chain,
-            keeper,
-            mut recorder,
-            references,
-        } = ready;
+        let Ready { me, admission, actor, storage, mut recorder, .. } = ready;
         let mut out = Out::new();
         let id = me.party().id().unwrap_or_default();
         let saved = Saved::new(storage.as_ref(), admission.as_ref());
@@ -311,9 +371,11 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             disk_watch: DiskWatch::new(actor.election_timeout()),
             actor,
             state,
-            journal,
+            journal: ready.journal,
             recorder,
-            references,
+            references: ready.references,
+            gossip: ready.gossip,
+            kept: ready.kept,
             asked: BTreeMap::new(),
             timers: Timers::default(),
             counters,
@@ -325,11 +387,12 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             drops: Drops::new(network, environment.now()),
             notices: Notices::new(),
             warnings: RateLimit::of_warnings(),
-            chain,
-            keeper,
-            monitor: Monitor::new(me.party(), me.cluster()),
+            chain: ready.chain,
+            keeper: ready.keeper,
+            monitor: Monitor::new(&me),
             rollout: Rollout::default(),
             ticked: Instance(0),
+            told_time: 0,
             paged_at: None,
             held: Some(effects),
             saved,
@@ -337,12 +400,18 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             transport,
             environment,
         };
+        host.recall_members()?;
         host.take_part()?;
         Ok(host)
     }
 
     pub fn state(&self) -> &State {
         &self.state
+    }
+
+    /// The role, which a joining member gets from the first epoch that names it.
+    pub fn party(&self) -> Party {
+        self.me.party()
     }
 
     fn is_primary(&self) -> bool {
@@ -387,8 +456,9 @@ impl<A: HostedActor, T: Transport, J: Journal> Turn for Host<A, T, J> {
 
     fn deadline(&self) -> Option<Instant> {
         let timers = self.timers.earliest().filter(|_| self.held.is_none());
-        let admission = self.admission.as_ref().and_then(Admission::deadline);
-        timers.into_iter().chain(admission).chain(self.keeper.deadline()).min()
+        let admission = self.since().and(self.admission.as_ref()).and_then(Admission::deadline);
+        let gossip = self.gossip.as_ref().map(Gossip::deadline);
+        timers.into_iter().chain(admission).chain(gossip).chain(self.keeper.deadline()).min()
     }
 
     fn turn(&mut self, batch: &mut Vec<Datagram>) -> Result<(), HostError> {
@@ -415,6 +485,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Turn for Host<A, T, J> {
             tracing::warn!("{}: {words}", self.me.name());
         }
         turned?;
+        self.gossip(now);
         self.check()
     }
 }
@@ -475,6 +546,23 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
     }
 
+    /// Submits a tick before the commands of a client, if the state machine reads the time and the last tick is old.
+    fn tell_time(&mut self, effects: &mut Effects) {
+        let leader = self
+            .state
+            .as_leader()
+            .filter(|it| it.stance().ballot().is_some() && it.executor().machine().reads_time());
+        let Some(end) = leader.map(|leader| leader.learner().first_unchosen()) else { return };
+        let time = self.environment.since_1970().as_millis() as u64;
+        if time.abs_diff(self.told_time) >= RESOLUTION {
+            self.told_time = time;
+            // Ticks that wait together need different names.
+            let mut tick = paxos::Command::tick(time, end);
+            (tick.id.sequence, tick.acknowledged) = (time, time);
+            self.tell(self.id, Message::Request(tick), effects);
+        }
+    }
+
     /// Lets new commands wait while the acceptors are busy, so that blocks grow with the load. The primary proposes
     /// these commands as soon as a block is decided, or after [`LINGER`].
     fn linger(&mut self, effects: &mut Effects) {
@@ -501,12 +589,19 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
 
 // Receiving.
 
+/// An acceptor whose votes have more bytes than this trims them without waiting for its own member's snapshot.
+const HELD_BYTES: u64 = 4 * LOG_SLACK;
+
 /// The time for which a leader waits for the next page of decrees before it asks again.
 const NEXT_PAGE: Duration = Duration::from_millis(100);
 
 impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     fn on_datagram(&mut self, datagram: &Datagram, effects: &mut Effects) -> Result<(), HostError> {
-        let opened = match open(&datagram.bytes) {
+        let opened = open(&datagram.bytes).and_then(|opened| match opened.header.version {
+            version if version > self.speaks() => Err(WireError::Version(version)),
+            _ => Ok(opened),
+        });
+        let opened = match opened {
             Ok(opened) => opened,
             Err(error) => {
                 self.count_malformed(datagram.from, &error);
@@ -517,16 +612,34 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             self.on_notice(datagram, &opened);
             return Ok(());
         }
-        if !self.me.is_meant(&opened.header) {
-            self.on_foreign(datagram, &opened);
-            return Ok(());
+        let is_updated =
+            opened.kind == Kind::Protocol && self.update_client(datagram.from, &opened.header);
+        let is_for_anybody = || {
+            matches!(opened.kind, Kind::Greeting | Kind::Part)
+                && opened.header.to == Party::Client
+                && self.me.is_of_cluster(&opened.header)
+        };
+        if self.me.is_meant(&opened.header) || is_for_anybody() {
+            return self.on_frame(datagram, &opened, effects);
         }
-        // An address gets an id only if its datagram passed the checks above.
+        if !is_updated {
+            self.on_foreign(datagram, &opened);
+        }
+        Ok(())
+    }
+
+    fn on_frame(
+        &mut self,
+        datagram: &Datagram,
+        opened: &Opened<'_>,
+        effects: &mut Effects,
+    ) -> Result<(), HostError> {
+        // An address gets an id only if its datagram is meant for this role.
         let from = opened.header.from;
         let src = from.id().unwrap_or_else(|| self.transport.id(datagram.from));
         let handled = match opened.kind {
-            Kind::Protocol => self.on_messages(src, &opened, effects),
-            Kind::References => self.on_references(src, &opened, effects),
+            Kind::Protocol => self.on_messages(src, opened, effects),
+            Kind::References => self.on_references(src, opened, effects),
             Kind::StatusRequest => {
                 opened.message().map(|request| effects.status_requests.push((src, request)))
             }
@@ -534,7 +647,11 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 Ok(handshake) => return self.on_handshake(&opened.header, &handshake, effects),
                 Err(error) => Err(error),
             },
-            Kind::Part => return self.on_part(datagram.from, &opened, effects),
+            Kind::Greeting => match opened.message() {
+                Ok(greeting) => return self.on_greeting((datagram.from, from), &greeting, effects),
+                Err(error) => Err(error),
+            },
+            Kind::Part => return self.on_part(datagram.from, opened, effects),
             Kind::Transfer if from == Party::Client => {
                 opened.message().map(|transfer| self.on_backup(src, &transfer))
             }
@@ -581,6 +698,9 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         opened: &Opened<'_>,
         effects: &mut Effects,
     ) -> Result<(), WireError> {
+        if opened.header.from == Party::Client {
+            self.tell_time(effects);
+        }
         // A recording needs the effects of each single request.
         if opened.header.from == Party::Client
             && self.state.as_leader().is_some()
@@ -593,25 +713,30 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             effects.add(out);
             return Ok(());
         }
-        let (from, messages, now) =
+        let (from, mut messages, now) =
             (opened.header.from, opened.messages()?, self.environment.now());
         let listens = self.listens_to(&opened.header);
-        if listens {
-            self.recorder.hear(src, opened.body());
+        match self.hold_back(&mut messages) {
+            _ if !listens => {}
+            true => messages.iter().for_each(|message| self.recorder.hear_one(src, message)),
+            false => self.recorder.hear(src, opened.body()),
         }
         let mut out = Out::new();
         for message in messages {
-            if listens && self.actor.admits(src, &message) {
-                self.monitor.hear(from, &message, now);
-                match &message {
-                    Message::Accept(run) => self.references.on_proposal(run),
+            let (epoch, inner) = message.parts();
+            // Before its first epoch, the place of an acceptor belonged to another disk.
+            let is_own = self.state.as_leader().is_some() || Some(epoch) >= self.since();
+            if listens && is_own && self.actor.admits(src, &message) {
+                self.monitor.hear(from, inner, now);
+                match inner {
+                    Message::Accept(run) => self.references.on_proposal(epoch, run),
                     Message::CatchUp { from, until } => drop(self.asked.insert(src, *from..*until)),
                     _ => {}
                 }
-                if self.must_not_ask(&message, now) {
+                if self.must_not_ask(inner, now) {
                     let mut own = Out::new();
                     self.deliver(src, message, &mut own);
-                    let asks = |it: &_| matches!(it, Command::Send(_, Message::CatchUp { .. }));
+                    let asks = |it: &_| matches!(it, Command::Send(_, it) if matches!(Message::parts(it).1, Message::CatchUp { .. }));
                     out.append::<A>(&mut own.into_iter().filter(|it| !asks(it)).collect());
                 } else {
                     self.deliver(src, message, &mut out);
@@ -622,6 +747,25 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
         effects.add(out);
         Ok(())
+    }
+
+    /// Lowers the trim points that an acceptor is told to the last snapshot of its own member. The member's disk then has
+    /// the whole state by itself, for `synod recover`. Returns true if a message has changed.
+    fn hold_back(&self, messages: &mut [Message]) -> bool {
+        let (State::Acceptor(acceptor), Some(kept)) = (&*self.state, &self.kept) else {
+            return false;
+        };
+        let (kept, mut has_changed) = (Instance(kept.load(Ordering::Relaxed)), false);
+        for message in messages {
+            if let (epoch, Message::Trimmed { until }) = message.parts()
+                && kept < *until
+                && *until <= acceptor.first_missing()
+                && acceptor.bytes() as u64 <= HELD_BYTES
+            {
+                (*message, has_changed) = (Message::Trimmed { until: kept }.in_epoch(epoch), true);
+            }
+        }
+        has_changed
     }
 
     /// Notes when full pages of decrees arrive in order. Returns true for a heartbeat that arrives within `NEXT_PAGE`
@@ -637,7 +781,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         {
             self.paged_at = Some(now);
         }
-        matches!(message, Message::Heartbeat { .. })
+        matches!(message, Message::Heartbeat { .. } | Message::Begin(_))
             && self.paged_at.is_some_and(|at| now < at + NEXT_PAGE)
     }
 
@@ -655,8 +799,12 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 (Party::Acceptor(_), Some(leader)) if listens => {
                     self.monitor.on_answer(from);
                     self.references.on_votes(from, &reference);
+                    let epoch = reference.epoch;
+                    if epoch != leader.epoch().number {
+                        continue;
+                    }
                     for run in self.actor.voted_for(leader, reference) {
-                        self.tell(src, Message::Accepted(run), effects);
+                        self.tell(src, Message::Accepted(run).in_epoch(epoch), effects);
                     }
                 }
                 (Party::Leader(sender), _) if listens && sender == reference.ballot.leader => {
@@ -704,8 +852,14 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             admission.on_foreign(from);
         }
         let asks = matches!(opened.kind, Kind::StatusRequest | Kind::Handshake)
-            || matches!(opened.kind, Kind::Protocol | Kind::Part) && from == Party::Client;
+            || matches!(opened.kind, Kind::Protocol | Kind::Part | Kind::Greeting)
+                && from == Party::Client;
+        // A role that joins learns its place a moment after the others.
+        let is_early = self.since().is_none()
+            && opened.kind == Kind::Handshake
+            && self.me.is_of_cluster(&opened.header);
         if asks
+            && !is_early
             && self.me.party() != Party::Client
             && self.notices.allow(from, self.environment.now())
         {
@@ -813,9 +967,9 @@ impl Effects {
     /// same decrees. Each answer to a repeated request would give the disk even more to save.
     #[inline]
     fn send(&mut self, to: Id, message: Message) {
-        match message {
-            Message::CatchUp { from, .. } if !self.asked.insert((to, from)) => {}
-            message => self.sends.push((to, message)),
+        match message.parts().1 {
+            Message::CatchUp { from, .. } if !self.asked.insert((to, *from)) => {}
+            _ => self.sends.push((to, message)),
         }
     }
 }
@@ -827,6 +981,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             let machine = leader.executor().machine();
             machine.knows(machine.active())?;
         }
+        self.follow_actor()?;
         let Effects { saves, sends, timers, status_requests, handshakes, .. } = effects;
         if !saves.is_empty() {
             let began = self.environment.now();
@@ -847,7 +1002,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             if cfg!(debug_assertions) {
                 self.saved.covers(message).map_err(HostError::Broken)?;
             }
-            self.monitor.send(Party::of(*to), message, now);
+            self.monitor.send(Party::of(*to), message.parts().1, now);
         }
         self.send(&sends);
         // A report may contain state that has changed in this turn, so the report is sent after the records are saved.
@@ -910,13 +1065,14 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     fn send(&mut self, sends: &[(Id, Message)]) {
         let mut frames = Frames::default();
         for (to, message) in sends {
-            if matches!(message, Message::Heartbeat { .. } | Message::Handover { .. }) {
+            let (epoch, inner) = message.parts();
+            if matches!(inner, Message::Heartbeat { .. } | Message::Handover { .. }) {
                 self.announce(true, &mut frames);
             }
-            match (self.references.route(*to, message), message) {
+            match (self.references.route(*to, message), inner) {
                 // Nobody waits for the answers to the host's own requests.
                 _ if *to == self.id => {}
-                (_, Message::Snapshot(snapshot)) => self.send_trimmed(*to, snapshot.until),
+                (_, Message::Snapshot(snapshot)) => self.send_trimmed(*to, epoch, snapshot.until),
                 (Route::Whole, _) => self.push(&mut frames.whole, *to, message),
                 (Route::Reference(reference), _) => {
                     self.push(&mut frames.references, *to, &reference)
@@ -925,6 +1081,13 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             }
         }
         self.announce(!self.is_primary(), &mut frames);
+        self.flush(frames.references);
+        self.flush(frames.whole);
+    }
+
+    fn announce_all(&mut self) {
+        let mut frames = Frames::default();
+        self.announce(true, &mut frames);
         self.flush(frames.references);
         self.flush(frames.whole);
     }
@@ -941,13 +1104,14 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
 
     /// Answers a leader that has asked for trimmed decrees, with these decrees if they are still on disk. Otherwise
     /// the host offers a snapshot file, which the other leader fetches in pieces.
-    fn send_trimmed(&mut self, to: Id, kept: Instance) {
+    fn send_trimmed(&mut self, to: Id, epoch: u32, kept: Instance) {
         let asked = self.asked.get(&to).cloned().unwrap_or_default();
         let most = self.actor.leader_setup().map_or(PAGE, |setup| setup.limits.resend);
         match self.keeper.decrees(asked.start).inspect_err(|error| self.snapshot_failed(error)) {
             Ok(Some(decrees)) => {
                 let decrees = decrees.slice(places(asked.start, &asked)).up_to(most);
-                leader::pages(asked, decrees, PAGE).for_each(|page| self.send_one(to, &page));
+                leader::pages(asked, decrees, PAGE)
+                    .for_each(|page| self.send_one(to, &page.in_epoch(epoch)));
             }
             Ok(None) | Err(_) => {
                 self.keeper.offer(kept).iter().for_each(|offer| self.send_one(to, offer))
@@ -1026,6 +1190,9 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     /// Sends the handshakes that are due, and lets the role take part once it is admitted. Returns true if the role
     /// takes part.
     fn take_part(&mut self) -> Result<bool, HostError> {
+        if self.since().is_none() {
+            return Ok(false);
+        }
         let now = self.environment.now();
         if let Some(admission) = &mut self.admission {
             match admission.save(now) {
@@ -1054,6 +1221,12 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     }
 
     fn waits_for(&self) -> Vec<String> {
+        if self.since().is_none() {
+            return vec![format!(
+                "an operator, as its disk is new and needs {}",
+                self.invitation()
+            )];
+        }
         self.admission.as_ref().map(Admission::waits_for).unwrap_or_default()
     }
 
@@ -1074,7 +1247,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     ) -> Result<(), HostError> {
         let Header { from, age, .. } = *header;
         self.monitor.on_answer(from);
-        let answer = match self.admission.as_mut() {
+        let answer = match self.since().and(self.admission.as_mut()) {
             None => Answer::Rejected,
             Some(admission) => admission.hear((from, age), handshake, self.environment.now())?,
         };
@@ -1096,6 +1269,9 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let Some(leader) = self.state.as_leader() else { return Ok(()) };
         let (history, saving) = (leader.learner(), leader.snapshots().saving());
         let known = history.first_unchosen();
+        if let Some(kept) = &self.kept {
+            kept.store(leader.snapshots().kept_until().0, Ordering::Relaxed);
+        }
         if let Some(saving) = saving.filter(|saving| !self.keeper.has(saving.until)) {
             self.chain.follow(history, saving.until);
             let (machine, mut since) = (&saving.machine, Spans::default());
@@ -1151,7 +1327,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     /// Passes a fetched snapshot to the actor, as if the snapshot had arrived in a message from the other leader.
     fn on_fetched(&mut self, from: Id, stored: Stored) -> Result<(), HostError> {
         let Stored { snapshot, chain } = stored;
-        let (message, mut out) = (Message::Snapshot(snapshot.clone()), Out::new());
+        let epoch = snapshot.epoch.number.max(self.membership().epoch.number);
+        let (message, mut out) = (Message::Snapshot(snapshot.clone()).in_epoch(epoch), Out::new());
         self.recorder.stop_recording();
         self.actor.on_admitted(&mut self.state, from, message, &mut out);
         let mut effects = Effects::default();

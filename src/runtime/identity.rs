@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 
 use super::environment::{Random, SystemRandom};
+use super::membership::Membership;
 use super::wire::Header;
 use crate::paxos::{AcceptorId, Ballot, Decree, Instance, LeaderId, Record, Vote};
 
@@ -95,6 +96,19 @@ pub struct MemberRoles {
     pub name: String,
     pub leader: bool,
     pub acceptor: bool,
+}
+
+impl MemberRoles {
+    /// Reads a name and its roles, such as "n1 leader acceptor".
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (name, roles) = text.split_once(' ').unwrap_or((text, ""));
+        let member = MemberRoles {
+            name: name.to_owned(),
+            leader: roles.contains("leader"),
+            acceptor: roles.contains("acceptor"),
+        };
+        (member.to_string() == text).then_some(member)
+    }
 }
 
 impl fmt::Display for MemberRoles {
@@ -358,22 +372,17 @@ fn parse(text: &str) -> Option<ClusterIdentity> {
     let mut lines = lines.peekable();
     let begins = lines.next_if(|line| line.starts_with("begins "));
     let begins = begins.map(|line| line.trim_start_matches("begins ").parse()).transpose().ok()?;
-    let member = |line: &str| {
-        let mut words = line.strip_prefix("member ")?.split(' ');
-        let name = words.next()?.to_owned();
-        let roles: Vec<&str> = words.collect();
-        let plays = |role: &str| roles.contains(&role);
-        Some(MemberRoles { name, leader: plays("leader"), acceptor: plays("acceptor") })
-    };
+    let member = |line: &str| MemberRoles::parse(line.strip_prefix("member ")?);
     let members = lines.map(member).collect::<Option<_>>()?;
     Some(ClusterIdentity { id, name, machine, lease, reply_bytes, quorums, members, begins })
 }
 
 /// The sender or addressee of a datagram.
 ///
-/// A role of a member is identified by its index in the configuration file. The address of a role does not matter, so a
+/// A role of a member is identified by its place: a founder has its index in the configuration file, and a later
+/// member gets the first free place. The address of a role does not matter, so a
 /// member may move, and a stranger at the old address is not mistaken for the member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Party {
     /// A client, or any other sender of status requests. Requests contain ids that distinguish clients, and each answer
     /// goes to the address that sent the request.
@@ -398,6 +407,12 @@ impl Party {
         let [role, low, high] = self.encode();
         let place = usize::from(u16::from_le_bytes([low, high]));
         (self != Party::Client).then(|| Id::from(MEMBER | usize::from(role) << 16 | place))
+    }
+
+    /// The place among the roles of the same kind.
+    pub fn place(self) -> u16 {
+        let [_, low, high] = self.encode();
+        u16::from_le_bytes([low, high])
     }
 
     pub fn of(id: Id) -> Self {
@@ -443,6 +458,8 @@ impl fmt::Display for Party {
 #[derive(Clone, Debug)]
 pub struct Me {
     party: Party,
+    name: String,
+    membership: Arc<Membership>,
     cluster: Arc<ClusterIdentity>,
     digest: ClusterDigest,
     /// The identity for other members, which has the name of the state machine that this member runs.
@@ -453,7 +470,26 @@ pub struct Me {
 impl Me {
     pub fn new(party: Party, cluster: Arc<ClusterIdentity>) -> Self {
         let (digest, running) = (cluster.digest(), Arc::clone(&cluster));
-        Me { party, cluster, digest, running, running_digest: digest }
+        let (name, membership) = (cluster.role_name(party), Arc::new(Membership::from(&*cluster)));
+        Me { party, name, membership, cluster, digest, running, running_digest: digest }
+    }
+
+    /// Sets the name of a role that need not be a founder.
+    pub fn with_name(self, name: String) -> Self {
+        Me { name, ..self }
+    }
+
+    pub fn with_members(self, party: Party, membership: Membership) -> Self {
+        Me { party, membership: Arc::new(membership), ..self }
+    }
+
+    pub fn membership(&self) -> &Membership {
+        &self.membership
+    }
+
+    /// True if a header has the digest of clients and greetings, whoever it is addressed to.
+    pub fn is_of_cluster(&self, header: &Header) -> bool {
+        header.cluster == self.digest
     }
 
     /// Sets the name of the state machine that this member runs.
@@ -468,7 +504,7 @@ impl Me {
 
     /// The name of the role, such as "n2/acceptor".
     pub fn name(&self) -> String {
-        self.cluster.role_name(self.party)
+        self.name.clone()
     }
 
     /// The identity of the cluster in the configuration file.
@@ -488,7 +524,15 @@ impl Me {
 
     /// Creates the header of a datagram to the party `to`. The argument `age` is the age of this role's journal.
     pub fn header(&self, to: Party, age: u64) -> Header {
-        Header { cluster: self.digest(to), from: self.party, to, life: 0, age, sync: 0 }
+        Header {
+            cluster: self.digest(to),
+            from: self.party,
+            to,
+            life: 0,
+            age,
+            sync: 0,
+            version: self.membership.version,
+        }
     }
 
     /// True if a datagram with this header comes from the same cluster and is addressed to this role.
@@ -503,9 +547,8 @@ impl Me {
 pub struct Names(Vec<(Party, String)>);
 
 impl Names {
-    pub fn of(cluster: &ClusterIdentity) -> Self {
-        let name = |at: usize| cluster.members.get(at).map(|member| member.name.clone());
-        Names(cluster.roles().filter_map(|(party, _, at)| Some((party, name(at)?))).collect())
+    pub fn of(membership: &Membership) -> Self {
+        Names(membership.posts.iter().map(|post| (post.party, post.member.clone())).collect())
     }
 
     pub fn party(&self, party: Party) -> String {
@@ -541,6 +584,11 @@ impl Names {
             Record::Voted(_) | Record::VotedRun(_) => record.votes().map(voted).collect(),
             Record::Trimmed(until) => vec![NamedRecord::Trimmed(*until)],
             Record::Snapshot(snapshot) => vec![NamedRecord::Snapshot(snapshot.until)],
+            Record::In(_, inner) => self.records(inner),
+            Record::Began(epoch) => {
+                vec![NamedRecord::Began { epoch: epoch.number, at: epoch.begin }]
+            }
+            Record::Released(epoch) => vec![NamedRecord::Released(*epoch)],
         }
     }
 }
@@ -577,6 +625,13 @@ pub enum NamedRecord {
     Trimmed(Instance),
     /// A leader has a snapshot of the history before this instance.
     Snapshot(Instance),
+    /// An acceptor has begun this epoch.
+    Began {
+        epoch: u32,
+        at: Instance,
+    },
+    /// An acceptor has deleted all epochs before this one.
+    Released(u32),
 }
 
 impl fmt::Display for NamedRecord {
@@ -592,6 +647,8 @@ impl fmt::Display for NamedRecord {
             }
             NamedRecord::Trimmed(until) => write!(f, "trimmed below {until}"),
             NamedRecord::Snapshot(until) => write!(f, "snapshot of all below {until}"),
+            NamedRecord::Began { epoch, at } => write!(f, "began epoch {epoch} at {at}"),
+            NamedRecord::Released(epoch) => write!(f, "released all before epoch {epoch}"),
         }
     }
 }
@@ -767,7 +824,7 @@ mod tests {
         let member =
             |(name, leader, acceptor)| MemberRoles { name: String::from(name), leader, acceptor };
         let members = [("east", true, false), ("store", false, true), ("west", true, true)];
-        let names = Names::of(&ClusterIdentity {
+        let names = Names::of(&Membership::from(&ClusterIdentity {
             id: ClusterId(1),
             name: "test".to_owned(),
             machine: "kv".to_owned(),
@@ -776,7 +833,7 @@ mod tests {
             quorums: (2, 1),
             begins: None,
             members: members.map(member).to_vec(),
-        });
+        }));
         let ballot = Ballot { round: 3, leader: LeaderId(1) };
         assert_eq!(names.ballot_in_words(ballot), "3.west");
         assert_eq!(names.ballot_in_words(Ballot::NONE), "none");

@@ -9,6 +9,7 @@
 //! | [`handshake`] | decides when a role may take part |
 //! | [`wire`], [`parts`], [`udp`] | datagrams, from messages to sockets |
 //! | [`identity`] | the identity of a cluster, and the names of its roles |
+//! | [`membership`] | the members of an epoch, and greetings |
 //! | [`status`], [`notice`] | what a node tells clients and strangers about itself |
 //! | [`panics`] | keeps panics that repeat after a restart out of the log |
 //! | [`environment`], [`threads`] | the clock, randomness, files and threads, which a simulator replaces |
@@ -21,6 +22,7 @@ pub mod host;
 pub mod identity;
 pub mod journal;
 pub mod lossy;
+pub mod membership;
 pub mod notice;
 pub mod panics;
 pub mod parts;

@@ -1,6 +1,7 @@
 //! Sends a run without its decrees if the addressee's member has them already.
 //!
-//! A ballot proposes only one decree in each instance, so a ballot and a range of instances identify the decrees. The
+//! A ballot proposes only one decree in each instance, so an epoch, a ballot and a range of instances identify the
+//! decrees. The
 //! receiving host restores the very message that the sending actor has made. If it lacks the decrees, the message counts
 //! as lost. So the actors see only a network that delays and loses messages, as in their models.
 //!
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 
 use super::identity::{Me, Party};
+use super::membership::Post;
 use super::wire::{Framed, Kind};
 use crate::paxos::limits::{MAX_DATAGRAM, WINDOW_BYTES};
 use crate::paxos::spans::{Spans, span};
@@ -28,13 +30,14 @@ use crate::paxos::{Ballot, Block, Instance, Message, Run};
 /// A [`Run`] without its decrees.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reference {
+    pub epoch: u32,
     pub ballot: Ballot,
     pub instances: Range<Instance>,
 }
 
 impl Reference {
-    pub fn of(run: &Run) -> Self {
-        Reference { ballot: run.ballot, instances: run.instances() }
+    pub fn of(epoch: u32, run: &Run) -> Self {
+        Reference { epoch, ballot: run.ballot, instances: run.instances() }
     }
 }
 
@@ -53,19 +56,19 @@ const RANGES: usize = 32;
 
 /// The latest proposals under the highest ballot that a member has seen. Its leader and its acceptor share them.
 #[derive(Clone, Debug, Default)]
-pub struct Proposals(Arc<Mutex<(Ballot, Spans)>>);
+pub struct Proposals(Arc<Mutex<((u32, Ballot), Spans)>>);
 
 impl Proposals {
-    fn lock(&self) -> MutexGuard<'_, (Ballot, Spans)> {
+    fn lock(&self) -> MutexGuard<'_, ((u32, Ballot), Spans)> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn add(&self, run: &Run) {
+    fn add(&self, epoch: u32, run: &Run) {
         let (ballot, spans) = &mut *self.lock();
-        if run.ballot > *ballot {
-            (*ballot, *spans) = (run.ballot, Spans::default());
+        if (epoch, run.ballot) > *ballot {
+            (*ballot, *spans) = ((epoch, run.ballot), Spans::default());
         }
-        if run.ballot == *ballot {
+        if (epoch, run.ballot) == *ballot {
             spans.insert(run.first, (), &run.decrees);
         }
         while spans.size() > PROPOSED_BYTES {
@@ -74,11 +77,11 @@ impl Proposals {
     }
 
     /// The run to which this reference refers; `None` unless all its decrees are here.
-    fn get(&self, Reference { ballot, instances }: Reference) -> Option<Run> {
+    fn get(&self, Reference { epoch, ballot, instances }: Reference) -> Option<Run> {
         let (highest, spans) = &*self.lock();
         let blocks = || spans.spans(instances.clone()).map(|(.., block)| block);
         let is_whole = |block: &Block| span(instances.start, block) == instances;
-        let mut decrees = blocks().next().filter(|_| ballot == *highest)?;
+        let mut decrees = blocks().next().filter(|_| (epoch, ballot) == *highest)?;
         if !is_whole(&decrees) {
             decrees = spans.page(instances.clone(), MAX_DATAGRAM);
         }
@@ -98,6 +101,8 @@ pub enum Route {
 /// Decides for one role which messages go without their decrees.
 #[derive(Debug, Default)]
 pub struct References {
+    /// The messages of all other epochs go whole.
+    epoch: u32,
     proposals: Proposals,
     /// The acceptor that shares `proposals` with this leader.
     own_acceptor: Option<Party>,
@@ -123,32 +128,45 @@ struct Follower {
 impl References {
     /// Creates the references of a role. All roles of its member must get clones of the same `proposals`.
     pub fn new(me: &Me, proposals: &Proposals) -> Self {
-        let roles = || me.cluster().roles();
-        let beside = |member| {
-            roles().find(|it| it.2 == member && matches!(it.0, Party::Acceptor(_))).map(|it| it.0)
+        let membership = me.membership();
+        let beside = |leader: &Post| {
+            membership.acceptors().find(|it| it.member == leader.member).map(|it| it.party)
         };
-        let mut references = References { proposals: proposals.clone(), ..References::default() };
-        for (role, _, member) in roles().filter(|(role, ..)| matches!(role, Party::Leader(_))) {
-            match role.id().filter(|_| role != me.party()) {
+        let mut references = References {
+            epoch: membership.epoch.number,
+            proposals: proposals.clone(),
+            ..References::default()
+        };
+        for post in membership.active().filter(|post| post.is_leader()) {
+            match post.party.id().filter(|_| post.party != me.party()) {
                 Some(id) => references.followers.push(Follower {
                     id,
-                    acceptor: beside(member),
+                    acceptor: beside(post),
                     ..Follower::default()
                 }),
-                None => references.own_acceptor = beside(member),
+                None => references.own_acceptor = beside(post),
             }
         }
         references
     }
 
+    /// Continues with the members of another epoch.
+    pub fn follow(&mut self, me: &Me) {
+        *self = References::new(me, &self.proposals);
+    }
+
     /// Remembers a proposal that this acceptor has received.
-    pub fn on_proposal(&self, run: &Run) {
-        self.proposals.add(run);
+    pub fn on_proposal(&self, epoch: u32, run: &Run) {
+        self.proposals.add(epoch, run);
     }
 
     /// Remembers that an acceptor has voted, so that its member has these decrees.
     pub fn on_votes(&mut self, from: Party, votes: &Reference) {
-        let Some(follower) = self.followers.iter_mut().find(|it| it.acceptor == Some(from)) else {
+        let Some(follower) = self
+            .followers
+            .iter_mut()
+            .find(|it| it.acceptor == Some(from) && votes.epoch == self.epoch)
+        else {
             return;
         };
         match follower.votes.back_mut() {
@@ -166,15 +184,19 @@ impl References {
 
     /// Restores the message that a leader has sent to this role.
     pub fn restore(&self, to: Party, reference: Reference) -> Option<Message> {
-        let run = self.proposals.get(reference)?;
-        Some(if matches!(to, Party::Acceptor(_)) { Message::Accept(run) } else { chosen(run) })
+        let (epoch, run) = (reference.epoch, self.proposals.get(reference)?);
+        let message =
+            if matches!(to, Party::Acceptor(_)) { Message::Accept(run) } else { chosen(run) };
+        Some(message.in_epoch(epoch))
     }
 
     #[inline]
     pub fn route(&mut self, to: Id, message: &Message) -> Route {
+        let (epoch, message) = message.parts();
         match message {
+            _ if epoch != self.epoch => Route::Whole,
             Message::Accepted(run) if Party::of(to) == Party::Leader(run.ballot.leader) => {
-                Route::Reference(Reference::of(run))
+                Route::Reference(Reference::of(self.epoch, run))
             }
             Message::Accept(run) => self.route_proposal(Party::of(to), run),
             Message::Chosen { first, decrees, until } if span(*first, decrees).end == *until => {
@@ -193,14 +215,14 @@ impl References {
             return Route::Whole;
         }
         self.proposed = (run.ballot, run.end());
-        self.proposals.add(run);
-        self.own_acceptor.map_or(Route::Whole, |_| Route::Reference(Reference::of(run)))
+        self.proposals.add(self.epoch, run);
+        self.own_acceptor.map_or(Route::Whole, |_| Route::Reference(Reference::of(self.epoch, run)))
     }
 
     fn route_chosen(&mut self, to: Id, run: Run) -> Route {
         let follower = self.followers.iter_mut().find(|it| it.id == to && run.first >= it.end);
         // Other decrees than this leader's may have been chosen, under a higher ballot.
-        let is_own = || self.proposals.get(Reference::of(&run)).as_ref() == Some(&run);
+        let is_own = || self.proposals.get(Reference::of(self.epoch, &run)).as_ref() == Some(&run);
         let Some(follower) = follower.filter(|_| is_own()) else { return Route::Whole };
         (follower.end, follower.bytes) = (run.end(), follower.bytes + run.decrees.size());
         follower.waiting.push_back(run);
@@ -218,13 +240,14 @@ impl References {
                 waiting.pop_front_if(|run| all || *bytes > WAITING_BYTES || !may_vote(run))
             {
                 *bytes -= run.decrees.size();
-                let has_voted = votes.iter().rev().any(|Reference { ballot, instances }| {
-                    *ballot == run.ballot
-                        && instances.start <= run.first
-                        && run.end() <= instances.end
-                });
-                let reference = has_voted.then(|| Reference::of(&run));
-                due.push((*id, chosen(run), reference));
+                let has_voted =
+                    votes.iter().rev().any(|Reference { ballot, instances, .. }| {
+                        *ballot == run.ballot
+                            && instances.start <= run.first
+                            && run.end() <= instances.end
+                    });
+                let reference = has_voted.then(|| Reference::of(self.epoch, &run));
+                due.push((*id, chosen(run).in_epoch(self.epoch), reference));
             }
         }
         due
@@ -276,15 +299,15 @@ mod tests {
     fn a_reference_gives_all_decrees_of_its_own_ballot_or_nothing() {
         let proposals = Proposals::default();
         for seen in [run(1, 0..4), run(2, 0..2), run(2, 2..3), run(1, 3..4), run(2, 4..5)] {
-            proposals.add(&seen);
+            proposals.add(0, &seen);
         }
         for known in [run(2, 0..2), run(2, 1..2), run(2, 1..3)] {
-            assert_eq!(proposals.get(Reference::of(&known)), Some(known));
+            assert_eq!(proposals.get(Reference::of(0, &known)), Some(known));
         }
         for unknown in
             [run(1, 0..2), run(3, 0..2), run(2, 3..4), run(2, 2..5), run(2, 3..5), run(2, 1..1)]
         {
-            assert_eq!(proposals.get(Reference::of(&unknown)), None, "{unknown}");
+            assert_eq!(proposals.get(Reference::of(0, &unknown)), None, "{unknown}");
         }
     }
 
@@ -293,7 +316,7 @@ mod tests {
         let (mut primary, own) = (primary(), run(1, 0..1));
         assert_eq!(
             propose(&mut primary, &own),
-            [Route::Reference(Reference::of(&own)), Route::Whole]
+            [Route::Reference(Reference::of(0, &own)), Route::Whole]
         );
         assert_eq!(propose(&mut primary, &own), [Route::Whole, Route::Whole]);
         assert_eq!(announce(&mut primary, run(2, 0..1)), Route::Whole);
@@ -310,7 +333,7 @@ mod tests {
             announce(&mut primary, run(1, at..at + 1));
             are_references.extend(primary.due(false).iter().map(|it| it.2.is_some()));
             if at < 20 && at != 3 {
-                primary.on_votes(ACCEPTORS[1], &Reference::of(&run(1, at..at + 1)));
+                primary.on_votes(ACCEPTORS[1], &Reference::of(0, &run(1, at..at + 1)));
             }
         }
         assert!(

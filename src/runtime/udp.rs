@@ -488,6 +488,8 @@ pub struct Addresses(Mutex<Met>);
 #[derive(Debug, Default)]
 struct Met {
     members: BTreeMap<Party, SocketAddr>,
+    /// The number of times that the members have changed.
+    generation: u64,
     /// The IPv6 addresses that the node never forgets.
     kept: Vec<SocketAddrV6>,
     /// The IPv6 addresses that the node may forget, in a ring buffer. If the buffer is full, a new address replaces the
@@ -501,6 +503,26 @@ struct Met {
 impl Addresses {
     pub fn place(&self, member: Party, address: SocketAddr) {
         self.met().members.insert(member, address);
+    }
+
+    /// Forgets the addresses of all other members. Returns the new generation.
+    pub fn renew(&self, keeps: impl Fn(Party) -> bool) -> u64 {
+        let mut met = self.met();
+        met.members.retain(|member, _| keeps(*member));
+        met.generation += 1;
+        met.generation
+    }
+
+    /// Places members, unless the addresses have been renewed since this generation. Returns false if they have.
+    pub fn place_in(
+        &self,
+        generation: u64,
+        members: impl IntoIterator<Item = (Party, SocketAddr)>,
+    ) -> bool {
+        let mut met = self.met();
+        let is_current = met.generation == generation;
+        met.members.extend(members.into_iter().filter(|_| is_current));
+        is_current
     }
 
     fn met(&self) -> MutexGuard<'_, Met> {

@@ -4,13 +4,14 @@
 //! 0..4    CRC-32 of all bytes that follow
 //! 4..6    the kind of the contents: "sy" protocol messages, "si" status request, "sr" report,
 //!         "sh" handshake, "sn" notice, "sp" part of a larger frame, "st" transfer of a snapshot,
-//!         "sv" references to runs
+//!         "sv" references to runs, "sg" greeting
 //! 6       version of the format
 //! 7..23   digest of the cluster's identity
 //! 23..26  the sender: its role, and its index among the members with that role (u16)
 //! 26..29  the addressee, in the same form
 //! 29..33  the low bits of the sender's life (u32); 0 for a client
-//! 33..41  the age of the sender's journal (u64); 0 for a client
+//! 33..41  the age of the sender's journal (u64); for a client, 1 more than the last epoch that it
+//!         knows, or 0 if it cannot follow changes of members
 //! 41..43  the duration of the sender's slowest recent disk sync, in milliseconds (u16)
 //! 43..    one or more messages, each written by the codec; or a [part](super::parts)
 //! ```
@@ -76,10 +77,11 @@ pub enum Kind {
     /// The frame contains a message about a snapshot file.
     Transfer,
     References,
+    Greeting,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 8] = [
+    pub const ALL: [Kind; 9] = [
         Kind::Protocol,
         Kind::StatusRequest,
         Kind::Report,
@@ -88,6 +90,7 @@ impl Kind {
         Kind::Part,
         Kind::Transfer,
         Kind::References,
+        Kind::Greeting,
     ];
 
     const fn name(self) -> [u8; 2] {
@@ -100,6 +103,7 @@ impl Kind {
             Kind::Part => *b"sp",
             Kind::Transfer => *b"st",
             Kind::References => *b"sv",
+            Kind::Greeting => *b"sg",
         }
     }
 }
@@ -117,6 +121,8 @@ pub struct Header {
     pub age: u64,
     /// The duration of the sender's slowest recent disk sync, in milliseconds.
     pub sync: u16,
+    /// The version of a frame between members. The header is the same in all versions.
+    pub version: u8,
 }
 
 impl Header {
@@ -129,15 +135,17 @@ impl Header {
         life: 0,
         age: 0,
         sync: 0,
+        version: VERSION,
     };
 
     fn version(&self) -> u8 {
-        if [self.from, self.to].contains(&Party::Client) { CLIENT_VERSION } else { VERSION }
+        if [self.from, self.to].contains(&Party::Client) { CLIENT_VERSION } else { self.version }
     }
 }
 
-/// The version of frames between members.
-const VERSION: u8 = 7;
+/// The version of the protocol between members. A cluster keeps the version of its epoch, so a later program must
+/// still speak this one, in frames and in files, until all members speak the next.
+pub const VERSION: u8 = 7;
 /// The version of frames from or to a client, which need not be upgraded together with the members.
 const CLIENT_VERSION: u8 = 6;
 /// The number of bytes before the digest, which contain the checksum, the kind and the version.
@@ -248,7 +256,7 @@ pub(super) fn seal(kind: Kind, header: Header, mut bytes: Vec<u8>) -> Option<Vec
     if bytes.len() <= HEADER {
         return None;
     }
-    let Header { cluster: ClusterDigest(digest), from, to, life, age, sync } = header;
+    let Header { cluster: ClusterDigest(digest), from, to, life, age, sync, .. } = header;
     let [one, two] = kind.name();
     let (life, age, sync) = (life.to_le_bytes(), age.to_le_bytes(), sync.to_le_bytes());
     let (from, to) = (from.encode(), to.encode());
@@ -309,7 +317,7 @@ pub fn open(bytes: &[u8]) -> Result<Opened<'_>, WireError> {
     }
     let header = || {
         let (name, rest) = checked.split_first_chunk::<2>()?;
-        let (_version, rest) = rest.split_first_chunk::<1>()?;
+        let ([version], rest) = rest.split_first_chunk::<1>()?;
         let (digest, rest) = rest.split_first_chunk::<DIGEST>()?;
         let (from, rest) = rest.split_first_chunk::<PARTY>()?;
         let (to, rest) = rest.split_first_chunk::<PARTY>()?;
@@ -320,7 +328,7 @@ pub fn open(bytes: &[u8]) -> Result<Opened<'_>, WireError> {
         let (from, to) = (Party::decode(*from)?, Party::decode(*to)?);
         let (life, age) = (u32::from_le_bytes(*life), u64::from_le_bytes(*age));
         let (cluster, sync) = (ClusterDigest(*digest), u16::from_le_bytes(*sync));
-        let header = Header { cluster, from, to, life, age, sync };
+        let header = Header { cluster, from, to, life, age, sync, version: VERSION.max(*version) };
         Some(Opened { kind, header, body })
     };
     match (checked.get(2).copied().unwrap_or_default(), header()) {
@@ -479,6 +487,11 @@ mod tests {
                 }
             ),
             runs().prop_map(Message::Accept),
+            (runs(), 1_u32..).prop_map(|(run, epoch)| Message::Accept(run).in_epoch(epoch)),
+            (any::<u32>(), instances(), commands()).prop_map(|(number, begin, it)| {
+                Message::Begin(crate::paxos::Epoch { number, begin, close: it.payload[..].into() })
+            }),
+            Just(Message::NotBegun),
             (ballots(), ballots())
                 .prop_map(|(ballot, promised)| Message::Nack { ballot, promised }),
             ballots().prop_map(|ballot| Message::Candidacy { ballot }),
@@ -513,6 +526,7 @@ mod tests {
     }
 
     const HEADERS: Header = Header {
+        version: VERSION,
         cluster: ClusterDigest(*b"identity of test"),
         from: Party::Leader(LeaderId(2)),
         to: Party::Acceptor(AcceptorId(1)),

@@ -183,7 +183,7 @@ pub(crate) fn vote(instance: u64, payload: Vec<u8>) -> Record {
     Record::Voted(Vote { instance: Instance(instance), ballot, decree: Decree::Command(command) })
 }
 
-pub(crate) const KINDS: usize = 19;
+pub(crate) const KINDS: usize = 22;
 
 pub(crate) fn kind_of(message: &Message) -> usize {
     match message {
@@ -206,6 +206,9 @@ pub(crate) fn kind_of(message: &Message) -> usize {
         Message::Handover { .. } => 16,
         Message::Kept { .. } => 17,
         Message::Trimmed { .. } => 18,
+        Message::In { .. } => 19,
+        Message::Begin(_) => 20,
+        Message::NotBegun => 21,
         Message::Snapshot(_) => unreachable!("it is fetched in pieces"),
     }
 }

@@ -35,6 +35,7 @@ fn scenario(leaders: usize, one_way: f64, sync: impl Fn(usize) -> f64) -> Scenar
     let machine = |at| Machine { drift: 0, sync: millis(sync(at)) };
     let (delay, mtu) = (millis(one_way), 65_507);
     Scenario {
+        spares: Vec::new(),
         seed: leaders as u64,
         machines: (0..members.len()).map(machine).collect(),
         file: File { id: ClusterId(7), members, quorums: None, settings: String::new() },

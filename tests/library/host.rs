@@ -704,7 +704,7 @@ fn header(age: u64) -> Header {
 }
 
 fn handshake() -> Handshake {
-    Handshake { journal: JournalId(1), life: 11, began: 4, remembers: None, asks: true }
+    Handshake { epoch: 0, journal: JournalId(1), life: 11, began: 4, remembers: None, asks: true }
 }
 
 /// A record that n2/leader keeps about the acceptor's journal.
@@ -758,8 +758,14 @@ fn acceptor_host(name: &str, age: u64) -> AcceptorHost {
     assert_eq!(to, [OWN_LEADER, PEER], "it asks all others once");
     let hello = open(&hello[1].1).unwrap();
     assert_eq!((hello.header.from, hello.header.to, hello.header.age), (ACCEPTOR, PEER, age));
-    let asks =
-        Handshake { journal: JournalId(3), life: LIFE, began: age, remembers: None, asks: true };
+    let asks = Handshake {
+        epoch: 0,
+        journal: JournalId(3),
+        life: LIFE,
+        began: age,
+        remembers: None,
+        asks: true,
+    };
     assert_eq!(hello.message::<Handshake>().unwrap(), asks);
     AcceptorHost { host, sent, journal, counters, folder }
 }
@@ -890,7 +896,7 @@ fn a_member_that_has_lost_something_says_nothing_more() {
             let second = received(encode_one(header(0), &objection).unwrap());
             let error = acceptor.host.turn(&mut vec![first, second]).unwrap_err().to_string();
             assert!(error.contains(words), "{error}");
-            assert!(error.contains("must not vote again: leave it down"), "{error}");
+            assert!(error.contains("synod member replace"), "{error}");
             assert!(acceptor.said().is_empty() && acceptor.journal.0.storage().is_none());
         }
     }

@@ -570,7 +570,7 @@ fn memory(records: &[Record]) -> (Standing, BTreeMap<Instance, Vote>) {
     records.iter().for_each(|record| standing.add(record));
     let votes = records.iter().flat_map(Record::votes).map(|vote| (vote.instance, vote));
     let is_needed = |(instance, _): &(Instance, _)| Some(*instance) >= standing.trimmed();
-    (standing, votes.filter(is_needed).collect())
+    (standing.clone(), votes.filter(is_needed).collect())
 }
 
 /// Creates votes at consecutive instances. From time to time, a record trims all votes that are more than `lag`

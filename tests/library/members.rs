@@ -8,6 +8,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::cluster::change::Change;
 use crate::cluster::client::{Client, MOST_BYTES, MOST_REQUESTS, Pending, SharedClient};
 use crate::cluster::driver::ClientError;
 use crate::cluster::health::judge;
@@ -61,6 +62,85 @@ fn a_program_learns_whether_its_member_takes_part() {
     let refused = start("n1").takes_part(WITHIN).unwrap_err();
     assert!(matches!(refused.end, End::Turn(HostError::Lost { .. })), "{refused}");
     assert!(!refused.may_pass());
+}
+
+/// Keeps the place and the time of each command, and replies with all of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Diary(Vec<u8>);
+
+impl StateMachine for Diary {
+    fn apply(&mut self, _: &[u8]) -> Vec<u8> {
+        unreachable!("members know the context")
+    }
+
+    fn apply_at(&mut self, context: crate::Context, _: &[u8], reply: &mut Vec<u8>) {
+        self.0.extend(format!("{} {} ", context.instance.0, context.time.as_millis()).bytes());
+        reply.extend(&self.0);
+    }
+
+    fn reads_time() -> bool {
+        true
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        self.0.clone()
+    }
+
+    fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
+        Ok(Diary(snapshot.to_vec()))
+    }
+}
+
+#[test]
+fn a_machine_sees_the_same_place_and_time_after_a_restart() {
+    let now = || std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
+    let (began, mut cluster) = (now(), Cluster::start("diary", Diary::default()));
+    let (mut client, mut known) = (Client::new(&cluster.config).unwrap(), Vec::new());
+    for _ in 0..3 {
+        let Outcome::Done(done) = client.propose(b"note", WITHIN).unwrap() else {
+            panic!("not done")
+        };
+        let Answer::Reply(reply) = done.answer else { panic!("no reply") };
+        let told: Vec<u64> = String::from_utf8_lossy(&reply)
+            .split_whitespace()
+            .map(|it| it.parse().unwrap())
+            .collect();
+        let Some(&[instance, time]) = told.strip_prefix(&*known) else {
+            panic!("{told:?} after {known:?}")
+        };
+        assert!(
+            instance == done.instance.0 && (began..=now()).contains(&time),
+            "{told:?} since {began}"
+        );
+        known = told;
+        cluster.stop();
+        cluster.start_all();
+    }
+}
+
+#[test]
+fn a_program_adds_and_removes_members_and_hears_of_it() {
+    let mut cluster = Cluster::start("events", Touchy::new(|_| false));
+    cluster.members.iter_mut().for_each(|member| assert!(member.takes_part(WITHIN).unwrap()));
+    ask(&cluster, &[(b"one ", Some(b"one "))]);
+    let spare = three_members("spare").members.remove(0);
+    let fourth = crate::MemberConfig::new("n4", spare.leader, spare.acceptor);
+    let own = cluster.config.with_member(fourth.clone()).unwrap();
+    Member::join(&own, &cluster.folder, "n4").unwrap();
+    let member = Member::start(&own, &cluster.folder, "n4", &cluster.machine).unwrap();
+    Change::add(&fourth).apply(&cluster.config, WITHIN, |_| {}).unwrap();
+    let list = Change::remove("n1").apply(&cluster.config, WITHIN, |_| {}).unwrap();
+    assert_eq!(
+        list.config.to_toml().parse::<crate::ClusterConfig>().unwrap().listed(),
+        list.config.listed()
+    );
+
+    let mut events = std::iter::repeat_with(|| member.events().recv_timeout(WITHIN).unwrap());
+    let led =
+        events.find(|it| it.epoch == 2 && it.primary.as_ref().is_some_and(|name| name != "n1"));
+    assert_eq!(led.unwrap().members, ["n2", "n3", "n4"]);
+    cluster.members.drain(..2);
+    ask(&cluster, &[(b"two", Some(b"one two"))]);
 }
 
 /// Sends commands, and checks each reply. The reply is `None` if the command makes the state machine panic.

@@ -34,7 +34,7 @@ impl Primary {
         let mut config: ClusterConfig =
             ClusterConfig::sample("one", 1, 7101).unwrap().parse().unwrap();
         config.limits = limits;
-        let role = config.role(LEADER, AnyStateMachine::default()).unwrap();
+        let role = config.role((LEADER, Default::default()), AnyStateMachine::default()).unwrap();
         let actor = Node::new(role, Saving::Changes, config.timing.clone());
         let ready = Ready::new(
             Me::new(LEADER, Arc::new(config.identity())),
@@ -77,7 +77,7 @@ impl Primary {
 
     /// Returns the number of instances that are chosen after these votes.
     fn vote(&mut self, from: Party, ballot: Ballot, Range { start, end }: Range<u64>) -> u64 {
-        self.hear(from, &Reference { ballot, instances: Instance(start)..Instance(end) });
+        self.hear(from, &Reference { epoch: 0, ballot, instances: Instance(start)..Instance(end) });
         self.host.state().as_leader().unwrap().learner().first_unchosen().0
     }
 

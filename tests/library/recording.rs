@@ -59,7 +59,8 @@ impl Recordings {
     }
 
     fn start_as(&self, party: Party, found: &[Record], most: usize) -> Life {
-        let role = self.config.role(party, self.config.machine.start()).unwrap();
+        let role =
+            self.config.role((party, Default::default()), self.config.machine.start()).unwrap();
         let node = Node::new(role, Saving::Changes, self.config.timing.clone());
         let (mut recorder, mut out) = (self.recorder(party, most), Out::new());
         let storage = (!found.is_empty()).then(|| Storage(found.to_vec()));

@@ -377,8 +377,8 @@ fn a_newer_version_is_not_taken_for_damage() {
         assert!(!words.contains("must not vote"), "{words}");
     };
     for rest in [&b""[..], b"\xff\xfe\0", b"digest 12\n", &[7; 500]] {
-        let label = [b"synod journal 3\n", rest].concat();
-        newer(&disk.change("identity", |bytes| *bytes = label.clone()), 3, 2);
+        let label = [b"synod journal 4\n", rest].concat();
+        newer(&disk.change("identity", |bytes| *bytes = label.clone()), 4, 3);
         // The header of a newer version may have any length, and its segments may have another size.
         let head = [b"synj\x03\0\0\0", rest].concat();
         newer(

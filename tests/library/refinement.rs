@@ -63,9 +63,16 @@ fn steps_of_states_that_are_alike_are_judged_once() {
 /// With decision diagrams, the check judges whole states, but only the steps of single acceptors.
 #[test]
 fn large_systems_are_as_specified() {
-    for name in
-        ["heartbeats", "acceptor-crashes", "flexible", "pages", "candidacies", "missed-votes"]
-    {
+    for name in [
+        "heartbeats",
+        "acceptor-crashes",
+        "flexible",
+        "pages",
+        "candidacies",
+        "missed-votes",
+        "grown",
+        "slept",
+    ] {
         let report = refines(name, Backend::Symbolic);
         assert_eq!(report.outcomes.len(), STATES.len() + 1 + STEPS.len());
         assert!(report.judged.unwrap() > 0);
@@ -117,6 +124,9 @@ faults! {
     outvoted: "outvoted-proposes-again", "leaders propose as specified", 17;
     trimmed_looks_empty: "trimmed-looks-empty", "acceptors promise as specified", 16;
     trimmed_counts_as_told: "trimmed-counts-as-told", "leaders propose as specified", 19;
+    old_messages_count: "old-messages-count", "leaders learn as specified", 9;
+    void_votes_are_kept: "void-votes-are-kept", "acceptors vote as specified", 10;
+    old_quorum_counts: "old-quorum-counts", "leaders propose as specified", 7;
 }
 
 /// The specification does not cover clients, so this test leaves out the faults of clients. The script `.ci/deep
@@ -148,7 +158,7 @@ fn states_are_held_to_the_invariant_that_is_proved() {
 fn diagrams_find_the_same_faults() {
     let (mut stray, mut keep) = (0, 0);
     let small = |mutant: &&Mutant| system(mutant.system).unwrap().states <= 2_000_000;
-    let held = mutants().filter(|mutant| mutant.strays != Strays::OfClient);
+    let held = mutants().filter(|mutant| matches!(mutant.strays, Strays::Yes | Strays::No));
     for mutant in held.filter(small) {
         let report = check_mutant(mutant, Held::ToSpecification, &|_| {}).unwrap();
         let broken = report.outcomes.iter().filter(|outcome| outcome.verdict == Verdict::Fails);

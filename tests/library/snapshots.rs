@@ -71,7 +71,13 @@ pub(super) fn stored(until: u64, bytes: usize) -> Stored {
 
 fn snapshot(until: u64, machine: AnyStateMachine) -> Arc<Snapshot> {
     let (machine, sessions) = (Arc::new(machine), Sessions::default());
-    Arc::new(Snapshot { until: Instance(until), applied: 0, sessions, machine })
+    Arc::new(Snapshot {
+        until: Instance(until),
+        applied: 0,
+        sessions,
+        machine,
+        epoch: Default::default(),
+    })
 }
 
 fn put(shelf: &SnapshotDir, stored: &Stored) {

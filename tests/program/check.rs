@@ -15,7 +15,7 @@ fn files(folder: &Folder) -> usize {
 
 /// Runs the program with so little memory that it cannot visit all states of most systems.
 fn starved(args: &[&str]) -> Output {
-    let limited = "ulimit -v 30000 && exec \"$0\" \"$@\"";
+    let limited = "ulimit -v 32000 && exec \"$0\" \"$@\"";
     let program = env!("CARGO_BIN_EXE_synod");
     Command::new("sh").args(["-c", limited, program]).args(args).output().unwrap()
 }

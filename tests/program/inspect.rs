@@ -131,7 +131,7 @@ fn damage_torn_writes_and_missing_files_are_named() {
     }
     let wanted = "test/data/n9/acceptor: journal-00000004 is damaged at byte 512: ";
     assert!(code == 1 && error.contains(wanted), "{error}");
-    assert!(error.contains("must not vote again: leave it down"), "{error}");
+    assert!(error.contains("synod member replace"), "{error}");
     let (code, out, _) = inspect(&cluster, &["test/data/n9/acceptor", "--json"]);
     let shown: Value = serde_json::from_str(&out).unwrap();
     assert_eq!((code, &shown["sound"]), (1, &json!(false)));

@@ -6,6 +6,7 @@ mod cli;
 mod common;
 mod house;
 mod inspect;
+mod members;
 mod network;
 mod node;
 mod offspring;

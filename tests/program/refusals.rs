@@ -40,7 +40,7 @@ fn a_member_with_a_damaged_foreign_or_lost_journal_is_refused() {
     bytes[700] ^= 4;
     fs::write(&journal, bytes).unwrap();
     let damaged = "journal-00000001 is damaged at byte 512";
-    has(&cluster.cannot_start(&N1, 4), &[damaged, "must not vote again: leave it down"]);
+    has(&cluster.cannot_start(&N1, 4), &[damaged, "synod member replace"]);
 
     let n2 = ["n2", CONFIG[0], CONFIG[1]];
     swap(&cluster, "n2", "n3");
@@ -146,11 +146,8 @@ fn a_member_that_has_lost_its_disk_or_has_an_older_copy_is_refused_by_the_others
     cluster.put("colour", "green");
     has(&out(&cluster.synod(&[&["status"][..], &CONFIG].concat())), &["the others refuse n1: "]);
 
-    let lost = [
-        " has run before with another journal (",
-        "its disk is lost",
-        "it must not vote again: leave it down",
-    ];
+    let lost =
+        [" has run before with another journal (", "its disk is lost", "synod member replace"];
     remove(&cluster.data("n1"));
     has(&cluster.cannot_start(&NEW_N1, 4), &lost);
     cluster.put("colour", "grey");

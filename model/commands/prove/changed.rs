@@ -9,11 +9,12 @@ use crate::cli::commands::in_parallel;
 use crate::cli::output::{Bars, Verdict, json, say, table, warn};
 use crate::model::explorer::story::Story;
 use crate::model::mutants::mutant;
+use crate::proof::chain::EPOCH;
 use crate::proof::countermodel::{Countermodel, Explanation};
-use crate::proof::sensitivity::{Row, SMALL, Without, changes};
+use crate::proof::sensitivity::{Row, Without, changes};
 use crate::proof::spec::faults::FAULTS;
-use crate::proof::spec::vocabulary::{BALLOT, NODE, VALUE};
-use crate::proof::spec::{Named, paxos};
+use crate::proof::spec::vocabulary::{BALLOT, INSTANCE, NODE, VALUE};
+use crate::proof::spec::{Named, specifications};
 use crate::text::unknown;
 
 #[derive(Serialize)]
@@ -58,7 +59,13 @@ impl Changed {
 }
 
 fn size(countermodel: &Countermodel) -> String {
-    let each = [(NODE, "acceptor"), (BALLOT, "ballot"), (VALUE, "value")].map(|(sort, name)| {
+    let is_of_paxos = countermodel.structure.sizes().contains_key(&NODE);
+    let [one, two] = if is_of_paxos {
+        [(NODE, "acceptor"), (BALLOT, "ballot")]
+    } else {
+        [(EPOCH, "epoch"), (INSTANCE, "instance")]
+    };
+    let each = [one, two, (VALUE, "value")].map(|(sort, name)| {
         let number = countermodel.structure.elements(sort).len();
         format!("{number} {name}{}", if number == 1 { "" } else { "s" })
     });
@@ -82,9 +89,8 @@ pub(super) fn rows(progress: bool) -> Result<Vec<Row>, ProveError> {
 /// change. The command also checks that each action is possible.
 pub(super) fn sensitivity(as_json: bool) -> Result<Verdict, ProveError> {
     let changes: Vec<Changed> = rows(!as_json)?.iter().map(Changed::new).collect();
-    let specification = paxos();
-    let actions = in_parallel(&specification.actions, |action| {
-        let example = specification.idle(action).countermodel(&SMALL);
+    let actions = in_parallel(&super::actions(&specifications()), |(specification, action)| {
+        let example = specification.idle(action).countermodel(specification.small);
         Happens { action: action.name, example: example.as_ref().map(size) }
     });
     let happen = actions.iter().all(|action| action.example.is_some());
@@ -159,7 +165,7 @@ pub(super) fn find_parts(name: &str) -> Result<Vec<Without>, ProveError> {
 }
 
 fn words(without: Without) -> &'static str {
-    let whole = paxos();
+    let whole = without.whole();
     let of = |all: &[Named], name| all.iter().find(|part| part.name == name).map(|part| part.words);
     let words = match without {
         Without::Axiom(name) => of(&whole.axioms, name),
@@ -173,13 +179,23 @@ fn words(without: Without) -> &'static str {
     words.unwrap_or_default()
 }
 
+fn is_drawn(without: &Without) -> bool {
+    without.whole().small.iter().any(|(sort, _)| *sort == NODE)
+}
+
 pub(in crate::cli::commands) fn countermodels(name: &str) -> Result<Vec<Story>, ProveError> {
     let changes = find_fault(name).map(|fault| vec![fault]).or_else(|_| find_parts(name))?;
+    if !changes.iter().all(is_drawn) {
+        return Err(ProveError::NoPart(format!(
+            "the explorer does not draw epochs: see synod prove --without {}",
+            for_shell(name)
+        )));
+    }
     let mut stories = Vec::new();
     for without in changes {
         let specification = without.specification();
         let shown = in_parallel(&specification.unprovable()?, |obligation| {
-            let countermodel = obligation.countermodel(&SMALL)?;
+            let countermodel = obligation.countermodel(specification.small)?;
             Some(Story::of_countermodel(&specification, obligation, &countermodel))
         });
         let (kind, name) = kind_and_name(without);
@@ -221,7 +237,7 @@ pub(super) fn stories(changes: &[Without], as_json: bool) -> Result<Verdict, Pro
         let specification = without.specification();
         let fails = specification.unprovable()?;
         let fails = in_parallel(&fails, |obligation| {
-            let countermodel = obligation.countermodel(&SMALL);
+            let countermodel = obligation.countermodel(specification.small);
             let explanation =
                 countermodel.as_ref().map(|c| Explanation::new(&specification, obligation, c));
             let explanation = explanation.map(|explanation| explanation.to_string());
@@ -244,7 +260,7 @@ pub(super) fn stories(changes: &[Without], as_json: bool) -> Result<Verdict, Pro
             say("");
         }
         show_stories(change);
-        if !change.fails.is_empty() {
+        if !change.fails.is_empty() && changes.iter().all(is_drawn) {
             warn(format_args!("\nSee it: synod explore --prove {}", for_shell(&change.name)));
         }
     }

@@ -17,8 +17,8 @@ use crate::cli::table::paragraph;
 use crate::proof::countermodel::Explanation;
 use crate::proof::ground::{Outcome, Problem, ProofError, prove};
 use crate::proof::obligation::Obligation;
-use crate::proof::sensitivity::{SMALL, Without};
-use crate::proof::spec::{Action, Effect, Named, Specification, paxos};
+use crate::proof::sensitivity::Without;
+use crate::proof::spec::{Action, Effect, Named, Specification, specifications};
 pub(super) use changed::countermodels;
 
 /// Prove that a chosen value stays chosen, for any number of acceptors, quorums, ballots, instances and values.
@@ -75,7 +75,10 @@ pub(in crate::cli) struct Args {
 pub(in crate::cli) fn run(args: &Args) -> Verdict {
     let ended = match args {
         Args { spec: true, .. } => {
-            print_specification();
+            let [paxos, chain] = specifications();
+            print_specification(&paxos);
+            say("\nTHE CHAIN OF EPOCHS\n");
+            print_specification(&chain);
             Ok(Verdict::Holds)
         }
         Args { examples: true, .. } => Ok(print_examples()),
@@ -190,10 +193,9 @@ impl Shown {
 }
 
 fn prove_all(each: bool, as_json: bool) -> Result<Verdict, ProveError> {
-    let specification = paxos();
+    let obligations = specifications().map(|it| it.obligations()).concat();
     let start = Instant::now();
-    let shown: Result<Vec<Shown>, ProveError> =
-        specification.obligations().iter().map(Shown::new).collect();
+    let shown: Result<Vec<Shown>, ProveError> = obligations.iter().map(Shown::new).collect();
     let (shown, elapsed) = (shown?, start.elapsed());
     let holds = shown.iter().all(|shown| shown.instances.is_some());
     if as_json {
@@ -206,7 +208,7 @@ fn prove_all(each: bool, as_json: bool) -> Result<Verdict, ProveError> {
     } else {
         show_moments(&shown)
     }
-    conclude(&specification, &shown, elapsed);
+    conclude(&shown, elapsed);
     Ok(holds.into())
 }
 
@@ -247,7 +249,7 @@ fn show_moments(shown: &[Shown]) {
     say(&rows);
 }
 
-fn conclude(specification: &Specification, shown: &[Shown], elapsed: Duration) {
+fn conclude(shown: &[Shown], elapsed: Duration) {
     let proved: Vec<usize> = shown.iter().filter_map(|shown| shown.instances).collect();
     let instances: usize = proved.iter().sum();
     if proved.len() < shown.len() {
@@ -262,7 +264,7 @@ fn conclude(specification: &Specification, shown: &[Shown], elapsed: Duration) {
          delayed or reordered:",
     ));
     let mut rows = table(["", ""], &[]);
-    for part in &specification.safety {
+    for part in specifications().iter().flat_map(|it| &it.safety) {
         rows.add_row([format!("  {}", part.name), part.words.to_string()]);
     }
     say(rows);
@@ -275,8 +277,7 @@ fn conclude(specification: &Specification, shown: &[Shown], elapsed: Duration) {
 /// The maximum length of a line, in characters.
 const WIDTH: usize = 80;
 
-fn print_specification() {
-    let specification = paxos();
+fn print_specification(specification: &Specification) {
     say("A state is what was said so far, as relations. At first none of them holds of anything.");
     specification.state.iter().for_each(|relation| say(format_args!("    {relation}")));
     say("\nThese never change.");
@@ -293,15 +294,18 @@ fn print_specification() {
     specification.safety.iter().for_each(part);
 }
 
+fn actions(all: &[Specification]) -> Vec<(&Specification, &Action)> {
+    all.iter().flat_map(|it| it.actions.iter().map(move |action| (it, action))).collect()
+}
+
 fn print_examples() -> Verdict {
-    let specification = paxos();
     let mut all = true;
-    for action in &specification.actions {
+    for (specification, action) in actions(&specifications()) {
         say(format_args!("{} can happen:", action.name));
         let idle = specification.example(action);
-        match idle.countermodel(&SMALL) {
+        match idle.countermodel(specification.small) {
             Some(countermodel) => {
-                say(Explanation::new(&specification, &idle, &countermodel));
+                say(Explanation::new(specification, &idle, &countermodel));
             }
             None => {
                 all = false;

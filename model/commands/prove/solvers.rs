@@ -19,11 +19,11 @@ use crate::cli::commands::in_parallel;
 use crate::cli::output::{Bars, Verdict, json, say, table};
 use crate::lab::cleanup::ChildProcess;
 use crate::proof::smt::{Answer, Query};
-use crate::proof::spec::paxos;
+use crate::proof::spec::specifications;
 
 /// Creates all queries: the queries of the proof, and one query for each change to the specification.
 pub(super) fn queries(progress: bool) -> Result<Vec<Query>, ProveError> {
-    let mut queries = paxos().queries();
+    let mut queries: Vec<Query> = specifications().iter().flat_map(|it| it.queries()).collect();
     queries.extend(rows(progress)?.iter().filter_map(Query::of_row));
     Ok(queries)
 }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use super::workload::Workload;
 use crate::machine::kv::KvCommand;
-use crate::paxos::{Answer, Command, Decree, Done, Instance, Outcome, RequestId};
+use crate::paxos::{Answer, Command, Context, Decree, Done, Instance, Outcome, RequestId};
 
 /// A client's request, and its outcome.
 #[derive(Clone, Debug)]
@@ -261,10 +261,12 @@ impl Applied {
         for (position, (instance, (decree, _))) in (0..).zip(applied) {
             let Some(command) = decree.command() else { continue };
             let before = machine.clone();
-            let answer = machine.execute(command.view()).unwrap_or_else(|_| {
-                machine = before;
-                Answer::Panicked
-            });
+            let answer = machine
+                .execute(Context { instance, ..Context::default() }, command.view())
+                .unwrap_or_else(|_| {
+                    machine = before;
+                    Answer::Panicked
+                });
             // No client requests a new version of the state machine.
             if command.view().activates().is_some() {
                 continue;

@@ -171,6 +171,23 @@ fn a_first_start_takes_more_than_half_of_the_roles_of_others() {
     }
 }
 
+/// The peer that confirms may have slept through the epoch in which the journal has grown.
+#[test]
+fn a_role_that_hears_of_a_later_epoch_is_confirmed_again() {
+    let disks = Disks::new("later-epoch", 3);
+    let roles = [acceptor(2), leader(3), acceptor(3)];
+    let mut up: Roles =
+        roles.into_iter().zip(1..).map(|(role, n)| (role, disks.start(role, n, 5, &[]))).collect();
+    meet(acceptor(2), &mut up).unwrap();
+    assert!(up[&acceptor(2)].admission.waits_for().is_empty());
+    let founding = Membership::from(&disks.cluster);
+    let next = founding.after(&founding.close().unwrap()).unwrap();
+    up.iter_mut().for_each(|(role, it)| it.admission.follow(*role, &next, Instant::now()));
+    assert!(!takes_part(&mut up, acceptor(2)));
+    meet(acceptor(2), &mut up).unwrap();
+    assert!(takes_part(&mut up, acceptor(2)));
+}
+
 #[test]
 fn no_delay_replaces_an_answer() {
     let disks = Disks::new("delay", 3);
@@ -378,6 +395,7 @@ fn an_unsound_peer_confirms_nothing() {
     for (role, journal) in [(leader(2), 2), (acceptor(2), 5)] {
         let remembers = Some(Remembered { journal: JournalId(FIRST), life: 9, age: 7 });
         let one = |journal| Handshake {
+            epoch: 0,
             journal: JournalId(journal),
             life: 8,
             began: 0,
@@ -456,6 +474,7 @@ fn handshakes() -> impl Strategy<Value = Handshake> {
     });
     let rest = (0..3u128, 0..5u64, proptest::option::of(remembers), any::<bool>());
     (journals(), rest).prop_map(|(journal, (life, began, remembers, asks))| Handshake {
+        epoch: 0,
         journal,
         life,
         began,
@@ -585,7 +604,7 @@ fn clusters(members: usize) -> Vec<ClusterIdentity> {
 }
 
 fn rule(first_time: bool, me: Party, cluster: &ClusterIdentity) -> Rule {
-    Rule::new(first_time, me, cluster, &BTreeSet::new())
+    Rule::new(first_time, me, cluster.into(), &BTreeSet::new())
 }
 
 /// If the running members could make progress, then all roles that have run before take part.
@@ -601,7 +620,7 @@ fn a_later_start_waits_for_no_more_than_the_cluster_needs() {
             let able_now = acceptors >= cluster.quorums.0.max(cluster.quorums.1) && leads;
             for (me, _, at) in cluster.roles().filter(|(.., at)| is_up(*at)) {
                 let confirmed = |role| cluster.roles().any(|(it, _, at)| it == role && is_up(at));
-                let missing = rule(false, me, &cluster).missing(&cluster, confirmed);
+                let missing = rule(false, me, &cluster).missing(confirmed);
                 assert!(!able_now || missing.is_empty(), "{me} of {at} of {up:b}: {cluster}");
                 able += u32::from(able_now);
                 waits += u32::from(!missing.is_empty());
@@ -621,7 +640,7 @@ fn leaders_do_not_count_as_acceptors() {
     let cluster = ClusterIdentity { members, quorums: (2, 2), ..clusters(1).remove(0) };
     let of = |letter: char| cluster.roles().filter(move |(_, name, _)| name.starts_with(letter));
     let ask = |me: Party, answered: &[Party]| {
-        rule(false, me, &cluster).missing(&cluster, |role| answered.contains(&role)).is_empty()
+        rule(false, me, &cluster).missing(|role| answered.contains(&role)).is_empty()
     };
     let leaders: Vec<Party> = of('l').map(|(role, ..)| role).collect();
     let acceptors: Vec<Party> = of('a').map(|(role, ..)| role).collect();
@@ -638,10 +657,10 @@ fn any_two_majorities_that_admit_a_new_role_share_a_role() {
         let roles: Vec<Party> = cluster.roles().map(|(role, ..)| role).collect();
         for me in &roles {
             let rule = rule(true, *me, &cluster);
-            let counted = rule.missing(&cluster, |_| false);
+            let counted = rule.missing(|_| false);
             let set = |bits: u32| {
                 let confirmed = |role| roles.iter().position(|it| *it == role).unwrap();
-                rule.missing(&cluster, |role| bits >> confirmed(role) & 1 == 1).is_empty()
+                rule.missing(|role| bits >> confirmed(role) & 1 == 1).is_empty()
             };
             let sets: Vec<u32> = (0..1 << roles.len()).filter(|bits| set(*bits)).collect();
             let others: u32 = counted

@@ -1,7 +1,7 @@
 //! The invariants of a host, which debug builds check after each turn, but release builds do not.
 
 use super::{Host, HostError, HostedActor};
-use crate::paxos::{Ballot, Checks, Invariants, Message, Record, Run, Storage, holds};
+use crate::paxos::{Ballot, Checks, Invariants, Message, Record, Run, Standing, Storage, holds};
 use crate::runtime::handshake::Admission;
 use crate::runtime::journal::Journal;
 use crate::runtime::udp::Transport;
@@ -11,8 +11,7 @@ use crate::runtime::udp::Transport;
 pub(super) struct Saved {
     /// True if the role saves its promises. In a demonstration, a role may keep everything in memory.
     is_kept: bool,
-    promised: Ballot,
-    round: u32,
+    standing: Standing,
     checks: Checks,
 }
 
@@ -27,25 +26,20 @@ impl Saved {
     /// Adds records that have just become durable.
     pub(super) fn add(&mut self, records: &[Record]) {
         self.is_kept |= !records.is_empty();
-        for record in records {
-            match record {
-                Record::Round(round) => self.round = self.round.max(*round),
-                Record::Promised(ballot) => self.promised = self.promised.max(*ballot),
-                Record::Voted(vote) => self.promised = self.promised.max(vote.ballot),
-                Record::VotedRun(run) => self.promised = self.promised.max(run.ballot),
-                Record::Trimmed(_) | Record::Snapshot(_) => {}
-            }
-        }
+        records.iter().for_each(|record| self.standing.add(record));
     }
 
     /// Checks that a message contains only promises that the role has saved.
     pub(super) fn covers(&self, message: &Message) -> Invariants {
+        let (epoch, message) = message.parts();
+        let is_promised =
+            |ballot: Ballot| self.standing.promised(epoch).is_none_or(|it| ballot <= it);
         let is_covered = match message {
-            Message::Promise { ballot, .. } => *ballot <= self.promised,
-            Message::Accepted(run) => run.ballot <= self.promised,
+            Message::Promise { ballot, .. } => is_promised(*ballot),
+            Message::Accepted(run) => is_promised(run.ballot),
             Message::Prepare { ballot, .. }
             | Message::Accept(Run { ballot, .. })
-            | Message::Candidacy { ballot } => ballot.round <= self.round,
+            | Message::Candidacy { ballot } => ballot.round <= self.standing.round(),
             _ => true,
         };
         holds(is_covered || !self.is_kept, "something is said that was not saved")

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use crate::paxos::leader::State;
 use crate::paxos::{AcceptorId, Ballot, Instance, LeaderId, Message, Stance};
 use crate::runtime::disk_latency::DiskLatency;
-use crate::runtime::identity::{ClusterIdentity, Names, Party};
+use crate::runtime::identity::{Me, Names, Party};
+use crate::runtime::membership::{Membership, Post};
 use crate::runtime::notice::RateLimit;
 use crate::runtime::status::SlowDisk;
 use crate::runtime::udp::{Network, Transport};
@@ -40,6 +41,8 @@ pub(super) struct Monitor {
     /// The number of acceptors that the larger quorum needs.
     needed: usize,
     quorum_lost: bool,
+    /// True from the beginning of an epoch until it has a primary.
+    is_new_epoch: bool,
     /// The stance of the leader that was logged last; `None` if no stance was logged yet.
     stance: Option<Seen>,
     /// The time at which the leader's last campaign began.
@@ -67,6 +70,7 @@ pub(super) struct Monitor {
 
 #[derive(Debug)]
 struct Peer {
+    party: Party,
     name: String,
     /// The time at which the peer began to owe a message; `None` if the peer owes no message.
     owes_since: Option<Instant>,
@@ -94,14 +98,13 @@ impl Seen {
 }
 
 impl Monitor {
-    pub(super) fn new(me: Party, cluster: &ClusterIdentity) -> Self {
-        let roles = cluster.roles().filter(|(party, ..)| matches!(party, Party::Acceptor(_)));
-        let peer = |(_, name, _)| Peer { name, owes_since: None, reasons: 0, silent: false };
-        Monitor {
-            me: cluster.role_name(me),
-            names: Names::of(cluster),
-            acceptors: roles.map(peer).collect(),
-            needed: cluster.quorums.0.max(cluster.quorums.1),
+    pub(super) fn new(me: &Me) -> Self {
+        let mut monitor = Monitor {
+            me: me.name(),
+            names: Names::default(),
+            acceptors: Vec::new(),
+            needed: 0,
+            is_new_epoch: false,
             quorum_lost: false,
             stance: None,
             campaign: None,
@@ -115,14 +118,30 @@ impl Monitor {
             no_snapshot_told: false,
             rate: RateLimit::of_events(),
             left_out: 0,
-        }
+        };
+        monitor.follow(me.membership());
+        monitor
+    }
+
+    /// Continues with the members of another epoch.
+    pub(super) fn follow(&mut self, membership: &Membership) {
+        let peer = |post: &Post| Peer {
+            party: post.party,
+            name: post.name(),
+            owes_since: None,
+            reasons: 0,
+            silent: false,
+        };
+        let (phase1, phase2) = membership.sizes();
+        self.acceptors = membership.acceptors().map(peer).collect();
+        (self.names, self.needed, self.quorum_lost) =
+            (Names::of(membership), phase1.max(phase2), false);
+        self.is_new_epoch = membership.epoch.number > 0;
     }
 
     /// Records that a role has sent something, so that it owes no message.
     pub(super) fn on_answer(&mut self, from: Party) {
-        if let Party::Acceptor(AcceptorId(place)) = from
-            && let Some(peer) = self.acceptors.get_mut(usize::from(place))
-        {
+        if let Some(peer) = self.acceptors.iter_mut().find(|peer| peer.party == from) {
             (peer.owes_since, peer.reasons) = (None, 0);
         }
     }
@@ -134,7 +153,7 @@ impl Monitor {
         }
         if let Message::Heartbeat { chosen, .. } = message {
             (self.primary_heard, self.primary_knows) = (Some(now), *chosen);
-            self.handed_over = None;
+            (self.handed_over, self.is_new_epoch) = (None, false);
             // If a heartbeat comes directly from the primary, the primary has also sent it to the acceptors. Each
             // acceptor passes the heartbeat on, so each acceptor now owes a message.
             if matches!(from, Party::Leader(_)) {
@@ -144,9 +163,8 @@ impl Monitor {
     }
 
     pub(super) fn send(&mut self, to: Party, message: &Message, now: Instant) {
-        if let Party::Acceptor(AcceptorId(place)) = to
-            && let Message::Prepare { .. } | Message::Accept(_) = message
-            && let Some(peer) = self.acceptors.get_mut(usize::from(place))
+        if let Message::Prepare { .. } | Message::Accept(_) = message
+            && let Some(peer) = self.acceptors.iter_mut().find(|peer| peer.party == to)
         {
             peer.has_reason(now);
         }
@@ -182,7 +200,8 @@ impl Monitor {
 
     /// The silent acceptors, each with the time since its last answer, in seconds.
     pub(super) fn silent(&self, now: Instant) -> Vec<(AcceptorId, u64)> {
-        let numbered = (0..).map(AcceptorId).zip(&self.acceptors);
+        let numbered =
+            self.acceptors.iter().map(|peer| (AcceptorId(peer.party.place() as u8), peer));
         let silent = numbered.filter(|(_, peer)| peer.silent);
         silent.map(|(acceptor, peer)| (acceptor, peer.silence(now).as_secs())).collect()
     }
@@ -217,6 +236,12 @@ impl Monitor {
                 format!("{before}candidate from now on, under {}: {why}", ballot(own))
             }
             Seen::Follower(None) => format!("{before}follower from now on: no primary is known"),
+            Seen::Follower(Some(leader)) if state.seen() == Ballot::NONE => {
+                format!(
+                    "{before}follower from now on: {} is to lead the new epoch",
+                    self.names.leader(leader)
+                )
+            }
             // The highest ballot is still that of this leader, which has handed over.
             Seen::Follower(Some(leader)) if state.seen().leader != leader => {
                 format!(
@@ -236,7 +261,7 @@ impl Monitor {
     fn note_election(&mut self, seen: Seen, now: Instant) {
         match seen {
             Seen::Candidate(_) => self.campaign = Some(now),
-            Seen::Primary(_) => self.periods = PERIODS,
+            Seen::Primary(_) => (self.periods, self.is_new_epoch) = (PERIODS, false),
             Seen::Follower(_) => {}
         }
     }
@@ -244,6 +269,7 @@ impl Monitor {
     fn why_candidate(&self, now: Instant) -> String {
         match (self.handed_over, self.primary_heard) {
             (Some(former), _) => format!("{} has handed over", self.names.leader(former)),
+            _ if self.is_new_epoch => "the epoch has no primary yet".to_owned(),
             (None, None) => "no primary has been heard".to_owned(),
             (None, Some(heard)) => {
                 let silence = now.saturating_duration_since(heard).as_secs_f64();
@@ -504,7 +530,7 @@ mod tests {
     fn monitor() -> Monitor {
         let member =
             |name: &str| MemberRoles { name: name.to_owned(), leader: true, acceptor: true };
-        let cluster = ClusterIdentity {
+        let cluster = crate::runtime::identity::ClusterIdentity {
             id: ClusterId(1),
             name: "test".to_owned(),
             machine: "kv".to_owned(),
@@ -514,7 +540,7 @@ mod tests {
             begins: None,
             members: ["n1", "n2", "n3"].map(member).to_vec(),
         };
-        Monitor::new(Party::Leader(LeaderId(1)), &cluster)
+        Monitor::new(&Me::new(Party::Leader(LeaderId(1)), cluster.into()))
     }
 
     fn acceptor(place: u8) -> Party {

@@ -46,7 +46,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
         let rollout = Rollout { asks_at: Some(now + INTERVAL), ..Rollout::default() };
         let answers = std::mem::replace(&mut self.rollout, rollout).newest;
-        let roles = self.me.cluster().roles().map(|(role, ..)| role);
+        let roles = self.membership().active().map(|post| post.party);
         let is_other = |role: &Party| matches!(role, Party::Leader(_)) && *role != self.me.party();
         let others: Vec<Party> = roles.filter(is_other).collect();
         let common =

@@ -27,7 +27,7 @@ use super::segment::{
 };
 use super::{Journal, JournalStats};
 use crate::codec::DecodeError;
-use crate::paxos::{Instance, Invariants, Record, Standing, Storage, holds};
+use crate::paxos::{DiskId, Instance, Invariants, Record, Standing, Storage, holds};
 use crate::runtime::identity::ClusterIdentity;
 
 /// A journal on disk.
@@ -38,6 +38,7 @@ pub struct DiskJournal {
     ahead: Ahead,
     folder: Box<dyn Folder>,
     id: JournalId,
+    joins: bool,
     owner: Vec<u8>,
     /// The size of a segment, in bytes.
     size: usize,
@@ -142,6 +143,7 @@ impl DiskJournal {
             ahead,
             folder,
             id,
+            joins: read.owner.label.joins,
             owner,
             size,
             open,
@@ -158,6 +160,11 @@ impl DiskJournal {
     /// The id of this journal.
     pub fn id(&self) -> JournalId {
         self.id
+    }
+
+    /// The id under which epochs name this journal.
+    pub fn disk(&self) -> DiskId {
+        if self.joins { DiskId(self.id.0.max(1)) } else { DiskId::FOUNDER }
     }
 
     /// The space that a segment has for the entries of one batch, in bytes.
@@ -188,9 +195,15 @@ impl DiskJournal {
         let space: usize = payloads.iter().map(Payload::space).sum();
         let (mut again, mut oldest) = (Vec::new(), FIRST);
         if self.open.end + space + SEAL > self.size {
-            oldest = self.begin_segment()?;
-            if oldest > FIRST {
-                again = self.standing.records();
+            let standing = self.standing.records();
+            // The members of several epochs may not fit beside this batch. Old segments then stay until the next one.
+            let parts =
+                segment::payloads(&standing, segment::MOST_PAYLOAD).map_err(io::Error::other)?;
+            let fits =
+                parts.iter().map(Payload::space).sum::<usize>() + space <= self.room() + STANDING;
+            oldest = self.begin_segment(fits)?;
+            if oldest > FIRST && fits {
+                again = standing;
             }
         }
         let batch = self.next;
@@ -217,14 +230,14 @@ impl DiskJournal {
     /// Starts the next segment, and then seals the open segment. Returns the number of the oldest segment that the
     /// journal still needs. That is the first segment with a vote that is not trimmed, or the new segment if there is
     /// no such vote.
-    fn begin_segment(&mut self) -> io::Result<u64> {
+    fn begin_segment(&mut self, may_delete: bool) -> io::Result<u64> {
         let Open { number, last, .. } = self.open;
         self.sealed.push_back((number, last));
         let (number, first) = (number + 1, self.next + 1);
         let needed = self.sealed.iter().find(|(_, last)| *last >= self.standing.trimmed());
-        let oldest = match self.standing.trimmed() {
+        let oldest = match self.standing.trimmed().filter(|_| may_delete) {
             Some(_) => needed.map_or(number, |(number, _)| *number),
-            None => FIRST,
+            None => self.sealed.front().map_or(FIRST, |(number, _)| *number),
         };
         let file = self.spare()?;
         let position = Position { number, first, oldest };
@@ -389,10 +402,29 @@ pub fn create(
     segment: usize,
     id: JournalId,
 ) -> Result<(), JournalError> {
+    create_as(folder, identity, segment, (id, false))
+}
+
+/// Like [`create`], for a role that joins a running cluster. Any complete journal is kept, even if it has been in use.
+pub fn create_to_join(
+    folder: &mut dyn Folder,
+    identity: &Identity,
+    segment: usize,
+    id: JournalId,
+) -> Result<(), JournalError> {
+    if list(folder)?.identity { Ok(()) } else { create_as(folder, identity, segment, (id, true)) }
+}
+
+fn create_as(
+    folder: &mut dyn Folder,
+    identity: &Identity,
+    segment: usize,
+    (id, joins): (JournalId, bool),
+) -> Result<(), JournalError> {
     if is_made(folder, identity)? {
         return folder.sync().map_err(at("the data directory"));
     }
-    let label = new_label(identity, segment, id)?;
+    let label = Label { joins, ..new_label(identity, segment, id)? };
     let first = segment_name(FIRST);
     let file = folder.make(SPARE).and_then(|file| Filling::new(file, segment).at_once());
     let position = Position { number: FIRST, first: FIRST, oldest: FIRST };
@@ -596,8 +628,8 @@ pub enum JournalError {
     /// The folder contains no journal. A folder also contains no journal if the disk was lost.
     #[error(
         "there is no journal here. If this member has never run, call `Member::create` once, which makes \
-         one. If it has run, its disk is lost, and so is what it promised: leave it down, the others \
-         go on without it. See docs/recovery.md"
+         one. If it has run, its disk is lost, and so is what it promised: call `Member::join`, \
+         and say `synod member replace`. See docs/recovery.md"
     )]
     Missing,
     /// The creation of a journal was interrupted.
@@ -626,8 +658,8 @@ pub enum JournalError {
     /// The journal belongs to another cluster, or to this cluster with a different configuration file.
     #[error(
         "this journal was not made for the cluster in the file: {differences}. A cluster's members, \
-         their order and roles, quorums, state machine and lease cannot be changed: use the file that \
-         the journal was made with"
+         their order and roles, quorums, state machine and lease cannot be changed in the file: use the file that \
+         the journal was made with, and `synod member` to change members"
     )]
     OtherCluster {
         /// A description of the differences between the two configurations.
@@ -668,7 +700,7 @@ pub enum JournalError {
     /// The contents of a file have changed since they were written.
     #[error(
         "{file} is damaged at byte {at}: {why}. What this member promised is not known any more, so \
-         it must not vote again: leave it down, the others go on without it. An older copy of its \
+         it must not vote again: give it a new disk with `synod member replace`. An older copy of its \
          files does not help, and must not be used. See docs/recovery.md"
     )]
     Damaged {

@@ -8,6 +8,8 @@
 //! | `identity` | the member, the layout, and the digest of the cluster's identity | version 1, which has the cluster's name instead of the digest |
 //! | `cluster` | the whole identity of the cluster | version 2 |
 //!
+//! Version 3 is version 2 for a journal that was made to join a running cluster.
+//!
 //! Every checksum in the journal includes the bytes of the file `identity`, so this file never changes. A journal of
 //! version 1 has no file `cluster`: this program adds the file when the role takes part, and the journal belongs to the
 //! role's cluster from then on.
@@ -60,7 +62,7 @@ pub(super) const SEGMENTS: std::ops::RangeInclusive<usize> = 1024..=1 << 30;
 
 const TITLE: &str = "synod journal";
 /// The newest version of the label's format.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 
 /// The contents of the file `identity`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +72,8 @@ pub(super) struct Label {
     /// The size of a segment, in bytes.
     pub(super) segment: usize,
     pub(super) id: JournalId,
+    /// True unless this is the first journal of a founder.
+    pub(super) joins: bool,
 }
 
 /// The cluster to which a journal belongs, as the label describes it.
@@ -124,10 +128,11 @@ impl BadText {
 
 impl Label {
     pub(super) fn encode(&self) -> String {
-        let Label { cluster, member, segment, id } = self;
+        let Label { cluster, member, segment, id, joins } = self;
         let rest = format!("member {member}\nsegment {segment}\nid {id}\n");
         seal(&match cluster {
             Bound::InWords(words) => format!("{TITLE} 1\ncluster {words}\n{rest}"),
+            Bound::To(digest) if *joins => format!("{TITLE} 3\ncluster {digest}\n{rest}"),
             Bound::To(digest) => format!("{TITLE} 2\ncluster {digest}\n{rest}"),
         })
     }
@@ -148,7 +153,7 @@ impl Label {
         let member = value("member")?.to_owned();
         let segment = value("segment")?.parse().ok().filter(|size| SEGMENTS.contains(size))?;
         let id = value("id")?.parse().ok()?;
-        Some(Label { cluster, member, segment, id })
+        Some(Label { cluster, member, segment, id, joins: version >= 3 })
     }
 }
 
@@ -206,7 +211,13 @@ pub(super) fn new_label(
         return Err(JournalError::SegmentSize(segment));
     }
     let Identity { cluster, member } = identity;
-    Ok(Label { cluster: Bound::To(cluster.digest()), member: member.clone(), segment, id })
+    Ok(Label {
+        cluster: Bound::To(cluster.digest()),
+        member: member.clone(),
+        segment,
+        id,
+        joins: false,
+    })
 }
 
 /// Writes the label of a journal. A folder becomes a journal only with its label, so callers must write all other files
@@ -308,6 +319,9 @@ pub(super) const IDENTITY: &str = "identity";
 const CLUSTER: &str = "cluster";
 /// The name of the file about the journals of other roles. The module [`peers`](super::peers) describes this file.
 pub(super) const PEERS: &str = "peers";
+/// The name of the file with the last [membership](crate::runtime::membership) that the role has heard of.
+pub(crate) const EPOCH: &str = "epoch";
+
 /// The number of a journal's first segment.
 pub(super) const FIRST: u64 = 1;
 
@@ -325,6 +339,7 @@ pub(super) struct Listing {
     pub(super) identity: bool,
     pub(super) cluster: bool,
     pub(super) peers: bool,
+    pub(super) epoch: bool,
     pub(super) snapshots: bool,
     /// Files that were still incomplete when the process ended. Incomplete files contain no useful information.
     pub(super) leftovers: Vec<String>,
@@ -345,6 +360,7 @@ impl Listing {
                 IDENTITY => listing.identity = true,
                 CLUSTER => listing.cluster = true,
                 PEERS => listing.peers = true,
+                EPOCH => listing.epoch = true,
                 LOCK => {}
                 SPARE => listing.leftovers.push(name),
                 _ if is_temporary(&name) => listing.leftovers.push(name),
@@ -379,7 +395,7 @@ impl Listing {
             [SEGMENT, IDENTITY, CLUSTER, PEERS, SNAPSHOT].iter().any(|own| name.starts_with(own))
         };
         let peers = self.peers.then_some(PEERS).or(self.snapshots.then_some(SNAPSHOT));
-        peers.or(self.foreign.iter().find(copy).map(String::as_str))
+        peers.or(self.epoch.then_some(EPOCH)).or(self.foreign.iter().find(copy).map(String::as_str))
     }
 
     /// True if the folder contains no file of a journal.
@@ -389,7 +405,7 @@ impl Listing {
 }
 
 fn is_own(name: &str) -> bool {
-    [IDENTITY, CLUSTER, PEERS].contains(&name) || segment_number(name).is_some()
+    [IDENTITY, CLUSTER, PEERS, EPOCH].contains(&name) || segment_number(name).is_some()
 }
 
 /// The number of the segment with this file name; `None` if the name does not belong to a segment.
@@ -419,6 +435,7 @@ mod tests {
         ];
         let member = "[a-zA-Z0-9_-]{1,32}/(leader|acceptor)";
         (bound, member, SEGMENTS, any::<u128>()).prop_map(|(cluster, member, segment, id)| Label {
+            joins: matches!(cluster, Bound::To(_)) && id % 2 == 0,
             cluster,
             member,
             segment,
@@ -445,10 +462,10 @@ mod tests {
 
     #[test]
     fn a_newer_version_is_not_damage_whatever_its_checksum() {
-        let newer = |version| Err(BadText::Newer { version, known: 2 });
+        let newer = |version| Err(BadText::Newer { version, known: 3 });
         for (text, version) in [
-            (seal("synod journal 3\nanything\n"), 3),
-            ("synod journal 3\nblake 00\n".to_owned(), 3),
+            (seal("synod journal 4\nanything\n"), 4),
+            ("synod journal 4\nblake 00\n".to_owned(), 4),
             ("synod journal 4294967295\n".to_owned(), u32::MAX),
         ] {
             assert_eq!(Label::decode(text.as_bytes()), newer(version), "{text}");
@@ -516,7 +533,8 @@ mod tests {
         fs::create_dir_all(&path).unwrap();
         let (cluster, member) =
             (Bound::InWords("test (kv, lease 7)".to_owned()), "n1/leader".to_owned());
-        let label = Label { cluster, member, segment: 4096, id: JournalId(5) }.encode();
+        let label =
+            Label { cluster, member, segment: 4096, id: JournalId(5), joins: false }.encode();
         assert!(label.contains("synod journal 1\ncluster test (kv, lease 7)\n"), "{label}");
         let mut bytes =
             segment::head(label.as_bytes(), Position { number: 1, first: 1, oldest: 1 });
@@ -639,6 +657,7 @@ mod tests {
         let names = own.iter().chain(&leftovers).chain(&foreign).map(|name| (*name).to_owned());
         let strings = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let expected = Listing {
+            epoch: false,
             segments: vec![1, 100_000_000],
             snapshots: true,
             identity: true,

@@ -4,7 +4,7 @@
 //! disk cannot know that entries are missing. The peers of a member remember its journal, and report in the
 //! [`handshake`](crate::runtime::handshake) what they remember.
 //!
-//! The remembered journal of a role never changes, and its age never decreases. The size of the file depends only on
+//! The remembered journal of a role changes only with an epoch, and its age never decreases. The size of the file depends only on
 //! the number of members. Before a role confirms the journal of another role, it saves the id of that journal. New ages
 //! of journals are saved later, within [`LAG`].
 //!
@@ -174,6 +174,11 @@ impl Peers {
     /// What the role remembers about another role's journal, if anything.
     pub fn of(&self, peer: &str) -> Option<Remembered> {
         self.known.peers.get(peer).copied()
+    }
+
+    /// Forgets the journals that an epoch has replaced or removed. The file follows with the next save.
+    pub fn retain(&mut self, keeps: impl Fn(&str, JournalId) -> bool) {
+        self.known.peers.retain(|role, known| keeps(role, known.journal));
     }
 
     pub fn joined(&self) -> bool {

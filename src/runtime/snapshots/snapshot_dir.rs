@@ -4,7 +4,7 @@
 //! file    = "syns", version (u32), size of the state in bytes (u64), state, machine, digest
 //! state   = identity of the cluster as text, first instance after the snapshot, number of commands applied,
 //!           hash chain of the history, sessions, from version 2 on the active version of the state machine, and in
-//!           version 3 the time of the log; all encoded by the codec
+//!           version 3 the time of the log, which version 4 follows by the epoch; all encoded by the codec
 //! machine = the pieces of the state machine's snapshot; each piece has its size in bytes (u64), and its bytes
 //! digest  = BLAKE3 hash of all bytes before the digest
 //! ```
@@ -29,7 +29,7 @@ use crate::paxos::executor::Sessions;
 use crate::paxos::learner::Learner;
 use crate::paxos::spans::Spans;
 use crate::paxos::{
-    AnyStateMachine, Block, Decree, Instance, Outdated, RestoreError, Retention, Snapshot,
+    AnyStateMachine, Block, Decree, Epoch, Instance, Outdated, RestoreError, Retention, Snapshot,
 };
 use crate::runtime::chain::Chain;
 use crate::runtime::environment::Environment;
@@ -296,7 +296,8 @@ impl SnapshotDir {
         history.learn(Instance(0), &[Decree::Noop].into_iter().collect());
         chain.follow(&history, BEGINNING);
         let (until, sessions) = (BEGINNING, Sessions::default());
-        let snapshot = Arc::new(Snapshot { until, applied: 0, sessions, machine });
+        let snapshot =
+            Arc::new(Snapshot { until, applied: 0, sessions, machine, epoch: Epoch::default() });
         let stored = Stored { snapshot, chain: chain.end() };
         self.put(&stored, None)?;
         Ok(stored)
@@ -434,7 +435,7 @@ impl SnapshotDir {
 }
 
 const MAGIC: &[u8; 4] = b"syns";
-pub(super) const VERSION: u32 = 3;
+pub(super) const VERSION: u32 = 4;
 /// The number of bytes in a snapshot file before the state.
 const HEAD: usize = 16;
 const DIGEST: usize = 32;
@@ -507,13 +508,16 @@ fn write(
     Stored { snapshot, chain }: &Stored,
     write: &mut dyn FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
-    let Snapshot { until, applied, ref sessions, ref machine } = **snapshot;
+    let Snapshot { until, applied, ref sessions, ref machine, ref epoch } = **snapshot;
     let (chain, sessions) = (Cow::Borrowed(chain), Cow::Borrowed(sessions));
     let state = State { cluster: cluster.to_string().into(), until, applied, chain, sessions };
     let time = &snapshot.sessions.time;
     let (version, state) = match machine.active() {
+        active if epoch.number > 0 => {
+            (VERSION, codec::to_vec(&(state, active, time, epoch), usize::MAX))
+        }
         active if time.last_tick().is_some() => {
-            (VERSION, codec::to_vec(&(state, active, time), usize::MAX))
+            (3, codec::to_vec(&(state, active, time), usize::MAX))
         }
         0 => (1, codec::to_vec(&state, usize::MAX)),
         active => (2, codec::to_vec(&(state, active), usize::MAX)),
@@ -544,6 +548,7 @@ pub struct SnapshotFile {
     state: State<'static>,
     /// The active version of the state machine.
     active: u32,
+    epoch: Epoch,
     /// The offsets in the file at which the state machine begins and ends.
     machine: (u64, u64),
     digest: StateDigest,
@@ -583,21 +588,27 @@ impl SnapshotFile {
         if read(&*folder, name, (end, end + DIGEST as u64))? != of_all.finalize().as_bytes() {
             return Err(SnapshotError::Damaged);
         }
-        let state = state.get(HEAD..).unwrap_or_default();
-        let (state, active): (State<'static>, u32) = match version {
-            VERSION => {
-                let (mut state, active, time): (State<'_>, _, _) =
-                    codec::decode(state, usize::MAX)?;
-                state.sessions.to_mut().time = time;
-                (state, active)
-            }
-            2 => codec::decode(state, usize::MAX)?,
-            _ => (codec::decode(state, usize::MAX)?, 0),
-        };
+        let rest = &mut state.get(HEAD..).unwrap_or_default();
+        let mut state: State<'static> = codec::take(rest)?;
+        let active = if version >= 2 { codec::take(rest)? } else { 0 };
+        if version >= 3 {
+            state.sessions.to_mut().time = codec::take(rest)?;
+        }
+        let epoch = if version >= 4 { codec::take(rest)? } else { Epoch::default() };
+        codec::decode::<()>(rest, 0)?;
         state.sessions.invariants().map_err(SnapshotError::Unsound)?;
         let cluster = state.cluster.parse()?;
         let (name, digest) = (name.to_owned(), StateDigest::of(&of_machine));
-        Ok(SnapshotFile { folder, name, cluster, state, active, machine: (begins, end), digest })
+        Ok(SnapshotFile {
+            folder,
+            name,
+            cluster,
+            state,
+            active,
+            epoch,
+            machine: (begins, end),
+            digest,
+        })
     }
 
     /// The same snapshot file after it was renamed within its folder.
@@ -656,7 +667,7 @@ impl SnapshotFile {
         let machine = Arc::new(self.machine(machine)?);
         let State { until, applied, chain, sessions, .. } = self.state;
         let (sessions, chain) = (sessions.into_owned(), chain.into_owned());
-        let snapshot = Arc::new(Snapshot { until, applied, sessions, machine });
+        let snapshot = Arc::new(Snapshot { until, applied, sessions, machine, epoch: self.epoch });
         Ok(Stored { snapshot, chain })
     }
 }

@@ -22,6 +22,7 @@ use crate::runtime::journal::disk::{JournalError, create, inspect};
 use crate::runtime::journal::folder::{Folder, Helper, Maker, Medium};
 use crate::runtime::journal::identity::{Identity, JournalId};
 use crate::runtime::journal::segment::SMALLEST_SEGMENT;
+use crate::runtime::membership::{Greeting, Membership};
 use crate::runtime::notice::Notice;
 use crate::runtime::parts::{Assembly, LEAST_PATH, cut};
 use crate::runtime::references::Reference;
@@ -304,6 +305,10 @@ fn targets(samples: &Samples) -> Vec<Target> {
         framed::<Handshake>("handshake", 60, &samples.handshakes),
         framed::<Reference>("votes", 40, &votes(&samples.messages)),
         framed::<Notice>("notice", 40, &samples.notices),
+        bare("greeting", 40, &greetings(), |mut bytes| {
+            let known = Membership::from(&crate::tests::common::identity().cluster);
+            Read::of(Greeting::take(&mut bytes).ok().and_then(|it| it.news(&known)))
+        }),
         part(&samples.messages),
         bare("command", 200, &samples.commands, |bytes| {
             let _reply = KvStore::default().apply(bytes);
@@ -433,10 +438,22 @@ fn part(samples: &[Message]) -> Target {
 
 fn votes(messages: &[Message]) -> Vec<Reference> {
     let votes = messages.iter().filter_map(|message| match message {
-        Message::Accept(run) | Message::Accepted(run) => Some(Reference::of(run)),
+        Message::Accept(run) | Message::Accepted(run) => Some(Reference::of(0, run)),
         _ => None,
     });
     votes.collect()
+}
+
+/// Greetings that tell of the next epoch.
+fn greetings() -> [Greeting; 2] {
+    let members = [("n1", true, true), ("n2", true, false), ("n3", false, true)];
+    let founding = Membership::from(&crate::tests::common::identity_of(&members));
+    let epoch = founding.after(&founding.close().unwrap()).map(|next| next.epoch);
+    [false, true].map(|is_released| Greeting {
+        stage: (1, is_released),
+        epoch: epoch.clone(),
+        ..Greeting::default()
+    })
 }
 
 /// Creates a target that reads a whole frame. The test adds the checksum.

@@ -3,8 +3,8 @@
 use crate::machine::kv::{KvCommand, KvReply};
 use crate::paxos::limits::{MAX_COMMAND, MAX_DATAGRAM, PAGE};
 use crate::paxos::{
-    AcceptorId, Answer, Ballot, ClientId, Command, Decree, Done, Instance, LeaderId, Message,
-    Record, Refusal, RequestId, Run, Vote,
+    AcceptorId, Answer, Ballot, ClientId, Command, Decree, Done, Epoch, Instance, LeaderId,
+    Message, Record, Refusal, RequestId, Run, Vote,
 };
 use crate::runtime::chain::HistoryDigest;
 use crate::runtime::handshake::Handshake;
@@ -147,7 +147,7 @@ fn answer(random: &mut Rng) -> Answer {
 fn message(random: &mut Rng) -> Message {
     let (one, two) = (ballot(random), ballot(random));
     let (from, until) = (instance(random), instance(random));
-    match random.u8(..19) {
+    match random.u8(..22) {
         0 => Message::Request(command(random)),
         1 => {
             let done = Done { instance: from, position: number(random), answer: answer(random) };
@@ -185,6 +185,13 @@ fn message(random: &mut Rng) -> Message {
         15 => Message::Handover { ballot: one },
         16 => Message::Kept { until },
         17 => Message::Trimmed { until },
+        18 => message(random).into_parts().1.in_epoch(random.u32(1..)),
+        19 => Message::Begin(Epoch {
+            number: random.u32(..),
+            begin: from,
+            close: bytes(random).into(),
+        }),
+        20 => Message::NotBegun,
         _ => Message::Chosen { first: from, decrees: decrees(random).into_iter().collect(), until },
     }
 }
@@ -195,6 +202,17 @@ fn every_kind_of_message_has_a_sample() {
     let mut random = Rng::with_seed(1);
     let tried = (0..1000).map(|_| kind_of(&message(&mut random)));
     assert_eq!(tried.collect::<std::collections::BTreeSet<_>>().len(), KINDS);
+}
+
+/// Otherwise one datagram could overflow the stack.
+#[test]
+fn a_message_names_only_one_epoch() {
+    let once = crate::codec::to_vec(&Message::NotBegun.in_epoch(1), 100).unwrap();
+    let bare = crate::codec::to_vec(&Message::NotBegun, 100).unwrap();
+    for depth in [1, 2, 30_000] {
+        let bytes = [once.strip_suffix(&*bare).unwrap().repeat(depth), bare.clone()].concat();
+        assert_eq!(crate::codec::take::<Message>(&mut &*bytes).is_ok(), depth == 1);
+    }
 }
 
 fn inquiry(random: &mut Rng) -> StatusRequest {
@@ -284,7 +302,7 @@ fn handshake(random: &mut Rng) -> Handshake {
     };
     let (journal, remembers) = (journal_id(random), maybe(random, remembered));
     let (life, began) = (random.u128(..), number(random));
-    Handshake { journal, life, began, remembers, asks: random.bool() }
+    Handshake { epoch: 0, journal, life, began, remembers, asks: random.bool() }
 }
 
 pub(crate) fn identity(random: &mut Rng) -> ClusterIdentity {

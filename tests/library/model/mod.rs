@@ -148,6 +148,16 @@ systems! {
     trimmed: "trimmed";
     taken_on: "taken-on";
     remembered: "remembered";
+    closed: "closed";
+    replaced: "replaced";
+    replaced_and_crash: "replaced-and-crash";
+    two_closes: "two-closes";
+    grown: "grown";
+    old_disk: "old-disk";
+    removed_primary: "removed-primary";
+    released: "released";
+    slept: "slept";
+    across: "across";
 }
 
 /// Stateright's explorer can also show the runs in which mutants violate their properties.

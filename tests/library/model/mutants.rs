@@ -111,6 +111,18 @@ mutants! {
     trim_before_durable: "trim-before-durable" in 12;
     sessions_left_out: "sessions-left-out" in 12;
     snapshot_goes_back: "snapshot-goes-back" in 22;
+    applies_past_close: "applies-past-close" in 9;
+    any_close_ends: "any-close-ends" in 11;
+    begins_at_close: "begins-at-close" in 6;
+    old_messages_count: "old-messages-count" in 9;
+    void_votes_are_kept: "void-votes-are-kept" in 9;
+    old_quorum_counts: "old-quorum-counts" in 9;
+    unnamed_disk_votes: "unnamed-disk-votes" in 9;
+    released_at_once: "released-at-once" in 6;
+    only_founders_act: "only-founders-act" in 0;
+    released_by_one: "released-by-one" in 10;
+    released_begins_again: "released-begins-again" in 25;
+    snapshot_forgets_epoch: "snapshot-forgets-epoch" in 6;
 }
 
 /// No single state shows these faults. Only a whole run can show that something never happens.
@@ -194,6 +206,7 @@ const RETRY: System = System {
         pages: 1,
         clients: &[RETRYING],
         crashes: Crashes::NONE,
+        epochs: None,
         quorums: &Quorums::Sizes { phase1: 1, phase2: 2 },
         machine: None,
         window: u64::MAX,

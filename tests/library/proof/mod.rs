@@ -16,7 +16,7 @@ use crate::proof::obligation::{Moment, Obligation};
 use crate::proof::sensitivity::{Row, SMALL, Without, sensitivity};
 use crate::proof::spec::faults::FAULTS;
 use crate::proof::spec::vocabulary::*;
-use crate::proof::spec::{Action, Change, Effect, paxos};
+use crate::proof::spec::{Action, Change, Effect, paxos, specifications};
 
 fn proof(obligation: &Obligation) -> (Problem, Proof) {
     let problem = Problem::new(obligation);
@@ -28,7 +28,7 @@ fn proof(obligation: &Obligation) -> (Problem, Proof) {
 
 #[test]
 fn every_obligation_is_proved() {
-    for obligation in paxos().obligations() {
+    for obligation in specifications().iter().flat_map(|it| it.obligations()) {
         let (problem, proof) = proof(&obligation);
         assert!(problem.is_stratified(), "{obligation}");
         assert_eq!(proof.check(&problem), Ok(()), "{obligation}");
@@ -88,15 +88,16 @@ fn instances_are_well_sorted() {
 /// For each action, some state satisfies the invariant, allows the action, and changes when the action happens.
 #[test]
 fn every_action_can_happen() {
-    let paxos = paxos();
-    for action in &paxos.actions {
-        let idle = paxos.idle(action);
+    for (whole, action) in
+        specifications().iter().flat_map(|it| std::iter::repeat(it).zip(&it.actions))
+    {
+        let idle = whole.idle(action);
         let countermodel =
-            idle.countermodel(&SMALL).unwrap_or_else(|| panic!("{} cannot", action.name));
+            idle.countermodel(whole.small).unwrap_or_else(|| panic!("{} cannot", action.name));
         assert_eq!(action.unmet(&countermodel.structure, &countermodel.values), None);
         let after = action.perform(&countermodel.structure, &countermodel.values);
         assert_ne!(after, countermodel.structure, "{}", action.name);
-        for part in paxos.invariant.iter().chain(&paxos.safety) {
+        for part in whole.invariant.iter().chain(&whole.safety) {
             let mut values = countermodel.values.clone();
             assert!(after.satisfies(&part.formula, &mut values), "{}", action.name);
         }
@@ -131,9 +132,11 @@ fn nothing_can_be_left_out_and_every_fault_is_found() {
             "{explanation}"
         );
     }
-    let paxos = paxos();
-    let guards: usize = paxos.actions.iter().map(|action| action.guards.len()).sum();
-    let parts = paxos.axioms.len() + paxos.invariant.len() + guards + FAULTS.len();
+    let both = specifications();
+    let named: usize = both.iter().map(|it| it.axioms.len() + it.invariant.len()).sum();
+    let guards: usize =
+        both.iter().flat_map(|it| &it.actions).map(|action| action.guards.len()).sum();
+    let parts = named + guards + FAULTS.len();
     assert_eq!(CHANGED.len(), parts);
     assert!(FAULTS.len() >= 10);
 }
@@ -263,7 +266,9 @@ fn a_formula_outside_the_fragment_is_noticed() {
 #[test]
 fn every_guard_names_lines_of_the_code_that_are_there() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    for guard in paxos().actions.iter().flat_map(|action| &action.guards) {
+    for guard in
+        specifications().iter().flat_map(|it| &it.actions).flat_map(|action| &action.guards)
+    {
         assert!(!guard.upheld.is_empty(), "{}", guard.named.name);
         for (file, line) in guard.upheld {
             let text = std::fs::read_to_string(root.join(file)).unwrap();

@@ -1,0 +1,219 @@
+//! `synod member`: lists and changes the members of a running cluster.
+
+use std::time::Duration;
+
+use clap::{Parser, Subcommand};
+
+use super::config::{Addresses, ConfigFile, seconds};
+use super::output::{Bars, Ended, Verdict, fail, fail_by, grouped, json, say, table};
+use crate::cluster::census::{ListedMember, ListedRole, MemberList, RoleState};
+use crate::cluster::change::{Change, ChangeError};
+use crate::cluster::config::{ClusterConfig, MemberConfig};
+use crate::paxos::Quorums;
+
+/// List, add, remove, replace or move the members of a running cluster.
+///
+/// The cluster serves clients during a change. Each command returns when the change is complete, and can be said again:
+/// nothing is done twice. Old copies of the cluster's file keep working while one of their leaders is a member.
+#[derive(Debug, Parser)]
+#[command(after_help = "Examples:
+  synod member list
+  synod member replace n3                          after: synod node n3 --join
+  synod member add n4 --host node4.example.org     after: synod node n4 --join --host node4.example.org
+  synod member remove n2")]
+pub(super) struct Args {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Show the members that the cluster has now.
+    #[command(after_help = "Examples:
+  synod member list
+  synod member list --file > new.toml")]
+    List(ListArgs),
+    /// Add a member. First start it with `synod node NAME --join` and the same addresses.
+    #[command(after_help = "Examples:
+  synod member add n4 --host node4.example.org
+  synod member add witness --acceptor node5.example.org:7102")]
+    Add(PlacedArgs),
+    /// Remove a member, whether it runs or not. Switch it off only after the command has said so.
+    #[command(after_help = "Examples:
+  synod member remove n2")]
+    Remove(ChangeArgs),
+    /// Give a member a new disk. First start it with `synod node NAME --join` on an empty data directory.
+    #[command(after_help = "Examples:
+  synod member replace n3
+  synod member replace n3 --host node9.example.org     on another machine")]
+    Replace(PlacedArgs),
+    /// Give a member new addresses. First stop it, move its data directory, and start it with these addresses. The other
+    /// members must form a quorum.
+    #[command(after_help = "Examples:
+  synod member move n2 --host node9.example.org     after: synod node n2 --host node9.example.org")]
+    Move(PlacedArgs),
+}
+
+#[derive(Debug, Parser)]
+struct ListArgs {
+    #[command(flatten)]
+    config: ConfigFile,
+    /// Print a configuration file with these members.
+    #[arg(long, conflicts_with = "json")]
+    file: bool,
+    /// Wait at most this many seconds for answers.
+    #[arg(long, default_value_t = 1.0, value_parser = seconds)]
+    timeout: f64,
+    /// Print one line of JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Parser)]
+struct PlacedArgs {
+    #[command(flatten)]
+    addresses: Addresses,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+#[derive(Debug, Parser)]
+struct ChangeArgs {
+    /// The name of the member.
+    name: String,
+    #[command(flatten)]
+    file: ConfigFile,
+    /// Make the change even if too few members answer. The cluster then stops until enough of them do.
+    #[arg(long)]
+    force: bool,
+    /// The sizes of the new quorums, for a cluster that does not use majorities.
+    #[arg(long, num_args = 2, value_names = ["PHASE1", "PHASE2"])]
+    quorums: Vec<u8>,
+    /// Give up waiting after this many seconds. A new member must fetch the whole state in this time.
+    #[arg(long, default_value_t = 300.0, value_parser = seconds)]
+    timeout: f64,
+    /// Print the new members as one line of JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) fn run(args: &Args) -> Ended {
+    let (own, addresses) = match &args.command {
+        Command::List(args) => return list(args),
+        Command::Remove(own) => (own, &Addresses::default()),
+        Command::Add(it) | Command::Replace(it) | Command::Move(it) => (&it.change, &it.addresses),
+    };
+    let (name, config) = (&own.name, own.file.read().map_err(fail_by(Verdict::BadUse))?);
+    let given = addresses.member(name, &config).map_err(fail_by(Verdict::BadUse))?;
+    let placed = || -> Result<&MemberConfig, Verdict> {
+        let is_added = matches!(args.command, Command::Add(_));
+        let listed = given.as_ref().or(config.member(name).ok().filter(|_| is_added));
+        listed.ok_or_else(|| {
+            fail(format_args!("say where {name} runs, with --host"), Verdict::BadUse)
+        })
+    };
+    let (change, done) = match &args.command {
+        Command::Add(_) => (Change::add(placed()?), "takes part."),
+        Command::Move(_) => (
+            Change::move_to(placed()?),
+            "takes part at the addresses below. If a copy of its data directory remains elsewhere, delete that copy.",
+        ),
+        Command::Replace(_) => (
+            given.as_ref().map_or_else(|| Change::replace(name), Change::replace_at),
+            "takes part with the disk below. Its earlier disks are refused from now on.",
+        ),
+        _ => (
+            Change::remove(name),
+            "is not a member any more, and nobody needs its disk. Switch it off.",
+        ),
+    };
+    let members = apply(change, own, &config)?;
+    if own.json {
+        json(&members);
+    } else {
+        say(format_args!("{name} {done}\n"));
+        show(&members, &config);
+    }
+    Ok(Verdict::Holds)
+}
+
+fn apply(
+    mut change: Change,
+    args: &ChangeArgs,
+    config: &ClusterConfig,
+) -> Result<MemberList, Verdict> {
+    if args.force {
+        change = change.forced();
+    }
+    if let [.., phase1, phase2] = args.quorums[..] {
+        change =
+            change.with_quorums(Quorums::Sizes { phase1: phase1.into(), phase2: phase2.into() });
+    }
+    let spinner = Bars::new(!args.json).spinner();
+    let within = Duration::from_secs_f64(args.timeout);
+    let applied = change.apply(config, within, |words| spinner.set_message(words.to_owned()));
+    spinner.finish_and_clear();
+    applied.map_err(|error| match error {
+        ChangeError::Invalid(_) => fail(error, Verdict::BadUse),
+        ChangeError::Refused(_) => fail(error, Verdict::NotDone),
+        ChangeError::Unfinished(_) => fail(error, Verdict::Unknown),
+    })
+}
+
+fn list(args: &ListArgs) -> Ended {
+    let config = args.config.read().map_err(fail_by(Verdict::BadUse))?;
+    let members = MemberList::ask(&config, Duration::from_secs_f64(args.timeout))
+        .map_err(fail_by(Verdict::NotDone))?;
+    match (args.file, args.json) {
+        (true, _) => say(members.config.to_toml().trim_end()),
+        (_, true) => json(&members),
+        _ => show(&members, &config),
+    }
+    Ok(Verdict::Holds)
+}
+
+fn show(list: &MemberList, file: &ClusterConfig) {
+    let MemberList { epoch, begin, version, config, .. } = list;
+    let cluster = config.identity().called();
+    say(format_args!(
+        "epoch {epoch} of {cluster}, since instance {}, protocol {version}",
+        grouped(begin.0)
+    ));
+    let mut rows = table(["member", "leader", "acceptor", "disk", "speaks", "state"], &[]);
+    rows.may_leave_out(&[4, 3]);
+    for ListedMember { name, leader, acceptor } in &list.members {
+        let roles = || acceptor.iter().chain(leader);
+        let address = |role: &Option<ListedRole>| {
+            role.as_ref().map_or("none".to_owned(), |it| it.address.clone())
+        };
+        let disk = roles().find_map(|role| role.disk.as_ref()?.get(..8)).unwrap_or("first");
+        let speaks = roles()
+            .filter_map(|role| role.speaks)
+            .min()
+            .map(|it| it.to_string())
+            .unwrap_or_default();
+        let state = match roles().map(|role| role.state).max().unwrap_or(RoleState::Silent) {
+            RoleState::Up => "takes part",
+            RoleState::Primary => "primary",
+            RoleState::Leaving => "removed, still needed",
+            RoleState::CatchingUp => "catches up",
+            RoleState::Starting => "starts",
+            RoleState::OtherDisk => "has a new disk: replace it",
+            RoleState::Silent => "no answer",
+        };
+        rows.add_row([name, &address(leader), &address(acceptor), disk, &speaks, state]);
+    }
+    say(rows);
+    let listed = config.listed();
+    let (all, (phase1, phase2)) = (listed.acceptors().count(), listed.sizes());
+    say(format_args!(
+        "\n{} of {all} acceptors may be down.",
+        all.saturating_sub(phase1.max(phase2))
+    ));
+    if !list.released {
+        say("The last change is not released yet: keep all these members running.");
+    }
+    if !file.parties().eq(config.parties()) {
+        say("Your file lists other members. `synod member list --file` prints a new one.");
+    }
+}

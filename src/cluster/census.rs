@@ -1,0 +1,306 @@
+//! Asks a cluster who its members are, and who answers at each address.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+
+use super::client::LONGEST;
+use super::config::{Address, ClusterConfig};
+use super::later::stand_in;
+use super::net::{Inbox, Net};
+use super::status_client::StatusError;
+use crate::paxos::{DiskId, Instance};
+use crate::runtime::identity::Party;
+use crate::runtime::membership::{Greeting, Membership, Post};
+use crate::runtime::notice::Notice;
+use crate::runtime::wire::{Kind, encode_one};
+
+/// The time between two rounds of greetings.
+const ROUND: Duration = Duration::from_millis(50);
+
+/// An answer counts for this long. It covers a member that waits for a slow disk.
+const FRESH: Duration = Duration::from_secs(2);
+
+/// Greets addresses again and again, and keeps their last answers.
+#[derive(Debug)]
+pub(crate) struct Census {
+    pub(super) config: ClusterConfig,
+    /// The latest membership that anybody has told of.
+    pub(crate) membership: Membership,
+    /// Describes a process of another cluster that has answered.
+    pub(super) stranger: Option<String>,
+    net: Net,
+    inbox: Inbox,
+    answers: Vec<(Address, Option<(Instant, Greeting)>)>,
+    /// The token for the first address. Each further address has the next number.
+    token: u64,
+    pub(crate) greets_at: Instant,
+}
+
+impl Census {
+    pub(crate) fn new(config: &ClusterConfig, net: Net) -> io::Result<Self> {
+        let mut census = Census {
+            config: config.clone(),
+            membership: config.founding(),
+            stranger: None,
+            inbox: Inbox::default(),
+            answers: Vec::new(),
+            token: net.environment().unique()? as u64,
+            greets_at: net.now(),
+            net,
+        };
+        census.include(config.parties().map(|(_, address)| address.clone()).collect());
+        Ok(census)
+    }
+
+    pub(super) fn now(&self) -> Instant {
+        self.net.now()
+    }
+
+    /// Greets these addresses too.
+    pub(super) fn include(&mut self, mut addresses: Vec<Address>) {
+        addresses.retain(|new| self.answers.iter().all(|(known, _)| known != new));
+        if !addresses.is_empty() {
+            self.answers.extend(addresses.into_iter().map(|address| (address, None)));
+            let book = self
+                .answers
+                .iter()
+                .enumerate()
+                .map(|(index, (at, _))| (stand_in(index), at.clone()));
+            self.net.place(book.collect());
+            self.greets_at = self.now();
+        }
+    }
+
+    /// Greets all addresses if a round is due. Primaries also get this Close, unless it is empty. Returns true if a
+    /// Close was sent.
+    pub(super) fn greet(&mut self, close: &[u8]) -> Result<bool, StatusError> {
+        if self.now() < self.greets_at {
+            return Ok(false);
+        }
+        self.greets_at = self.now() + ROUND;
+        let mut is_sent = false;
+        for (index, (_, answer)) in self.answers.iter().enumerate() {
+            let is_primary = answer.as_ref().is_some_and(|(_, answer)| answer.is_primary);
+            let close = if is_primary { close.to_vec() } else { Vec::new() };
+            is_sent |= !close.is_empty();
+            let (stage, token) = (self.membership.stage(), self.token.wrapping_add(index as u64));
+            let greeting = Greeting { stage, token, close, asks: true, ..Greeting::default() };
+            self.net.send(
+                stand_in(index),
+                &encode_one(self.net.me().header(Party::Client, 0), &greeting)?,
+            );
+        }
+        Ok(is_sent)
+    }
+
+    /// Waits for one datagram, but not beyond the next round.
+    pub(super) fn listen(&mut self) -> io::Result<()> {
+        let Some(datagram) = self.net.receive_once(&mut self.inbox, self.greets_at)? else {
+            return Ok(());
+        };
+        let (opened, now) = (datagram.opened(), self.now());
+        if opened.kind == Kind::Notice {
+            let notice = opened.message::<Notice>().ok();
+            self.stranger = notice.map(|it| it.in_words("a member", self.net.me().cluster()));
+        }
+        let greeting =
+            opened.message::<Greeting>().ok().filter(|_| self.net.me().is_meant(&opened.header));
+        let Some(greeting) = greeting else { return Ok(()) };
+        if let Some(membership) = greeting.news(&self.membership) {
+            self.include(
+                membership.needed().filter_map(|post| self.config.address(post)).collect(),
+            );
+            self.membership = membership;
+        }
+        if let Some((_, answer)) =
+            self.answers.get_mut(greeting.token.wrapping_sub(self.token) as usize)
+        {
+            *answer = Some((now, greeting));
+        }
+        Ok(())
+    }
+
+    /// The recent answer from this address.
+    pub(super) fn at(&self, address: &Address) -> Option<&Greeting> {
+        let (then, answer) = self.answers.iter().find(|(at, _)| at == address)?.1.as_ref()?;
+        (self.now() < *then + FRESH).then_some(answer)
+    }
+
+    /// The recent answer from the address of a role, whoever has given it.
+    pub(super) fn near(&self, post: &Post) -> Option<&Greeting> {
+        self.at(&self.config.address(post)?)
+    }
+
+    /// The recent answer of a role with the right disk.
+    pub(super) fn of(&self, post: &Post) -> Option<&Greeting> {
+        self.near(post).filter(|answer| answer.disk == post.disk && answer.role == post.name())
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.membership.active().all(|post| self.near(post).is_some())
+    }
+
+    pub(super) fn primary(&self) -> Option<&Greeting> {
+        let mut answers = self.membership.active().filter_map(|post| self.of(post));
+        answers.find(|it| it.is_primary && it.reached == Some(self.membership.epoch.number))
+    }
+
+    /// Returns an error unless somebody has answered who knows at least the epoch of the file.
+    pub(super) fn has_answers(&self) -> Result<(), StatusError> {
+        let is_answered = self.answers.iter().any(|(_, answer)| answer.is_some());
+        match &self.stranger {
+            _ if is_answered && self.membership.epoch.number >= self.config.epoch() => Ok(()),
+            Some(words) => Err(StatusError::Stranger(words.clone())),
+            None => Err(StatusError::Silence("any member in the file".to_owned())),
+        }
+    }
+
+    /// Asks until the answers are enough, or until the time is over.
+    fn take(
+        config: &ClusterConfig,
+        within: Duration,
+        is_enough: fn(&Census) -> bool,
+    ) -> Result<Self, StatusError> {
+        let mut census = Census::new(config, Net::new(config)?)?;
+        let deadline = census.now() + within.min(LONGEST);
+        while !is_enough(&census) && census.now() < deadline {
+            census.greet(&[])?;
+            census.listen()?;
+        }
+        census.has_answers().map(|()| census)
+    }
+
+    pub(super) fn list(&self) -> MemberList {
+        let Membership { epoch, is_released, version, .. } = &self.membership;
+        let mut members: Vec<ListedMember> = Vec::new();
+        for post in self.membership.needed() {
+            let state = match (self.of(post), self.near(post)) {
+                (None, Some(other)) if other.role == post.name() => RoleState::OtherDisk,
+                (None, _) => RoleState::Silent,
+                (Some(_), _) if post.is_leaving => RoleState::Leaving,
+                (Some(Greeting { reached: None, .. }), _) => RoleState::Starting,
+                (Some(own), _) if own.reached < Some(epoch.number) => RoleState::CatchingUp,
+                (Some(own), _) if own.is_primary => RoleState::Primary,
+                (Some(_), _) => RoleState::Up,
+            };
+            let role = ListedRole {
+                address: self.config.address(post).map(|it| it.to_string()).unwrap_or_default(),
+                disk: (post.disk != DiskId::FOUNDER).then(|| format!("{:032x}", post.disk.0)),
+                since: post.since,
+                speaks: self.of(post).map(|answer| answer.speaks),
+                state,
+            };
+            if members.iter().all(|member| member.name != post.member) {
+                members.push(ListedMember {
+                    name: post.member.clone(),
+                    leader: None,
+                    acceptor: None,
+                });
+            }
+            if let Some(member) = members.iter_mut().find(|member| member.name == post.member) {
+                *if post.is_leader() { &mut member.leader } else { &mut member.acceptor } =
+                    Some(role);
+            }
+        }
+        let config =
+            if epoch.number > 0 { self.config.at(&self.membership) } else { self.config.clone() };
+        MemberList {
+            epoch: epoch.number,
+            begin: epoch.begin,
+            released: *is_released,
+            version: *version,
+            members,
+            config,
+        }
+    }
+}
+
+/// The members of a running cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct MemberList {
+    /// The number of changes since the cluster was founded.
+    pub epoch: u32,
+    /// The first instance that these members decide.
+    pub begin: Instance,
+    /// False while the cluster still needs the members of an earlier epoch.
+    pub released: bool,
+    /// The version of the protocol that the members speak with each other.
+    pub version: u8,
+    /// The members, including removed ones that are still needed.
+    pub members: Vec<ListedMember>,
+    /// The configuration with these members. [`ClusterConfig::to_toml`] gives its file.
+    #[serde(skip)]
+    pub config: ClusterConfig,
+}
+
+/// A member in a [`MemberList`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct ListedMember {
+    /// The name of the member.
+    pub name: String,
+    /// The member's leader, if it has one.
+    pub leader: Option<ListedRole>,
+    /// The member's acceptor, if it has one.
+    pub acceptor: Option<ListedRole>,
+}
+
+/// A role of a [`ListedMember`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct ListedRole {
+    /// The host and the port.
+    pub address: String,
+    /// The id of the role's journal; `None` for the first journal of a founder.
+    pub disk: Option<String>,
+    /// The first epoch with this journal.
+    pub since: u32,
+    /// The newest version of the protocol that the role speaks; `None` if it does not answer.
+    pub speaks: Option<u8>,
+    /// What the role is doing.
+    pub state: RoleState,
+}
+
+/// What a role is doing. Later variants deserve more attention.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum RoleState {
+    /// The role takes part.
+    Up,
+    /// The role is the primary leader.
+    Primary,
+    /// The role is removed, and must keep running until the change is released.
+    Leaving,
+    /// The role has not reached the cluster's epoch yet.
+    CatchingUp,
+    /// The role waits for the handshakes of other members.
+    Starting,
+    /// The role answers with a disk that the cluster has not named.
+    OtherDisk,
+    /// The role does not answer.
+    Silent,
+}
+
+impl MemberList {
+    /// Asks the cluster. One address of the configuration must answer. Waits at most `within` for silent members.
+    pub fn ask(config: &ClusterConfig, within: Duration) -> Result<Self, StatusError> {
+        Census::take(config, within, Census::is_complete).map(|census| census.list())
+    }
+}
+
+/// The longest time for which [`ClusterConfig::current`] waits.
+const BRIEFLY: Duration = Duration::from_millis(500);
+
+impl ClusterConfig {
+    /// This configuration with the members that the cluster has now, for a [`StatusClient`](crate::StatusClient).
+    /// Returns an unchanged copy if nobody answers within half a second. Other clients follow changes by themselves.
+    pub fn current(&self) -> Self {
+        let is_enough = |it: &Census| it.primary().is_some() || it.is_complete();
+        Census::take(self, BRIEFLY, is_enough)
+            .map_or_else(|_| self.clone(), |census| census.list().config)
+    }
+}

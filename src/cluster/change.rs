@@ -1,0 +1,498 @@
+//! Changes the members of a running cluster.
+//!
+//! A change is safe whatever it says, because it is a Close in the log. The checks here only keep the cluster
+//! available: a Close cannot be undone, and the next epoch needs a quorum of its own.
+
+use std::time::{Duration, Instant};
+
+use thiserror::Error;
+
+use super::census::{Census, MemberList};
+use super::client::LONGEST;
+use super::config::{Address, ClusterConfig, MemberConfig, check_name};
+use super::member::{ROLE_KINDS, RoleKind};
+use super::net::Net;
+use super::status_client::StatusError;
+use crate::paxos::{AcceptorId, AcceptorSet, DiskId, Quorums};
+use crate::runtime::identity::shown;
+use crate::runtime::membership::{Greeting, Membership, Post};
+use crate::text::unknown;
+
+/// A role that has not answered after this time counts as down.
+const SURVEY: Duration = Duration::from_secs(1);
+
+/// A refusal is final once it has lasted this long. A member that has just been started needs a moment.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// A change of one member. Applying the same change again does nothing twice.
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # fn run(config: synod::ClusterConfig) -> Result<(), synod::ChangeError> {
+/// // n3 has lost its disk, and was started again after `Member::join`.
+/// let members = synod::Change::replace("n3").apply(&config, Duration::from_secs(60), |_| {})?;
+/// println!("epoch {}", members.epoch);
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Change {
+    verb: Verb,
+    /// The member, with its new addresses if it gets any.
+    member: MemberConfig,
+    quorums: Option<Quorums>,
+    is_forced: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verb {
+    Add,
+    Remove,
+    Replace,
+    Move,
+}
+
+impl std::fmt::Display for Change {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {}", format!("{:?}", self.verb).to_lowercase(), self.member.name)?;
+        self.member.addresses().try_for_each(|address| write!(f, " {address}"))
+    }
+}
+
+/// The reason why a [`Change`] has not been completed.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum ChangeError {
+    /// The change makes no sense for this cluster.
+    #[error("{0}")]
+    Invalid(String),
+    /// The cluster is not ready for the change, and has not been asked to make it.
+    #[error("{0}. Nothing was changed")]
+    Refused(String),
+    /// The change may have been made, or may still be made. Apply it again, and keep all members running.
+    #[error(
+        "the change is not complete: {0}. Keep all members running, and say the same again: nothing is done twice"
+    )]
+    Unfinished(String),
+}
+
+use ChangeError::{Invalid, Refused, Unfinished};
+
+impl Change {
+    fn new(verb: Verb, member: MemberConfig) -> Self {
+        Change { verb, member, quorums: None, is_forced: false }
+    }
+
+    /// Adds a member that runs at these addresses, after [`Member::join`](crate::Member::join).
+    pub fn add(member: &MemberConfig) -> Self {
+        Change::new(Verb::Add, member.clone())
+    }
+
+    /// Removes a member, which need not be running. If it runs, it stops by itself.
+    pub fn remove(name: &str) -> Self {
+        Change::new(Verb::Remove, MemberConfig::new(name, None, None))
+    }
+
+    /// Gives a member the new disk with which it runs, after [`Member::join`](crate::Member::join). Its old disk is
+    /// refused from then on.
+    pub fn replace(name: &str) -> Self {
+        Change::replace_at(&MemberConfig::new(name, None, None))
+    }
+
+    /// Like [`replace`](Change::replace), for a member whose new disk is at these addresses.
+    pub fn replace_at(member: &MemberConfig) -> Self {
+        Change::new(Verb::Replace, member.clone())
+    }
+
+    /// Gives these addresses to a member that runs there with its old data directory.
+    pub fn move_to(member: &MemberConfig) -> Self {
+        Change::new(Verb::Move, member.clone())
+    }
+
+    /// Sets the quorums of the next epoch. A cluster with other quorums than majorities needs them whenever its number
+    /// of acceptors changes.
+    pub fn with_quorums(self, quorums: Quorums) -> Self {
+        Change { quorums: Some(quorums), ..self }
+    }
+
+    /// Makes the change even if too few members answer, or if the last change is not released.
+    pub fn forced(self) -> Self {
+        Change { is_forced: true, ..self }
+    }
+
+    /// Makes the change. Returns once it is released, and the member takes part or may be switched off. `progress` is
+    /// told what the change waits for.
+    pub fn apply(
+        &self,
+        config: &ClusterConfig,
+        within: Duration,
+        mut progress: impl FnMut(&str),
+    ) -> Result<MemberList, ChangeError> {
+        let census = Net::new(config).and_then(|net| Census::new(config, net));
+        let census = census.map_err(|error| Refused(StatusError::from(error).to_string()))?;
+        let mut changing = Changing::new(self.clone(), census, within);
+        loop {
+            if let Some(members) = changing.turn(&mut progress)? {
+                return Ok(members);
+            }
+        }
+    }
+
+    /// The next membership; `None` if the cluster already has what this change asks for.
+    fn draft(&self, census: &Census) -> Result<Option<Membership>, ChangeError> {
+        let (name, now) = (&self.member.name, &census.membership);
+        check_name(name, "a member").map_err(Invalid)?;
+        let is_member = now.members().contains(&&**name);
+        let has_left = !is_member && now.posts.iter().any(|post| post.member == *name);
+        let mut next = now.draft();
+        match self.verb {
+            Verb::Remove if has_left => return Ok(None),
+            Verb::Add if is_member => return self.is_added(census).map(|()| None),
+            Verb::Add => self.add_to(&mut next, census)?,
+            _ if !is_member => {
+                return Err(Invalid(unknown("member", name, now.members())));
+            }
+            Verb::Remove => {
+                next.posts.iter_mut().for_each(|post| post.is_leaving |= post.member == *name)
+            }
+            Verb::Replace | Verb::Move => {
+                let mut own = next.posts.iter_mut().filter(|post| post.member == *name);
+                own.try_for_each(|post| self.renew(post, census))?;
+            }
+        }
+        if next == now.draft() {
+            let is_new =
+                |post: &Post| post.member == *name && post.since == now.epoch.number.max(1);
+            return match self.verb == Verb::Move || now.active().any(is_new) {
+                true => Ok(None),
+                false => Err(Refused(format!(
+                    "{name} runs with the disk that the cluster knows: there is nothing to replace"
+                ))),
+            };
+        }
+        let (before, after) = (now.acceptors().count(), next.acceptors().count());
+        next.quorums = match &self.quorums {
+            Some(quorums) => quorums.clone(),
+            None if before == after => now.quorums.clone(),
+            None if now.sizes() == Quorums::Majority.sizes(before) => Quorums::Majority,
+            None => {
+                return Err(Invalid(format!(
+                    "this cluster has other quorums than majorities: name those for {after} acceptors with --quorums"
+                )));
+            }
+        };
+        if let Some(kind) = ROLE_KINDS
+            .into_iter()
+            .find(|kind| next.active().all(|post| RoleKind::of(post) != *kind))
+        {
+            return Err(Invalid(format!(
+                "{name} is the only {}: add another one first",
+                kind.name()
+            )));
+        }
+        next.quorums.check(after).map_err(|error| Invalid(error.to_string()))?;
+        census.config.at(&next).check_addresses().map_err(|error| Invalid(error.what))?;
+        Ok(Some(next))
+    }
+
+    fn is_added(&self, census: &Census) -> Result<(), ChangeError> {
+        let name = &self.member.name;
+        let is_it = |post: &Post| {
+            let is_there =
+                census.config.address(post).as_ref() == RoleKind::of(post).address(&self.member);
+            post.since > 0
+                && is_there
+                && census.near(post).is_none_or(|answer| answer.disk == post.disk)
+        };
+        match census.membership.active().filter(|post| post.member == *name).all(is_it) {
+            true => Ok(()),
+            false => Err(Refused(format!(
+                "{name} is a member already. For a new disk say: synod member replace {name}"
+            ))),
+        }
+    }
+
+    fn add_to(&self, next: &mut Membership, census: &Census) -> Result<(), ChangeError> {
+        let (name, number) = (&self.member.name, next.epoch.number.saturating_add(1));
+        if self.member.addresses().next().is_none() {
+            return Err(Invalid(format!("{name} has no address")));
+        }
+        if next.posts.iter().any(|post| post.member == *name) {
+            return Err(Refused(format!("the removal of {name} is not released yet")));
+        }
+        for kind in ROLE_KINDS {
+            let Some(address) = kind.address(&self.member) else { continue };
+            let (member, party, disk) =
+                (name.clone(), kind.free_place(next), self.answer(kind, address, census)?.disk);
+            next.posts.push(Post {
+                member,
+                party,
+                disk,
+                since: number,
+                address: address.to_string(),
+                moved: number,
+                is_leaving: false,
+            });
+        }
+        Ok(())
+    }
+
+    /// Gives a role its new disk or its new address.
+    fn renew(&self, post: &mut Post, census: &Census) -> Result<(), ChangeError> {
+        let (name, number) = (&self.member.name, census.membership.epoch.number.saturating_add(1));
+        let (kind, old) = (RoleKind::of(post), census.config.address(post));
+        let given = kind.address(&self.member);
+        let address =
+            given.or(old.as_ref()).ok_or_else(|| Invalid(format!("{name} has no address")))?;
+        let answer = self.answer(kind, address, census)?;
+        if Some(address) != old.as_ref() && census.of(post).is_some() {
+            return Err(Refused(format!(
+                "{name} answers at its old address too. Stop it there: two processes of one member must never run"
+            )));
+        }
+        if answer.disk != post.disk {
+            if self.verb == Verb::Move {
+                return Err(Refused(format!(
+                    "{name} has a new disk at {address}. If the old one is lost, say: synod member replace {name}"
+                )));
+            }
+            (post.disk, post.since) = (answer.disk, number);
+        }
+        // Until an epoch has set an address, each member takes it from its own file, which may differ from this one.
+        let is_unset = self.verb == Verb::Move && post.moved == 0;
+        if is_unset
+            || post.since == number
+            || given.is_some_and(|given| given.to_string() != post.address)
+        {
+            (post.address, post.moved) = (address.to_string(), number);
+        }
+        Ok(())
+    }
+
+    /// The answer of the member's role at this address, if the role is fit to take part.
+    fn answer<'c>(
+        &self,
+        kind: RoleKind,
+        address: &Address,
+        census: &'c Census,
+    ) -> Result<&'c Greeting, ChangeError> {
+        let (name, membership) = (&self.member.name, &census.membership);
+        let role = format!("{name}/{}", kind.name());
+        let Some(answer) = census.at(address) else {
+            let join = if self.verb == Verb::Move { "" } else { " --join" };
+            let given = ROLE_KINDS.iter().filter_map(|kind| {
+                Some(format!(" --{} {}", kind.name(), kind.address(&self.member)?))
+            });
+            let given: String = given.collect();
+            return Err(Refused(format!(
+                "{name} does not answer at {address}. Start it there first: synod node {name}{join}{given}"
+            )));
+        };
+        let is_known = membership.post(&role, answer.disk).is_some();
+        let mut others =
+            membership.active().filter(|post| post.member != *name && census.of(post).is_some());
+        let unheard =
+            others.find(|post| answer.reached.is_none() && !answer.hears.contains(&post.name()));
+        let words = if answer.role != role {
+            format!("{} answers at {address}, and not {role}", shown(&answer.role))
+        } else if !is_known && (answer.disk == DiskId::FOUNDER || answer.reached.is_some()) {
+            format!(
+                "{name} runs with a disk that it has had before. Empty its data directory, and start it with --join"
+            )
+        } else if let Some(primary) = census.primary().filter(|it| it.machine != answer.machine) {
+            format!(
+                "{name} runs the state machine {}, and not {}",
+                shown(&answer.machine),
+                shown(&primary.machine)
+            )
+        } else if answer.speaks < membership.version {
+            format!("{name} runs an older version of synod than the cluster needs")
+        } else if let Some(other) = unheard {
+            format!(
+                "{name} gets no answer from {}. See whether the ports between them are open",
+                other.name()
+            )
+        } else {
+            return Ok(answer);
+        };
+        Err(Refused(words))
+    }
+
+    fn without_primary(&self) -> ChangeError {
+        let advice = match self.verb {
+            Verb::Move => {
+                "If there is no quorum without this member, change its addresses in all files, and restart all members"
+            }
+            _ => "If most disks are lost for good, see `synod recover`",
+        };
+        Refused(format!("nobody is primary: `synod status` tells why. {advice}"))
+    }
+
+    /// Checks that the next epoch can work, and can be released.
+    fn check(&self, next: &Membership, census: &Census) -> Result<(), ChangeError> {
+        let is_ready = |post: &Post| {
+            census
+                .of(post)
+                .is_some_and(|it| it.reached.is_some() || post.member == self.member.name)
+        };
+        let spare = |of: &Membership| {
+            let ready = of.acceptors().filter(|post| is_ready(post));
+            let ready: AcceptorSet =
+                ready.map(|post| AcceptorId(post.party.place() as u8)).collect();
+            let (all, (phase1, phase2)) = (of.acceptors().count(), of.sizes());
+            let works = of.quorums.phase1(ready, all) && of.quorums.phase2(ready, all);
+            ready.len().checked_sub(phase1.max(phase2)).filter(|_| works)
+        };
+        let mut down = next.members();
+        down.retain(|name| next.active().any(|post| post.member == *name && !is_ready(post)));
+        let (down, all) = (down.join(", "), next.members().join(", "));
+        let leaders = next.active().filter(|post| post.is_leader());
+        let words = if spare(next).is_none() {
+            format!(
+                "the cluster would stop: its members would be {all}, and it has no quorum without {down}. Start {down} first"
+            )
+        } else if 2 * leaders.clone().filter(|post| is_ready(post)).count() <= leaders.count() {
+            format!(
+                "the change could not be released: most of the leaders must save the state. Start {down} first"
+            )
+        } else if spare(next) == Some(0) && spare(&census.membership) > Some(0) {
+            format!(
+                "with {all}, the next failure would stop the cluster. Say --force if you want that"
+            )
+        } else {
+            return Ok(());
+        };
+        if self.is_forced { Ok(()) } else { Err(Refused(words)) }
+    }
+}
+
+/// A change in progress. Its turns never wait beyond the next round of greetings.
+#[derive(Debug)]
+pub(crate) struct Changing {
+    change: Change,
+    pub(crate) census: Census,
+    /// The last draft that was sent to a primary.
+    sent: Option<Membership>,
+    /// True once the cluster has what the change asks for.
+    pub(crate) is_made: bool,
+    waits_for: String,
+    began: Instant,
+    refused_since: Option<Instant>,
+    deadline: Instant,
+}
+
+/// What a change does next.
+enum Next {
+    Wait(String),
+    Send(Membership, Vec<u8>),
+    Return,
+}
+
+impl Changing {
+    pub(crate) fn new(change: Change, mut census: Census, within: Duration) -> Self {
+        census.include(change.member.addresses().cloned().collect());
+        let (began, waits_for) = (census.now(), String::new());
+        let deadline = began + within.min(LONGEST);
+        Changing {
+            change,
+            census,
+            sent: None,
+            is_made: false,
+            waits_for,
+            began,
+            refused_since: None,
+            deadline,
+        }
+    }
+
+    /// Returns the members once the change is complete.
+    pub(crate) fn turn(
+        &mut self,
+        progress: &mut dyn FnMut(&str),
+    ) -> Result<Option<MemberList>, ChangeError> {
+        self.census.listen().map_err(|error| self.failure(StatusError::from(error).to_string()))?;
+        let now = self.census.now();
+        if now < self.census.greets_at {
+            return Ok(None);
+        }
+        let next = self.next();
+        self.refused_since = next.is_err().then(|| self.refused_since.unwrap_or(now));
+        let is_final =
+            self.sent.is_none() && self.refused_since.is_some_and(|since| now >= since + PATIENCE);
+        let (waits_for, draft, close) = match next {
+            Ok(Next::Return) => return Ok(Some(self.census.list())),
+            Ok(Next::Send(draft, close)) => {
+                (format!("epoch {} is not closed yet", draft.epoch.number), Some(draft), close)
+            }
+            Err(error @ Invalid(_)) if self.sent.is_none() => return Err(error),
+            Ok(Next::Wait(words)) | Err(Refused(words) | Invalid(words) | Unfinished(words)) => {
+                (words, None, Vec::new())
+            }
+        };
+        if is_final || now >= self.deadline {
+            return Err(self.failure(waits_for));
+        }
+        if self.waits_for != waits_for {
+            progress(&waits_for);
+            self.waits_for = waits_for;
+        }
+        if self.census.greet(&close).map_err(|error| self.failure(error.to_string()))? {
+            self.sent = draft;
+        }
+        Ok(None)
+    }
+
+    /// A Close that seems lost may still be chosen, so nothing is certain once it was sent.
+    fn failure(&self, words: String) -> ChangeError {
+        if self.sent.is_some() || self.is_made { Unfinished(words) } else { Refused(words) }
+    }
+
+    fn next(&mut self) -> Result<Next, ChangeError> {
+        let Changing { change, census, sent, is_made, .. } = self;
+        let (name, now) = (&change.member.name, &census.membership);
+        let own = |of: &Membership| -> Vec<Post> {
+            of.active().filter(|post| post.member == *name).cloned().collect()
+        };
+        census.has_answers().map_err(|error| Refused(error.to_string()))?;
+        if let Some(sent) = sent.take_if(|sent| sent.epoch.number < now.epoch.number) {
+            *is_made = own(&sent) == own(now);
+        }
+        if !*is_made {
+            if !census.is_complete() && census.now() < self.began + SURVEY {
+                return Ok(Next::Wait("not all members have answered".to_owned()));
+            }
+            let draft = change.draft(census);
+            if census.primary().is_none() && !matches!(draft, Ok(None)) {
+                return Err(change.without_primary());
+            }
+            if let Some(draft) = draft? {
+                change.check(&draft, census)?;
+                if !now.is_released && !change.is_forced {
+                    return Ok(Next::Wait("the last change is not released yet. If it waits for a member that is lost, say --force".to_owned()));
+                }
+                let close = draft.close().ok_or_else(|| {
+                    Invalid("these are too many members, or their names are too long".to_owned())
+                })?;
+                return Ok(Next::Send(draft, close));
+            }
+            *is_made = true;
+        }
+        if change.verb != Verb::Remove && own(now).is_empty() {
+            return Err(Invalid(format!("another change has removed {name} in the meantime")));
+        }
+        let has_arrived = |post: &Post| {
+            census.of(post).is_some_and(|it| it.reached >= Some(post.since.max(post.moved)))
+        };
+        Ok(match (own(now).iter().all(has_arrived), now.is_released) {
+            (false, _) => Next::Wait(format!(
+                "epoch {} has begun, and {name} has not caught up yet",
+                now.epoch.number
+            )),
+            (true, false) => Next::Wait(format!(
+                "epoch {} has begun, and too few of its leaders have saved the state",
+                now.epoch.number
+            )),
+            (true, true) => Next::Return,
+        })
+    }
+}

@@ -1,0 +1,224 @@
+//! Epochs: parts of the log that one set of members decides.
+//!
+//! The founders of a cluster decide epoch 0. A **Close** is a command that lists the members of the
+//! next epoch. Once a leader has applied it, that epoch decides all later instances. Whatever the
+//! old epoch chooses above its Close is **void**, and is never applied.
+//!
+//! Each epoch is a Paxos of its own, with its own promises, votes and quorums. So the members of two
+//! epochs need not overlap. [`succession`](super::succession) moves the roles from epoch to epoch.
+//!
+//! ```text
+//! Close   = number of the next epoch, leaders, acceptors, quorums, details for the runtime
+//! seats   = their count, and for each: place, actor id, low and high half of the disk's id
+//! quorums = 0 (majorities) | 1, two sizes | 2, two lists of sets, each after its length
+//! ```
+//!
+//! All numbers are little-endian and have 64 bits. Leaders must agree on which commands close an
+//! epoch, so this format never changes.
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use stateright::actor::Id;
+
+use super::message::{Instance, LeaderId};
+use super::quorum::{AcceptorId, AcceptorSet, MAX_ACCEPTORS, Members, Quorums};
+
+/// Distinguishes the disks that a role has had. A role that joins a cluster draws it at random.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub struct DiskId(pub u128);
+
+impl DiskId {
+    /// The disk with which a founder has begun.
+    pub const FOUNDER: DiskId = DiskId(0);
+}
+
+/// One role in an epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Seat {
+    /// The [`LeaderId`] or [`AcceptorId`]. A role keeps it for as long as it is a member.
+    pub place: u16,
+    pub id: Id,
+    /// The only disk that may act in this place.
+    pub disk: DiskId,
+}
+
+/// The contents of a Close: who decides the next epoch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Roster {
+    pub number: u32,
+    /// In order of places, like the acceptors.
+    pub leaders: Vec<Seat>,
+    pub acceptors: Vec<Seat>,
+    pub quorums: Quorums,
+    /// Names and addresses, which the protocol does not read.
+    pub details: Vec<u8>,
+}
+
+impl Roster {
+    /// Returns `None` unless these roles can form a safe cluster.
+    pub fn members(&self) -> Option<Members> {
+        let ids = |seats: &[Seat]| seats.iter().map(|seat| seat.id).collect();
+        let are_below = |seats: &[Seat], end: u16| {
+            seats.iter().map(|seat| seat.place).chain([end]).is_sorted_by(|one, next| one < next)
+        };
+        let Roster { leaders, acceptors, quorums, .. } = self;
+        if !are_below(leaders, LeaderId::NOBODY.0) || !are_below(acceptors, MAX_ACCEPTORS as u16) {
+            return None;
+        }
+        Some(Members::new(ids(leaders), ids(acceptors), quorums.clone()).ok()?.at(
+            leaders.iter().map(|seat| LeaderId(seat.place)).collect(),
+            acceptors.iter().map(|seat| AcceptorId(seat.place as u8)).collect(),
+        ))
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        let mut words = vec![u64::from(self.number)];
+        for seats in [&self.leaders, &self.acceptors] {
+            words.push(seats.len() as u64);
+            words.extend(seats.iter().flat_map(|Seat { place, id, disk }| {
+                [u64::from(*place), usize::from(*id) as u64, disk.0 as u64, (disk.0 >> 64) as u64]
+            }));
+        }
+        match &self.quorums {
+            Quorums::Majority => words.push(0),
+            Quorums::Sizes { phase1, phase2 } => words.extend([1, *phase1 as u64, *phase2 as u64]),
+            Quorums::Sets { phase1, phase2 } => {
+                words.push(2);
+                for sets in [phase1, phase2] {
+                    words.push(sets.len() as u64);
+                    words.extend(sets.iter().map(|set| set.0));
+                }
+            }
+        }
+        words.into_iter().flat_map(u64::to_le_bytes).chain(self.details.iter().copied()).collect()
+    }
+
+    /// Returns `None` unless the bytes describe a safe cluster.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let from = &mut Words(bytes);
+        let seat = |from: &mut Words<'_>| {
+            let (place, id) = (from.take()?, Id::from(from.take::<usize>()?));
+            let disk = DiskId(from.take::<u128>()? | from.take::<u128>()? << 64);
+            Some(Seat { place, id, disk })
+        };
+        let set = |from: &mut Words<'_>| from.take().map(AcceptorSet);
+        let (number, leaders, acceptors) = (from.take()?, from.list(seat)?, from.list(seat)?);
+        let quorums = match from.take::<u8>()? {
+            0 => Quorums::Majority,
+            1 => Quorums::Sizes { phase1: from.take()?, phase2: from.take()? },
+            2 => Quorums::Sets { phase1: from.list(set)?, phase2: from.list(set)? },
+            _ => return None,
+        };
+        let roster = Roster { number, leaders, acceptors, quorums, details: from.0.to_vec() };
+        roster.members().map(|_| roster)
+    }
+}
+
+struct Words<'a>(&'a [u8]);
+
+impl Words<'_> {
+    fn take<N: TryFrom<u64>>(&mut self) -> Option<N> {
+        let (word, rest) = self.0.split_first_chunk()?;
+        self.0 = rest;
+        u64::from_le_bytes(*word).try_into().ok()
+    }
+
+    fn list<T>(&mut self, item: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
+        (0..self.take::<u16>()?).map(|_| item(self)).collect()
+    }
+}
+
+/// An epoch that has begun. The default is epoch 0.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Epoch {
+    pub number: u32,
+    /// The instance after the Close.
+    pub begin: Instance,
+    /// The payload of the Close; empty in epoch 0.
+    #[serde(with = "super::encoding::bytes")]
+    pub close: Arc<[u8]>,
+}
+
+impl Epoch {
+    /// The epoch that begins if this Close is applied at this instance; `None` if it is malformed.
+    pub fn after(instance: Instance, close: &[u8]) -> Option<Self> {
+        let number = Roster::decode(close)?.number;
+        Some(Epoch { number, begin: instance.next(), close: close.into() })
+    }
+
+    /// `None` in epoch 0, whose members are in each role's [`Setup`](super::Setup).
+    pub fn roster(&self) -> Option<Roster> {
+        Roster::decode(&self.close).filter(|roster| roster.number == self.number)
+    }
+}
+
+impl fmt::Display for Epoch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "epoch {} from {}", self.number, self.begin)
+    }
+}
+
+impl fmt::Debug for Epoch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn roster(quorums: Quorums) -> Roster {
+        let seat = |place, id: usize, disk| Seat { place, id: id.into(), disk: DiskId(disk) };
+        let (leaders, acceptors) = (vec![seat(2, 5, 0)], vec![seat(0, 6, 7 | 8 << 64)]);
+        Roster { number: 3, leaders, acceptors, quorums, details: b"more".to_vec() }
+    }
+
+    #[test]
+    fn the_format_of_a_close_never_changes() {
+        let one = || vec![AcceptorSet::all(1)];
+        for (quorums, words) in [
+            (Quorums::Majority, &[0][..]),
+            (Quorums::Sizes { phase1: 1, phase2: 1 }, &[1, 1, 1]),
+            (Quorums::Sets { phase1: one(), phase2: one() }, &[2, 1, 1, 1, 1]),
+        ] {
+            let words = [&[3, 1, 2, 5, 0, 0, 1, 0, 6, 7, 8], words].concat();
+            let bytes: Vec<u8> =
+                words.into_iter().flat_map(u64::to_le_bytes).chain(*b"more").collect();
+            assert_eq!(roster(quorums.clone()).encode(), bytes);
+            assert_eq!(Roster::decode(&bytes), Some(roster(quorums)));
+        }
+    }
+
+    #[test]
+    fn an_unsafe_roster_closes_nothing() {
+        let faults: [fn(&mut Roster); 4] = [
+            |it| it.quorums = Quorums::Sizes { phase1: 0, phase2: 1 },
+            |it| it.leaders.clear(),
+            |it| it.acceptors[0].place = 64,
+            |it| it.acceptors.push(Seat { id: 9.into(), ..it.acceptors[0] }),
+        ];
+        for fault in faults {
+            let mut roster = roster(Quorums::Majority);
+            fault(&mut roster);
+            assert_eq!(Epoch::after(Instance(0), &roster.encode()), None, "{roster:?}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
+
+        #[test]
+        fn changed_bytes_are_refused_or_mean_what_they_say(at: prop::sample::Index, byte: u8) {
+            let mut bytes = roster(Quorums::Sizes { phase1: 1, phase2: 1 }).encode();
+            *at.get_mut(&mut bytes) = byte;
+            prop_assert!(Roster::decode(&bytes).is_none_or(|read| read.encode() == bytes));
+        }
+    }
+}
