@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::identity::Party;
 use super::membership::Membership;
@@ -20,6 +20,9 @@ const RECENT: usize = 8;
 /// is considered to hang.
 pub const SLOWEST: Duration = Duration::from_secs(5);
 
+/// An acceptor does not count any more if a slower one answers this much later than its disk explains.
+const OVERTAKEN: Duration = Duration::from_secs(1);
+
 /// The number of disk syncs by which an election timeout is extended.
 pub const ELECTION_SYNCS: u32 = 4;
 
@@ -30,8 +33,8 @@ pub struct DiskLatency {
     quorum_size: usize,
     /// The durations of this member's recent disk syncs, with the newest last.
     own: VecDeque<Duration>,
-    /// The latency that each acceptor reported last.
-    peers: BTreeMap<Party, Duration>,
+    /// The latency that each acceptor reported last, and when.
+    peers: BTreeMap<Party, (Duration, Instant)>,
 }
 
 impl DiskLatency {
@@ -68,9 +71,14 @@ impl DiskLatency {
 
     /// Stores the disk latency that a peer has reported. The latencies of leaders are ignored, because no role waits
     /// for a leader's disk.
-    pub fn add_peer(&mut self, from: Party, took: Duration) {
+    pub fn add_peer(&mut self, from: Party, took: Duration, now: Instant) {
         if matches!(from, Party::Acceptor(_)) {
-            self.peers.insert(from, took.min(SLOWEST));
+            let took = took.min(SLOWEST);
+            // Otherwise a fast acceptor that is gone keeps the timeouts too short for the quorum that is left.
+            self.peers.retain(|_, (other, at)| {
+                *other >= took || now < *at + took * ELECTION_SYNCS + OVERTAKEN
+            });
+            self.peers.insert(from, (took, now));
         }
     }
 
@@ -78,7 +86,7 @@ impl DiskLatency {
     /// latencies, this is the member's own latency.
     pub fn quorum(&self) -> Duration {
         // An acceptor that has saved nothing yet reports zero.
-        let known = self.peers.values().copied().filter(|took| !took.is_zero());
+        let known = self.peers.values().map(|(took, _)| *took).filter(|took| !took.is_zero());
         let mut all: Vec<Duration> = known.collect();
         all.sort_unstable();
         let last = self.quorum_size.checked_sub(1).and_then(|last| all.get(last)).copied();
@@ -124,14 +132,15 @@ mod tests {
     #[test]
     fn a_leader_waits_as_long_as_a_quorum_takes() {
         let mut latency = DiskLatency::new((2, 2));
+        let now = Instant::now();
         latency.add_own(millis(7));
         let cases =
             [(0, 300, 7), (1, 0, 7), (1, 2, 300), (2, 4, 4), (1, 200, 200), (0, 70_000, 200)];
         for (acceptor, took, expected) in cases {
-            latency.add_peer(Party::Acceptor(AcceptorId(acceptor)), millis(took));
+            latency.add_peer(Party::Acceptor(AcceptorId(acceptor)), millis(took), now);
             assert_eq!(latency.quorum(), millis(expected), "{acceptor} {took}");
         }
-        latency.add_peer(Party::Leader(LeaderId(0)), millis(900));
+        latency.add_peer(Party::Leader(LeaderId(0)), millis(900), now);
         assert_eq!(latency.quorum(), millis(200));
         let election = latency.extend(Timer::Election, millis(120)..millis(240));
         assert_eq!(election, millis(920)..millis(1040));

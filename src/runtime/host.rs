@@ -820,7 +820,10 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
 
     /// Notes what a header says about its sender. Returns true if the actor may get the sender's messages.
     fn listens_to(&mut self, header: &Header) -> bool {
-        self.disk_latency.add_peer(header.from, Duration::from_millis(header.sync.into()));
+        if self.membership().acceptors().any(|post| post.party == header.from) {
+            let took = Duration::from_millis(header.sync.into());
+            self.disk_latency.add_peer(header.from, took, self.environment.now());
+        }
         self.trusts(header) && self.held.is_none()
     }
 

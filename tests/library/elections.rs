@@ -215,6 +215,20 @@ fn slow_disks_depose_no_primary() {
     }
 }
 
+/// Two fast acceptors have been the quorum. After the loss of one, leaders must wait for the slow third.
+#[test]
+fn a_fast_disk_that_is_gone_does_not_set_the_pace() {
+    let [lost, back] = [10, 40].map(Duration::from_secs);
+    let mut scenario =
+        under_load(scenario(2, 0.25, |at| if at == 2 { 500.0 } else { 1.0 }), 100.0, back);
+    let stop = |member, lasts| Planned { at: lost, lasts, fault: Fault::Stop(member) };
+    for leader in [0, 1] {
+        scenario.faults = vec![stop(3, back - lost), stop(leader, back - lost)];
+        let primaries = run(&scenario).primaries;
+        assert!(primaries.iter().all(|(at, _)| *at < (lost + back) / 2), "{primaries:?}");
+    }
+}
+
 /// The network loses every tenth datagram, and a new leader must first learn a long log.
 #[test]
 fn a_leader_becomes_primary_though_pages_are_lost() {
