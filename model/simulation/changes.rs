@@ -49,6 +49,8 @@ pub(super) struct Administrator {
     waits_for: String,
     /// True if the administrator goes on before the release of the current change.
     is_hasty: bool,
+    /// True if the ongoing change was given up, and said again.
+    is_repeated: bool,
     /// True once all founders have taken part.
     has_begun: bool,
     /// The version that new members speak.
@@ -80,6 +82,7 @@ impl Administrator {
             last: None,
             waits_for: String::new(),
             is_hasty: false,
+            is_repeated: false,
             has_begun: false,
             speaks: VERSION,
             begins_at: Time::ZERO,
@@ -93,6 +96,7 @@ impl Administrator {
     fn say(&mut self, change: Change) -> Result<(), Failure> {
         let net = Net::over(Box::new(self.end.clone()), &self.file, self.environment.clone());
         let census = Census::new(&self.file, net).map_err(Failure::new)?;
+        self.is_repeated = self.ongoing.is_some();
         self.ongoing = Some((change.clone(), Changing::new(change, census, WITHIN)));
         Ok(())
     }
@@ -101,6 +105,13 @@ impl Administrator {
     fn go_on(&mut self) -> Result<Option<Membership>, Failure> {
         while let Some((change, changing)) = &mut self.ongoing {
             match changing.turn(&mut |words| words.clone_into(&mut self.waits_for)) {
+                // An earlier try has removed the member, and an upgrade has closed another epoch since.
+                Err(ChangeError::Invalid(_))
+                    if self.is_repeated
+                        && change.removes_nobody_of(&changing.census.membership) =>
+                {
+                    changing.is_made = true
+                }
                 Err(error @ ChangeError::Invalid(_)) => return Err(Failure::new(error)),
                 Err(_) => {
                     let again = change.clone();

@@ -138,6 +138,12 @@ impl Change {
         }
     }
 
+    /// True if this change removes a member that the cluster has forgotten, or has never known.
+    pub(crate) fn removes_nobody_of(&self, membership: &Membership) -> bool {
+        self.verb == Verb::Remove
+            && membership.posts.iter().all(|post| post.member != self.member.name)
+    }
+
     /// The next membership; `None` if the cluster already has what this change asks for.
     fn draft(&self, census: &Census) -> Result<Option<Membership>, ChangeError> {
         let (name, now) = (&self.member.name, &census.membership);
@@ -161,8 +167,9 @@ impl Change {
             }
         }
         if next == now.draft() {
-            let is_new =
-                |post: &Post| post.member == *name && post.since == now.epoch.number.max(1);
+            // An upgrade may have closed further epochs since the same change was first applied.
+            let newest = now.active().map(|post| post.since).fold(1, u32::max);
+            let is_new = |post: &Post| post.member == *name && post.since == newest;
             return match self.verb == Verb::Move || now.active().any(is_new) {
                 true => Ok(None),
                 false => Err(Refused(format!(

@@ -250,6 +250,10 @@ fn an_upgrade_can_be_undone_until_all_members_have_it_and_no_request_fails() {
     let (cluster, log) = (Cluster::new("upgraded"), Log::new());
     let (mut members, load) = (cluster.start(&log), Load::on(&cluster));
     let old = all_take_part(&cluster)["version"].as_u64().unwrap();
+    members.pop();
+    fs::remove_dir_all(cluster.data("n3")).unwrap();
+    members.push(node(&cluster, "n3", &["--join"], &log));
+    cluster.done(&["member", "replace", "n3"]);
     let mut restart = |place: usize, is_new: bool| {
         assert_eq!(members.remove(place).terminate(), Some(0));
         let options = is_new.then_some("--made-up-version");
@@ -265,6 +269,8 @@ fn an_upgrade_can_be_undone_until_all_members_have_it_and_no_request_fails() {
     wait_until("the cluster moves on", || {
         (all_take_part(&cluster)["version"] == old + 1).then_some(())
     });
+    // The last change may be said again, although the upgrade has closed another epoch.
+    cluster.done(&["member", "replace", "n3"]);
     load.was_applied_once(&cluster);
     members.pop();
     let words = cluster.cannot_start(&["n3", CONFIG[0], CONFIG[1]], 4);
