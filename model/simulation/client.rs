@@ -151,8 +151,9 @@ impl Client {
             self.ask(now)?;
         }
         loop {
-            self.driver.turn(self.clock.now() + Duration::from_nanos(1))?;
+            // The driver sends its reaction to a datagram in the next turn.
             let mut has_news = self.end.has_news();
+            self.driver.turn(self.clock.now() + Duration::from_nanos(1))?;
             while let Some((session, handle, name)) = self.driver.next_named() {
                 has_news = true;
                 let request = self.open.remove(&(session, handle));

@@ -1,7 +1,7 @@
 //! The event loop of a simulated run, which executes all events in the order of virtual time, in one thread. This
 //! module also judges the end of a run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
 use std::time::Duration;
 
@@ -70,8 +70,8 @@ pub(super) struct World<'s> {
     /// The administrator has that place instead, in runs whose members change.
     administrator: Option<Administrator>,
     pub(super) links: Links,
-    /// The highest round that any leader knew when the faults ended.
-    calm_round: u32,
+    /// The rounds in which leaders have campaigned since the faults ended.
+    late_rounds: BTreeSet<u32>,
     /// The time at which the effects of the last fault have ended.
     pub(super) calm: Time,
     pub(super) trial: Option<OngoingMistake>,
@@ -167,7 +167,7 @@ impl<'s> World<'s> {
             backups,
             administrator,
             links: Links::new(scenario.network, scenario.seed ^ 0x7a11),
-            calm_round: 0,
+            late_rounds: BTreeSet::new(),
             calm: scenario.calm,
             trial: None,
             events: BTreeMap::new(),
@@ -252,7 +252,7 @@ impl<'s> World<'s> {
             Event::Start(member) => self.start(member)?,
             Event::Calm if self.now < self.calm => self.plan(self.calm, Event::Calm),
             Event::Calm => {
-                self.calm_round = self.highest_round();
+                self.late_rounds.clear();
                 self.links.calm();
                 let patience = self.patience();
                 self.clients.iter_mut().for_each(|client| client.conclude(self.now, patience));
@@ -332,7 +332,9 @@ impl<'s> World<'s> {
         let mut batch = Vec::new();
         running.inbox.fill(&mut batch);
         let count = batch.len();
+        let before = round(running.host.state());
         let turned = running.host.turn(&mut batch);
+        self.late_rounds.extend(round(running.host.state()).filter(|it| Some(*it) != before));
         let took = clock.elapsed() - local + TURN + DATAGRAM * count as u32;
         running.free_at = now + took;
         let has_more = running.inbox.len() > 0;
@@ -464,6 +466,10 @@ impl<'s> World<'s> {
 }
 
 /// The ballot of this leader, if it is the primary; `None` for all other actors.
+fn round(state: &State) -> Option<u32> {
+    state.as_leader().map(leader::State::round)
+}
+
 fn leads_under(state: &State) -> Option<Ballot> {
     let (stance, ballot) = state.as_leader()?.stance_name();
     ballot.filter(|_| stance == "primary")
@@ -580,7 +586,7 @@ impl World<'_> {
             self.go_on(self.now + EVERY)?;
             if !self.all_take_part() || self.change().is_some() {
                 // If a quorum needs the slowest member, no leader stays primary until that member takes part.
-                self.calm_round = self.highest_round();
+                self.late_rounds.clear();
             }
             let Some(missing) = self.missing() else { break };
             if self.now > limit {
@@ -656,15 +662,9 @@ impl World<'_> {
         self.listed_roles().all(|role| role.running.as_ref().is_some_and(|it| it.host.takes_part()))
     }
 
-    /// The highest round that is known to have been used. It stays known while all leaders are down.
-    fn highest_round(&self) -> u32 {
-        let rounds = self.leaders().flatten().map(|leader| leader.seen().round.max(leader.round()));
-        rounds.fold(self.calm_round, u32::max)
-    }
-
     /// Returns the number of campaigns since the time at which the faults had ended and all members took part again.
     pub(super) fn late_rounds(&self) -> u32 {
-        self.highest_round().saturating_sub(self.calm_round)
+        self.late_rounds.len() as u32
     }
 
     fn leaders(&self) -> impl Iterator<Item = Option<&leader::State>> {
