@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::config::{Address, ClusterConfig, ConfigError, Founders, MemberConfig};
 use super::member::{ROLE_KINDS, RoleKind};
-use crate::paxos::{DiskId, LeaderId, Quorums};
+use crate::paxos::{LeaderId, Quorums};
 use crate::runtime::identity::{MemberRoles, Party};
 use crate::runtime::membership::{Membership, Post};
 
@@ -112,16 +112,7 @@ impl ClusterConfig {
             .iter()
             .flat_map(|kind| self.members.iter().filter(|it| kind.address(it).is_some()));
         let posts = self.parties().zip(names).map(|((party, address), member)| {
-            let (member, address) = (member.name.clone(), address.to_string());
-            Post {
-                member,
-                party,
-                disk: DiskId::FOUNDER,
-                since: 0,
-                address,
-                moved: 0,
-                is_leaving: false,
-            }
+            Post::founder(&member.name, party, address.to_string())
         });
         let mut listed =
             Membership { posts: posts.collect(), quorums: self.quorums.clone(), ..self.founding() };

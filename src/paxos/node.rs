@@ -493,7 +493,7 @@ impl<'a> Step<'a> {
             return;
         }
         for record in self.effects.saves.iter_mut().skip(saved) {
-            *record = record.clone().in_epoch(number);
+            *record = std::mem::replace(record, Record::Round(0)).in_epoch(number);
         }
         for (_, message) in self.effects.sends.iter_mut().skip(sent) {
             if !message.is_of_clients() && message.parts().0 == 0 {

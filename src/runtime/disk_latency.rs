@@ -69,17 +69,14 @@ impl DiskLatency {
         self.own.iter().copied().min().filter(|_| is_measured).unwrap_or_default()
     }
 
-    /// Stores the disk latency that a peer has reported. The latencies of leaders are ignored, because no role waits
-    /// for a leader's disk.
+    /// Stores the disk latency that an acceptor has reported. No role waits for a leader's disk.
     pub fn add_peer(&mut self, from: Party, took: Duration, now: Instant) {
-        if matches!(from, Party::Acceptor(_)) {
-            let took = took.min(SLOWEST);
-            // Otherwise a fast acceptor that is gone keeps the timeouts too short for the quorum that is left.
-            self.peers.retain(|_, (other, at)| {
-                *other >= took || now < *at + took * ELECTION_SYNCS + OVERTAKEN
-            });
-            self.peers.insert(from, (took, now));
-        }
+        let took = took.min(SLOWEST);
+        // Otherwise a fast acceptor that is gone keeps the timeouts too short for the quorum that is left.
+        self.peers.retain(|_, (other, at)| {
+            *other >= took || now < *at + took * ELECTION_SYNCS + OVERTAKEN
+        });
+        self.peers.insert(from, (took, now));
     }
 
     /// The time that the fastest quorum of acceptors needs to save a record. Until a quorum of acceptors has reported its
@@ -110,7 +107,7 @@ impl DiskLatency {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::{AcceptorId, LeaderId};
+    use crate::paxos::AcceptorId;
 
     fn millis(millis: u64) -> Duration {
         Duration::from_millis(millis)
@@ -140,8 +137,7 @@ mod tests {
             latency.add_peer(Party::Acceptor(AcceptorId(acceptor)), millis(took), now);
             assert_eq!(latency.quorum(), millis(expected), "{acceptor} {took}");
         }
-        latency.add_peer(Party::Leader(LeaderId(0)), millis(900), now);
-        assert_eq!(latency.quorum(), millis(200));
+
         let election = latency.extend(Timer::Election, millis(120)..millis(240));
         assert_eq!(election, millis(920)..millis(1040));
         let resend = latency.extend(Timer::Resend, millis(20)..millis(25));

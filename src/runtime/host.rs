@@ -4,16 +4,18 @@
 //! the message depends on are durable. If the journal fails, the host stops before it sends anything.
 //!
 //! This file follows the path of a datagram: the interface of an actor, turns, receiving, effects, sending, admission,
-//! snapshots, timers.
+//! timers.
 
+mod error;
 mod gossip;
 mod invariants;
 mod monitor;
 mod rollout;
+mod snapshots;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::{Debug, Display};
+use std::fmt::Debug;
 use std::io;
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -22,8 +24,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use stateright::actor::{Actor, Command, Id, Out};
-use thiserror::Error;
 
+pub use self::error::HostError;
 pub use self::gossip::{Gossip, Observer};
 use self::invariants::Saved;
 use self::monitor::{DiskWatch, Drops, Monitor};
@@ -33,7 +35,6 @@ use super::disk_latency::DiskLatency;
 use super::environment::Environment;
 use super::handshake::{Admission, Answer, Handshake};
 use super::identity::{Me, Party};
-use super::journal::disk::advice;
 use super::journal::{Journal, JournalStats};
 use super::notice::{Notice, Notices, RateLimit};
 use super::panics::holding_panics;
@@ -42,16 +43,16 @@ use super::pump::{Datagram, Turn};
 use super::recording::Recorder;
 use super::references::{Proposals, Reference, References, Route};
 use super::requests;
-use super::snapshots::{Keeper, SnapshotError, Stored, Transfer};
+use super::snapshots::Keeper;
 use super::status::{Counters, Noticed, StatusRequest, StoreStatus, report};
 use super::udp::Transport;
 use super::wire::{BUNDLE, Frame, Framed, Header, Kind, Opened, WireError, encode_one, open};
 use crate::paxos::limits::{LOG_SLACK, PAGE};
 use crate::paxos::log_time::{RESOLUTION, tick_interval};
-use crate::paxos::spans::{Spans, places};
+use crate::paxos::spans::places;
 use crate::paxos::{
-    self, CommandRef, Instance, Message, Node, Outdated, Panic, Record, Run, Setup, Stance, State,
-    Storage, Timer, leader,
+    self, CommandRef, Instance, Message, Node, Panic, Record, Run, Setup, Stance, State, Storage,
+    Timer, leader,
 };
 
 pub trait HostedActor:
@@ -199,105 +200,6 @@ impl<A, J> Ready<A, J> {
             }
         }
         Admission::together(admissions.into_iter());
-    }
-}
-
-/// The reason why a host stopped its actor.
-#[derive(Debug, Error)]
-pub enum HostError {
-    /// The journal could not make a record durable.
-    #[error("cannot save, so nothing more is sent: {0}{remedy}", remedy = remedy(.0))]
-    Journal(#[source] io::Error),
-    /// The program has violated one of its own invariants, which only debug builds check, or it is older
-    /// than the version that the cluster runs.
-    #[error("{blame}{0}", blame = blame(.0))]
-    Broken(&'static str),
-    /// A peer remembers a different journal for this role, or an epoch has removed or replaced the role.
-    #[error("{}", lost(member, peer))]
-    Lost {
-        /// The name of the role that has run before.
-        member: String,
-        /// The name of the role that remembers a different journal, or "epoch" and its number.
-        peer: String,
-    },
-    /// A peer remembers more entries than this role's journal has.
-    #[error(
-        "{member} began with a journal of {found} entries, and {peer} remembers that it had {remembered}: \
-         this is an older copy, such as a backup, and the promises made since are missing in it, so it must \
-         not vote again. {PUT_BACK}"
-    )]
-    WentBack {
-        /// The name of the role whose journal is an older copy.
-        member: String,
-        /// The name of the peer that remembers more entries.
-        peer: String,
-        /// The number of entries that the peer remembers.
-        remembered: u64,
-        /// The number of entries that the journal had at the start.
-        found: u64,
-    },
-}
-
-const PUT_BACK: &str = "If you still have its latest data directory, put that back. If not, start it with --join on \
-    an empty one, and say `synod member replace`. See docs/recovery.md";
-
-fn blame(words: &str) -> &'static str {
-    if words.starts_with("the cluster ") {
-        ""
-    } else {
-        "this is a fault of the program, so nothing more is sent: "
-    }
-}
-
-fn lost(member: &str, peer: &str) -> String {
-    match peer.contains('/') {
-        true => format!(
-            "{member} has run before with another journal ({peer} remembers it): its disk is lost, and so is what it \
-             promised, so it must not vote again. {PUT_BACK}"
-        ),
-        false => format!(
-            "{member} was removed, or has got another disk: {peer} does not name this one, so it is refused. Switch the \
-             machine off, or empty its data directory and start it with --join"
-        ),
-    }
-}
-
-/// What an operator can do after an error of the journal, as the end of a sentence.
-fn remedy(error: &io::Error) -> &'static str {
-    match advice(error) {
-        "" => ". Mend the disk, then start the member again",
-        advice => advice,
-    }
-}
-
-/// `HostError` is a public exhaustive enum, so it cannot gain a variant.
-impl From<Outdated> for HostError {
-    fn from(outdated: Outdated) -> Self {
-        // The role ends with this error, so each role leaks at most one text.
-        HostError::Broken(outdated.to_string().leak())
-    }
-}
-
-impl HostError {
-    fn unnamed(member: String, epoch: u32) -> Self {
-        HostError::Lost { member, peer: format!("epoch {epoch}") }
-    }
-
-    fn outdated(version: u8, speaks: u8) -> Self {
-        let words = format!(
-            "the cluster speaks version {version} of the protocol, and this program speaks up to {speaks}: start the \
-             newer program"
-        );
-        HostError::Broken(words.leak())
-    }
-
-    /// True if the member may be started again. False if the other members refuse the member's journal, or if the
-    /// program has a fault.
-    pub fn may_pass(&self) -> bool {
-        match self {
-            HostError::Journal(_) => true,
-            HostError::Broken(_) | HostError::Lost { .. } | HostError::WentBack { .. } => false,
-        }
     }
 }
 
@@ -1260,120 +1162,6 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             Answer::Rejected => self.reject(from, handshake),
         }
         Ok(())
-    }
-}
-
-// Snapshots: the keeper writes and fetches snapshots in the background. The host tells the actor when a snapshot is
-// durable.
-
-impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
-    /// Continues to write and to fetch snapshots, and extends the hash chain by the decrees that the leader has learned.
-    fn follow_history(&mut self) -> Result<(), HostError> {
-        let Some(leader) = self.state.as_leader() else { return Ok(()) };
-        let (history, saving) = (leader.learner(), leader.snapshots().saving());
-        let known = history.first_unchosen();
-        if let Some(kept) = &self.kept {
-            kept.store(leader.snapshots().kept_until().0, Ordering::Relaxed);
-        }
-        if let Some(saving) = saving.filter(|saving| !self.keeper.has(saving.until)) {
-            self.chain.follow(history, saving.until);
-            let (machine, mut since) = (&saving.machine, Spans::default());
-            let interval =
-                self.actor.leader_setup().map_or(u64::MAX, |setup| setup.limits.snapshot);
-            // A full snapshot of a small state costs little more than an increment.
-            if machine.size() / 2 > interval.max(machine.snapshot_interval()) {
-                let blocks = history.blocks(leader.snapshots().kept_until()..saving.until);
-                blocks.for_each(|(first, block)| since.insert(first, (), &block));
-            }
-            self.keeper.keep(saving, self.chain.end(), since);
-        }
-        match self.keeper.go_on() {
-            Ok(false) => {}
-            Ok(true) => self.on_snapshot_durable()?,
-            Err(error) => self.snapshot_failed(&error),
-        }
-        match self.keeper.next_question(known) {
-            Ok(question) => question.into_iter().for_each(|(to, it)| self.send_one(to, &it)),
-            Err(error) => self.snapshot_failed(&error),
-        }
-        match self.keeper.take_fetched() {
-            Ok(None) => {}
-            Ok(Some((from, stored))) => self.on_fetched(from, stored)?,
-            Err(SnapshotError::Outdated(outdated)) => return Err(outdated.into()),
-            Err(error) => self.snapshot_failed(&error),
-        }
-        // This comes last, because a fetched snapshot replaces the chain, and the leader may know decrees after it.
-        if let Some(leader) = self.state.as_leader() {
-            self.chain.follow(leader.learner(), leader.learner().first_unchosen());
-        }
-        Ok(())
-    }
-
-    fn on_snapshot_durable(&mut self) -> Result<(), HostError> {
-        let leader = self.state.as_leader();
-        let old = leader.and_then(|leader| leader.snapshots().kept().cloned());
-        let mut effects = Effects::default();
-        self.time_out(Timer::Snapshot, &mut effects);
-        self.perform(effects)?;
-        // Freeing a large state machine takes long, so a background thread does it. If the thread cannot be started,
-        // the state machine is freed here.
-        let _ = self.environment.in_background("synod-snapshot", || drop(old));
-        Ok(())
-    }
-
-    fn snapshot_failed(&mut self, error: &impl Display) {
-        if self.warnings.allows(self.environment.now()) {
-            tracing::warn!("{}: a snapshot is tried again later: {error}", self.me.name());
-        }
-    }
-
-    /// Passes a fetched snapshot to the actor, as if the snapshot had arrived in a message from the other leader.
-    fn on_fetched(&mut self, from: Id, stored: Stored) -> Result<(), HostError> {
-        let Stored { snapshot, chain } = stored;
-        let epoch = snapshot.epoch.number.max(self.membership().epoch.number);
-        let (message, mut out) = (Message::Snapshot(snapshot.clone()).in_epoch(epoch), Out::new());
-        self.recorder.stop_recording();
-        self.actor.on_admitted(&mut self.state, from, message, &mut out);
-        let mut effects = Effects::default();
-        effects.add(out);
-        self.perform(effects)?;
-        let saving = self.state.as_leader().and_then(|leader| leader.snapshots().saving());
-        if saving.is_some_and(|saving| saving.until == snapshot.until) {
-            self.chain = chain;
-            tracing::info!("{}: has fetched a {snapshot}", self.me.name());
-            return self.on_snapshot_durable();
-        }
-        Ok(())
-    }
-
-    /// Handles a request from a client that makes a backup. The actor takes no part in a backup.
-    fn on_backup(&mut self, from: Id, transfer: &Transfer) {
-        match *transfer {
-            Transfer::Ask { .. } => self.on_transfer(from, transfer.clone()),
-            Transfer::Want(below) if self.held.is_none() => {
-                let Some(leader) = self.state.as_leader() else { return };
-                let known = leader.learner().first_unchosen();
-                let make = || {
-                    self.chain.follow(leader.learner(), known);
-                    Stored { snapshot: Arc::new(leader.back_up()), chain: self.chain.end() }
-                };
-                let answer = match known < below {
-                    true => Some(Transfer::Behind(known)),
-                    false => self.keeper.back_up(below, make),
-                };
-                answer.iter().for_each(|answer| self.send_one(from, answer));
-            }
-            _ => self.reject(Party::Client, transfer),
-        }
-    }
-
-    /// Handles a message from another leader about a snapshot file.
-    fn on_transfer(&mut self, from: Id, transfer: Transfer) {
-        let Some(leader) = self.state.as_leader().filter(|_| self.held.is_none()) else { return };
-        match self.keeper.hear(from, transfer, leader.learner().first_unchosen()) {
-            Ok(answers) => answers.iter().for_each(|answer| self.send_one(from, answer)),
-            Err(error) => self.snapshot_failed(&error),
-        }
     }
 }
 

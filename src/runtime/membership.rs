@@ -33,6 +33,11 @@ pub struct Post {
 }
 
 impl Post {
+    pub fn founder(member: &str, party: Party, address: String) -> Self {
+        let (member, disk) = (member.to_owned(), DiskId::FOUNDER);
+        Post { member, party, disk, since: 0, address, moved: 0, is_leaving: false }
+    }
+
     pub fn is_leader(&self) -> bool {
         matches!(self.party, Party::Leader(_))
     }
@@ -60,16 +65,7 @@ pub struct Membership {
 impl From<&ClusterIdentity> for Membership {
     fn from(cluster: &ClusterIdentity) -> Self {
         let posts = cluster.roles().filter_map(|(party, _, at)| {
-            let (member, address) = (cluster.members.get(at)?.name.clone(), String::new());
-            Some(Post {
-                member,
-                party,
-                disk: DiskId::FOUNDER,
-                since: 0,
-                address,
-                moved: 0,
-                is_leaving: false,
-            })
+            Some(Post::founder(&cluster.members.get(at)?.name, party, String::new()))
         });
         let (phase1, phase2) = cluster.quorums;
         let (epoch, quorums) = (Epoch::default(), Quorums::Sizes { phase1, phase2 });
