@@ -53,6 +53,8 @@ pub enum Topic {
     Answered,
     Refused,
     Settled,
+    /// The topic of [`Fact::Queried`] and [`Fact::Read`].
+    Reads,
     /// The topic of [`Fact::Kept`], [`Fact::Resumed`] and [`Fact::Trimmed`].
     Snapshots,
     /// The topic of [`Fact::InPrefix`] and [`Fact::Reached`].
@@ -127,6 +129,12 @@ pub enum Fact {
     WasChosen(Instance, Decree),
     /// A remembered fact: the first request was answered before the second request was sent.
     Precedes(RequestId, RequestId),
+    /// A client has sent this read.
+    Queried(RequestId),
+    /// A leader has answered this read from the state before this instance.
+    Read(RequestId, Instance),
+    /// A remembered fact: when the read was sent, a leader had applied everything before this instance.
+    MustSee(RequestId, Instance),
     /// The leader knows this decree and all before it, so it has applied the decree.
     InPrefix(LeaderId, Instance, Decree),
     /// The leader has applied everything before this instance, and acts in this epoch.
@@ -387,6 +395,12 @@ fn said_by(acceptor: Option<AcceptorId>, message: &Message, topics: &[Topic]) ->
     let shown = |topic, fact: Option<Fact>| fact.filter(|_| topics.contains(&topic));
 
     let facts = match message {
+        Message::Request(query) if query.id.is_read() => {
+            [shown(Topic::Reads, Some(Fact::Queried(query.id))), None]
+        }
+        Message::Reply { id, done } if id.is_read() => {
+            [shown(Topic::Reads, Some(Fact::Read(*id, done.instance))), None]
+        }
         Message::Request(command) => [
             shown(Topic::Submitted, Some(Fact::Submitted(command.clone()))),
             shown(Topic::Requested, Some(Fact::Requested(command.id))),
@@ -452,7 +466,8 @@ impl fmt::Display for RequestName {
 /// client nearly always gets the same answer to the same request.
 fn observe_outcomes(client: &Session, state: &client::State, facts: &mut Facts) {
     let asker = client.number();
-    let settled = state.outcomes().iter().map(|Settled { handle, id, outcome }| {
+    let commands = state.outcomes().iter().filter(|it| it.id.is_none_or(|id| !id.is_read()));
+    let settled = commands.map(|Settled { handle, id, outcome }| {
         let unsent = RequestName { number: asker, sequence: handle.0 };
         let name = id.map_or(unsent, RequestName::from);
         Fact::Settled { asker, name, outcome: outcome.clone() }

@@ -7,7 +7,7 @@ use stateright::semantics::{ConsistencyTester, LinearizabilityTester, Sequential
 
 use super::engine::observe::Judged;
 use super::facts::{Fact, Facts};
-use crate::paxos::{Members, RequestId};
+use crate::paxos::{Instance, Members, RequestId};
 
 /// The sequential specification is a log that appends each command once. The reply to a command is the number of
 /// commands that are before it in the log.
@@ -108,6 +108,42 @@ fn in_words(facts: &Facts, answers: &BTreeMap<RequestId, u64>) -> String {
     };
     let first: String = facts.iter().filter_map(first).collect();
     format!("no order explains the answers: {}{first}", answers.join(", "))
+}
+
+/// Remembers how much of the log anybody had applied or read when a read was sent.
+pub(super) fn what_reads_must_see(_: &Members, before: &Facts, after: &Facts) -> Vec<Fact> {
+    let ends = before.iter().filter_map(|fact| match fact.parts().1 {
+        Fact::Reached(_, end, _) | Fact::Read(_, end) => Some(*end),
+        _ => None,
+    });
+    let end = ends.max().unwrap_or_default();
+    let must_see = |fact: &Fact| {
+        if let Fact::Queried(id) = fact { Some(Fact::MustSee(*id, end)) } else { None }
+    };
+    after.difference(before).filter_map(must_see).collect()
+}
+
+fn reads(facts: &Facts) -> impl Iterator<Item = (RequestId, Instance)> {
+    facts
+        .iter()
+        .filter_map(|fact| if let Fact::Read(id, end) = fact { Some((*id, *end)) } else { None })
+}
+
+pub(super) fn stale_read(_: &Members, facts: &Facts) -> Judged<String> {
+    let misses = |(id, end): (RequestId, Instance)| {
+        let mut later =
+            facts.range(Fact::MustSee(id, end.next())..=Fact::MustSee(id, Instance(u64::MAX)));
+        later.next().map(|_| {
+            format!("{id} misses instance {end}, which was applied before the read was sent")
+        })
+    };
+    reads(facts).map(misses).collect()
+}
+
+pub(super) fn read_sees_command(_: &Members, facts: &Facts) -> Judged<String> {
+    reads(facts)
+        .map(|(id, end)| (end.0 > 0).then(|| format!("{id} sees the log below {end}")))
+        .collect()
 }
 
 #[cfg(test)]

@@ -20,13 +20,14 @@ use crate::paxos::{
 
 pub type Origin = (&'static str, &'static [Mutant]);
 
-pub static ORIGINS: [Origin; 6] = [
+pub static ORIGINS: [Origin; 7] = [
     ("The program of 2009 that this project rebuilds had them", &ORIGINAL),
     ("Disks and restarts do this to whoever trusts them", &CRASHES),
     ("Shortcuts that are easily taken", &SHORTCUTS),
     ("What clients are told, and what is remembered of them", &CLIENTS),
     ("Snapshots, and votes that are dropped", &SNAPSHOTS),
     ("Members that come and go", &EPOCHS),
+    ("Reads without a log entry", &READS),
 ];
 
 pub fn mutants() -> impl Iterator<Item = &'static Mutant> {
@@ -752,5 +753,52 @@ static EPOCHS: [Mutant; 12] = [
         property: "one log through all epochs",
         strays: Strays::OfEpochs,
         ..SOUND
+    },
+];
+
+const STALE_READ: Mutant = Mutant { property: "reads see all that was applied", ..SOUND };
+
+static READS: [Mutant; 6] = [
+    Mutant {
+        name: "deposed-primary-reads",
+        fault: "a primary answers reads without asking whether it is still primary",
+        rules: Rules { is_confirmed: |_, _| true, ..PAXOS },
+        system: "deposed",
+        ..STALE_READ
+    },
+    Mutant {
+        name: "one-confirms",
+        fault: "one acceptor is enough to confirm a primary",
+        rules: Rules { is_confirmed: |_, confirmed| !confirmed.is_empty(), ..PAXOS },
+        system: "deposed",
+        ..STALE_READ
+    },
+    Mutant {
+        name: "confirms-any-ballot",
+        fault: "an acceptor confirms a ballot below its promise",
+        rules: Rules { may_confirm: |_, _| true, ..PAXOS },
+        system: "deposed",
+        ..STALE_READ
+    },
+    Mutant {
+        name: "old-poll-counts",
+        fault: "the confirmation for an earlier read counts for a later one",
+        rules: Rules { confirms: |answered, poll| answered.0 == poll.0, ..PAXOS },
+        system: "read-twice",
+        ..STALE_READ
+    },
+    Mutant {
+        name: "old-ballot-confirms",
+        fault: "a confirmation from before a restart counts",
+        rules: Rules { confirms: |answered, poll| answered.1 >= poll.1, ..PAXOS },
+        system: "read-and-crash",
+        ..STALE_READ
+    },
+    Mutant {
+        name: "read-overtakes-proposal",
+        fault: "a read does not wait for open proposals, which others may have learned",
+        rules: Rules { read_index: |found, _| found, ..PAXOS },
+        system: "deposed-flexible",
+        ..STALE_READ
     },
 ];

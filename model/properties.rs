@@ -12,7 +12,9 @@ use super::epochs::{
 };
 use super::facts::{Fact, Facts, Topic};
 use super::findings::*;
-use super::linearizability::{no_order_explains, what_came_first};
+use super::linearizability::{
+    no_order_explains, read_sees_command, stale_read, what_came_first, what_reads_must_see,
+};
 use crate::paxos::Members;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -175,7 +177,7 @@ impl Property {
 
 /// All properties of the protocol. Every system is checked against all properties of kind [`Kind::Always`]. Properties
 /// about snapshots or epochs apply only to systems that have them.
-pub static PROPERTIES: [Property; 44] = [
+pub static PROPERTIES: [Property; 46] = [
     Property::new("one value per instance", Kind::Always, &[Topic::Cast], two_values_chosen),
     Property::new(
         "only what is chosen is learned",
@@ -348,6 +350,14 @@ pub static PROPERTIES: [Property; 44] = [
     Property::new("a void decree is chosen", Kind::Sometimes, CHAIN, void_chosen),
     Property::new("the next epoch decides", Kind::Sometimes, CHAIN, next_epoch_decides),
     Property::new("the next epoch can begin", Kind::AlwaysReachable, CHAIN, next_epoch_decides),
+    Property::new(
+        "reads see all that was applied",
+        Kind::AlwaysWithHistory,
+        &[Topic::Reads, Topic::Log],
+        stale_read,
+    )
+    .remembering(what_reads_must_see),
+    Property::new("a read sees a command", Kind::Sometimes, &[Topic::Reads], read_sees_command),
 ];
 
 const CHAIN: &[Topic] = &[Topic::Epochs, Topic::Cast];

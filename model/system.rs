@@ -10,7 +10,8 @@ use super::engine::universe::{DiskModel, Faults, Universe};
 use super::error::CheckError;
 use super::facts::{Place, Topic};
 use super::properties::{Kind, PROPERTIES, Property};
-use crate::machine::Ledger;
+use crate::machine::Machine;
+use crate::machine::kv::KvCommand;
 use crate::paxos::{
     Acceptor, AcceptorId, AnyStateMachine, Audience, Ballot, Client, ClientId, Command, DiskId,
     Instance, Leader, LeaderId, Limits, Members, MembersError, Node, Quorums, RequestId, Role,
@@ -51,6 +52,8 @@ pub struct ClientBounds {
     /// The requests that the client resumes, each as a client number and a sequence number. The client acts as if it
     /// had sent the resumed requests before a restart.
     pub resumes: &'static [(u128, u64)],
+    /// The number of reads after the commands. Each read waits for the timer `Idle`.
+    pub reads: usize,
 }
 
 /// The bounds of a system. The checker reaches every state within these bounds, and makes no claim beyond them.
@@ -59,7 +62,7 @@ pub struct Bounds {
     pub leaders: &'static [LeaderBounds],
     pub acceptors: u8,
     pub quorums: &'static Quorums,
-    /// The state machine before the first command, or `None` if the system uses the ledger.
+    /// The state machine before the first command, or `None` for the ledger, and for the store if a client reads.
     pub machine: Option<&'static AnyStateMachine>,
     /// The number of instances in which commands can be chosen.
     pub instances: u64,
@@ -92,6 +95,8 @@ pub struct Bounds {
     pub page: usize,
     /// The maximum number of pages that may be requested at the same time.
     pub pages: u32,
+    /// The maximum number of polls for reads under one ballot. Each copy of a read starts one.
+    pub polls: u64,
     pub clients: &'static [ClientBounds],
     pub crashes: Crashes,
     /// `None` if all leaders and acceptors are members for ever.
@@ -201,8 +206,18 @@ impl System {
 
 impl ClientBounds {
     fn client(&self, number: u128, setup: &Arc<Setup>) -> Client {
-        let ClientBounds { first, commands, payloads, at_once, timers, is_original, resumes } =
-            *self;
+        let ClientBounds {
+            first,
+            commands,
+            payloads,
+            at_once,
+            timers,
+            is_original,
+            resumes,
+            reads,
+        } = *self;
+        let reads =
+            vec![KvCommand::Get { key: Vec::new() }.encode().unwrap_or_default().into(); reads];
         let payloads = payloads.iter().map(|payload| Arc::from(*payload)).collect();
         let leaders = setup.members.leaders().len();
         let closed = Session::new(number, first, leaders, at_once);
@@ -213,13 +228,17 @@ impl ClientBounds {
         let rests = timers.contains(&Timer::Idle);
         Client {
             session: if is_original { closed.open_from_the_start() } else { closed },
-            script: Script { commands, payloads, rests, resumes: resumes.collect() },
+            script: Script { commands, payloads, rests, resumes: resumes.collect(), reads },
             setup: Arc::clone(setup),
         }
     }
 }
 
 impl Bounds {
+    fn reads(&self) -> usize {
+        self.clients.iter().map(|client| client.reads).sum()
+    }
+
     /// The actor ids of the founding leaders and acceptors.
     fn founders(&self) -> [std::ops::Range<usize>; 2] {
         let all = self.leaders.len();
@@ -295,6 +314,7 @@ impl Bounds {
             upkeep,
             gathers,
             may_be_member: |_| true,
+            polls: self.polls,
             blocks: (gathers && tells).then_some(limits.run),
             ..Setup::new(members, limits)
         })
@@ -305,8 +325,8 @@ impl Bounds {
         rulebook: &R,
     ) -> Result<(Vec<Node<R>>, Members), MembersError> {
         let setup = Arc::new(self.setup()?);
-        let ledger = || AnyStateMachine::new(Ledger::default());
-        let machine = self.machine.cloned().unwrap_or_else(ledger);
+        let usual = if self.reads() > 0 { Machine::Kv } else { Machine::Ledger };
+        let machine = self.machine.cloned().unwrap_or_else(|| usual.start());
         let node = |role, timers: &[Timer]| {
             Node::with_rulebook(role, Saving::Everything, timing(timers), rulebook.clone())
         };
@@ -412,6 +432,13 @@ impl fmt::Display for Bounds {
         ];
         if !self.clients.is_empty() {
             parts.push(count(self.clients.len() as u64, "client"));
+        }
+        if self.reads() > 0 {
+            parts.push(format!(
+                "{}, {} a ballot",
+                count(self.reads() as u64, "read"),
+                count(self.polls, "poll")
+            ));
         }
         parts.extend(self.epochs.map(|epochs| count(epochs.closes.len() as u64, "Close")));
         match self.quorums {

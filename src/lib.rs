@@ -39,6 +39,8 @@ mod cluster;
 mod codec;
 #[cfg(feature = "cli")]
 mod demo;
+#[cfg(feature = "cli")]
+mod gateway;
 #[cfg(feature = "full")]
 #[doc(hidden)]
 pub mod internals;
@@ -68,6 +70,8 @@ mod runtime;
 #[path = "../model/simulation/mod.rs"]
 mod simulation;
 mod table;
+#[cfg(feature = "cli")]
+mod tcp;
 #[cfg(all(test, feature = "full"))]
 #[path = "../tests/library/mod.rs"]
 mod tests;
@@ -90,6 +94,7 @@ pub use cluster::{
     status_client::{Checkup, Endpoint, Found, StatusClient, StatusError, VersionError},
 };
 pub use machine::Machine;
+pub use machine::batch::{KvCondition, KvExpiry, KvOperation, KvResult, MAX_BATCH};
 pub use machine::kv::{KvCommand, KvReply, KvStore, MAX_ENTRY, TooLong};
 pub use paxos::{
     AcceptorId, Answer, AnyStateMachine, Ballot, ClientId, Context, Decree, Done, Instance,

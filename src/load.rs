@@ -14,9 +14,10 @@ use crate::cluster::config::ClusterConfig;
 use crate::cluster::driver::{ClientError, Driver, Ended, SessionKey};
 use crate::cluster::net::Net;
 use crate::codec::fields::Writer;
-use crate::machine::kv::{MAX_ENTRY, PUT, TooLong};
+use crate::machine::kv::{GET, MAX_ENTRY, PUT, TooLong};
 use crate::paxos::limits::MAX_COMMAND;
 use crate::paxos::{Outcome, Rejected, RequestId, StoreFull, Unknown};
+use crate::runtime::keys::Access;
 
 /// The prefix of all keys.
 const PREFIX: &str = "synod-load/";
@@ -35,6 +36,8 @@ pub struct Load {
     pub independent: bool,
     /// The number of puts.
     pub commands: u64,
+    /// Whether the clients read the keys instead of writing them.
+    pub reads: bool,
     /// The size of each value, in bytes.
     pub value: usize,
     /// The number of keys. The puts write to the keys in turn.
@@ -119,8 +122,31 @@ struct Seen {
     refused: Option<StoreFull>,
 }
 
-/// Encodes the put with this number, with a value of `size` bytes.
-pub fn put(number: u64, keys: u64, size: usize) -> Result<Arc<[u8]>, TooLong> {
+impl Load {
+    fn generators(&self, config: &ClusterConfig) -> Result<Vec<LoadGenerator>, ClientError> {
+        let (sockets, each) = if self.independent { (self.clients, 1) } else { (1, self.clients) };
+        // Each socket gets an equal share of the rate.
+        let every = self.rate.map(|rate| Duration::from_secs(sockets as u64) / rate.max(1));
+        let generators = (0..sockets).map(|_| {
+            Ok(LoadGenerator {
+                reads: self.reads,
+                ..LoadGenerator::new(config, each)?.with_one_every(every)
+            })
+        });
+        generators.collect()
+    }
+
+    fn command(&self, number: u64) -> Option<Arc<[u8]>> {
+        match self.reads {
+            true => Some(with_key(GET, number, self.keys, 0).into()),
+            false => put(number, self.keys, self.value).ok(),
+        }
+    }
+}
+
+/// Encodes a command up to the end of its key, with room for `size` more bytes.
+#[inline]
+fn with_key(variant: u8, number: u64, keys: u64, size: usize) -> Vec<u8> {
     let (mut rest, mut digits, mut length) = (number % keys.max(1), [b'0'; 20], 0);
     for digit in digits.iter_mut().rev() {
         (*digit, rest, length) = (b'0' + (rest % 10) as u8, rest / 10, length + 1);
@@ -129,10 +155,16 @@ pub fn put(number: u64, keys: u64, size: usize) -> Result<Arc<[u8]>, TooLong> {
         }
     }
     let (_, digits) = digits.split_at(digits.len() - length.max(8));
-    let mut put = Vec::with_capacity(size + 64);
-    Writer(&mut put).variant(PUT).u64((PREFIX.len() + digits.len()) as u64);
-    put.extend_from_slice(PREFIX.as_bytes());
-    put.extend_from_slice(digits);
+    let mut command = Vec::with_capacity(size + 64);
+    Writer(&mut command).variant(variant).u64((PREFIX.len() + digits.len()) as u64);
+    command.extend_from_slice(PREFIX.as_bytes());
+    command.extend_from_slice(digits);
+    command
+}
+
+/// Encodes the put with this number, with a value of `size` bytes.
+pub fn put(number: u64, keys: u64, size: usize) -> Result<Arc<[u8]>, TooLong> {
+    let mut put = with_key(PUT, number, keys, size);
     let end = Writer(&mut put).u64(size as u64).0.len() + size;
     while put.len() < end {
         put.extend_from_slice([number.to_le_bytes(); 4].as_flattened());
@@ -147,12 +179,8 @@ pub fn run(
     told: impl Fn(&Settled) + Sync,
 ) -> Result<Report, LoadError> {
     put(0, load.keys, load.value)?;
-    let (sockets, each) = if load.independent { (load.clients, 1) } else { (1, load.clients) };
-    // Each socket gets an equal share of the rate.
-    let every = load.rate.map(|rate| Duration::from_secs(sockets as u64) / rate.max(1));
-    let generators =
-        (0..sockets).map(|_| Ok(LoadGenerator::new(config, each)?.with_one_every(every)));
-    let generators = generators.collect::<Result<Vec<LoadGenerator>, ClientError>>()?;
+    let generators = load.generators(config)?;
+    let sockets = generators.len();
     let start = Instant::now();
     let latency = Histogram::new_with_bounds(1, 3_600_000_000, 3)?;
     let seen = Mutex::new(Seen { latency, last: start, unsent: None, refused: None });
@@ -163,7 +191,7 @@ pub fn run(
             (number < load.commands).then_some(number)
         });
         // The encoding cannot fail: the size was checked above.
-        let puts = numbers.map_while(|number| put(number, load.keys, load.value).ok());
+        let puts = numbers.map_while(|number| load.command(number));
         load_generator.run(puts, load.patience, |settled| {
             told(&settled);
             let Ok(mut seen) = seen.lock() else { return };
@@ -172,7 +200,9 @@ pub fn run(
                     seen.latency.saturating_record(settled.latency.as_micros() as u64);
                     seen.last = seen.last.max(settled.at);
                 }
-                Outcome::Rejected(why) if settled.id.is_none() => seen.unsent = Some(why),
+                Outcome::Rejected(why) if settled.id.is_none_or(|id| id.is_read()) => {
+                    seen.unsent = Some(why)
+                }
                 Outcome::Unknown(_) => seen.refused = settled.full.or(seen.refused),
                 Outcome::Rejected(_) => {}
             }
@@ -215,6 +245,7 @@ pub fn run(
 pub struct LoadGenerator {
     driver: Driver,
     clients: Vec<SessionKey>,
+    reads: bool,
     /// The time between two commands. If this time is `None`, each client sends its next command as soon as its last
     /// command is answered.
     every: Option<Duration>,
@@ -283,7 +314,7 @@ impl LoadGenerator {
     ) -> Result<Self, ClientError> {
         let mut driver = Driver::new(net, config);
         let clients = (0..clients).map(|_| driver.new_session()).collect::<Result<_, _>>()?;
-        Ok(LoadGenerator { driver, clients, every: None })
+        Ok(LoadGenerator { driver, clients, reads: false, every: None })
     }
 
     /// Sets the time between two commands. A command waits if no client is free.
@@ -299,6 +330,7 @@ impl LoadGenerator {
         patience: Duration,
         mut settled: impl FnMut(Settled),
     ) -> Result<Tally, ClientError> {
+        self.driver.net().may(if self.reads { Access::Reader } else { Access::Writer })?;
         let mut commands = commands.into_iter().peekable();
         let mut idle: VecDeque<SessionKey> = self.clients.iter().copied().collect();
         let (mut tally, mut goes_on) = (Tally::default(), true);
@@ -314,7 +346,10 @@ impl LoadGenerator {
                 && let Some(client) = idle.front().copied()
                 && let Some(command) = commands.next()
             {
-                self.driver.propose_at(now, client, command, deadline)?;
+                match self.reads {
+                    true => self.driver.read(now, client, command, deadline)?,
+                    false => self.driver.propose_at(now, client, command, deadline)?,
+                };
                 idle.pop_front();
                 if self.every.is_some() {
                     waited.insert(client, if all_wait { now - due } else { Duration::ZERO });

@@ -361,7 +361,15 @@ const NOT_HERE: [&str; 4] =
 /// `outvoted-proposes-again` needs a primary that hears a rival's decree, but never the rival's ballot.
 /// `released-at-once` needs all leaders to lose a Close together. Hosts mostly hide `any-close-ends` and
 /// `unnamed-disk-votes`, because they check Closes and disks as well.
-const LEFT_OUT: [&str; 6] = [
+///
+/// The faults of reads need two leaders that serve clients at the same time, which is rare in a simulation.
+const LEFT_OUT: [&str; 12] = [
+    "deposed-primary-reads",
+    "one-confirms",
+    "confirms-any-ballot",
+    "old-poll-counts",
+    "old-ballot-confirms",
+    "read-overtakes-proposal",
     "trim-by-one",
     "snapshot-goes-back",
     "outvoted-proposes-again",

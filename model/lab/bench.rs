@@ -339,8 +339,16 @@ impl<'a> Trial<'a> {
     fn pace(&self) -> Result<Option<Pace>, ExperimentError> {
         let Experiment { clients, commands, .. } = *self.experiment;
         let (value, keys, patience) = (VALUE, KEYS, PATIENCE);
-        let load =
-            Load { clients, independent: false, commands, value, keys, rate: None, patience };
+        let load = Load {
+            clients,
+            independent: false,
+            reads: false,
+            commands,
+            value,
+            keys,
+            rate: None,
+            patience,
+        };
         let report = match load::run(&load, self.cluster.config(), |_| {}) {
             Err(LoadError::NoPrimary(_)) => return Ok(None),
             report => report?,

@@ -303,7 +303,7 @@ impl World<'_> {
         };
         let bytes = encode_one(me.header(Party::Client, 0), &file).map_err(Failure::new)?;
         for client in self.clients.iter().filter(|client| !client.end.knows_any(&leaders)) {
-            client.end.bring(Datagram { from: address(0).into(), bytes: bytes.clone() });
+            client.end.bring(Datagram::new(address(0).into(), bytes.clone()));
         }
         Ok(())
     }

@@ -49,6 +49,7 @@ pub(super) struct Client {
     net: Arc<Net>,
     driver: Driver,
     session: SessionKey,
+    reads: SessionKey,
     /// The session as it was after the client's last turn.
     before: Option<Session>,
     workload: StoreWorkload,
@@ -81,11 +82,12 @@ fn begin(
     net: &Arc<Net>,
     config: &ClusterConfig,
     ActiveRules(rules): ActiveRules,
-) -> Result<(Driver, SessionKey), ClientError> {
+) -> Result<(Driver, SessionKey, SessionKey), ClientError> {
     let mut driver = Driver::new(Arc::clone(net), config);
     driver.asking = Asking::by(rules);
     let session = driver.new_session()?;
-    Ok((driver, session))
+    let reads = driver.new_session()?;
+    Ok((driver, session, reads))
 }
 
 impl Client {
@@ -104,7 +106,7 @@ impl Client {
         let environment =
             Environment::new(Arc::new(clock.clone()), random, Arc::new(Disks::default()));
         let net = Arc::new(Net::over(Box::new(end.clone()), config, environment));
-        let (driver, session) = begin(&net, config, rules)?;
+        let (driver, session, reads) = begin(&net, config, rules)?;
         let mut random = Rng::with_seed(seed.wrapping_add(1));
         let asks_at = load.rest.mul_f64(random.f64());
         let workload = StoreWorkload::new(load.keys).with_values_of(load.value);
@@ -117,6 +119,7 @@ impl Client {
             net,
             driver,
             session,
+            reads,
             before: None,
             workload,
             random,
@@ -205,6 +208,10 @@ impl Client {
         let (is_named, deadline) = (draw(NAMED) == 0, self.deadline());
         let asked = match is_named {
             true => self.driver.name(deadline)?,
+            false if self.workload.is_read(&command) => (
+                self.reads,
+                self.driver.read(self.clock.now(), self.reads, command.clone().into(), deadline)?,
+            ),
             false => {
                 let payload = command.clone().into();
                 (self.session, self.driver.propose(self.session, payload, deadline)?)
@@ -230,7 +237,7 @@ impl Client {
     /// Ends the client process and starts a new one. The new process resumes the requests whose ids were stored. The
     /// outcomes of requests whose ids were not stored stay unknown.
     fn begin_again(&mut self, now: Time) -> Result<(), ClientError> {
-        (self.driver, self.session) = begin(&self.net, &self.config, self.rules)?;
+        (self.driver, self.session, self.reads) = begin(&self.net, &self.config, self.rules)?;
         self.before = None;
         for request in std::mem::take(&mut self.open).into_values() {
             match request.name {

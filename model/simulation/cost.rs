@@ -161,7 +161,7 @@ impl Cluster {
     fn carry(&mut self, from: Place, sent: Vec<Sent>) {
         self.datagrams += sent.len() as u64;
         for Sent { to, bytes, .. } in sent {
-            let datagram = Datagram { from: address(from).into(), bytes };
+            let datagram = Datagram::new(address(from).into(), bytes);
             match self.roles.get_mut(to) {
                 Some(role) => drop(role.inbox.push(datagram)),
                 None => self.answers.push_back(datagram),
@@ -197,7 +197,7 @@ impl Link for ClientLink {
 
     fn receive(&self, buffer: &mut [u8], until: Instant) -> io::Result<Received> {
         let answer = self.cluster().go_on(until).map_err(io::Error::other)?;
-        let Some(Datagram { from, bytes }) = answer else { return Ok(Received::Nothing) };
+        let Some(Datagram { from, bytes, .. }) = answer else { return Ok(Received::Nothing) };
         let room = buffer.get_mut(..bytes.len()).ok_or(io::ErrorKind::InvalidData)?;
         room.copy_from_slice(&bytes);
         Ok(Received::one(bytes.len(), from))

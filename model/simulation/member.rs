@@ -457,6 +457,10 @@ impl StateMachine for Fragile {
     fn snapshot_interval(&self) -> u64 {
         0
     }
+
+    fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> bool {
+        self.0.query(command, reply)
+    }
 }
 
 /// Log entries that exist before a run begins. The first leader has proposed the existing log entries under its first

@@ -249,7 +249,7 @@ impl Link for End {
 
     /// Returns without waiting, because only the simulator advances the time.
     fn receive(&self, buffer: &mut [u8], _: Instant) -> io::Result<Received> {
-        let Some(Datagram { from, bytes }) = self.boxes().came.pop_front() else {
+        let Some(Datagram { from, bytes, .. }) = self.boxes().came.pop_front() else {
             return Ok(Received::Nothing);
         };
         let room = buffer.get_mut(..bytes.len()).ok_or(io::ErrorKind::InvalidData)?;

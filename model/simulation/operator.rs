@@ -140,7 +140,7 @@ impl World<'_> {
         let places: Vec<_> = roles.map(|role| role.place).collect();
         for place in places.into_iter().flat_map(|place| std::iter::repeat_n(place, datagrams)) {
             let bytes = (0..self.random.usize(..40)).map(|_| self.random.u8(..)).collect();
-            let datagram = Datagram { from: NOBODY, bytes };
+            let datagram = Datagram::new(NOBODY, bytes);
             self.plan(self.now, Event::Arrive(place, datagram));
         }
     }

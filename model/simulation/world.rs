@@ -401,7 +401,7 @@ impl<'s> World<'s> {
             for after in self.links.carry((member, addressee), bytes.len()) {
                 let mut bytes = bytes.clone();
                 self.links.spoil(&mut bytes);
-                let datagram = Datagram { from: address(from).into(), bytes };
+                let datagram = Datagram::new(address(from).into(), bytes);
                 self.plan(sent_at + after, Event::Arrive(to, datagram));
             }
         }

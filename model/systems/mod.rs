@@ -6,10 +6,12 @@
 //! | `protocol` | leaders and acceptors: campaigns, crashes, quorums, promises in pages, announced campaigns |
 //! | `clients` | clients that retry, give up or are forgotten; leaders that make snapshots |
 //! | `epochs` | members that change |
+//! | `reads` | reads without a log entry |
 
 mod clients;
 mod epochs;
 mod protocol;
+mod reads;
 
 use super::system::{Bounds, ClientBounds, Crashes, Effort, LeaderBounds, LeftOut, System};
 use crate::paxos::{Audience, LeaderId, Quorums, Start, Timer};
@@ -17,7 +19,11 @@ use crate::paxos::{Audience, LeaderId, Quorums, Start, Timer};
 /// All systems that the checker explores completely.
 pub fn systems() -> impl Iterator<Item = &'static System> {
     let first = protocol::SMALL.iter().chain(&protocol::FULL).chain(&clients::SESSIONS);
-    first.chain(&protocol::UPKEEP).chain(&clients::SNAPSHOTS).chain(&epochs::EPOCHS)
+    first
+        .chain(&protocol::UPKEEP)
+        .chain(&clients::SNAPSHOTS)
+        .chain(&epochs::EPOCHS)
+        .chain(&reads::READS)
 }
 
 pub fn system(name: &str) -> Option<&'static System> {
@@ -62,6 +68,7 @@ pub(super) const BASE: Bounds = Bounds {
     upkeep: false,
     page: usize::MAX,
     pages: 1,
+    polls: 1,
     clients: &[],
     crashes: Crashes::NONE,
     epochs: None,
@@ -80,17 +87,11 @@ const SYSTEM: System = System {
 };
 
 pub(super) const NO_CLIENTS: &[LeftOut; 5] = &[
-    LeftOut { property: "done is chosen and applied", why: "there are no clients to be answered" },
-    LeftOut { property: "one answer per request", why: "there are no clients to be answered" },
-    LeftOut { property: "rejected is never done", why: "there are no clients to be answered" },
-    LeftOut {
-        property: "unknown only if sent and not answered",
-        why: "there are no clients to be answered",
-    },
-    LeftOut {
-        property: "only what has ended is acknowledged",
-        why: "there are no clients to be answered",
-    },
+    LeftOut { property: "done is chosen and applied", why: "no client sends a command" },
+    LeftOut { property: "one answer per request", why: "no client sends a command" },
+    LeftOut { property: "rejected is never done", why: "no client sends a command" },
+    LeftOut { property: "unknown only if sent and not answered", why: "no client sends a command" },
+    LeftOut { property: "only what has ended is acknowledged", why: "no client sends a command" },
 ];
 
 const ALONE: LeftOut = LeftOut {
@@ -129,6 +130,7 @@ pub(super) const CLIENT: ClientBounds = ClientBounds {
     first: LeaderId(0),
     commands: 1,
     payloads: &[],
+    reads: 0,
     at_once: 1,
     timers: &[],
     is_original: true,

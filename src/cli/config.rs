@@ -3,7 +3,9 @@
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::Read;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
@@ -27,6 +29,9 @@ pub(super) struct ConfigFile {
         value_parser = OsStringValueParser::new().try_map(path)
     )]
     path: PathBuf,
+    /// The secret keys. The default is cluster.keys beside the configuration file, or else its `key_file`.
+    #[arg(long, value_name = "FILE", env = "SYNOD_KEY_FILE", hide_env_values = true)]
+    key_file: Option<PathBuf>,
 }
 
 /// Refuses an empty path, which comes from an empty environment variable.
@@ -50,7 +55,18 @@ impl ConfigFile {
                  let `synod init` write one"
             )
         })?;
-        ClusterConfig::from_bytes(&bytes).map_err(|error| format!("{path}, {error}"))
+        let mut config =
+            ClusterConfig::from_bytes(&bytes).map_err(|error| format!("{path}, {error}"))?;
+        self.key_file.iter().for_each(|path| config.set_key_file(path));
+        config.find_key_file(self.folder());
+        Ok(config)
+    }
+
+    /// Also checks the keys, for commands that talk to members.
+    pub(super) fn read_for_client(&self) -> Result<ClusterConfig, String> {
+        let config = self.read()?;
+        config.client_keys().map_err(|error| error.to_string())?;
+        Ok(config)
     }
 
     /// The option as text, for printed commands that the user can copy. The text is empty if the printed commands work
@@ -134,4 +150,22 @@ pub(super) fn seconds(text: &str) -> Result<f64, String> {
     let seconds: f64 = text.parse().map_err(|error| format!("{error}"))?;
     let fits = (0.001..=86_400.0).contains(&seconds);
     if fits { Ok(seconds) } else { Err("take 0.001 to 86400 seconds".to_owned()) }
+}
+
+/// Parses a time with a unit, or a number of seconds.
+pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
+    let seconds = text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    let fits = |time: &Duration| time.as_millis() > 0 && time.as_secs() <= 100 * 366 * 86_400;
+    seconds
+        .or(humantime::parse_duration(text).ok())
+        .filter(fits)
+        .ok_or("take a time from 1ms to 100y, such as 30s, 10m or 2h")
+}
+
+/// Parses the address of a TCP server. A port alone is on the loopback interface.
+pub(super) fn listen_at(text: &str) -> Result<SocketAddr, &'static str> {
+    let port = text.strip_prefix("localhost:").unwrap_or(text).parse::<u16>();
+    port.map(|port| ([127, 0, 0, 1], port).into())
+        .or_else(|_| text.parse())
+        .map_err(|_| "say a port, or an IP address with a port, as in 10.0.0.1:9101")
 }

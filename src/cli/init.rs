@@ -15,14 +15,16 @@ use super::snapshot::open;
 use crate::cluster::config::{
     Address, BEGINS, ClusterConfig, ConfigError, MemberConfig, check_name, unclear_number,
 };
+use crate::cluster::key_file::{KEY_FILE, KeyFile};
 use crate::cluster::member::Member;
-use crate::cluster::sample::begin_with;
+use crate::cluster::sample::{begin_with, with_key_file};
 use crate::runtime::journal::segment::SEGMENT;
 
 /// Create a new cluster.
 ///
 /// Without --host, all members run on this machine, and the command writes the configuration file and an empty journal
-/// for each role. With --host, one member runs on each machine, and the command writes only the configuration file.
+/// for each role. With --host, one member runs on each machine, and the command writes no journals.
+/// The secret keys of the cluster are in cluster.keys beside the configuration file.
 #[derive(Debug, Parser)]
 #[command(after_help = "Examples:
   synod init local
@@ -56,6 +58,9 @@ pub(super) struct Layout {
     /// The lowest port that a member uses. Each member uses two ports.
     #[arg(long, default_value_t = PORT, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     port: u16,
+    /// Create no keys. Whoever can listen to the network can then write to the cluster.
+    #[arg(long)]
+    no_keys: bool,
 }
 
 /// If the journals take at least this many MiB, the command prints a warning.
@@ -105,7 +110,7 @@ pub(super) fn found(args: &Layout, state: Option<&Path>) -> Ended {
     if mebibytes >= MUCH {
         warn(format_args!("the journals take {} MiB of disk to begin with", grouped(mebibytes)));
     }
-    if let Err(error) = fill(&folder, &text, state, (&config, here)) {
+    if let Err(error) = fill(&folder, (&text, !args.no_keys), state, (&config, here)) {
         // This command has just created the folder, so the folder contains only incomplete files.
         let left = match fs::remove_dir_all(&folder) {
             Ok(()) => "nothing is left of it".to_owned(),
@@ -113,7 +118,7 @@ pub(super) fn found(args: &Layout, state: Option<&Path>) -> Ended {
         };
         return Err(fail(format_args!("{error}; {left}"), Verdict::NotWritten));
     }
-    explain(&folder.join("cluster.toml"), &config, &args.hosts);
+    explain(&folder.join("cluster.toml"), &config, args);
     Ok(Verdict::Holds)
 }
 
@@ -140,7 +145,8 @@ pub(super) fn address(host: &str, port: u16) -> Result<Address, String> {
     })
 }
 
-/// Creates a file that only the current user can read. Whoever reads the configuration can use the cluster like a member.
+/// Creates a file that only the current user can read. Without keys, whoever reads the configuration can
+/// use the cluster like a member.
 fn create_private(path: &Path) -> io::Result<File> {
     File::options().write(true).create_new(true).mode(0o600).open(path)
 }
@@ -148,13 +154,19 @@ fn create_private(path: &Path) -> io::Result<File> {
 /// Writes the configuration file, the initial state of the cluster, and the journals of the members on this machine.
 fn fill(
     folder: &Path,
-    text: &str,
+    (text, has_keys): (&str, bool),
     state: Option<&Path>,
     (config, here): (&ClusterConfig, &[MemberConfig]),
 ) -> Result<(), String> {
     let cannot =
         |path: &Path, error: io::Error| format!("cannot write {}: {error}", path.display());
     let (file, begins) = (folder.join("cluster.toml"), folder.join(BEGINS));
+    let (keys, mut text) = (folder.join(KEY_FILE), text.to_owned());
+    if has_keys {
+        let written =
+            KeyFile::draw(None).and_then(|new| new.write(&keys)).and_then(|()| keys.canonicalize());
+        text = with_key_file(&text, &written.map_err(|error| cannot(&keys, error))?);
+    }
     let written = create_private(&file).and_then(|mut file| file.write_all(text.as_bytes()));
     written.map_err(|error| cannot(&file, error))?;
     if let Some(state) = state {
@@ -170,7 +182,7 @@ fn fill(
         .map_err(|error| error.to_string())
 }
 
-fn explain(file: &Path, config: &ClusterConfig, hosts: &[String]) {
+fn explain(file: &Path, config: &ClusterConfig, Layout { hosts, no_keys, .. }: &Layout) {
     let (file, count) = (file.display(), config.members.len());
     if hosts.is_empty() {
         say(format_args!("{file} is written. Start its members, each in a terminal:\n"));
@@ -178,11 +190,17 @@ fn explain(file: &Path, config: &ClusterConfig, hosts: &[String]) {
             say(format_args!("  synod node {} --config {}", member.name, for_shell(&file)));
         }
     } else {
-        let what = match config.begins {
-            None => "it".to_owned(),
-            Some(_) => format!("it, and {BEGINS} beside it,"),
+        let beside: Vec<&str> = (!no_keys)
+            .then_some(KEY_FILE)
+            .into_iter()
+            .chain(config.begins.map(|_| BEGINS))
+            .collect();
+        let what = if beside.is_empty() {
+            "it".to_owned()
+        } else {
+            format!("it with {}", beside.join(" and "))
         };
-        say(format_args!("{file} is written. Copy {what} to all machines, and start there:\n"));
+        say(format_args!("{file} is written.\nCopy {what} to all machines, and start there:\n"));
         let width = hosts.iter().map(String::len).max().unwrap_or_default();
         for (member, host) in config.members.iter().zip(hosts) {
             let name = &member.name;
@@ -190,7 +208,14 @@ fn explain(file: &Path, config: &ClusterConfig, hosts: &[String]) {
         }
         say("\n--new is for the very first start only. docs/machines.md tells more.");
     }
-    say("\nOnly your user can read the file: whoever has it can read and write the store.");
+    match no_keys {
+        true => {
+            say("\nOnly your user can read the file: whoever has it can read and write the store.")
+        }
+        false => say(format_args!(
+            "\nOnly your user can read {KEY_FILE}: whoever has it can do everything.\n`synod auth export` writes keys for clients."
+        )),
+    }
     let others = count.saturating_sub(1);
     let first = if others == 0 { 1 } else { others / 2 + 2 };
     say(format_args!("\nThe first time, {first} of the {count} must be up before they take part."));

@@ -10,12 +10,13 @@ use serde::Serialize;
 use serde_bytes::ByteBuf;
 
 use super::bytes::{self, JsonBytes, for_terminal, quoted, word};
-use super::config::{ConfigFile, seconds};
+use super::config::{ConfigFile, duration, seconds};
 use super::output::{Ended, Verdict, fail, fail_by, is_lost, json, say, say_bytes, warn};
 use crate::cluster::client::{Client, RequestName};
 use crate::cluster::config::ClusterConfig;
 use crate::cluster::driver::ClientError;
 use crate::machine::Machine;
+use crate::machine::batch::{KvCondition, KvOperation, KvResult};
 use crate::machine::kv::{Bytes, KvCommand, KvReply};
 use crate::paxos::{Answer, Done, Instance, Outcome, Unknown};
 
@@ -41,6 +42,14 @@ struct Again {
     again: Option<RequestName>,
 }
 
+#[derive(Debug, Parser)]
+struct Expire {
+    /// Delete the key after this time, such as 30, 500ms or 2h. A number alone means seconds. A write without this option
+    /// makes the key stay.
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    expire: Option<Duration>,
+}
+
 /// Store a value under a key.
 #[derive(Debug, Parser)]
 #[command(after_help = "Examples:
@@ -53,6 +62,8 @@ pub(super) struct PutArgs {
     /// The value: any bytes. With -, the value is read from the standard input.
     value: OsString,
     #[command(flatten)]
+    expire: Expire,
+    #[command(flatten)]
     again: Again,
     #[command(flatten)]
     common: Common,
@@ -61,7 +72,7 @@ pub(super) struct PutArgs {
 /// Print the value of a key. The exit code is 1 if the key does not exist.
 ///
 /// In a file or a pipe, the output is exactly the stored bytes, without a newline at the end. On a terminal, control
-/// characters are escaped. The read goes through the log, so it sees every write that was answered before.
+/// characters are escaped. The read sees every write that was answered before.
 #[derive(Debug, Parser)]
 #[command(after_help = "Examples:
   synod get colour --config local/cluster.toml
@@ -80,6 +91,9 @@ pub(super) struct GetArgs {
 pub(super) struct DeleteArgs {
     /// The key: any bytes.
     key: OsString,
+    /// Delete the key only if it has this value, and otherwise exit with code 1.
+    #[arg(long)]
+    expect: Option<OsString>,
     #[command(flatten)]
     again: Again,
     #[command(flatten)]
@@ -96,6 +110,8 @@ pub(super) struct CasArgs {
     key: OsString,
     /// The new value: any bytes. With -, the value is read from the standard input.
     value: OsString,
+    #[command(flatten)]
+    expire: Expire,
     /// The expected value. Without --expect, the key must not exist.
     #[arg(long)]
     expect: Option<OsString>,
@@ -105,23 +121,82 @@ pub(super) struct CasArgs {
     common: Common,
 }
 
-pub(super) fn put(PutArgs { key, value, again, common }: PutArgs) -> Ended {
+pub(super) fn put(PutArgs { key, value, expire, again, common }: PutArgs) -> Ended {
     let value = bytes::value(value).map_err(fail_by(Verdict::BadUse))?;
-    run(&KvCommand::Put { key: bytes::of(key), value }, Some(&again), &common)
+    set(bytes::of(key), value, None, (&expire, &again, &common))
 }
 
 pub(super) fn get(GetArgs { key, common }: GetArgs) -> Ended {
     run(&KvCommand::Get { key: bytes::of(key) }, None, &common)
 }
 
-pub(super) fn delete(DeleteArgs { key, again, common }: DeleteArgs) -> Ended {
-    run(&KvCommand::Delete { key: bytes::of(key) }, Some(&again), &common)
+pub(super) fn delete(DeleteArgs { key, expect, again, common }: DeleteArgs) -> Ended {
+    let key = bytes::of(key);
+    let command = KvCommand::Delete { key: key.clone() };
+    let Some(condition) = expect.map(bytes::of).map(KvCondition::Equal) else {
+        return run(&command, Some(&again), &common);
+    };
+    run_batch(
+        &[KvOperation::Get(key.clone()), KvOperation::Delete { key, condition }],
+        &command,
+        &again,
+        &common,
+    )
 }
 
-pub(super) fn cas(CasArgs { key, value, expect, again, common }: CasArgs) -> Ended {
+pub(super) fn cas(CasArgs { key, value, expect, expire, again, common }: CasArgs) -> Ended {
     let (key, expected) = (bytes::of(key), expect.map(bytes::of));
     let value = bytes::value(value).map_err(fail_by(Verdict::BadUse))?;
-    run(&KvCommand::CompareAndSet { key, expected, value }, Some(&again), &common)
+    set(key, value, Some(expected), (&expire, &again, &common))
+}
+
+/// A put, or a compare-and-set if something is expected.
+fn set(
+    key: Bytes,
+    value: Bytes,
+    expected: Option<Option<Bytes>>,
+    (&Expire { expire }, again, common): (&Expire, &Again, &Common),
+) -> Ended {
+    let condition = expected
+        .clone()
+        .map_or(KvCondition::Always, |it| it.map_or(KvCondition::Absent, KvCondition::Equal));
+    let batch = [
+        KvOperation::Get(key.clone()),
+        KvOperation::Set { key: key.clone(), value: value.clone(), condition, expire },
+    ];
+    let command = match expected {
+        None => KvCommand::Put { key, value },
+        Some(expected) => KvCommand::CompareAndSet { key, expected, value },
+    };
+    if expire.is_some() {
+        run_batch(&batch, &command, again, common)
+    } else {
+        run(&command, Some(again), common)
+    }
+}
+
+/// Sends a batch that reads a key and then writes it, and shows the answer like that to `command`.
+fn run_batch(batch: &[KvOperation], command: &KvCommand, again: &Again, common: &Common) -> Ended {
+    let payload = KvOperation::encode(batch).map_err(fail_by(Verdict::BadUse))?;
+    let reading = |answer: &Answer| match (results(answer).as_slice(), answer) {
+        ([KvResult::Value(found), KvResult::Changed(is_changed)], _) => {
+            let reply = if *is_changed { KvReply::Replaced } else { KvReply::Differs };
+            of_command(command, &Answer::Reply(reply(found.clone()).encode().into()))
+        }
+        ([_, KvResult::Changed(true)], _) => Shown::new(Verdict::Holds, "done"),
+        ([_, KvResult::Changed(false)], _) => Shown::new(Verdict::Fails, "nothing was changed"),
+        (_, Answer::NotKept(_)) => Shown::new(Verdict::Unknown, MAY_HAVE_CHANGED),
+        _ => no_command(),
+    };
+    Requester::new(common)?.send_and_show(&payload, Some(again), &reading)
+}
+
+fn results(answer: &Answer) -> Vec<KvResult> {
+    if let Answer::Reply(bytes) = answer {
+        KvResult::decode(bytes).unwrap_or_default()
+    } else {
+        Vec::new()
+    }
 }
 
 /// Send any bytes to the replicated state machine.
@@ -163,17 +238,18 @@ struct Requester<'a> {
 impl<'a> Requester<'a> {
     /// Reads the configuration and creates a client, or prints the error and returns the verdict for this error.
     fn new(common: &'a Common) -> Result<Self, Verdict> {
-        let config = common.file.read().map_err(fail_by(Verdict::BadUse))?;
+        let config = common.file.read_for_client().map_err(fail_by(Verdict::BadUse))?;
         let client = Client::new(&config).map_err(fail_by(Verdict::NotDone))?;
         Ok(Requester { common, config, client })
     }
 
-    /// Sends a new command, or repeats the earlier request that is named in `again`.
-    fn send(&mut self, payload: &[u8], again: Option<RequestName>) -> Result<Outcome, ClientError> {
+    /// Sends a new command, or repeats an earlier request. Only reads have no option `--again`.
+    fn send(&mut self, payload: &[u8], again: Option<&Again>) -> Result<Outcome, ClientError> {
         let within = Duration::from_secs_f64(self.common.timeout);
-        let outcome = match again {
-            Some(RequestName(id)) => self.client.ask_again(id, payload, within)?,
-            None => self.client.propose(payload, within)?,
+        let outcome = match again.map(|it| it.again) {
+            None => self.client.read(payload, within)?,
+            Some(Some(RequestName(id))) => self.client.ask_again(id, payload, within)?,
+            Some(None) => self.client.propose(payload, within)?,
         };
         if !matches!(outcome, Outcome::Done(_)) {
             let stranger = self.client.stranger().map(str::to_owned);
@@ -191,10 +267,9 @@ impl<'a> Requester<'a> {
         again: Option<&Again>,
         reading: &dyn Fn(&Answer) -> Shown,
     ) -> Ended {
-        let outcome = self.send(payload, again.and_then(|it| it.again));
+        let outcome = self.send(payload, again);
         let outcome = outcome.map_err(fail_by(Verdict::NotDone))?;
         let name = again.and_then(|_| self.client.last_request().map(RequestName));
-        // Only reads have no option `--again`.
         Ok(self.show(&outcome, (name, again.is_none()), reading))
     }
 
@@ -259,7 +334,7 @@ impl<'a> Requester<'a> {
 
 /// List keys, in the order of their bytes. The exit code is 1 if there are no keys.
 ///
-/// The keys come in pages of up to 32 KB. Each page is read through the log, so it includes all writes that were
+/// The keys come in pages of up to 32 KB. Each page includes all writes that were
 /// answered before. If a key is written between the reads of two pages, this key can appear on a later page.
 #[derive(Debug, Parser)]
 #[command(after_help = "Examples:
@@ -272,6 +347,9 @@ pub(super) struct KeysArgs {
     /// List at most this many keys. By default, all keys are listed.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
+    /// Print each value after its key. Long values are shortened, except with --json.
+    #[arg(long)]
+    values: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -279,23 +357,32 @@ pub(super) struct KeysArgs {
 #[derive(Serialize)]
 struct JsonKeys {
     keys: Vec<JsonBytes>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    values: Option<Vec<JsonBytes>>,
     /// Whether there are more keys than the limit.
     more: bool,
 }
 
 /// Lists the keys, page by page.
-pub(super) fn keys(KeysArgs { prefix, limit, common }: KeysArgs) -> Ended {
+pub(super) fn keys(KeysArgs { prefix, limit, values, common }: KeysArgs) -> Ended {
     let mut requester = Requester::new(&common)?;
     let (prefix, mut after, mut left) = (bytes::of(prefix), None, limit.unwrap_or(u64::MAX));
-    let (mut count, mut shown) = (0, JsonKeys { keys: Vec::new(), more: false });
+    let (mut count, mut shown) =
+        (0, JsonKeys { keys: Vec::new(), values: values.then(Vec::new), more: false });
     loop {
-        let (keys, more) = page(&mut requester, &prefix, after.take(), left)?;
-        after = keys.last().and_then(|key| key.strip_prefix(&*prefix)).map(Bytes::from);
+        let (keys, more) = page(&mut requester, &prefix, after.take(), (left, values))?;
+        after = keys.last().and_then(|(key, _)| key.strip_prefix(&*prefix)).map(Bytes::from);
         left = left.saturating_sub(keys.len() as u64);
         count += keys.len();
-        match common.json {
-            true => shown.keys.extend(keys.iter().map(|key| JsonBytes::from(&***key))),
-            false => keys.iter().for_each(|key| say(word(key))),
+        for (key, value) in &keys {
+            match (common.json, values) {
+                (false, false) => say(word(key)),
+                (false, true) => say(format_args!("{} {}", word(key), word(value))),
+                (true, _) => {
+                    shown.keys.push(key.as_slice().into());
+                    shown.values.iter_mut().for_each(|all| all.push(value.as_slice().into()));
+                }
+            }
         }
         if !more || left == 0 || after.is_none() || is_lost() {
             shown.more = more;
@@ -308,22 +395,32 @@ pub(super) fn keys(KeysArgs { prefix, limit, common }: KeysArgs) -> Ended {
     Ok((count > 0).into())
 }
 
-/// Returns one page of keys, and whether more keys follow.
+/// Returns one page of keys, with their values if wanted, and whether more keys follow.
 fn page(
     requester: &mut Requester<'_>,
     prefix: &[u8],
     after: Option<Bytes>,
-    limit: u64,
-) -> Result<(Vec<ByteBuf>, bool), Verdict> {
+    (limit, values): (u64, bool),
+) -> Result<(Vec<(ByteBuf, ByteBuf)>, bool), Verdict> {
+    let batch =
+        [KvOperation::List { prefix: prefix.to_vec(), after: after.clone(), limit, values }];
     let command = KvCommand::List { prefix: prefix.to_vec(), after, limit };
-    let payload = command.encode().map_err(fail_by(Verdict::BadUse))?;
+    let payload = if values { KvOperation::encode(&batch) } else { command.encode() };
+    let payload = payload.map_err(fail_by(Verdict::BadUse))?;
     let outcome = requester.send(&payload, None).map_err(fail_by(Verdict::NotDone))?;
     let shown = match &outcome {
+        Outcome::Done(Done { answer, .. }) if values => match results(answer).pop() {
+            Some(KvResult::Entries(entries, more)) => return Ok((entries, more)),
+            Some(KvResult::TooLong) => {
+                Shown::new(Verdict::Fails, "the next entry is too long for a page: use `synod get`")
+            }
+            _ => no_command(),
+        },
         Outcome::Done(Done { answer, .. }) => {
             if let Answer::Reply(bytes) = answer
                 && let Some(KvReply::Keys { keys, more }) = KvReply::decode(bytes)
             {
-                return Ok((keys, more));
+                return Ok((keys.into_iter().map(|key| (key, ByteBuf::new())).collect(), more));
             }
             of_command(&command, answer)
         }
@@ -512,6 +609,9 @@ fn replaced(command: &KvCommand, before: Option<&[u8]>) -> String {
     }
 }
 
+const MAY_HAVE_CHANGED: &str =
+    "the cluster does not keep any more whether something was changed; get what is there now";
+
 /// Describes a command that was applied, but whose reply is lost. The cluster had deleted the reply before the client
 /// asked again.
 fn without_reply(command: &KvCommand) -> Shown {
@@ -522,10 +622,7 @@ fn without_reply(command: &KvCommand) -> Shown {
         KvCommand::Get { .. } | KvCommand::List { .. } => {
             (Verdict::Unknown, "the cluster does not keep the reply any more; get it again")
         }
-        KvCommand::CompareAndSet { .. } => (
-            Verdict::Unknown,
-            "the cluster does not keep any more whether something was changed; get what is there now",
-        ),
+        KvCommand::CompareAndSet { .. } => (Verdict::Unknown, MAY_HAVE_CHANGED),
     };
     Shown::new(verdict, words)
 }

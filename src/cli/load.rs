@@ -29,7 +29,10 @@ pub(super) struct Args {
     /// Give each client a socket of its own.
     #[arg(long)]
     independent: bool,
-    /// The number of puts.
+    /// Read the keys instead of writing them.
+    #[arg(long)]
+    reads: bool,
+    /// The number of puts or reads.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..))]
     commands: u64,
     /// The size of each value, in bytes.
@@ -52,17 +55,19 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: &Args) -> Ended {
-    let config = args.file.read().map_err(fail_by(Verdict::BadUse))?;
+    let config = args.file.read_for_client().map_err(fail_by(Verdict::BadUse))?;
     let load = Load {
         clients: usize::from(args.clients),
         independent: args.independent,
         commands: args.commands,
+        reads: args.reads,
         value: usize::from(args.value),
         keys: args.keys,
         rate: args.rate,
         patience: Duration::from_secs_f64(args.timeout),
     };
-    let bar = Bars::new(!args.json).add("puts", Some(args.commands));
+    let what = if args.reads { "reads" } else { "puts" };
+    let bar = Bars::new(!args.json).add(what, Some(args.commands));
     let report = put_load(&load, &config, |_| bar.inc(1));
     bar.finish_and_clear();
     let report = report.map_err(|error| match error {
@@ -72,7 +77,7 @@ pub(super) fn run(args: &Args) -> Ended {
     if args.json {
         json(&report);
     } else {
-        show(&report);
+        show(&report, what);
     }
     Ok(judge(&report))
 }
@@ -97,17 +102,17 @@ fn judge(report: &Report) -> Verdict {
     }
 }
 
-fn show(report: &Report) {
+fn show(report: &Report, what: &str) {
     let mut lines = table(["load", ""], &[1]);
     let micros = |us: u64| format!("{} us", grouped(us));
     let rows = [
-        ("puts done", grouped(report.done)),
+        (&*format!("{what} done"), grouped(report.done)),
         ("not done", grouped(report.not_done)),
         ("outcome unknown", grouped(report.unknown)),
         ("clients, one request each at a time", grouped(report.clients)),
         ("sockets", grouped(report.sockets)),
         ("seconds", format!("{:.2}", report.seconds)),
-        ("puts per second", grouped(report.commands_per_s as u64)),
+        (&*format!("{what} per second"), grouped(report.commands_per_s as u64)),
         ("latency, median", micros(report.latency_us.p50)),
         ("latency, 90 of 100", micros(report.latency_us.p90)),
         ("latency, 99 of 100", micros(report.latency_us.p99)),

@@ -1,10 +1,12 @@
 //! `synod log`: prints the history of a running cluster.
 
+use std::ffi::OsString;
 use std::time::{Duration, Instant};
 use std::{fmt, thread};
 
 use clap::Parser;
 use serde::Serialize;
+use serde_json::{Map, Value};
 
 use super::bytes::{JsonBytes, word};
 use super::config::{ConfigFile, check_leader};
@@ -13,6 +15,7 @@ use crate::cluster::client::RequestName;
 use crate::cluster::config::ClusterConfig;
 use crate::cluster::status_client::{StatusClient, StatusError};
 use crate::machine::Machine;
+use crate::machine::batch::{KvCondition, KvOperation};
 use crate::machine::kv::KvCommand;
 use crate::paxos::{Decree, Instance};
 use crate::runtime::status::Page;
@@ -28,6 +31,9 @@ use crate::runtime::status::Page;
 /// operands. Keys and values are strings if they are UTF-8, and {"hex": "00ff"} otherwise. The field `command` contains
 /// the operation and its operands as text. The field `request` contains the name of the request. The field `applied` is
 /// false for a no-op, and for a command that was already applied in an earlier instance.
+///
+/// Writes with an expiry, those of the gateway, and the deletion of expired keys have the operation "batch". Its field
+/// `operations` lists objects of the same form, which may also have `condition` and `expire_ms`.
 #[derive(Debug, Parser)]
 #[command(after_help = "Examples:
   synod log --config local/cluster.toml
@@ -42,6 +48,9 @@ pub(super) struct Args {
     /// Also print new commands when they are chosen, until interrupted.
     #[arg(long)]
     follow: bool,
+    /// Print only the commands that may change keys with this prefix. A command with a condition may have changed nothing.
+    #[arg(long)]
+    prefix: Option<OsString>,
     /// Read the history of this member, which must be a leader. The default is the leader with the longest history.
     #[arg(long)]
     leader: Option<String>,
@@ -60,7 +69,7 @@ const REST: Duration = Duration::from_millis(100);
 const TURN: Duration = Duration::from_millis(300);
 
 pub(super) fn run(args: &Args) -> Ended {
-    let config = args.file.read().map_err(fail_by(Verdict::BadUse))?.current();
+    let config = args.file.read_for_client().map_err(fail_by(Verdict::BadUse))?.current();
     check_leader(&config, args.leader.as_deref()).map_err(fail_by(Verdict::BadUse))?;
     let within = Duration::from_secs_f64(args.timeout);
     let status_client = StatusClient::new(&config).map_err(StatusError::from);
@@ -138,7 +147,15 @@ impl Printer<'_> {
         }
         // `zip` takes the entry before the instance, so it never counts past the last instance.
         for ((decree, applied), instance) in page.entries.iter().zip(page.first.0..) {
-            let line = Line::new(self.config.machine, instance, decree, *applied);
+            let mut line = Line::new(self.config.machine, instance, decree, *applied);
+            if self
+                .args
+                .prefix
+                .as_ref()
+                .is_some_and(|prefix| !line.keep_writes(prefix.as_encoded_bytes()))
+            {
+                continue;
+            }
             if self.args.json { json(&line) } else { say(line) }
         }
         page.first.plus(page.entries.len() as u64)
@@ -166,6 +183,11 @@ enum Shown<'d> {
         command: (),
     },
     Kv(#[serde(serialize_with = "operands")] KvCommand<&'d [u8]>),
+    Batch {
+        operation: &'static str,
+        command: String,
+        operations: Vec<Part>,
+    },
     Bytes {
         operation: &'static str,
         #[serde(serialize_with = "as_json")]
@@ -173,6 +195,75 @@ enum Shown<'d> {
         #[serde(serialize_with = "as_text")]
         command: &'d [u8],
     },
+}
+
+impl Shown<'_> {
+    fn batch(operations: Vec<Part>) -> Self {
+        let commands: Vec<&str> = operations.iter().map(|part| &*part.command).collect();
+        Shown::Batch { operation: "batch", command: commands.join("; "), operations }
+    }
+}
+
+/// One operation of a batch.
+#[derive(Debug, Default, Serialize)]
+struct Part {
+    operation: &'static str,
+    command: String,
+    #[serde(flatten)]
+    operands: Map<String, Value>,
+    #[serde(skip)]
+    writes: Option<Vec<u8>>,
+}
+
+impl Part {
+    fn of(of: &KvOperation) -> Self {
+        let named = |operation: &'static str| Part {
+            operation,
+            command: operation.to_owned(),
+            ..Part::default()
+        };
+        let on = |operation, key: &[u8]| Part {
+            writes: (!of.is_read()).then(|| key.to_vec()),
+            ..named(operation).with("key", key)
+        };
+        match of {
+            KvOperation::Get(key) => on("get", key),
+            KvOperation::Expiry(key) => on("expiry", key),
+            KvOperation::List { prefix, .. } => named("list").with("prefix", prefix),
+            KvOperation::Delete { key, condition } => on("delete", key).under(condition),
+            KvOperation::Start { .. } => named("start-timers"),
+            KvOperation::Expire { key, .. } => on("expire", key),
+            KvOperation::Set { key, value, condition, expire } => {
+                let mut part = on("put", key).with("value", value).under(condition);
+                if let Some(time) = expire {
+                    part.command += &format!(" for {time:?}");
+                    part.operands.insert("expire_ms".to_owned(), (time.as_millis() as u64).into());
+                }
+                part
+            }
+        }
+    }
+
+    fn with(mut self, name: &str, bytes: &[u8]) -> Self {
+        self.command += &format!(" {}", word(bytes));
+        self.operands.insert(
+            name.to_owned(),
+            serde_json::to_value(JsonBytes::from(bytes)).unwrap_or_default(),
+        );
+        self
+    }
+
+    fn under(mut self, condition: &KvCondition) -> Self {
+        let name = match condition {
+            KvCondition::Always => return self,
+            KvCondition::Absent => "absent",
+            KvCondition::Present => "present",
+            KvCondition::Equal(_) => "equal",
+        };
+        self.command += &format!(" if {name}");
+        self.operands.insert("condition".to_owned(), name.into());
+        if let KvCondition::Equal(value) = condition { self.with("expected", value) } else { self }
+    }
 }
 
 /// A command of the key-value store, as JSON.
@@ -251,11 +342,35 @@ impl<'d> Line<'d> {
             None => Shown::NoOp { operation: "no-op", command: () },
             Some(bytes) => match KvCommand::decode(bytes).filter(|_| machine == Machine::Kv) {
                 Some(command) => Shown::Kv(command),
-                None => Shown::Bytes { operation: "propose", bytes, command: bytes },
+                None => match KvOperation::decode(bytes).filter(|_| machine == Machine::Kv) {
+                    Some(batch) => Shown::batch(batch.iter().map(Part::of).collect()),
+                    None => Shown::Bytes { operation: "propose", bytes, command: bytes },
+                },
             },
         };
         let request = command.map(|command| RequestName(command.id).to_string());
         Line { instance, applied, request, shown }
+    }
+
+    /// Removes the operations that cannot change a key with this prefix. Returns true if any is left.
+    fn keep_writes(&mut self, prefix: &[u8]) -> bool {
+        self.applied
+            && match &mut self.shown {
+                Shown::Kv(
+                    KvCommand::Put { key, .. }
+                    | KvCommand::Delete { key }
+                    | KvCommand::CompareAndSet { key, .. },
+                ) => key.starts_with(prefix),
+                Shown::Batch { operations, .. } => {
+                    operations.retain(|part| {
+                        part.writes.as_ref().is_some_and(|key| key.starts_with(prefix))
+                    });
+                    let is_left = !operations.is_empty();
+                    self.shown = Shown::batch(std::mem::take(operations));
+                    is_left
+                }
+                _ => false,
+            }
     }
 }
 
@@ -270,6 +385,7 @@ impl fmt::Display for Line<'_> {
             Shown::NoOp { operation, .. } => return f.write_str(operation),
             Shown::Bytes { operation, bytes, .. } => write!(f, "{operation} {}", word(bytes))?,
             Shown::Kv(command) => words(command, f)?,
+            Shown::Batch { command, .. } => f.write_str(command)?,
         }
         if *applied { Ok(()) } else { f.write_str("  (not applied here)") }
     }

@@ -12,6 +12,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{mem, panic, thread};
 
+use super::logging;
 use super::output::write_out;
 
 /// The maximum size of all lines in the queue, in bytes.
@@ -82,7 +83,10 @@ pub(super) fn start() {
         };
         let thread = thread::current();
         let name = thread.name().unwrap_or("without a name");
-        put(Stream::Error, format!("\nthread '{name}' {panic}\n{backtrace}").into());
+        put(
+            Stream::Error,
+            logging::line("ERROR", format!("\nthread '{name}' {panic}\n{backtrace}").trim_end()),
+        );
         // After a panic of the main thread, the process ends.
         if name == "main" {
             flush();
@@ -169,8 +173,9 @@ impl LogQueue {
             0 => write(stream, &text),
             // The last line may be incomplete, so the note begins with a line break.
             _ => {
-                let note = format!("\nsynod: log lines missing here: {missing}\n");
-                write(stream, &[note.as_bytes(), &text].concat())
+                let note =
+                    logging::line("WARN", &format!("synod: log lines missing here: {missing}"));
+                write(stream, &[&b"\n"[..], &note, &text].concat())
             }
         };
         let mut waiting = self.lock();

@@ -103,7 +103,7 @@ pub(super) fn run(args: &Args) -> Ended {
         Command::Remove(own) => (own, &Addresses::default()),
         Command::Add(it) | Command::Replace(it) | Command::Move(it) => (&it.change, &it.addresses),
     };
-    let (name, config) = (&own.name, own.file.read().map_err(fail_by(Verdict::BadUse))?);
+    let (name, config) = (&own.name, own.file.read_for_client().map_err(fail_by(Verdict::BadUse))?);
     let given = addresses.member(name, &config).map_err(fail_by(Verdict::BadUse))?;
     let placed = || -> Result<&MemberConfig, Verdict> {
         let is_added = matches!(args.command, Command::Add(_));

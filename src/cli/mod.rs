@@ -1,18 +1,22 @@
 //! The command line: parses arguments, runs commands, and prints tables for people or JSON for programs.
 
+mod auth;
 mod bytes;
 #[cfg(feature = "full")]
 #[path = "../../model/commands/mod.rs"]
 mod commands;
 mod config;
 mod demo;
+mod gateway;
 mod init;
 mod inspect;
 mod kv;
 mod load;
 mod log;
 mod log_queue;
+mod logging;
 mod member;
+mod metrics;
 mod node;
 mod output;
 mod recover;
@@ -20,16 +24,12 @@ mod snapshot;
 mod status;
 mod table;
 
-use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::{Shell, generate};
-use tracing_subscriber::filter::{LevelFilter, Targets};
-use tracing_subscriber::layer::SubscriberExt;
-use tracing_subscriber::util::SubscriberInitExt;
 
-use log_queue::LogWriter;
+use logging::{Format, LOG_VARIABLE};
 use output::{EXIT_CODES, Ended, Verdict, fail_by};
 
 /// A replicated log with Multi-Paxos. The code that runs is also the code that is model-checked.
@@ -41,6 +41,9 @@ struct Cli {
     /// other commands.
     #[arg(long, global = true, value_name = "LEVEL")]
     log: Option<String>,
+    /// The format of the log.
+    #[arg(long, global = true, value_name = "FORMAT", default_value = "text")]
+    log_format: Format,
     #[command(subcommand)]
     command: Command,
 }
@@ -50,6 +53,7 @@ enum Command {
     Demo(demo::Args),
     Init(init::Args),
     Node(node::Args),
+    Gateway(gateway::Args),
     Inspect(inspect::Args),
     Put(kv::PutArgs),
     Get(kv::GetArgs),
@@ -60,6 +64,7 @@ enum Command {
     Log(log::Args),
     Status(status::Args),
     Member(member::Args),
+    Auth(auth::Args),
     Snapshot(snapshot::Args),
     Recover(recover::Args),
     Load(load::Args),
@@ -108,11 +113,13 @@ fn run(cli: Cli) -> Ended {
         Command::Laboratory(ref command) => command.usual_log_level(),
         _ => "warn",
     };
-    start_log(wanted.as_deref().unwrap_or(usual)).map_err(fail_by(Verdict::BadUse))?;
+    logging::start(wanted.as_deref().unwrap_or(usual), cli.log_format)
+        .map_err(fail_by(Verdict::BadUse))?;
     match cli.command {
         Command::Demo(args) => demo::run(&args),
         Command::Init(args) => init::run(&args),
         Command::Node(args) => node::run(&args),
+        Command::Gateway(args) => gateway::run(&args),
         Command::Inspect(args) => inspect::run(&args),
         Command::Put(args) => kv::put(args),
         Command::Get(args) => kv::get(args),
@@ -124,6 +131,7 @@ fn run(cli: Cli) -> Ended {
         Command::Status(args) => status::run(&args),
         Command::Snapshot(args) => snapshot::run(&args),
         Command::Member(args) => member::run(&args),
+        Command::Auth(args) => auth::run(&args),
         Command::Recover(args) => recover::run(&args),
         Command::Load(args) => load::run(&args),
         #[cfg(feature = "full")]
@@ -149,36 +157,6 @@ struct CompletionsArgs {
     shell: Shell,
 }
 
-const LOG_VARIABLE: &str = "SYNOD_LOG";
-
-/// Starts to log to the standard error. `wanted` is a level, or a list with levels for single modules, such as
-/// `warn,synod::runtime=debug`. The log has colours only on a terminal.
-fn start_log(wanted: &str) -> Result<(), String> {
-    let filter = log_filter(wanted).map_err(|why| {
-        format!(
-            "--log or {LOG_VARIABLE} is not understood: {why}; take off, error, warn, info, debug or trace"
-        )
-    })?;
-    let colours = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-    let lines = tracing_subscriber::fmt::layer()
-        .with_ansi(colours)
-        .with_target(false)
-        .with_writer(|| LogWriter)
-        // Otherwise, an error would be printed directly to the standard error.
-        .log_internal_errors(false);
-    tracing_subscriber::registry().with(lines).with(filter).init();
-    Ok(())
-}
-
-fn log_filter(wanted: &str) -> Result<Targets, String> {
-    // `Targets` would read an unknown word as the name of a module.
-    let is_level = |word: &&str| word.contains('=') || word.parse::<LevelFilter>().is_ok();
-    if let Some(word) = wanted.split(',').find(|word| !is_level(word)) {
-        return Err(format!("'{}' is no level", word.escape_debug()));
-    }
-    wanted.parse::<Targets>().map_err(|error| error.to_string())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -202,15 +180,5 @@ mod tests {
         let mut seen = Vec::new();
         help_of_all(&mut command(), &mut seen);
         assert!(seen.len() > 20 && seen.contains(&"swarm".to_owned()), "{seen:?}");
-    }
-
-    #[test]
-    fn a_word_that_is_no_level_is_refused() {
-        for wanted in ["warn", "off", "INFO", "warn,synod::runtime=debug"] {
-            assert!(log_filter(wanted).is_ok(), "{wanted}");
-        }
-        for wanted in ["nonsense", "warn,nonsense", "synod=loud"] {
-            assert!(log_filter(wanted).is_err(), "{wanted}");
-        }
     }
 }

@@ -6,11 +6,12 @@ use std::{io, thread};
 
 use clap::Parser;
 use crossbeam_channel::{Receiver, unbounded};
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::{SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::iterator::Signals;
 
-use super::config::{Addresses, ConfigFile};
+use super::config::{Addresses, ConfigFile, listen_at};
 use super::output::{Ended, Verdict, announce, fail, fail_by, warn};
+use super::{logging, metrics};
 use crate::cluster::config::ClusterConfig;
 use crate::cluster::member::{Conditions, FailedRole, Member, MemberError, RunningRole};
 use crate::runtime::lossy::Losses;
@@ -26,6 +27,8 @@ use crate::runtime::wire::VERSION;
 /// the member again. Exit code 2 or 4 means that you must solve a problem before you start the member again: the
 /// configuration cannot be used, or the journal is missing or damaged, is an older copy, or belongs to another member.
 /// docs/recovery.md says what to do. A member that has been removed stops with exit code 4.
+///
+/// SIGUSR1 raises the log level by one, and SIGUSR2 sets it back.
 #[derive(Debug, Parser)]
 #[command(after_help = "Examples:
   synod node n1 --config local/cluster.toml
@@ -62,6 +65,9 @@ pub(super) struct Args {
     /// results. The folder keeps the last eight runs, with at most 256 MiB for each run of a role.
     #[arg(long, value_name = "FOLDER")]
     record: Option<PathBuf>,
+    /// Serve metrics for Prometheus at this address, under /metrics. A port alone is on 127.0.0.1.
+    #[arg(long, value_name = "ADDRESS", value_parser = listen_at)]
+    metrics: Option<std::net::SocketAddr>,
     /// For experiments: read commands from the standard input. The command `n2 100` drops all messages from member n2
     /// to this member, and `n2 0` drops none. The member stops when the standard input ends.
     #[cfg(feature = "lab")]
@@ -111,9 +117,7 @@ pub(super) fn run(args: &Args) -> Ended {
         let words = format!("{} cannot do without itself: --without is for others", args.name);
         return Err(fail(words, Verdict::BadUse));
     }
-    let signals = listen().map_err(|error| {
-        fail(format_args!("cannot wait for signals: {error}"), Verdict::NotDone)
-    })?;
+    let signals = listen()?;
     let base = args.file.folder();
     let machine = config.machine.start();
     let made = match (args.new, args.join) {
@@ -142,6 +146,13 @@ pub(super) fn run(args: &Args) -> Ended {
         fail(error, verdict)
     })?;
     member.roles().iter().for_each(|role| introduce(&args.name, role));
+    if let (Some(at), Ok(own)) = (args.metrics, config.member(&args.name)) {
+        let served = metrics::serve(at, &config.cluster, &member, base.join(&own.data));
+        let at = served.map_err(|error| {
+            fail(format_args!("cannot serve metrics at {at}: {error}"), Verdict::Fails)
+        })?;
+        announce(format_args!("{}: metrics at http://{at}/metrics", args.name));
+    }
     Ok(wait(&signals, member))
 }
 
@@ -162,12 +173,22 @@ fn verdict(may_pass: bool) -> Verdict {
     if may_pass { Verdict::Fails } else { Verdict::NotDone }
 }
 
-/// Returns a channel that receives each SIGTERM and SIGINT.
-fn listen() -> io::Result<Receiver<i32>> {
-    let mut signals = Signals::new([SIGTERM, SIGINT])?;
+/// Returns a channel that receives each SIGTERM and SIGINT. SIGUSR1 and SIGUSR2 change the log level.
+pub(super) fn listen() -> Result<Receiver<i32>, Verdict> {
+    let cannot = |error| fail(format_args!("cannot wait for signals: {error}"), Verdict::NotDone);
+    let mut signals = Signals::new([SIGTERM, SIGINT, SIGUSR1, SIGUSR2]).map_err(cannot)?;
     let (told, listens) = unbounded();
-    let pass_on = move || signals.forever().try_for_each(|signal| told.send(signal));
-    thread::Builder::new().name("synod-signals".to_owned()).spawn(pass_on)?;
+    let pass_on = move || {
+        signals.forever().try_for_each(|signal| {
+            if matches!(signal, SIGTERM | SIGINT) {
+                return told.send(signal);
+            }
+            logging::change_level(signal == SIGUSR1)
+                .inspect(|it| warn(format_args!("the log level is {it}")));
+            Ok(())
+        })
+    };
+    thread::Builder::new().name("synod-signals".to_owned()).spawn(pass_on).map_err(cannot)?;
     Ok(listens)
 }
 

@@ -10,6 +10,7 @@ use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 
 use super::log_queue::{self, Stream};
+use super::logging::line;
 use super::table::Table;
 pub(super) use crate::text::grouped;
 
@@ -86,7 +87,7 @@ pub(super) fn say_bytes(bytes: &[u8]) {
 
 /// Writes a line to the standard output, but waits only for a moment if nobody reads it.
 pub(super) fn announce(text: impl Display) {
-    log_queue::put(Stream::Output, format!("{text}\n").into());
+    log_queue::put(Stream::Output, line("INFO", &text.to_string()));
     log_queue::flush();
 }
 
@@ -136,7 +137,7 @@ pub(super) fn end(verdict: Verdict) -> Verdict {
 
 /// Writes a line to the standard error, but waits only for a moment if nobody reads it.
 pub(super) fn warn(text: impl Display) {
-    log_queue::put(Stream::Error, format!("{text}\n").into());
+    log_queue::put(Stream::Error, line("WARN", &text.to_string()));
     log_queue::flush();
 }
 

@@ -65,7 +65,7 @@ struct Row<'a> {
 }
 
 pub(super) fn run(args: &Args) -> Ended {
-    let mut config = args.file.read().map_err(fail_by(Verdict::BadUse))?;
+    let mut config = args.file.read_for_client().map_err(fail_by(Verdict::BadUse))?;
 
     let within = Duration::from_secs_f64(args.timeout);
     loop {

@@ -15,6 +15,7 @@ use super::net::Net;
 use super::status_client::StatusError;
 use crate::paxos::{AcceptorId, AcceptorSet, DiskId, Quorums};
 use crate::runtime::identity::shown;
+use crate::runtime::keys::Access;
 use crate::runtime::membership::{Greeting, Membership, Post};
 use crate::text::unknown;
 
@@ -128,7 +129,8 @@ impl Change {
         within: Duration,
         mut progress: impl FnMut(&str),
     ) -> Result<MemberList, ChangeError> {
-        let census = Net::new(config).and_then(|net| Census::new(config, net));
+        let census = Net::new(config)
+            .and_then(|net| net.may(Access::Member).and_then(|()| Census::new(config, net)));
         let census = census.map_err(|error| Refused(StatusError::from(error).to_string()))?;
         let mut changing = Changing::new(self.clone(), census, within);
         loop {

@@ -1,7 +1,7 @@
 //! Clients of a cluster. A [`Client`] sends one request at a time, and a [`SharedClient`] sends many at a time.
 //!
 //! Each request has a unique name. A client sends a request again under the same name until the cluster answers, and
-//! the cluster applies the request only once. Reads go through the log like writes, so they are linearizable.
+//! the cluster applies the request only once. Reads need no log entry, and are linearizable too.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
@@ -23,9 +23,13 @@ use crate::paxos::{
     ClientId, Handle, Instance, LeaderId, Outcome, Rejected, RequestId, Session, StoreFull, Unknown,
 };
 use crate::queue_map::QueueMap;
+use crate::runtime::keys::Access;
 
 /// The maximum time to wait for an outcome: a year.
 pub(super) const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// The outcome of a read that the cluster answers only through the log.
+const NO_QUERY: Outcome = Outcome::Unknown(Unknown::Forgotten);
 
 /// A client that sends one request at a time.
 ///
@@ -34,6 +38,7 @@ pub(super) const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
 pub struct Client {
     driver: Driver,
     session: SessionKey,
+    reads: SessionKey,
     last: Option<RequestId>,
     full: Option<StoreFull>,
 }
@@ -47,14 +52,31 @@ impl Client {
     pub(crate) fn over(net: Arc<Net>, config: &ClusterConfig) -> Result<Self, ClientError> {
         let mut driver = Driver::new(net, config);
         let session = driver.new_session()?;
-        Ok(Client { driver, session, last: None, full: None })
+        let reads = driver.new_session()?;
+        Ok(Client { driver, session, reads, last: None, full: None })
     }
 
     /// Proposes a command, and waits at most `within` for the outcome.
     pub fn propose(&mut self, command: &[u8], within: Duration) -> Result<Outcome, ClientError> {
+        self.driver.net().may(Access::Writer)?;
         let deadline = self.driver.now() + within.min(LONGEST);
         let handle = self.driver.propose(self.session, command.into(), deadline)?;
-        self.wait(handle)
+        self.wait(self.session, handle)
+    }
+
+    /// Like [`propose`](Self::propose), for a command that changes nothing. If the state machine can answer it as a
+    /// [`query`](crate::StateMachine::query), it needs no log entry and no disk. It still sees all commands that were answered
+    /// before. The instance and the position in its outcome are those of the next command.
+    pub fn read(&mut self, command: &[u8], within: Duration) -> Result<Outcome, ClientError> {
+        let now = self.driver.now();
+        let deadline = now + within.min(LONGEST);
+        let handle = self.driver.read(now, self.reads, command.into(), deadline)?;
+        match self.wait(self.reads, handle)? {
+            NO_QUERY => {
+                self.propose(command, deadline.saturating_duration_since(self.driver.now()))
+            }
+            outcome => Ok(outcome),
+        }
     }
 
     /// Sends an earlier request again under its old name, and returns its outcome. If the cluster has not applied the
@@ -69,9 +91,10 @@ impl Client {
         command: &[u8],
         within: Duration,
     ) -> Result<Outcome, ClientError> {
+        self.driver.net().may(Access::Writer)?;
         let deadline = self.driver.now() + within.min(LONGEST);
         let handle = self.driver.resume(self.session, (request, command.into()), deadline)?;
-        self.wait(handle)
+        self.wait(self.session, handle)
     }
 
     /// Reserves a name for a new request, without sending a command.
@@ -80,6 +103,7 @@ impl Client {
     /// before the outcome is known, send the command again under the same name: the cluster applies it only once. A
     /// reserved name is valid for one [`lease`](crate::paxos::Limits::lease).
     pub fn name(&mut self, within: Duration) -> Result<RequestId, ClientError> {
+        self.driver.net().may(Access::Writer)?;
         let deadline = self.driver.now() + within.min(LONGEST);
         let (session, handle) = self.driver.name(deadline)?;
         loop {
@@ -99,11 +123,11 @@ impl Client {
         }
     }
 
-    fn wait(&mut self, handle: Handle) -> Result<Outcome, ClientError> {
+    fn wait(&mut self, session: SessionKey, handle: Handle) -> Result<Outcome, ClientError> {
         (self.last, self.full) = (None, None);
         loop {
             while let Some(Ended { session: key, settled, full, .. }) = self.driver.next_ended() {
-                if (key, settled.handle) == (self.session, handle) {
+                if (key, settled.handle) == (session, handle) {
                     (self.last, self.full) = (settled.id, full);
                     return Ok(settled.outcome);
                 }
@@ -125,7 +149,9 @@ impl Client {
 
     /// The leader to which the client sends its requests.
     pub fn leader(&self) -> LeaderId {
-        self.driver.session(self.session).map(Session::leader).unwrap_or_default()
+        let session =
+            if self.last.is_some_and(|id| id.is_read()) { self.reads } else { self.session };
+        self.driver.session(session).map(Session::leader).unwrap_or_default()
     }
 
     /// Describes a process that answered at the address of a leader but is not that leader. Returns `None` if no
@@ -239,10 +265,17 @@ struct QueueState {
     failure: Option<String>,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    New,
+    /// The request was sent before under this name.
+    Again(RequestId),
+    Read,
+}
+
 #[derive(Debug)]
 struct Submission {
-    /// The name of the request, if the request was sent before.
-    id: Option<RequestId>,
+    kind: Kind,
     command: Arc<[u8]>,
     deadline: Instant,
     settler: Settler,
@@ -258,9 +291,11 @@ impl SharedClient {
         let mut driver = Driver::new(Arc::clone(&net), config);
         let session = driver.new_session()?;
         let queue = Arc::new(Queue { net, state: Mutex::default() });
+        let reads = driver.new_session()?;
         let worker = Worker {
             driver,
             session,
+            reads,
             queue: Arc::clone(&queue),
             submissions: VecDeque::new(),
             waiting: QueueMap::default(),
@@ -277,7 +312,12 @@ impl SharedClient {
     /// [`MOST_REQUESTS`] requests have no outcome yet, if the commands of these requests have [`MOST_BYTES`] bytes in
     /// total, or if the network has failed for good.
     pub fn submit(&self, command: &[u8], within: Duration) -> Result<Pending, ClientError> {
-        self.0.0.submit(None, command, within)
+        self.0.0.submit(Kind::New, command, within)
+    }
+
+    /// Like [`submit`](Self::submit), for a command that changes nothing: see [`Client::read`].
+    pub fn read(&self, command: &[u8], within: Duration) -> Result<Pending, ClientError> {
+        self.0.0.submit(Kind::Read, command, within)
     }
 
     /// Sends an earlier request again under its old name, like [`Client::ask_again`]. [`Pending::request`] and
@@ -288,7 +328,7 @@ impl SharedClient {
         command: &[u8],
         within: Duration,
     ) -> Result<Pending, ClientError> {
-        self.0.0.submit(Some(request), command, within)
+        self.0.0.submit(Kind::Again(request), command, within)
     }
 }
 
@@ -297,12 +337,10 @@ impl Queue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn submit(
-        &self,
-        id: Option<RequestId>,
-        command: &[u8],
-        within: Duration,
-    ) -> Result<Pending, ClientError> {
+    fn submit(&self, kind: Kind, command: &[u8], within: Duration) -> Result<Pending, ClientError> {
+        if kind != Kind::Read {
+            self.net.may(Access::Writer)?;
+        }
         let deadline = self.net.now() + within.min(LONGEST);
         let (settler, pending) = request();
         let mut state = self.state();
@@ -314,7 +352,12 @@ impl Queue {
         }
         state.requests += 1;
         state.bytes += command.len();
-        state.submissions.push_back(Submission { id, command: command.into(), deadline, settler });
+        state.submissions.push_back(Submission {
+            kind,
+            command: command.into(),
+            deadline,
+            settler,
+        });
         let is_woken = std::mem::replace(&mut state.is_woken, true);
         drop(state);
         if !is_woken {
@@ -342,24 +385,15 @@ impl Queue {
 struct Worker {
     driver: Driver,
     session: SessionKey,
+    reads: SessionKey,
     queue: Arc<Queue>,
     submissions: VecDeque<Submission>,
     /// For each request, the callers that wait for its outcome. A request has several callers if it was submitted again
     /// before its outcome was known.
-    waiting: QueueMap<Handle, SmallVec<[Caller; 1]>>,
+    waiting: QueueMap<(SessionKey, Handle), SmallVec<[Submission; 1]>>,
     /// The deadlines of all callers that have submitted an earlier request again. The driver repeats a request until the
     /// last deadline of its callers.
     deadlines: BTreeSet<(Instant, Handle)>,
-}
-
-/// A caller that waits for the outcome of a request.
-struct Caller {
-    settler: Settler,
-    /// The name of the request, if the request was sent before.
-    id: Option<RequestId>,
-    /// The size of the command in bytes.
-    bytes: usize,
-    deadline: Instant,
 }
 
 impl Worker {
@@ -397,27 +431,40 @@ impl Worker {
     }
 
     fn ask(&mut self, submission: Submission, now: Instant) -> Result<(), ClientError> {
-        let Submission { id, command, deadline, settler } = submission;
-        let bytes = command.len();
-        let handle = match id {
-            Some(id) => self.driver.resume(self.session, (id, command), deadline)?,
-            None => self.driver.propose_at(now, self.session, command, deadline)?,
+        let (command, deadline) = (Arc::clone(&submission.command), submission.deadline);
+        let request = match submission.kind {
+            Kind::New => {
+                (self.session, self.driver.propose_at(now, self.session, command, deadline)?)
+            }
+            Kind::Read => (self.reads, self.driver.read(now, self.reads, command, deadline)?),
+            Kind::Again(id) => {
+                let handle = self.driver.resume(self.session, (id, command), deadline)?;
+                self.deadlines.insert((deadline, handle));
+                (self.session, handle)
+            }
         };
-        if id.is_some() {
-            self.deadlines.insert((deadline, handle));
-        }
-        let mut callers = self.waiting.remove(&handle).unwrap_or_default();
-        callers.push(Caller { settler, id, bytes, deadline });
-        self.waiting.insert(handle, callers);
+        let mut callers = self.waiting.remove(&request).unwrap_or_default();
+        callers.push(submission);
+        self.waiting.insert(request, callers);
         Ok(())
     }
 
     /// Reports all outcomes that are known by now.
     fn settle(&mut self) {
-        while let Some(Ended { settled, .. }) = self.driver.next_ended() {
-            for caller in self.waiting.remove(&settled.handle).unwrap_or_default() {
-                self.deadlines.remove(&(caller.deadline, settled.handle));
-                self.queue.release(caller.bytes);
+        while let Some(Ended { session, settled, full, .. }) = self.driver.next_ended() {
+            for caller in self.waiting.remove(&(session, settled.handle)).unwrap_or_default() {
+                match caller.kind {
+                    Kind::Read if settled.outcome == NO_QUERY => {
+                        self.submissions.push_back(Submission { kind: Kind::New, ..caller });
+                        continue;
+                    }
+                    Kind::Again(_) => _ = self.deadlines.remove(&(caller.deadline, settled.handle)),
+                    Kind::Read | Kind::New => {}
+                }
+                self.queue.release(caller.command.len());
+                if full.is_some() {
+                    caller.settler.0.state().full = full;
+                }
                 caller.settler.settle(settled.id, settled.outcome.clone());
             }
         }
@@ -431,11 +478,12 @@ impl Worker {
             && at <= now
         {
             self.deadlines.pop_first();
-            let Some(callers) = self.waiting.get_mut(&handle) else { continue };
+            let Some(callers) = self.waiting.get_mut(&(self.session, handle)) else { continue };
             while let Some(late) = callers.iter().position(|caller| caller.deadline <= now) {
                 let caller = callers.remove(late);
-                self.queue.release(caller.bytes);
-                caller.settler.settle(caller.id, Outcome::Unknown(Unknown::Silence));
+                self.queue.release(caller.command.len());
+                let id = if let Kind::Again(id) = caller.kind { Some(id) } else { None };
+                caller.settler.settle(id, Outcome::Unknown(Unknown::Silence));
             }
         }
     }
@@ -459,6 +507,7 @@ struct Slot {
 #[derive(Debug, Default)]
 struct SlotState {
     end: Option<(Option<RequestId>, Outcome)>,
+    full: Option<StoreFull>,
     waker: Option<Waker>,
     /// True if a thread waits. Notifying costs a system call even if none does.
     has_sleeper: bool,
@@ -519,6 +568,11 @@ impl Pending {
                 }
             }
         }
+    }
+
+    /// The reason why the cluster has refused the command, if its store is full.
+    pub fn store_full(&self) -> Option<StoreFull> {
+        self.0.state().full
     }
 
     /// The name of the request, under which any client can send the request again. Returns `None` if the outcome is not

@@ -16,6 +16,7 @@ use serde::Deserialize;
 use thiserror::Error;
 use toml::Spanned;
 
+use super::key_watch::KeySource;
 use crate::machine::Machine;
 use crate::paxos::limits::{MAX_DATAGRAM, MAX_REPLY};
 use crate::paxos::{Limits, MAX_ACCEPTORS, Quorums, Timing};
@@ -151,6 +152,7 @@ struct Written {
     #[serde(default)]
     machine: Machine,
     begins: Option<Spanned<String>>,
+    key_file: Option<PathBuf>,
     #[serde(default)]
     epoch: u32,
     founders: Option<Spanned<WrittenFounders>>,
@@ -241,10 +243,14 @@ impl Default for WrittenLimits {
 }
 
 /// The text of the configuration file, used to find the line of an error.
-struct File<'t>(&'t str);
+pub(super) struct File<'t>(pub(super) &'t str);
 
 impl File<'_> {
-    fn error<T>(&self, span: Range<usize>, what: impl Into<String>) -> Result<T, ConfigError> {
+    pub(super) fn error<T>(
+        &self,
+        span: Range<usize>,
+        what: impl Into<String>,
+    ) -> Result<T, ConfigError> {
         let before = self.0.get(..span.start).unwrap_or(self.0);
         Err(ConfigError { line: before.matches('\n').count() + 1, what: what.into() })
     }
@@ -256,7 +262,7 @@ fn check_size(bytes: usize) -> Result<(), ConfigError> {
     if bytes > MAX_FILE { File("").error(0..0, what()) } else { Ok(()) }
 }
 
-fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, ConfigError> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, ConfigError> {
     check_size(bytes.len())?;
     let wide = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         let letters = char::decode_utf16(rest.as_chunks().0.iter().map(|pair| unit(*pair)));
@@ -316,6 +322,7 @@ impl FromStr for ClusterConfig {
         if let Some(store) = &written.limits.store {
             config.set_store_limit(file.within(store, 1..=u64::MAX)?);
         }
+        written.key_file.iter().for_each(|path| config.set_key_source(path, false));
         file.founders(&mut config, written.founders.as_ref(), written.epoch)?;
         Ok(config)
     }
@@ -631,6 +638,7 @@ pub struct Address {
 #[derive(Clone, Debug, Default, Eq)]
 pub(super) struct LaterSettings {
     pub(super) store: Option<u64>,
+    pub(super) keys: Option<KeySource>,
     /// The epoch whose members the configuration lists.
     pub(super) epoch: u32,
     /// `None` if the configuration lists the founders themselves.

@@ -197,6 +197,22 @@ impl Driver {
         Ok(handle)
     }
 
+    /// Sends a read, in a session that proposes nothing.
+    pub(crate) fn read(
+        &mut self,
+        now: Instant,
+        key: SessionKey,
+        query: Arc<[u8]>,
+        deadline: Instant,
+    ) -> Result<Handle, ClientError> {
+        let mut handle = Handle(0);
+        self.step(key, now, |session, asking| {
+            handle = session.read(query, asking);
+            Some((handle, deadline))
+        })?;
+        Ok(handle)
+    }
+
     /// Sends a request of an earlier client again, under the old name of the request. If this session is already waiting
     /// for the answer to the request, the handle is that of the waiting request, and the later deadline counts.
     pub(crate) fn resume(

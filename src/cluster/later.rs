@@ -176,6 +176,7 @@ impl ClusterConfig {
         for Address { later, .. } in members.iter_mut().flat_map(MemberConfig::addresses_mut) {
             (later.founders, later.store, later.epoch) =
                 (Some(Arc::clone(&founders)), store, epoch);
+            later.keys = self.key_source().cloned();
         }
         ClusterConfig { members, ..self.clone() }
     }

@@ -177,11 +177,15 @@ impl Member {
         let config = &config.with_store_limit(name)?;
         let installation = Installation::new(config, base, name, &environment)?;
         conditions.without.iter().try_for_each(|other| config.member(other).map(drop))?;
+        let keys = config
+            .member_keys(base, installation.member)
+            .map_err(|error| MemberError::Unknown(error.to_string()))?;
         let (mut roles, mut events) = (Vec::new(), None);
         // All sockets are open before any role starts, so that the roles receive each other's handshakes.
         for (kind, address) in installation.roles() {
             let mut prepared = installation.prepare(kind, machine, &conditions.without)?;
-            let socket = config.bind((installation.member, kind), address)?;
+            let socket =
+                Arc::new(config.bind((installation.member, kind), address)?.with_keys(&keys, true));
             if let Some(gossip) = &mut prepared.ready.gossip {
                 let follower = Follower::new(config, &socket);
                 events.get_or_insert_with(|| follower.events.clone());
@@ -189,6 +193,12 @@ impl Member {
                 gossip.speaks = speaks;
             }
             roles.push((kind, prepared, socket));
+        }
+        if !keys.read().is_required {
+            tracing::warn!(
+                event = "keys",
+                "{name} runs without keys: whoever can listen to the network can write. See `synod auth init`"
+            );
         }
         Ready::together(roles.iter_mut().map(|(_, role, _)| &mut role.ready));
         let play = |(kind, prepared, socket)| {
@@ -357,9 +367,9 @@ impl ClusterConfig {
         &self,
         (member, kind): (&MemberConfig, RoleKind),
         address: &Address,
-    ) -> Result<Arc<Udp>, MemberError> {
+    ) -> Result<Udp, MemberError> {
         let (own, others) = self.listens_at(member, address)?;
-        let socket = Arc::new(bind_first(own, &others, self.path())?);
+        let socket = bind_first(own, &others, self.path())?;
         let Network { buffer, buffer_wanted, .. } = socket.network();
         if buffer < buffer_wanted {
             let (name, role) = (&member.name, kind.name());
@@ -716,7 +726,8 @@ impl ClusterConfig {
 /// The reason why a member cannot start.
 #[derive(Debug, Error)]
 pub enum MemberError {
-    /// The configuration has no member with this name, or the member cannot run this state machine. The text says why.
+    /// The configuration has no member with this name, or the member cannot use this state machine or its keys.
+    /// The text says why.
     #[error("{0}")]
     Unknown(String),
     /// The member's own host name cannot be resolved.

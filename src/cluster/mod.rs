@@ -8,6 +8,8 @@ pub mod config;
 pub mod driver;
 pub mod events;
 pub mod health;
+pub mod key_file;
+mod key_watch;
 mod later;
 pub mod member;
 mod memory;

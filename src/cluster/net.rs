@@ -12,11 +12,12 @@ use super::resolver::{keep_placed, place};
 use crate::paxos::limits::MAX_DATAGRAM;
 use crate::runtime::environment::Environment;
 use crate::runtime::identity::{Me, Party};
+use crate::runtime::keys::Access;
 use crate::runtime::membership::{Greeting, Membership};
 use crate::runtime::parts::Assembly;
 use crate::runtime::pump::{Datagram, Received, Source};
 use crate::runtime::udp::{Udp, canonical};
-use crate::runtime::wire::{BUNDLE, Header, Kind, OpenedDatagram, WireError};
+use crate::runtime::wire::{Header, Kind, OpenedDatagram, WireError, bundle};
 
 /// Carries frames between a client and the members, over a real socket or a simulated network.
 pub(crate) trait Link: Debug + Send + Sync {
@@ -27,6 +28,16 @@ pub(crate) trait Link: Debug + Send + Sync {
     fn receive(&self, buffer: &mut [u8], until: Instant) -> io::Result<Received>;
 
     fn address(&self, of: Party) -> Option<SocketAddr>;
+
+    /// See [`Source::admit`].
+    fn admit(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
+        Some(Datagram::new(from, bytes.to_vec()))
+    }
+
+    /// The role of the client's key, if it has one.
+    fn access(&self) -> Option<Access> {
+        None
+    }
 
     /// Wakes the thread that is waiting in [`receive`](Link::receive), if there is one.
     fn wake(&self) {}
@@ -47,6 +58,14 @@ impl Link for Arc<Udp> {
 
     fn address(&self, of: Party) -> Option<SocketAddr> {
         self.addresses().address(of.id()?)
+    }
+
+    fn admit(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
+        Source::admit(&**self, from, bytes)
+    }
+
+    fn access(&self) -> Option<Access> {
+        self.keyring().read().own.map(|key| key.access)
     }
 
     fn wake(&self) {
@@ -91,7 +110,9 @@ impl Net {
     /// Opens a socket to the members of this cluster. Background threads keep the members' addresses up to date.
     pub(crate) fn new(config: &ClusterConfig) -> io::Result<Self> {
         let only_v4 = config.parties().all(|(_, it)| it.ip().is_some_and(|ip| ip.is_ipv4()));
-        let socket = Arc::new(Udp::bind_anywhere(config.path(), only_v4)?);
+        let socket = Arc::new(
+            Udp::bind_anywhere(config.path(), only_v4)?.with_keys(&config.client_keys()?, false),
+        );
         keep_placed(&socket, config);
         Ok(Net::over(Box::new(socket), config, Environment::system()))
     }
@@ -106,7 +127,7 @@ impl Net {
         Net {
             link,
             environment,
-            bundle: config.path().min(BUNDLE),
+            bundle: bundle(config.path()),
             me,
             config: config.clone(),
             members,
@@ -149,6 +170,17 @@ impl Net {
         hosts.sort_unstable();
         hosts.dedup();
         hosts
+    }
+
+    /// Refuses at once what members would drop.
+    pub(crate) fn may(&self, needed: Access) -> io::Result<()> {
+        let Some(own) = self.link.access().filter(|own| *own < needed) else { return Ok(()) };
+        let words = format!(
+            "this needs the key of a {}, and the key file has that of a {}",
+            needed.name(),
+            own.name()
+        );
+        Err(io::Error::new(io::ErrorKind::PermissionDenied, words))
     }
 
     pub(crate) fn wake(&self) {
@@ -222,7 +254,9 @@ impl Net {
     ) -> io::Result<Option<OpenedDatagram>> {
         if came.is_empty() && self.now() < until {
             let received = self.link.receive(buffer, until)?;
-            came.extend(received.datagrams(buffer));
+            came.extend(
+                received.datagrams(buffer).filter_map(|(from, it)| self.link.admit(from, it)),
+            );
         }
         let Some(datagram) = came.pop_front() else { return Ok(None) };
         let from = datagram.from;
@@ -255,6 +289,6 @@ impl Net {
             return Ok(None);
         }
         let whole = assembly.add(from, &opened, self.environment.now())?;
-        whole.map(|bytes| OpenedDatagram::new(Datagram { from, bytes })).transpose()
+        whole.map(|bytes| OpenedDatagram::new(Datagram::new(from, bytes))).transpose()
     }
 }

@@ -13,6 +13,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use super::config::{Address, ClusterConfig};
 use crate::paxos::limits::MAX_DATAGRAM;
 use crate::runtime::identity::{Me, Party};
+use crate::runtime::keys::Keyring;
 use crate::runtime::pump::Received;
 use crate::runtime::status::StatusRequest;
 use crate::runtime::udp::{PATH, Udp, reaches};
@@ -37,6 +38,7 @@ struct Name {
     look_up: LookUp,
     /// The sender of the requests that test the addresses.
     me: Me,
+    keys: Arc<Keyring>,
     parties: Vec<(Party, u16)>,
     /// The generation of the socket's addresses to which these parties belong.
     generation: u64,
@@ -78,7 +80,11 @@ fn place_by(
         match address.ip() {
             Some(ip) => socket.addresses().place(party, SocketAddr::new(ip, address.port())),
             None => {
-                let new = || Name { generation, ..Name::new(address, look_up, me.clone()) };
+                let new = || Name {
+                    generation,
+                    keys: Arc::clone(socket.keyring()),
+                    ..Name::new(address, look_up, me.clone())
+                };
                 let name = names.entry(address.host()).or_insert_with(new);
                 name.parties.push((party, address.port()));
             }
@@ -104,6 +110,7 @@ impl Name {
             me,
             parties,
             generation: 0,
+            keys: Arc::default(),
             found: None,
             failed: false,
             silent: false,
@@ -165,7 +172,10 @@ impl Name {
     /// Asks the members at this host for their status, at one address after another. Returns the address from which the
     /// first answer comes; `None` if no answer comes in time.
     fn first_answer(&self, addresses: &[IpAddr]) -> io::Result<Option<IpAddr>> {
-        let (socket, mut buffer) = (Udp::bind_anywhere(PATH, false)?, vec![0; MAX_DATAGRAM + 1]);
+        let (socket, mut buffer) = (
+            Udp::bind_anywhere(PATH, false)?.with_keys(&self.keys, false),
+            vec![0; MAX_DATAGRAM + 1],
+        );
         for (patience, ip) in
             ROUNDS.iter().flat_map(|patience| addresses.iter().map(move |ip| (*patience, ip)))
         {

@@ -2,8 +2,10 @@
 
 use std::fmt;
 use std::io;
+use std::path::Path;
 
 use super::config::{Address, BEGINS, ClusterConfig};
+use super::key_file::KEY_FILE;
 use super::member::ROLE_KINDS;
 use crate::paxos::{Limits, Quorums, Timing};
 use crate::runtime::identity::{ClusterId, StateDigest};
@@ -68,6 +70,8 @@ impl ClusterConfig {
         let mut lines =
             vec![format!("cluster = {}\nid = \"{id}\"\nmachine = \"{machine}\"", quoted(cluster))];
         lines.extend(self.begins.map(|state| format!("begins = \"{state}\"")));
+        let keys = self.key_source().filter(|it| !it.is_given && it.path.exists());
+        lines.extend(keys.map(|it| format!("key_file = {}", quoted(it.path.display()))));
         let founders = self.founders();
         let names: Vec<String> = founders.members.iter().map(quoted).collect();
         lines.push(format!("# The members below are those of this epoch. Only `synod member` changes them.\nepoch = {}\n\n\
@@ -134,6 +138,15 @@ pub fn begin_with(text: &str, machine: &str, state: StateDigest) -> String {
          begins = \"{state}\"\n"
     );
     text.replacen("machine = \"kv\"\n", &begins, 1)
+}
+
+/// Names the key file in a configuration, for programs that know its text and not its folder.
+pub fn with_key_file(text: &str, path: &Path) -> String {
+    let line = format!(
+        "\n# The secret keys, unless {KEY_FILE} is beside this file.\nkey_file = {}\n\n",
+        quoted(path.display())
+    );
+    text.replacen("\n\n", &line, 1)
 }
 
 /// Writes the part of the configuration above the members, with a new cluster id.

@@ -54,7 +54,9 @@ impl Source for Adversary {
         if impairment.held.len() < HELD {
             self.socket.set_patience(if impairment.held.is_empty() { PATIENCE } else { GLANCE })?;
             let received = self.socket.receive(buffer)?;
-            received.datagrams(buffer).for_each(|datagram| impairment.take(datagram, &self.counts));
+            received.datagrams(buffer).for_each(|(from, it)| {
+                impairment.take(Datagram::new(from, it.to_vec()), &self.counts)
+            });
         }
         Ok(impairment.give(buffer, &self.counts))
     }
@@ -85,7 +87,7 @@ impl Impairment {
         }
         let at = self.random.usize(..self.held.len());
         counts.overtaken.add(u64::from(at > 0));
-        let Datagram { from, bytes } = self.held.remove(at);
+        let Datagram { from, bytes, .. } = self.held.remove(at);
         let Some(room) = buffer.get_mut(..bytes.len()) else { return Received::Nothing };
         room.copy_from_slice(&bytes);
         Received::one(bytes.len(), from)

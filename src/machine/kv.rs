@@ -1,13 +1,17 @@
 //! A key-value store.
 
 use std::fmt;
+use std::num::NonZeroU64;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use thiserror::Error;
 
+use super::batch::{KvOperation, answer};
+use super::expiry::Timers;
 use super::shared_map::SharedMap;
-use super::{encode, restore};
+use super::{append, encode, restore};
 use crate::codec::fields::{Reader, Writer};
 use crate::codec::{self, LENGTH};
 use crate::paxos::limits::{MAX_COMMAND, MAX_REPLY};
@@ -111,7 +115,8 @@ impl ValueReply {
     }
 }
 
-/// The index of [`KvCommand::Put`] in its enum.
+/// The indexes of [`KvCommand::Get`] and [`KvCommand::Put`] in their enum.
+pub(crate) const GET: u8 = 0;
 pub(crate) const PUT: u8 = 1;
 
 /// The error for a command that is too long to send. The field is the length of the command in
@@ -129,6 +134,9 @@ const ENTRY: u64 = 128;
 
 /// A piece of a snapshot ends once it has this many bytes.
 const PIECE: usize = 64 * 1024;
+
+/// The first byte of the piece that separates entries from timers. No entry begins with it.
+const TIMERS: u8 = 0xff;
 
 impl KvCommand {
     /// Encodes the command. Returns an error if the command is too long to send.
@@ -199,12 +207,31 @@ impl KvReply {
 /// A map from keys to values. Each entry was written by a single command, so each value fits into a
 /// reply.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KvStore(SharedMap);
+pub struct KvStore {
+    pub(super) entries: SharedMap,
+    pub(super) timers: Timers,
+}
+
+type Entry<'a> = (&'a [u8], &'a [u8]);
 
 impl KvStore {
     /// The number of keys.
     pub fn count(&self) -> usize {
-        self.0.len()
+        self.entries.len()
+    }
+
+    #[inline]
+    pub(super) fn insert(&mut self, key: &[u8], value: &[u8], look: impl FnOnce(Option<&[u8]>)) {
+        self.timers.cancel(key);
+        self.entries.insert(key, value, look);
+    }
+
+    /// Returns true if the key was there.
+    pub(super) fn remove(&mut self, key: &[u8]) -> bool {
+        let before = self.count();
+        self.timers.cancel(key);
+        self.entries.remove(key);
+        self.count() < before
     }
 
     /// Performs a command, and writes the encoded reply to `out`.
@@ -212,14 +239,14 @@ impl KvStore {
     fn perform(&mut self, command: KvCommand<&[u8]>, out: &mut Vec<u8>) {
         let mut replaced = |before: Option<&[u8]>| ValueReply::Replaced.write(before, out);
         match command {
-            KvCommand::Get { key } => ValueReply::Value.write(self.0.get(key), out),
-            KvCommand::Put { key, value } => self.0.insert(key, value, replaced),
+            KvCommand::Get { key } => ValueReply::Value.write(self.entries.get(key), out),
+            KvCommand::Put { key, value } => self.insert(key, value, replaced),
             KvCommand::Delete { key } => {
-                replaced(self.0.get(key));
-                self.0.remove(key);
+                replaced(self.entries.get(key));
+                self.remove(key);
             }
-            KvCommand::CompareAndSet { key, expected, value } => match self.0.get(key) {
-                found if found == expected => self.0.insert(key, value, replaced),
+            KvCommand::CompareAndSet { key, expected, value } => match self.entries.get(key) {
+                found if found == expected => self.insert(key, value, replaced),
                 found => ValueReply::Differs.write(found, out),
             },
             KvCommand::List { prefix, after, limit } => {
@@ -229,19 +256,49 @@ impl KvStore {
     }
 
     fn list(&self, prefix: &[u8], after: Option<&[u8]>, limit: u64) -> KvReply {
-        let from = [prefix, after.unwrap_or_default()].concat();
-        let later = self.0.from(&from).filter(|(key, _)| after.is_none() || **key != *from);
-        let (mut keys, mut room) = (Vec::new(), MAX_ENTRY);
-        for (key, _) in later.take_while(|(key, _)| key.starts_with(prefix)) {
-            // The first key always fits, so that every page makes progress.
-            if keys.len() as u64 >= limit || (!keys.is_empty() && room < key.len() + LENGTH) {
-                return KvReply::Keys { keys, more: true };
-            }
-            room = room.saturating_sub(key.len() + LENGTH);
-            keys.push(ByteBuf::from(key));
-        }
-        KvReply::Keys { keys, more: false }
+        let (page, more) =
+            self.page((prefix, after), (limit, MAX_ENTRY), |key, _| key.len() + LENGTH);
+        KvReply::Keys { keys: page.into_iter().map(|(key, _)| ByteBuf::from(key)).collect(), more }
     }
+
+    /// At most `limit` entries whose sizes fit into `room`, and whether more follow.
+    pub(super) fn page(
+        &self,
+        (prefix, after): (&[u8], Option<&[u8]>),
+        (limit, mut room): (u64, usize),
+        size: impl Fn(&[u8], &[u8]) -> usize,
+    ) -> (Vec<Entry<'_>>, bool) {
+        let (from, mut page) = ([prefix, after.unwrap_or_default()].concat(), Vec::new());
+        let later = self.entries.from(&from).filter(|(key, _)| after.is_none() || **key != *from);
+        for (key, value) in later.take_while(|(key, _)| key.starts_with(prefix)) {
+            // The first entry always fits, so that every page makes progress.
+            if page.len() as u64 >= limit || (!page.is_empty() && room < size(key, value)) {
+                return (page, true);
+            }
+            room = room.saturating_sub(size(key, value));
+            page.push((key, value));
+        }
+        (page, false)
+    }
+}
+
+/// Each piece has about 64 KiB of entries.
+fn pieces_of(map: &SharedMap) -> impl Iterator<Item = Vec<u8>> {
+    let mut entries = map.iter().peekable();
+    std::iter::from_fn(move || {
+        entries.peek()?;
+        let mut piece = Vec::with_capacity(PIECE + MAX_COMMAND);
+        while piece.len() < PIECE
+            && let Some((key, value)) = entries.next()
+        {
+            append(&[key, value].map(serde_bytes::Bytes::new), &mut piece);
+        }
+        Some(piece)
+    })
+}
+
+fn take<'de, T: Deserialize<'de>>(bytes: &mut &'de [u8]) -> Result<T, RestoreError> {
+    codec::take(bytes).map_err(|error| RestoreError::new(error.to_string()))
 }
 
 impl StateMachine for KvStore {
@@ -254,64 +311,97 @@ impl StateMachine for KvStore {
     fn apply_into(&mut self, command: &[u8], reply: &mut Vec<u8>) {
         match KvCommand::decode(command) {
             Some(command) => self.perform(command, reply),
-            None => *reply = KvReply::NoCommand.encode(),
+            None => match KvOperation::decode(command) {
+                Some(batch) => answer(&batch, reply, |it, room| self.operate(it, room)),
+                None => *reply = KvReply::NoCommand.encode(),
+            },
         }
     }
 
-    fn snapshot(&self) -> Vec<u8> {
-        encode(&self.0)
-    }
-
-    fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
-        restore(snapshot).map(KvStore)
-    }
-
-    /// Each piece has about 64 KiB of entries.
-    fn pieces(&self) -> impl Iterator<Item = Vec<u8>> {
-        let mut entries = self.0.iter().peekable();
-        std::iter::from_fn(move || {
-            entries.peek()?;
-            let mut piece = Vec::with_capacity(PIECE + MAX_COMMAND);
-            while piece.len() < PIECE
-                && let Some((key, value)) = entries.next()
-            {
-                let entry = [key, value].map(serde_bytes::Bytes::new);
-                codec::encode(&entry, usize::MAX, &mut piece).ok()?;
+    fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> bool {
+        match KvCommand::decode(command) {
+            Some(KvCommand::Get { key }) => ValueReply::Value.write(self.entries.get(key), reply),
+            Some(KvCommand::List { prefix, after, limit }) => {
+                *reply = self.list(prefix, after, limit).encode()
             }
-            Some(piece)
-        })
+            _ => {
+                match KvOperation::decode(command).filter(|it| it.iter().all(KvOperation::is_read))
+                {
+                    Some(batch) => answer(&batch, reply, |it, room| self.read(it, room)),
+                    None => return false,
+                }
+            }
+        }
+        true
+    }
+
+    fn due(&self, time: Duration) -> Option<Vec<u8>> {
+        self.timers.due(time.as_millis() as u64)
+    }
+
+    /// A store that has never had a timer has the same snapshot and pieces as in earlier releases.
+    fn snapshot(&self) -> Vec<u8> {
+        match self.timers.count {
+            0 => encode(&self.entries),
+            count => encode(&(&self.entries, count, &self.timers.by_key)),
+        }
+    }
+
+    fn restore(mut snapshot: &[u8]) -> Result<Self, RestoreError> {
+        let (entries, mut timers) = (take(&mut snapshot)?, Timers::default());
+        if !snapshot.is_empty() {
+            let (count, by_key): (NonZeroU64, SharedMap) = restore(snapshot)?;
+            timers.count = count.get();
+            by_key.iter().try_for_each(|(key, timer)| timers.restore(key, timer))?;
+        }
+        Ok(KvStore { entries, timers })
+    }
+
+    fn pieces(&self) -> impl Iterator<Item = Vec<u8>> {
+        let separator = (self.timers.count > 0).then(|| encode(&(TIMERS, self.timers.count)));
+        pieces_of(&self.entries).chain(separator).chain(pieces_of(&self.timers.by_key))
     }
 
     fn assemble(pieces: impl Iterator<Item = Vec<u8>>) -> Result<Self, RestoreError> {
-        let mut entries = SharedMap::default();
+        let KvStore { mut entries, mut timers } = KvStore::default();
         for piece in pieces {
             let mut rest = &piece[..];
+            if let [TIMERS, count @ ..] = rest {
+                timers.count = restore::<NonZeroU64>(count)?.get();
+                continue;
+            }
             while !rest.is_empty() {
-                let entry = codec::take(&mut rest);
-                let (key, value) = entry.map_err(|error| RestoreError::new(error.to_string()))?;
-                entries.insert(key, value, |_| ());
+                let (key, value) = take(&mut rest)?;
+                match timers.count {
+                    0 => entries.insert(key, value, |_| ()),
+                    _ => timers.restore(key, value)?,
+                }
             }
         }
-        Ok(KvStore(entries))
+        Ok(KvStore { entries, timers })
     }
 
     fn size(&self) -> u64 {
-        self.0.bytes()
+        self.entries.bytes()
     }
 
     fn snapshot_interval(&self) -> u64 {
-        self.0.bytes() / 32
+        self.entries.bytes() / 32
     }
 
     fn footprint(&self) -> u64 {
-        self.0.bytes() + self.0.len() as u64 * ENTRY
+        let of = |map: &SharedMap| map.bytes() + map.len() as u64 * ENTRY;
+        of(&self.entries) + 2 * of(&self.timers.by_key)
     }
 
     fn may_grow(&self, command: &[u8]) -> bool {
         matches!(
             KvCommand::decode(command),
             Some(KvCommand::Put { .. } | KvCommand::CompareAndSet { .. })
-        )
+        ) || KvOperation::decode(command)
+            .iter()
+            .flatten()
+            .any(|it| matches!(it, KvOperation::Set { .. }))
     }
 }
 
@@ -442,7 +532,7 @@ mod tests {
                 assert_eq!(KvCommand::decode_owned(&bytes).is_some(), understood, "{bytes:?}");
             }
         }
-        assert!(store.0.iter().all(|(key, value)| key.len() + value.len() < 1000));
+        assert!(store.entries.iter().all(|(key, value)| key.len() + value.len() < 1000));
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! The state machines that come with the crate: the key-value store in [`kv`], and [`Ledger`].
 //! Users can implement [`StateMachine`] for state machines of their own.
 
+pub mod batch;
+mod expiry;
 pub mod kv;
 mod shared_map;
 mod sorted_page;
@@ -46,6 +48,11 @@ impl Machine {
 /// Encodes plain data, which cannot fail because all types used here have an encoding.
 fn encode(value: &(impl Serialize + ?Sized)) -> Vec<u8> {
     codec::to_vec(value, usize::MAX).unwrap_or_default()
+}
+
+/// Like [`encode`], at the end of a buffer.
+fn append(value: &impl Serialize, out: &mut Vec<u8>) {
+    codec::encode(value, usize::MAX, out).unwrap_or_default();
 }
 
 fn restore<'de, T: Deserialize<'de>>(snapshot: &'de [u8]) -> Result<T, RestoreError> {

@@ -247,7 +247,7 @@ impl State {
 }
 
 impl Acceptor {
-    fn refuse(&self, state: &State, src: Id, ballot: Ballot, step: &mut Step) {
+    pub(super) fn refuse(&self, state: &State, src: Id, ballot: Ballot, step: &mut Step) {
         let nack = (step.rules.refusal)(ballot, state.promised).filter(|_| self.setup.nacks);
         if let Some(nack) = nack {
             step.send(src, nack);

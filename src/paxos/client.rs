@@ -30,12 +30,14 @@ pub struct Script {
     /// The requests that the client sent before a restart and now resumes. The sequence number of
     /// each request is also the number of its command.
     pub resumes: Vec<RequestId>,
+    /// The reads that follow the commands, each after a pause.
+    pub reads: Vec<Arc<[u8]>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct State {
     pub(super) session: Session,
-    /// The number of commands proposed so far.
+    /// The number of commands and reads so far.
     asked: u64,
     outcomes: BTreeSet<Settled>,
 }
@@ -100,6 +102,9 @@ impl Client {
             let at_first = if self.script.rests { 1 } else { u64::MAX };
             self.propose(state, at_first, asking);
         });
+        if state.session.is_idle() && !self.script.reads.is_empty() {
+            step.set(Timer::Idle);
+        }
         state
     }
 
@@ -129,7 +134,14 @@ impl Client {
             }
             Timer::Idle => {
                 state.session.close(asking);
-                self.propose(state, 1, asking);
+                let read = state.asked.checked_sub(self.script.commands);
+                match read.and_then(|read| self.script.reads.get(read as usize)) {
+                    Some(query) => {
+                        state.session.read(Arc::clone(query), asking);
+                        state.asked += 1;
+                    }
+                    None => self.propose(state, 1, asking),
+                }
             }
             _ => {}
         });
@@ -158,7 +170,7 @@ impl Client {
             (true, false) => step.set(Timer::GiveUp),
             (false, true) => {
                 step.cancel(Timer::GiveUp);
-                if state.asked < self.script.commands {
+                if state.asked < self.script.commands + self.script.reads.len() as u64 {
                     step.set(Timer::Idle);
                 }
             }

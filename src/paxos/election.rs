@@ -12,6 +12,7 @@ use super::message::{Ballot, Command, Decree, Instance, LeaderId, Message, Vote,
 use super::node::{Step, Timer};
 use super::promise_pages::{PageRequest, PromisePages};
 use super::quorum::{AcceptorId, AcceptorSet};
+use super::reads::Reads;
 use super::rules::{Adopted, Rules};
 use super::spans::Spans;
 use super::storage::Record;
@@ -200,6 +201,7 @@ impl Leader {
             unannounced: Unannounced::default(),
             is_outvoted: false,
             close: None,
+            reads: Reads::default(),
             pending,
         });
         step.set(Timer::Handover);
@@ -350,6 +352,9 @@ impl Leader {
                     step.send(client, (step.rules.abandoned)(state, id, primary));
                 }
             }
+        }
+        if let Stance::Primary(own) = &state.stance {
+            own.reads.redirect(primary, step);
         }
         if matches!(state.stance, Stance::Candidate(_)) {
             state.failed = (state.failed + 1).min(self.setup.limits.backoff);

@@ -23,6 +23,7 @@ use super::message::{
 use super::node::{Setup, Step, Timer};
 use super::promise_pages::PromisePages;
 use super::quorum::{AcceptorId, AcceptorSet};
+use super::reads::Reads;
 use super::rules::Adopted;
 use super::snapshot::Snapshots;
 use super::spans::{ALL, Spans, places, span};
@@ -71,6 +72,7 @@ pub struct State {
     pub(super) seated: Seated<Leader>,
 }
 
+#[allow(clippy::large_enum_variant, reason = "there is one for each leader, not many")]
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Stance {
     /// The leader learns chosen decrees, and redirects clients to the primary. The field is the
@@ -120,6 +122,7 @@ pub struct Primary {
     /// The instance of the last Close that this primary has proposed. Later proposals would be
     /// void, so new commands wait for the next epoch.
     pub(super) close: Option<Instance>,
+    pub(super) reads: Reads,
     pub(super) pending: PendingRequests,
 }
 
@@ -212,6 +215,11 @@ impl State {
         matches!(&self.stance, Stance::Primary(primary) if first >= primary.end)
     }
 
+    /// Whether a primary has taken this request, and has not executed it yet.
+    pub fn is_pending(&self, id: RequestId) -> bool {
+        matches!(&self.stance, Stance::Primary(it) if it.pending.in_flight.get(&id).is_some())
+    }
+
     pub fn learner(&self) -> &Learner {
         &self.learner
     }
@@ -280,6 +288,9 @@ impl State {
     pub(super) fn with_acceptors_renamed(&self, name: &dyn Fn(AcceptorId) -> AcceptorId) -> Self {
         let mut state = self.clone();
         state.learner = self.learner.with_acceptors_renamed(name);
+        if let Stance::Primary(primary) = &mut state.stance {
+            primary.reads.rename_acceptors(name);
+        }
         if let Stance::Candidate(Candidate { promised, pages, .. }) = &mut state.stance {
             *promised = promised.iter().map(name).collect();
             *pages = std::mem::take(pages).into_iter().map(|(a, it)| (name(a), it)).collect();
@@ -330,6 +341,9 @@ impl Leader {
         step: &mut Step,
     ) {
         let id = command.id;
+        if id.is_read() {
+            return self.on_read(state, src, command, step);
+        }
         if let Some(reply) = (step.rules.answer)(&state.executor, id) {
             return step.send(src, reply);
         }
@@ -417,6 +431,7 @@ impl Leader {
         if learner.first_unchosen().0 >= limits.instances {
             primary.pending.refuse_all(Refusal::HistoryFull, step);
         }
+        self.serve_reads(state, step);
     }
 
     /// Groups resent proposals into runs. The runs are short, because the network has lost longer ones.
@@ -506,7 +521,8 @@ impl Leader {
             Stance::Follower(_) => return,
             Stance::Candidate(_) => return self.resend_prepares(state, step),
             Stance::Primary(primary) => {
-                if primary.count_stalled() > self.setup.limits.patience {
+                let polls = self.resend_poll(primary.ballot, &mut primary.reads, step);
+                if primary.count_stalled().max(polls) > self.setup.limits.patience {
                     return self.step_down(state, None, step);
                 }
                 self.resend_accepts(primary, &state.learner, step);

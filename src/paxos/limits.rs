@@ -28,6 +28,9 @@ pub const BEYOND: usize = 8 << 20;
 /// The maximum size of all commands that a leader has taken and not yet answered, in bytes.
 pub const PENDING_BYTES: usize = 32 << 20;
 
+/// The maximum number of reads that a primary has taken and not yet answered.
+pub const MOST_READS: usize = 4096;
+
 /// A primary proposes no more decrees while its open proposals have this many bytes.
 pub const WINDOW_BYTES: usize = 8 << 20;
 

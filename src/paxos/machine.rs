@@ -98,6 +98,20 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
         self.apply_into(command, reply);
     }
 
+    /// Answers a command that changes nothing, so that [`Client::read`](crate::Client::read) needs no
+    /// log entry. Writes the reply of [`apply`](StateMachine::apply) to the empty buffer, and returns
+    /// true. Returns false for all other commands, which then go through the log.
+    fn query(&self, _command: &[u8], _reply: &mut Vec<u8>) -> bool {
+        false
+    }
+
+    /// A command that the state machine wants at this time since 1970, such as one that deletes expired
+    /// entries. The primary asks at least once for each heartbeat, so this method must be fast. It
+    /// proposes the command like a client. Other commands may come first, and this one may be lost.
+    fn due(&self, _time: Duration) -> Option<Vec<u8>> {
+        None
+    }
+
     /// Whether the state machine reads [`Context::time`]. If so, a primary writes the time to the
     /// log every 10 ms while commands arrive. Otherwise the time may be very old.
     fn reads_time() -> bool {
@@ -322,6 +336,8 @@ pub struct AnyStateMachine(Box<dyn Object>, u32);
 trait Object: Send + Sync {
     fn apply_at(&mut self, context: Context, command: &[u8], reply: &mut Vec<u8>);
     fn reads_time(&self) -> bool;
+    fn due(&self, time: Duration) -> Option<Vec<u8>>;
+    fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> bool;
     fn snapshot(&self) -> Vec<u8>;
     fn restore(&self, snapshot: &[u8]) -> Result<AnyStateMachine, RestoreError>;
     fn pieces(&self) -> Box<dyn Iterator<Item = Vec<u8>> + '_>;
@@ -347,6 +363,14 @@ impl<M: StateMachine> Object for M {
 
     fn reads_time(&self) -> bool {
         M::reads_time()
+    }
+
+    fn due(&self, time: Duration) -> Option<Vec<u8>> {
+        StateMachine::due(self, time)
+    }
+
+    fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> bool {
+        StateMachine::query(self, command, reply)
     }
 
     fn snapshot(&self) -> Vec<u8> {
@@ -504,6 +528,19 @@ impl AnyStateMachine {
     /// The approximate size of a snapshot, in bytes; 0 for a small state machine.
     pub fn size(&self) -> u64 {
         self.0.size()
+    }
+
+    /// Answers a read with the help of this buffer; `None` if the command must go through the log.
+    pub(crate) fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> Option<Answer> {
+        reply.clear();
+        match catch_unwind(AssertUnwindSafe(|| self.0.query(command, reply))) {
+            Ok(is_read) => is_read.then(|| Answer::of(reply, None)),
+            Err(_) => Some(Answer::Panicked),
+        }
+    }
+
+    pub(crate) fn due(&self, millis: u64) -> Option<Vec<u8>> {
+        catch_unwind(AssertUnwindSafe(|| self.0.due(Duration::from_millis(millis)))).ok()?
     }
 
     pub(crate) fn reads_time(&self) -> bool {

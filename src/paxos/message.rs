@@ -161,9 +161,27 @@ pub struct RequestId {
     pub sequence: u64,
 }
 
+/// A read needs no session, so its name has this in the place of a lease.
+const NO_LEASE: Instance = Instance(u64::MAX);
+
+impl RequestId {
+    pub(crate) fn of_read(number: u128, sequence: u64) -> Self {
+        RequestId { client: ClientId { lease_start: NO_LEASE, number }, sequence }
+    }
+
+    /// Whether the request is a read, which never enters the log.
+    #[inline]
+    pub fn is_read(&self) -> bool {
+        self.client.lease_start == NO_LEASE
+    }
+}
+
 impl fmt::Display for RequestId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}#{}", self.client, self.sequence)
+        match self.is_read() {
+            true => write!(f, "{}#read{}", self.client, self.sequence),
+            false => write!(f, "{}#{}", self.client, self.sequence),
+        }
     }
 }
 
@@ -196,6 +214,9 @@ const CLOCK: u128 = u128::MAX - 1;
 /// The client number under which a primary closes an [epoch](super::epoch).
 const CLOSER: u128 = u128::MAX - 2;
 
+/// The client number under which a primary proposes what the state machine says is due.
+const ALARM: u128 = u128::MAX - 3;
+
 impl Command {
     /// A tick with this time, in milliseconds since 1970. The log ends at `end`.
     pub(crate) fn tick(time: u64, end: Instance) -> Self {
@@ -210,6 +231,11 @@ impl Command {
     /// The Close with this encoded [`Roster`](super::Roster). The log ends at `end`.
     pub(crate) fn close(roster: &[u8], end: Instance) -> Self {
         Command::own(CLOSER, end, roster)
+    }
+
+    /// A command that is [due](super::StateMachine::due). The log ends at `end`.
+    pub(crate) fn due(payload: &[u8], end: Instance) -> Self {
+        Command::own(ALARM, end, payload)
     }
 
     fn own(number: u128, lease_start: Instance, payload: &[u8]) -> Self {
@@ -235,7 +261,7 @@ impl CommandRef<'_> {
     /// Whether only a primary may submit this command.
     #[inline]
     pub fn is_reserved(&self) -> bool {
-        matches!(self.id.client.number, CLOSER | CLOCK | ACTIVATOR)
+        matches!(self.id.client.number, ALARM | CLOSER | CLOCK | ACTIVATOR)
     }
 
     #[inline]
@@ -644,6 +670,10 @@ pub enum Message {
     Begin(Epoch),
     /// Member to leader: asks for `Begin`.
     NotBegun,
+    /// Primary to acceptors: asks whether its ballot still counts, before it answers [reads](super::reads).
+    Confirm { ballot: Ballot, poll: u64 },
+    /// Acceptor to primary: the sender had promised no higher ballot when this poll arrived.
+    Confirmed { ballot: Ballot, poll: u64 },
 }
 
 impl Message {
@@ -712,6 +742,8 @@ impl fmt::Display for Message {
             Message::In(number, inner) => write!(f, "{inner} (epoch {number})"),
             Message::Begin(epoch) => write!(f, "Begin at {}", epoch.begin),
             Message::NotBegun => f.write_str("NotBegun"),
+            Message::Confirm { ballot, poll } => write!(f, "Confirm {ballot}, poll {poll}"),
+            Message::Confirmed { ballot, poll } => write!(f, "Confirmed {ballot}, poll {poll}"),
         }
     }
 }

@@ -49,6 +49,7 @@ mod message;
 mod node;
 pub mod promise_pages;
 pub mod quorum;
+mod reads;
 mod rules;
 mod session;
 pub mod snapshot;

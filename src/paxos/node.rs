@@ -201,9 +201,9 @@ impl<R: Rulebook> Node<R> {
 pub(super) fn acceptor_admits(acceptor: &Acceptor, src: Id, message: &Message) -> bool {
     let Setup { members, limits, .. } = &*acceptor.setup;
     match message {
-        Message::Prepare { ballot, .. } | Message::Heartbeat { ballot, .. } => {
-            members.owns(src, *ballot)
-        }
+        Message::Prepare { ballot, .. }
+        | Message::Confirm { ballot, .. }
+        | Message::Heartbeat { ballot, .. } => members.owns(src, *ballot),
         Message::Accept(run) => members.owns(src, run.ballot) && run.is_within(limits.instances),
         Message::Trimmed { .. } => members.leader_at(src).is_some(),
         _ => false,
@@ -233,7 +233,9 @@ pub(super) fn leader_admits(leader: &Leader, src: Id, message: &Message) -> bool
             members.leader_at(src) == Some(leader.me)
         }
         Message::Request(_) | Message::Open { .. } => true,
-        Message::Promise { ballot, .. } | Message::Nack { promised: ballot, .. } => {
+        Message::Promise { ballot, .. }
+        | Message::Confirmed { ballot, .. }
+        | Message::Nack { promised: ballot, .. } => {
             from_acceptor() && members.owner(*ballot).is_some()
         }
         Message::Accepted(run) => {
@@ -360,6 +362,9 @@ impl Leader {
             (Message::Accepted(run), Some(acceptor), _) => {
                 self.on_accepted(state, acceptor, &run, step);
             }
+            (Message::Confirmed { ballot, poll }, Some(acceptor), _) => {
+                self.on_confirmed(state, acceptor, (ballot, poll), step);
+            }
             (Message::Nack { promised, .. }, Some(_), _) => {
                 self.observe_ballot(state, promised, step);
             }
@@ -417,6 +422,7 @@ impl Acceptor {
                 self.on_heartbeat(state, src, (ballot, chosen), step);
             }
             Message::Accept(run) => self.on_accept(state, src, run, step),
+            Message::Confirm { ballot, poll } => self.on_confirm(state, src, (ballot, poll), step),
             Message::Trimmed { until } => state.trim(until, self.setup.trims, step),
             _ => {}
         }
@@ -552,6 +558,8 @@ pub struct Setup {
     /// chosen block by itself, its window has a limit in bytes, and snapshots may be incremental.
     /// `None` in most models, and when recordings of earlier versions are replayed.
     pub blocks: Option<usize>,
+    /// The maximum number of polls for reads under one ballot. Only models reach it.
+    pub polls: u64,
     pub audience: Audience,
     /// Whether a primary sends the chosen decrees to the other leaders, page by page. Progress does
     /// not depend on this setting, because the other leaders ask for missed decrees at each
@@ -581,6 +589,7 @@ impl Setup {
             members,
             disk: DiskId::FOUNDER,
             may_be_member: |_| false,
+            polls: u64::MAX,
             limits,
             store,
             trims,

@@ -187,6 +187,16 @@ pub struct Rules {
     pub serves: fn(epoch: u32, released: u32) -> bool,
     /// The epoch that a snapshot contains, because it replaces the Closes in the log (Ongaro 5.1).
     pub epoch_kept: fn(&Epoch) -> Epoch,
+    /// The instance up to which a primary must apply the log before it answers a read. Whatever it has
+    /// found in phase 1 or has proposed may be chosen, and known to others (Ongaro 6.4).
+    pub read_index: fn(found: Instance, proposed: Instance) -> Instance,
+    /// Whether an acceptor confirms a ballot for reads: only if it would vote under it (PMS 2.2, P1a).
+    pub may_confirm: fn(promised: Ballot, asked: Ballot) -> bool,
+    /// Whether an acceptor's answer counts for a poll: only if it was given after the poll began
+    /// (Ongaro 6.4).
+    pub confirms: fn(answered: (Ballot, u64), poll: (Ballot, u64)) -> bool,
+    /// Whether these confirmations rule out a later primary. They must meet every phase-1 quorum (PMS 2.2).
+    pub is_confirmed: fn(members: &Members, confirmed: AcceptorSet) -> bool,
 }
 
 /// The correct rules of Paxos.
@@ -245,6 +255,10 @@ pub const PAXOS: Rules = Rules {
     releases: |announced, epoch| announced >= epoch.begin,
     serves: |epoch, released| epoch >= released,
     epoch_kept: Epoch::clone,
+    read_index: Instance::max,
+    may_confirm: |promised, asked| asked >= promised,
+    confirms: |answered, poll| answered.0 == poll.0 && answered.1 >= poll.1,
+    is_confirmed: Members::phase2,
 };
 
 /// The rules of a node, as a type.

@@ -166,6 +166,8 @@ struct Sent {
     overdue: bool,
     /// The leader to which the request was last sent.
     asked: LeaderId,
+    /// Why a read has failed if it is given up now; `None` for a command, whose outcome is unknown.
+    unread: Option<Rejected>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -184,8 +186,9 @@ pub struct Session {
     /// only grows, even under a new lease, so no two requests have the same client number and
     /// sequence number.
     next: u64,
-    /// The number of requests that do not use a sequence number of this client, because they were
-    /// resumed or were refused at once. They have separate handles: ordinary handles would leave
+    /// The number of requests that do not use a sequence number of this client, because they are
+    /// reads, were resumed or were refused at once.
+    /// They have separate handles: ordinary handles would leave
     /// gaps in the sequence numbers, and a leader refuses a request whose sequence number is far
     /// ahead.
     apart: u64,
@@ -262,6 +265,19 @@ impl Session {
         handle
     }
 
+    /// Sends a read, which needs neither a lease nor room in the window. A session that reads is not
+    /// idle, although its lease runs out. So a client reads in a session of its own.
+    pub fn read(&mut self, query: Arc<[u8]>, asking: &mut Asking) -> Handle {
+        if query.len() > MAX_COMMAND {
+            return self.refuse_too_large(asking);
+        }
+        let id = RequestId::of_read(self.number, self.apart);
+        let (idle, handle) = (self.is_idle(), self.number_apart());
+        self.send_new(id, (handle, 0, query), asking);
+        self.go_on(idle, asking);
+        handle
+    }
+
     /// Reserves a name for a later request. A caller can store the name, and then
     /// [resume](Self::resume) the request under this name. With a stored name, the caller can
     /// repeat the request safely, even after a crash.
@@ -321,7 +337,9 @@ impl Session {
             asking.settled.push(Settled { handle, id: None, outcome });
             self.client()
         } else {
-            sent.into_iter().for_each(|id| self.settle(id, (asking.rules.given_up)(None), asking));
+            let unread = sent.and_then(|id| self.sent.get(&id)?.unread);
+            sent.into_iter()
+                .for_each(|id| self.settle(id, (asking.rules.given_up)(unread), asking));
             sent.map(|id| id.client)
         };
         if let Some(client) = client {
@@ -461,7 +479,8 @@ impl Session {
         primary: Option<LeaderId>,
         asking: &mut Asking,
     ) {
-        let Some(Sent { asked, .. }) = self.sent.get(&id) else { return };
+        let Some(Sent { asked, unread, .. }) = self.sent.get_mut(&id) else { return };
+        *unread = unread.and(Some(Rejected::NoPrimary));
         if (asking.rules.sends_on)(from, *asked) && self.route.follow(from, primary) {
             self.send(id, asking);
         }
@@ -536,7 +555,8 @@ impl Session {
     ) {
         let asked = self.route.leader();
         let command = Command { id, acknowledged, payload: Arc::clone(&payload) };
-        self.sent.insert(id, Sent { handle, acknowledged, payload, overdue: false, asked });
+        let unread = id.is_read().then_some(Rejected::Unreachable);
+        self.sent.insert(id, Sent { handle, acknowledged, payload, overdue: false, asked, unread });
         asking.sends.push((asked, Message::Request(command)));
     }
 

@@ -6,9 +6,11 @@
 //! This file follows the path of a datagram: the interface of an actor, turns, receiving, effects, sending, admission,
 //! timers.
 
+mod clock;
 mod error;
 mod gossip;
 mod invariants;
+mod meter;
 mod monitor;
 mod rollout;
 mod snapshots;
@@ -25,9 +27,12 @@ use std::time::{Duration, Instant};
 
 use stateright::actor::{Actor, Command, Id, Out};
 
+use self::clock::Submitted;
 pub use self::error::HostError;
 pub use self::gossip::{Gossip, Observer};
 use self::invariants::Saved;
+use self::meter::Meter;
+pub use self::meter::{Histogram, LastReading, Reading};
 use self::monitor::{DiskWatch, Drops, Monitor};
 use self::rollout::Rollout;
 use super::chain::Chain;
@@ -36,6 +41,7 @@ use super::environment::Environment;
 use super::handshake::{Admission, Answer, Handshake};
 use super::identity::{Me, Party};
 use super::journal::{Journal, JournalStats};
+use super::keys::Access;
 use super::notice::{Notice, Notices, RateLimit};
 use super::panics::holding_panics;
 use super::parts::Assembly;
@@ -46,13 +52,12 @@ use super::requests;
 use super::snapshots::Keeper;
 use super::status::{Counters, Noticed, StatusRequest, StoreStatus, report};
 use super::udp::Transport;
-use super::wire::{BUNDLE, Frame, Framed, Header, Kind, Opened, WireError, encode_one, open};
+use super::wire::{Frame, Framed, Header, Kind, Opened, WireError, bundle, encode_one, open};
 use crate::paxos::limits::{LOG_SLACK, PAGE};
-use crate::paxos::log_time::{RESOLUTION, tick_interval};
 use crate::paxos::spans::places;
 use crate::paxos::{
-    self, CommandRef, Instance, Message, Node, Panic, Record, Run, Setup, Stance, State, Storage,
-    Timer, leader,
+    CommandRef, Instance, Message, Node, Panic, Record, Run, Setup, Stance, State, Storage, Timer,
+    leader,
 };
 
 pub trait HostedActor:
@@ -231,17 +236,16 @@ pub struct Host<A: HostedActor, T, J> {
     last_sync: Option<(Instant, Duration)>,
     /// The maximum size of a frame with several messages, in bytes.
     bundle: usize,
-    assembly: Assembly,
+    /// Parts under a weaker key neither get into the frames of members, nor crowd them out.
+    assemblies: BTreeMap<Access, Assembly>,
     drops: Drops,
     notices: Notices,
     warnings: RateLimit,
     chain: Chain,
     monitor: Monitor,
+    meter: Meter,
     rollout: Rollout,
-    /// The end of the log when this host last submitted a tick.
-    ticked: Instance,
-    /// The time of the last tick for a state machine that reads the time, in milliseconds since 1970.
-    told_time: u64,
+    submitted: Submitted,
     /// The time at which the last full page of decrees arrived in order.
     paged_at: Option<Instant>,
     /// The effects of the actor's start, which the host holds back until the role takes part; `None` from then on.
@@ -284,17 +288,17 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             admission,
             disk_latency: DiskLatency::new(me.cluster().quorums),
             last_sync: None,
-            bundle: network.datagram.min(BUNDLE),
-            assembly: Assembly::default(),
+            bundle: bundle(network.datagram),
+            assemblies: BTreeMap::new(),
             drops: Drops::new(network, environment.now()),
             notices: Notices::new(),
             warnings: RateLimit::of_warnings(),
             chain: ready.chain,
             keeper: ready.keeper,
             monitor: Monitor::new(&me),
+            meter: Meter::default(),
             rollout: Rollout::default(),
-            ticked: Instance(0),
-            told_time: 0,
+            submitted: Submitted::default(),
             paged_at: None,
             held: Some(effects),
             saved,
@@ -384,10 +388,11 @@ impl<A: HostedActor, T: Transport, J: Journal> Turn for Host<A, T, J> {
         }
         let (incomplete, now) = (self.counters.incomplete.get(), self.environment.now());
         for words in self.drops.look(&self.transport, incomplete, now) {
-            tracing::warn!("{}: {words}", self.me.name());
+            tracing::warn!(event = "drops", role = self.me.name(), "{}: {words}", self.me.name());
         }
         turned?;
         self.gossip(now);
+        self.measure(now);
         self.check()
     }
 }
@@ -406,6 +411,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         // arrives in the meantime is handled before the election timer.
         let began = self.environment.now();
         let mut effects = Effects::default();
+        // What has expired is gone before the requests of this turn.
+        self.submit_due(&mut effects);
         for datagram in batch.drain(..) {
             self.on_datagram(&datagram, &mut effects)?;
             if effects.sends.len() > MOST_SENDS {
@@ -413,7 +420,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             }
         }
         self.roll_out(&mut effects);
-        self.tick(&mut effects);
+        self.submit_due(&mut effects);
+        self.tick_for_leases(&mut effects);
         self.linger(&mut effects);
         // A primary gathers all requests of one batch, and proposes them together when this timer runs out.
         for timer in effects.take_immediate() {
@@ -430,39 +438,6 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let mut effects = Effects::default();
         due.into_iter().for_each(|timer| self.time_out(timer, &mut effects));
         self.perform(effects)
-    }
-
-    /// Adds a [tick](paxos::log_time) to the commands that a primary is about to propose, if one is due.
-    fn tick(&mut self, effects: &mut Effects) {
-        let leader =
-            self.state.as_leader().filter(|_| effects.timers.contains_key(&Timer::Propose));
-        let interval =
-            self.actor.leader_setup().and_then(|setup| tick_interval(setup.limits.lease));
-        let Some((leader, interval)) = leader.zip(interval) else { return };
-        let last = leader.executor().sessions().time.last_tick().unwrap_or_default();
-        let end = leader.learner().first_unchosen();
-        if end >= last.max(self.ticked).plus(interval) {
-            self.ticked = end;
-            let tick = paxos::Command::tick(self.environment.since_1970().as_millis() as u64, end);
-            self.tell(self.id, Message::Request(tick), effects);
-        }
-    }
-
-    /// Submits a tick before the commands of a client, if the state machine reads the time and the last tick is old.
-    fn tell_time(&mut self, effects: &mut Effects) {
-        let leader = self
-            .state
-            .as_leader()
-            .filter(|it| it.stance().ballot().is_some() && it.executor().machine().reads_time());
-        let Some(end) = leader.map(|leader| leader.learner().first_unchosen()) else { return };
-        let time = self.environment.since_1970().as_millis() as u64;
-        if time.abs_diff(self.told_time) >= RESOLUTION {
-            self.told_time = time;
-            // Ticks that wait together need different names.
-            let mut tick = paxos::Command::tick(time, end);
-            (tick.id.sequence, tick.acknowledged) = (time, time);
-            self.tell(self.id, Message::Request(tick), effects);
-        }
     }
 
     /// Lets new commands wait while the acceptors are busy, so that blocks grow with the load. The primary proposes
@@ -510,6 +485,10 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 return Ok(());
             }
         };
+        if !datagram.access.permits(&opened) {
+            self.reject(opened.header.from, &(datagram.access, opened.kind));
+            return Ok(());
+        }
         if opened.kind == Kind::Notice {
             self.on_notice(datagram, &opened);
             return Ok(());
@@ -553,7 +532,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 Ok(greeting) => return self.on_greeting((datagram.from, from), &greeting, effects),
                 Err(error) => Err(error),
             },
-            Kind::Part => return self.on_part(datagram.from, opened, effects),
+            Kind::Part => return self.on_part(datagram, opened, effects),
             Kind::Transfer if from == Party::Client => {
                 opened.message().map(|transfer| self.on_backup(src, &transfer))
             }
@@ -577,16 +556,17 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     /// Stores a part of a frame. Once all parts have arrived, the host handles the frame like a datagram.
     fn on_part(
         &mut self,
-        from: SocketAddr,
+        &Datagram { from, access, .. }: &Datagram,
         opened: &Opened<'_>,
         effects: &mut Effects,
     ) -> Result<(), HostError> {
-        let given_up = self.assembly.given_up();
-        let added = self.assembly.add(from, opened, self.environment.now());
-        self.counters.incomplete.add(self.assembly.given_up() - given_up);
+        let assembly = self.assemblies.entry(access).or_default();
+        let given_up = assembly.given_up();
+        let added = assembly.add(from, opened, self.environment.now());
+        self.counters.incomplete.add(assembly.given_up() - given_up);
         match added {
             Ok(None) => Ok(()),
-            Ok(Some(bytes)) => self.on_datagram(&Datagram { from, bytes }, effects),
+            Ok(Some(bytes)) => self.on_datagram(&Datagram { from, bytes, access }, effects),
             Err(error) => {
                 self.count_malformed(from, &error);
                 Ok(())
@@ -601,7 +581,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         effects: &mut Effects,
     ) -> Result<(), WireError> {
         if opened.header.from == Party::Client {
-            self.tell_time(effects);
+            self.tick_for_machine(effects);
         }
         // A recording needs the effects of each single request.
         if opened.header.from == Party::Client
@@ -895,8 +875,14 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             let took = self.environment.now().saturating_duration_since(began);
             self.disk_latency.add_own(took);
             self.last_sync = Some((began, took));
+            self.meter.totals.syncs.add(took, 1);
             if let Some(words) = self.disk_watch.look(&self.disk_latency, self.environment.now()) {
-                tracing::warn!("{}: {words}", self.me.name());
+                tracing::warn!(
+                    event = "disk",
+                    role = self.me.name(),
+                    "{}: {words}",
+                    self.me.name()
+                );
             }
         }
         if self.held.is_none() {
@@ -908,6 +894,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 self.saved.covers(message).map_err(HostError::Broken)?;
             }
             self.monitor.send(Party::of(*to), message.parts().1, now);
+            self.meter.send(message.parts().1, now);
         }
         self.send(&sends);
         // A report may contain state that has changed in this turn, so the report is sent after the records are saved.

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::environment::Random;
 use super::identity::Party;
-use super::pump::{Received, Source};
+use super::pump::{Datagram, Received, Source};
 use super::wire::open;
 
 /// The percentage of datagrams to drop for each sender, which may change at any time.
@@ -53,14 +54,13 @@ impl<S: Source> Lossy<S> {
 
 impl<S: Source> Source for Lossy<S> {
     fn receive(&self, buffer: &mut [u8]) -> io::Result<Received> {
-        let received = self.source.receive(buffer)?;
-        // Datagrams that arrive together have the same sender.
-        let first = received.datagrams(buffer).next();
-        let from = first.and_then(|first| open(&first.bytes).ok().map(|opened| opened.header.from));
-        match from {
-            Some(from) if self.losses.loses(from) => Ok(Received::Nothing),
-            _ => Ok(received),
-        }
+        self.source.receive(buffer)
+    }
+
+    fn admit(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
+        let is_lost =
+            |it: &Datagram| open(&it.bytes).is_ok_and(|it| self.losses.loses(it.header.from));
+        self.source.admit(from, bytes).filter(|it| !is_lost(it))
     }
 
     fn has_more(&self) -> bool {
@@ -107,7 +107,8 @@ mod tests {
             let mut buffer = [0; 200];
             let came = (0..2000).filter_map(|_| {
                 let received = lossy.receive(&mut buffer).unwrap();
-                let datagram = received.datagrams(&buffer).next()?;
+                let datagram =
+                    received.datagrams(&buffer).find_map(|(from, it)| lossy.admit(from, it))?;
                 Some(open(&datagram.bytes).unwrap().header.from)
             });
             came.filter(|sender| *sender == from).count()

@@ -8,6 +8,7 @@
 //! | [`journal`], [`snapshots`], [`recording`] | the files of a role |
 //! | [`handshake`] | decides when a role may take part |
 //! | [`wire`], [`parts`], [`udp`] | datagrams, from messages to sockets |
+//! | [`keys`], [`guard`] | who may send what, and the tags that show it |
 //! | [`identity`] | the identity of a cluster, and the names of its roles |
 //! | [`membership`] | the members of an epoch, and greetings |
 //! | [`status`], [`notice`] | what a node tells clients and strangers about itself |
@@ -17,10 +18,12 @@
 pub mod chain;
 pub mod disk_latency;
 pub mod environment;
+pub mod guard;
 pub mod handshake;
 pub mod host;
 pub mod identity;
 pub mod journal;
+pub mod keys;
 pub mod lossy;
 pub mod membership;
 pub mod notice;

@@ -107,7 +107,7 @@ impl RateLimit {
         RateLimit::new(20, Duration::from_secs(10))
     }
 
-    fn new(most: u32, period: Duration) -> Self {
+    pub(super) fn new(most: u32, period: Duration) -> Self {
         RateLimit { most, period, since: None, count: 0 }
     }
 

@@ -20,6 +20,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use super::disk_latency::SLOWEST;
+use super::guard::OVERHEAD;
 use super::wire::{HEADER, Kind, Opened, WireError, is_part, open, seal};
 use crate::paxos::limits::MAX_DATAGRAM;
 
@@ -31,7 +32,7 @@ const PREFIX: usize = HEADER + 10;
 pub const LEAST_PATH: usize = 512;
 
 /// The number of parts fits into one byte, even for the largest frame and the smallest limit.
-const _: () = assert!(MAX_DATAGRAM.div_ceil(LEAST_PATH - PREFIX) <= u8::MAX as usize);
+const _: () = assert!(MAX_DATAGRAM.div_ceil(LEAST_PATH - OVERHEAD - PREFIX) <= u8::MAX as usize);
 
 /// The maximum number of incomplete frames at the same time.
 pub const MOST: usize = 256;
@@ -47,7 +48,7 @@ pub const LONGEST: Duration = Duration::from_secs(2 * SLOWEST.as_secs());
 /// frames.
 pub fn cut(frame: &[u8], path: usize, name: u64) -> Result<Vec<Vec<u8>>, WireError> {
     let header = open(frame)?.header;
-    let pieces = frame.chunks(path.max(LEAST_PATH) - PREFIX);
+    let pieces = frame.chunks(path.max(LEAST_PATH - OVERHEAD) - PREFIX);
     let count = u8::try_from(pieces.len()).map_err(|_| WireError::TooLarge(frame.len()))?;
     let part = |(number, piece): (u8, &[u8])| {
         let mut bytes = vec![0; HEADER];

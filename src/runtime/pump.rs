@@ -20,6 +20,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use super::keys::Access;
 use super::status::Counters;
 use super::threads::{Fault, Lock, Sleeper, Threads};
 use crate::paxos::limits::MAX_DATAGRAM;
@@ -41,6 +42,15 @@ pub struct Datagram {
     /// The source address of the datagram, which may be forged.
     pub from: SocketAddr,
     pub bytes: Vec<u8>,
+    /// What the sender may do.
+    pub access: Access,
+}
+
+impl Datagram {
+    /// A datagram of a cluster without keys.
+    pub fn new(from: SocketAddr, bytes: Vec<u8>) -> Self {
+        Datagram { from, bytes, access: Access::Member }
+    }
 }
 
 /// The result of a call of [`Source::receive`].
@@ -66,14 +76,14 @@ impl Received {
     }
 
     /// Splits the buffer of a [`Source::receive`] call into its datagrams.
-    pub fn datagrams(self, buffer: &[u8]) -> impl Iterator<Item = Datagram> {
+    pub fn datagrams(self, buffer: &[u8]) -> impl Iterator<Item = (SocketAddr, &[u8])> {
         let (from, length, each) = match self {
             Received::Datagrams { from, length, each } => (Some(from), length, each),
             Received::Nothing => (None, 0, 0),
         };
         let bytes = buffer.get(..length).unwrap_or(buffer);
-        let one = move |bytes: &[u8]| Some(Datagram { from: from?, bytes: bytes.to_vec() });
-        bytes.chunks(each.max(1)).filter_map(one)
+
+        bytes.chunks(each.max(1)).filter_map(move |bytes| Some((from?, bytes)))
     }
 }
 
@@ -82,6 +92,11 @@ pub trait Source: Send + Sync + 'static {
     /// Waits for a datagram, and writes it to the start of `buffer`. If the operating system delivers several datagrams
     /// together, the buffer gets all of them. After an error, the source cannot be used any more.
     fn receive(&self, buffer: &mut [u8]) -> io::Result<Received>;
+
+    /// Decides whether a received datagram is let in.
+    fn admit(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
+        Some(Datagram::new(from, bytes.to_vec()))
+    }
 
     /// True if the next call of [`receive`](Source::receive) is known to return at once, provided that no other thread
     /// reads first.
@@ -325,11 +340,12 @@ impl<T: Threads, S: Source, U: Turn + Send + 'static> Shared<T, S, U> {
         came: &mut Vec<Datagram>,
         reads_alone: bool,
     ) -> io::Result<()> {
-        let (source, mut bytes) = (&self.stopper.source, 0);
+        // Dropped datagrams count too, so that a flood does not hold up the turn.
+        let (source, mut bytes, mut reads) = (&self.stopper.source, 0, 0);
         while let received @ Received::Datagrams { length, .. } = source.receive(buffer)? {
-            came.extend(received.datagrams(buffer));
-            bytes += length;
-            if !(reads_alone && has_room(came.len(), bytes) && source.has_more()) {
+            came.extend(received.datagrams(buffer).filter_map(|(from, it)| source.admit(from, it)));
+            (bytes, reads) = (bytes + length, reads + 1);
+            if !(reads_alone && has_room(came.len().max(reads), bytes) && source.has_more()) {
                 break;
             }
         }
@@ -470,7 +486,7 @@ mod tests {
     }
 
     fn datagram(bytes: usize) -> Datagram {
-        Datagram { from: ([127, 0, 0, 1], 9).into(), bytes: vec![0; bytes] }
+        Datagram::new(([127, 0, 0, 1], 9).into(), vec![0; bytes])
     }
 
     #[test]

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crossbeam_channel::{Receiver, bounded};
 
 use super::environment::Environment;
 use super::handshake::Admission;
-use super::host::{Host, HostError, HostedActor, Ready};
+use super::host::{Host, HostError, HostedActor, LastReading, Ready};
 use super::identity::Party;
 use super::journal::Journal;
 use super::pump::{Datagram, End, Pump, Source, Turn};
@@ -28,12 +28,20 @@ pub const QUEUE: usize = 4 * 1024;
 /// A running role, which stops when this value is dropped; the drop waits until the role has ended.
 pub struct Running {
     address: SocketAddr,
-    counters: Arc<Counters>,
+    probe: Probe,
     takes_part: Arc<AtomicBool>,
     stop: Box<dyn Fn() + Send>,
     /// The handle of the role's thread; `None` once the thread was joined.
     thread: Option<JoinHandle<Ended>>,
     ended: Receiver<()>,
+}
+
+/// What another thread can see of a role. It does not keep the socket open.
+#[derive(Clone, Debug)]
+pub struct Probe {
+    pub counters: Arc<Counters>,
+    pub reading: LastReading,
+    pub socket: Weak<Udp>,
 }
 
 /// The reason why a role ended, and its last state.
@@ -62,7 +70,14 @@ pub fn run<A: HostedActor, S: Source>(
     // An acceptor waits for its disk in most turns, and the socket's buffer could overflow in that time.
     let Network { buffer, buffer_wanted, .. } = socket.network();
     let needs_one_reader = matches!(ready.me.party(), Party::Leader(_)) && buffer >= buffer_wanted;
-    let start = move || Host::start(ready, socket, counted, environment);
+    let reading = LastReading::default();
+    let probe = Probe {
+        counters: Arc::clone(&counters),
+        reading: Arc::clone(&reading),
+        socket: Arc::downgrade(&socket),
+    };
+    let start =
+        move || Ok(Host::start(ready, socket, counted, environment)?.with_readings(reading));
     let pump: Pump<Native, S> = Pump::new(source, QUEUE, Arc::clone(&counters));
     let pump = if needs_one_reader { pump.with_one_reader() } else { pump };
     let stopper = pump.stopper();
@@ -73,7 +88,7 @@ pub fn run<A: HostedActor, S: Source>(
     };
     let thread = Some(thread::Builder::new().name(name).spawn(body)?);
     let stop = Box::new(move || stopper.stop());
-    Ok(Running { address, counters, takes_part, stop, thread, ended })
+    Ok(Running { address, probe, takes_part, stop, thread, ended })
 }
 
 fn live<A: HostedActor, S: Source, J: Journal + 'static>(
@@ -109,7 +124,8 @@ fn redirect_clients<A: HostedActor, J: Journal>(
     while clock.now() < until
         && let Ok(received) = socket.receive_by(&mut buffer, until)
     {
-        let mut batch: Vec<Datagram> = received.datagrams(&buffer).collect();
+        let mut batch: Vec<Datagram> =
+            received.datagrams(&buffer).filter_map(|(from, it)| socket.admit(from, it)).collect();
         if !batch.is_empty() && host.turn(&mut batch).is_err() {
             return;
         }
@@ -124,7 +140,11 @@ impl Running {
 
     /// The counters of the role.
     pub fn counters(&self) -> Arc<Counters> {
-        Arc::clone(&self.counters)
+        Arc::clone(&self.probe.counters)
+    }
+
+    pub(crate) fn probe(&self) -> Probe {
+        self.probe.clone()
     }
 
     /// True once the role takes part in the cluster. Until then, it waits for answers from other members.

@@ -211,7 +211,7 @@ pub(super) fn report(
 }
 
 impl RoleStatus {
-    fn of(state: &State) -> Self {
+    pub(super) fn of(state: &State) -> Self {
         match state {
             State::Client(_) => RoleStatus::Client,
             State::Acceptor(acceptor) => RoleStatus::Acceptor(AcceptorStatus {

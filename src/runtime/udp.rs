@@ -13,9 +13,13 @@ use socket2::{Domain, SockRef, Socket, Type};
 use stateright::actor::Id;
 
 use super::environment::{Clock, Random, SystemClock, SystemRandom};
+use super::guard::{Denied, Guard, OVERHEAD, REFUSAL};
 use super::identity::Party;
+use super::keys::{Key, Keyring};
+use super::notice::RateLimit;
 use super::parts::{self, LEAST_PATH};
-use super::pump::{Received, Source};
+use super::pump::{Datagram, Received, Source};
+use super::status::Counter;
 use crate::paxos::limits::MAX_DATAGRAM;
 
 /// The size of the receive buffer that a socket requests, in bytes. The kernel may provide a smaller buffer.
@@ -51,6 +55,12 @@ pub struct Udp {
     has_warned: AtomicBool,
     /// The socket's read timeout.
     patience: Mutex<Duration>,
+    guard: Guard,
+    /// The limits for refusals that the socket sends, and for warnings about keys.
+    limits: Mutex<(RateLimit, RateLimit)>,
+    /// The numbers of datagrams that the guard has dropped.
+    pub unauthenticated: Counter,
+    pub replayed: Counter,
 }
 
 /// A socket that only sends, to one member.
@@ -124,6 +134,10 @@ impl Udp {
         let (address, addresses) = (socket.local_addr()?, Addresses::default());
         addresses.keep(address);
         let name = AtomicU64::new(SystemRandom.unique()? as u64);
+        let limits = (
+            RateLimit::new(10, Duration::from_secs(1)),
+            RateLimit::new(1, Duration::from_secs(10)),
+        );
         let (outgoing, has_warned) = (Mutex::default(), AtomicBool::new(false));
         Ok(Udp {
             socket,
@@ -136,6 +150,10 @@ impl Udp {
             name,
             has_warned,
             patience: Mutex::new(PATIENCE),
+            guard: Guard::new(Arc::default(), SystemRandom.unique()? as u64, false),
+            limits: Mutex::new(limits),
+            unauthenticated: Counter::default(),
+            replayed: Counter::default(),
         })
     }
 
@@ -145,6 +163,15 @@ impl Udp {
         let (v4, v6) = (Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into());
         let ip: IpAddr = if only_v4 { v4 } else { v6 };
         Udp::bind_to_path((ip, 0).into(), path)
+    }
+
+    pub fn with_keys(mut self, keyring: &Arc<Keyring>, is_member: bool) -> Self {
+        (self.guard.keyring, self.guard.is_member) = (Arc::clone(keyring), is_member);
+        self
+    }
+
+    pub fn keyring(&self) -> &Arc<Keyring> {
+        &self.guard.keyring
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -247,11 +274,12 @@ impl Transport for Arc<Udp> {
 impl Udp {
     /// Sends a frame from the address of this socket, in several parts if it is larger than the network path allows.
     pub fn send(&self, to: Id, frame: &[u8]) -> io::Result<()> {
-        let to = self.destination(to)?;
-        if frame.len() <= self.path {
-            return self.explained(self.send_now(frame, to));
+        let (is_answer, to) = (Party::of(to) == Party::Client, self.destination(to)?);
+        let key = self.guard.key_for(is_answer.then(|| canonical(to)));
+        if frame.len() <= self.room(key) {
+            return self.explained(self.send_now(&self.guard.seal(key, frame), to));
         }
-        let mut parts = self.parts(frame)?.into_iter();
+        let mut parts = self.parts(key, frame)?.into_iter();
         parts.try_for_each(|part| self.explained(self.send_now(&part, to)))
     }
 
@@ -269,9 +297,44 @@ impl Udp {
         Ok(self.mapped(self.addresses.address(to).ok_or_else(nowhere)?))
     }
 
-    fn parts(&self, frame: &[u8]) -> io::Result<Vec<Vec<u8>>> {
+    /// The maximum size of a frame in one datagram.
+    fn room(&self, key: Option<Key>) -> usize {
+        self.path.saturating_sub(key.map_or(0, |_| OVERHEAD))
+    }
+
+    fn parts(&self, key: Option<Key>, frame: &[u8]) -> io::Result<Vec<Vec<u8>>> {
         let name = self.name.fetch_add(1, Ordering::Relaxed);
-        parts::cut(frame, self.path, name).map_err(io::Error::other)
+        let parts = parts::cut(frame, self.room(key), name).map_err(io::Error::other)?;
+        Ok(if key.is_none() {
+            parts
+        } else {
+            parts.iter().map(|part| self.guard.seal(key, part).into()).collect()
+        })
+    }
+
+    /// Tells the operators of both sides, now and then, that their keys do not match.
+    fn on_unauthenticated(&self, from: SocketAddr, is_refusal: bool) {
+        let (mut limits, now) =
+            (self.limits.lock().unwrap_or_else(PoisonError::into_inner), SystemClock.now());
+        self.unauthenticated.add(1);
+        if !is_refusal && self.guard.is_member && limits.0.allows(now) {
+            let _ = self.send_now(REFUSAL, from);
+        }
+        if limits.1.allows(now) {
+            let words = match (is_refusal, self.keyring().read().own) {
+                (true, None) => {
+                    "asks for a key, and there is none here: copy cluster.keys, or name a key file"
+                        .to_owned()
+                }
+                (true, Some(key)) => format!(
+                    "does not accept the key {key:?}, or is of another cluster: compare `synod auth list` on both machines"
+                ),
+                (false, _) => {
+                    "sends datagrams without a key that is valid here; they are dropped".to_owned()
+                }
+            };
+            tracing::warn!(event = "keys", "{} {words}", canonical(from));
+        }
     }
 
     /// The socket that sends to this member. The first call for a member opens the socket.
@@ -292,11 +355,13 @@ impl Udp {
         destination: SocketAddr,
         frame: &[u8],
     ) -> io::Result<()> {
-        if frame.len() <= self.path {
-            return self.explained(socket.send_to(frame, destination).map(drop));
+        let key = self.guard.key_for(None);
+        if frame.len() <= self.room(key) {
+            return self
+                .explained(socket.send_to(&self.guard.seal(key, frame), destination).map(drop));
         }
         let together = offload.max_gso_segments().min(MAX_DATAGRAM / self.path).max(1);
-        self.parts(frame)?.chunks(together).try_for_each(|parts| {
+        self.parts(key, frame)?.chunks(together).try_for_each(|parts| {
             // All parts except the last have `path` bytes.
             let (contents, segment_size) = (&parts.concat(), Some(self.path));
             let all = Transmit { destination, ecn: None, contents, segment_size, src_ip: None };
@@ -339,6 +404,16 @@ impl Source for Udp {
             Err(error) if is_passing(&error) => Ok(Received::Nothing),
             Err(error) => Err(error),
         }
+    }
+
+    fn admit(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
+        match self.guard.open(canonical(from), bytes) {
+            _ if bytes == REFUSAL => self.on_unauthenticated(from, true),
+            Ok((frame, access)) => return Some(Datagram { from, bytes: frame.to_vec(), access }),
+            Err(Denied::Unauthenticated) => self.on_unauthenticated(from, false),
+            Err(Denied::Replayed) => self.replayed.add(1),
+        }
+        None
     }
 
     fn has_more(&self) -> bool {
@@ -663,7 +738,12 @@ mod tests {
             let expected = parts::cut(&frame, 1400, 0).unwrap();
             let mut came = Vec::new();
             while came.len() < expected.len() {
-                came.extend(two.receive(&mut buffer).unwrap().datagrams(&buffer));
+                came.extend(
+                    two.receive(&mut buffer)
+                        .unwrap()
+                        .datagrams(&buffer)
+                        .filter_map(|(from, it)| two.admit(from, it)),
+                );
             }
             let lengths = |parts: &[Vec<u8>]| parts.iter().map(Vec::len).collect::<Vec<_>>();
             let came: Vec<Vec<u8>> = came.into_iter().map(|datagram| datagram.bytes).collect();

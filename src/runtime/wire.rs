@@ -27,6 +27,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
+use super::guard::OVERHEAD;
 use super::identity::{ClusterDigest, DIGEST};
 use super::identity::{PARTY, Party};
 use super::pump::Datagram;
@@ -157,6 +158,11 @@ pub const HEADER: usize = PREFIX + DIGEST + 2 * PARTY + 4 + 8 + 2;
 /// is large enough to spread the cost of a datagram over many messages, and small enough for a burst to fit into the
 /// kernel's receive buffer.
 pub const BUNDLE: usize = 32 * 1024;
+
+/// The maximum size of a frame with several messages that fits into such a datagram with its tag.
+pub fn bundle(datagram: usize) -> usize {
+    datagram.saturating_sub(OVERHEAD).min(BUNDLE)
+}
 
 /// The reason why bytes are not a valid frame, or why a message does not fit into a frame.
 #[derive(Debug, Error)]
@@ -291,7 +297,7 @@ pub struct OpenedDatagram {
 
 impl OpenedDatagram {
     pub fn new(datagram: Datagram) -> Result<Self, WireError> {
-        let Datagram { from, bytes } = datagram;
+        let Datagram { from, bytes, .. } = datagram;
         let Opened { kind, header, .. } = open(&bytes)?;
         Ok(OpenedDatagram { from, kind, header, bytes })
     }
@@ -492,6 +498,9 @@ mod tests {
                 Message::Begin(crate::paxos::Epoch { number, begin, close: it.payload[..].into() })
             }),
             Just(Message::NotBegun),
+            (ballots(), any::<u64>()).prop_map(|(ballot, poll)| Message::Confirm { ballot, poll }),
+            (ballots(), any::<u64>())
+                .prop_map(|(ballot, poll)| Message::Confirmed { ballot, poll }),
             (ballots(), ballots())
                 .prop_map(|(ballot, promised)| Message::Nack { ballot, promised }),
             ballots().prop_map(|ballot| Message::Candidacy { ballot }),

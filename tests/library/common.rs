@@ -183,7 +183,7 @@ pub(crate) fn vote(instance: u64, payload: Vec<u8>) -> Record {
     Record::Voted(Vote { instance: Instance(instance), ballot, decree: Decree::Command(command) })
 }
 
-pub(crate) const KINDS: usize = 22;
+pub(crate) const KINDS: usize = 24;
 
 pub(crate) fn kind_of(message: &Message) -> usize {
     match message {
@@ -209,6 +209,8 @@ pub(crate) fn kind_of(message: &Message) -> usize {
         Message::In { .. } => 19,
         Message::Begin(_) => 20,
         Message::NotBegun => 21,
+        Message::Confirm { .. } => 22,
+        Message::Confirmed { .. } => 23,
         Message::Snapshot(_) => unreachable!("it is fetched in pieces"),
     }
 }

@@ -26,6 +26,7 @@ use crate::runtime::journal::identity::{Identity, JournalId};
 use crate::runtime::journal::peers::{Peers, Remembered};
 use crate::runtime::journal::segment::SEGMENT;
 use crate::runtime::journal::{Journal, MemoryJournal};
+use crate::runtime::keys::Access;
 use crate::runtime::notice::Notice;
 use crate::runtime::pump::{BATCH_BYTES, Datagram, Turn};
 use crate::runtime::snapshots::{Keeper, SnapshotDir, Transfer};
@@ -122,7 +123,7 @@ fn datagram(by: u16, messages: &[Message]) -> Datagram {
 fn from(header: Header, messages: &[Message]) -> Datagram {
     let mut frame = Frame::new(header, BUNDLE);
     messages.iter().for_each(|message| assert!(frame.push(message).unwrap().is_none()));
-    Datagram { from: "127.0.0.1:7".parse().unwrap(), bytes: frame.finish().unwrap() }
+    Datagram::new("127.0.0.1:7".parse().unwrap(), frame.finish().unwrap())
 }
 
 fn prepare(leader: u16) -> Message {
@@ -283,8 +284,8 @@ fn malformed_and_forged_messages_are_counted_and_the_rest_is_heard() {
     let counters = Arc::new(Counters::default());
     let journal = MemoryJournal::default();
     let mut host = start(None, journal, &log, Arc::clone(&counters)).unwrap();
-    let noise = Datagram { from: "127.0.0.1:7".parse().unwrap(), bytes: vec![7; 40] };
-    let v6 = Datagram { from: "[::1]:9".parse().unwrap(), bytes: noise.bytes.clone() };
+    let noise = Datagram::new("127.0.0.1:7".parse().unwrap(), vec![7; 40]);
+    let v6 = Datagram::new("[::1]:9".parse().unwrap(), noise.bytes.clone());
     let forged = datagram(1, &[prepare(0), prepare(1)]);
     host.turn(&mut vec![noise, v6, forged]).unwrap();
     let counts = counters.read();
@@ -311,7 +312,7 @@ fn strangers_are_counted_and_their_clients_are_told_who_is_here() {
 
     let notice = Notice { here: "n9/leader".to_owned(), cluster: other.brief() };
     let notice = encode_one(Header::NOBODYS, &notice).unwrap();
-    let notice = Datagram { from: "127.0.0.1:7".parse().unwrap(), bytes: notice };
+    let notice = Datagram::new("127.0.0.1:7".parse().unwrap(), notice);
     host.turn(&mut vec![notice]).unwrap();
     assert_eq!((counters.read().foreign, log.take()), (3, vec![]), "notices are not answered");
 
@@ -695,7 +696,7 @@ const OWN_LEADER: Party = Party::Leader(LeaderId(0));
 const PEER: Party = Party::Leader(LeaderId(1));
 
 pub(super) fn received(bytes: Vec<u8>) -> Datagram {
-    Datagram { from: "127.0.0.1:7".parse().unwrap(), bytes }
+    Datagram::new("127.0.0.1:7".parse().unwrap(), bytes)
 }
 
 /// The header of a datagram from n2/leader to the acceptor. The argument is the age of the sender's journal.
@@ -932,4 +933,30 @@ fn leaders_with_different_histories_report_different_digests() {
     });
     assert_eq!(one[0], other[0]);
     assert_ne!(one[1], other[1]);
+}
+
+#[test]
+fn the_key_of_a_client_does_not_speak_for_a_member_even_in_parts() {
+    let log = Log::default();
+    let mut host = start(None, MemoryJournal::default(), &log, Arc::default()).unwrap();
+    let whole = datagram(0, &vec![prepare(0); 200]);
+    let parts = crate::runtime::parts::cut(&whole.bytes, 512, 1).unwrap();
+    let disguised = parts.iter().map(|part| {
+        let mut part = part.clone();
+        part[6..26].copy_from_slice(
+            &from(me(Party::Client).header(ACCEPTOR, 0), &[prepare(0)]).bytes[6..26],
+        );
+        let checksum = crc32fast::hash(&part[4..]);
+        part[..4].copy_from_slice(&checksum.to_le_bytes());
+        part
+    });
+    for frames in [vec![whole.bytes.clone()], disguised.collect()] {
+        for access in [Access::Reader, Access::Writer, Access::Member] {
+            host.turn(
+                &mut frames.iter().map(|it| Datagram { access, ..received(it.clone()) }).collect(),
+            )
+            .unwrap();
+            assert_eq!(log.take().is_empty(), access < Access::Member);
+        }
+    }
 }

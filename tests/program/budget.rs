@@ -8,12 +8,12 @@ const CRATES: [(&[&str], usize); 4] = [
     (&["--no-default-features"], 61),
     (&["--no-default-features", "--features", "check"], 74),
     (&["--no-default-features", "--features", "lab"], 74),
-    (&[], 112),
+    (&[], 123),
 ];
 
 /// Crates that only the checks, the experiments and the command line need.
-const NOT_IN_A_NODE: [&str; 6] =
-    ["clap", "plotters", "batsat", "petgraph", "indicatif", "hdrhistogram"];
+const NOT_IN_A_NODE: [&str; 7] =
+    ["clap", "plotters", "batsat", "petgraph", "indicatif", "hdrhistogram", "tokio"];
 
 /// The crates that `cargo tree` lists for these features.
 fn crates(features: &[&str]) -> BTreeSet<String> {

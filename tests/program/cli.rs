@@ -207,7 +207,7 @@ fn init_says_what_is_wrong_and_what_to_do() {
 
 /// Each member creates its journals on its own machine. The lines of the output have at most 80 characters.
 #[test]
-fn init_writes_only_the_file_for_several_machines() {
+fn init_writes_no_journals_for_several_machines() {
     let folder = Folder::new("init-hosts");
     let three = ["--host", "node-1", "--host", "node-2", "--host", "node-3"];
     let made = init(&folder, &[&["prod"], &three[..]].concat());
@@ -216,7 +216,7 @@ fn init_writes_only_the_file_for_several_machines() {
     assert!(out(&made).contains(line), "{}", out(&made));
     assert!(out(&made).lines().all(|line| line.len() <= 80), "{}", out(&made));
     let files: Vec<_> = fs::read_dir(folder.0.join("prod")).unwrap().collect();
-    assert_eq!(files.len(), 1, "the journals of others are made where they run");
+    assert_eq!(files.len(), 2, "the journals of others are made where they run");
     for (args, words) in [
         (&["twice", "--host", "a", "--host", "a"][..], "--host a stands there twice"),
         (&["port", "--host", "a:7101"], "without a port"),
@@ -239,6 +239,7 @@ fn cheap(command: &str) -> &'static [&'static str] {
         "demo" => &["demo --commands 20 --acceptors 3"],
         "init" => &["init RUN --members 1"],
         "node" => &["node --help"],
+        "gateway" => &["gateway --help", "gateway --password-file none"],
         "inspect" => &["inspect test/data/n1", "inspect test"],
         "put" => &["put k v", "put k v --json"],
         "get" => &["get k", "get nothing --json"],
@@ -248,6 +249,13 @@ fn cheap(command: &str) -> &'static [&'static str] {
         "propose" => &["propose text"],
         "log" => &["log", "log --json", "log --leader n7"],
         "status" => &["status", "status --json"],
+        "auth" => &["auth --help"],
+        "auth list" => &["auth list", "auth list --json"],
+        "auth init" => &["auth init"],
+        "auth add" => &["auth add reader --role reader"],
+        "auth remove" => &["auth remove member"],
+        "auth rotate" => &["auth rotate none"],
+        "auth export" => &["auth export reader RUN"],
         "member" => &["member --help"],
         "member list" => &["member list", "member list --json", "member list --file"],
         "member add" => &["member add n7"],

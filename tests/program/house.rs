@@ -76,7 +76,7 @@ fn data_flows_one_way() {
     let above = [&["crate::lab", "crate::cli", "crate::demo", "crate::load"], &checks[..]].concat();
     let above_runtime = [&["crate::cluster"], &above[..]].concat();
     let above_protocol = [&["crate::runtime"], &above_runtime[..]].concat();
-    let rules: [(&str, &[&str]); 11] = [
+    let rules: [(&str, &[&str]); 12] = [
         ("src/codec", &["crate::"]),
         ("src/paxos", &[&["crate::machine"], &above_protocol[..]].concat()),
         ("src/machine", &above_protocol),
@@ -84,6 +84,7 @@ fn data_flows_one_way() {
         ("src/cluster", &above),
         ("src/load.rs", &checks),
         ("src/demo", &checks),
+        ("src/gateway", &above),
         ("src/cli", &checks),
         ("model/lab", &["crate::model", "crate::proof", "crate::cli"]),
         ("model/simulation", &["crate::cli"]),
@@ -133,12 +134,13 @@ const OUTSIDE: [&str; 8] = [
 ];
 
 /// The only files that may call the operating system directly. All other code can run in the simulator.
-const EDGES: [&str; 5] = [
+const EDGES: [&str; 6] = [
     "runtime/environment.rs",
     "runtime/threads.rs",
     "runtime/udp.rs",
     "runtime/identity.rs",
     "cluster/resolver.rs",
+    "cluster/key_watch.rs",
 ];
 
 #[test]

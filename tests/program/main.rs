@@ -1,12 +1,15 @@
 //! Tests of the program from outside, with real processes, sockets and disks.
 
+mod auth;
 mod budget;
 mod check;
 mod cli;
 mod common;
+mod gateway;
 mod house;
 mod inspect;
 mod members;
+mod monitoring;
 mod network;
 mod node;
 mod offspring;

@@ -16,13 +16,13 @@ use synod::{Answer, Client, KvCommand, KvReply, Outcome};
 use crate::common::{CONFIG, Cluster, Log, Member, err, json, out, wait_until};
 
 /// The only clients of a cluster. Each counts up its own key, and never gets a new file.
-struct Load {
+pub(crate) struct Load {
     ends: Arc<AtomicBool>,
     clients: Vec<JoinHandle<Vec<u64>>>,
 }
 
 impl Load {
-    fn on(cluster: &Cluster) -> Self {
+    pub(crate) fn on(cluster: &Cluster) -> Self {
         let ends = Arc::new(AtomicBool::new(false));
         let start = |key| {
             let (client, ends) = (Client::new(&cluster.config()).unwrap(), Arc::clone(&ends));
@@ -33,7 +33,7 @@ impl Load {
 
     /// A command that is lost gives its position to another. One that is applied twice takes a position that no client
     /// is told.
-    fn was_applied_once(self, cluster: &Cluster) {
+    pub(crate) fn was_applied_once(self, cluster: &Cluster) {
         self.ends.store(true, Ordering::Relaxed);
         let mut positions: Vec<u64> =
             self.clients.into_iter().flat_map(|it| it.join().unwrap()).collect();

@@ -225,7 +225,7 @@ fn members_and_clients_with_another_file_are_refused() {
     let ports = free_ports(16).unwrap();
     let port = ports[0].to_string();
     for name in ["one", "other"] {
-        let made = cluster.synod(&["init", name, "--members", "1", "--port", &port]);
+        let made = cluster.synod(&["init", name, "--no-keys", "--members", "1", "--port", &port]);
         assert!(made.status.success(), "{}", err(&made));
     }
     let spawn = |name, args: &[&str]| {

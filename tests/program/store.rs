@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use synod::MAX_ENTRY;
 use synod::lab::free_ports;
 
-use crate::common::{self, CONFIG, Cluster, Log, Member, err, out, text};
+use crate::common::{self, CONFIG, Cluster, Log, Member, err, out, text, wait_until};
 
 struct Store {
     cluster: Cluster,
@@ -113,7 +113,7 @@ fn keys_are_listed_by_prefix_and_the_history_without_loss() {
     let put = entries.iter().find(|entry| entry["operation"] == "put").unwrap();
     assert_eq!((&put["key"], &put["value"]), (&json!("b/2"), &json!("a b")));
     assert!(put["applied"] == true && put["request"].is_string(), "{put}");
-    assert!(entries.iter().any(|entry| entry["operation"] == "list" && entry["prefix"] == "b/"));
+    assert!(entries.iter().all(|entry| entry["operation"] != "list"), "reads need no entry");
     let last = u64::MAX.to_string();
     assert_eq!(store.ok(&[b"log", b"--from", last.as_bytes()], b""), b"", "none is so late");
     let words = text(&store.ok(&[b"log"], b""));
@@ -294,4 +294,24 @@ fn a_cluster_begins_with_the_backup_of_another() {
         }
         assert!(!cluster.folder.join("new").exists());
     }
+}
+
+#[test]
+fn a_lock_is_released_by_its_owner_or_expires_even_across_a_restart() {
+    let (cluster, log) = (Cluster::new("expiry"), Log::new());
+    let members = cluster.start(&log);
+    let code = |args: &[&str]| cluster.ask(args).status.code().unwrap();
+    cluster.put("other", "1");
+    assert_eq!(code(&["cas", "lock/a", "me", "--expire", "1h"]), 0);
+    assert_eq!(code(&["cas", "lock/a", "you", "--expire", "1h"]), 1);
+    assert_eq!(code(&["delete", "lock/a", "--expect", "you"]), 1);
+    assert_eq!(code(&["put", "lock/b", "me", "--expire", "0.5"]), 0);
+    drop(members);
+    let _members = cluster.start(&log);
+    wait_until("the key expires", || (code(&["get", "lock/b"]) == 1).then_some(()));
+    assert_eq!(cluster.done(&["keys", "--values"]), "lock/a me\nother 1\n");
+    assert_eq!(code(&["delete", "lock/a", "--expect", "me"]), 0);
+    let changes = cluster.done(&["log", "--prefix", "lock/b"]);
+    let changes: Vec<_> = changes.lines().filter_map(|line| line.rsplit("  ").next()).collect();
+    assert_eq!(changes, ["put lock/b me for 500ms", "expire lock/b"]);
 }

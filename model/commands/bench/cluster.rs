@@ -163,6 +163,7 @@ fn benches(args: &Args) -> Vec<Bench> {
             for &value in &args.value {
                 let usual = (5_000 * u64::from(clients)).min(200_000);
                 let load = Load {
+                    reads: false,
                     clients: usize::from(clients),
                     independent: args.independent,
                     commands: args.commands.unwrap_or(usual),

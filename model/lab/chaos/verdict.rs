@@ -7,6 +7,8 @@
 //! 2. A state machine that applies the log gives the same answers that the clients got, including answers to reads.
 //! 3. If command A was answered before command B was requested, A comes before B in the log.
 //!
+//! A read without a log entry takes its place directly before the position that its answer names.
+//!
 //! The module does not search for another order that explains the answers, because such a search takes exponential time
 //! in general.
 
@@ -15,7 +17,9 @@ use std::sync::Arc;
 
 use super::workload::Workload;
 use crate::machine::kv::KvCommand;
-use crate::paxos::{Answer, Command, Context, Decree, Done, Instance, Outcome, RequestId};
+use crate::paxos::{
+    Answer, AnyStateMachine, Command, Context, Decree, Done, Instance, Outcome, RequestId,
+};
 
 /// A client's request, and its outcome.
 #[derive(Clone, Debug)]
@@ -35,7 +39,18 @@ pub struct Exchange {
     pub told: Told,
 }
 
+/// A place in the order of all requests: a log position, and false for a read before its command.
+type Rank = (u64, bool);
+
 impl Exchange {
+    fn is_read(&self) -> bool {
+        self.id.is_some_and(|id| id.is_read())
+    }
+
+    fn rank(&self, done: &Done) -> Rank {
+        (done.position, !self.is_read())
+    }
+
     /// Names the request by its command and its client.
     pub(super) fn in_words(&self) -> String {
         format!("{} of client {}", in_words(&self.command), self.client)
@@ -167,7 +182,7 @@ pub fn judge(workload: &impl Workload, exchanges: &[Exchange], histories: &[Hist
 impl Judged {
     /// Judges one request. The argument `found` has the result of the request's command in each log, and `answered` is
     /// the highest log position that had been answered before the request.
-    fn add(&mut self, exchange: &Exchange, found: &[Option<&Done>], answered: Option<u64>) {
+    fn add(&mut self, exchange: &Exchange, found: &[Option<&Done>], answered: Option<Rank>) {
         let request = || exchange.in_words();
         let applied = found.iter().copied().flatten().next();
         let done = match &exchange.told {
@@ -208,7 +223,7 @@ impl Judged {
             }
         };
         // If a command with an unknown outcome is in the log, the command must not come too early either.
-        if let Some(done) = done.filter(|done| answered > Some(done.position)) {
+        if let Some(done) = done.filter(|done| answered > Some(exchange.rank(done))) {
             self.verdict.out_of_order += 1;
             let words =
                 format!("the log has {} before a command that was answered earlier", request());
@@ -225,15 +240,15 @@ impl Judged {
 }
 
 /// Returns a function that takes a time, and gives the highest log position that had been answered before that time.
-fn answered_before(exchanges: &[Exchange]) -> impl Fn(u64) -> Option<u64> + use<> {
+fn answered_before(exchanges: &[Exchange]) -> impl Fn(u64) -> Option<Rank> + use<> {
     let done = exchanges.iter().filter_map(|exchange| match &exchange.told {
-        Told::Done(done) => Some((exchange.answered, done.position)),
+        Told::Done(done) => Some((exchange.answered, exchange.rank(done))),
         Told::Rejected | Told::Unknown => None,
     });
-    let mut answered: Vec<(u64, u64)> = done.collect();
+    let mut answered: Vec<(u64, Rank)> = done.collect();
     answered.sort_unstable();
     // After this loop, each answer has the highest log position that had been answered by then.
-    let mut highest = 0;
+    let mut highest = Rank::default();
     for (_, position) in &mut answered {
         highest = highest.max(*position);
         *position = highest;
@@ -257,6 +272,7 @@ impl Applied {
     fn of(workload: &impl Workload, history: &[(Decree, bool)], exchanges: &[Exchange]) -> Self {
         let (mut machine, mut requests) = (workload.machine(), Requests::of(exchanges));
         let (mut done, mut unasked) = (BTreeMap::new(), Vec::new());
+        done.extend(requests.read(0, &machine));
         let applied = (0..).map(Instance).zip(history).filter(|(_, (_, applied))| *applied);
         for (position, (instance, (decree, _))) in (0..).zip(applied) {
             let Some(command) = decree.command() else { continue };
@@ -267,8 +283,9 @@ impl Applied {
                     machine = before;
                     Answer::Panicked
                 });
-            // No client requests a new version of the state machine.
-            if command.view().activates().is_some() {
+            done.extend(requests.read(position + 1, &machine));
+            // A primary submits some commands by itself.
+            if command.view().is_reserved() {
                 continue;
             }
             match requests.take(command) {
@@ -280,6 +297,9 @@ impl Applied {
     }
 }
 
+/// A read's place in the list of exchanges, its command, and the instance in its answer.
+type Read<'e> = (usize, &'e [u8], Instance);
+
 /// The requests to which no command of a log belongs yet. Each request has its place in the list of exchanges.
 struct Requests<'e> {
     exchanges: &'e [Exchange],
@@ -287,6 +307,8 @@ struct Requests<'e> {
     by_id: BTreeMap<RequestId, Option<usize>>,
     /// The requests without a known id, for each command.
     nameless: BTreeMap<&'e [u8], VecDeque<usize>>,
+    /// The answered reads, by their position.
+    reads: BTreeMap<u64, Vec<Read<'e>>>,
 }
 
 impl<'e> Requests<'e> {
@@ -298,13 +320,35 @@ impl<'e> Requests<'e> {
         sorted.sort_by_key(|(_, Exchange { told, asked, .. })| {
             (*told == Told::Rejected, *told == Told::Unknown, *asked)
         });
-        for (number, Exchange { id, command, .. }) in sorted {
+        let mut reads = BTreeMap::<_, Vec<_>>::new();
+        for (number, Exchange { id, command, told, .. }) in sorted {
             match id {
+                Some(id) if id.is_read() => {
+                    if let Told::Done(done) = told {
+                        reads.entry(done.position).or_default().push((
+                            number,
+                            &**command,
+                            done.instance,
+                        ));
+                    }
+                }
                 Some(id) => drop(by_id.entry(*id).or_insert(Some(number))),
                 None => nameless.entry(&**command).or_default().push_back(number),
             }
         }
-        Requests { exchanges, by_id, nameless }
+        Requests { exchanges, by_id, nameless, reads }
+    }
+
+    /// What the reads at this position would get if they were applied to this state.
+    fn read(
+        &self,
+        position: u64,
+        machine: &AnyStateMachine,
+    ) -> impl Iterator<Item = (usize, Done)> {
+        self.reads.get(&position).into_iter().flatten().map(move |&(number, command, instance)| {
+            let answer = machine.clone().apply(command).unwrap_or(Answer::Panicked);
+            (number, Done { instance, position, answer })
+        })
     }
 
     /// Finds the request to which an applied command belongs, and removes the request.
@@ -436,5 +480,28 @@ mod tests {
         assert!(!verdict.holds() && verdict.out_of_order == 1, "{verdict:?}");
         asked[0].asked = 15;
         assert_eq!(judge(&asked, &[history]).out_of_order, 0, "both at the same time");
+    }
+
+    #[test]
+    fn a_read_must_see_what_was_answered_before_it() {
+        let (writes, history) = sound();
+        let last = writes.len() as u64;
+        let read = |position: u64, value: Option<u64>| {
+            let KvCommand::Put { key, value: written } = put(value.unwrap_or_default()) else {
+                unreachable!()
+            };
+            let answer =
+                Answer::Reply(crate::KvReply::Value(value.map(|_| written)).encode().into());
+            let told = Told::Done(Done { instance: Instance(position), position, answer });
+            let (command, id) =
+                (KvCommand::Get { key }.encode().unwrap(), Some(RequestId::of_read(9, 0)));
+            let read =
+                Exchange { client: 9, command, asked: u64::MAX, answered: u64::MAX, id, told };
+            judge(&[writes.clone(), vec![read]].concat(), std::slice::from_ref(&history))
+        };
+        assert!(read(last, Some(last - 1)).holds());
+        assert_eq!(read(last - 1, Some(last - 2)).out_of_order, 1);
+        assert_eq!(read(last, None).wrong_answers, 1);
+        assert_eq!(read(last + 1, Some(last - 1)).lost, 1);
     }
 }

@@ -30,6 +30,11 @@ pub trait Workload: Clone + Send + 'static {
     /// returns a random number below `n`.
     fn command(&mut self, client: u64, number: u64, random: &mut dyn FnMut(u64) -> u64) -> Vec<u8>;
 
+    /// Whether a client sends this command with [`Client::read`].
+    fn is_read(&self, _command: &[u8]) -> bool {
+        false
+    }
+
     /// Tells this client's workload which answer the client has received.
     fn on_answer(&mut self, _answer: &Answer) {}
 
@@ -95,6 +100,10 @@ impl Workload for StoreWorkload {
         };
         // The commands are short enough to be encoded.
         command.encode().unwrap_or_default()
+    }
+
+    fn is_read(&self, command: &[u8]) -> bool {
+        matches!(KvCommand::decode(command), Some(KvCommand::Get { .. }))
     }
 
     fn on_answer(&mut self, answer: &Answer) {
@@ -263,7 +272,10 @@ impl<W: Workload> Worker<W> {
         let mut draw = |below: u64| random.u64(..below.max(1));
         let command = self.workload.command(self.number, number, &mut draw);
         let (since, asked) = (Instant::now(), self.now());
-        let outcome = self.client.propose(&command, PATIENCE)?;
+        let outcome = match self.workload.is_read(&command) {
+            true => self.client.read(&command, PATIENCE)?,
+            false => self.client.propose(&command, PATIENCE)?,
+        };
         let answered = self.now();
         if let Outcome::Done(done) = &outcome {
             let by = self.client.leader();

@@ -172,6 +172,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             gossip.stages.clear();
             let membership = self.me.membership();
             tracing::info!(
+                event = "epoch",
+                role = name,
                 "{name}: epoch {number} begins at instance {}, with {} and version {} of the protocol",
                 membership.epoch.begin,
                 membership.members().join(", "),

@@ -40,7 +40,7 @@ pub(super) struct Monitor {
     acceptors: Vec<Peer>,
     /// The number of acceptors that the larger quorum needs.
     needed: usize,
-    quorum_lost: bool,
+    pub(super) quorum_lost: bool,
     /// True from the beginning of an epoch until it has a primary.
     is_new_epoch: bool,
     /// The stance of the leader that was logged last; `None` if no stance was logged yet.
@@ -163,7 +163,7 @@ impl Monitor {
     }
 
     pub(super) fn send(&mut self, to: Party, message: &Message, now: Instant) {
-        if let Message::Prepare { .. } | Message::Accept(_) = message
+        if let Message::Prepare { .. } | Message::Accept(_) | Message::Confirm { .. } = message
             && let Some(peer) = self.acceptors.iter_mut().find(|peer| peer.party == to)
         {
             peer.has_reason(now);
@@ -174,7 +174,7 @@ impl Monitor {
     pub(super) fn on_resend(&mut self, now: Instant) {
         let missing = self.unanswered(now);
         if !missing.is_empty() {
-            self.tell(now, &format!("elected without {}", missing.join(", ")), false);
+            self.tell(now, &format!("elected without {}", missing.join(", ")), "election");
         }
     }
 
@@ -196,6 +196,10 @@ impl Monitor {
     /// True if the leader may still apply commands that it has already applied before its start.
     pub(super) fn replays(&self, now: Instant) -> bool {
         self.replays_until.is_none_or(|until| now < until)
+    }
+
+    pub(super) fn lag(&self, first_unchosen: Instance) -> u64 {
+        self.primary_knows.0.saturating_sub(first_unchosen.0)
     }
 
     /// The silent acceptors, each with the time since its last answer, in seconds.
@@ -255,7 +259,7 @@ impl Monitor {
                 ballot(state.seen())
             ),
         };
-        self.tell(now, &words, false);
+        self.tell(now, &words, "election");
     }
 
     fn note_election(&mut self, seen: Seen, now: Instant) {
@@ -298,7 +302,7 @@ impl Monitor {
         if changed.is_empty() {
             return;
         }
-        changed.iter().for_each(|words| self.tell(now, words, true));
+        changed.iter().for_each(|words| self.tell(now, words, "peer"));
         let (all, needed) = (self.acceptors.len(), self.needed);
         let up = self.acceptors.iter().filter(|peer| !peer.silent).count();
         let lost = up < needed;
@@ -310,14 +314,14 @@ impl Monitor {
                 &format!(
                     "{what}: {up} of {all} acceptors answer, {needed} needed to serve clients"
                 ),
-                true,
+                "quorum",
             );
         }
     }
 
     fn look_at_history(&mut self, state: &State, now: Instant) {
         let first = state.learner().first_unchosen();
-        let lag = self.primary_knows.0.saturating_sub(first.0);
+        let lag = self.lag(first);
         let settles = match state.stance() {
             Stance::Primary(_) if state.is_current() => Some(now),
             Stance::Follower(Some(_)) if lag == 0 => Some(now + SETTLING),
@@ -326,10 +330,10 @@ impl Monitor {
         self.replays_until = self.replays_until.into_iter().chain(settles).min();
         if !self.catching_up && lag > MOST_BEHIND {
             self.catching_up = true;
-            self.tell(now, &format!("catches up: {lag} instances behind the primary"), false);
+            self.tell(now, &format!("catches up: {lag} instances behind the primary"), "catch-up");
         } else if self.catching_up && lag <= MOST_BEHIND / 10 {
             self.catching_up = false;
-            self.tell(now, &format!("has caught up, at instance {first}"), false);
+            self.tell(now, &format!("has caught up, at instance {first}"), "catch-up");
         }
     }
 
@@ -353,7 +357,7 @@ impl Monitor {
         }
     }
 
-    fn tell(&mut self, now: Instant, words: &str, warns: bool) {
+    fn tell(&mut self, now: Instant, words: &str, event: &str) {
         if !self.rate.allows(now) {
             self.left_out += 1;
             return;
@@ -363,9 +367,9 @@ impl Monitor {
             left_out => format!(" ({left_out} more events before this one)"),
         };
         let me = &self.me;
-        match warns {
-            true => tracing::warn!("{me}: {words}{left_out}"),
-            false => tracing::info!("{me}: {words}{left_out}"),
+        match event {
+            "peer" | "quorum" => tracing::warn!(event, role = me, "{me}: {words}{left_out}"),
+            _ => tracing::info!(event, role = me, "{me}: {words}{left_out}"),
         }
     }
 }
@@ -609,9 +613,9 @@ mod tests {
     fn the_log_is_rate_limited() {
         let start = Instant::now();
         let mut monitor = monitor();
-        (0..1000).for_each(|_| monitor.tell(start, "something happens", false));
+        (0..1000).for_each(|_| monitor.tell(start, "something happens", "election"));
         assert_eq!(monitor.left_out, 980);
-        monitor.tell(start + Duration::from_secs(10), "something happens", false);
+        monitor.tell(start + Duration::from_secs(10), "something happens", "election");
         assert_eq!(monitor.left_out, 0);
     }
 

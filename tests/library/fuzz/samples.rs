@@ -147,7 +147,7 @@ fn answer(random: &mut Rng) -> Answer {
 fn message(random: &mut Rng) -> Message {
     let (one, two) = (ballot(random), ballot(random));
     let (from, until) = (instance(random), instance(random));
-    match random.u8(..22) {
+    match random.u8(..24) {
         0 => Message::Request(command(random)),
         1 => {
             let done = Done { instance: from, position: number(random), answer: answer(random) };
@@ -192,6 +192,8 @@ fn message(random: &mut Rng) -> Message {
             close: bytes(random).into(),
         }),
         20 => Message::NotBegun,
+        21 => Message::Confirm { ballot: one, poll: random.u64(..) },
+        22 => Message::Confirmed { ballot: one, poll: random.u64(..) },
         _ => Message::Chosen { first: from, decrees: decrees(random).into_iter().collect(), until },
     }
 }

@@ -158,6 +158,12 @@ systems! {
     released: "released";
     slept: "slept";
     across: "across";
+    deposed: "deposed";
+    deposed_flexible: "deposed-flexible";
+    read_redirected: "read-redirected";
+    read_twice: "read-twice";
+    read_and_crash: "read-and-crash";
+    read_across: "read-across";
 }
 
 /// Stateright's explorer can also show the runs in which mutants violate their properties.

@@ -123,6 +123,12 @@ mutants! {
     released_by_one: "released-by-one" in 10;
     released_begins_again: "released-begins-again" in 25;
     snapshot_forgets_epoch: "snapshot-forgets-epoch" in 6;
+    deposed_primary_reads: "deposed-primary-reads" in 14;
+    one_confirms: "one-confirms" in 16;
+    confirms_any_ballot: "confirms-any-ballot" in 18;
+    old_poll_counts: "old-poll-counts" in 14;
+    old_ballot_confirms: "old-ballot-confirms" in 18;
+    read_overtakes_proposal: "read-overtakes-proposal" in 12;
 }
 
 /// No single state shows these faults. Only a whole run can show that something never happens.
@@ -193,6 +199,7 @@ const RETRY: System = System {
     name: "retry with two acceptors",
     about: "a client that gets no answer asks the other leader",
     bounds: Bounds {
+        polls: 1,
         leaders: &[RETRY_LEADER, RETRY_LEADER],
         acceptors: 2,
         instances: 2,
@@ -224,6 +231,7 @@ const RETRY: System = System {
 };
 
 const RETRYING: ClientBounds = ClientBounds {
+    reads: 0,
     first: LeaderId(0),
     commands: 1,
     payloads: &[],

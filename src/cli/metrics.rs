@@ -1,0 +1,222 @@
+//! Serves the metrics of a member over HTTP, as OpenMetrics text.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, SystemTime};
+use std::{fmt, io};
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, text};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::registry::Registry;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+
+use crate::cluster::member::Member;
+use crate::runtime::host::{Histogram, Reading};
+use crate::runtime::run::Probe;
+use crate::runtime::status::{LeaderStatus, RoleStatus};
+use crate::tcp;
+
+/// Connections must not take the file descriptors that the journal needs.
+const CONNECTIONS: (usize, &str) =
+    (32, "HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n");
+const PATIENCE: Duration = Duration::from_secs(3);
+const MAX_REQUEST: u64 = 16 * 1024;
+
+pub(super) fn serve(
+    address: SocketAddr,
+    cluster: &str,
+    member: &Member,
+    data: PathBuf,
+) -> io::Result<SocketAddr> {
+    let labels = [("cluster", cluster), ("member", member.name())];
+    let mut registry = Registry::with_prefix_and_labels(
+        "synod",
+        labels.into_iter().map(|(name, it)| (name.into(), it.to_owned().into())),
+    );
+    let roles =
+        member.roles().iter().map(|role| (role.kind.name(), role.running.probe())).collect();
+    registry.register_collector(Box::new(Metrics { roles, data }));
+    let registry = Arc::new(registry);
+    tcp::serve(address, CONNECTIONS, move |stream| {
+        let answered = answer(stream, Arc::clone(&registry));
+        async { tokio::time::timeout(PATIENCE, answered).await? }
+    })
+}
+
+async fn answer(mut stream: TcpStream, registry: Arc<Registry>) -> io::Result<()> {
+    let (mut lines, mut body) =
+        (BufReader::new((&mut stream).take(MAX_REQUEST)).lines(), String::new());
+    let request = lines.next_line().await?.unwrap_or_default();
+    while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
+    let (status, kind) = if request.split([' ', '?']).take(2).eq(["GET", "/metrics"]) {
+        text::encode(&mut body, &registry).map_err(io::Error::other)?;
+        ("200 OK", "application/openmetrics-text; version=1.0.0; charset=utf-8")
+    } else {
+        body.push_str("Only GET /metrics is served here.\n");
+        ("404 Not Found", "text/plain")
+    };
+    let head = format!(
+        "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\nConnection: close",
+        body.len()
+    );
+    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await
+}
+
+#[derive(Debug)]
+struct Metrics {
+    roles: Vec<(&'static str, Probe)>,
+    data: PathBuf,
+}
+
+enum Value {
+    Gauge(u64),
+    Counter(u64),
+    Seconds(Histogram),
+}
+
+use Value::{Counter, Gauge, Seconds};
+
+struct Sample {
+    name: &'static str,
+    help: &'static str,
+    labels: Vec<(&'static str, String)>,
+    value: Value,
+}
+
+fn sample(name: &'static str, help: &'static str, value: Value) -> Sample {
+    Sample { name, help, labels: Vec::new(), value }
+}
+
+impl Sample {
+    fn with(mut self, label: &'static str, value: &str) -> Self {
+        self.labels.push((label, value.to_owned()));
+        self
+    }
+}
+
+#[rustfmt::skip]
+fn of_leader(leader: &LeaderStatus, Reading { noticed, totals, lag, peers, has_quorum, .. }: &Reading) -> Vec<Sample> {
+    let (store, chosen) = (noticed.store.unwrap_or_default(), leader.first_unchosen.0);
+    let mut all = vec![
+        sample("primary", "1 if this member takes itself for the primary", Gauge((leader.stance == "primary").into())),
+        sample("has_quorum", "0 if too many acceptors owe answers", Gauge((*has_quorum).into())),
+        sample("elections", "Campaigns of this member", Counter(totals.campaigns)),
+        sample("chosen", "Instances that are known to be chosen, without a gap", Gauge(chosen)),
+        sample("applied", "Commands applied since the cluster began", Gauge(leader.applied)),
+        sample("lag", "Instances behind the last heartbeat of the primary", Gauge(*lag)),
+        sample("reads", "Reads answered without a log entry", Counter(totals.reads)),
+        sample("commit_seconds", "From the proposal of a command to its answer", Seconds(totals.commits.clone())),
+        sample("sessions", "Clients that are remembered", Gauge(leader.sessions)),
+        sample("store_bytes", "Memory of the state machine", Gauge(store.bytes)),
+        sample("store_limit_bytes", "The size at which puts are refused", Gauge(store.limit)),
+    ];
+    for (peer, is_up) in peers {
+        all.push(sample("peer_up", "0 if an acceptor owes answers", Gauge((*is_up).into())).with("peer", peer));
+    }
+    all
+}
+
+#[rustfmt::skip]
+fn of_role(probe: &Probe) -> Option<Vec<Sample>> {
+    let reading = probe.reading.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+    let (counts, socket) = (probe.counters.read(), probe.socket.upgrade()?);
+    let (keys, (version, speaks)) = (socket.keyring().read().clone(), reading.versions);
+    let mut all = vec![
+        sample("takes_part", "0 while the role waits for others", Gauge(reading.takes_part.into())),
+        sample("last_turn_age_seconds", "Time since the role last acted", Gauge(reading.at.elapsed().as_secs())),
+        sample("epoch", "The number of the epoch", Gauge(reading.epoch.into())),
+        sample("protocol_version", "The version that the cluster speaks", Gauge(version.into())),
+        sample("newest_protocol_version", "The newest version of this program", Gauge(speaks.into())),
+        sample("sync_seconds", "Writes to the journal, with their syncs", Seconds(reading.totals.syncs.clone())),
+        sample("journal_bytes", "The size of the journal on disk", Gauge(reading.journal_bytes)),
+        sample("received", "Datagrams that were let in", Counter(counts.received)),
+        sample("sent", "Frames that were sent", Counter(counts.sent)),
+        sample("keys_required", "0 if anybody is let in without a key", Gauge(keys.is_required.into())),
+    ];
+    if let Some(Ok(end)) = keys.expires.map(|end| end.duration_since(SystemTime::UNIX_EPOCH)) {
+        all.push(sample("key_expiry_timestamp_seconds", "When a key without a successor ends", Gauge(end.as_secs())));
+    }
+    let dropped = [
+        ("queue", counts.dropped),
+        ("buffer", socket.network().dropped.unwrap_or_default()),
+        ("unauthenticated", socket.unauthenticated.get()),
+        ("replayed", socket.replayed.get()),
+        ("malformed", counts.malformed),
+        ("foreign", counts.foreign),
+        ("incomplete", counts.incomplete),
+        ("rejected", counts.rejected),
+        ("unsent", counts.unsent),
+    ];
+    for (reason, count) in dropped {
+        all.push(sample("dropped", "Dropped datagrams and messages", Counter(count)).with("reason", reason));
+    }
+    if let RoleStatus::Leader(leader) = &reading.role {
+        all.extend(of_leader(leader, &reading));
+    }
+    Some(all)
+}
+
+fn resident_bytes() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    status.split_once("VmRSS:")?.1.split_whitespace().next()?.parse().ok().map(|kib: u64| kib << 10)
+}
+
+impl Collector for Metrics {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        let mut all = vec![
+            sample("build_info", "The program", Gauge(1))
+                .with("version", env!("CARGO_PKG_VERSION")),
+        ];
+        all.extend(
+            resident_bytes().map(|bytes| sample("memory_bytes", "Resident memory", Gauge(bytes))),
+        );
+        let free =
+            rustix::fs::statvfs(&self.data).map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize));
+        all.extend(
+            free.map(|free| sample("disk_free_bytes", "Room in the data directory", Gauge(free))),
+        );
+        for (role, probe) in &self.roles {
+            all.extend(
+                of_role(probe).into_iter().flatten().map(|sample| sample.with("role", role)),
+            );
+        }
+        all.sort_by_key(|sample| sample.name);
+        for family in all.chunk_by(|one, other| one.name == other.name) {
+            let [Sample { name, help, value, .. }, ..] = family else { continue };
+            let kind = match value {
+                Gauge(_) => MetricType::Gauge,
+                Counter(_) => MetricType::Counter,
+                Seconds(_) => MetricType::Histogram,
+            };
+            let mut encoder = encoder.encode_descriptor(name, help, None, kind)?;
+            for Sample { labels, value, .. } in family {
+                match labels.is_empty() {
+                    true => value.encode(&mut encoder)?,
+                    false => value.encode(&mut encoder.encode_family(labels)?)?,
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Value {
+    fn encode(&self, encoder: &mut MetricEncoder) -> fmt::Result {
+        match self {
+            Gauge(value) => encoder.encode_gauge(&i64::try_from(*value).unwrap_or(i64::MAX)),
+            Counter(value) => encoder.encode_counter::<NoLabelSet, _, u64>(value, None),
+            Seconds(histogram) => {
+                let buckets = histogram.buckets();
+                encoder.encode_histogram::<NoLabelSet>(
+                    histogram.seconds,
+                    buckets.iter().map(|(_, count)| count).sum(),
+                    &buckets,
+                    None,
+                )
+            }
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! Translates Redis commands into operations of the store, and their results into replies.
+
+use std::collections::VecDeque;
+use std::mem::take;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use super::resp::{OK, Reply, number};
+use crate::machine::batch::{KvCondition, KvExpiry, KvOperation, KvResult};
+use crate::machine::kv::Bytes;
+
+const SUPPORTED: &str =
+    "GET, MGET, SET, SETEX, PSETEX, SETNX, DEL, DELEX, EXISTS, TTL, PTTL, SCAN and PING";
+
+/// A command for the store. It has at least one operation, and either all of them read or none.
+#[derive(Debug)]
+pub(super) struct Request {
+    pub(super) operations: Vec<KvOperation>,
+    form: Form,
+}
+
+/// The form of a reply.
+#[derive(Clone, Copy, Debug)]
+enum Form {
+    Single,
+    Array,
+    Count,
+    /// The time to live, in units of so many milliseconds.
+    Time(u128),
+}
+
+/// A client's word, for a message.
+pub(super) fn shown(word: &[u8]) -> String {
+    format!("'{}'", word.get(..40).unwrap_or(word).escape_ascii())
+}
+
+impl Request {
+    /// `name` is in capitals.
+    pub(super) fn parse(
+        name: &[u8],
+        arguments: &mut [Bytes],
+        cursors: &Cursors,
+    ) -> Result<Self, String> {
+        use KvCondition::{Absent, Always, Equal};
+        let each = |keys: &mut [Bytes], of: fn(Bytes) -> KvOperation| {
+            keys.iter_mut().map(take).map(of).collect()
+        };
+        let delete = |key| KvOperation::Delete { key, condition: Always };
+        let set = |key: &mut Bytes, value: &mut Bytes, (condition, expire)| {
+            vec![KvOperation::Set { key: take(key), value: take(value), condition, expire }]
+        };
+        let (operations, form) = match (name, arguments) {
+            (b"GET", key @ [_]) => (each(key, KvOperation::Get), Form::Single),
+            (b"MGET", keys @ [_, ..]) => (each(keys, KvOperation::Get), Form::Array),
+            (b"EXISTS", keys @ [_, ..]) => (each(keys, KvOperation::Expiry), Form::Count),
+            (b"TTL", key @ [_]) => (each(key, KvOperation::Expiry), Form::Time(1000)),
+            (b"PTTL", key @ [_]) => (each(key, KvOperation::Expiry), Form::Time(1)),
+            (b"SCAN", [cursor, options @ ..]) => {
+                (vec![scan(cursors.key(cursor)?, options)?], Form::Single)
+            }
+            (b"SET", [key, value, options @ ..]) => {
+                (set(key, value, set_options(options)?), Form::Single)
+            }
+            (b"SETEX", [key, time, value]) => {
+                (set(key, value, (Always, Some(expiry(time, 1000)?))), Form::Single)
+            }
+            (b"PSETEX", [key, time, value]) => {
+                (set(key, value, (Always, Some(expiry(time, 1)?))), Form::Single)
+            }
+            (b"SETNX", [key, value]) => (set(key, value, (Absent, None)), Form::Count),
+            (b"DEL", keys @ [_, ..]) | (b"DELEX", keys @ [_]) => (each(keys, delete), Form::Count),
+            (b"DELEX", [key, option, value]) => match option.eq_ignore_ascii_case(b"IFEQ") {
+                true => (
+                    vec![KvOperation::Delete { key: take(key), condition: Equal(take(value)) }],
+                    Form::Count,
+                ),
+                false => {
+                    return Err(format!(
+                        "syntax error at {}: DELEX takes only IFEQ here",
+                        shown(option)
+                    ));
+                }
+            },
+            _ if SUPPORTED.split([' ', ',']).any(|it| it.as_bytes() == name) => {
+                return Err(format!(
+                    "wrong number of arguments for {} command",
+                    shown(name).to_lowercase()
+                ));
+            }
+            _ => {
+                return Err(format!(
+                    "unknown command {}: synod has no transactions and no scripts, only {SUPPORTED}",
+                    shown(name)
+                ));
+            }
+        };
+        Ok(Request { operations, form })
+    }
+
+    pub(super) fn is_read(&self) -> bool {
+        self.operations.first().is_some_and(KvOperation::is_read)
+    }
+
+    pub(super) fn reply(
+        &self,
+        mut results: impl Iterator<Item = KvResult>,
+        cursors: &Cursors,
+    ) -> Reply {
+        let single = |result| match result {
+            KvResult::Value(Some(value)) => Reply::Bulk(value),
+            KvResult::Changed(true) => OK,
+            KvResult::Entries(entries, more) => {
+                let cursor =
+                    entries.last().filter(|_| more).map_or(0, |(key, _)| cursors.after(key));
+                let keys = entries.into_iter().map(|(key, _)| Reply::Bulk(key.into_vec()));
+                Reply::Array(vec![Reply::text(&cursor.to_string()), Reply::Array(keys.collect())])
+            }
+            _ => Reply::Null,
+        };
+        let counts = |result: &KvResult| {
+            matches!(result, KvResult::Changed(true) | KvResult::Expiry(Some(_)))
+        };
+        match self.form {
+            Form::Single => results.next().map_or(Reply::Null, single),
+            Form::Array => Reply::Array(results.map(single).collect()),
+            Form::Count => Reply::Number(results.filter(counts).count() as i64),
+            Form::Time(unit) => {
+                let Some(KvResult::Expiry(Some(expiry))) = results.next() else {
+                    return Reply::Number(-2);
+                };
+                let left = match expiry {
+                    KvExpiry::Never => return Reply::Number(-1),
+                    KvExpiry::After(time) => time,
+                    KvExpiry::At(end) => {
+                        end.saturating_sub(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
+                    }
+                };
+                Reply::Number(((left.as_millis() + unit / 2) / unit).try_into().unwrap_or(i64::MAX))
+            }
+        }
+    }
+}
+
+fn expiry(time: &[u8], unit: i64) -> Result<Duration, &'static str> {
+    let time: i64 = number(time).ok_or("value is not an integer or out of range")?;
+    let millis =
+        time.checked_mul(unit).filter(|millis| *millis > 0).ok_or("invalid expire time")?;
+    Ok(Duration::from_millis(millis as u64))
+}
+
+fn set_options(options: &mut [Bytes]) -> Result<(KvCondition, Option<Duration>), String> {
+    let (mut condition, mut expire, mut options) = (None, None, options.iter_mut());
+    while let Some(option) = options.next() {
+        let mut argument = || options.next().map(take).ok_or("syntax error");
+        match &*option.to_ascii_uppercase() {
+            b"NX" if condition.is_none() => condition = Some(KvCondition::Absent),
+            b"XX" if condition.is_none() => condition = Some(KvCondition::Present),
+            b"IFEQ" if condition.is_none() => condition = Some(KvCondition::Equal(argument()?)),
+            b"EX" if expire.is_none() => expire = Some(expiry(&argument()?, 1000)?),
+            b"PX" if expire.is_none() => expire = Some(expiry(&argument()?, 1)?),
+            _ => {
+                return Err(format!(
+                    "syntax error at {}: SET takes one of NX, XX and IFEQ here, and EX or PX",
+                    shown(option)
+                ));
+            }
+        }
+    }
+    Ok((condition.unwrap_or(KvCondition::Always), expire))
+}
+
+fn scan(after: Option<Bytes>, options: &[Bytes]) -> Result<KvOperation, &'static str> {
+    let (mut prefix, mut limit) = (Vec::new(), 100);
+    for option in options.chunks(2) {
+        match option {
+            [name, it] if name.eq_ignore_ascii_case(b"MATCH") => {
+                prefix = prefix_of(it)
+                    .ok_or("MATCH takes only a prefix and a star here, such as user:*")?
+            }
+            [name, it] if name.eq_ignore_ascii_case(b"COUNT") => {
+                limit = number(it).filter(|it| *it > 0).ok_or("syntax error")?
+            }
+            _ => return Err("syntax error: SCAN takes only MATCH and COUNT here"),
+        }
+    }
+    let after = after.map(|key| {
+        key.strip_prefix(&*prefix).map(Bytes::from).ok_or("the cursor is of another MATCH")
+    });
+    Ok(KvOperation::List { after: after.transpose()?, prefix, limit, values: false })
+}
+
+fn prefix_of(pattern: &[u8]) -> Option<Bytes> {
+    let (mut letters, mut prefix) = (pattern.strip_suffix(b"*")?.iter(), Vec::new());
+    while let Some(letter) = letters.next() {
+        prefix.push(*match letter {
+            b'\\' => letters.next()?,
+            b'*' | b'?' | b'[' => return None,
+            plain => plain,
+        });
+    }
+    Some(prefix)
+}
+
+/// The last keys of recent pages. Clients take a cursor for a number, and may continue on another connection.
+#[derive(Debug)]
+pub(super) struct Cursors(Mutex<Recent>);
+
+#[derive(Debug)]
+struct Recent {
+    first: u64,
+    keys: VecDeque<Bytes>,
+    bytes: usize,
+}
+
+const CURSOR_BYTES: usize = 16 << 20;
+
+impl Cursors {
+    /// Numbers begin at random, so that the cursor of another gateway is refused. JavaScript counts exactly up to 2^53.
+    pub(super) fn new(random: u64) -> Self {
+        Cursors(Mutex::new(Recent { first: (random >> 12) + 1, keys: VecDeque::new(), bytes: 0 }))
+    }
+
+    fn after(&self, key: &[u8]) -> u64 {
+        let Recent { first, keys, bytes } =
+            &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        while *bytes + keys.len() * size_of::<Bytes>() > CURSOR_BYTES
+            && let Some(oldest) = keys.pop_front()
+        {
+            (*first, *bytes) = (*first + 1, *bytes - oldest.len());
+        }
+        keys.push_back(key.to_vec());
+        *bytes += key.len();
+        *first + keys.len() as u64 - 1
+    }
+
+    fn key(&self, cursor: &[u8]) -> Result<Option<Bytes>, &'static str> {
+        let recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = || {
+            recent
+                .keys
+                .get(number::<u64>(cursor)?.checked_sub(recent.first)?.try_into().ok()?)
+                .cloned()
+        };
+        if cursor == b"0" {
+            Ok(None)
+        } else {
+            key().map(Some).ok_or("invalid cursor: it is too old, or of another gateway")
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! The state of one connection, and the commands that need no cluster.
+
+use super::Gateway;
+use super::commands::{Request, shown};
+use super::resp::{OK, Reply};
+use crate::machine::kv::Bytes;
+
+/// Clients choose their commands by the version of Redis. This one is the first with IFEQ.
+const REDIS_VERSION: &str = "8.4.0";
+
+const NO_TRANSACTIONS: &str =
+    "synod has no transactions: nothing from MULTI to EXEC or DISCARD is done";
+
+#[derive(Debug, Default)]
+pub(super) struct Session {
+    pub(super) is_resp3: bool,
+    pub(super) has_ended: bool,
+    is_authenticated: bool,
+    /// Clients send a whole transaction before they read that MULTI was refused.
+    is_in_transaction: bool,
+    name: Option<Bytes>,
+}
+
+#[derive(Debug)]
+pub(super) enum Action {
+    Reply(Reply),
+    Ask(Request),
+}
+
+impl Session {
+    pub(super) fn handle(
+        &mut self,
+        words: &mut [Bytes],
+        gateway: &Gateway,
+    ) -> Result<Action, String> {
+        let (name, arguments) = words.split_first_mut().ok_or("ERR empty command")?;
+        name.make_ascii_uppercase();
+        Ok(Action::Reply(match (&**name, &*arguments) {
+            (b"QUIT", _) => {
+                self.has_ended = true;
+                OK
+            }
+            // A web page can make a browser send commands in the body of a request.
+            (b"POST" | b"HOST:", _) => {
+                self.has_ended = true;
+                return Err("ERR this is no web server".into());
+            }
+            (b"AUTH", [password]) => self.authenticate(b"default", password, gateway)?,
+            (b"AUTH", [user, password]) => self.authenticate(user, password, gateway)?,
+            (b"HELLO", options) => self.hello(options, gateway)?,
+            _ if !self.is_let_in(gateway) => return Err("NOAUTH Authentication required.".into()),
+            (name, _) if name == b"MULTI" || self.is_in_transaction => {
+                self.is_in_transaction = !matches!(name, b"EXEC" | b"DISCARD");
+                return Err(format!(
+                    "{} {NO_TRANSACTIONS}",
+                    if name == b"EXEC" { "EXECABORT" } else { "ERR" }
+                ));
+            }
+            (b"PING", []) => Reply::Simple("PONG"),
+            (b"PING" | b"ECHO", [text]) => Reply::Bulk(text.clone()),
+            (b"SELECT", [database]) if database == b"0" => OK,
+            (b"SELECT", _) => return Err("ERR synod has only database 0".into()),
+            (b"CLIENT", [what, rest @ ..]) => self.client(what, rest)?,
+            (b"INFO", _) => Reply::text(&format!(
+                "# Server\r\nserver_name:synod\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nloading:0\r\nrole:master\r\n"
+            )),
+            (b"COMMAND", _) => Reply::Array(Vec::new()),
+            _ => {
+                return Request::parse(name, arguments, &gateway.cursors)
+                    .map(Action::Ask)
+                    .map_err(|words| format!("ERR {words}"));
+            }
+        }))
+    }
+
+    fn is_let_in(&self, gateway: &Gateway) -> bool {
+        self.is_authenticated || gateway.password.is_none()
+    }
+
+    fn authenticate(
+        &mut self,
+        user: &[u8],
+        password: &[u8],
+        gateway: &Gateway,
+    ) -> Result<Reply, &'static str> {
+        let right = gateway.password.ok_or("ERR Client sent AUTH, but no password is set")?;
+        // `Hash` compares in constant time.
+        self.is_authenticated = right == blake3::hash(password) && user == b"default";
+        self.is_authenticated.then_some(OK).ok_or("WRONGPASS invalid username-password pair")
+    }
+
+    fn hello(&mut self, options: &[Bytes], gateway: &Gateway) -> Result<Reply, String> {
+        let (is_resp3, mut options) = match options {
+            [] => (self.is_resp3, options),
+            [version, rest @ ..] if version == b"2" || version == b"3" => (version == b"3", rest),
+            _ => return Err("NOPROTO unsupported protocol version".into()),
+        };
+        while let [option, rest @ ..] = options {
+            (_, options) = match (&*option.to_ascii_uppercase(), rest) {
+                (b"AUTH", [user, password, rest @ ..]) => {
+                    (self.authenticate(user, password, gateway)?, rest)
+                }
+                (b"SETNAME", [name, rest @ ..]) => {
+                    (self.client(option, std::slice::from_ref(name))?, rest)
+                }
+                _ => return Err(format!("ERR syntax error at {}", shown(option))),
+            };
+        }
+        if !self.is_let_in(gateway) {
+            return Err("NOAUTH HELLO needs AUTH".into());
+        }
+        self.is_resp3 = is_resp3;
+        Ok(Reply::Map(vec![
+            ("server", Reply::text("synod")),
+            ("version", Reply::text(REDIS_VERSION)),
+            ("proto", Reply::Number(2 + i64::from(is_resp3))),
+            ("id", Reply::Number(0)),
+            ("mode", Reply::text("standalone")),
+            ("role", Reply::text("master")),
+            ("modules", Reply::Array(Vec::new())),
+        ]))
+    }
+
+    fn client(&mut self, what: &[u8], arguments: &[Bytes]) -> Result<Reply, String> {
+        match (&*what.to_ascii_uppercase(), arguments) {
+            (b"SETINFO", [_, _]) => {}
+            (b"SETNAME", [name]) => self.name = Some(name.clone()),
+            (b"GETNAME", []) => return Ok(self.name.clone().map_or(Reply::Null, Reply::Bulk)),
+            _ => return Err(format!("ERR unknown subcommand {}", shown(what))),
+        }
+        Ok(OK)
+    }
+}

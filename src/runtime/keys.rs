@@ -1,0 +1,110 @@
+//! Secret keys, and what the holder of each may send.
+
+use std::fmt;
+use std::sync::{PoisonError, RwLock, RwLockReadGuard};
+use std::time::SystemTime;
+
+use serde::{Deserialize, Serialize};
+
+use super::identity::Party;
+use super::membership::Greeting;
+use super::requests;
+use super::wire::{Kind, Opened};
+
+/// The role of a key. Each role may do all that the earlier ones may.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
+#[serde(rename_all = "lowercase")]
+pub enum Access {
+    /// Reads values, the log, the status and backups.
+    Reader,
+    /// Also sends commands.
+    Writer,
+    /// Also takes part in the protocol, and changes the members.
+    Member,
+}
+
+impl Access {
+    pub fn name(self) -> &'static str {
+        match self {
+            Access::Reader => "reader",
+            Access::Writer => "writer",
+            Access::Member => "member",
+        }
+    }
+
+    /// Whether the holder of such a key may send this frame. A frame in parts is checked again when it is whole.
+    pub fn permits(self, frame: &Opened<'_>) -> bool {
+        match frame.kind {
+            _ if self == Access::Member => true,
+            _ if frame.header.from != Party::Client => false,
+            Kind::StatusRequest | Kind::Transfer | Kind::Part => true,
+            Kind::Greeting => {
+                frame.message().is_ok_and(|it: Greeting| it.close.is_empty() && it.role.is_empty())
+            }
+            Kind::Protocol if self == Access::Writer => true,
+            Kind::Protocol => requests::commands(frame.body())
+                .is_some_and(|all| all.iter().all(|it| it.id.is_read())),
+            Kind::Report | Kind::Handshake | Kind::Notice | Kind::References => false,
+        }
+    }
+}
+
+pub type KeyId = [u8; 4];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Key {
+    pub id: KeyId,
+    pub access: Access,
+    pub secret: [u8; 32],
+}
+
+impl Key {
+    pub fn new(secret: [u8; 32], access: Access) -> Self {
+        let [a, b, c, d, ..] = *blake3::keyed_hash(&secret, b"id").as_bytes();
+        Key { id: [a, b, c, d], access, secret }
+    }
+
+    pub fn tag(&self, bytes: &[u8]) -> blake3::Hash {
+        blake3::keyed_hash(&self.secret, bytes)
+    }
+}
+
+/// Shows only the id.
+impl fmt::Debug for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:08x}", u32::from_be_bytes(self.id))
+    }
+}
+
+/// The keys that count at one moment. The default is a cluster without keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Keys {
+    pub valid: Vec<Key>,
+    /// The key with which this process sends.
+    pub own: Option<Key>,
+    /// True if datagrams without a tag are dropped.
+    pub is_required: bool,
+    /// When the first key expires that has no successor.
+    pub expires: Option<SystemTime>,
+}
+
+impl Keys {
+    pub fn find(&self, id: KeyId) -> Option<Key> {
+        self.valid.iter().find(|key| key.id == id).copied()
+    }
+}
+
+/// The current keys, which a background thread replaces.
+#[derive(Debug, Default)]
+pub struct Keyring(RwLock<Keys>);
+
+impl Keyring {
+    pub fn read(&self) -> RwLockReadGuard<'_, Keys> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn set(&self, keys: Keys) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = keys;
+    }
+}

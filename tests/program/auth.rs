@@ -1,0 +1,80 @@
+//! Tests of keys with real members.
+
+use std::fs;
+
+use synod::Client;
+
+use crate::common::{CONFIG, Cluster, Log, err, wait_until};
+use crate::members::Load;
+
+fn auth(cluster: &Cluster, args: &[&str]) {
+    let output = cluster.synod(&[&["auth"], args, &CONFIG].concat());
+    assert!(output.status.success(), "{}", err(&output));
+}
+
+/// Returns the message of a command that is not done with these keys.
+fn refusal(cluster: &Cluster, keys: &str, args: &[&str]) -> Option<String> {
+    let output = cluster.synod(&[args, &CONFIG, &["--key-file", keys, "--timeout", "1"]].concat());
+    (output.status.code() == Some(4)).then(|| err(&output))
+}
+
+#[test]
+fn a_reader_cannot_write_whatever_its_file_claims_and_a_removed_key_cannot_read() {
+    let (cluster, log) = (Cluster::new("roles"), Log::new());
+    let _members = cluster.start(&log);
+    auth(&cluster, &["export", "reader", "reader"]);
+    auth(&cluster, &["export", "writer", "writer"]);
+    cluster.done(&["put", "k", "1", "--key-file", "writer"]);
+    for command in [
+        &["get", "k"][..],
+        &["keys"],
+        &["log"],
+        &["member", "list"],
+        &["snapshot", "save", "saved"],
+    ] {
+        cluster.done(&[command, &["--key-file", "reader"]].concat());
+    }
+    assert!(refusal(&cluster, "reader", &["put", "k", "2"]).unwrap().contains("of a writer"));
+    assert!(
+        refusal(&cluster, "writer", &["member", "remove", "n3"]).unwrap().contains("of a member")
+    );
+
+    let path = cluster.folder.join("reader");
+    fs::write(
+        &path,
+        fs::read_to_string(&path).unwrap().replace("role = \"reader", "role = \"member"),
+    )
+    .unwrap();
+    refusal(&cluster, "reader", &["put", "k", "2"]).unwrap();
+    refusal(&cluster, "reader", &["member", "remove", "n3", "--force"]);
+    assert_eq!(cluster.done(&["get", "k"]), "1");
+    assert_eq!(cluster.config().current().epoch(), 0);
+
+    auth(&cluster, &["remove", "writer"]);
+    let is_told = |words: &String| words.contains("does not accept");
+    wait_until("the key is refused", || refusal(&cluster, "writer", &["get", "k"]).filter(is_told));
+}
+
+#[test]
+fn a_running_cluster_gets_keys_and_changes_them_and_no_request_fails() {
+    let (cluster, log) = (Cluster::new("keyed"), Log::new());
+    let path = cluster.folder.join("test/cluster.keys");
+    fs::remove_file(&path).unwrap();
+    let members = cluster.start(&log);
+    log.says("runs without keys");
+    let load = Load::on(&cluster);
+    auth(&cluster, &["init", "--overlap", "3s"]);
+    (0..3).for_each(|_| drop(log.wait_for("keys are required")));
+    let text = fs::read_to_string(cluster.folder.join(CONFIG[1])).unwrap();
+    let mut keyless = Client::new(&text.replace("key_file", "#").parse().unwrap()).unwrap();
+    let outcome = keyless.propose(b"", std::time::Duration::from_millis(500)).unwrap();
+    assert_eq!(outcome, synod::Outcome::Rejected(synod::Rejected::Unreachable));
+
+    auth(&cluster, &["export", "writer", "old"]);
+    auth(&cluster, &["rotate", "--overlap", "3s"]);
+    wait_until("the old key ends", || refusal(&cluster, "old", &["get", "k"]));
+    load.was_applied_once(&cluster);
+    drop(members);
+    fs::remove_file(&path).unwrap();
+    assert!(cluster.cannot_start(&["n1", CONFIG[0], CONFIG[1]], 2).contains("has had keys"));
+}
