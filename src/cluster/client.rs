@@ -212,6 +212,9 @@ pub const MOST_REQUESTS: usize = 8192;
 /// The maximum total size of the commands that have no outcome yet, in bytes.
 pub const MOST_BYTES: usize = 32 << 20;
 
+/// The longest time for which requests gather. The system may round it up to a few milliseconds.
+const GATHER: Duration = Duration::from_millis(1);
+
 /// A client that many threads and tasks can share. All clones of a shared client are the same client.
 ///
 /// ```no_run
@@ -257,8 +260,10 @@ struct QueueState {
     requests: usize,
     /// The total size of the commands that have no outcome yet, in bytes.
     bytes: usize,
-    /// True if the client's thread has been woken, but has not looked at the queue since.
+    /// True if the client's thread will soon look at the queue without another wake-up.
     is_woken: bool,
+    /// See [`SharedClient::gather`].
+    gathers: bool,
     /// True once the last clone of the client is dropped.
     is_closed: bool,
     /// The error that ended the client's thread.
@@ -303,6 +308,13 @@ impl SharedClient {
         };
         thread::Builder::new().name("synod-client".to_owned()).spawn(move || worker.run())?;
         Ok(SharedClient(Arc::new(Owner(queue))))
+    }
+
+    /// Lets new requests wait for the next answer while others are open, as in Nagle's algorithm. Requests that trickle
+    /// in then share datagrams, blocks and syncs.
+    #[cfg(feature = "cli")]
+    pub(crate) fn gather(&self) {
+        self.0.0.state().gathers = true;
     }
 
     /// Proposes a command without waiting for the outcome. The returned [`Pending`] gets the outcome after the time
@@ -366,12 +378,13 @@ impl Queue {
         Ok(pending)
     }
 
-    /// Moves the queued requests to `submissions`. Returns true if no more requests will follow.
-    fn take(&self, submissions: &mut VecDeque<Submission>) -> bool {
+    /// Moves the queued requests to `submissions`. Returns whether no more requests will follow, and whether they will
+    /// gather without waking the client's thread.
+    fn take(&self, submissions: &mut VecDeque<Submission>) -> (bool, bool) {
         let mut state = self.state();
         submissions.append(&mut state.submissions);
-        state.is_woken = false;
-        state.is_closed
+        state.is_woken = state.gathers && state.requests > 0;
+        (state.is_closed, state.is_woken)
     }
 
     /// Frees the capacity that a finished request held, given the size of its command in bytes.
@@ -415,7 +428,7 @@ impl Worker {
     /// Sends requests and receives answers until the queue is closed and each request has its outcome.
     fn work(&mut self) -> Result<(), ClientError> {
         loop {
-            let is_closed = self.queue.take(&mut self.submissions);
+            let (is_closed, gathers) = self.queue.take(&mut self.submissions);
             let now = self.driver.now();
             while let Some(submission) = self.submissions.pop_front() {
                 self.ask(submission, now)?;
@@ -423,8 +436,8 @@ impl Worker {
             if is_closed && self.waiting.is_empty() {
                 return Ok(());
             }
-            let until = self.deadlines.first().map(|(at, _)| *at);
-            self.driver.turn(until.unwrap_or_else(|| self.driver.now() + LONGEST))?;
+            let until = now + if gathers { GATHER } else { LONGEST };
+            self.driver.turn(self.deadlines.first().map_or(until, |(at, _)| until.min(*at)))?;
             self.settle();
             self.expire();
         }

@@ -56,6 +56,7 @@ pub fn serve(
     timeout: Duration,
     password: Option<&[u8]>,
 ) -> io::Result<SocketAddr> {
+    client.gather();
     let cursors = Cursors::new(Environment::system().unique()? as u64);
     let gateway =
         Arc::new(Gateway { client, timeout, password: password.map(blake3::hash), cursors });
