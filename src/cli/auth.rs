@@ -1,5 +1,6 @@
 //! `synod auth`: edits the key file.
 
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -8,10 +9,10 @@ use humantime::format_rfc3339_seconds;
 use serde_json::json;
 
 use super::config::{ConfigFile, duration};
-use super::output::{self, Ended, Verdict, fail, fail_by, say, table};
+use super::output::{self, Ended, Verdict, fail, fail_by, grouped, say, table};
 use crate::cluster::config::check_name;
 use crate::cluster::key_file::{KeyEntry, KeyFile};
-use crate::runtime::keys::Access;
+use crate::runtime::keys::{Access, Quota};
 use crate::text::unknown;
 
 /// Manage the secret keys that say who may read, write, or be a member.
@@ -48,7 +49,9 @@ enum Action {
         file: ConfigFile,
     },
     /// Add a key.
-    #[command(after_help = "Example:\n  synod auth add shop --role writer --valid 90d")]
+    #[command(
+        after_help = "Example:\n  synod auth add shop --role writer --valid 90d --prefix shop/ --quota 100000000"
+    )]
     Add {
         /// A name for the key.
         name: String,
@@ -58,6 +61,12 @@ enum Action {
         /// Let the key expire after this time, such as 90d.
         #[arg(long, value_name = "TIME", value_parser = duration)]
         valid: Option<Duration>,
+        /// Let a writer change only the entries that begin with this text.
+        #[arg(long)]
+        prefix: Option<String>,
+        /// Refuse this writer's puts once the entries with its prefix have so many bytes. Each counts 128 bytes extra.
+        #[arg(long, value_name = "BYTES", requires = "prefix")]
+        quota: Option<NonZeroU64>,
         #[command(flatten)]
         file: ConfigFile,
     },
@@ -117,11 +126,13 @@ pub(super) fn run(Args { action }: &Args) -> Ended {
             keys.optional_until = Some(now + 2 * *overlap);
             KeyFile::draw(Some(now + *overlap)).map(|new| keys.entries = new.entries)
         }
-        Add { name, role, valid, .. } => {
+        Add { name, role, valid, prefix, quota, .. } => {
+            let quota =
+                Quota::new(*role, prefix.clone(), *quota).map_err(fail_by(Verdict::BadUse))?;
             // First in the file, so that members do not send with it before all have it.
             let until = valid.map(|valid| now + valid);
             KeyEntry::draw(name, *role, None)
-                .map(|new| keys.entries.insert(0, KeyEntry { until, ..new }))
+                .map(|new| keys.entries.insert(0, KeyEntry { until, quota, ..new }))
         }
         Remove { name, .. } => {
             keys.entries.retain(|entry| entry.name != *name);
@@ -202,9 +213,11 @@ fn export(mut keys: KeyFile, name: &str, to: &Path) -> Ended {
 
 fn list(keys: &KeyFile, as_json: bool, now: SystemTime) -> Verdict {
     let time = |time: Option<SystemTime>| time.map(|time| format_rfc3339_seconds(time).to_string());
-    let (mut lines, mut objects) =
-        (table(["name", "role", "id", "state", "from", "until"], &[]), Vec::new());
-    for entry @ KeyEntry { name, key, from, until } in &keys.entries {
+    let (mut lines, mut objects) = (
+        table(["name", "role", "id", "state", "from", "until", "prefix", "quota"], &[7]),
+        Vec::new(),
+    );
+    for entry @ KeyEntry { name, key, from, until, quota } in &keys.entries {
         let state = match (entry.is_valid(now), *from <= Some(now)) {
             (false, _) => "expired",
             (true, false) => "next",
@@ -212,7 +225,14 @@ fn list(keys: &KeyFile, as_json: bool, now: SystemTime) -> Verdict {
         };
         let (role, id, from, until) =
             (key.access.name(), format!("{key:?}"), time(*from), time(*until));
-        objects.push(json!({ "name": name, "role": role, "id": id, "state": state, "from": from, "until": until }));
+        let (prefix, quota) = (
+            quota.as_ref().map(|it| &it.prefix),
+            quota.as_ref().map(|it| it.bytes).filter(|it| *it < u64::MAX),
+        );
+        objects.push(json!({
+            "name": name, "role": role, "id": id, "state": state, "from": from, "until": until,
+            "prefix": prefix, "quota": quota,
+        }));
         lines.add_row([
             name.clone(),
             role.to_owned(),
@@ -220,6 +240,8 @@ fn list(keys: &KeyFile, as_json: bool, now: SystemTime) -> Verdict {
             state.to_owned(),
             from.unwrap_or_default(),
             until.unwrap_or_default(),
+            prefix.map(|it| it.escape_debug().to_string()).unwrap_or_default(),
+            quota.map(grouped).unwrap_or_default(),
         ]);
     }
     let optional_until = time(keys.optional_until.filter(|until| now < *until));

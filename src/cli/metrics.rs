@@ -141,6 +141,7 @@ fn of_role(probe: &Probe) -> Option<Vec<Sample>> {
     }
     let dropped = [
         ("queue", counts.dropped),
+        ("share", reading.beyond_share),
         ("buffer", socket.network().dropped.unwrap_or_default()),
         ("unauthenticated", socket.unauthenticated.get()),
         ("replayed", socket.replayed.get()),

@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
+use std::num::NonZeroU64;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use serde::Deserialize;
@@ -15,7 +17,7 @@ use toml::value::{Date, Datetime, Offset, Time};
 
 use super::config::{self, ConfigError, MAX_FILE, check_name};
 use crate::runtime::environment::Environment;
-use crate::runtime::keys::{Access, Key, Keys};
+use crate::runtime::keys::{Access, Key, Keys, Quota};
 
 /// The name of the key file beside the configuration file.
 pub const KEY_FILE: &str = "cluster.keys";
@@ -36,6 +38,7 @@ pub struct KeyEntry {
     pub key: Key,
     pub from: Option<SystemTime>,
     pub until: Option<SystemTime>,
+    pub quota: Option<Quota>,
 }
 
 impl KeyEntry {
@@ -44,7 +47,13 @@ impl KeyEntry {
         for half in secret.as_chunks_mut().0 {
             *half = Environment::system().unique()?.to_le_bytes();
         }
-        Ok(KeyEntry { name: name.to_owned(), key: Key::new(secret, access), from, until: None })
+        Ok(KeyEntry {
+            name: name.to_owned(),
+            key: Key::new(secret, access),
+            from,
+            until: None,
+            quota: None,
+        })
     }
 
     pub fn is_valid(&self, now: SystemTime) -> bool {
@@ -68,6 +77,8 @@ struct WrittenKey {
     secret: Spanned<String>,
     from: Option<Spanned<Datetime>>,
     until: Option<Spanned<Datetime>>,
+    prefix: Option<String>,
+    quota: Option<NonZeroU64>,
 }
 
 /// `None` unless the time is complete, and in the years 1970 to 9998.
@@ -118,7 +129,11 @@ impl KeyFile {
             // Only a key that is rotated by name outlives its validity.
             successors.insert(
                 old.name.clone(),
-                KeyEntry { until: old.until.filter(|_| name.is_none()), ..new },
+                KeyEntry {
+                    until: old.until.filter(|_| name.is_none()),
+                    quota: old.quota.clone(),
+                    ..new
+                },
             );
             old.until = Some(old.until.map_or(end, |until| until.min(end)));
         }
@@ -141,6 +156,10 @@ impl KeyFile {
                 .clone()
                 .filter_map(|it| it.until.filter(|end| !has_successor(it, *end)))
                 .min(),
+            quotas: valid
+                .clone()
+                .filter_map(|it| Some((it.key.id, Arc::new(it.quota.clone()?))))
+                .collect(),
             valid: valid.map(|entry| entry.key).collect(),
             is_required,
         }
@@ -164,7 +183,7 @@ impl KeyFile {
             );
         }
         let mut entries: Vec<KeyEntry> = Vec::new();
-        for WrittenKey { name, role, secret, from, until } in written.key {
+        for WrittenKey { name, role, secret, from, until, prefix, quota } in written.key {
             check_name(name.get_ref(), "a key").or_else(|what| file.error(name.span(), what))?;
             let Ok(key) =
                 blake3::Hash::from_hex(secret.get_ref()).map(|it| Key::new(it.into(), role))
@@ -174,11 +193,14 @@ impl KeyFile {
             if entries.iter().any(|other| other.key.id == key.id) {
                 return file.error(secret.span(), "give each key a secret of its own");
             }
+            let quota =
+                Quota::new(role, prefix, quota).or_else(|what| file.error(name.span(), what))?;
             entries.push(KeyEntry {
                 name: name.into_inner(),
                 key,
                 from: time(from)?,
                 until: time(until)?,
+                quota,
             });
         }
         Ok(KeyFile { optional_until: time(written.optional_until)?, entries })
@@ -192,12 +214,16 @@ impl KeyFile {
         };
         let mut text = "# Secret keys of a cluster: see `synod auth --help`.\n".to_owned();
         text += &time("optional_until", self.optional_until);
-        for KeyEntry { name, key, from, until } in &self.entries {
+        for KeyEntry { name, key, from, until, quota } in &self.entries {
             let (role, secret) = (key.access.name(), blake3::Hash::from(key.secret));
             text += &format!(
                 "\n[[key]]\nname = \"{name}\"\nrole = \"{role}\"\nsecret = \"{secret}\"\n"
             );
             text += &(time("from", *from) + &time("until", *until));
+            if let Some(Quota { prefix, bytes }) = quota {
+                text += &format!("prefix = {}\n", super::sample::quoted(prefix));
+                text.extend((*bytes < u64::MAX).then(|| format!("quota = {bytes}\n")));
+            }
         }
         text
     }

@@ -122,7 +122,7 @@ impl ClusterConfig {
 }
 
 /// A string of TOML.
-fn quoted(text: impl fmt::Display) -> String {
+pub(super) fn quoted(text: impl fmt::Display) -> String {
     let escaped = |letter: char| match letter.is_control() || "\"\\".contains(letter) {
         true => format!("\\u{:04x}", u32::from(letter)),
         false => letter.to_string(),

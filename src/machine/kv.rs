@@ -10,7 +10,7 @@ use thiserror::Error;
 
 use super::batch::{KvOperation, answer};
 use super::expiry::Timers;
-use super::shared_map::SharedMap;
+use super::shared_map::{SharedMap, Size};
 use super::{append, encode, restore};
 use crate::codec::fields::{Reader, Writer};
 use crate::codec::{self, LENGTH};
@@ -220,6 +220,35 @@ impl KvStore {
         self.entries.len()
     }
 
+    /// The part of the [footprint](StateMachine::footprint) that belongs to the keys with this prefix.
+    pub(crate) fn footprint_of(&self, prefix: &[u8]) -> u64 {
+        self.footprint_by(|map| map.size_of(prefix))
+    }
+
+    fn footprint_by(&self, size: impl Fn(&SharedMap) -> Size) -> u64 {
+        let memory = |Size { len, bytes }| bytes + len * ENTRY;
+        memory(size(&self.entries)) + 2 * memory(size(&self.timers.by_key))
+    }
+
+    /// Whether this command changes no key that lacks the prefix.
+    pub(crate) fn writes_only(prefix: &[u8], command: &[u8]) -> bool {
+        use KvCommand::{CompareAndSet, Delete, Get, List, Put};
+        match KvCommand::decode(command) {
+            Some(Get { .. } | List { .. }) => true,
+            Some(Put { key, .. } | Delete { key } | CompareAndSet { key, .. }) => {
+                key.starts_with(prefix)
+            }
+            None => {
+                KvOperation::decode(command).iter().flatten().all(|operation| match operation {
+                    KvOperation::Set { key, .. } | KvOperation::Delete { key, .. } => {
+                        key.starts_with(prefix)
+                    }
+                    other => other.is_read(),
+                })
+            }
+        }
+    }
+
     #[inline]
     pub(super) fn insert(&mut self, key: &[u8], value: &[u8], look: impl FnOnce(Option<&[u8]>)) {
         self.timers.cancel(key);
@@ -390,8 +419,7 @@ impl StateMachine for KvStore {
     }
 
     fn footprint(&self) -> u64 {
-        let of = |map: &SharedMap| map.bytes() + map.len() as u64 * ENTRY;
-        of(&self.entries) + 2 * of(&self.timers.by_key)
+        self.footprint_by(SharedMap::size)
     }
 
     fn may_grow(&self, command: &[u8]) -> bool {

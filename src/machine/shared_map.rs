@@ -19,9 +19,27 @@ const BYTES: usize = 16 * 1024;
 #[derive(Clone, Debug, Default)]
 pub struct SharedMap {
     root: Arc<Node>,
-    /// The total size of all keys and values, in bytes.
-    bytes: u64,
-    len: usize,
+}
+
+/// A number of entries, and the total size of their keys and values. In a difference, the numbers wrap around.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Size {
+    pub len: u64,
+    pub bytes: u64,
+}
+
+impl Size {
+    fn of((key, value): (&[u8], &[u8])) -> Self {
+        Size { len: 1, bytes: (key.len() + value.len()) as u64 }
+    }
+
+    fn plus(self, other: Size) -> Self {
+        Size { len: self.len.wrapping_add(other.len), bytes: self.bytes.wrapping_add(other.bytes) }
+    }
+
+    fn minus(self, other: Size) -> Self {
+        Size { len: self.len.wrapping_sub(other.len), bytes: self.bytes.wrapping_sub(other.bytes) }
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -30,6 +48,8 @@ struct Node {
     page: SortedPage,
     /// Invariant: each child has at least one entry below it.
     children: Vec<Arc<Node>>,
+    /// Invariant: this is the size of all entries below this node.
+    size: Size,
 }
 
 impl Node {
@@ -39,14 +59,32 @@ impl Node {
         self.page.find(key).map_or_else(|place| place, |place| place + 1)
     }
 
-    /// Calls `change` with the leaf for this key. Then splits the nodes on the way that have become
-    /// too large, and removes those that have become empty.
-    fn change<T>(&mut self, key: &[u8], change: impl FnOnce(&mut SortedPage) -> T) -> T {
+    /// The size of the first entries, whose keys meet a condition that no later key meets.
+    fn size_while(&self, is_early: &dyn Fn(&[u8]) -> bool) -> Size {
+        let early = self.page.entries().take_while(|(key, _)| is_early(key));
+        if self.children.is_empty() {
+            return early.map(Size::of).fold(Size::default(), Size::plus);
+        }
+        let (whole, rest) = self.children.split_at(early.count());
+        let part = rest.first().map(|child| child.size_while(is_early)).unwrap_or_default();
+        whole.iter().map(|child| child.size).fold(part, Size::plus)
+    }
+
+    /// Calls `change` with the leaf for this key; it also returns what it has added. Then splits the nodes on the way
+    /// that have become too large, and removes those that have become empty.
+    fn change<T>(
+        &mut self,
+        key: &[u8],
+        change: impl FnOnce(&mut SortedPage) -> (T, Size),
+    ) -> (T, Size) {
         let place = if self.children.is_empty() { 0 } else { self.child_for(key) };
         let Some(child) = self.children.get_mut(place).map(Arc::make_mut) else {
-            return change(&mut self.page);
+            let result = change(&mut self.page);
+            self.size = self.size.plus(result.1);
+            return result;
         };
         let result = child.change(key, change);
+        self.size = self.size.plus(result.1);
         if child.is_too_large() {
             self.split_child(place);
         } else if child.page.len() == 0 && child.children.is_empty() {
@@ -67,7 +105,7 @@ impl Node {
     fn split_child(&mut self, place: usize) {
         let Some(child) = self.children.get_mut(place).map(Arc::make_mut) else { return };
         let middle = child.page.len() / 2;
-        let mut later = Node { page: child.page.split_off(middle), children: Vec::new() };
+        let mut later = Node { page: child.page.split_off(middle), ..Node::default() };
         let (last, bound) = (child.page.entry(middle - 1).0, later.page.entry(0).0);
         if child.children.is_empty() {
             let shortest = bound.get(..=common_prefix(last, bound)).unwrap_or(bound);
@@ -77,6 +115,8 @@ impl Node {
             later.page.remove(0);
             later.children = child.children.split_off(middle + 1);
         }
+        later.size = later.size_while(&|_| true);
+        child.size = child.size.minus(later.size);
         self.children.insert(place + 1, Arc::new(later));
     }
 }
@@ -98,24 +138,22 @@ impl SharedMap {
         look: impl FnOnce(Option<&[u8]>) -> T,
     ) -> T {
         let root = Arc::make_mut(&mut self.root);
-        self.bytes += value.len() as u64;
-        let seen = root.change(key, |page| match page.find(key) {
+        let new = Size::of((key, value));
+        let (seen, _) = root.change(key, |page| match page.find(key) {
             Ok(place) => {
-                let before = page.entry(place).1;
-                self.bytes -= before.len() as u64;
-                let seen = look(Some(before));
+                let before = page.entry(place);
+                let result = (look(Some(before.1)), new.minus(Size::of(before)));
                 page.replace(place, key, value);
-                seen
+                result
             }
             Err(place) => {
-                self.bytes += key.len() as u64;
-                self.len += 1;
                 page.insert(place, key, value);
-                look(None)
+                (look(None), new)
             }
         });
         if root.is_too_large() {
-            root.children = vec![Arc::new(std::mem::take(root))];
+            let old = std::mem::take(root);
+            (root.size, root.children) = (old.size, vec![Arc::new(old)]);
             root.split_child(0);
         }
         seen
@@ -124,22 +162,31 @@ impl SharedMap {
     pub fn remove(&mut self, key: &[u8]) {
         // If the key is absent, no node is copied.
         let Some(value) = self.get(key) else { return };
-        self.bytes -= (key.len() + value.len()) as u64;
-        self.len -= 1;
+        let added = Size::default().minus(Size::of((key, value)));
         let remove =
-            |page: &mut SortedPage| page.find(key).into_iter().for_each(|it| page.remove(it));
-        Arc::make_mut(&mut self.root).change(key, remove);
+            |page: &mut SortedPage| (page.find(key).map(|place| page.remove(place)), added);
+        let _ = Arc::make_mut(&mut self.root).change(key, remove);
         while let [only] = &self.root.children[..] {
             self.root = Arc::clone(only);
         }
     }
 
+    pub fn size(&self) -> Size {
+        self.root.size
+    }
+
+    /// The size of the entries whose keys have this prefix. It takes logarithmic time.
+    pub fn size_of(&self, prefix: &[u8]) -> Size {
+        let end = self.root.size_while(&|key| key < prefix || key.starts_with(prefix));
+        end.minus(self.root.size_while(&|key| key < prefix))
+    }
+
     pub fn bytes(&self) -> u64 {
-        self.bytes
+        self.size().bytes
     }
 
     pub fn len(&self) -> usize {
-        self.len
+        self.size().len as usize
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
@@ -235,6 +282,8 @@ mod tests {
             for (mut tree, map) in copies.into_iter().chain([(tree, map)]) {
                 let bytes = map.iter().map(|(key, value)| (key.len() + value.len()) as u64);
                 prop_assert_eq!((tree.len(), tree.bytes()), (map.len(), bytes.sum()));
+                let within = tree.iter().filter(|(key, _)| key.starts_with(&from)).map(Size::of);
+                prop_assert_eq!(tree.size_of(&from), within.fold(Size::default(), Size::plus));
                 prop_assert!(is_sound(&tree.root));
                 prop_assert!(tree.from(&from).eq(map.range(from.clone()..).map(|it| (&it.0[..], &it.1[..]))));
                 let written = encode(&tree);

@@ -126,6 +126,14 @@ pub struct Primary {
     pub(super) pending: PendingRequests,
 }
 
+/// The numbers of unanswered commands and reads, and their total size.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Load {
+    pub commands: usize,
+    pub reads: usize,
+    pub bytes: usize,
+}
+
 /// The stalled proposals that the last resend timeout has found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Stall {
@@ -218,6 +226,20 @@ impl State {
     /// Whether a primary has taken this request, and has not executed it yet.
     pub fn is_pending(&self, id: RequestId) -> bool {
         matches!(&self.stance, Stance::Primary(it) if it.pending.in_flight.get(&id).is_some())
+    }
+
+    /// The requests that this leader has taken, and has not answered yet.
+    pub fn load(&self) -> Load {
+        let of = |pending: &PendingRequests, (reads, bytes)| Load {
+            commands: pending.in_flight.len(),
+            reads,
+            bytes: pending.bytes + bytes,
+        };
+        match &self.stance {
+            Stance::Follower(_) => Load::default(),
+            Stance::Candidate(candidate) => of(&candidate.pending, (0, 0)),
+            Stance::Primary(primary) => of(&primary.pending, primary.reads.load()),
+        }
     }
 
     pub fn learner(&self) -> &Learner {

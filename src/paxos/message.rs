@@ -535,16 +535,33 @@ pub enum Refusal {
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Error,
 )]
-#[error(
-    "the store is full, with {bytes} bytes and a limit of {limit}: delete keys, or raise `store` under [limits] in \
-     the cluster.toml of all members, if they have the memory, and restart them one after the other"
-)]
 pub struct StoreFull {
     /// The size of the state machine, in bytes.
     pub bytes: u64,
     /// The maximum size of the state machine, in bytes: see
-    /// `store` under `[limits]` in the cluster's file.
+    /// `store` under `[limits]` in the cluster's file. For a client with a quota, both numbers are those of its prefix.
     pub limit: u64,
+}
+
+impl StoreFull {
+    /// The command would write outside the prefix of its client's key, where the client has no room at all.
+    pub(crate) const FORBIDDEN: Self = StoreFull { bytes: 0, limit: 0 };
+}
+
+impl fmt::Display for StoreFull {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            StoreFull::FORBIDDEN => f.write_str(
+                "this client may write only below the prefix that `synod auth list` shows",
+            ),
+            StoreFull { bytes, limit } => write!(
+                f,
+                "the store is full, with {bytes} bytes and a limit of {limit}: delete keys, or raise `store` under [limits] in \
+                 the cluster.toml of all members, if they have the memory, and restart them one after the other. If this \
+                 client has a quota, `synod auth list` shows it"
+            ),
+        }
+    }
 }
 
 impl fmt::Display for Refusal {

@@ -49,6 +49,11 @@ struct Poll {
 }
 
 impl Reads {
+    /// The number of reads, and their total size.
+    pub(super) fn load(&self) -> (usize, usize) {
+        (self.clients.len(), self.bytes)
+    }
+
     pub(super) fn redirect(&self, primary: Option<LeaderId>, step: &mut Step) {
         for (client, query) in self.clients.iter().zip(self.queries.iter()) {
             step.send(*client, Message::Redirect { id: query.id, primary });

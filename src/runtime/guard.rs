@@ -21,6 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ahash::AHashMap;
 
 use super::keys::{Access, Key, KeyId, Keyring};
+use super::pump::Datagram;
 
 const MARK: [u8; 2] = *b"sk";
 const TAG: usize = 16;
@@ -97,12 +98,8 @@ impl Guard {
         bytes.into()
     }
 
-    /// Returns the frame in a datagram, and what its sender may do.
-    pub fn open<'d>(
-        &self,
-        from: SocketAddr,
-        datagram: &'d [u8],
-    ) -> Result<(&'d [u8], Access), Denied> {
+    /// Returns a datagram without its tag, with what its sender may do.
+    pub fn open(&self, from: SocketAddr, datagram: &[u8]) -> Result<Datagram, Denied> {
         let keys = self.keyring.read();
         let Some(Tagged { id, name, number, frame }) = Tagged::read(datagram) else {
             if keys.is_required {
@@ -111,7 +108,7 @@ impl Guard {
             if !keys.valid.is_empty() {
                 *self.memory().keys.touch(from) = None;
             }
-            return Ok((datagram, Access::Member));
+            return Ok(Datagram::new(from, datagram.to_vec()));
         };
         let least = keys.own.filter(|_| !self.is_member).map(|own| own.access);
         let key =
@@ -132,7 +129,12 @@ impl Guard {
             return Err(Denied::Replayed);
         }
         *memory.keys.touch(from) = Some(id);
-        Ok((frame, key.access))
+        Ok(Datagram {
+            from,
+            bytes: frame.to_vec(),
+            access: key.access,
+            quota: keys.quotas.get(&id).cloned(),
+        })
     }
 }
 
@@ -234,7 +236,12 @@ mod tests {
     fn guard(roles: &[Access], is_member: bool) -> Guard {
         let valid: Vec<Key> = roles.iter().map(|role| Key::new([*role as u8; 32], *role)).collect();
         let keyring = Arc::<Keyring>::default();
-        keyring.set(Keys { own: valid.first().copied(), valid, is_required: true, expires: None });
+        keyring.set(Keys {
+            own: valid.first().copied(),
+            valid,
+            is_required: true,
+            ..Keys::default()
+        });
         Guard::new(keyring, is_member.into(), is_member)
     }
 
@@ -253,7 +260,8 @@ mod tests {
             assert_eq!(member.open(at(1), &changed), Err(Denied::Unauthenticated));
             assert_eq!(member.open(at(1), &sealed[..bit / 8]), Err(Denied::Unauthenticated));
         }
-        assert_eq!(member.open(at(1), &sealed), Ok((&b"frame"[..], Access::Reader)));
+        let opened = Datagram { access: Access::Reader, ..Datagram::new(at(1), b"frame".to_vec()) };
+        assert_eq!(member.open(at(1), &sealed), Ok(opened));
         assert_eq!(member.open(at(2), &sealed), Err(Denied::Replayed));
         assert!(reader.open(at(3), &member.seal(member.key_for(Some(at(1))), b"answer")).is_ok());
         let writer = guard(&[Access::Writer, Access::Reader], false);

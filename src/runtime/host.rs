@@ -6,6 +6,7 @@
 //! This file follows the path of a datagram: the interface of an actor, turns, receiving, effects, sending, admission,
 //! timers.
 
+mod clients;
 mod clock;
 mod error;
 mod gossip;
@@ -14,6 +15,7 @@ mod meter;
 mod monitor;
 mod rollout;
 mod snapshots;
+mod window;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +29,7 @@ use std::time::{Duration, Instant};
 
 use stateright::actor::{Actor, Command, Id, Out};
 
+use self::clients::{Clients, PAGE_COST};
 use self::clock::Submitted;
 pub use self::error::HostError;
 pub use self::gossip::{Gossip, Observer};
@@ -41,14 +44,13 @@ use super::environment::Environment;
 use super::handshake::{Admission, Answer, Handshake};
 use super::identity::{Me, Party};
 use super::journal::{Journal, JournalStats};
-use super::keys::Access;
+use super::keys::{Access, Quota};
 use super::notice::{Notice, Notices, RateLimit};
 use super::panics::holding_panics;
 use super::parts::Assembly;
 use super::pump::{Datagram, Turn};
 use super::recording::Recorder;
 use super::references::{Proposals, Reference, References, Route};
-use super::requests;
 use super::snapshots::Keeper;
 use super::status::{Counters, Noticed, StatusRequest, StoreStatus, report};
 use super::udp::Transport;
@@ -237,7 +239,8 @@ pub struct Host<A: HostedActor, T, J> {
     /// The maximum size of a frame with several messages, in bytes.
     bundle: usize,
     /// Parts under a weaker key neither get into the frames of members, nor crowd them out.
-    assemblies: BTreeMap<Access, Assembly>,
+    assemblies: BTreeMap<(Access, Option<Arc<Quota>>), Assembly>,
+    clients: Clients,
     drops: Drops,
     notices: Notices,
     warnings: RateLimit,
@@ -290,6 +293,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             last_sync: None,
             bundle: bundle(network.datagram),
             assemblies: BTreeMap::new(),
+            clients: Clients::new(environment.now()),
             drops: Drops::new(network, environment.now()),
             notices: Notices::new(),
             warnings: RateLimit::of_warnings(),
@@ -364,7 +368,10 @@ impl<A: HostedActor, T: Transport, J: Journal> Turn for Host<A, T, J> {
         let timers = self.timers.earliest().filter(|_| self.held.is_none());
         let admission = self.since().and(self.admission.as_ref()).and_then(Admission::deadline);
         let gossip = self.gossip.as_ref().map(Gossip::deadline);
-        timers.into_iter().chain(admission).chain(gossip).chain(self.keeper.deadline()).min()
+        [timers, admission, gossip, self.keeper.deadline(), self.serves_at()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     fn turn(&mut self, batch: &mut Vec<Datagram>) -> Result<(), HostError> {
@@ -411,6 +418,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         // arrives in the meantime is handled before the election timer.
         let began = self.environment.now();
         let mut effects = Effects::default();
+        self.clients.begin_turn(began);
         // What has expired is gone before the requests of this turn.
         self.submit_due(&mut effects);
         for datagram in batch.drain(..) {
@@ -419,6 +427,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 self.perform(effects.take_messages())?;
             }
         }
+        self.serve_waiting(&mut effects);
         self.roll_out(&mut effects);
         self.submit_due(&mut effects);
         self.tick_for_leases(&mut effects);
@@ -518,7 +527,18 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         // An address gets an id only if its datagram is meant for this role.
         let from = opened.header.from;
         let src = from.id().unwrap_or_else(|| self.transport.id(datagram.from));
+        let cost = if matches!(opened.kind, Kind::Protocol | Kind::Part) { 0 } else { PAGE_COST };
+        if from == Party::Client && !self.clients.may_spend(src, cost) {
+            return Ok(());
+        }
         let handled = match opened.kind {
+            Kind::Protocol
+                if from == Party::Client
+                    && self.state.as_leader().is_some()
+                    && self.listens_to(&opened.header) =>
+            {
+                self.on_client((src, datagram), opened, effects)
+            }
             Kind::Protocol => self.on_messages(src, opened, effects),
             Kind::References => self.on_references(src, opened, effects),
             Kind::StatusRequest => {
@@ -556,17 +576,18 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     /// Stores a part of a frame. Once all parts have arrived, the host handles the frame like a datagram.
     fn on_part(
         &mut self,
-        &Datagram { from, access, .. }: &Datagram,
+        datagram: &Datagram,
         opened: &Opened<'_>,
         effects: &mut Effects,
     ) -> Result<(), HostError> {
-        let assembly = self.assemblies.entry(access).or_default();
+        let (from, access, quota) = (datagram.from, datagram.access, datagram.quota.clone());
+        let assembly = self.assemblies.entry((access, quota.clone())).or_default();
         let given_up = assembly.given_up();
         let added = assembly.add(from, opened, self.environment.now());
         self.counters.incomplete.add(assembly.given_up() - given_up);
         match added {
             Ok(None) => Ok(()),
-            Ok(Some(bytes)) => self.on_datagram(&Datagram { from, bytes, access }, effects),
+            Ok(Some(bytes)) => self.on_datagram(&Datagram { from, bytes, access, quota }, effects),
             Err(error) => {
                 self.count_malformed(from, &error);
                 Ok(())
@@ -580,21 +601,6 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         opened: &Opened<'_>,
         effects: &mut Effects,
     ) -> Result<(), WireError> {
-        if opened.header.from == Party::Client {
-            self.tick_for_machine(effects);
-        }
-        // A recording needs the effects of each single request.
-        if opened.header.from == Party::Client
-            && self.state.as_leader().is_some()
-            && !self.recorder.is_on()
-            && let Some(commands) = requests::commands(opened.body())
-            && self.listens_to(&opened.header)
-        {
-            let mut out = Out::new();
-            self.actor.on_requests(&mut self.state, src, &commands, &mut out);
-            effects.add(out);
-            return Ok(());
-        }
         let (from, mut messages, now) =
             (opened.header.from, opened.messages()?, self.environment.now());
         let listens = self.listens_to(&opened.header);
@@ -895,6 +901,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             }
             self.monitor.send(Party::of(*to), message.parts().1, now);
             self.meter.send(message.parts().1, now);
+            self.clients.send(message);
         }
         self.send(&sends);
         // A report may contain state that has changed in this turn, so the report is sent after the records are saved.

@@ -1,7 +1,9 @@
 //! Secret keys, and what the holder of each may send.
 
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{PoisonError, RwLock, RwLockReadGuard};
+use std::num::NonZeroU64;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
@@ -50,6 +52,35 @@ impl Access {
     }
 }
 
+/// The part of the key-value store that the holder of a key may write.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Quota {
+    /// All entries that the holder writes must begin with this.
+    pub prefix: String,
+    /// The size of the entries with this prefix at which the holder's puts are refused.
+    pub bytes: u64,
+}
+
+impl Quota {
+    /// The quota of a key with these settings; `None` if the key has none.
+    pub fn new(
+        access: Access,
+        prefix: Option<String>,
+        bytes: Option<NonZeroU64>,
+    ) -> Result<Option<Self>, &'static str> {
+        match (access, prefix, bytes) {
+            (_, None, None) => Ok(None),
+            (Access::Reader | Access::Member, ..) => {
+                Err("only the key of a writer can have a prefix or a quota")
+            }
+            (_, None, _) => Err("a quota needs a prefix"),
+            (_, Some(prefix), _) => {
+                Ok(Some(Quota { prefix, bytes: bytes.map_or(u64::MAX, u64::from) }))
+            }
+        }
+    }
+}
+
 pub type KeyId = [u8; 4];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -81,6 +112,7 @@ impl fmt::Debug for Key {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Keys {
     pub valid: Vec<Key>,
+    pub quotas: BTreeMap<KeyId, Arc<Quota>>,
     /// The key with which this process sends.
     pub own: Option<Key>,
     /// True if datagrams without a tag are dropped.

@@ -9,6 +9,7 @@
 //! | [`handshake`] | decides when a role may take part |
 //! | [`wire`], [`parts`], [`udp`] | datagrams, from messages to sockets |
 //! | [`keys`], [`guard`] | who may send what, and the tags that show it |
+//! | [`shares`], [`floods`] | queues and buffers that no single sender can fill |
 //! | [`identity`] | the identity of a cluster, and the names of its roles |
 //! | [`membership`] | the members of an epoch, and greetings |
 //! | [`status`], [`notice`] | what a node tells clients and strangers about itself |
@@ -18,6 +19,7 @@
 pub mod chain;
 pub mod disk_latency;
 pub mod environment;
+mod floods;
 pub mod guard;
 pub mod handshake;
 pub mod host;
@@ -34,6 +36,7 @@ pub mod recording;
 pub mod references;
 mod requests;
 pub mod run;
+pub mod shares;
 pub mod snapshots;
 pub mod status;
 pub mod threads;

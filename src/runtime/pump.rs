@@ -8,8 +8,8 @@
 //! Waking a thread costs more than a short turn. So a pump may also have a single reader, which takes all datagrams that
 //! have arrived before it runs the next turn.
 //!
-//! The pump handles every datagram that it puts into the queue. If the queue is full, the pump drops the datagram and
-//! counts it as dropped.
+//! The pump handles every datagram that it puts into the queue. If the queue has no room for a sender, the pump drops the
+//! datagram and counts it as dropped.
 //!
 //! The pump is generic over [`Threads`], so that `proofs/pump` can run the same code under loom.
 
@@ -20,7 +20,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::keys::Access;
+use super::keys::{Access, Quota};
+use super::shares::{Amount, Shares};
 use super::status::Counters;
 use super::threads::{Fault, Lock, Sleeper, Threads};
 use crate::paxos::limits::MAX_DATAGRAM;
@@ -44,12 +45,13 @@ pub struct Datagram {
     pub bytes: Vec<u8>,
     /// What the sender may do.
     pub access: Access,
+    pub quota: Option<Arc<Quota>>,
 }
 
 impl Datagram {
     /// A datagram of a cluster without keys.
     pub fn new(from: SocketAddr, bytes: Vec<u8>) -> Self {
-        Datagram { from, bytes, access: Access::Member }
+        Datagram { from, bytes, access: Access::Member, quota: None }
     }
 }
 
@@ -433,17 +435,18 @@ impl<T: Threads, S: Source, U: Turn + Send + 'static> Shared<T, S, U> {
 /// The maximum size of all datagrams in a queue, in bytes, which is enough for eight full turns.
 const QUEUE_BYTES: usize = 8 * BATCH_BYTES;
 
-/// The datagrams that wait for the actor, with limits on their number and their total size.
+/// The datagrams that wait for the actor, with limits on their number and their total size. Each address has a
+/// [share](super::shares) of both.
 #[derive(Debug)]
 pub(crate) struct Queue {
     datagrams: VecDeque<Datagram>,
-    bytes: usize,
-    most: usize,
+    shares: Shares<SocketAddr>,
 }
 
 impl Queue {
     pub(crate) fn new(most: usize) -> Self {
-        Queue { datagrams: VecDeque::new(), bytes: 0, most }
+        let shares = Shares::new(Amount { items: most, bytes: QUEUE_BYTES });
+        Queue { datagrams: VecDeque::new(), shares }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -452,10 +455,8 @@ impl Queue {
 
     /// Appends a datagram to the queue. Returns false if the queue has no space for the datagram.
     pub(crate) fn push(&mut self, datagram: Datagram) -> bool {
-        let bytes = self.bytes + datagram.bytes.len();
-        let has_room = self.len() < self.most && bytes <= QUEUE_BYTES;
+        let has_room = self.shares.take(datagram.from, datagram.bytes.len());
         if has_room {
-            self.bytes = bytes;
             self.datagrams.push_back(datagram);
         }
         has_room
@@ -468,9 +469,9 @@ impl Queue {
             && let Some(next) = self.datagrams.pop_front()
         {
             bytes += next.bytes.len();
+            self.shares.release(next.from, next.bytes.len());
             batch.push(next);
         }
-        self.bytes -= bytes;
     }
 }
 
@@ -501,7 +502,7 @@ mod tests {
         assert!(!large.push(datagram(1)) && large.push(datagram(0)));
         let mut batch = Vec::new();
         large.fill(&mut batch);
-        assert_eq!((batch.len(), large.bytes), (1, 3 * quarter));
+        assert_eq!(batch.len(), 1);
         assert!(large.push(datagram(quarter)) && !large.push(datagram(1)));
     }
 
@@ -516,6 +517,13 @@ mod tests {
             batch.into_iter().map(|datagram| datagram.bytes.len())
         });
         assert!(sizes.eq(0..BATCH + 2));
-        assert_eq!((queue.len(), queue.bytes), (0, 0));
+        assert_eq!(queue.len(), 0);
+    }
+
+    #[test]
+    fn a_flood_from_one_address_leaves_room_for_the_others() {
+        let mut queue = Queue::new(100);
+        assert_eq!((0..1000).filter(|_| queue.push(datagram(1))).count(), 50);
+        assert!(queue.push(Datagram::new(([127, 0, 0, 1], 10).into(), vec![0])));
     }
 }

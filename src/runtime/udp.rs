@@ -13,13 +13,15 @@ use socket2::{Domain, SockRef, Socket, Type};
 use stateright::actor::Id;
 
 use super::environment::{Clock, Random, SystemClock, SystemRandom};
+use super::floods::Floods;
 use super::guard::{Denied, Guard, OVERHEAD, REFUSAL};
 use super::identity::Party;
-use super::keys::{Key, Keyring};
+use super::keys::{Access, Key, Keyring};
 use super::notice::RateLimit;
 use super::parts::{self, LEAST_PATH};
 use super::pump::{Datagram, Received, Source};
 use super::status::Counter;
+use super::wire::sender;
 use crate::paxos::limits::MAX_DATAGRAM;
 
 /// The size of the receive buffer that a socket requests, in bytes. The kernel may provide a smaller buffer.
@@ -28,6 +30,9 @@ const RECEIVE_BUFFER: usize = 4 * 1024 * 1024;
 /// While a thread waits for a datagram, it checks at this interval whether it must stop, so the thread stops even if
 /// its wake-up is lost.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(250);
+
+/// While some address [floods](super::floods) the socket, a waiting thread looks for its datagrams at this interval.
+const LANE_PATIENCE: Duration = Duration::from_millis(1);
 
 /// A UDP socket, which sends frames in [parts] if they are larger than the network path allows.
 ///
@@ -56,7 +61,8 @@ pub struct Udp {
     /// The socket's read timeout.
     patience: Mutex<Duration>,
     guard: Guard,
-    /// The limits for refusals that the socket sends, and for warnings about keys.
+    floods: Floods,
+    /// The limits for refusals that the socket sends, and for warnings about keys and floods.
     limits: Mutex<(RateLimit, RateLimit)>,
     /// The numbers of datagrams that the guard has dropped.
     pub unauthenticated: Counter,
@@ -151,6 +157,7 @@ impl Udp {
             has_warned,
             patience: Mutex::new(PATIENCE),
             guard: Guard::new(Arc::default(), SystemRandom.unique()? as u64, false),
+            floods: Floods::new(buffer),
             limits: Mutex::new(limits),
             unauthenticated: Counter::default(),
             replayed: Counter::default(),
@@ -337,6 +344,24 @@ impl Udp {
         }
     }
 
+    fn look_for_flood(&self, from: SocketAddr, length: usize) {
+        let Some(flood) = self.floods.count(from, length, || self.has_more()) else { return };
+        let (now, flood_at) = (SystemClock.now(), canonical(flood));
+        match self.floods.open(&self.socket, flood, now) {
+            Ok(true)
+                if self.limits.lock().unwrap_or_else(PoisonError::into_inner).1.allows(now) =>
+            {
+                tracing::warn!(
+                    event = "drops",
+                    "{flood_at} floods {}, and is served after all others",
+                    self.address
+                );
+            }
+            Ok(_) => {}
+            Err(error) => tracing::debug!(%error, %flood_at, "cannot set a flood apart"),
+        }
+    }
+
     /// The socket that sends to this member. The first call for a member opens the socket.
     fn outgoing(&self, member: Party) -> io::Result<Arc<Outgoing>> {
         let mut outgoing = self.outgoing.lock().unwrap_or_else(PoisonError::into_inner);
@@ -392,6 +417,12 @@ impl Udp {
 
 impl Source for Udp {
     fn receive(&self, buffer: &mut [u8]) -> io::Result<Received> {
+        if self.floods.has_lanes() && !self.has_more() {
+            if let Some(received) = self.floods.receive(buffer, SystemClock.now()) {
+                return Ok(received);
+            }
+            self.set_patience(if self.floods.has_lanes() { LANE_PATIENCE } else { PATIENCE })?;
+        }
         let (buffers, mut of) = (&mut [IoSliceMut::new(buffer)], [RecvMeta::default()]);
         match self.offload.recv((&self.socket).into(), buffers, &mut of) {
             // An empty datagram is a wake-up, or comes from a stranger. In both cases, there is nothing to read.
@@ -407,9 +438,19 @@ impl Source for Udp {
     }
 
     fn admit(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
-        match self.guard.open(canonical(from), bytes) {
+        let opened = self.guard.open(canonical(from), bytes);
+        let is_of_member = |it: &Datagram| {
+            it.access == Access::Member && sender(&it.bytes).is_some_and(|it| it != Party::Client)
+        };
+        if cfg!(target_os = "linux")
+            && self.guard.is_member
+            && !opened.as_ref().is_ok_and(is_of_member)
+        {
+            self.look_for_flood(from, bytes.len());
+        }
+        match opened {
             _ if bytes == REFUSAL => self.on_unauthenticated(from, true),
-            Ok((frame, access)) => return Some(Datagram { from, bytes: frame.to_vec(), access }),
+            Ok(opened) => return Some(Datagram { from, ..opened }),
             Err(Denied::Unauthenticated) => self.on_unauthenticated(from, false),
             Err(Denied::Replayed) => self.replayed.add(1),
         }

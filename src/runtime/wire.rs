@@ -308,6 +308,11 @@ impl OpenedDatagram {
     }
 }
 
+/// The sender that a frame claims to have. Nothing is checked.
+pub(super) fn sender(bytes: &[u8]) -> Option<Party> {
+    Party::decode(*bytes.get(PREFIX + DIGEST..)?.first_chunk()?)
+}
+
 /// Checks the checksum of a frame, and decodes the header. The messages in the frame are decoded later.
 pub fn open(bytes: &[u8]) -> Result<Opened<'_>, WireError> {
     if bytes.len() > MAX_DATAGRAM {

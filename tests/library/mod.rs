@@ -22,6 +22,7 @@ mod proof;
 mod recording;
 mod recovery;
 mod refinement;
+mod shares;
 mod simulation;
 mod snapshots;
 mod versions;

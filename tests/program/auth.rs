@@ -56,6 +56,23 @@ fn a_reader_cannot_write_whatever_its_file_claims_and_a_removed_key_cannot_read(
 }
 
 #[test]
+fn a_key_keeps_its_quota_when_it_is_rotated_and_a_refusal_names_it() {
+    let (cluster, log) = (Cluster::new("quota"), Log::new());
+    auth(&cluster, &["add", "shop", "--role", "writer", "--prefix", "sh\"p/", "--quota", "100"]);
+    auth(&cluster, &["rotate", "shop", "--overlap", "1ms"]);
+    auth(&cluster, &["export", "shop", "shop"]);
+    let _members = cluster.start(&log);
+    let put = |key| cluster.ask(&["put", key, "1", "--key-file", "shop"]);
+    assert!(err(&put("other")).contains("only below the prefix"));
+    assert!(put("sh\"p/1").status.success());
+    assert!(err(&put("sh\"p/2")).contains("134 bytes and a limit of 100"));
+    assert_eq!(cluster.done(&["keys"]).lines().count(), 1);
+    let member = cluster
+        .synod(&[&["auth", "add", "x", "--role", "member", "--prefix", "x"][..], &CONFIG].concat());
+    assert_eq!(member.status.code(), Some(2));
+}
+
+#[test]
 fn a_running_cluster_gets_keys_and_changes_them_and_no_request_fails() {
     let (cluster, log) = (Cluster::new("keyed"), Log::new());
     let path = cluster.folder.join("test/cluster.keys");

@@ -31,6 +31,8 @@ pub struct Reading {
     pub lag: u64,
     pub has_quorum: bool,
     pub journal_bytes: u64,
+    /// The number of times that something was dropped because their sender had used up its share.
+    pub beyond_share: u64,
     pub totals: Totals,
 }
 
@@ -132,6 +134,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             lag: self.monitor.lag(applied),
             has_quorum: !self.monitor.quorum_lost,
             journal_bytes: self.journal.stats().map_or(0, |stats| stats.bytes),
+            beyond_share: self.clients.dropped,
             totals: self.meter.totals.clone(),
         });
         self.meter.reads_at = Some(now + EVERY);

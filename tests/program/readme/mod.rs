@@ -298,7 +298,7 @@ fn commands_for_other_machines_are_understood() {
     for (_, page) in pages() {
         let scripts = blocks(&page).into_iter().filter(|block| block.language == "sh");
         for line in scripts.flat_map(|block| block.text.lines()) {
-            let plain = line.replace("sudo -u synod /usr/local/bin/synod ", "synod ");
+            let plain = line.replace("sudo -u synod /usr/bin/synod ", "synod ");
             if plain.starts_with("synod ") {
                 parses(&folder, &plain);
                 parsed += 1;
@@ -308,12 +308,11 @@ fn commands_for_other_machines_are_understood() {
     assert!(parsed >= 8, "only {parsed} commands were found");
 }
 
-/// The systemd unit on the page starts a member. After some errors, a restart would be useless or harmful, so the unit
+/// The package's systemd unit starts a member. After some errors, a restart would be useless or harmful, so the unit
 /// does not restart the member.
 #[test]
 fn the_unit_starts_a_member_and_knows_when_not_to() {
-    let (folder, page) = (Folder::new("manual-unit"), read("docs/machines.md"));
-    let unit = only(&page, "ini");
+    let (folder, unit) = (Folder::new("manual-unit"), read(".ci/deb/synod@.service"));
     let value = |key: &str| {
         let line = unit.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
         line.unwrap_or_else(|| panic!("no {key} in {unit}"))
@@ -326,8 +325,8 @@ fn the_unit_starts_a_member_and_knows_when_not_to() {
     let port = free_ports(16).unwrap()[0].to_string();
     assert!(folder.synod(&["init", "unit", "--port", &port]).status.success());
     let start = |member: &str| {
-        let line = value("ExecStart").replace("%i", member);
-        let args = line.strip_prefix("/usr/local/bin/synod ").unwrap();
+        let line = value("ExecStart").replace("%i", member).replace(" $SYNOD_OPTIONS", "");
+        let args = line.strip_prefix("/usr/bin/synod ").unwrap();
         let args = args.replace("/var/lib/synod", "unit");
         let mut command = Command::new(SYNOD);
         command.args(args.split_whitespace()).current_dir(&folder.0);

@@ -1,0 +1,170 @@
+//! Gives an address that floods a member's socket a receive buffer of its own.
+//!
+//! The system drops whatever arrives at a full buffer, heartbeats and votes too. So a flooding address gets a **lane**: a
+//! second socket at the member's port, which is connected to that address. Linux prefers it for that address's datagrams.
+//! Lanes are read only while the member's socket is empty, so what the flood sends too much is dropped there, at no cost.
+
+use std::collections::VecDeque;
+use std::io;
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use ahash::AHashMap;
+use socket2::{Domain, SockRef, Socket, Type};
+
+use super::pump::Received;
+
+/// What a datagram takes of a buffer apart from its content, in bytes.
+const DATAGRAM: usize = 512;
+
+const MOST_LANES: usize = 16;
+
+/// A lane is closed once it has had no backlog for this time.
+const CALM: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(super) struct Floods {
+    /// The size of the socket's receive buffer, and of each lane's.
+    buffer: usize,
+    /// The bytes that were counted since the socket was last seen empty.
+    counted: AtomicUsize,
+    /// The senders of those bytes, except of the first quarter of a buffer.
+    senders: Mutex<AHashMap<SocketAddr, usize>>,
+    /// The lane that is read next comes first.
+    lanes: Mutex<VecDeque<Lane>>,
+}
+
+#[derive(Debug)]
+struct Lane {
+    from: SocketAddr,
+    socket: UdpSocket,
+    /// The bytes that were read since the lane was last empty.
+    backlog: usize,
+    busy_at: Instant,
+}
+
+impl Floods {
+    pub(super) fn new(buffer: usize) -> Self {
+        let (counted, senders, lanes) = Default::default();
+        Floods { buffer, counted, senders, lanes }
+    }
+
+    fn lanes(&self) -> MutexGuard<'_, VecDeque<Lane>> {
+        self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn has_lanes(&self) -> bool {
+        !self.lanes().is_empty()
+    }
+
+    /// Counts a datagram that is not a member's. Returns an address that floods: the socket was never empty for half a
+    /// buffer, and at least a quarter of that came from this address.
+    pub(super) fn count(
+        &self,
+        from: SocketAddr,
+        length: usize,
+        has_more: impl FnOnce() -> bool,
+    ) -> Option<SocketAddr> {
+        let counted = self.counted.fetch_add(DATAGRAM + length, Ordering::Relaxed);
+        // Most datagrams cost no system call.
+        let watched = counted.checked_sub(self.buffer / 4)?;
+        let mut senders = self.senders.lock().unwrap_or_else(PoisonError::into_inner);
+        *senders.entry(from).or_default() += DATAGRAM + length;
+        let has_more = has_more();
+        if has_more && watched < self.buffer / 2 {
+            return None;
+        }
+        self.counted.store(0, Ordering::Relaxed);
+        let (heaviest, bytes) = senders.drain().max_by_key(|(_, bytes)| *bytes)?;
+        (has_more && bytes >= watched / 4).then_some(heaviest)
+    }
+
+    /// Opens a lane beside this socket. Returns false if the address has one, or if there are too many.
+    pub(super) fn open(
+        &self,
+        shared: &UdpSocket,
+        from: SocketAddr,
+        now: Instant,
+    ) -> io::Result<bool> {
+        let mut lanes = self.lanes();
+        if lanes.len() >= MOST_LANES || lanes.iter().any(|lane| lane.from == from) {
+            return Ok(false);
+        }
+        let (address, shared) = (shared.local_addr()?, SockRef::from(shared));
+        let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
+        if address.is_ipv6() {
+            socket.set_only_v6(shared.only_v6()?)?;
+        }
+        socket.set_nonblocking(true)?;
+        socket.set_recv_buffer_size(self.buffer)?;
+        socket.set_reuse_address(true)?;
+        // The port is shared only for this moment, so a second member still finds it taken.
+        shared.set_reuse_address(true)?;
+        let bound = socket.bind(&address.into());
+        shared.set_reuse_address(false).and(bound)?;
+        socket.connect(&from.into())?;
+        lanes.push_back(Lane { from, socket: socket.into(), backlog: 0, busy_at: now });
+        Ok(true)
+    }
+
+    /// Takes a datagram from the lanes in turn, without waiting, and closes those that are calm.
+    pub(super) fn receive(&self, buffer: &mut [u8], now: Instant) -> Option<Received> {
+        let mut lanes = self.lanes();
+        for _ in 0..lanes.len() {
+            let mut lane = lanes.pop_front()?;
+            // Before it was connected, a lane may have got datagrams of others.
+            let received = lane.socket.recv_from(buffer).ok();
+            lane.backlog = received.map_or(0, |(length, _)| lane.backlog + DATAGRAM + length);
+            if lane.backlog >= self.buffer / 2 {
+                (lane.backlog, lane.busy_at) = (0, now);
+            }
+            if received.is_some() || now < lane.busy_at + CALM {
+                lanes.push_back(lane);
+            }
+            if let Some((length, from)) = received {
+                return Some(Received::one(length, from));
+            }
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(port: usize) -> SocketAddr {
+        ([127, 0, 0, 1], port as u16).into()
+    }
+
+    #[test]
+    fn only_an_address_that_keeps_the_socket_busy_is_a_flood() {
+        let found = |senders: usize, empty_every: usize| {
+            let floods = Floods::new(100 * DATAGRAM);
+            (1..1000).find_map(|it| floods.count(at(it % senders), 0, || it % empty_every != 0))
+        };
+        assert_eq!(found(1, 1000), Some(at(0)));
+        assert!(found(3, 1000).is_some());
+        assert_eq!((found(1, 40), found(10, 1000)), (None, None));
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_lane_takes_the_datagrams_of_its_address_until_it_is_calm() {
+        let [shared, flood] = [0; 2].map(|port| UdpSocket::bind(at(port)).unwrap());
+        let (to, from) = (shared.local_addr().unwrap(), flood.local_addr().unwrap());
+        let (floods, now, mut buffer) = (Floods::new(1 << 16), Instant::now(), [0; 9]);
+        assert_eq!([0; 2].map(|_| floods.open(&shared, from, now).unwrap()), [true, false]);
+        let second = Socket::new(Domain::IPV4, Type::DGRAM, None).unwrap();
+        second.set_reuse_address(true).unwrap();
+        assert!(second.bind(&to.into()).is_err());
+        flood.send_to(b"lane", to).unwrap();
+        assert_eq!(floods.receive(&mut buffer, now + CALM), Some(Received::one(4, from)));
+        assert!(floods.receive(&mut buffer, now).is_none() && floods.has_lanes());
+        assert!(floods.receive(&mut buffer, now + CALM).is_none() && !floods.has_lanes());
+        flood.send_to(b"back again", to).unwrap();
+        assert_eq!(shared.recv(&mut buffer).unwrap(), 9);
+    }
+}

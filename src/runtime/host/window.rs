@@ -1,0 +1,83 @@
+//! Estimates how many bytes a primary needs in flight. More would only wait, and delay every later command.
+//!
+//! As in TCP Vegas, the estimate is the measured throughput times a small multiple of the shortest round trip. So the
+//! window grows on long links and slow disks, and stays small where the processor is the limit.
+
+use std::time::{Duration, Instant};
+
+use crate::paxos::Instance;
+use crate::paxos::limits::WINDOW_BYTES;
+
+const LEAST: usize = 512 << 10;
+
+/// Commands may take three times the shortest round trip, and this time more.
+const SLACK: Duration = Duration::from_millis(2);
+
+/// After so many samples, the window begins at [`LEAST`] again, and so shows the round trip without a queue.
+const SAMPLES: u32 = 256;
+
+#[derive(Debug)]
+pub(super) struct Window {
+    pub(super) bytes: usize,
+    /// When the open sample began, the bytes in flight then, and the end of their instances.
+    sample: Option<(Instant, usize, Instance)>,
+    shortest: Duration,
+    samples: u32,
+}
+
+impl Default for Window {
+    fn default() -> Self {
+        Window { bytes: LEAST, sample: None, shortest: Duration::MAX, samples: 0 }
+    }
+}
+
+impl Window {
+    /// Takes note of the number of chosen instances, and of the number and the size of the commands in flight.
+    pub(super) fn look(
+        &mut self,
+        now: Instant,
+        chosen: Instance,
+        (commands, bytes): (usize, usize),
+    ) {
+        if let Some((since, sampled, _)) =
+            self.sample.take_if(|(.., end)| *end <= chosen || commands == 0)
+        {
+            let took = now.saturating_duration_since(since).max(Duration::from_micros(1));
+            (self.shortest, self.samples) = (self.shortest.min(took), self.samples + 1);
+            let wanted = sampled as f64 * (3 * self.shortest + SLACK).div_duration_f64(took);
+            self.bytes = (wanted as usize).clamp(LEAST, WINDOW_BYTES);
+            if self.samples >= SAMPLES {
+                *self = Window::default();
+            }
+        }
+        // More than a window is in flight after it has shrunk.
+        if self.sample.is_none() && commands > 0 && bytes <= 2 * self.bytes {
+            self.sample = Some((now, bytes, chosen.plus(commands as u64)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The windows of a primary that always has commands, on a link with this round trip and this many bytes a second.
+    fn windows(round_trip: Duration, rate: f64) -> Vec<usize> {
+        let (mut window, mut now) = (Window::default(), Instant::now());
+        let round = |at| {
+            window.look(now, Instance(at), (1, window.bytes));
+            now += round_trip.max(Duration::from_secs_f64(window.bytes as f64 / rate));
+            window.look(now, Instance(at + 1), (0, 0));
+            window.bytes
+        };
+        (0..4 * u64::from(SAMPLES)).map(round).collect()
+    }
+
+    #[test]
+    fn a_long_link_gets_the_whole_window_and_a_busy_processor_a_small_one() {
+        let long = windows(Duration::from_millis(50), 1e9);
+        assert!(long.iter().filter(|it| **it == WINDOW_BYTES).count() > long.len() * 98 / 100);
+        let busy = windows(Duration::from_micros(300), 1e8);
+        assert!(busy.iter().all(|it| *it <= 4 * LEAST), "{busy:?}");
+    }
+}

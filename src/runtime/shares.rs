@@ -1,0 +1,131 @@
+//! Bounded queues that several senders share, and that no sender can fill.
+//!
+//! A sender may hold no more than is still free (the dynamic threshold of Choudhury and Hahne). So one sender gets half
+//! of a queue, two get a third each, and there is room for the next.
+
+use std::collections::BTreeMap;
+use std::hash::Hash;
+
+use ahash::AHashMap;
+
+/// A sender with fewer items than this may use any free place, so that a short queue is not wasted.
+const FEW: usize = 8;
+
+/// A number of items, and their total size.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Amount {
+    pub items: usize,
+    pub bytes: usize,
+}
+
+/// How much of a queue each sender holds.
+#[derive(Debug)]
+pub struct Shares<K> {
+    /// Invariant: each sender in this table holds at least one item.
+    held: AHashMap<K, Amount>,
+    free: Amount,
+}
+
+impl<K: Copy + Eq + Hash> Shares<K> {
+    pub fn new(free: Amount) -> Self {
+        Shares { held: AHashMap::new(), free }
+    }
+
+    /// Takes the room for an item. Returns false if there is none for this sender.
+    pub fn take(&mut self, sender: K, bytes: usize) -> bool {
+        let free = &mut self.free;
+        if free.items == 0 || free.bytes < bytes {
+            return false;
+        }
+        let held = self.held.entry(sender).or_default();
+        if held.items >= FEW && (held.items >= free.items || held.bytes >= free.bytes) {
+            return false;
+        }
+        *held = Amount { items: held.items + 1, bytes: held.bytes + bytes };
+        *free = Amount { items: free.items - 1, bytes: free.bytes - bytes };
+        true
+    }
+
+    /// Gives back what [`take`](Self::take) has granted. Returns true if the sender holds nothing any more.
+    pub fn release(&mut self, sender: K, bytes: usize) -> bool {
+        self.free = Amount { items: self.free.items + 1, bytes: self.free.bytes + bytes };
+        let held = self.held.entry(sender).or_default();
+        *held = Amount { items: held.items - 1, bytes: held.bytes - bytes };
+        held.items == 0 && self.held.remove(&sender).is_some()
+    }
+}
+
+/// A queue that serves all senders with equally many bytes, and each in its own order (start-time fair queueing, by
+/// Goyal, Vin and Cheng). The first item of a sender waits for at most one item of each other sender.
+#[derive(Debug)]
+pub struct FairQueue<K, T> {
+    shares: Shares<K>,
+    /// The items with their senders and sizes, by start time and arrival. The time is counted in bytes.
+    items: BTreeMap<(u64, u64), (K, usize, T)>,
+    /// The start time of the next item of each sender that has items here.
+    ends: AHashMap<K, u64>,
+    /// The end time of the item that was served last.
+    time: u64,
+    arrivals: u64,
+}
+
+impl<K: Copy + Eq + Hash, T> FairQueue<K, T> {
+    pub fn new(room: Amount) -> Self {
+        let (items, ends) = Default::default();
+        FairQueue { shares: Shares::new(room), items, ends, time: 0, arrivals: 0 }
+    }
+
+    /// Returns false if the sender has used up its share.
+    pub fn push(&mut self, sender: K, bytes: usize, item: impl FnOnce() -> T) -> bool {
+        let has_room = self.shares.take(sender, bytes);
+        if has_room {
+            let end = self.ends.entry(sender).or_insert(self.time);
+            self.items.insert((*end, self.arrivals), (sender, bytes, item()));
+            (*end, self.arrivals) = (*end + bytes as u64, self.arrivals + 1);
+        }
+        has_room
+    }
+
+    pub fn front(&self) -> Option<&T> {
+        self.items.values().next().map(|(.., item)| item)
+    }
+
+    pub fn pop(&mut self) -> Option<(K, T)> {
+        let ((start, _), (sender, bytes, item)) = self.items.pop_first()?;
+        self.time = start + bytes as u64;
+        if self.shares.release(sender, bytes) {
+            self.ends.remove(&sender);
+        }
+        Some((sender, item))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_greedy_sender_gets_half_of_what_is_left_in_items_and_in_bytes() {
+        for (items, bytes) in [(800, usize::MAX / 2), (usize::MAX / 2, 8000)] {
+            let mut shares = Shares::new(Amount { items, bytes });
+            let got = [0, 1, 2].map(|sender| (0..).take_while(|_| shares.take(sender, 10)).count());
+            assert_eq!(got, [400, 200, 100]);
+            let emptied =
+                (0..3).zip(got).flat_map(|(sender, got)| std::iter::repeat_n(sender, got));
+            assert_eq!(emptied.filter(|sender| shares.release(*sender, 10)).count(), 3);
+            assert_eq!((shares.free, shares.held.len()), (Amount { items, bytes }, 0));
+        }
+    }
+
+    #[test]
+    fn senders_are_served_equally_many_bytes_however_late_they_come() {
+        let mut queue = FairQueue::new(Amount { items: 99, bytes: 999 });
+        assert!((0..6).all(|number| queue.push('a', 3, || number)));
+        assert_eq!([queue.pop(), queue.pop()], [Some(('a', 0)), Some(('a', 1))]);
+        assert!((0..6).all(|number| queue.push('b', 1, || number)));
+        let served: Vec<(char, u8)> = std::iter::from_fn(|| queue.pop()).collect();
+        assert_eq!(served.iter().map(|it| it.0).collect::<String>(), "abbbabbbaa");
+        assert!(served.iter().filter(|it| it.0 == 'b').map(|it| it.1).eq(0..6));
+        assert!(queue.ends.is_empty());
+    }
+}
