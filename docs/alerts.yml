@@ -1,6 +1,7 @@
 # Alert rules for Prometheus, for a job named synod. `.ci/alerts` causes the fault for each of them.
 groups:
   - name: synod
+    interval: 10s
     rules:
       - alert: SynodMemberDown
         expr: up{job="synod"} == 0

@@ -44,8 +44,8 @@ struct Again {
 
 #[derive(Debug, Parser)]
 struct Expire {
-    /// Delete the key after this time, such as 30, 500ms or 2h. A number alone means seconds. A write without this option
-    /// makes the key stay.
+    /// Delete the key after this time, such as 30, 500ms or 2h. A number alone means seconds. A write without --expire
+    /// removes any expiry.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     expire: Option<Duration>,
 }

@@ -83,7 +83,8 @@ struct ChangeArgs {
     name: String,
     #[command(flatten)]
     file: ConfigFile,
-    /// Make the change even if too few members answer. The cluster then stops until enough of them do.
+    /// Make the change even if the cluster could then survive no failure, or if too few members answer. It then stops
+    /// until enough of them do.
     #[arg(long)]
     force: bool,
     /// The sizes of the new quorums, for a cluster that does not use majorities.
@@ -120,7 +121,7 @@ pub(super) fn run(args: &Args) -> Ended {
         ),
         Command::Replace(_) => (
             given.as_ref().map_or_else(|| Change::replace(name), Change::replace_at),
-            "takes part with the disk below. Its earlier disks are refused from now on.",
+            "takes part with its new disk. Its earlier disks are refused from now on.",
         ),
         _ => (
             Change::remove(name),

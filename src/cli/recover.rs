@@ -126,6 +126,6 @@ fn explain(name: &str, Rescued { commands, from_votes, missing, .. }: &Rescued) 
         ));
     }
     say(
-        "Give the new file to all clients, and never start the old members again. The file has default settings.",
+        "Give all clients the new file and new keys, and never start the old members again. The file has default settings.",
     );
 }

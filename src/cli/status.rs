@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::config::ConfigFile;
-use super::output::{Ended, Verdict, fail_by, grouped, is_lost, json, say, table};
+use super::output::{Ended, Verdict, fail, fail_by, grouped, is_lost, json, say, table};
 use super::table::{columns, wrap};
 use crate::cluster::config::ClusterConfig;
 use crate::cluster::health::{Health, State};
@@ -81,6 +81,9 @@ pub(super) fn run(args: &Args) -> Ended {
                 .map(|found| Row::new(found, checkup.noticed.get(&found.0.party), &names))
                 .collect();
             json(&Json { cluster: &config.cluster, health: &health, members });
+        } else if status_client.is_refused() && found.iter().all(|(_, it)| *it == Found::Silence) {
+            let words = "cannot tell: the members ask for a valid key. Name one with --key-file";
+            return Err(fail(words, Verdict::Fails));
         } else {
             let text = text(&config, &health, found);
             let drawn = args.watch.is_some() && io::stdout().is_terminal();

@@ -58,7 +58,7 @@ impl Client {
 
     /// Proposes a command, and waits at most `within` for the outcome.
     pub fn propose(&mut self, command: &[u8], within: Duration) -> Result<Outcome, ClientError> {
-        self.driver.net().may(Access::Writer)?;
+        self.driver.net().may_send(command)?;
         let deadline = self.driver.now() + within.min(LONGEST);
         let handle = self.driver.propose(self.session, command.into(), deadline)?;
         self.wait(self.session, handle)
@@ -91,7 +91,7 @@ impl Client {
         command: &[u8],
         within: Duration,
     ) -> Result<Outcome, ClientError> {
-        self.driver.net().may(Access::Writer)?;
+        self.driver.net().may_send(command)?;
         let deadline = self.driver.now() + within.min(LONGEST);
         let handle = self.driver.resume(self.session, (request, command.into()), deadline)?;
         self.wait(self.session, handle)
@@ -351,7 +351,7 @@ impl Queue {
 
     fn submit(&self, kind: Kind, command: &[u8], within: Duration) -> Result<Pending, ClientError> {
         if kind != Kind::Read {
-            self.net.may(Access::Writer)?;
+            self.net.may_send(command)?;
         }
         let deadline = self.net.now() + within.min(LONGEST);
         let (settler, pending) = request();

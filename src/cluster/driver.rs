@@ -33,8 +33,8 @@ const IDLE: Duration = Duration::from_secs(1);
 /// The reason why a client cannot send a request.
 #[derive(Debug, Error)]
 pub enum ClientError {
-    /// The operating system refused to send or receive.
-    #[error("cannot use the network: {0}")]
+    /// The operating system refused to send or receive, or the client's key does not allow the request.
+    #[error("{}: {}", blame(.0), .0)]
     Network(#[from] io::Error),
     /// The command cannot be encoded.
     #[error(transparent)]
@@ -55,6 +55,12 @@ pub enum ClientError {
     /// The client's thread has ended with this error.
     #[error("the client has ended: {0}")]
     Ended(String),
+}
+
+pub(super) fn blame(error: &io::Error) -> &'static str {
+    let is_of_key =
+        error.kind() == io::ErrorKind::PermissionDenied && error.raw_os_error().is_none();
+    if is_of_key { "not allowed" } else { "cannot use the network" }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -139,7 +145,7 @@ impl Driver {
     }
 
     fn session_of_a_new_client(&self) -> io::Result<Session> {
-        let (number, leaders) = (self.net.environment().unique()?, self.net.leaders());
+        let (number, leaders) = (self.net.client_number()?, self.net.leaders());
         let all = (0..leaders as u16).map(LeaderId);
         let first = all.into_iter().find(|leader| self.net.knows(Party::Leader(*leader)));
         let first = first.unwrap_or_default();

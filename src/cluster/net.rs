@@ -9,10 +9,11 @@ use std::time::Instant;
 
 use super::config::{Address, ClusterConfig};
 use super::resolver::{keep_placed, place};
+use crate::machine::kv::KvStore;
 use crate::paxos::limits::MAX_DATAGRAM;
 use crate::runtime::environment::Environment;
 use crate::runtime::identity::{Me, Party};
-use crate::runtime::keys::Access;
+use crate::runtime::keys::{Access, Quota};
 use crate::runtime::membership::{Greeting, Membership};
 use crate::runtime::parts::Assembly;
 use crate::runtime::pump::{Datagram, Received, Source};
@@ -37,6 +38,16 @@ pub(crate) trait Link: Debug + Send + Sync {
     /// The role of the client's key, if it has one.
     fn access(&self) -> Option<Access> {
         None
+    }
+
+    /// The quota of the client's key, if it has one.
+    fn quota(&self) -> Option<Arc<Quota>> {
+        None
+    }
+
+    #[cfg(feature = "cli")]
+    fn is_refused(&self) -> bool {
+        false
     }
 
     /// Wakes the thread that is waiting in [`receive`](Link::receive), if there is one.
@@ -66,6 +77,16 @@ impl Link for Arc<Udp> {
 
     fn access(&self) -> Option<Access> {
         self.keyring().read().own.map(|key| key.access)
+    }
+
+    fn quota(&self) -> Option<Arc<Quota>> {
+        let keys = self.keyring().read();
+        keys.quotas.get(&keys.own?.id).cloned()
+    }
+
+    #[cfg(feature = "cli")]
+    fn is_refused(&self) -> bool {
+        self.unauthenticated.get() > 0
     }
 
     fn wake(&self) {
@@ -172,6 +193,12 @@ impl Net {
         hosts
     }
 
+    /// A number that no other client has.
+    pub(crate) fn client_number(&self) -> io::Result<u128> {
+        let random = self.environment.unique()?;
+        Ok(self.link.quota().map_or(random, |quota| quota.client_number(random)))
+    }
+
     /// Refuses at once what members would drop.
     pub(crate) fn may(&self, needed: Access) -> io::Result<()> {
         let Some(own) = self.link.access().filter(|own| *own < needed) else { return Ok(()) };
@@ -181,6 +208,24 @@ impl Net {
             own.name()
         );
         Err(io::Error::new(io::ErrorKind::PermissionDenied, words))
+    }
+
+    /// Refuses at once a command that the primary would refuse because of this client's key.
+    pub(crate) fn may_send(&self, command: &[u8]) -> io::Result<()> {
+        self.may(Access::Writer)?;
+        match self.link.quota().filter(|it| !KvStore::writes_only(it.prefix.as_bytes(), command)) {
+            Some(quota) => Err(io::Error::new(
+                io::ErrorKind::PermissionDenied,
+                format!("this client may write only below '{}'", quota.prefix.escape_debug()),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether a member has said that it does not accept this client's key, or its lack of one.
+    #[cfg(feature = "cli")]
+    pub(crate) fn is_refused(&self) -> bool {
+        self.link.is_refused()
     }
 
     pub(crate) fn wake(&self) {

@@ -27,7 +27,7 @@ const PATIENCE: Duration = Duration::from_millis(100);
 #[derive(Debug, Error)]
 pub enum StatusError {
     /// The network cannot be used.
-    #[error("cannot use the network: {0}")]
+    #[error("{}: {}", super::driver::blame(.0), .0)]
     Network(#[from] io::Error),
     /// The status request cannot be encoded.
     #[error(transparent)]
@@ -153,6 +153,11 @@ pub struct Endpoint {
 }
 
 impl StatusClient {
+    #[cfg(feature = "cli")]
+    pub(crate) fn is_refused(&self) -> bool {
+        self.net.is_refused()
+    }
+
     /// Creates a status client for the members in this configuration. If they may have changed, pass
     /// [`ClusterConfig::current`].
     pub fn new(config: &ClusterConfig) -> io::Result<Self> {

@@ -88,10 +88,7 @@ impl Request {
                 ));
             }
             _ => {
-                return Err(format!(
-                    "unknown command {}: synod has no transactions and no scripts, only {SUPPORTED}",
-                    shown(name)
-                ));
+                return Err(format!("unknown command {}: synod has only {SUPPORTED}", shown(name)));
             }
         };
         Ok(Request { operations, form })

@@ -16,7 +16,6 @@ pub(super) struct Session {
     pub(super) is_resp3: bool,
     pub(super) has_ended: bool,
     is_authenticated: bool,
-    /// Clients send a whole transaction before they read that MULTI was refused.
     is_in_transaction: bool,
     name: Option<Bytes>,
 }
@@ -49,12 +48,18 @@ impl Session {
             (b"AUTH", [user, password]) => self.authenticate(user, password, gateway)?,
             (b"HELLO", options) => self.hello(options, gateway)?,
             _ if !self.is_let_in(gateway) => return Err("NOAUTH Authentication required.".into()),
-            (name, _) if name == b"MULTI" || self.is_in_transaction => {
+            // Clients expect MULTI to succeed, and some fail badly otherwise. Redis too aborts after refused commands.
+            (b"MULTI", _) if !self.is_in_transaction => {
+                self.is_in_transaction = true;
+                OK
+            }
+            (name, _) if self.is_in_transaction => {
                 self.is_in_transaction = !matches!(name, b"EXEC" | b"DISCARD");
-                return Err(format!(
-                    "{} {NO_TRANSACTIONS}",
-                    if name == b"EXEC" { "EXECABORT" } else { "ERR" }
-                ));
+                match name {
+                    b"DISCARD" => OK,
+                    b"EXEC" => return Err(format!("EXECABORT {NO_TRANSACTIONS}")),
+                    _ => return Err(format!("ERR {NO_TRANSACTIONS}")),
+                }
             }
             (b"PING", []) => Reply::Simple("PONG"),
             (b"PING" | b"ECHO", [text]) => Reply::Bulk(text.clone()),

@@ -226,6 +226,9 @@ impl KvStore {
                     (*limit, room.saturating_sub(SMALL)),
                     size,
                 );
+                if page.first().is_some_and(|(key, value)| size(key, value) > room + LENGTH) {
+                    return KvResult::TooLong;
+                }
                 KvResult::Entries(
                     page.into_iter()
                         .map(|(key, value)| (ByteBuf::from(key), shown(value)))

@@ -241,7 +241,7 @@ impl Executor {
     ) -> Result<(), Refusal> {
         let bytes = self.machine().footprint();
         let refusal = match bytes >= limit {
-            true => Refusal::StoreFull(StoreFull { bytes, limit }),
+            true => Refusal::StoreFull(StoreFull { bytes, limit, is_quota: false }),
             false if must_wait => Refusal::Overloaded,
             false => return Ok(()),
         };

@@ -126,14 +126,6 @@ pub struct Primary {
     pub(super) pending: PendingRequests,
 }
 
-/// The numbers of unanswered commands and reads, and their total size.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Load {
-    pub commands: usize,
-    pub reads: usize,
-    pub bytes: usize,
-}
-
 /// The stalled proposals that the last resend timeout has found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Stall {
@@ -228,17 +220,16 @@ impl State {
         matches!(&self.stance, Stance::Primary(it) if it.pending.in_flight.get(&id).is_some())
     }
 
-    /// The requests that this leader has taken, and has not answered yet.
-    pub fn load(&self) -> Load {
-        let of = |pending: &PendingRequests, (reads, bytes)| Load {
-            commands: pending.in_flight.len(),
-            reads,
-            bytes: pending.bytes + bytes,
-        };
-        match &self.stance {
-            Stance::Follower(_) => Load::default(),
-            Stance::Candidate(candidate) => of(&candidate.pending, (0, 0)),
-            Stance::Primary(primary) => of(&primary.pending, primary.reads.load()),
+    /// The number and the total size of the reads, or of the commands, that this leader has taken and not answered.
+    pub fn unanswered(&self, reads: bool) -> (usize, usize) {
+        match (&self.stance, reads) {
+            (Stance::Primary(primary), true) => primary.reads.unanswered(),
+            (
+                Stance::Primary(Primary { pending, .. })
+                | Stance::Candidate(Candidate { pending, .. }),
+                false,
+            ) => (pending.in_flight.len(), pending.bytes),
+            _ => (0, 0),
         }
     }
 

@@ -539,13 +539,15 @@ pub struct StoreFull {
     /// The size of the state machine, in bytes.
     pub bytes: u64,
     /// The maximum size of the state machine, in bytes: see
-    /// `store` under `[limits]` in the cluster's file. For a client with a quota, both numbers are those of its prefix.
+    /// `store` under `[limits]` in the cluster's file.
     pub limit: u64,
+    /// True if both numbers are those of the quota of the client's key. Outside its prefix, the limit is 0.
+    pub is_quota: bool,
 }
 
 impl StoreFull {
     /// The command would write outside the prefix of its client's key, where the client has no room at all.
-    pub(crate) const FORBIDDEN: Self = StoreFull { bytes: 0, limit: 0 };
+    pub(crate) const FORBIDDEN: Self = StoreFull { bytes: 0, limit: 0, is_quota: true };
 }
 
 impl fmt::Display for StoreFull {
@@ -554,11 +556,15 @@ impl fmt::Display for StoreFull {
             StoreFull::FORBIDDEN => f.write_str(
                 "this client may write only below the prefix that `synod auth list` shows",
             ),
-            StoreFull { bytes, limit } => write!(
+            StoreFull { bytes, limit, is_quota: true } => write!(
+                f,
+                "the entries below this client's prefix have {bytes} bytes, and its quota is {limit}: delete some, or raise \
+                 `quota` in the cluster.keys of all members"
+            ),
+            StoreFull { bytes, limit, is_quota: false } => write!(
                 f,
                 "the store is full, with {bytes} bytes and a limit of {limit}: delete keys, or raise `store` under [limits] in \
-                 the cluster.toml of all members, if they have the memory, and restart them one after the other. If this \
-                 client has a quota, `synod auth list` shows it"
+                 the cluster.toml of all members, if they have the memory, and restart them one after the other"
             ),
         }
     }

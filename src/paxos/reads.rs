@@ -23,6 +23,11 @@ use super::message::{Ballot, CommandRef, Instance, LeaderId, Message, Refusal};
 use super::node::{Step, Timer};
 use super::quorum::{AcceptorId, AcceptorSet};
 
+/// A primary that gathers requests goes on in its next step once the answered reads weigh this much, so that heartbeats
+/// are sent in between. A read weighs its reply, and [`QUERY_WEIGHT`] times its query, which may name many keys.
+const STEP_WEIGHT: usize = 1 << 20;
+const QUERY_WEIGHT: usize = 16;
+
 /// The reads that a primary has not answered yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Reads {
@@ -41,6 +46,7 @@ pub struct Reads {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Poll {
     number: u64,
+    /// Invariant: at least one read is unanswered.
     reads: usize,
     index: Instance,
     confirmed: AcceptorSet,
@@ -50,7 +56,7 @@ struct Poll {
 
 impl Reads {
     /// The number of reads, and their total size.
-    pub(super) fn load(&self) -> (usize, usize) {
+    pub(super) fn unanswered(&self) -> (usize, usize) {
         (self.clients.len(), self.bytes)
     }
 
@@ -123,22 +129,26 @@ impl Leader {
         }
         let (instance, position, mut reply) =
             (learner.first_unchosen(), executor.count(), Vec::new());
-        let is_ready = |poll: &mut Poll| {
+        let is_ready = |poll: &&mut Poll| {
             poll.index <= instance && (rules.is_confirmed)(&self.setup.members, poll.confirmed)
         };
-        while let Some(poll) = reads.polls.pop_front_if(is_ready) {
-            for client in reads.clients.drain(..poll.reads) {
-                let Some(CommandRef { id, payload, .. }) = reads.queries.pop_front() else { break };
-                reads.bytes -= payload.len();
-                let answer = match executor.machine().query(payload, &mut reply) {
-                    Some(answer) => {
-                        Message::Reply { id, done: Done { instance, position, answer } }
-                    }
-                    // Members of earlier releases say the same to every read.
-                    None => Message::Refused { id, reason: Refusal::Expired },
-                };
-                step.send(client, answer);
+        let mut weight = 0;
+        while let Some(poll) = reads.polls.front_mut().filter(is_ready) {
+            if self.setup.gathers && weight >= STEP_WEIGHT {
+                return step.set(Timer::Propose);
             }
+            poll.reads -= 1;
+            reads.polls.pop_front_if(|poll| poll.reads == 0);
+            let oldest = reads.clients.pop_front().zip(reads.queries.pop_front());
+            let Some((client, CommandRef { id, payload, .. })) = oldest else { break };
+            reads.bytes -= payload.len();
+            let answer = match executor.machine().query(payload, &mut reply) {
+                Some(answer) => Message::Reply { id, done: Done { instance, position, answer } },
+                // Members of earlier releases say the same to every read.
+                None => Message::Refused { id, reason: Refusal::Expired },
+            };
+            weight += QUERY_WEIGHT * payload.len() + reply.len();
+            step.send(client, answer);
         }
     }
 

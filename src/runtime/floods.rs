@@ -2,7 +2,7 @@
 //!
 //! The system drops whatever arrives at a full buffer, heartbeats and votes too. So a flooding address gets a **lane**: a
 //! second socket at the member's port, which is connected to that address. Linux prefers it for that address's datagrams.
-//! Lanes are read only while the member's socket is empty, so what the flood sends too much is dropped there, at no cost.
+//! Lanes are read mostly while the member's socket is empty, so what the flood sends too much is dropped there, at no cost.
 
 use std::collections::VecDeque;
 use std::io;
@@ -21,6 +21,9 @@ const DATAGRAM: usize = 512;
 
 const MOST_LANES: usize = 16;
 
+/// While the socket is never empty, the lanes get one in so many reads.
+const TURN: usize = 8;
+
 /// A lane is closed once it has had no backlog for this time.
 const CALM: Duration = Duration::from_secs(5);
 
@@ -32,6 +35,7 @@ pub(super) struct Floods {
     counted: AtomicUsize,
     /// The senders of those bytes, except of the first quarter of a buffer.
     senders: Mutex<AHashMap<SocketAddr, usize>>,
+    reads: AtomicUsize,
     /// The lane that is read next comes first.
     lanes: Mutex<VecDeque<Lane>>,
 }
@@ -45,10 +49,21 @@ struct Lane {
     busy_at: Instant,
 }
 
+/// Lets sockets of the same user have this socket's port, if they ask for it. A second member does not.
+#[cfg(target_os = "linux")]
+fn share_port(socket: &Socket, shares: bool) -> io::Result<()> {
+    socket.set_reuse_port(shares)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn share_port(_: &Socket, _: bool) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 impl Floods {
     pub(super) fn new(buffer: usize) -> Self {
-        let (counted, senders, lanes) = Default::default();
-        Floods { buffer, counted, senders, lanes }
+        let (counted, senders, reads, lanes) = Default::default();
+        Floods { buffer, counted, senders, reads, lanes }
     }
 
     fn lanes(&self) -> MutexGuard<'_, VecDeque<Lane>> {
@@ -57,6 +72,12 @@ impl Floods {
 
     pub(super) fn has_lanes(&self) -> bool {
         !self.lanes().is_empty()
+    }
+
+    /// Whether the next read goes to the lanes.
+    pub(super) fn have_turn(&self, has_more: impl FnOnce() -> bool) -> bool {
+        self.has_lanes()
+            && (self.reads.fetch_add(1, Ordering::Relaxed).is_multiple_of(TURN) || !has_more())
     }
 
     /// Counts a datagram that is not a member's. Returns an address that floods: the socket was never empty for half a
@@ -99,11 +120,10 @@ impl Floods {
         }
         socket.set_nonblocking(true)?;
         socket.set_recv_buffer_size(self.buffer)?;
-        socket.set_reuse_address(true)?;
-        // The port is shared only for this moment, so a second member still finds it taken.
-        shared.set_reuse_address(true)?;
+        share_port(&socket, true)?;
+        share_port(&shared, true)?;
         let bound = socket.bind(&address.into());
-        shared.set_reuse_address(false).and(bound)?;
+        share_port(&shared, false).and(bound)?;
         socket.connect(&from.into())?;
         lanes.push_back(Lane { from, socket: socket.into(), backlog: 0, busy_at: now });
         Ok(true)
@@ -154,12 +174,19 @@ mod tests {
     #[cfg(target_os = "linux")]
     fn a_lane_takes_the_datagrams_of_its_address_until_it_is_calm() {
         let [shared, flood] = [0; 2].map(|port| UdpSocket::bind(at(port)).unwrap());
+        shared.set_nonblocking(true).unwrap();
         let (to, from) = (shared.local_addr().unwrap(), flood.local_addr().unwrap());
         let (floods, now, mut buffer) = (Floods::new(1 << 16), Instant::now(), [0; 9]);
         assert_eq!([0; 2].map(|_| floods.open(&shared, from, now).unwrap()), [true, false]);
         let second = Socket::new(Domain::IPV4, Type::DGRAM, None).unwrap();
         second.set_reuse_address(true).unwrap();
         assert!(second.bind(&to.into()).is_err());
+        for other in [0; 8].map(|port| UdpSocket::bind(at(port)).unwrap()) {
+            other.send_to(b"other", to).unwrap();
+            assert_eq!(shared.recv(&mut buffer).unwrap(), 5);
+        }
+        assert!(floods.open(&shared, at(9), now - CALM).unwrap(), "a second lane, which is calm");
+        assert_eq!((0..2 * TURN).filter(|_| floods.have_turn(|| true)).count(), 2);
         flood.send_to(b"lane", to).unwrap();
         assert_eq!(floods.receive(&mut buffer, now + CALM), Some(Received::one(4, from)));
         assert!(floods.receive(&mut buffer, now).is_none() && floods.has_lanes());

@@ -15,6 +15,7 @@ mod meter;
 mod monitor;
 mod rollout;
 mod snapshots;
+mod waiting;
 mod window;
 
 use std::borrow::Cow;
@@ -901,7 +902,6 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             }
             self.monitor.send(Party::of(*to), message.parts().1, now);
             self.meter.send(message.parts().1, now);
-            self.clients.send(message);
         }
         self.send(&sends);
         // A report may contain state that has changed in this turn, so the report is sent after the records are saved.

@@ -62,6 +62,13 @@ pub struct Quota {
 }
 
 impl Quota {
+    /// Turns a random number into one of the client numbers that belong to this prefix. Names of requests are no secret,
+    /// and a command under the next name of another client would take the place of that client's command.
+    pub fn client_number(&self, random: u128) -> u128 {
+        let [a, b, c, d, ..] = *blake3::hash(self.prefix.as_bytes()).as_bytes();
+        random & u128::MAX >> 32 | u128::from(u32::from_be_bytes([a, b, c, d])) << 96
+    }
+
     /// The quota of a key with these settings; `None` if the key has none.
     pub fn new(
         access: Access,

@@ -86,10 +86,6 @@ impl<K: Copy + Eq + Hash, T> FairQueue<K, T> {
         has_room
     }
 
-    pub fn front(&self) -> Option<&T> {
-        self.items.values().next().map(|(.., item)| item)
-    }
-
     pub fn pop(&mut self) -> Option<(K, T)> {
         let ((start, _), (sender, bytes, item)) = self.items.pop_first()?;
         self.time = start + bytes as u64;

@@ -417,7 +417,7 @@ impl Udp {
 
 impl Source for Udp {
     fn receive(&self, buffer: &mut [u8]) -> io::Result<Received> {
-        if self.floods.has_lanes() && !self.has_more() {
+        if self.floods.have_turn(|| self.has_more()) {
             if let Some(received) = self.floods.receive(buffer, SystemClock.now()) {
                 return Ok(received);
             }
@@ -442,10 +442,7 @@ impl Source for Udp {
         let is_of_member = |it: &Datagram| {
             it.access == Access::Member && sender(&it.bytes).is_some_and(|it| it != Party::Client)
         };
-        if cfg!(target_os = "linux")
-            && self.guard.is_member
-            && !opened.as_ref().is_ok_and(is_of_member)
-        {
+        if self.guard.is_member && !opened.as_ref().is_ok_and(is_of_member) {
             self.look_for_flood(from, bytes.len());
         }
         match opened {

@@ -199,13 +199,22 @@ fn long_replies_to_reads_are_spread_over_turns() {
         })
     };
     primary.ask(from_client(1, [request(1, 0, &put("k", 30_000))]));
-    primary.ask(from_client(1, [read(0)]));
-    primary.turn(from_client(1, (1..=300).map(read)));
+    primary.turn(from_client(1, (0..300).map(read)));
     let replies: Vec<usize> = (0..9).map(|_| primary.round_trip().len()).collect();
     assert!(
-        replies.iter().sum::<usize>() == 300 && replies.iter().all(|it| *it < 100),
+        replies.iter().sum::<usize>() == 300 && replies.iter().all(|it| *it < 150),
         "{replies:?}"
     );
+}
+
+#[test]
+fn a_request_that_is_not_repeated_stops_waiting() {
+    let mut primary = Primary::new(Limits::default());
+    primary.turn(from_client(1, (0..5000).map(|client| request(client, 0, &[]))));
+    primary.clock.pass(Duration::from_secs(2));
+    primary.turn(from_client(1, [request(4999, 0, &[])]));
+    primary.clock.pass(Duration::from_secs(2));
+    assert_eq!(primary.ask(Vec::new()).len(), 4096 + 1);
 }
 
 #[test]
@@ -235,10 +244,17 @@ fn once_sessions_are_scarce_a_machine_opens_them_at_a_bounded_rate() {
 fn a_quota_confines_writes_to_its_prefix_and_bounds_their_size() {
     let mut primary = Primary::new(Limits::default());
     primary.ask(from_client(2, [request(2, 0, &put("b", 5000))]));
-    let quota = Some(Arc::new(Quota { prefix: "a/".to_owned(), bytes: 1000 }));
+    let quota = Quota { prefix: "a/".to_owned(), bytes: 1000 };
+    let (own, quota) = (quota.client_number(1), Some(Arc::new(quota)));
+    let mut stolen = from_client(1, [request(2, 1, &put("a/1", 1))]);
+    stolen[0].quota.clone_from(&quota);
+    assert!(
+        matches!(primary.ask(stolen)[..], [Message::Refused { .. }]),
+        "the name is of another client"
+    );
     let mut refusal = |sequence, payload: &[u8]| {
         // A frame with other messages takes another path.
-        let messages = [request(1, sequence, payload), Message::Open { number: 1 }];
+        let messages = [request(own, sequence, payload), Message::Open { number: 1 }];
         let mut batch = from_client(1, messages.into_iter().take(1 + sequence as usize % 2));
         batch[0].quota.clone_from(&quota);
         match primary.ask(batch).iter().find(|it| !matches!(it, Message::Opened(_))) {
@@ -257,7 +273,10 @@ fn a_quota_confines_writes_to_its_prefix_and_bounds_their_size() {
         assert_eq!(refusal(sequence, &payload), Some(StoreFull::FORBIDDEN));
     }
     assert_eq!([refusal(4, &put("a/1", 737)), refusal(5, &put("a/2", 1))], [None, None]);
-    assert_eq!(refusal(6, &put("a/3", 1)), Some(StoreFull { bytes: 1000, limit: 1000 }));
+    assert_eq!(
+        refusal(6, &put("a/3", 1)),
+        Some(StoreFull { bytes: 1000, limit: 1000, is_quota: true })
+    );
     assert_eq!(refusal(5, &put("a/2", 1)), None, "a repeated request gets its answer");
     assert_eq!([refusal(7, &batch(&[delete("a/1")])), refusal(8, &put("a/3", 1))], [None, None]);
 }

@@ -53,6 +53,8 @@ fn a_reader_cannot_write_whatever_its_file_claims_and_a_removed_key_cannot_read(
     auth(&cluster, &["remove", "writer"]);
     let is_told = |words: &String| words.contains("does not accept");
     wait_until("the key is refused", || refusal(&cluster, "writer", &["get", "k"]).filter(is_told));
+    let status = cluster.synod(&[&["status", "--key-file", "writer"][..], &CONFIG].concat());
+    assert!(err(&status).contains("cannot tell") && status.stdout.is_empty(), "{}", err(&status));
 }
 
 #[test]
@@ -63,9 +65,10 @@ fn a_key_keeps_its_quota_when_it_is_rotated_and_a_refusal_names_it() {
     auth(&cluster, &["export", "shop", "shop"]);
     let _members = cluster.start(&log);
     let put = |key| cluster.ask(&["put", key, "1", "--key-file", "shop"]);
-    assert!(err(&put("other")).contains("only below the prefix"));
+    let refused = refusal(&cluster, "shop", &["put", "other", "1"]).unwrap();
+    assert!(refused.contains("not allowed: this client may write only below 'sh"), "{refused}");
     assert!(put("sh\"p/1").status.success());
-    assert!(err(&put("sh\"p/2")).contains("134 bytes and a limit of 100"));
+    assert!(err(&put("sh\"p/2")).contains("134 bytes, and its quota is 100"));
     assert_eq!(cluster.done(&["keys"]).lines().count(), 1);
     let member = cluster
         .synod(&[&["auth", "add", "x", "--role", "member", "--prefix", "x"][..], &CONFIG].concat());

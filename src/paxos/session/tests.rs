@@ -330,7 +330,7 @@ fn a_refusal_ends_a_request_unless_it_is_for_now() {
         Refusal::HistoryFull,
         Refusal::Expired,
         Refusal::Forgotten,
-        Refusal::StoreFull(StoreFull { bytes: 9, limit: 8 }),
+        Refusal::StoreFull(StoreFull { bytes: 9, limit: 8, is_quota: false }),
         Refusal::Overloaded,
         Refusal::WindowExceeded,
     ] {

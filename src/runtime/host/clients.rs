@@ -1,41 +1,31 @@
-//! Gives each client a bounded part of a leader: of its window, its sessions and its store.
+//! Gives each client a bounded part of a leader: of its window, its turns, its sessions and its store.
 //!
 //! The leader serves requests in the order in which it gets them. So the host passes on only what fits into the window,
 //! and keeps the rest in a fair queue. To the protocol, this is a network that delays and loses messages.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ahash::{AHashMap, AHashSet};
+use ahash::AHashMap;
 use stateright::actor::{Id, Out};
 
+use super::waiting::Waiting;
 use super::window::Window;
 use super::{Effects, Host, HostedActor};
 use crate::machine::kv::KvStore;
-use crate::paxos::limits::{MOST_READS, PENDING_BYTES};
+use crate::paxos::limits::{MOST_READS, WINDOW_BYTES};
 use crate::paxos::log_time::LEASE_TIME;
-use crate::paxos::{Command, CommandRef, Message, Refusal, RequestId, StoreFull, leader};
+use crate::paxos::{Command, CommandRef, Message, Refusal, StoreFull, leader};
 use crate::runtime::identity::Party;
 use crate::runtime::journal::Journal;
 use crate::runtime::keys::Quota;
 use crate::runtime::pump::Datagram;
 use crate::runtime::requests;
-use crate::runtime::shares::{Amount, FairQueue};
 use crate::runtime::udp::Transport;
 use crate::runtime::wire::{Opened, WireError};
 
-/// The requests that wait in the host. One sender can have half of them.
-const WAITING: Amount = Amount { items: 32 * 1024, bytes: 2 * PENDING_BYTES };
-
-/// The work for a request apart from its payload, as a number of bytes.
-const REQUEST: usize = 256;
-
-/// With a shorter window, a leader gets so many requests all the same, and its own limits apply.
+/// With a shorter window, a leader gets so many commands all the same, and its own limits apply.
 const LEAST_WINDOW: usize = 1024;
-
-/// The size of the replies that all open reads are expected to have. Sending them must not delay a heartbeat.
-const REPLY_BYTES: usize = 2 << 20;
 
 /// What a sender may ask in one turn apart from requests, as a number of leases. A page costs as much as many leases.
 const QUESTIONS: usize = 4096;
@@ -49,39 +39,41 @@ const LEAST_OPENED: u64 = 1024;
 
 #[derive(Debug)]
 pub(super) struct Clients {
-    waiting: FairQueue<Id, (Command, Option<Arc<Quota>>)>,
-    /// The names of the waiting requests, so that their repetitions take no room.
-    names: AHashSet<RequestId>,
+    /// Commands and reads have separate room, so that neither waits for the other.
+    commands: Line,
+    reads: Line,
     window: Window,
-    /// The start of this turn, and the number of requests that the leader has got in it.
-    turn: (Instant, usize),
+    /// The start of this turn.
+    now: Instant,
     /// What each sender has spent of [`QUESTIONS`] in this turn.
     spent: AHashMap<Id, usize>,
-    /// The size of recent replies to reads. It rises at once, and falls slowly.
-    reply: usize,
     /// The start of this period, and the number of sessions that each machine has opened in it.
     opened: (Instant, AHashMap<IpAddr, u64>),
-    /// The number of times that something was dropped because their sender had used up its share.
+    /// The number of times that something was dropped because its sender had used up its share.
     pub(super) dropped: u64,
+}
+
+#[derive(Debug, Default)]
+struct Line {
+    waiting: Waiting,
+    /// The number of requests that the leader has got in this turn. Repeated and refused ones take no place in the
+    /// window, but they cost time.
+    passed: usize,
 }
 
 impl Clients {
     pub(super) fn new(now: Instant) -> Self {
-        Clients {
-            waiting: FairQueue::new(WAITING),
-            names: AHashSet::new(),
-            window: Window::default(),
-            turn: (now, 0),
-            spent: AHashMap::new(),
-            reply: 0,
-            opened: (now, AHashMap::new()),
-            dropped: 0,
-        }
+        let (commands, reads, window, spent) = Default::default();
+        Clients { commands, reads, window, now, spent, opened: (now, AHashMap::new()), dropped: 0 }
     }
 
     pub(super) fn begin_turn(&mut self, now: Instant) {
-        self.turn = (now, 0);
+        (self.now, self.commands.passed, self.reads.passed) = (now, 0, 0);
         self.spent.clear();
+    }
+
+    fn line(&mut self, is_read: bool) -> &mut Line {
+        if is_read { &mut self.reads } else { &mut self.commands }
     }
 
     /// Returns false, and counts a drop, if this sender has had its share of the turn.
@@ -94,38 +86,26 @@ impl Clients {
         }
         may
     }
-
-    #[inline]
-    pub(super) fn send(&mut self, message: &Message) {
-        if let Message::Reply { id, done } = message
-            && id.is_read()
-        {
-            let fallen = self.reply - self.reply.div_ceil(1024);
-            self.reply = fallen.max(done.answer.reply_bytes() as usize);
-        }
-    }
 }
 
-/// What a leader can take now.
+/// What a leader can take now. The last request may exceed the bytes.
 struct Room {
-    /// Repeated and refused requests take no place in the window, but they cost time.
     requests: usize,
-    commands: usize,
-    reads: usize,
     bytes: usize,
 }
 
 impl Room {
-    /// Returns false if the request does not fit.
+    fn is_left(&self) -> bool {
+        self.requests > 0 && self.bytes > 0
+    }
+
+    /// Returns false if there is no room left.
     #[inline]
-    fn take(&mut self, request: CommandRef<'_>) -> bool {
-        let places = if request.id.is_read() { &mut self.reads } else { &mut self.commands };
-        let fits = self.requests > 0 && *places > 0 && self.bytes > 0;
-        if fits {
-            (self.requests, *places) = (self.requests - 1, *places - 1);
-            self.bytes = self.bytes.saturating_sub(request.payload.len());
-        }
-        fits
+    fn take(&mut self, payload: &[u8]) -> bool {
+        let is_left = self.is_left();
+        self.requests = self.requests.saturating_sub(1);
+        self.bytes = self.bytes.saturating_sub(payload.len());
+        is_left
     }
 }
 
@@ -133,38 +113,40 @@ impl Quota {
     /// Why a leader must not take this request; `None` if it may.
     fn refuses(&self, request: CommandRef<'_>, leader: &leader::State) -> Option<StoreFull> {
         let (id, executor) = (request.id, leader.executor());
-        // A follower only redirects. A repeated request gets the answer to the first.
-        if id.is_read()
-            || leader.stance().ballot().is_none()
-            || executor.has(id)
-            || leader.is_pending(id)
-        {
+        if id.is_read() {
             return None;
         }
         let (machine, prefix) = (executor.machine(), self.prefix.as_bytes());
-        let store = machine.downcast_ref::<KvStore>();
-        let Some(store) = store.filter(|_| KvStore::writes_only(prefix, request.payload)) else {
+        let is_own = self.client_number(id.client.number) == id.client.number
+            && KvStore::writes_only(prefix, request.payload);
+        let Some(store) = machine.downcast_ref::<KvStore>().filter(|_| is_own) else {
             return Some(StoreFull::FORBIDDEN);
         };
+        // A follower only redirects. A repeated request gets the answer to the first.
+        let is_new =
+            leader.stance().ballot().is_some() && !executor.has(id) && !leader.is_pending(id);
         let bytes = store.footprint_of(prefix);
-        (bytes >= self.bytes && machine.may_grow(request.payload))
-            .then_some(StoreFull { bytes, limit: self.bytes })
+        (is_new && bytes >= self.bytes && machine.may_grow(request.payload)).then_some(StoreFull {
+            bytes,
+            limit: self.bytes,
+            is_quota: true,
+        })
     }
 }
 
 impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
-    /// The room after so many requests in a turn.
-    fn room(&self, requests: usize) -> Room {
+    /// The room for reads or for commands, after so many of them in this turn.
+    fn room(&self, is_read: bool, passed: usize) -> Room {
         let window = self.actor.leader_setup().map_or(0, |setup| setup.limits.window as usize);
-        let window = window.max(LEAST_WINDOW);
-        let load = self.state.as_leader().map(leader::State::load).unwrap_or_default();
+        let (most, most_bytes) = match is_read {
+            true => (MOST_READS, WINDOW_BYTES),
+            false => (window.max(LEAST_WINDOW), self.clients.window.bytes),
+        };
+        let (open, bytes) =
+            self.state.as_leader().map(|it| it.unanswered(is_read)).unwrap_or_default();
         Room {
-            requests: window.saturating_sub(requests),
-            commands: window.saturating_sub(load.commands),
-            reads: MOST_READS
-                .min(REPLY_BYTES / self.clients.reply.max(1))
-                .saturating_sub(load.reads),
-            bytes: self.clients.window.bytes.saturating_sub(load.bytes),
+            requests: most.saturating_sub(open.max(passed)),
+            bytes: most_bytes.saturating_sub(bytes),
         }
     }
 
@@ -177,7 +159,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     ) -> Result<(), WireError> {
         self.tick_for_machine(effects);
         if let Some(requests) = requests::commands(opened.body()) {
-            self.on_requests((src, datagram), &requests, effects);
+            let runs = requests.chunk_by(|one, next| one.id.is_read() == next.id.is_read());
+            runs.for_each(|run| self.on_requests((src, datagram), run, effects));
             return Ok(());
         }
         for message in opened.messages()? {
@@ -185,82 +168,90 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 Message::Request(it) if !it.view().is_reserved() => {
                     self.on_requests((src, datagram), &[it.view()], effects)
                 }
-                Message::Open { .. }
-                    if !(self.clients.may_spend(src, 1) && self.may_open(datagram.from.ip())) => {}
-                Message::Open { .. } => self.tell(src, message, effects),
+                Message::Open { .. } => {
+                    if self.clients.may_spend(src, 1) && self.may_open(datagram.from.ip()) {
+                        self.tell(src, message, effects);
+                    }
+                }
                 _ => self.reject(Party::Client, &message),
             }
         }
         Ok(())
     }
 
-    /// Passes requests to the leader, or lets them wait.
+    /// Passes requests to the leader, or lets them wait. Either all of them are reads, or none.
     fn on_requests(
         &mut self,
-        (src, datagram): (Id, &Datagram),
+        (src, Datagram { quota, .. }): (Id, &Datagram),
         requests: &[CommandRef<'_>],
         effects: &mut Effects,
     ) {
-        let (mut room, is_first) =
-            (self.room(self.clients.turn.1), self.clients.waiting.front().is_none());
-        let fitting = requests.iter().take_while(|it| is_first && room.take(**it)).count();
-        let (now, later) = requests.split_at(fitting);
-        self.clients.turn.1 += fitting;
+        let is_read = requests.first().is_some_and(|it| it.id.is_read());
+        let line = self.clients.line(is_read);
+        let (is_first, passed) = (line.waiting.is_empty(), line.passed);
+        let mut room = self.room(is_read, passed);
+        let fitting = requests.iter().take_while(|it| is_first && room.take(it.payload)).count();
+        let (at_once, later) = requests.split_at(fitting);
         // A recording needs the effects of each single request.
-        if datagram.quota.is_some() || self.recorder.is_on() {
-            now.iter()
-                .for_each(|it| self.pass(src, it.to_command(), datagram.quota.as_deref(), effects));
+        if quota.is_some() || self.recorder.is_on() {
+            at_once
+                .iter()
+                .for_each(|it| self.pass(src, it.to_command(), quota.as_deref(), effects));
         } else {
             let mut out = Out::new();
-            self.actor.on_requests(&mut self.state, src, now, &mut out);
+            self.actor.on_requests(&mut self.state, src, at_once, &mut out);
             effects.add(out);
         }
-        let Clients { waiting, names, spent, dropped, .. } = &mut self.clients;
-        for request in later {
-            if names.contains(&request.id)
-                || self.state.as_leader().is_some_and(|it| it.is_pending(request.id))
-            {
-                continue;
-            }
-            let kept = || (request.to_command(), datagram.quota.clone());
-            if !waiting.push(src, REQUEST + request.payload.len(), kept) {
-                *dropped += 1;
-                spent.insert(src, QUESTIONS);
-                break;
-            }
-            names.insert(request.id);
+        let (now, leader) = (self.clients.now, self.state.as_leader());
+        let line = self.clients.line(is_read);
+        line.passed += fitting;
+        let mut new =
+            later.iter().filter(|it| !leader.is_some_and(|leader| leader.is_pending(it.id)));
+        if !new.all(|request| line.waiting.push(src, *request, quota.as_ref(), now)) {
+            self.clients.dropped += 1;
+            self.clients.spent.insert(src, QUESTIONS);
         }
     }
 
     /// Passes waiting requests to the leader, as far as it has room.
     pub(super) fn serve_waiting(&mut self, effects: &mut Effects) {
-        let mut room = self.room(self.clients.turn.1);
-        while self.clients.waiting.front().is_some_and(|(it, _)| room.take(it.view()))
-            && let Some((src, (request, quota))) = self.clients.waiting.pop()
+        let now = self.clients.now;
+        for (is_read, passed) in
+            [(false, self.clients.commands.passed), (true, self.clients.reads.passed)]
         {
-            self.clients.names.remove(&request.id);
-            self.pass(src, request, quota.as_deref(), effects);
+            let mut room = self.room(is_read, passed);
+            while room.is_left()
+                && let Some((src, (request, quota))) = self.clients.line(is_read).waiting.pop(now)
+            {
+                room.take(&request.payload);
+                self.pass(src, request, quota.as_deref(), effects);
+            }
         }
         if let Some(leader) = self.state.as_leader() {
-            let (load, chosen) = (leader.load(), leader.learner().first_unchosen());
-            self.clients.window.look(self.clients.turn.0, chosen, (load.commands, load.bytes));
+            self.clients.window.look(
+                now,
+                leader.learner().first_unchosen(),
+                leader.unanswered(false),
+            );
         }
     }
 
-    /// A time in the past if the next waiting request needs nothing but a turn.
+    /// A time in the past if a waiting request needs nothing but a turn.
     pub(super) fn serves_at(&self) -> Option<Instant> {
-        let (next, _) = self.clients.waiting.front()?;
-        self.room(0).take(next.view()).then_some(self.clients.turn.0)
+        let is_due =
+            |is_read, line: &Line| !line.waiting.is_empty() && self.room(is_read, 0).is_left();
+        (is_due(false, &self.clients.commands) || is_due(true, &self.clients.reads))
+            .then_some(self.clients.now)
     }
 
     /// A refusal is safe here, because it leaves the outcome unknown.
     fn pass(&mut self, src: Id, request: Command, quota: Option<&Quota>, effects: &mut Effects) {
-        match quota
-            .zip(self.state.as_leader())
-            .and_then(|(it, leader)| it.refuses(request.view(), leader))
+        let limited = quota.zip(self.state.as_leader());
+        match limited
+            .and_then(|(quota, leader)| quota.refuses(request.view(), leader))
+            .map(Refusal::StoreFull)
         {
-            Some(full) => effects
-                .send(src, Message::Refused { id: request.id, reason: Refusal::StoreFull(full) }),
+            Some(reason) => effects.send(src, Message::Refused { id: request.id, reason }),
             None => self.tell(src, Message::Request(request), effects),
         }
     }
@@ -271,7 +262,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let Some((leader, setup)) = self.state.as_leader().zip(self.actor.leader_setup()) else {
             return true;
         };
-        let (lease, (now, _)) = (setup.limits.lease, self.clients.turn);
+        let (lease, now) = (setup.limits.lease, self.clients.now);
         if leader.executor().sessions().clients() as u64 <= lease / 4 {
             return true;
         }

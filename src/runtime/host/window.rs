@@ -13,8 +13,10 @@ const LEAST: usize = 512 << 10;
 /// Commands may take three times the shortest round trip, and this time more.
 const SLACK: Duration = Duration::from_millis(2);
 
-/// After so many samples, the window begins at [`LEAST`] again, and so shows the round trip without a queue.
+/// After so many samples, the window begins at [`LEAST`] again, and so shows the round trip without a queue. On a slow
+/// link or disk, fewer samples do if they have taken this time.
 const SAMPLES: u32 = 256;
+const SLOW_SAMPLES: (u32, Duration) = (16, Duration::from_secs(10));
 
 #[derive(Debug)]
 pub(super) struct Window {
@@ -22,12 +24,13 @@ pub(super) struct Window {
     /// When the open sample began, the bytes in flight then, and the end of their instances.
     sample: Option<(Instant, usize, Instance)>,
     shortest: Duration,
-    samples: u32,
+    /// The number of samples, and their total time.
+    samples: (u32, Duration),
 }
 
 impl Default for Window {
     fn default() -> Self {
-        Window { bytes: LEAST, sample: None, shortest: Duration::MAX, samples: 0 }
+        Window { bytes: LEAST, sample: None, shortest: Duration::MAX, samples: (0, Duration::ZERO) }
     }
 }
 
@@ -43,10 +46,11 @@ impl Window {
             self.sample.take_if(|(.., end)| *end <= chosen || commands == 0)
         {
             let took = now.saturating_duration_since(since).max(Duration::from_micros(1));
-            (self.shortest, self.samples) = (self.shortest.min(took), self.samples + 1);
+            let (samples, time) = (self.samples.0 + 1, self.samples.1 + took);
+            (self.shortest, self.samples) = (self.shortest.min(took), (samples, time));
             let wanted = sampled as f64 * (3 * self.shortest + SLACK).div_duration_f64(took);
             self.bytes = (wanted as usize).clamp(LEAST, WINDOW_BYTES);
-            if self.samples >= SAMPLES {
+            if samples >= SAMPLES || samples >= SLOW_SAMPLES.0 && time >= SLOW_SAMPLES.1 {
                 *self = Window::default();
             }
         }
@@ -61,12 +65,13 @@ impl Window {
 mod tests {
     use super::*;
 
-    /// The windows of a primary that always has commands, on a link with this round trip and this many bytes a second.
-    fn windows(round_trip: Duration, rate: f64) -> Vec<usize> {
+    /// The windows of a primary that always has commands, on a link with these round trips and this many bytes a second.
+    fn windows(round_trip: fn(u64) -> u64, rate: f64) -> Vec<usize> {
         let (mut window, mut now) = (Window::default(), Instant::now());
         let round = |at| {
             window.look(now, Instance(at), (1, window.bytes));
-            now += round_trip.max(Duration::from_secs_f64(window.bytes as f64 / rate));
+            now += Duration::from_micros(round_trip(at))
+                .max(Duration::from_secs_f64(window.bytes as f64 / rate));
             window.look(now, Instance(at + 1), (0, 0));
             window.bytes
         };
@@ -75,9 +80,11 @@ mod tests {
 
     #[test]
     fn a_long_link_gets_the_whole_window_and_a_busy_processor_a_small_one() {
-        let long = windows(Duration::from_millis(50), 1e9);
+        let long = windows(|_| 50_000, 1e9);
         assert!(long.iter().filter(|it| **it == WINDOW_BYTES).count() > long.len() * 98 / 100);
-        let busy = windows(Duration::from_micros(300), 1e8);
+        let busy = windows(|_| 300, 1e8);
         assert!(busy.iter().all(|it| *it <= 4 * LEAST), "{busy:?}");
+        let slowed = windows(|at| if at < 5 { 500 } else { 500_000 }, 1e9);
+        assert_eq!(slowed[30], WINDOW_BYTES);
     }
 }

@@ -278,8 +278,12 @@ fn a_full_store_takes_what_cannot_make_it_larger() {
         "the first is not applied yet"
     );
     bench.hear_votes(2, &vote(mine, 0, Decree::Command(put(0))));
-    let full =
-        |n| [(client(0), refused(n, Refusal::StoreFull(StoreFull { bytes: 228, limit: 200 })))];
+    let full = |n| {
+        [(
+            client(0),
+            refused(n, Refusal::StoreFull(StoreFull { bytes: 228, limit: 200, is_quota: false })),
+        )]
+    };
     assert_eq!(bench.hear(client(0), Message::Request(put(2))), full(2));
     assert_eq!(bench.hear(client(0), Message::Request(ask(2, set))), full(2));
     assert_eq!(bench.hear(client(0), Message::Request(put(1))), [], "it is proposed already");
