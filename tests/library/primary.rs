@@ -150,7 +150,8 @@ fn the_window_has_a_limit_in_bytes() {
     for client in (0..300).map(ClientId::original) {
         let (id, payload) =
             (RequestId { client, sequence: 0 }, vec![0; limits::MAX_COMMAND].into());
-        primary.hear(Party::Client, &Message::Request(Command { id, acknowledged: 0, payload }));
+        // The requests of clients would first wait for the host's smaller window.
+        primary.hear(LEADER, &Message::Request(Command { id, acknowledged: 0, payload }));
     }
     primary.wait(Duration::from_millis(1));
     assert_eq!(primary.proposed().len(), limits::WINDOW_BYTES / limits::MAX_COMMAND);

@@ -170,9 +170,11 @@ fn a_request_overtakes_a_flood_and_all_of_the_flood_is_answered_once() {
         let mut told =
             primary.turn([flood(), flood(), from_client(2, [request(1, 0, &put)])].concat());
         told.extend((0..2).flat_map(|_| primary.round_trip()));
-        let ahead =
-            told.iter().position(is_reply_to(1)).expect("it is answered in two round trips");
-        assert!(ahead < requests as usize / 3, "{ahead}");
+        let reply = told.iter().find(|it| is_reply_to(1)(it));
+        let Some(Message::Reply { done, .. }) = reply else {
+            panic!("no reply in two round trips")
+        };
+        assert!(u128::from(done.position) < requests / 3, "{done:?}");
         told.extend(primary.ask(Vec::new()));
         assert!(told.iter().all(|it| matches!(it, Message::Reply { .. })));
         assert_eq!(told.len() as u128, requests + 1);

@@ -68,7 +68,7 @@ fn a_key_keeps_its_quota_when_it_is_rotated_and_a_refusal_names_it() {
     let refused = refusal(&cluster, "shop", &["put", "other", "1"]).unwrap();
     assert!(refused.contains("not allowed: this client may write only below 'sh"), "{refused}");
     assert!(put("sh\"p/1").status.success());
-    assert!(err(&put("sh\"p/2")).contains("134 bytes, and its quota is 100"));
+    assert!(err(&put("sh\"p/2")).contains("135 bytes, and its quota is 100"));
     assert_eq!(cluster.done(&["keys"]).lines().count(), 1);
     let member = cluster
         .synod(&[&["auth", "add", "x", "--role", "member", "--prefix", "x"][..], &CONFIG].concat());

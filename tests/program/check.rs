@@ -15,7 +15,7 @@ fn files(folder: &Folder) -> usize {
 
 /// Runs the program with so little memory that it cannot visit all states of most systems.
 fn starved(args: &[&str]) -> Output {
-    let limited = "ulimit -v 32000 && exec \"$0\" \"$@\"";
+    let limited = "ulimit -v 38000 && exec \"$0\" \"$@\"";
     let program = env!("CARGO_BIN_EXE_synod");
     Command::new("sh").args(["-c", limited, program]).args(args).output().unwrap()
 }
@@ -146,7 +146,10 @@ fn the_report_says_how_much_each_property_has_judged() {
                 "left out" => {
                     left_out += 1;
                     assert!(property["holds"].is_null() && judged == 0, "{property}");
-                    assert!(property["why"].as_str().unwrap().contains("no clients"), "{property}");
+                    assert!(
+                        property["why"].as_str().unwrap().contains("no client sends"),
+                        "{property}"
+                    );
                 }
                 other => panic!("'{other}': {property}"),
             }

@@ -310,10 +310,14 @@ fn targets(samples: &Samples) -> Vec<Target> {
             Read::of(Greeting::take(&mut bytes).ok().and_then(|it| it.news(&known)))
         }),
         part(&samples.messages),
-        bare("command", 200, &samples.commands, |bytes| {
-            let _reply = KvStore::default().apply(bytes);
-            Read::of(KvCommand::decode(bytes))
-        }),
+        // An empty store needs memory too.
+        Target {
+            fixed: 512,
+            ..bare("command", 200, &samples.commands, |bytes| {
+                let _reply = KvStore::default().apply(bytes);
+                Read::of(KvCommand::decode(bytes))
+            })
+        },
         bare("reply", 100, &samples.replies, |bytes| Read::of(KvReply::decode(bytes))),
         bare("store", 45, &stores, |bytes| Read::of(KvStore::restore(bytes).ok())),
         bare("ledger", 45, &samples.lists, |bytes| Read::of(Ledger::restore(bytes).ok())),
