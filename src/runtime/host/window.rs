@@ -23,6 +23,8 @@ pub(super) struct Window {
     pub(super) bytes: usize,
     /// When the open sample began, the bytes in flight then, and the end of their instances.
     sample: Option<(Instant, usize, Instance)>,
+    /// The end of the instances in flight at the last look.
+    end: Instance,
     shortest: Duration,
     /// The number of samples, and their total time.
     samples: (u32, Duration),
@@ -30,7 +32,13 @@ pub(super) struct Window {
 
 impl Default for Window {
     fn default() -> Self {
-        Window { bytes: LEAST, sample: None, shortest: Duration::MAX, samples: (0, Duration::ZERO) }
+        Window {
+            bytes: LEAST,
+            sample: None,
+            end: Instance(0),
+            shortest: Duration::MAX,
+            samples: (0, Duration::ZERO),
+        }
     }
 }
 
@@ -42,21 +50,24 @@ impl Window {
         chosen: Instance,
         (commands, bytes): (usize, usize),
     ) {
-        if let Some((since, sampled, _)) =
-            self.sample.take_if(|(.., end)| *end <= chosen || commands == 0)
-        {
+        if let Some((since, sampled, _)) = self.sample.take_if(|(.., end)| *end <= chosen) {
             let took = now.saturating_duration_since(since).max(Duration::from_micros(1));
             let (samples, time) = (self.samples.0 + 1, self.samples.1 + took);
             (self.shortest, self.samples) = (self.shortest.min(took), (samples, time));
             let wanted = sampled as f64 * (3 * self.shortest + SLACK).div_duration_f64(took);
             self.bytes = (wanted as usize).clamp(LEAST, WINDOW_BYTES);
             if samples >= SAMPLES || samples >= SLOW_SAMPLES.0 && time >= SLOW_SAMPLES.1 {
-                *self = Window::default();
+                *self = Window { end: self.end, ..Window::default() };
             }
         }
-        // More than a window is in flight after it has shrunk.
-        if self.sample.is_none() && commands > 0 && bytes <= 2 * self.bytes {
-            self.sample = Some((now, bytes, chosen.plus(commands as u64)));
+        let end = chosen.plus(commands as u64);
+        // Only a new command has a whole round trip before it.
+        let has_new = std::mem::replace(&mut self.end, end) < end;
+        if commands == 0 {
+            self.sample = None;
+        } else if has_new && bytes <= 2 * self.bytes {
+            // More is in flight only after the window has shrunk, and would show a queue.
+            self.sample.get_or_insert((now, bytes, end));
         }
     }
 }
@@ -86,5 +97,15 @@ mod tests {
         assert!(busy.iter().all(|it| *it <= 4 * LEAST), "{busy:?}");
         let slowed = windows(|at| if at < 5 { 500 } else { 500_000 }, 1e9);
         assert_eq!(slowed[30], WINDOW_BYTES);
+    }
+
+    #[test]
+    fn the_last_votes_of_a_burst_are_no_round_trip() {
+        let (mut window, start) = (Window::default(), Instant::now());
+        let looks = [(0, 0, 1), (1, 0, 2), (50, 1, 1), (51, 2, 0), (52, 2, 1), (102, 3, 0)];
+        for (millis, chosen, commands) in looks {
+            window.look(start + Duration::from_millis(millis), Instance(chosen), (commands, LEAST));
+        }
+        assert!(window.bytes > 3 * LEAST, "{window:?}");
     }
 }
