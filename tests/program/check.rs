@@ -163,7 +163,7 @@ fn the_report_says_how_much_each_property_has_judged() {
     let shown = out(&synod(&["check", "gap", "--properties"]));
     let answered = shown.lines().find(|line| line.starts_with("one answer per request"));
     assert!(
-        answered.is_some_and(|line| line.contains("left out: there are no clients")),
+        answered.is_some_and(|line| line.contains("left out: no client sends a command")),
         "{shown}"
     );
 }
