@@ -49,6 +49,7 @@ fn metrics_count_what_happens_and_the_log_is_json_at_any_level() {
     ] {
         wait_until(name, || (sum(name) > 0).then_some(()));
     }
+    assert!(scrape(&ports[0]).contains("le=\"+Inf\""), "Prometheus needs it for quantiles");
 
     members[0].signal("USR1");
     log.wait_for("\"the log level is debug\"");

@@ -59,11 +59,11 @@ impl Histogram {
         self.seconds += took.as_secs_f64() * times as f64;
     }
 
-    /// Each bucket with its upper bound in seconds, which is `f64::MAX` for the last.
+    /// Each bucket with its upper bound in seconds, which is infinite for the last.
     pub fn buckets(&self) -> Vec<(f64, u64)> {
         (0..17)
             .map(|bucket| f64::from(125 << bucket) / 1e6)
-            .chain([f64::MAX])
+            .chain([f64::INFINITY])
             .zip(self.counts)
             .collect()
     }
