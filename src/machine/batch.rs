@@ -271,3 +271,50 @@ impl KvStore {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::StateMachine;
+
+    fn set(key: &[u8], value: &[u8]) -> KvOperation {
+        let (condition, expire) = (KvCondition::Always, Some(Duration::MAX));
+        KvOperation::Set { key: key.into(), value: value.into(), condition, expire }
+    }
+
+    fn list(values: bool) -> KvOperation {
+        KvOperation::List { prefix: Vec::new(), after: None, limit: u64::MAX, values }
+    }
+
+    #[test]
+    fn a_page_that_cannot_fit_is_not_copied() {
+        let (mut store, mut reply) = (KvStore::default(), Vec::new());
+        store.apply(&KvOperation::encode(&[set(b"k", &[7; 30_000])]).unwrap());
+        let pages = KvOperation::encode(&vec![list(true); MAX_BATCH]).unwrap();
+        let allocated = allocation_counter::measure(|| assert!(store.query(&pages, &mut reply)));
+        assert!(allocated.bytes_total < 2 << 20, "{allocated:?}");
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 4_000, failure_persistence: None, ..Default::default() })]
+
+        #[test]
+        fn a_damaged_batch_gets_one_result_for_each_operation_or_changes_nothing(
+            damage in prop::collection::vec((any::<prop::sample::Index>(), prop_oneof![0..7_u8, 250..=255_u8]), 0..4),
+        ) {
+            let delete = KvOperation::Delete { key: b"b".into(), condition: KvCondition::Equal(b"2".into()) };
+            let (start, expire) = (KvOperation::Start { timers: 2, time: 1 }, KvOperation::Expire { key: b"a".into(), time: u64::MAX });
+            let batch = [set(b"a", b"1"), set(b"b", b"2"), start, list(false), KvOperation::Expiry(b"a".into()), delete, expire];
+            let (mut bytes, mut store) = (KvOperation::encode(&batch).unwrap(), KvStore::default());
+            damage.iter().for_each(|(at, byte)| *at.get_mut(&mut bytes[MARK.len()..]) = *byte);
+            let reply = store.apply(&bytes);
+            match KvOperation::decode(&bytes) {
+                Some(batch) => prop_assert_eq!(KvResult::decode(&reply).map(|it| it.len()), Some(batch.len())),
+                None => prop_assert_eq!(&store, &KvStore::default()),
+            }
+            prop_assert_eq!(KvStore::restore(&store.snapshot()), Ok(store));
+        }
+    }
+}
