@@ -40,7 +40,9 @@ groups:
           summary: "{{ $labels.cluster }} keeps changing its primary."
           action: Look for pauses of the machines and for lost datagrams. If they are normal, raise `election`.
       - alert: SynodSlowDisk
-        expr: histogram_quantile(0.5, rate(synod_sync_seconds_bucket[1m])) > 0.1
+        expr: >-
+          histogram_quantile(0.5, rate(synod_sync_seconds_bucket[1m])) > 0.1
+          and increase(synod_sync_seconds_count[1m]) > 5
         for: 30s
         labels: {severity: warning}
         annotations:
