@@ -1,5 +1,5 @@
 //! Pictures of actors for the explorer's page. The pictures show an acceptor's promise and votes, a leader's stance and
-//! known decrees, and the outcomes of a client's requests.
+//! known decrees, the outcomes of a client's requests, and the state of any other actor as text.
 
 use std::ops::Range;
 
@@ -60,6 +60,17 @@ pub enum Picture {
         up: bool,
         /// The outcomes of the client's requests, in order.
         told: Vec<String>,
+    },
+    /// The actor has no role in Paxos. If all actors of a story are of this kind, the page shows nothing about Paxos.
+    #[allow(dead_code, reason = "only tests build such stories")]
+    Actor {
+        up: bool,
+        /// The state as text, of any length.
+        state: String,
+        /// What the actor has saved, as text; `None` if the actor has saved nothing.
+        storage: Option<String>,
+        /// The timers that are set.
+        timers: Vec<String>,
     },
 }
 
@@ -164,7 +175,8 @@ impl Picture {
     pub fn is_up(&self) -> bool {
         let (Picture::Leader { up, .. }
         | Picture::Acceptor { up, .. }
-        | Picture::Client { up, .. }) = self;
+        | Picture::Client { up, .. }
+        | Picture::Actor { up, .. }) = self;
         *up
     }
 
@@ -177,6 +189,9 @@ impl Picture {
                 Picture::Acceptor { up: false, promised, votes, trimmed }
             }
             Picture::Client { told, .. } => Picture::Client { up: false, told },
+            Picture::Actor { storage, .. } => {
+                Picture::Actor { up: false, state: String::new(), storage, timers: Vec::new() }
+            }
         }
     }
 
@@ -184,7 +199,7 @@ impl Picture {
     pub fn cells(&mut self) -> &mut [Cell] {
         match self {
             Picture::Leader { chosen: cells, .. } | Picture::Acceptor { votes: cells, .. } => cells,
-            Picture::Client { .. } => &mut [],
+            Picture::Client { .. } | Picture::Actor { .. } => &mut [],
         }
     }
 }

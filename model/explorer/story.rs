@@ -71,8 +71,11 @@ pub struct Frame {
     pub heard: Option<usize>,
     pub down: bool,
     pub saved: Vec<String>,
-    /// The messages that the actor sends for the first time in this step.
+    /// The messages that enter the network in this step. They stay there until a frame lists them as gone.
     pub sent: Vec<Message>,
+    /// The numbers of the messages that leave the network in this step: those that are lost, and the one that is heard
+    /// if the network delivers it only once. A message that is heard and not gone may arrive again.
+    pub gone: Vec<usize>,
     pub actors: Vec<Picture>,
     pub chosen: Vec<Cell>,
     /// The verdicts of the judged properties, in the same order as the properties.
@@ -83,6 +86,7 @@ pub struct Frame {
 
 #[derive(Debug, Serialize)]
 pub struct Message {
+    /// No other message in the network has this number at the same time.
     pub number: usize,
     pub from: usize,
     pub to: usize,
@@ -189,6 +193,7 @@ impl Story {
                     .is_some_and(|a| replay.actors.get(a).is_some_and(|a| a.state.is_none())),
                 saved,
                 sent: messages(&replay.sent, before),
+                gone: Vec::new(),
                 actors: nodes.map(|(node, actor)| Picture::of(node.role(), actor)).collect(),
                 chosen: chosen(members, explains.facts()).iter().map(Cell::of_choice).collect(),
                 verdicts: verdicts.collect(),

@@ -4,6 +4,9 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
+use crate::model::explorer::page::page_with_stories;
+use crate::model::explorer::picture::Picture;
+use crate::model::explorer::story::{Frame, Held, Message, Story, Verdict};
 use crate::model::explorer::{
     Aim, Answer, ExploreError, Place, Question, ReplayedRunError, answer, replay_run, reply,
 };
@@ -92,6 +95,59 @@ fn a_run_that_begins_with_a_crash_has_a_link() {
     let question = Question::Story { at: start, refinement: true };
     let Answer::Story(story) = answer(&question).unwrap() else { panic!() };
     assert_eq!((story.steps(), story.violation()), (0, None));
+}
+
+/// A run of actors that know nothing of Paxos. One message is delivered once, and one is lost.
+fn ping_pong() -> Story {
+    let actor = |state: &str| Picture::Actor {
+        up: true,
+        state: state.to_owned(),
+        storage: None,
+        timers: Vec::new(),
+    };
+    let pinger = Picture::Actor {
+        up: true,
+        state: format!("Pinger {{ name: \"<b>1.L2</b>\", key: {} }}", "f".repeat(120)),
+        storage: Some("Saved(7)".to_owned()),
+        timers: vec!["Resend".to_owned()],
+    };
+    let message = |number, from, to, words: &str| Message { number, from, to, words: words.into() };
+    let frame = |event: &str, first: &Picture, count: &str, verdict| Frame {
+        event: event.to_owned(),
+        actors: vec![first.clone(), actor(count)],
+        verdicts: vec![verdict],
+        ..Frame::default()
+    };
+    let pings = vec![message(0, 0, 1, "Ping(b1)"), message(1, 0, 1, "Ping(b2)")];
+    let start = Frame { sent: pings, ..frame("", &pinger, "Count(0)", Verdict::Holds) };
+    let heard = Frame {
+        actor: Some(1),
+        heard: Some(0),
+        gone: vec![0],
+        sent: vec![message(2, 1, 0, "Pong(b1)")],
+        ..frame("Ponger hears Ping(b1)", &pinger, "Count(1)", Verdict::Holds)
+    };
+    let lost = frame("Ping(b2) is lost", &pinger, "Count(1)", Verdict::Holds);
+    let violated = Verdict::Violated("Pinger is down".to_owned());
+    let crash = frame("Pinger crashes", &pinger.ended(), "Count(1)", violated);
+    let crash = Frame { actor: Some(0), down: true, ..crash };
+    Story {
+        system: "ping-pong".to_owned(),
+        about: "one actor asks, and one answers".to_owned(),
+        actors: vec!["Pinger".to_owned(), "Ponger".to_owned()],
+        properties: vec![Held { name: "all are up", kind: "always", proved: false }],
+        frames: vec![start, heard, Frame { gone: vec![1], ..lost }, crash],
+        ..Story::default()
+    }
+}
+
+/// `tests/program/page.rs` shows the same fixture in a browser.
+#[test]
+fn a_page_holds_a_story_of_any_actors() {
+    let page = page_with_stories(&[ping_pong()]);
+    let (_, saved) = page.split_once("id=\"saved\">").unwrap();
+    let (saved, _) = saved.split_once("</script>").unwrap();
+    assert_eq!(saved, include_str!("../fixtures/ping-pong.json").trim_end());
 }
 
 /// A lesson of the explorer's page, with the run that the engine finds for it.

@@ -211,6 +211,22 @@ fn verdict(page: &mut Browser, property: &str) -> String {
     page.eval(&found).as_str().unwrap().to_owned()
 }
 
+/// Clicks the element that this selector finds, as soon as there is one.
+fn click(page: &mut Browser, selector: &str) {
+    page.wait(&format!("document.querySelector({selector:?})"));
+    page.eval(&format!("document.querySelector({selector:?}).click()"));
+}
+
+/// The visible text of the element that this selector finds.
+fn text(page: &mut Browser, selector: &str) -> String {
+    let text = page.eval(&format!("document.querySelector({selector:?}).innerText"));
+    text.as_str().unwrap().to_owned()
+}
+
+fn to_the_end(page: &mut Browser) {
+    click(page, "#last");
+}
+
 fn has_no_errors(page: &Browser, own: &str) {
     assert_eq!(page.errors, Vec::<String>::new());
     let elsewhere = page.fetched.iter().find(|url| {
@@ -231,7 +247,7 @@ fn a_link_leads_to_the_violation_and_the_keys_lead_through_the_run() {
         let explorer = explore(&[system, "--mutant", mutant]);
         page.fetched.clear();
         page.go(&explorer.link);
-        page.wait("document.querySelector('.finding.bad')");
+        to_the_end(&mut page);
         assert_eq!(verdict(&mut page, property), "violated");
         let banner = page.eval("document.querySelector('.finding.bad').innerText");
         assert!(banner.as_str().unwrap().contains(property), "{banner}");
@@ -266,7 +282,10 @@ fn the_link_of_a_fault_leads_to_its_violation() {
     for fault in faults.iter().step_by(8) {
         let (link, property) = (fault[0].as_str().unwrap(), fault[1].as_str().unwrap());
         page.go(&format!("{}{link}", explorer.link));
-        page.wait("document.querySelector('.finding.bad') && !location.hash.includes('find')");
+        page.wait(
+            "location.hash.includes('step=0') && document.getElementById('notice').innerText",
+        );
+        to_the_end(&mut page);
         assert_eq!(verdict(&mut page, property), "violated", "{link}");
     }
     has_no_errors(&page, &explorer.link);
@@ -445,12 +464,46 @@ fn a_run_is_saved_as_a_page_and_as_a_test() {
     drop(explorer);
     page.fetched.clear();
     page.go(&format!("file://{}", file.display()));
-    page.wait("document.querySelector('.finding.bad')");
+    page.wait("document.querySelector('.player').innerText.includes('Step 0 of 12')");
+    to_the_end(&mut page);
     assert_eq!(page.eval(shown), run);
     has_no_errors(&page, "file://");
     let test = test.as_str().unwrap();
     assert!(passes(&folder, test));
     assert!(!passes(&folder, &test.replace("= None;", "= Some(\"stale-accept\");")));
+}
+
+/// `tests/library/explorer.rs` builds the story of the fixture.
+#[test]
+fn a_story_of_other_actors_is_played_without_a_word_of_paxos() {
+    let Some(mut page) = Browser::open("page-actors", PHONE) else { return };
+    let folder = Folder::new("page-actors-file");
+    assert!(synod(&["explore", "--static", folder.to_str().unwrap()]).status.success());
+    let (file, story) = (folder.join("index.html"), include_str!("../fixtures/ping-pong.json"));
+    let saved = format!("<script type=\"application/json\" id=\"saved\">{story}</script><script>");
+    fs::write(&file, fs::read_to_string(&file).unwrap().replacen("<script>", &saved, 1)).unwrap();
+    page.go(&format!("file://{}", file.display()));
+    page.wait("document.querySelector('.player').innerText.includes('Step 0 of 3')");
+    assert!(text(&mut page, ".actor").contains("\"<b>1.L2</b>\""));
+    let (ping, pong) = ("Pinger → Ponger: Ping(b2)", "Ponger → Pinger: Pong(b1)");
+    for flying in [&["Pinger → Ponger: Ping(b1)", ping][..], &[ping, pong], &[pong], &[pong]] {
+        let listed = "[...document.querySelectorAll('.flights li')].map((it) => it.textContent)";
+        assert_eq!(page.eval(listed), json!(flying));
+        page.wait(&format!("document.querySelectorAll('.flying').length === {}", flying.len()));
+        let all = text(&mut page, "body").to_lowercase();
+        for word in ["chosen", "ballot", "acceptor", "leader", "lesson", "proof", "paxos"] {
+            assert!(!all.contains(word), "{word}: {all}");
+        }
+        assert_eq!(page.eval("document.querySelector('.ballot')"), Value::Null);
+        assert_eq!(page.eval("document.documentElement.scrollWidth <= innerWidth"), true);
+        click(&mut page, "#forward");
+    }
+    click(&mut page, "#back");
+    assert_eq!(verdict(&mut page, "all are up"), "holds");
+    click(&mut page, "#play");
+    assert_eq!(verdict(&mut page, "all are up"), "violated");
+    assert_eq!(text(&mut page, "#play"), "Play");
+    has_no_errors(&page, "file://");
 }
 
 /// The axe-core rules check contrast, labels, roles and the order of elements.
@@ -518,7 +571,7 @@ fn every_printed_command_shows_what_was_found() {
         let explorer = served(shell(&named(&shell(line).output().unwrap())));
         page.fetched.clear();
         page.go(&explorer.link);
-        page.wait("document.querySelector('.verdicts')");
+        to_the_end(&mut page);
         let banner = page.eval("document.querySelector('.finding.bad')?.innerText ?? ''");
         let banner = banner.as_str().unwrap();
         assert_eq!(banner.is_empty(), violated.is_empty(), "{line}: {banner}");

@@ -17,6 +17,7 @@ pub fn page() -> String {
     let script = [
         include_str!("run.js"),
         include_str!("state.js"),
+        include_str!("player.js"),
         include_str!("lessons.js"),
         include_str!("page.js"),
     ]

@@ -77,9 +77,17 @@ const at = ({ system, fault, run }) => ({ system, fault, run });
 // The search that is under way. Whoever goes elsewhere stops it.
 let searching = null;
 
-// Looks for a run from the state shown, and goes to its end.
+// Ends what belongs to the state that was shown.
+function leave() {
+  searching?.abort('gone on');
+  notice('');
+}
+
+// Looks for a run from the state shown, and puts it into the player.
 async function search(aim, nothing) {
-  const from = { ...place(), run: runUpTo(selected()) };
+  pause();
+  const step = selected();
+  const from = { ...place(), run: runUpTo(step) };
   const start = performance.now();
   const before = searching;
   const stopping = searching = new AbortController();
@@ -94,7 +102,7 @@ async function search(aim, nothing) {
     const found = await ask({ ask: 'search', ...at(from), aim }, stopping.signal);
     if (found.run == null) return notice(`${nothing} All ${Number(found.states).toLocaleString('en')} states that can come after this one were looked at.`);
     const more = found.steps === 1 ? 'one step' : `${found.steps} steps`;
-    history.replaceState(null, '', link({ run: found.run, step: null, lost: [], find: '' }));
+    history.replaceState(null, '', link({ run: found.run, step, lost: [], find: '' }));
     await draw();
     notice(`'${found.property}': ${more} further, and there is no shorter way.`);
   } catch (error) {
@@ -110,7 +118,10 @@ async function search(aim, nothing) {
   }
 }
 
-const selected = () => Math.min(place().step ?? Infinity, story.frames.length - 1);
+const lastStep = () => story.frames.length - 1;
+
+// A link without a step names the state that its run leads to. A saved story opens at its start.
+const selected = () => Math.min(place().step ?? (SAVED ? 0 : Infinity), lastStep());
 
 // The codes of the run up to a step. Those of crashes in the middle of a start come before all steps.
 function runUpTo(step) {
@@ -119,8 +130,18 @@ function runUpTo(step) {
   return possible.slice(0, possible.length - (story.frames.length - 1 - step)).join('.');
 }
 
+// The messages in the network after a step.
+function drawFlights(step) {
+  const all = flights(story, step).filter((message) => message.gone == null);
+  const row = (message) => h('li', {}, `${story.actors[message.from]} → ${story.actors[message.to]}: `, words(message.words));
+  const [flying, heard] = [all.filter(isOnItsWay), all.filter((message) => !isOnItsWay(message))];
+  return story.frames.some((frame) => frame.sent.length) && h('section', { class: 'flights', 'aria-label': 'Messages on their way' },
+    h('h3', {}, 'Messages on their way'),
+    flying.length ? h('ul', {}, flying.map(row)) : h('p', {}, 'None.'),
+    heard.length ? h('details', { id: 'heard' }, h('summary', {}, `${heard.length} more: delivered, but the network may repeat them`), h('ul', {}, heard.map(row))) : null);
+}
+
 function drawNext() {
-  if (SAVED) return null;
   const { lost } = place();
   const take = (choice) => go({ run: [runUpTo(story.frames.length - 1), choice.code].filter(Boolean).join('.'), step: null });
   const heard = new Set(story.frames.map((frame) => frame.heard));
@@ -162,9 +183,11 @@ function drawActions(frame) {
 function drawState(step) {
   const [frame, before] = [story.frames[step], story.frames[step - 1]];
   const can = !SAVED;
-  return h('section', { class: 'state', 'aria-label': 'The state' },
+  return h('section', { class: 'state', id: 'state', tabindex: 0, 'aria-label': 'The state' },
     h('h2', {}, step ? `After step ${step}` : words(frame.event || 'At the start')),
     drawAcceptors(story, frame, before), drawLeaders(story, frame, before), drawClients(story, frame, before),
+    drawActors(story, frame, before),
+    can && step === lastStep() ? drawNext() : drawFlights(step),
     can && h('div', { class: 'ask' },
       h('button', { type: 'button', class: violations(story, frame).length ? null : 'main', onclick: () => search('wrong', 'Nothing can go wrong from here.') }, 'What can still go wrong?'),
       h('button', { type: 'button', onclick: () => search('right', 'From here on it cannot go right any more.') }, 'What can still go right?')),
@@ -195,7 +218,7 @@ function drawRules(parts) {
     return lines.length ? lines.map((line) => h('div', {}, words(line))) : 'nothing is saved or sent';
   };
   return h('div', { class: 'finding' },
-    h('button', { type: 'button', onclick: () => go({ step: parts }) }, `Step ${parts}`),
+    h('button', { type: 'button', onclick: () => stepTo(parts) }, `Step ${parts}`),
     ' is where the fault acts: ', words(story.frames[parts].event || 'the start'),
     h('dl', {},
       h('dt', {}, 'With the fault'), h('dd', {}, does(story, story.frames[parts])),
@@ -207,22 +230,35 @@ const toLesson = (number) => {
   return link({ system, fault, run: '', step: null, lost: [], find: '', lesson: number });
 };
 
+// Replaces the view. An element with an id keeps its focus and how far it is scrolled, and stays open if it was.
+function show(kind, ...children) {
+  const before = [...$('view').querySelectorAll('[id]')].map((it) => [it.id, it.scrollTop, it.open, it === document.activeElement]);
+  $('view').className = kind;
+  $('view').replaceChildren(...children.flat().filter(Boolean));
+  for (const [id, , open] of before) if (open && $(id)) $(id).open = true;
+  for (const [id, top, , hadFocus] of before) {
+    $(id)?.scrollTo(0, top);
+    if (hadFocus) $(id)?.focus({ preventScroll: true });
+  }
+}
+
+function drawAbout() {
+  const order = isPaxos() ? ballots(story) : [];
+  return h('p', { class: 'about' }, h('strong', {}, story.system), story.about && `: ${story.about}.`,
+    story.fault ? [' With the fault ', h('strong', {}, story.fault), story.fault_is ? `: ${story.fault_is}.` : '.'] : '',
+    h('small', {}, story.legend && `${story.legend}. `, order.length ? ['Ballots, the highest last: ', words(order.join(' < ')), '.'] : ''));
+}
+
 function drawStory() {
-  const step = selected();
-  const acts = whereItActs();
-  const run = drawRun(story, step, acts, (to) => go({ step: to }));
+  const [shown, step, acts] = [story, selected(), whereItActs()];
+  const run = drawRun(story, step, acts, stepTo);
   const left = story.left ? h('p', { class: 'finding' }, `The link has ${story.left} more steps, which are not possible here.`) : null;
-  $('view').className = 'whole';
-  $('view').replaceChildren(...[
-    drawContents(),
-    h('p', { class: 'about' }, h('strong', {}, story.system), `: ${story.about}.`,
-      story.fault ? [' With the fault ', h('strong', {}, story.fault), story.fault_is ? `: ${story.fault_is}.` : '.'] : '',
-      h('small', {}, story.legend, '. Ballots, the highest last: ', words(ballots(story).join(' < ')), '.')),
+  show('whole', drawContents(), drawAbout(),
     drawLesson(place().lesson, story, (lesson) => search(lesson.aim, 'There is no such run.'), toLesson),
-    h('div', { class: 'findings' }, drawFinding(story.frames[step]), left, drawRules(acts)),
-    h('div', { class: 'columns' }, h('section', { 'aria-label': 'The run' }, run, step === story.frames.length - 1 ? drawNext() : null), drawState(step))].filter(Boolean));
-  const shown = story;
-  new ResizeObserver(() => run.isConnected && drawLanes(shown, run)).observe(run);
+    drawPlayer(step),
+    h('div', { class: 'findings' }, drawFinding(story.frames[step]), left, step >= acts && drawRules(acts)),
+    h('div', { class: 'columns' }, h('section', { 'aria-label': 'The run' }, run), drawState(step)));
+  new ResizeObserver(() => run.isConnected && drawLanes(shown, step, run)).observe(run);
   const [here, around] = [run.querySelector('.here'), run.parentElement];
   around.scrollTop = run.offsetTop + here.offsetTop - (around.clientHeight - here.offsetHeight) / 2;
 }
@@ -231,8 +267,7 @@ const allFaults = () => catalogue.origins.flatMap(([, faults]) => faults);
 
 function drawCatalogue() {
   const card = (to, name, about, more) => h('li', {}, h('a', { href: link({ ...to, run: '', step: null, lost: [] }) }, name), h('p', {}, about), h('small', {}, more));
-  $('view').className = '';
-  $('view').replaceChildren(
+  show('',
     h('p', { class: 'about' }, 'Small clusters of the real leaders and acceptors. Deliver their messages in any order, lose them, crash whom you like; each property is judged in the state that you see, and the engine tells what can still go wrong from there.'),
     h('h2', {}, 'Seven lessons'),
     h('ol', { class: 'cards' }, LESSONS.map((lesson, place) => h('li', {}, h('a', { href: toLesson(place + 1) }, `${place + 1}. ${lesson.title}`)))),
@@ -328,15 +363,17 @@ async function begin() {
       find: fault ? fault.property : '', lesson: 0,
     });
   };
+  // The address holds the place, so this link must not change it.
+  document.querySelector('.skip').onclick = (event) => { event.preventDefault(); $('view').focus(); };
   $('proof').onchange = (event) => go({ proof: event.target.checked });
   $('copy').onclick = async () => { await navigator.clipboard.writeText(location.href); notice('The link is copied.'); };
   $('save').onclick = async () => download(`${savedName()}.html`, await savedPage(), 'text/html');
   $('test').onclick = () => download(`${savedName().replaceAll('-', '_')}.rs`, savedTest(), 'text/plain');
-  addEventListener('hashchange', () => { searching?.abort('gone on'); notice(''); draw(); });
+  addEventListener('hashchange', () => { pause(); leave(); draw(); });
   addEventListener('keydown', (event) => {
-    const to = { ArrowLeft: selected?.() - 1, ArrowRight: selected?.() + 1 }[event.key];
+    const by = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
     const typing = event.target.closest?.('select, input');
-    if (story && to >= 0 && to < story.frames.length && !typing && !event.altKey && !event.ctrlKey && !event.metaKey) go({ step: to });
+    if (by && $('play') && !typing && !event.altKey && !event.ctrlKey && !event.metaKey) stepTo(selected() + by);
   });
   await draw();
 }

@@ -28,8 +28,12 @@ function hue(ballot) {
   return HUES[((round - 1) * 3 + leader - 1) % HUES.length];
 }
 
+// False for a story of actors that have no role in Paxos.
+const isPaxos = () => story.frames[0].actors.some((actor) => actor.role !== 'actor');
+
 // Text in which each ballot has its colour.
 function words(text) {
+  if (!isPaxos()) return text;
   return text.split(ballot()).map((part, place) =>
     place % 2 ? h('span', { class: 'ballot', style: `--hue: ${hue(part)}` }, part) : part);
 }
@@ -38,11 +42,11 @@ function words(text) {
 function sentLines(story, frame) {
   const lines = new Map();
   for (const { from, to, words } of frame.sent) {
-    const key = `${story.actors[from]}\n${words}`;
+    const key = JSON.stringify([story.actors[from], words]);
     lines.set(key, [...(lines.get(key) ?? []), story.actors[to]]);
   }
   return [...lines].map(([key, to]) => {
-    const [from, message] = key.split('\n');
+    const [from, message] = JSON.parse(key);
     return `${from} sends ${to.join(' and ')}: ${message}`;
   });
 }
@@ -58,6 +62,31 @@ function ballots(story) {
   return [...all].sort((a, b) => parts(a)[0] - parts(b)[0] || parts(a)[1] - parts(b)[1]);
 }
 
+// The messages that were sent up to a step. Each has the step that has sent it, the steps that have heard it, and the
+// step in which it has left the network, if it has.
+function flights(story, until) {
+  const [all, latest] = [[], new Map()];
+  story.frames.slice(0, until + 1).forEach((frame, step) => {
+    latest.get(frame.heard)?.heard.push(step);
+    for (const number of frame.gone) if (latest.has(number)) latest.get(number).gone = step;
+    for (const message of frame.sent) {
+      all.push({ ...message, step, heard: [], gone: null });
+      latest.set(message.number, all.at(-1));
+    }
+  });
+  // A run with a clock does not tell what the network loses. What never arrives counts as lost.
+  const isTimed = story.frames[0].at != null;
+  const arrives = new Set(story.frames.map((frame) => frame.heard));
+  const { lost } = place();
+  for (const message of all) {
+    const isLost = isTimed ? !arrives.has(message.number) : lost.includes(message.number);
+    if (isLost && !message.heard.length) message.gone ??= message.step;
+  }
+  return all;
+}
+
+const isOnItsWay = (message) => message.gone == null && !message.heard.length;
+
 // The run as a list, in which the step that is selected is marked, and the one at which a fault acts.
 function drawRun(story, selected, acts, select) {
   const rows = story.frames.map((frame, step) => {
@@ -66,68 +95,73 @@ function drawRun(story, selected, acts, select) {
     const news = broken.filter((it) => !before.includes(it.property.name));
     return h('li', { class: step === selected ? 'here' : step > selected ? 'later' : null },
       h('button', {
-        type: 'button', class: 'what', 'aria-current': step === selected ? 'step' : null, 'data-step': step,
+        type: 'button', class: 'what', 'aria-current': step === selected ? 'step' : null, id: `step-${step}`,
         onclick: () => select(step),
       }, step ? `${step}. ` : '', words(frame.event || 'The start'), frame.at == null ? null : h('small', {}, ` ${(frame.at - story.frames[0].at).toFixed(3)} s`)),
-      frame.saved.map((line) => h('span', { class: 'effect' }, words(line))),
-      sentLines(story, frame).map((line) => h('span', { class: 'effect' }, words(line))),
+      step <= selected && [...frame.saved, ...sentLines(story, frame)].map((line) => h('span', { class: 'effect' }, words(line))),
       step === acts ? h('span', { class: 'broken' }, '⚑ here the fault acts') : null,
       news.map((it) => h('span', { class: 'broken' }, `✗ ${it.property.name}`)));
   });
-  const head = h('div', { class: 'steps-head', 'aria-hidden': 'true' }, story.actors.map((name) => h('span', {}, name)));
-  const list = h('ol', { class: 'steps', style: `--lanes: ${story.actors.length}` }, rows);
-  return h('div', { class: 'run' }, head, list);
+  const head = h('div', { class: 'steps-head', 'aria-hidden': 'true' }, story.actors.map((name) => h('span', { title: name }, name)));
+  const list = h('ol', { class: 'steps' }, rows);
+  const letters = Math.max(...story.actors.map((name) => name.length));
+  return h('div', { class: 'run', style: `--lanes: ${story.actors.length}; --letters: ${letters}` }, head, list);
 }
 
-// The lifelines and the messages, on top of the rows as they were laid out.
-function drawLanes(story, run) {
+// The lifelines and the messages up to the selected step, on top of the rows as they were laid out.
+function drawLanes(story, selected, run) {
   run.querySelector('svg')?.remove();
   const [heads, list] = [[...run.querySelector('.steps-head').children], run.querySelector('.steps')];
   const x = heads.map((head) => head.offsetLeft + head.offsetWidth / 2);
   const y = [...list.children].map((row) => row.offsetTop - list.offsetTop + 14);
-  const height = list.offsetHeight;
+  const frames = story.frames.slice(0, selected + 1);
+  const height = y[selected] - 14 + list.children[selected].offsetHeight;
   const svg = h('svg', { width: x.at(-1) + 20, height, 'aria-hidden': 'true', style: `top: ${list.offsetTop}px` });
   const up = story.actors.map(() => true);
   const from = story.actors.map(() => 0);
   const life = (actor, end) => svg.append(h('line', {
     class: up[actor] ? 'life' : 'life down', x1: x[actor], x2: x[actor], y1: from[actor], y2: end,
   }));
-  const sent = new Map();
-  story.frames.forEach((frame, step) => {
+  frames.forEach((frame, step) => {
     frame.actors.forEach((actor, number) => {
       if (actor.up !== up[number]) {
         life(number, y[step]);
         [up[number], from[number]] = [actor.up, y[step]];
       }
     });
-    for (const message of frame.sent) sent.set(message.number, { ...message, step, heard: false });
   });
   story.actors.forEach((_, actor) => life(actor, height));
   const ink = (message) => {
-    const found = message.words.match(ballot());
+    const found = isPaxos() && message.words.match(ballot());
     return found ? `hsl(${hue(found[0])} 65% 50%)` : 'var(--quiet)';
   };
-  const arrow = (message, toX, toY, lost) => {
-    const [fromX, fromY] = [x[message.from], y[message.step]];
+  const line = (message, kind, toX, toY, rest = '') => svg.append(h('path', {
+    class: `arrow ${kind}`, stroke: ink(message), d: `M ${x[message.from]} ${y[message.step]} L ${toX} ${toY}${rest}`,
+  }));
+  // A message that has arrived is an arrow. In the step in which it arrives, a dot travels along the arrow.
+  const arrived = (message, step) => {
+    const [fromX, fromY, toX, toY] = [x[message.from], y[message.step], x[message.to], y[step]];
     const angle = Math.atan2(toY - fromY, toX - fromX);
     const tip = (turn) => `${toX - 8 * Math.cos(angle + turn)} ${toY - 8 * Math.sin(angle + turn)}`;
-    const head = lost ? '' : ` M ${tip(0.4)} L ${toX} ${toY} L ${tip(-0.4)}`;
-    svg.append(h('path', {
-      class: lost ? 'arrow lost' : 'arrow', stroke: ink(message), d: `M ${fromX} ${fromY} L ${toX} ${toY}${head}`,
-    }));
+    line(message, '', toX, toY, ` M ${tip(0.4)} L ${toX} ${toY} L ${tip(-0.4)}`);
+    const style = `offset-path: path('M ${fromX} ${fromY} L ${toX} ${toY}')`;
+    if (step === selected) svg.append(h('circle', { class: 'arriving', r: 4, fill: ink(message), style }));
   };
-  story.frames.forEach((frame, step) => {
-    const message = sent.get(frame.heard);
-    if (message) {
-      arrow(message, x[frame.actor], y[step]);
-      message.heard = true;
-    }
-  });
-  for (const message of sent.values()) {
+  // A message on its way is a dot that waits in front of its addressee's lifeline, behind the earlier ones.
+  const waiting = story.actors.map(() => 0);
+  for (const message of flights(story, selected)) {
     const side = Math.sign(x[message.to] - x[message.from]);
-    if (!message.heard) arrow(message, x[message.from] + 14 * side, y[message.step] + 7, true);
+    for (const step of message.heard) arrived(message, step);
+    if (isOnItsWay(message)) {
+      const earlier = waiting[message.to]++;
+      const [cx, cy] = [x[message.to] - side * (7 + 8 * (earlier % 3)), height - 7 - 8 * (Math.floor(earlier / 3) % 3)];
+      line(message, 'flying', cx, cy);
+      svg.append(h('circle', { cx, cy, r: 3.5, fill: ink(message) }));
+    } else if (!message.heard.length) {
+      line(message, 'lost', x[message.from] + 14 * side, y[message.step] + 7);
+    }
   }
-  story.frames.forEach((frame, step) => {
+  frames.forEach((frame, step) => {
     if (frame.actor == null) return;
     const [cx, cy] = [x[frame.actor], y[step]];
     svg.append(frame.down

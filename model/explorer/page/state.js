@@ -1,4 +1,4 @@
-// Drawing the state after a step: acceptors by instances, leaders, clients, and each property's verdict.
+// Drawing the state after a step: acceptors by instances, leaders, clients, other actors, and each property's verdict.
 
 const MARKS = {
   holds: ['✓', 'holds'], violated: ['✗', 'violated'], reached: ['●', 'has come about'], 'not-yet': ['○', 'not yet'],
@@ -21,6 +21,7 @@ function vote(cell) {
 
 // Acceptors by instances: what each has promised and voted for, and what a quorum has chosen.
 function drawAcceptors(story, frame, before) {
+  if (!isPaxos()) return null;
   const acceptors = frame.actors.map((actor, place) => ({ ...actor, place })).filter((it) => it.role === 'acceptor');
   const cells = story.frames.flatMap((it) => [...it.chosen, ...it.actors.flatMap((actor) => actor.votes ?? [])]);
   const used = cells.map((cell) => cell.instance);
@@ -79,6 +80,20 @@ function drawClients(story, frame, before) {
   return rows.length ? h('div', { class: 'scroll' }, h('table', {},
     h('thead', {}, h('tr', {}, ['Client', 'was told'].map((it) => h('th', { scope: 'col' }, it)))),
     h('tbody', {}, rows))) : null;
+}
+
+// Actors that have no role in Paxos, with their states as text.
+function drawActors(story, frame, before) {
+  const one = (actor, place) => {
+    const part = (name, field, text) => [h('dt', {}, name),
+      h('dd', {}, fresh(actor[field], before?.actors[place][field], text ? h('code', {}, text) : '–'))];
+    const has = (field) => story.frames.some((it) => it.actors[place][field]?.length);
+    return h('section', { class: 'actor' },
+      h('h3', {}, story.actors[place], actor.up ? '' : h('span', { class: 'off' }, ' down')),
+      h('dl', {}, part('state', 'state', actor.state),
+        has('storage') && part('saved', 'storage', actor.storage), has('timers') && part('timers', 'timers', actor.timers.join(', '))));
+  };
+  return frame.actors.map((actor, place) => actor.role === 'actor' && one(actor, place));
 }
 
 // The verdicts of these properties. `show` looks for a run that shows one of them; none if nobody can look.
