@@ -1,65 +1,67 @@
-//! Exercises for the seven lessons of `synod explore`. At first, all exercises are open. `cargo run --example lessons`
-//! lists them, and `cargo test --example lessons` fails for each open exercise.
+//! The exercises of `synod explore`, as tests. At first, all exercises are open. `cargo run --example lessons` lists
+//! them, and `cargo test --example lessons` fails for each open exercise.
 //!
-//! On the page of `synod explore`, play a run that does what the exercise asks, without the engine's help. Then copy
-//! the text after `run=` from the page's address, and put it here in place of "your run". The run may have any length.
+//! Solve an exercise on the page of `synod explore`. The page then shows your run, which you put into `RUNS`. The run
+//! may have any length.
 
-use synod::check::{ReplayedRunError, Violation, replay_run};
+use serde::Deserialize;
+use synod::check::{Violation, replay_run};
 
-/// Whether the run reaches the goal `what` without violating any property.
-fn reaches(what: &str, system: &str, run: &str) -> bool {
-    replay_run(system, None, run).is_ok_and(|end| end.reached.contains(&what))
-}
-
-/// Whether the run violates the property `what` in a system with this fault.
-fn violates(what: &str, system: &str, fault: &str, run: &str) -> bool {
-    let end = replay_run(system, Some(fault), run);
-    matches!(end, Err(ReplayedRunError::Violation(Violation { property, .. })) if property == what)
-}
-
-const AGREEMENT: &str = "one value per instance";
-const LEARNED: &str = "only what is chosen is learned";
-
-/// An exercise: its task, and a function that checks whether the task is done.
-type Exercise = (&'static str, fn() -> bool);
-
-/// One exercise for each lesson.
-const EXERCISES: [Exercise; 7] = [
-    ("Have a command chosen, in the system dueling", || {
-        reaches("a command is chosen", "dueling", "your run")
-    }),
-    ("Make both leaders primary at once, in dueling", || {
-        reaches("two primaries at once", "dueling", "your run")
-    }),
-    ("Let an acceptor break its promise, in dueling with stale-accept", || {
-        violates(AGREEMENT, "dueling", "stale-accept", "your run")
-    }),
-    ("Let two quorums choose, each on its own, in passive with quorums-that-do-not-meet", || {
-        violates(AGREEMENT, "passive", "quorums-that-do-not-meet", "your run")
-    }),
-    (
-        "Crash an acceptor when it hurts most, in acceptor-crashes-once with send-before-save",
-        || violates(AGREEMENT, "acceptor-crashes-once", "send-before-save", "your run"),
-    ),
-    ("Let the promise that matters come first, in dueling with only-last-promise-counts", || {
-        violates(AGREEMENT, "dueling", "only-last-promise-counts", "your run")
-    }),
-    ("Let three ballots compete, in three-ballots with promise-reports-wrong-ballot", || {
-        violates(LEARNED, "three-ballots", "promise-reports-wrong-ballot", "your run")
-    }),
+/// Your runs, with the numbers of their exercises.
+const RUNS: [(usize, &str); 8] = [
+    (1, "your run"),
+    (2, "your run"),
+    (3, "your run"),
+    (4, "your run"),
+    (5, "your run"),
+    (6, "your run"),
+    (7, "your run"),
+    (8, "your run"),
 ];
 
+/// The exercise of a lesson.
+#[derive(Deserialize)]
+struct Exercise {
+    title: String,
+    exercise: String,
+    system: String,
+    fault: String,
+    /// The run must reach this property, or violate it if there is a fault.
+    property: String,
+}
+
+impl Exercise {
+    fn of(number: usize) -> Self {
+        let all = include_str!("../model/explorer/page/lessons.json");
+        let all: serde_json::Value = serde_json::from_str(all).expect("the lessons are JSON");
+        Self::deserialize(&all["lessons"][number]).expect("the lesson has an exercise")
+    }
+
+    fn is_solved_by(&self, run: &str) -> bool {
+        let Exercise { system, fault, property, .. } = self;
+        if fault.is_empty() {
+            let end = replay_run(system, None, run);
+            return end.is_ok_and(|end| end.reached.contains(&property.as_str()));
+        }
+        let all = Violation::all(system, Some(fault), run);
+        all.is_ok_and(|all| all.iter().any(|violation| violation.property == property))
+    }
+}
+
 fn main() {
-    for (lesson, (what, is_done)) in (1..).zip(EXERCISES) {
-        println!("{lesson}. {what}: {}", if is_done() { "done" } else { "not yet" });
+    for (number, run) in RUNS {
+        let it = Exercise::of(number);
+        let state = if it.is_solved_by(run) { "done" } else { "not yet" };
+        println!("{number}. {}: {} ({state})", it.title, it.exercise);
     }
 }
 
 #[cfg(test)]
 mod tests {
     fn is_done(lesson: usize) {
-        let (what, is_done) = super::EXERCISES[lesson - 1];
-        assert!(is_done(), "not yet: {what}");
+        let (number, run) = super::RUNS[lesson - 1];
+        let it = super::Exercise::of(number);
+        assert!(it.is_solved_by(run), "not yet: {}", it.exercise);
     }
 
     macro_rules! lessons {
@@ -67,6 +69,7 @@ mod tests {
     }
 
     lessons! {
-        lesson_1: 1; lesson_2: 2; lesson_3: 3; lesson_4: 4; lesson_5: 5; lesson_6: 6; lesson_7: 7;
+        lesson_1: 1; lesson_2: 2; lesson_3: 3; lesson_4: 4;
+        lesson_5: 5; lesson_6: 6; lesson_7: 7; lesson_8: 8;
     }
 }

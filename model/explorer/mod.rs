@@ -102,12 +102,13 @@ pub enum ExploreError {
 }
 
 impl Place {
-    /// The fragment of the page's address that leads to this place.
+    /// The fragment of the page's address that opens the run to this place at its start.
     pub fn link(&self, refinement: bool) -> String {
         let Place { system, fault, run } = self;
         let parts = [("system", system.as_str()), ("fault", fault), ("run", run)];
         let parts = parts.iter().filter(|(_, value)| !value.is_empty());
         let mut parts: Vec<String> = parts.map(|(name, value)| format!("{name}={value}")).collect();
+        parts.extend((!run.is_empty()).then(|| "step=0".to_owned()));
         parts.extend(refinement.then(|| "proof=1".to_owned()));
         if parts.is_empty() { String::new() } else { format!("#{}", parts.join("&")) }
     }
@@ -174,6 +175,18 @@ pub struct Violation {
     pub words: String,
 }
 
+impl Violation {
+    fn new((step, property, words): (usize, &'static str, &str)) -> Self {
+        Violation { step, property, words: words.to_owned() }
+    }
+
+    /// Replays a run as [`replay_run`] does, but goes on after a violation. Returns the violations after each step, in
+    /// the order of the steps.
+    pub fn all(system: &str, fault: Option<&str>, run: &str) -> Result<Vec<Self>, ExploreError> {
+        Ok(replayed(system, fault, run)?.violations().map(Self::new).collect())
+    }
+}
+
 /// The reason why [`replay_run`] returned an error.
 #[derive(Debug, Error)]
 pub enum ReplayedRunError {
@@ -196,14 +209,16 @@ pub fn replay_run(
     fault: Option<&str>,
     run: &str,
 ) -> Result<ReplayedRun, ReplayedRunError> {
-    let (system, fault) = (system.to_owned(), fault.unwrap_or_default().to_owned());
-    let story = Place { system, fault, run: run.to_owned() }.story(false)?;
+    let story = replayed(system, fault, run)?;
     match story.violation() {
         None => Ok(ReplayedRun { steps: story.steps(), reached: story.reached() }),
-        Some((step, property, words)) => {
-            Err(Violation { step, property, words: words.to_owned() }.into())
-        }
+        Some(violation) => Err(Violation::new(violation).into()),
     }
+}
+
+fn replayed(system: &str, fault: Option<&str>, run: &str) -> Result<Story, ExploreError> {
+    let (system, fault) = (system.to_owned(), fault.unwrap_or_default().to_owned());
+    Place { system, fault, run: run.to_owned() }.story(false)
 }
 
 /// Answers a question that is given as JSON, and returns the answer as JSON.

@@ -111,20 +111,29 @@ pub struct Choice {
     pub actor: usize,
     pub words: String,
     pub hears: Option<usize>,
-    pub crashes_within: bool,
+    /// The number of commands that the actor performs before it crashes; `None` if it completes the step.
+    pub crashes_after: Option<usize>,
+    /// False if the step changes nothing.
+    pub matters: bool,
 }
 
 impl Story {
-    /// Returns the first violation in the run: the number of its step, the name of the property, and a description.
-    pub fn violation(&self) -> Option<(usize, &'static str, &str)> {
+    /// Returns the violations in the order of the steps: the number of the step, the name of the property, and a
+    /// description.
+    pub fn violations(&self) -> impl Iterator<Item = (usize, &'static str, &str)> {
         let each = self.frames.iter().enumerate().flat_map(|(step, frame)| {
             let verdicts = self.properties.iter().zip(&frame.verdicts);
             verdicts.map(move |(property, verdict)| (step, property.name, verdict))
         });
-        each.into_iter().find_map(|(step, property, verdict)| match verdict {
+        each.filter_map(|(step, property, verdict)| match verdict {
             Verdict::Violated(words) => Some((step, property, words.as_str())),
             _ => None,
         })
+    }
+
+    /// Returns the first of the violations.
+    pub fn violation(&self) -> Option<(usize, &'static str, &str)> {
+        self.violations().next()
     }
 
     /// Marks a property as violated in the last state. If the story does not list the property yet, the function adds
@@ -201,7 +210,9 @@ impl Story {
             });
             sent.clone_from(&replay.sent);
         })?;
-        let next = possible.iter().filter(|next| next.matters);
+        // Users may deliver a message to see that it is ignored.
+        let next =
+            possible.iter().filter(|next| next.matters || matches!(next.event, Event::Hear(..)));
         Ok(Story {
             system: system.name.to_owned(),
             about: system.about.to_owned(),
@@ -225,7 +236,8 @@ impl Choice {
             actor,
             words: event_in_words(bounds, actor, event, false),
             hears: heard(sent, actor, event),
-            crashes_within: next.step.cut.is_some(),
+            crashes_after: next.step.cut,
+            matters: next.matters,
         }
     }
 }

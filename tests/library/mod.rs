@@ -12,6 +12,7 @@ mod explorer;
 mod fuzz;
 mod host;
 mod journal;
+mod lessons;
 mod linear;
 mod members;
 mod memory;

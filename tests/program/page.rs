@@ -65,7 +65,6 @@ impl Browser {
             .args(["-c", script, program, "--headless", "--remote-debugging-pipe", "--no-sandbox"])
             .args(["--disable-gpu", "--no-first-run", "--disable-dev-shm-usage"])
             .arg(format!("--user-data-dir={}", folder.join("profile").display()))
-            .arg(format!("--window-size={width},{height}"))
             .current_dir(&*folder)
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -92,6 +91,10 @@ impl Browser {
         for domain in ["Runtime", "Network", "Page", "Log"] {
             page.ask(&format!("{domain}.enable"), json!({}));
         }
+        // A browser's window cannot be as narrow as a telephone.
+        let size =
+            json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": false });
+        page.ask("Emulation.setDeviceMetricsOverride", size);
         Some(page)
     }
 
@@ -227,6 +230,18 @@ fn to_the_end(page: &mut Browser) {
     click(page, "#last");
 }
 
+/// Checks that the page fits a telephone, and that nothing in it scrolls by itself.
+fn has_one_scroll_area(page: &mut Browser) {
+    assert_eq!(page.eval("innerWidth"), PHONE.0);
+    assert_eq!(page.eval("document.documentElement.scrollWidth <= innerWidth"), true);
+    let scrolling = page.eval(
+        "[...document.querySelectorAll('body, body *')].filter((it) => \
+         /auto|scroll/.test(getComputedStyle(it).overflow) \
+         && (it.scrollHeight > it.clientHeight || it.scrollWidth > it.clientWidth)).map((it) => it.outerHTML)",
+    );
+    assert_eq!(scrolling, json!([]));
+}
+
 fn has_no_errors(page: &Browser, own: &str) {
     assert_eq!(page.errors, Vec::<String>::new());
     let elsewhere = page.fetched.iter().find(|url| {
@@ -247,7 +262,10 @@ fn a_link_leads_to_the_violation_and_the_keys_lead_through_the_run() {
         let explorer = explore(&[system, "--mutant", mutant]);
         page.fetched.clear();
         page.go(&explorer.link);
-        to_the_end(&mut page);
+        page.wait("document.querySelector('.player').innerText.includes('Step 0 of')");
+        // A link without a step opens at the end of its run.
+        page.go(&explorer.link.replace("&step=0", ""));
+        page.wait("document.querySelector('.finding.bad')");
         assert_eq!(verdict(&mut page, property), "violated");
         let banner = page.eval("document.querySelector('.finding.bad').innerText");
         assert!(banner.as_str().unwrap().contains(property), "{banner}");
@@ -309,7 +327,7 @@ fn a_run_is_played_by_hand_and_the_engine_says_what_can_go_wrong() {
     let explorer = explore(&["acceptor-crashes"]);
     page.go(&explorer.link);
     page.wait("document.querySelector('.next')");
-    take(&mut page, &["A2 hears from L1: Prepare"]);
+    take(&mut page, &["L1 → A2: Prepare"]);
     take(&mut page, &["A2 crashes"]);
     assert_eq!(page.eval("document.querySelectorAll('.crash').length"), 1);
     take(&mut page, &["A2 recovers"]);
@@ -321,8 +339,7 @@ fn a_run_is_played_by_hand_and_the_engine_says_what_can_go_wrong() {
     page.wait(
         "document.getElementById('notice').innerText.includes('Nothing can go wrong from here')",
     );
-    let widest = page.eval("document.documentElement.scrollWidth <= innerWidth");
-    assert_eq!(widest, true, "it fits a telephone");
+    has_one_scroll_area(&mut page);
     has_no_errors(&page, explorer.link.split('#').next().unwrap());
 }
 
@@ -366,7 +383,10 @@ fn a_search_that_is_stopped_leaves_nothing_behind() {
     page.eval("document.querySelector('.ask button').click()");
     page.wait("document.querySelector('#notice button')");
     assert_ne!(children(explorer.program.id()), "");
-    drop(page);
+    // Only the tab closes. The browser goes on.
+    let tab = page.ask("Target.getTargetInfo", json!({}))["targetInfo"]["targetId"].clone();
+    page.session = None;
+    page.ask("Target.closeTarget", json!({ "targetId": tab }));
     ends_all_searches(&explorer);
 }
 
@@ -400,24 +420,65 @@ fn a_search_ends_when_nobody_waits_for_its_answer() {
     );
 }
 
-/// For each lesson, the engine finds what the lesson describes.
+/// Goes through the lessons on a telephone, and solves the last exercise by hand. `tests/library/lessons` checks what
+/// the lessons say.
 #[test]
-fn every_lesson_is_answered() {
-    let Some(mut page) = Browser::open("page-lessons", WINDOW) else { return };
+fn a_student_guesses_watches_and_breaks_amnesia() {
+    let Some(mut page) = Browser::open("page-lessons", PHONE) else { return };
     let explorer = explore(&[]);
     page.go(&explorer.link);
-    page.wait("document.querySelector('.cards')");
-    page.eval("document.querySelector('.cards a').click()");
-    for lesson in 1..=7 {
-        page.wait(&format!(
-            "document.querySelector('.lesson h2').innerText.startsWith('{lesson}.')"
-        ));
-        page.eval("document.querySelector('.lesson button').click()");
-        page.wait("!document.querySelector('.lesson button')");
-        if lesson < 7 {
-            page.eval("document.querySelector('.lesson a').click()");
-        }
+    click(&mut page, ".cards a");
+    page.wait("document.querySelector('.lesson > .notation')");
+    let is_answered = "document.getElementById('answer') !== null";
+    for lesson in 0..=7 {
+        page.wait(&format!("document.getElementById('lesson-{lesson}')"));
+        assert_eq!(page.eval(is_answered), false);
+        click(&mut page, "#guess-1");
+        page.wait("document.querySelector('.player').innerText.includes('Step 0 of')");
+        assert_eq!(page.eval(is_answered), false);
+        assert_eq!(page.eval("document.querySelectorAll('.steps li').length"), 1);
+        to_the_end(&mut page);
+        let is_right = text(&mut page, "#answer").contains("Right");
+        assert_eq!(is_right, ![1, 2, 6].contains(&lesson), "{lesson}");
+        has_one_scroll_area(&mut page);
+        click(&mut page, "#onward");
     }
+    page.wait("document.getElementById('exercise-8')");
+    take(&mut page, &["A2 crashes"]);
+    assert!(text(&mut page, ".next button:disabled").contains("A2 is down"));
+    click(&mut page, "#undo");
+    page.wait("document.querySelectorAll('.steps li').length === 1");
+    click(&mut page, ".ask button");
+    page.wait("document.getElementById('notice').innerText.startsWith('Yes, in')");
+    let first = ["L1 → A1: Prepare", "L1 → A2: Prepare", "A1 → L1", "A2 → L1", "→ A1", "L1 → A2"];
+    let second = ["L2 → A2", "L2 → A3", "A2 → L2", "A3 → L2", "L2 → A2", "L2 → A3"];
+    first.iter().chain(&["A2 crashes", "A2 recovers"]).for_each(|step| take(&mut page, &[step]));
+    assert!(text(&mut page, ".state").contains("Here the fault acts"));
+    for step in second {
+        assert_eq!(page.eval(is_answered), false);
+        take(&mut page, &[step]);
+    }
+    assert!(text(&mut page, "#answer").starts_with("Solved, in 14 steps."));
+    has_one_scroll_area(&mut page);
+    click(&mut page, "#free");
+    page.wait("!document.querySelector('.lesson') && document.querySelector('.next')");
+    has_no_errors(&page, &explorer.link);
+}
+
+/// The link has the answer's run but no guess, so the lesson asks first. The player then leads to the answer by itself.
+#[test]
+fn a_link_to_a_lesson_asks_before_it_answers() {
+    let Some(mut page) = Browser::open("page-guess", WINDOW) else { return };
+    let explorer = explore(&[]);
+    let run = "c29af2e7.f4686214.e6e5278c.7395f319.146cda5b.d435b1c1";
+    page.go(&format!("{}#system=dueling&run={run}&lesson=1", explorer.link));
+    page.wait("document.getElementById('guess-2') && !document.getElementById('answer')");
+    click(&mut page, "#guess-2");
+    click(&mut page, "#branch");
+    page.wait("document.querySelector('.lesson').innerText.includes('Back to the run')");
+    page.go(&format!("{}#lesson=1&guess=2&run={run}&step=4", explorer.link));
+    click(&mut page, "#play");
+    page.wait("document.getElementById('answer')?.innerText.includes('Right')");
     has_no_errors(&page, &explorer.link);
 }
 
@@ -454,7 +515,7 @@ fn a_run_is_saved_as_a_page_and_as_a_test() {
     let Some(mut page) = Browser::open("page-save", WINDOW) else { return };
     let explorer = explore(&["dueling", "--mutant", "stale-accept"]);
     page.go(&explorer.link);
-    page.wait("document.querySelector('.finding.bad')");
+    to_the_end(&mut page);
     let shown = "document.querySelector('.run').innerText + document.querySelector('.state table').innerText";
     let run = page.eval(shown);
     let (saved, test) = (page.eval("savedPage()"), page.eval("savedTest()"));
@@ -495,7 +556,7 @@ fn a_story_of_other_actors_is_played_without_a_word_of_paxos() {
             assert!(!all.contains(word), "{word}: {all}");
         }
         assert_eq!(page.eval("document.querySelector('.ballot')"), Value::Null);
-        assert_eq!(page.eval("document.documentElement.scrollWidth <= innerWidth"), true);
+        has_one_scroll_area(&mut page);
         click(&mut page, "#forward");
     }
     click(&mut page, "#back");
@@ -514,17 +575,28 @@ fn everybody_can_use_the_page() {
     let explorer = explore(&["dueling", "--mutant", "stale-accept", "--refinement"]);
     let start = explorer.link.split('#').next().unwrap().to_owned();
     let told = explore(&["--prove", "stale-accept"]);
-    for (link, shows) in
-        [(&start, ".cards"), (&explorer.link, ".finding.bad"), (&told.link, ".contents")]
-    {
+    let end = explorer.link.replace("&step=0", "");
+    let (lesson, exercise) = (format!("{start}#lesson=0"), format!("{start}#exercise=8"));
+    for (link, shows) in [
+        (&start, ".cards"),
+        (&explorer.link, ".flights"),
+        (&end, ".finding.bad"),
+        (&told.link, ".contents"),
+        (&lesson, ".guesses"),
+        (&exercise, ".next"),
+    ] {
         page.go(link);
         page.wait(&format!("document.querySelector('{shows}')"));
         page.eval(&format!("{axe}; 0"));
-        let found = page.eval(
-            "axe.run().then((result) => result.violations.map((it) => \
-             `${it.id}: ${it.help} ${it.nodes.slice(0, 3).map((node) => node.html + node.failureSummary)}`))",
-        );
-        assert_eq!(found, serde_json::json!([]), "{link}");
+        for scheme in ["light", "dark"] {
+            let features = json!([{ "name": "prefers-color-scheme", "value": scheme }]);
+            page.ask("Emulation.setEmulatedMedia", json!({ "features": features }));
+            let found = page.eval(
+                "axe.run().then((result) => result.violations.map((it) => \
+                 `${it.id}: ${it.help} ${it.nodes.slice(0, 3).map((node) => node.html + node.failureSummary)}`))",
+            );
+            assert_eq!(found, json!([]), "{link}, {scheme}");
+        }
     }
 }
 
@@ -621,7 +693,7 @@ fn the_page_needs_no_server_of_ours() {
     let explorer = explore(&["--mutant", "stale-accept"]);
     let (_, place) = explorer.link.split_once('#').unwrap();
     page.go(&format!("{address}#{place}"));
-    page.wait("document.querySelector('.finding.bad')");
+    to_the_end(&mut page);
     assert_eq!(verdict(&mut page, "one value per instance"), "violated");
     stop_a_search(&mut page, &address);
     take(&mut page, &["L1"]);

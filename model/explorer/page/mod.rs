@@ -6,7 +6,7 @@
 
 use super::story::Story;
 
-/// The HTML document, with placeholders for the style and the script.
+/// The HTML document, with placeholders for the style, the lessons and the script.
 const DOCUMENT: &str = include_str!("page.html");
 
 /// The script that runs the engine in a browser.
@@ -17,12 +17,16 @@ pub fn page() -> String {
     let script = [
         include_str!("run.js"),
         include_str!("state.js"),
+        include_str!("network.js"),
         include_str!("player.js"),
         include_str!("lessons.js"),
         include_str!("page.js"),
     ]
     .concat();
-    DOCUMENT.replace("/*style*/", include_str!("page.css")).replace("/*script*/", &script)
+    DOCUMENT
+        .replace("/*style*/", include_str!("page.css"))
+        .replace("/*lessons*/", include_str!("lessons.json"))
+        .replace("/*script*/", &script)
 }
 
 /// Creates the page for a folder that also contains the engine, which the page then loads.

@@ -9,28 +9,35 @@ let story = null;
 let right = null;
 let fetched = null;
 
+// The parts of an address that are numbers.
+const NUMBERS = ['step', 'story', 'lesson', 'guess', 'exercise'];
+
 function place() {
   const at = new URLSearchParams(location.hash.slice(1));
   const get = (name) => at.get(name) ?? '';
+  const number = (name) => (/^\d+$/.test(get(name)) ? Number(get(name)) : null);
+  // A link may name a lesson or an exercise alone.
+  const named = !at.has('system') && LESSONS[number('lesson') ?? number('exercise')];
   return {
-    find: get('find'), lesson: Number(get('lesson')), story: Number(get('story')),
-    system: get('system'), fault: get('fault'), run: get('run'), proof: at.has('proof'),
-    step: at.has('step') ? Number(at.get('step')) : null, lost: get('lost').split('.').filter(Boolean).map(Number),
+    system: named?.system ?? get('system'), fault: named?.fault ?? get('fault'), run: get('run'), find: get('find'),
+    proof: at.has('proof'), lost: get('lost').split('.').filter(Boolean).map(Number),
+    ...Object.fromEntries(NUMBERS.map((name) => [name, number(name)])),
   };
 }
 
 function link(changes) {
   const at = { ...place(), ...changes };
-  const parts = ['system', 'fault', 'run'].filter((name) => at[name]).map((name) => `${name}=${encodeURIComponent(at[name])}`);
-  if (at.step != null) parts.push(`step=${at.step}`);
+  const parts = ['system', 'fault', 'run', 'find'].filter((name) => at[name]).map((name) => `${name}=${encodeURIComponent(at[name])}`);
+  parts.push(...NUMBERS.filter((name) => at[name] != null).map((name) => `${name}=${at[name]}`));
   if (at.lost.length) parts.push(`lost=${at.lost.join('.')}`);
-  if (at.story) parts.push(`story=${at.story}`);
-  if (at.lesson) parts.push(`lesson=${at.lesson}`);
-  if (at.find) parts.push(`find=${encodeURIComponent(at.find)}`);
   if (at.proof) parts.push('proof=1');
   return `#${parts.join('&')}`;
 }
 
+// A link that keeps nothing of the run that is shown.
+const linkAfresh = (to) => link({ fault: '', run: '', find: '', lost: [], ...Object.fromEntries(NUMBERS.map((name) => [name, null])), ...to });
+
+const steps = (count) => (count === 1 ? 'one step' : `${count} steps`);
 const go = (changes) => { location.hash = link(changes); };
 const notice = (text) => { $('notice').textContent = text; };
 
@@ -83,10 +90,17 @@ function leave() {
   notice('');
 }
 
-// Looks for a run from the state shown, and puts it into the player.
-async function search(aim, nothing) {
-  pause();
+// Puts a run that was found into the player, which stays at the step from which the search began.
+async function offer(found, step) {
+  history.replaceState(null, '', link({ run: found.run, step, lost: [], find: '' }));
+  await draw();
+  notice(`'${found.property}': ${steps(found.steps)} further, and there is no shorter way.${found.steps ? ' Press Play or Step.' : ''}`);
+}
+
+// Looks for a run from the state shown.
+async function search(aim, nothing, use = offer) {
   const step = selected();
+  if (playing) stepTo(step);
   const from = { ...place(), run: runUpTo(step) };
   const start = performance.now();
   const before = searching;
@@ -101,10 +115,7 @@ async function search(aim, nothing) {
   try {
     const found = await ask({ ask: 'search', ...at(from), aim }, stopping.signal);
     if (found.run == null) return notice(`${nothing} All ${Number(found.states).toLocaleString('en')} states that can come after this one were looked at.`);
-    const more = found.steps === 1 ? 'one step' : `${found.steps} steps`;
-    history.replaceState(null, '', link({ run: found.run, step, lost: [], find: '' }));
-    await draw();
-    notice(`'${found.property}': ${more} further, and there is no shorter way.`);
+    await use(found, step);
   } catch (error) {
     if (stopping.signal.reason === 'gone on') return;
     history.replaceState(null, '', link({ find: '' }));
@@ -130,39 +141,6 @@ function runUpTo(step) {
   return possible.slice(0, possible.length - (story.frames.length - 1 - step)).join('.');
 }
 
-// The messages in the network after a step.
-function drawFlights(step) {
-  const all = flights(story, step).filter((message) => message.gone == null);
-  const row = (message) => h('li', {}, `${story.actors[message.from]} → ${story.actors[message.to]}: `, words(message.words));
-  const [flying, heard] = [all.filter(isOnItsWay), all.filter((message) => !isOnItsWay(message))];
-  return story.frames.some((frame) => frame.sent.length) && h('section', { class: 'flights', 'aria-label': 'Messages on their way' },
-    h('h3', {}, 'Messages on their way'),
-    flying.length ? h('ul', {}, flying.map(row)) : h('p', {}, 'None.'),
-    heard.length ? h('details', { id: 'heard' }, h('summary', {}, `${heard.length} more: delivered, but the network may repeat them`), h('ul', {}, heard.map(row))) : null);
-}
-
-function drawNext() {
-  const { lost } = place();
-  const take = (choice) => go({ run: [runUpTo(story.frames.length - 1), choice.code].filter(Boolean).join('.'), step: null });
-  const heard = new Set(story.frames.map((frame) => frame.heard));
-  const row = (choice) => h('li', {},
-    h('button', { type: 'button', onclick: () => take(choice) }, words(choice.words),
-      choice.crashes_within ? ', and crashes in the middle of it' : '', heard.has(choice.hears) && choice.hears != null ? ' (once more)' : ''),
-    choice.hears != null && !choice.crashes_within && h('button', {
-      type: 'button', 'aria-label': `Lose: ${choice.words}`, title: 'Lose this message',
-      onclick: () => go({ lost: [...lost, choice.hears] }),
-    }, 'lose'));
-  const all = story.next.filter((choice) => !lost.includes(choice.hears));
-  const isOdd = (choice) => choice.crashes_within || heard.has(choice.hears) && choice.hears != null;
-  const odd = all.filter(isOdd);
-  return h('section', { class: 'next', 'aria-label': 'What can happen next' },
-    h('h2', {}, 'What happens next?'),
-    h('ul', {}, all.filter((choice) => !isOdd(choice)).map(row)),
-    odd.length ? h('details', {}, h('summary', {}, `${odd.length} more: repeated messages, and crashes in the middle of a step`), h('ul', {}, odd.map(row))) : null,
-    lost.length ? h('p', {}, `${lost.length} lost. `, h('button', { type: 'button', onclick: () => go({ lost: [] }) }, 'Bring them back')) : null,
-    all.length ? null : h('p', {}, 'Nothing: every message was heard or lost.'));
-}
-
 function drawFinding(frame) {
   const all = violations(story, frame);
   if (!all.length) return null;
@@ -180,21 +158,35 @@ function drawActions(frame) {
       guard.upheld.map(([file, line]) => h('div', {}, h('code', {}, `${file}: ${line}`))))))));
 }
 
-function drawState(step) {
-  const [frame, before] = [story.frames[step], story.frames[step - 1]];
-  const can = !SAVED;
-  return h('section', { class: 'state', id: 'state', tabindex: 0, 'aria-label': 'The state' },
-    h('h2', {}, step ? `After step ${step}` : words(frame.event || 'At the start')),
-    drawAcceptors(story, frame, before), drawLeaders(story, frame, before), drawClients(story, frame, before),
-    drawActors(story, frame, before),
-    can && step === lastStep() ? drawNext() : drawFlights(step),
-    can && h('div', { class: 'ask' },
-      h('button', { type: 'button', class: violations(story, frame).length ? null : 'main', onclick: () => search('wrong', 'Nothing can go wrong from here.') }, 'What can still go wrong?'),
-      h('button', { type: 'button', onclick: () => search('right', 'From here on it cannot go right any more.') }, 'What can still go right?')),
+// The questions for the engine. They wait for the guess in a lesson, and do not solve an exercise.
+function drawAsk(frame) {
+  const button = (text, onclick, main) => h('button', { type: 'button', class: main ? 'main' : null, onclick }, text);
+  if (exercise()) return !isSolved() && h('div', { class: 'ask' }, button('Can it still be done from here?', tellHowFar));
+  return mayAsk() && h('div', { class: 'ask' },
+    button('What can still go wrong?', () => search('wrong', 'Nothing can go wrong from here.'), !lesson() && !violations(story, frame).length),
+    button('What can still go right?', () => search('right', 'From here on it cannot go right any more.')));
+}
+
+const mayAsk = () => !SAVED && !exercise() && (!lesson() || Boolean(guess()));
+
+function drawProperties(frame) {
+  const all = [
     drawActions(frame),
     h('h3', {}, 'Properties in this state'),
-    drawVerdicts(story, frame, false, can && ((name) => search({ property: name }, `'${name}': there is no such run.`))),
-    story.properties.some((property) => property.proved) && [h('h3', {}, 'What the proof says of it'), drawVerdicts(story, frame, true, null)]);
+    drawVerdicts(story, frame, false, mayAsk() && ((name) => search({ property: name }, `'${name}': there is no such run.`))),
+    story.properties.some((property) => property.proved) && [h('h3', {}, 'What the proof says of it'), drawVerdicts(story, frame, true, null)]];
+  return lesson() || exercise() ? h('details', { id: 'properties' }, h('summary', {}, 'Properties'), all) : all;
+}
+
+function drawState(step, acts) {
+  const [frame, before] = [story.frames[step], story.frames[step - 1]];
+  return h('section', { class: 'state', id: 'state', tabindex: 0, 'aria-label': 'The state' },
+    h('h2', {}, step ? `After step ${step}` : words(frame.event || 'At the start')),
+    drawFinding(frame),
+    drawAcceptors(story, frame, before), drawLeaders(story, frame, before), drawClients(story, frame, before),
+    drawActors(story, frame, before),
+    step === acts && drawRules(acts),
+    drawNetwork(step), drawAsk(frame), drawProperties(frame));
 }
 
 // The stories of a page that holds several.
@@ -204,31 +196,25 @@ function drawContents() {
     h('li', {}, h('a', { href: link({ story: place, step: null }), 'aria-current': other === story ? 'page' : null }, other.system)))));
 }
 
-// The step at which the run and the same steps without the fault part; -1 if they do not.
-function whereItActs() {
-  const told = (frame) => frame && JSON.stringify([frame.saved, frame.sent]);
-  return right ? story.frames.findIndex((frame, step) => told(frame) !== told(right.frames[step])) : -1;
-}
+// What a step saves and sends, and what its actor holds afterwards.
+const effects = (frame) => (frame ? [...frame.saved, ...sentLines(story, frame)] : ['this is not possible']);
+const outcome = (frame) => (frame?.actor == null ? [] : [`${story.actors[frame.actor]} ${inBrief(frame.actors[frame.actor])}`]);
+const differ = (told, step) => String(told(story.frames[step])) !== String(told(right.frames[step]));
 
-function drawRules(parts) {
-  if (parts < 0) return null;
-  const does = (of, frame) => {
-    if (!frame) return 'this is not possible';
-    const lines = [...frame.saved, ...sentLines(of, frame)];
+// The step at which the run and the same steps without the fault part; -1 if they do not.
+const whereItActs = () => (right ? story.frames.findIndex((_, step) => differ(effects, step) || differ(outcome, step)) : -1);
+
+function drawRules(step) {
+  const does = (of) => {
+    const lines = (differ(effects, step) ? effects : outcome)(of.frames[step]);
     return lines.length ? lines.map((line) => h('div', {}, words(line))) : 'nothing is saved or sent';
   };
   return h('div', { class: 'finding' },
-    h('button', { type: 'button', onclick: () => stepTo(parts) }, `Step ${parts}`),
-    ' is where the fault acts: ', words(story.frames[parts].event || 'the start'),
+    h('strong', {}, '⚑ Here the fault acts'),
     h('dl', {},
-      h('dt', {}, 'With the fault'), h('dd', {}, does(story, story.frames[parts])),
-      h('dt', {}, 'By the rules'), h('dd', {}, does(right, right.frames[parts]))));
+      h('dt', {}, 'With the fault'), h('dd', {}, does(story)),
+      h('dt', {}, 'By the rules'), h('dd', {}, does(right))));
 }
-
-const toLesson = (number) => {
-  const { system, fault } = LESSONS[number - 1];
-  return link({ system, fault, run: '', step: null, lost: [], find: '', lesson: number });
-};
 
 // Replaces the view. An element with an id keeps its focus and how far it is scrolled, and stays open if it was.
 function show(kind, ...children) {
@@ -238,26 +224,30 @@ function show(kind, ...children) {
   for (const [id, , open] of before) if (open && $(id)) $(id).open = true;
   for (const [id, top, , hadFocus] of before) {
     $(id)?.scrollTo(0, top);
-    if (hadFocus) $(id)?.focus({ preventScroll: true });
+    if (hadFocus) ($(id) ?? $('forward'))?.focus({ preventScroll: true });
   }
 }
 
 function drawAbout() {
   const order = isPaxos() ? ballots(story) : [];
-  return h('p', { class: 'about' }, h('strong', {}, story.system), story.about && `: ${story.about}.`,
+  return h('div', { class: 'about' }, h('strong', {}, story.system), story.about && `: ${story.about}.`,
     story.fault ? [' With the fault ', h('strong', {}, story.fault), story.fault_is ? `: ${story.fault_is}.` : '.'] : '',
-    h('small', {}, story.legend && `${story.legend}. `, order.length ? ['Ballots, the highest last: ', words(order.join(' < ')), '.'] : ''));
+    h('small', {}, story.legend && `${story.legend}. `, order.length ? ['Ballots, the highest last: ', words(order.join(' < ')), '.'] : ''),
+    !SAVED && drawFoldedNotation());
 }
 
 function drawStory() {
   const [shown, step, acts] = [story, selected(), whereItActs()];
-  const run = drawRun(story, step, acts, stepTo);
+  const run = drawRun(story, isTold() ? step : lastStep(), step, acts, stepTo);
   const left = story.left ? h('p', { class: 'finding' }, `The link has ${story.left} more steps, which are not possible here.`) : null;
-  show('whole', drawContents(), drawAbout(),
-    drawLesson(place().lesson, story, (lesson) => search(lesson.aim, 'There is no such run.'), toLesson),
-    drawPlayer(step),
-    h('div', { class: 'findings' }, drawFinding(story.frames[step]), left, step >= acts && drawRules(acts)),
-    h('div', { class: 'columns' }, h('section', { 'aria-label': 'The run' }, run), drawState(step)));
+  const taught = lesson() ? drawLesson(step) : exercise() && drawExercise();
+  const before = { view: document.querySelector('.lesson')?.id, guesses: $('guess-0'), answer: $('answer') };
+  show('whole', taught, h('div', { class: 'stage' }, drawContents(), !taught && drawAbout(), left, drawPlayer(step, acts),
+    h('div', { class: 'columns' }, h('section', { 'aria-label': 'The run' }, run), drawState(step, acts))));
+  // What is to be read next comes into sight.
+  if (before.view !== taught?.id) scrollTo(0, 0);
+  else if (before.guesses && isTold()) document.querySelector('.stage').scrollIntoView();
+  else if (!before.answer) $('answer')?.scrollIntoView({ block: 'nearest' });
   new ResizeObserver(() => run.isConnected && drawLanes(shown, step, run)).observe(run);
   const [here, around] = [run.querySelector('.here'), run.parentElement];
   around.scrollTop = run.offsetTop + here.offsetTop - (around.clientHeight - here.offsetHeight) / 2;
@@ -266,16 +256,17 @@ function drawStory() {
 const allFaults = () => catalogue.origins.flatMap(([, faults]) => faults);
 
 function drawCatalogue() {
-  const card = (to, name, about, more) => h('li', {}, h('a', { href: link({ ...to, run: '', step: null, lost: [] }) }, name), h('p', {}, about), h('small', {}, more));
+  const card = (to, name, about, more) => h('li', {}, h('a', { href: linkAfresh(to) }, name), h('p', {}, about), h('small', {}, more));
   show('',
     h('p', { class: 'about' }, 'Small clusters of the real leaders and acceptors. Deliver their messages in any order, lose them, crash whom you like; each property is judged in the state that you see, and the engine tells what can still go wrong from there.'),
-    h('h2', {}, 'Seven lessons'),
-    h('ol', { class: 'cards' }, LESSONS.map((lesson, place) => h('li', {}, h('a', { href: toLesson(place + 1) }, `${place + 1}. ${lesson.title}`)))),
+    h('h2', {}, 'Lessons in Paxos'),
+    h('ol', { class: 'cards' }, LESSONS.map((it, number) => h('li', {}, h('a', { href: toLesson(number) }, `${number}. ${it.title}`)))),
+    h('details', {}, h('summary', {}, 'Exercises: play the runs by hand'), drawExercises()),
     h('h2', {}, 'Faults, and how they show'),
     ...catalogue.origins.flatMap(([from, faults]) => [h('h3', {}, from),
-      h('ul', { class: 'cards' }, faults.map((fault) => card({ system: fault.system, fault: fault.name, find: fault.property, lesson: 0 }, fault.name, `${fault.about}.`, `violates '${fault.property}' in ${fault.system}`)))]),
+      h('ul', { class: 'cards' }, faults.map((fault) => card({ system: fault.system, fault: fault.name, find: fault.property }, fault.name, `${fault.about}.`, `violates '${fault.property}' in ${fault.system}`)))]),
     h('h2', {}, 'Systems'),
-    h('ul', { class: 'cards' }, catalogue.systems.map((system) => card({ system: system.name, fault: '', find: '', lesson: 0 }, system.name, `${system.about}.`, `${Number(system.states).toLocaleString('en')} states: ${system.bounds}`))));
+    h('ul', { class: 'cards' }, catalogue.systems.map((system) => card({ system: system.name }, system.name, `${system.about}.`, `${Number(system.states).toLocaleString('en')} states: ${system.bounds}`))));
 }
 
 // Fetches the run that the address names, if it is not the one shown. False if the address has changed meanwhile.
@@ -355,13 +346,10 @@ async function begin() {
   }
   for (const id of ['place', 'copy', 'test']) $(id).hidden = Boolean(SAVED);
   $('save').hidden = location.protocol === 'file:';
-  $('system').onchange = (event) => go({ system: event.target.value, run: '', step: null, lost: [], find: '', lesson: 0 });
+  $('system').onchange = (event) => { location.hash = linkAfresh({ system: event.target.value, fault: place().fault }); };
   $('fault').onchange = (event) => {
     const fault = allFaults().find(({ name }) => name === event.target.value);
-    go({
-      fault: event.target.value, system: fault ? fault.system : place().system, run: '', step: null, lost: [],
-      find: fault ? fault.property : '', lesson: 0,
-    });
+    location.hash = linkAfresh({ fault: event.target.value, system: fault?.system ?? place().system, find: fault?.property });
   };
   // The address holds the place, so this link must not change it.
   document.querySelector('.skip').onclick = (event) => { event.preventDefault(); $('view').focus(); };

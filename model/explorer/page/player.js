@@ -1,7 +1,7 @@
 // The player: it leads through a run step by step, or by itself.
 
-// The time for which the player shows each step, in milliseconds.
-const PACE = 1800;
+// The time for which the player shows a step, in milliseconds. A note needs time to be read.
+const pace = (step) => 1800 + 50 * noteOf(step).length;
 
 // The timer that takes the next step; null if the player stands still.
 let playing = null;
@@ -14,7 +14,7 @@ function showStep(step) {
 }
 
 function pause() {
-  clearInterval(playing);
+  clearTimeout(playing);
   playing = null;
 }
 
@@ -27,20 +27,17 @@ function stepTo(step) {
 
 // Takes the next step now, and the others one by one. At the end of the run it begins again.
 function play() {
-  const advance = () => {
-    const step = selected() < lastStep() ? selected() + 1 : 0;
-    if (step === lastStep()) pause();
-    showStep(step);
-  };
-  playing = setInterval(advance, PACE);
-  advance();
+  const step = selected() < lastStep() ? selected() + 1 : 0;
+  playing = step < lastStep() ? setTimeout(play, pace(step)) : null;
+  showStep(step);
 }
 
-function drawPlayer(step) {
+function drawPlayer(step, acts) {
   const last = lastStep();
   // A button that cannot be used keeps the focus, which a disabled one would lose.
   const button = (id, text, can, onclick) => h('button', { type: 'button', id, 'aria-disabled': String(!can), onclick: () => can && onclick() }, text);
-  const ending = step < last && violations(story, story.frames[last])[0];
+  const ending = step === 0 && last > 0 && !lesson() && violations(story, story.frames[last])[0];
+  const note = ending ? `The run ends in a violation of '${ending.property.name}'.${acts < 0 ? '' : ` The fault acts in step ${acts}.`}` : noteOf(step);
   return h('section', { class: 'player', 'aria-label': 'The player' },
     h('div', { class: 'buttons' },
       button('first', 'Start', step > 0, () => stepTo(0)),
@@ -48,6 +45,6 @@ function drawPlayer(step) {
       button('play', playing ? 'Pause' : 'Play', last > 0, () => (playing ? stepTo(step) : play())),
       button('forward', 'Step ›', step < last, () => stepTo(step + 1)),
       button('last', 'End', step < last, () => stepTo(last))),
-    h('p', {}, h('strong', {}, last ? `Step ${step} of ${last}` : 'No step yet'), ': ', words(story.frames[step].event || 'the start'),
-      ending && !step && !place().lesson ? `. The run ends in a violation of '${ending.property.name}'.` : ''));
+    h('p', {}, h('strong', {}, last ? `Step ${step} of ${last}` : 'Step 0'), ': ', words(story.frames[step].event || 'the start')),
+    (note || isTold()) && h('p', { class: 'note' }, words(note)));
 }

@@ -87,9 +87,9 @@ function flights(story, until) {
 
 const isOnItsWay = (message) => message.gone == null && !message.heard.length;
 
-// The run as a list, in which the step that is selected is marked, and the one at which a fault acts.
-function drawRun(story, selected, acts, select) {
-  const rows = story.frames.map((frame, step) => {
+// The run up to the step `until` as a list, in which the step that is selected is marked, and the one at which a fault acts.
+function drawRun(story, until, selected, acts, select) {
+  const rows = story.frames.slice(0, until + 1).map((frame, step) => {
     const broken = violations(story, frame);
     const before = step ? violations(story, story.frames[step - 1]).map((it) => it.property.name) : [];
     const news = broken.filter((it) => !before.includes(it.property.name));

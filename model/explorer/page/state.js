@@ -19,6 +19,14 @@ function vote(cell) {
   return [cell.decree, cell.ballot ? [' under ', words(cell.ballot)] : ''];
 }
 
+// An actor's picture in one line.
+function inBrief(actor) {
+  const cells = (all) => all.map((cell) => `${cell.decree} at ${cell.instance}`).join(', ') || 'nothing';
+  if (actor.role === 'acceptor') return `has promised ${actor.promised}, and voted for ${cells(actor.votes)}`;
+  if (actor.role === 'leader') return `is ${actor.stance}${actor.ballot ? ` under ${actor.ballot}` : ''}, and knows to be chosen: ${cells(actor.chosen)}`;
+  return `was told ${actor.told.join('; ') || 'nothing'}`;
+}
+
 // Acceptors by instances: what each has promised and voted for, and what a quorum has chosen.
 function drawAcceptors(story, frame, before) {
   if (!isPaxos()) return null;
@@ -33,7 +41,7 @@ function drawAcceptors(story, frame, before) {
     const cell = (instance) => {
       if (instance < it.trimmed) return h('span', { class: 'off' }, 'trimmed');
       const now = cellsAt(it.votes, instance);
-      return fresh(now, cellsAt(old?.votes, instance), now.map((cell) => h('div', {}, vote(cell))));
+      return fresh(now, cellsAt(old?.votes, instance), now.length ? now.map((cell) => h('div', {}, vote(cell))) : '–');
     };
     return h('tr', {},
       h('th', { scope: 'row' }, story.actors[it.place], it.up ? '' : h('span', { class: 'off' }, ' down')),
@@ -43,7 +51,7 @@ function drawAcceptors(story, frame, before) {
   const chosen = (instance) => {
     const all = cellsAt(frame.chosen, instance);
     const two = new Set(all.map((cell) => cell.decree)).size > 1;
-    const line = (cell) => h('div', {}, vote(cell), `: ${cell.voters}`);
+    const line = (cell) => h('div', {}, vote(cell), ` by ${cell.voters}`);
     return h('td', { class: two ? 'violated' : null }, fresh(all, cellsAt(before?.chosen, instance), all.length ? all.map(line) : '–'));
   };
   return h('div', { class: 'scroll' }, h('table', {},
