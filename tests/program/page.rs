@@ -300,9 +300,7 @@ fn the_link_of_a_fault_leads_to_its_violation() {
     for fault in faults.iter().step_by(8) {
         let (link, property) = (fault[0].as_str().unwrap(), fault[1].as_str().unwrap());
         page.go(&format!("{}{link}", explorer.link));
-        page.wait(
-            "location.hash.includes('step=0') && document.getElementById('notice').innerText",
-        );
+        page.wait("document.getElementById('notice').innerText.includes('no shorter way')");
         to_the_end(&mut page);
         assert_eq!(verdict(&mut page, property), "violated", "{link}");
     }
