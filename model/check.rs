@@ -207,21 +207,29 @@ fn check_symbolic<R: Rulebook>(
     let states = symbolic.count(reach);
     progress(&states);
     let (nodes, peak_nodes) = (symbolic.diagram().size(reach), symbolic.diagram().peak());
-    let complete = symbolic.is_closed(reach)?;
+    let (complete, looks) = symbolic.is_closed(reach, |symbolic| {
+        let judge = |(property, mut watches): (&'static Property, Vec<_>)| {
+            let in_states = property.looks_at() != Scope::Steps && !is_of_runs(property);
+            let finds = |watch: &mut _| in_states && symbolic.finds(reach, watch);
+            let found: Vec<bool> = watches.iter_mut().map(finds).collect();
+            (property, watches, found)
+        };
+        looks.into_iter().map(judge).collect::<Vec<_>>()
+    });
     let (mut outcomes, mut judged) = (Vec::new(), None);
-    for (property, mut watches) in looks {
-        if matches!(property.kind, Kind::Eventually | Kind::AlwaysWithHistory) {
+    for (property, mut watches, found) in looks {
+        if is_of_runs(property) {
             outcomes.push(of_all_runs(system, (rulebook, machine), property, progress)?);
             continue;
         }
         let mut holds = true;
-        for watch in &mut watches {
+        for (watch, found) in watches.iter_mut().zip(found) {
             holds &= if property.looks_at() == Scope::Steps {
                 let alone = alone(&mut symbolic, reach, &acceptors, watch)?;
                 judged = Some(judged.unwrap_or(0) + alone.judged);
                 alone.found.is_none()
             } else {
-                holds_in(&mut symbolic, reach, watch)?
+                holds_in(&mut symbolic, reach, watch, found)?
             };
         }
         let looked = watches.iter().map(Monitor::looked).sum();
@@ -248,12 +256,17 @@ fn check_symbolic<R: Rulebook>(
     })
 }
 
+fn is_of_runs(property: &Property) -> bool {
+    matches!(property.kind, Kind::Eventually | Kind::AlwaysWithHistory)
+}
+
+/// Whether a property of states holds, given whether its observer has `found` something in a reachable state.
 fn holds_in<R: Rulebook>(
     symbolic: &mut Symbolic<'_, Node<R>>,
     reach: Set,
     watch: &mut Monitor<Node<R>, PropertyObserver>,
+    found: bool,
 ) -> Result<bool, CheckError> {
-    let found = symbolic.finds(reach, watch);
     let kind = watch.observer().property.kind;
     if kind != Kind::AlwaysReachable {
         return Ok(found == (kind == Kind::Sometimes));

@@ -63,7 +63,7 @@ impl<R: Rulebook> Observer<Node<R>> for PropertyObserver {
         facts.into_iter().collect()
     }
 
-    fn message(&self, from: usize, message: &Message) -> Vec<Fact> {
+    fn message(&self, from: usize, _: usize, message: &Message) -> Vec<Fact> {
         let facts = said(&self.members, Id::from(from), message, self.property.topics);
         let Some(place) = self.place else { return facts };
         facts.into_iter().filter_map(|fact| fact.at(place)).collect()
@@ -153,7 +153,7 @@ fn observed<R: Rulebook>(observer: &PropertyObserver, replay: &Replay<'_, Node<R
     let mut each: Vec<Facts> = replay.actors.iter().enumerate().map(core).collect();
     for sent in &replay.sent {
         if let Some(facts) = each.get_mut(sent.0) {
-            facts.extend(Observer::<Node<R>>::message(observer, sent.0, &sent.2));
+            facts.extend(Observer::<Node<R>>::message(observer, sent.0, sent.1, &sent.2));
         }
     }
     each

@@ -199,7 +199,7 @@ impl System {
         let Crashes { who, total } = self.bounds.crashes;
         let may_crash = |i: usize| who.contains(&self.bounds.name(Id::from(i)).as_str());
         let crashes = (0..nodes.len()).map(|i| if may_crash(i) { total } else { 0 }).collect();
-        let faults = Faults { crashes, total, machine };
+        let faults = Faults { crashes, total, machine, at_once: false };
         Ok((Universe::new(nodes, faults)?, members))
     }
 }

@@ -14,11 +14,12 @@
 //! all variables beforehand.
 
 use std::borrow::Cow;
-use std::hash::{BuildHasher, Hash};
+use std::hash::{BuildHasher, Hash, Hasher};
+use std::ops::Range;
 
 use hashbrown::HashTable;
 use num_bigint::BigUint;
-use rustc_hash::{FxBuildHasher, FxHashMap};
+use rustc_hash::{FxBuildHasher, FxHashMap, FxHasher};
 
 /// The number of a node. The node represents a set of assignments to its own variable and to all variables below it.
 pub type Node = u32;
@@ -49,20 +50,42 @@ impl Variable {
         Variable(Self::core(block).0 + addressee as u32 + 1)
     }
 
+    #[inline]
     pub fn block(self) -> u8 {
         (self.0 / Self::PLACES) as u8
     }
 
+    #[inline]
     pub fn addressee(self) -> Option<usize> {
         (self.0 % Self::PLACES).checked_sub(1).map(|addressee| addressee as usize)
     }
 }
 
-#[derive(Debug, PartialEq, Eq, Hash)]
+/// A node, with the place of its edges in the list of all edges. A freed node has no edges.
+#[derive(Clone, Copy, Debug)]
 struct Entry {
     variable: Variable,
-    /// The edges are sorted by value, and each value has only one edge. No edge leads to the node of the empty set.
-    edges: Box<[Edge]>,
+    first: u32,
+    len: u32,
+}
+
+impl Entry {
+    #[inline]
+    fn range(self) -> Range<usize> {
+        self.first as usize..self.first as usize + self.len as usize
+    }
+}
+
+/// A node that is being built: the place at which its edges begin on the diagram's stack.
+#[derive(Debug)]
+#[must_use]
+pub struct Begun(usize);
+
+/// The edges of a node that have not been read yet.
+#[derive(Debug)]
+pub struct Cursor {
+    left_out: Option<Node>,
+    places: Range<usize>,
 }
 
 /// The nodes that are still in use after a garbage collection.
@@ -70,6 +93,7 @@ struct Entry {
 pub struct Live(Vec<bool>);
 
 impl Live {
+    #[inline]
     pub fn has(&self, node: Node) -> bool {
         self.0[node as usize]
     }
@@ -78,6 +102,10 @@ impl Live {
 #[derive(Debug)]
 pub struct Diagram {
     entries: Vec<Entry>,
+    /// The edges of all nodes. Those of one node are sorted by value, and none leads to the empty set.
+    edges: Vec<Edge>,
+    /// The edges of the nodes that are being built.
+    stack: Vec<Edge>,
     unique: HashTable<Node>,
     free: Vec<Node>,
     unions: Cache<(Node, Node)>,
@@ -90,9 +118,10 @@ pub struct Diagram {
 
 impl Default for Diagram {
     fn default() -> Self {
-        let terminal = || Entry { variable: Variable::LAST, edges: Box::default() };
         Diagram {
-            entries: vec![terminal(), terminal()],
+            entries: vec![Entry { variable: Variable::LAST, first: 0, len: 0 }; 2],
+            edges: Vec::new(),
+            stack: Vec::new(),
             unique: HashTable::new(),
             free: Vec::new(),
             unions: Cache::default(),
@@ -106,51 +135,139 @@ impl Default for Diagram {
 }
 
 impl Diagram {
-    /// Returns the node with these edges. The edges must be sorted by value, and each value must have only one edge.
-    /// The function removes edges that lead to the empty set.
-    pub fn node(&mut self, variable: Variable, mut edges: Vec<Edge>) -> Node {
-        edges.retain(|(_, child)| *child != EMPTY);
-        match *edges {
-            [] => return EMPTY,
-            [(0, left_out)] if variable.addressee().is_some() => return left_out,
-            _ => {}
+    /// Returns the node with these edges, which must be sorted by value, with one edge for each value.
+    pub fn node(&mut self, variable: Variable, edges: impl IntoIterator<Item = Edge>) -> Node {
+        let begun = self.begin();
+        edges.into_iter().for_each(|(value, child)| self.push(value, child));
+        self.finish(begun, variable)
+    }
+
+    /// Begins a node, without an allocation. Other nodes may be begun and finished before this one is finished.
+    #[inline]
+    pub fn begin(&self) -> Begun {
+        Begun(self.stack.len())
+    }
+
+    /// Adds an edge to the node that was begun last, unless the edge leads to the empty set.
+    #[inline]
+    pub fn push(&mut self, value: Value, child: Node) {
+        if child != EMPTY {
+            self.stack.push((value, child));
         }
-        debug_assert!(edges.is_sorted_by(|one, two| one.0 < two.0));
-        debug_assert!(edges.iter().all(|edge| self.variable(edge.1) > variable));
-        let entry = Entry { variable, edges: edges.into() };
-        let key = FxBuildHasher.hash_one(&entry);
-        let entries = &self.entries;
-        if let Some(known) = self.unique.find(key, |node| entries[*node as usize] == entry) {
-            #[cfg(test)]
-            if self.fault == Some(tests::Fault::MadeTwice) {
-                self.entries.push(entry);
-                return (self.entries.len() - 1) as Node;
-            }
-            return *known;
-        }
-        let node = match self.free.pop() {
-            Some(node) => {
-                self.entries[node as usize] = entry;
-                node
-            }
-            None => {
-                self.entries.push(entry);
-                (self.entries.len() - 1) as Node
-            }
+    }
+
+    /// Finishes a node whose edges were added in the order of their values, one for each value.
+    pub fn finish(&mut self, Begun(first): Begun, variable: Variable) -> Node {
+        let node = match self.stack[first..] {
+            [] => EMPTY,
+            [(0, left_out)] if variable.addressee().is_some() => left_out,
+            _ => self.find_or_make(variable, first),
         };
-        let entries = &self.entries;
-        self.unique
-            .insert_unique(key, node, |node| FxBuildHasher.hash_one(&entries[*node as usize]));
+        self.stack.truncate(first);
+        node
+    }
+
+    /// Finishes a node whose edges were added in any order. The sets of all edges with the same value are united.
+    pub fn finish_united(&mut self, begun: Begun, variable: Variable) -> Node {
+        self.sort(begun.0);
+        let (mut from, mut to) = (begun.0, begun.0);
+        while let Some((value, _)) = self.stack.get(from).copied() {
+            let same = self.stack[from..].iter().take_while(|edge| edge.0 == value).count();
+            self.stack[to] = (value, self.unite(from..from + same));
+            (from, to) = (from + same, to + 1);
+        }
+        self.stack.truncate(to);
+        self.finish(begun, variable)
+    }
+
+    /// Sorts the edges on the stack from this place on, and removes repeated edges.
+    fn sort(&mut self, first: usize) {
+        let edges = &mut self.stack[first..];
+        edges.sort_unstable_by_key(|(value, child)| u64::from(*value) << 32 | u64::from(*child));
+        let mut kept = edges.len().min(1);
+        for place in 1..edges.len() {
+            edges[kept] = edges[place];
+            kept += usize::from(edges[kept] != edges[kept - 1]);
+        }
+        self.stack.truncate(first + kept);
+    }
+
+    /// Unites the children of these edges on the stack, in halves, so that large sets take part in few unions.
+    fn unite(&mut self, edges: Range<usize>) -> Node {
+        let first = self.stack[edges.start].1;
+        if edges.len() == 1 {
+            return first;
+        }
+        let middle = edges.start.midpoint(edges.end);
+        let (one, two) = (self.unite(edges.start..middle), self.unite(middle..edges.end));
+        self.union(one, two)
+    }
+
+    fn find_or_make(&mut self, variable: Variable, first: usize) -> Node {
+        let Diagram { entries, edges, stack, unique, free, .. } = self;
+        let own = &stack[first..];
+        debug_assert!(own.is_sorted_by(|one, two| one.0 < two.0));
+        let key = hash(variable, own);
+        let same = |node: &Node| {
+            let entry = entries[*node as usize];
+            entry.variable == variable && edges[entry.range()] == *own
+        };
+        let known = unique.find(key, same).copied();
+        #[cfg(test)]
+        let known = known.filter(|_| self.fault != Some(tests::Fault::MadeTwice));
+        if let Some(known) = known {
+            return known;
+        }
+        debug_assert!(own.iter().all(|edge| entries[edge.1 as usize].variable > variable));
+        // 2^32 edges take 34 GB. A wrong place would be a wrong verdict.
+        assert!(edges.len() + own.len() <= u32::MAX as usize, "the diagram has too many edges");
+        let entry = Entry { variable, first: edges.len() as u32, len: own.len() as u32 };
+        edges.extend_from_slice(own);
+        let node = free.pop().unwrap_or(entries.len() as Node);
+        match entries.get_mut(node as usize) {
+            Some(freed) => *freed = entry,
+            None => entries.push(entry),
+        }
+        unique.insert_unique(key, node, |node| {
+            let entry = entries[*node as usize];
+            hash(entry.variable, &edges[entry.range()])
+        });
         self.peak = self.peak.max(self.unique.len());
         node
     }
 
+    #[inline]
     pub fn variable(&self, node: Node) -> Variable {
         self.entries[node as usize].variable
     }
 
+    #[inline]
     pub fn edges(&self, node: Node) -> &[Edge] {
-        &self.entries[node as usize].edges
+        &self.edges[self.entries[node as usize].range()]
+    }
+
+    /// The edges of a node, for a caller that makes nodes while it reads them. A garbage collection moves the edges.
+    #[inline]
+    pub fn cursor(&self, node: Node) -> Cursor {
+        Cursor { left_out: None, places: self.entries[node as usize].range() }
+    }
+
+    /// Like [`Diagram::edges_at`], as a cursor.
+    #[inline]
+    pub fn cursor_at(&self, node: Node, variable: Variable) -> Cursor {
+        if node == EMPTY || self.variable(node) == variable {
+            self.cursor(node)
+        } else {
+            Cursor { left_out: Some(node), places: 0..0 }
+        }
+    }
+
+    #[inline]
+    pub fn next(&self, cursor: &mut Cursor) -> Option<Edge> {
+        match cursor.places.next() {
+            Some(place) => Some(self.edges[place]),
+            None => cursor.left_out.take().map(|node| (0, node)),
+        }
     }
 
     /// Returns the edges of a node for `variable`, which must be the node's own variable or a variable above it. If the
@@ -165,40 +282,56 @@ impl Diagram {
     }
 
     /// Returns the node to which the edge with this value leads, or [`EMPTY`] if there is no such edge.
+    #[inline]
     pub fn child(&self, node: Node, variable: Variable, value: Value) -> Node {
-        let edges = self.edges_at(node, variable);
+        if self.variable(node) != variable {
+            return if value == 0 && variable.addressee().is_some() { node } else { EMPTY };
+        }
+        let edges = self.edges(node);
         edges.binary_search_by_key(&value, |edge| edge.0).map_or(EMPTY, |place| edges[place].1)
     }
 
     /// Returns the variable of whichever of the two nodes is higher in the diagram.
+    #[inline]
     pub fn top(&self, one: Node, two: Node) -> Variable {
         self.variable(one).min(self.variable(two))
     }
 
-    /// Merges the edges of two nodes: each value of the variable leads to a pair, which consists of the first node's
-    /// child and the second node's child.
-    pub fn overlay(&self, one: Node, two: Node, variable: Variable) -> Vec<(Value, Node, Node)> {
-        let (left, right) = (self.edges_at(one, variable), self.edges_at(two, variable));
-        let mut both = Vec::with_capacity(left.len().max(right.len()));
-        let (mut left, mut right) = (left.iter().peekable(), right.iter().peekable());
-        loop {
-            match (left.peek(), right.peek()) {
-                (Some(l), Some(r)) if l.0 == r.0 => {
-                    both.push((l.0, l.1, r.1));
-                    left.next();
-                    right.next();
-                }
-                (Some(l), r) if r.is_none_or(|r| l.0 < r.0) => {
-                    both.push((l.0, l.1, EMPTY));
-                    left.next();
-                }
-                (_, Some(r)) => {
-                    both.push((r.0, EMPTY, r.1));
-                    right.next();
-                }
-                _ => return both,
+    /// Merges the edges of two nodes. Calls `each` for each value of the variable, with the children of both nodes.
+    #[inline]
+    fn merge(
+        &mut self,
+        (one, two): (Node, Node),
+        variable: Variable,
+        mut each: impl FnMut(&mut Self, Value, Node, Node),
+    ) {
+        const NONE: Edge = (Value::MAX, EMPTY);
+        let (mut ones, mut twos) = (self.cursor_at(one, variable), self.cursor_at(two, variable));
+        let mut left = self.next(&mut ones).unwrap_or(NONE);
+        let mut right = self.next(&mut twos).unwrap_or(NONE);
+        while left != NONE || right != NONE {
+            let value = left.0.min(right.0);
+            let (mut one, mut two) = (EMPTY, EMPTY);
+            if left.0 == value {
+                (one, left) = (left.1, self.next(&mut ones).unwrap_or(NONE));
             }
+            if right.0 == value {
+                (two, right) = (right.1, self.next(&mut twos).unwrap_or(NONE));
+            }
+            each(self, value, one, two);
         }
+    }
+
+    /// Returns each value of the variable with the children of both nodes.
+    pub fn overlay(
+        &mut self,
+        one: Node,
+        two: Node,
+        variable: Variable,
+    ) -> Vec<(Value, Node, Node)> {
+        let mut both = Vec::new();
+        self.merge((one, two), variable, |_, value, one, two| both.push((value, one, two)));
+        both
     }
 
     pub fn union(&mut self, one: Node, two: Node) -> Node {
@@ -217,17 +350,14 @@ impl Diagram {
         union
     }
 
-    pub fn union_all(&mut self, mut sets: Vec<Node>) -> Node {
-        sets.sort_unstable();
-        sets.dedup();
-        while sets.len() > 1 {
-            let pairs = sets.chunks(2).map(|pair| match pair {
-                [one, two] => self.union(*one, *two),
-                _ => pair[0],
-            });
-            sets = pairs.collect();
-        }
-        sets.first().copied().unwrap_or(EMPTY)
+    pub fn union_all(&mut self, sets: impl IntoIterator<Item = Node>) -> Node {
+        let Begun(first) = self.begin();
+        sets.into_iter().for_each(|set| self.push(0, set));
+        self.sort(first);
+        let all = first..self.stack.len();
+        let union = if all.is_empty() { EMPTY } else { self.unite(all) };
+        self.stack.truncate(first);
+        union
     }
 
     pub fn minus(&mut self, one: Node, two: Node) -> Node {
@@ -262,38 +392,73 @@ impl Diagram {
     }
 
     /// Applies a set operation to the children of two nodes, for each value of the topmost variable.
-    fn combine(&mut self, one: Node, two: Node, how: fn(&mut Self, Node, Node) -> Node) -> Node {
+    fn combine(
+        &mut self,
+        one: Node,
+        two: Node,
+        how: impl Fn(&mut Self, Node, Node) -> Node,
+    ) -> Node {
         let top = self.top(one, two);
         #[cfg(test)]
         let top = self.faulty_top(top, one);
-        let both = self.overlay(one, two, top);
-        let edges = both.into_iter().map(|(value, l, r)| (value, how(self, l, r))).collect();
-        self.node(top, edges)
+        let begun = self.begin();
+        let (mut is_one, mut is_two) = (true, true);
+        self.merge((one, two), top, |diagram, value, left, right| {
+            let child = how(diagram, left, right);
+            (is_one, is_two) = (is_one && child == left, is_two && child == right);
+            diagram.push(value, child);
+        });
+        // The result is often one of the two sets, which saves a look into the table of all nodes.
+        if is_one || is_two {
+            self.stack.truncate(begun.0);
+            return if is_one { one } else { two };
+        }
+        self.finish(begun, top)
     }
 
-    pub fn count(&self, node: Node) -> BigUint {
+    /// The sum of the numbers of states in these sets.
+    pub fn count(&self, sets: impl IntoIterator<Item = Node>) -> BigUint {
         let mut counts = FxHashMap::from_iter([(EMPTY, BigUint::ZERO), (END, BigUint::from(1u8))]);
-        self.count_into(node, &mut counts);
-        counts.remove(&node).unwrap_or_default()
+        let mut sum = BigUint::ZERO;
+        sets.into_iter().for_each(|set| self.add_count(set, &mut sum, &mut counts));
+        sum
     }
 
-    fn count_into(&self, node: Node, counts: &mut FxHashMap<Node, BigUint>) {
-        if counts.contains_key(&node) {
+    fn add_count(&self, node: Node, sum: &mut BigUint, counts: &mut FxHashMap<Node, BigUint>) {
+        if let Some(known) = counts.get(&node) {
+            *sum += known;
             return;
         }
-        let mut sum = BigUint::ZERO;
-        for (_, child) in self.edges(node) {
-            self.count_into(*child, counts);
-            if let Some(count) = counts.get(child) {
-                sum += count;
-            }
-        }
-        counts.insert(node, sum);
+        let mut own = BigUint::ZERO;
+        self.edges(node).iter().for_each(|(_, child)| self.add_count(*child, &mut own, counts));
+        *sum += &own;
+        counts.insert(node, own);
     }
 
-    /// The number of stored nodes, including nodes that are no longer in use.
-    pub fn len(&self) -> usize {
-        self.unique.len()
+    /// One more than the highest number of a node.
+    pub fn numbers(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// The memory that the nodes and the cached results take.
+    pub fn bytes(&self) -> usize {
+        size_of_val(&*self.entries)
+            + size_of_val(&*self.edges)
+            + self.unique.allocation_size()
+            + self.unions.bytes()
+            + self.differences.bytes()
+            + self.intersections.bytes()
+    }
+
+    /// The number of stored edges, including those of nodes that are no longer in use.
+    pub fn stored_edges(&self) -> usize {
+        self.edges.len()
+    }
+
+    /// Frees the cached results, and the room for new edges.
+    pub fn shrink(&mut self) {
+        (self.unions, self.differences, self.intersections) = Default::default();
+        self.edges.shrink_to_fit();
     }
 
     pub fn peak(&self) -> usize {
@@ -308,11 +473,10 @@ impl Diagram {
     fn mark(&self, roots: impl IntoIterator<Item = Node>) -> Live {
         let mut live = vec![false; self.entries.len()];
         (live[EMPTY as usize], live[END as usize]) = (true, true);
-        let mut found: Vec<Node> = roots.into_iter().collect();
+        let mut is_new = |node: &Node| !std::mem::replace(&mut live[*node as usize], true);
+        let mut found: Vec<Node> = roots.into_iter().filter(&mut is_new).collect();
         while let Some(node) = found.pop() {
-            if !std::mem::replace(&mut live[node as usize], true) {
-                found.extend(self.edges(node).iter().map(|(_, child)| *child));
-            }
+            found.extend(self.edges(node).iter().map(|(_, child)| *child).filter(&mut is_new));
         }
         Live(live)
     }
@@ -322,13 +486,7 @@ impl Diagram {
     pub fn collect(&mut self, roots: impl IntoIterator<Item = Node>) -> Live {
         let live = self.mark(roots);
         self.unique.retain(|node| live.has(*node));
-        for node in 0..self.entries.len() as Node {
-            let entry = &mut self.entries[node as usize];
-            if !live.has(node) && !entry.edges.is_empty() {
-                entry.edges = Box::default();
-                self.free.push(node);
-            }
-        }
+        self.compact(&live);
         #[cfg(test)]
         if self.fault == Some(tests::Fault::StaleCache) {
             return live;
@@ -340,11 +498,44 @@ impl Diagram {
         live
     }
 
+    /// Frees the edges of dead nodes, and moves all other edges to the front of their list.
+    fn compact(&mut self, live: &Live) {
+        self.free.clear();
+        let mut kept = Vec::new();
+        for node in (END + 1..self.entries.len() as Node).rev() {
+            let entry = &mut self.entries[node as usize];
+            if live.has(node) {
+                kept.push((entry.first, node));
+            } else {
+                (entry.first, entry.len) = (0, 0);
+                self.free.push(node);
+            }
+        }
+        kept.sort_unstable();
+        let mut end = 0;
+        for (_, node) in kept {
+            let entry = &mut self.entries[node as usize];
+            self.edges.copy_within(entry.range(), end as usize);
+            entry.first = end;
+            end += entry.len;
+        }
+        self.edges.truncate(end as usize);
+    }
+
     #[cfg(test)]
     fn faulty_top(&self, top: Variable, one: Node) -> Variable {
         let fault = self.fault == Some(tests::Fault::TopOfTheFirst);
         if fault && self.variable(one) != Variable::LAST { self.variable(one) } else { top }
     }
+}
+
+#[inline]
+fn hash(variable: Variable, edges: &[Edge]) -> u64 {
+    let mut hasher = FxHasher::with_seed(variable.0 as usize);
+    for (value, child) in edges {
+        hasher.write_u64(u64::from(*value) << 32 | u64::from(*child));
+    }
+    hasher.finish()
 }
 
 /// A hash table that caches the results of set operations. A new entry replaces the old entry in the same slot of the
@@ -367,10 +558,12 @@ impl<K> Default for Cache<K> {
 }
 
 impl<K: Copy + Eq + Hash> Cache<K> {
+    #[inline]
     fn slot(&self, key: K) -> usize {
         FxBuildHasher.hash_one(key) as usize & (self.slots.len() - 1)
     }
 
+    #[inline]
     pub fn get(&self, key: K) -> Option<Node> {
         if self.slots.is_empty() {
             return None;
@@ -379,6 +572,7 @@ impl<K: Copy + Eq + Hash> Cache<K> {
         (known == key).then_some(result)
     }
 
+    #[inline]
     pub fn put(&mut self, key: K, result: Node) {
         if self.news >= self.slots.len() && self.slots.len() < 1 << MOST {
             self.grow();
@@ -396,6 +590,10 @@ impl<K: Copy + Eq + Hash> Cache<K> {
             let slot = self.slot(key);
             self.slots[slot] = Some((key, result));
         }
+    }
+
+    pub fn bytes(&self) -> usize {
+        size_of_val(&*self.slots)
     }
 
     pub fn retain(&mut self, keep: impl Fn(K, Node) -> bool) {
@@ -490,7 +688,7 @@ mod tests {
                 ];
                 for (node, expected) in &results {
                     prop_assert_eq!(&read(&diagram, *node), expected);
-                    prop_assert_eq!(diagram.count(*node), BigUint::from(expected.len()));
+                    prop_assert_eq!(diagram.count([*node]), BigUint::from(expected.len()));
                     prop_assert_eq!(
                         write(&mut diagram, expected),
                         *node,
@@ -502,7 +700,7 @@ mod tests {
                 let kept = results[0].0;
                 diagram.collect([kept]);
                 prop_assert_eq!(read(&diagram, kept), one | two);
-                prop_assert_eq!(diagram.len(), diagram.size(kept));
+                prop_assert_eq!(diagram.unique.len(), diagram.size(kept));
             }
             Ok(())
         });
@@ -526,9 +724,9 @@ mod tests {
     fn a_full_product_is_as_small_as_its_variables() {
         let mut diagram = Diagram::default();
         let full = variables().into_iter().rev().fold(END, |below, variable| {
-            diagram.node(variable, (0..100).map(|value| (value, below)).collect())
+            diagram.node(variable, (0..100).map(|value| (value, below)))
         });
         assert_eq!(diagram.size(full), 6);
-        assert_eq!(diagram.count(full), BigUint::from(100u64).pow(6));
+        assert_eq!(diagram.count([full]), BigUint::from(100u64).pow(6));
     }
 }

@@ -24,6 +24,7 @@
 //! | [`swarm`] | explores systems by random walks if they have too many states to visit them all |
 //! | [`diagram`] | sets of states as decision diagrams |
 //! | [`symbolic`] | computes all reachable states at once, using decision diagrams |
+//! | [`weight`] | the memory that values take, for limits |
 //! | [`bridge`] | the same states for Stateright's own checkers and its Explorer |
 
 #![allow(
@@ -43,3 +44,4 @@ pub mod swarm;
 pub mod symbolic;
 pub mod symmetry;
 pub mod universe;
+pub mod weight;

@@ -9,6 +9,7 @@ use stateright::actor::Actor;
 
 use super::run::LocalConfiguration;
 use super::universe::{CheckableActor, CoreId, MessageId, SetId, Universe};
+use super::weight::ENTRY;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
@@ -88,7 +89,7 @@ pub trait Observer<A: Actor> {
     ) -> Vec<Self::Fact>;
 
     /// Returns the facts of a sent message. The facts of a message do not depend on when the actor sent the message.
-    fn message(&self, from: usize, message: &A::Msg) -> Vec<Self::Fact>;
+    fn message(&self, from: usize, to: usize, message: &A::Msg) -> Vec<Self::Fact>;
 
     fn looks_at(&self) -> Scope {
         Scope::States
@@ -138,8 +139,11 @@ pub const NO_FACTS: FactsId = 0;
 
 pub struct Monitor<A: Actor, O: Observer<A>> {
     observer: O,
-    sets: IndexSet<BTreeSet<O::Fact>, FxBuildHasher>,
-    judged: Vec<Judged>,
+    facts: IndexSet<O::Fact, FxBuildHasher>,
+    /// Each set as the sorted numbers of its facts.
+    sets: IndexSet<Box<[u32]>, FxBuildHasher>,
+    /// The judgement of each set. A set is judged when somebody asks, as most sets are only parts of states.
+    judged: Vec<Option<Judged>>,
     steps: FxHashMap<StepFacts, Judged>,
     looked: u64,
     unions: FxHashMap<(FactsId, FactsId), FactsId>,
@@ -148,10 +152,11 @@ pub struct Monitor<A: Actor, O: Observer<A>> {
     sent: FxHashMap<SetId, FactsId>,
 }
 
-impl<A: CheckableActor, O: Observer<A>> Monitor<A, O> {
+impl<A: Actor, O: Observer<A>> Monitor<A, O> {
     pub fn new(observer: O) -> Self {
         let mut watch = Monitor {
             observer,
+            facts: IndexSet::default(),
             sets: IndexSet::default(),
             judged: Vec::new(),
             steps: FxHashMap::default(),
@@ -161,7 +166,7 @@ impl<A: CheckableActor, O: Observer<A>> Monitor<A, O> {
             messages: Vec::new(),
             sent: FxHashMap::default(),
         };
-        watch.number(BTreeSet::new());
+        watch.number([]);
         watch
     }
 
@@ -179,24 +184,76 @@ impl<A: CheckableActor, O: Observer<A>> Monitor<A, O> {
         self.looked += more;
     }
 
-    /// Returns the id of a set of facts, and judges the set if it is new.
-    pub fn number(&mut self, facts: BTreeSet<O::Fact>) -> FactsId {
-        let (number, new) = self.sets.insert_full(facts);
-        if new {
-            let states = self.observer.looks_at() != Scope::Steps;
-            let judge = || self.observer.judge(&self.sets[number]);
-            self.judged.push(if states { judge() } else { Judged::Nothing });
-        }
-        number as FactsId
+    /// Returns the id of a set of facts.
+    pub fn number(&mut self, facts: impl IntoIterator<Item = O::Fact>) -> FactsId {
+        let numbers = facts.into_iter().map(|fact| self.facts.insert_full(fact).0 as u32).collect();
+        self.set(numbers)
     }
 
+    fn set(&mut self, mut numbers: Vec<u32>) -> FactsId {
+        numbers.sort();
+        numbers.dedup();
+        self.sets.insert_full(numbers.into()).0 as FactsId
+    }
+
+    /// The memory that the sets of facts and their unions take, roughly.
+    pub fn bytes(&self) -> usize {
+        let largest = self.sets.last().map_or(0, |set| size_of_val(&**set));
+        self.sets.len() * (ENTRY + largest) + (self.unions.len() + self.facts.len()) * ENTRY
+    }
+
+    pub fn members(&self, facts: FactsId) -> BTreeSet<O::Fact> {
+        self.sets[facts as usize].iter().map(|fact| self.facts[*fact as usize].clone()).collect()
+    }
+
+    pub fn union(&mut self, one: FactsId, two: FactsId) -> FactsId {
+        if let Some(known) = self.lookup().union(one, two) {
+            return known;
+        }
+        let key = (one.min(two), one.max(two));
+        let union = self.set([one, two].map(|set| &*self.sets[set as usize]).concat());
+        self.unions.insert(key, union);
+        union
+    }
+
+    pub fn judged(&mut self, facts: FactsId) -> Judged {
+        if let Some(known) = self.lookup().judged(facts) {
+            return known;
+        }
+        let judged = match self.observer.looks_at() {
+            Scope::Steps => Judged::Nothing,
+            Scope::States | Scope::EachActor => self.observer.judge(&self.members(facts)),
+        };
+        self.judged.resize(self.sets.len(), None);
+        self.judged[facts as usize] = Some(judged);
+        judged
+    }
+
+    pub fn judged_step(&mut self, step: StepFacts) -> Judged {
+        if let Some(known) = self.lookup().judged_step(step) {
+            return known;
+        }
+        let (all, before, after) = step;
+        let [all, before, after] = [all, before, after].map(|facts| self.members(facts));
+        let judged = self.observer.judge_step(&all, &before, &after);
+        self.steps.insert(step, judged);
+        judged
+    }
+
+    pub fn lookup(&self) -> Lookup<'_> {
+        let looks_at = self.observer.looks_at();
+        Lookup { unions: &self.unions, judged: &self.judged, steps: &self.steps, looks_at }
+    }
+}
+
+impl<A: CheckableActor, O: Observer<A>> Monitor<A, O> {
     pub fn core(&mut self, universe: &Universe<A>, actor: usize, core: CoreId) -> FactsId {
         if let Some(known) = self.cores.get(&(actor, core)) {
             return *known;
         }
         let (state, storage) = universe.view(actor, core);
         let facts = self.observer.core(actor, state, storage);
-        let facts = self.number(facts.into_iter().collect());
+        let facts = self.number(facts);
         self.cores.insert((actor, core), facts);
         facts
     }
@@ -255,49 +312,14 @@ impl<A: CheckableActor, O: Observer<A>> Monitor<A, O> {
         judged.is_found()
     }
 
-    pub fn members(&self, facts: FactsId) -> &BTreeSet<O::Fact> {
-        &self.sets[facts as usize]
-    }
-
     fn message(&mut self, universe: &Universe<A>, message: MessageId) -> FactsId {
         while self.messages.len() <= message as usize {
-            let (from, _, text) = universe.message(self.messages.len() as MessageId);
-            let facts = self.observer.message(from, text).into_iter().collect();
+            let (from, to, text) = universe.message(self.messages.len() as MessageId);
+            let facts = self.observer.message(from, to, text);
             let facts = self.number(facts);
             self.messages.push(facts);
         }
         self.messages[message as usize]
-    }
-
-    pub fn union(&mut self, one: FactsId, two: FactsId) -> FactsId {
-        if let Some(known) = self.lookup().union(one, two) {
-            return known;
-        }
-        let key = (one.min(two), one.max(two));
-        let both = self.sets[one as usize].union(&self.sets[two as usize]).cloned().collect();
-        let union = self.number(both);
-        self.unions.insert(key, union);
-        union
-    }
-
-    pub fn judged(&self, facts: FactsId) -> Judged {
-        self.judged[facts as usize]
-    }
-
-    pub fn judged_step(&mut self, step: StepFacts) -> Judged {
-        if let Some(known) = self.lookup().judged_step(step) {
-            return known;
-        }
-        let (all, before, after) = step;
-        let [all, before, after] = [all, before, after].map(|facts| self.members(facts));
-        let judged = self.observer.judge_step(all, before, after);
-        self.steps.insert(step, judged);
-        judged
-    }
-
-    pub fn lookup(&self) -> Lookup<'_> {
-        let looks_at = self.observer.looks_at();
-        Lookup { unions: &self.unions, judged: &self.judged, steps: &self.steps, looks_at }
     }
 }
 
@@ -313,7 +335,7 @@ impl<A: CheckableActor, O: Remember<A>> Monitor<A, O> {
             return Vec::new();
         }
         let before = self.members(before.unwrap_or(NO_FACTS));
-        let mut news = self.observer.remember(before, self.members(after));
+        let mut news = self.observer.remember(&before, &self.members(after));
         news.retain(|fact| !memory.contains(fact));
         news
     }
@@ -341,13 +363,14 @@ impl<A: CheckableActor, O: Remember<A>> Monitor<A, O> {
 #[derive(Clone, Copy, Debug)]
 pub struct Lookup<'w> {
     unions: &'w FxHashMap<(FactsId, FactsId), FactsId>,
-    judged: &'w [Judged],
+    judged: &'w [Option<Judged>],
     steps: &'w FxHashMap<StepFacts, Judged>,
     pub looks_at: Scope,
 }
 
 impl Lookup<'_> {
     /// Returns the union of two sets of facts, or `None` if the cache does not contain this union.
+    #[inline]
     pub fn union(&self, one: FactsId, two: FactsId) -> Option<FactsId> {
         if one == two || two == NO_FACTS {
             return Some(one);
@@ -358,8 +381,10 @@ impl Lookup<'_> {
         self.unions.get(&(one.min(two), one.max(two))).copied()
     }
 
-    pub fn judged(&self, facts: FactsId) -> Judged {
-        self.judged[facts as usize]
+    /// Returns the judgement of a set of facts, or `None` if nobody has asked the monitor for it yet.
+    #[inline]
+    pub fn judged(&self, facts: FactsId) -> Option<Judged> {
+        *self.judged.get(facts as usize)?
     }
 
     /// Returns the verdict on a step with these facts, or `None` if the cache does not contain this verdict. If a step

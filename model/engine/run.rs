@@ -48,7 +48,7 @@ impl LocalConfiguration {
         more: SetId,
     ) -> Self {
         let mut sent = self.sent.clone();
-        for (to, more) in universe.by_addressee(more) {
+        for (to, more) in universe.by_addressee(more).collect::<Vec<_>>() {
             sent[to] = universe.union(sent[to], more);
         }
         LocalConfiguration { core, sent }

@@ -8,16 +8,17 @@
 //! handler, [`Universe::outcomes`] derives what happens if the actor crashes within the step.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hash};
+use std::iter::successors;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 
-use indexmap::IndexSet;
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use stateright::actor::{Actor, Command, Id, Out};
 use thiserror::Error;
 
 use super::symmetry::Symmetry;
+use super::weight::{ENTRY, Index, MOST_ALIKE, Scale};
 
 /// An actor that the engine can explore. The engine must be able to compare and hash the actor's states and storages.
 pub trait CheckableActor: Actor<State: Eq + Hash, Storage: Eq + Hash> {}
@@ -34,11 +35,12 @@ pub type SetId = u32;
 
 pub const NOTHING: SetId = 0;
 
-type Index<T> = IndexSet<T, FxBuildHasher>;
+/// True for the local states that are inside a boundary. A step that leads out of it does not happen.
+pub type Within<A> = Arc<dyn Fn(Id, &<A as Actor>::State) -> bool + Send + Sync>;
 
 /// The maximum number of actors. Decision diagrams store the number of an actor in a single byte, which limits the
 /// number of actors.
-const MOST_ACTORS: usize = 128;
+pub const MOST_ACTORS: usize = 128;
 const MOST_CORES: usize = 1 << 24;
 /// The maximum number of distinct timers of one actor. The engine uses one bit of a 32-bit integer for each timer.
 const MOST_TIMERS: usize = 32;
@@ -95,8 +97,8 @@ struct Table<A: Actor> {
     storages: Index<A::Storage>,
     cores: Index<LocalState>,
     /// The results of handlers, indexed by stimulus and local state. The result of an actor's start is indexed by the
-    /// actor's storage instead of a local state.
-    reactions: FxHashMap<(Stimulus, Option<u32>), Reaction>,
+    /// actor's storage instead of a local state. `None` is a step that leaves the boundary.
+    reactions: FxHashMap<(Stimulus, Option<u32>), Option<Reaction>>,
     alone: FxHashMap<CoreId, Box<[Outcome]>>,
     hears: FxHashMap<(CoreId, MessageId), Box<[Outcome]>>,
     inbox: Vec<MessageId>,
@@ -110,7 +112,13 @@ pub struct Universe<A: Actor> {
     messages: Index<(usize, usize, A::Msg)>,
     sets: Index<Box<[MessageId]>>,
     unions: FxHashMap<(SetId, SetId), SetId>,
+    /// For the messages of each step: those to the first addressee, and the rest.
+    splits: FxHashMap<SetId, (SetId, SetId)>,
     starts: Vec<Vec<Outcome>>,
+    within: Option<Within<A>>,
+    /// The memory that the tables take, and the most that they and a search may take.
+    scale: Scale,
+    most_bytes: usize,
     failure: Option<UniverseError>,
 }
 
@@ -127,7 +135,11 @@ impl<A: CheckableActor> Universe<A> {
             messages: Index::default(),
             sets: [Box::default()].into_iter().collect(),
             unions: FxHashMap::default(),
+            splits: FxHashMap::default(),
             starts: Vec::new(),
+            within: None,
+            scale: Scale::default(),
+            most_bytes: usize::MAX,
             failure: None,
         };
         for actor in 0..universe.actors.len() {
@@ -138,6 +150,33 @@ impl<A: CheckableActor> Universe<A> {
         }
         universe.healthy()?;
         Ok(universe)
+    }
+
+    /// Sets a boundary for later steps, and a limit for the memory of later searches on diagrams.
+    pub fn bound(&mut self, within: Option<Within<A>>, most_bytes: usize) {
+        (self.within, self.most_bytes) = (within, most_bytes);
+    }
+
+    /// True if a search may go on that takes this much memory of its own. Otherwise [`Universe::healthy`] says why not.
+    pub fn has_room(&mut self, search: usize) -> bool {
+        if self.scale.bytes + search > self.most_bytes {
+            let cores = self.tables.iter().map(|table| table.cores.len()).enumerate();
+            let (actor, cores) = cores.max_by_key(|(_, cores)| *cores).unwrap_or_default();
+            self.fail::<()>(UniverseError::Full { actor, cores, messages: self.messages.len() });
+        }
+        if self.scale.is_crowded {
+            let (actor, what) = ("the system".to_owned(), "values with the same hash");
+            self.fail::<()>(UniverseError::TooMany { actor, what, most: MOST_ALIKE });
+        }
+        self.failure.is_none()
+    }
+
+    pub fn most_bytes(&self) -> usize {
+        self.most_bytes
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.scale.bytes
     }
 
     pub fn actors(&self) -> &[A] {
@@ -152,7 +191,10 @@ impl<A: CheckableActor> Universe<A> {
     /// Replaces the initial state, so that each actor starts with the given core and the given sent messages. Later
     /// searches begin in this new initial state.
     pub fn begin_with(&mut self, state: impl Iterator<Item = Outcome>) {
-        self.starts = state.map(|start| vec![start]).collect();
+        let mut start = |Outcome { core, sent }| {
+            vec![Outcome { core, sent: self.sent(self.members(sent).to_vec()) }]
+        };
+        self.starts = state.map(&mut start).collect();
     }
 
     /// Returns the sender, the addressee and the content of a message.
@@ -213,15 +255,47 @@ impl<A: CheckableActor> Universe<A> {
     pub fn set(&mut self, mut messages: Vec<MessageId>) -> SetId {
         messages.sort_unstable();
         messages.dedup();
-        self.sets.insert_full(messages.into()).0 as SetId
+        self.scale.list(&mut self.sets, messages)
     }
 
-    pub fn by_addressee(&mut self, set: SetId) -> Vec<(usize, SetId)> {
-        let mut parts = BTreeMap::<usize, Vec<MessageId>>::new();
-        for message in self.members(set) {
-            parts.entry(self.messages[*message as usize].1).or_default().push(*message);
+    /// Splits the messages of a step by addressee, in the order of the addressees.
+    pub fn by_addressee(&self, sent: SetId) -> impl Iterator<Item = (usize, SetId)> {
+        let parts = successors(self.first_addressee(sent), |(_, rest)| self.first_addressee(*rest));
+        parts.map(|(part, _)| (self.message(self.members(part)[0]).1, part))
+    }
+
+    /// Splits the messages of a step into those to the first addressee and the rest; `None` if there is no message.
+    pub fn first_addressee(&self, sent: SetId) -> Option<(SetId, SetId)> {
+        (sent != NOTHING).then(|| self.splits[&sent])
+    }
+
+    /// Returns the set of the messages that a step sends.
+    pub fn sent(&mut self, mut messages: Vec<MessageId>) -> SetId {
+        let all = self.set(messages.clone());
+        let mut sent = all;
+        while sent != NOTHING && !self.splits.contains_key(&sent) {
+            let addressee = |message: &MessageId| self.message(*message).1;
+            let first = messages.iter().map(addressee).min();
+            let (part, rest) = messages.iter().partition(|it| Some(addressee(it)) == first);
+            messages = rest;
+            let split = (self.set(part), self.set(messages.clone()));
+            self.splits.insert(sent, split);
+            sent = split.1;
         }
-        parts.into_iter().map(|(to, messages)| (to, self.set(messages))).collect()
+        all
+    }
+
+    /// Returns the union of two sets, or `None` if no state has ever had that set.
+    pub fn known_union(&self, one: SetId, two: SetId) -> Option<SetId> {
+        if two == NOTHING {
+            return Some(one);
+        }
+        self.unions.get(&(one.min(two), one.max(two))).copied().or_else(|| {
+            let mut all = [one, two].map(|set| self.members(set)).concat();
+            all.sort_unstable();
+            all.dedup();
+            self.sets.get_index_of(&*all).map(|set| set as SetId)
+        })
     }
 
     pub fn union(&mut self, one: SetId, two: SetId) -> SetId {
@@ -238,6 +312,7 @@ impl<A: CheckableActor> Universe<A> {
         let all = [one, two].map(|set| self.members(set)).concat();
         let union = self.set(all);
         self.unions.insert(key, union);
+        self.scale.bytes += ENTRY;
         union
     }
 
@@ -248,6 +323,7 @@ impl<A: CheckableActor> Universe<A> {
             let outcomes = stimuli.flat_map(|stimulus| self.outcomes(actor, core, stimulus));
             let outcomes = steps(core, outcomes.collect());
             self.tables[actor].alone.insert(core, outcomes);
+            self.scale.bytes += 2 * ENTRY;
         }
         self.tables[actor].alone.get(&core).map_or(&[], |outcomes| outcomes)
     }
@@ -259,13 +335,20 @@ impl<A: CheckableActor> Universe<A> {
             let outcomes = self.outcomes(actor, core, Stimulus::Hear(message));
             let outcomes = steps(core, outcomes);
             self.tables[actor].hears.insert((core, message), outcomes);
+            self.scale.bytes += 2 * ENTRY;
         }
         self.tables[actor].hears.get(&(core, message)).map_or(&[], |outcomes| outcomes)
     }
 
-    /// True if the engine already knows that the delivery of this message changes nothing for its addressee.
-    pub fn ignores(&self, actor: usize, core: CoreId, message: MessageId) -> bool {
-        self.tables[actor].hears.get(&(core, message)).is_some_and(|outcomes| outcomes.is_empty())
+    /// Like [`Universe::alone`], but `None` if the engine has not tried these steps yet.
+    pub fn known_alone(&self, actor: usize, core: CoreId) -> Option<&[Outcome]> {
+        self.tables[actor].alone.get(&core).map(|outcomes| &**outcomes)
+    }
+
+    /// Like [`Universe::hear`], but `None` if the engine has not tried this delivery yet.
+    pub fn known_hear(&self, core: CoreId, message: MessageId) -> Option<&[Outcome]> {
+        let actor = self.messages[message as usize].1;
+        self.tables[actor].hears.get(&(core, message)).map(|outcomes| &**outcomes)
     }
 
     pub fn own_stimuli(&self, actor: usize, core: CoreId) -> Vec<Stimulus> {
@@ -326,8 +409,8 @@ impl<A: CheckableActor> Universe<A> {
     }
 
     fn perform(&mut self, actor: usize, mut core: LocalState, reaction: &Reaction) -> Vec<Outcome> {
-        let may_crash = core.crashes < self.faults.most(actor);
-        let (mut after, mut sent) = (Vec::new(), NOTHING);
+        let may_crash = core.crashes < self.faults.most(actor) && !self.faults.at_once;
+        let (mut after, mut sent) = (Vec::new(), Vec::new());
         for effect in &reaction.effects {
             match *effect {
                 Effect::Save(storage) => {
@@ -336,20 +419,21 @@ impl<A: CheckableActor> Universe<A> {
                     }
                     core.storage = Some(storage);
                 }
-                Effect::Send(message) => {
-                    let only = self.set(vec![message]);
-                    sent = self.union(sent, only);
-                }
+                Effect::Send(message) => sent.push(message),
                 Effect::Set(timer) => core.timers |= 1 << timer,
                 Effect::Cancel(timer) => core.timers &= !(1 << timer),
             }
             if may_crash {
-                let down = self.number(actor, self.crashed(&core));
+                let (down, sent) =
+                    (self.number(actor, self.crashed(&core)), self.sent(sent.clone()));
                 after.extend(down.map(|core| Outcome { core, sent }));
             }
         }
         core.state = Some(reaction.state);
-        let whole = self.number(actor, core);
+        if self.faults.at_once {
+            core.crashes = 0;
+        }
+        let (whole, sent) = (self.number(actor, core), self.sent(sent));
         after.extend(whole.map(|core| Outcome { core, sent }));
         after
     }
@@ -365,6 +449,7 @@ impl<A: CheckableActor> Universe<A> {
 
     fn number(&mut self, actor: usize, core: LocalState) -> Option<CoreId> {
         let (number, new) = self.tables[actor].cores.insert_full(core);
+        self.scale.bytes += if new { 2 * ENTRY } else { 0 };
         if new && number >= MOST_CORES {
             return self.fail_too_many(actor, "cores", MOST_CORES);
         }
@@ -408,10 +493,17 @@ impl<A: CheckableActor> Universe<A> {
     /// if the two results differ.
     fn react(&mut self, actor: usize, stimulus: Stimulus, to: Option<u32>) -> Option<Reaction> {
         if let Some(known) = self.tables[actor].reactions.get(&(stimulus, to)) {
-            return Some(known.clone());
+            return known.clone();
+        }
+        if !self.has_room(0) {
+            return None;
         }
         let once = || self.handle(actor, stimulus, to);
-        let Ok((one, two)) = catch_unwind(AssertUnwindSafe(|| (once(), once()))) else {
+        let twice = || {
+            let (one, two) = (once(), once());
+            (self.within.as_ref().is_none_or(|within| within(actor.into(), &one.0)), one, two)
+        };
+        let Ok((is_inside, one, two)) = catch_unwind(AssertUnwindSafe(twice)) else {
             let error = |actor, input| UniverseError::Panicked { actor, input };
             return self.fail_on(actor, stimulus, error);
         };
@@ -420,9 +512,10 @@ impl<A: CheckableActor> Universe<A> {
             let error = |actor, input| UniverseError::NotDeterministic { actor, input };
             return self.fail_on(actor, stimulus, error);
         }
-        let reaction = one?;
+        let reaction = Some(one?).filter(|_| is_inside);
+        self.scale.bytes += 2 * ENTRY + reaction.as_ref().map_or(0, |it| size_of_val(&*it.effects));
         self.tables[actor].reactions.insert((stimulus, to), reaction.clone());
-        Some(reaction)
+        reaction
     }
 
     fn handle(&self, actor: usize, stimulus: Stimulus, to: Option<u32>) -> (A::State, Out<A>) {
@@ -444,12 +537,12 @@ impl<A: CheckableActor> Universe<A> {
     }
 
     fn intern(&mut self, actor: usize, state: A::State, out: Out<A>) -> Option<Reaction> {
-        let state = self.tables[actor].states.insert_full(state).0 as u32;
+        let state = self.scale.number(&mut self.tables[actor].states, state);
         let mut effects = Vec::new();
         for command in out {
             effects.push(match command {
                 Command::Save(storage) => {
-                    Effect::Save(self.tables[actor].storages.insert_full(storage).0 as u32)
+                    Effect::Save(self.scale.number(&mut self.tables[actor].storages, storage))
                 }
                 // A message to an actor that does not exist is lost.
                 Command::Send(to, _) if usize::from(to) >= self.actors.len() => continue,
@@ -457,10 +550,14 @@ impl<A: CheckableActor> Universe<A> {
                 Command::SetTimer(timer, _) => Effect::Set(self.timer(actor, timer)?),
                 Command::CancelTimer(timer) => Effect::Cancel(self.timer(actor, timer)?),
                 Command::ChooseRandom(..) => {
-                    let name = self.actors[actor].name();
-                    return self.fail(UniverseError::Random(name));
+                    return self.fail(UniverseError::Random(self.name(actor)));
                 }
             });
+        }
+        if self.faults.at_once {
+            // No crash cuts the step, so the order of its messages means nothing, and may differ from run to run.
+            effects
+                .sort_by_key(|effect| if let Effect::Send(it) = effect { Some(*it) } else { None });
         }
         // Sorts the commands into the order in which the machine performs them. The sort is stable, so commands of the
         // same kind keep their order.
@@ -474,11 +571,12 @@ impl<A: CheckableActor> Universe<A> {
     }
 
     fn send(&mut self, from: usize, to: usize, text: A::Msg) -> MessageId {
-        let (number, new) = self.messages.insert_full((from, to, text));
-        if new {
-            self.tables[to].inbox.push(number as MessageId);
+        let known = self.messages.len();
+        let message = self.scale.number(&mut self.messages, (from, to, text));
+        if self.messages.len() > known {
+            self.tables[to].inbox.push(message);
         }
-        number as MessageId
+        message
     }
 
     fn timer(&mut self, actor: usize, timer: A::Timer) -> Option<u32> {
@@ -489,8 +587,13 @@ impl<A: CheckableActor> Universe<A> {
         Some(number as u32)
     }
 
+    fn name(&self, actor: usize) -> String {
+        let name = self.actors[actor].name();
+        if name.is_empty() { format!("actor {actor}") } else { name }
+    }
+
     fn fail_too_many<T>(&mut self, actor: usize, what: &'static str, most: usize) -> Option<T> {
-        let actor = self.actors[actor].name();
+        let actor = self.name(actor);
         self.fail(UniverseError::TooMany { actor, what, most })
     }
 
@@ -505,7 +608,7 @@ impl<A: CheckableActor> Universe<A> {
             Event::Fire(timer) => format!("timer {timer:?}"),
             Event::Hear(from, text) => format!("message {text:?} from {from:?}"),
         };
-        self.fail(error(self.actors[actor].name(), input))
+        self.fail(error(self.name(actor), input))
     }
 
     fn fail<T>(&mut self, error: UniverseError) -> Option<T> {
@@ -569,6 +672,9 @@ pub struct Faults {
     pub crashes: Vec<u8>,
     pub total: u8,
     pub machine: DiskModel,
+    /// True for crashes as Stateright has them: they happen between steps, any number of times, and `total` limits the
+    /// actors that are down at once. Only the search on diagrams knows them.
+    pub at_once: bool,
 }
 
 /// A model of how a machine and its disk behave. The model of the disk defines two things: in which order the machine
@@ -587,7 +693,8 @@ pub enum DiskModel {
 
 impl Faults {
     #[cfg(test)]
-    pub const NONE: Faults = Faults { crashes: Vec::new(), total: 0, machine: DiskModel::Sound };
+    pub const NONE: Faults =
+        Faults { crashes: Vec::new(), total: 0, machine: DiskModel::Sound, at_once: false };
 
     pub fn most(&self, actor: usize) -> u8 {
         self.crashes.get(actor).copied().unwrap_or(0).min(self.total)
@@ -627,6 +734,11 @@ pub enum UniverseError {
         /// The number of bits that a machine word has.
         most: u32,
     },
+    /// The search has used up its memory. `actor` has the most cores.
+    #[error(
+        "the memory limit is reached, with {cores} states of actor {actor} and {messages} messages"
+    )]
+    Full { actor: usize, cores: usize, messages: usize },
     /// The search found something, but could not trace the run back to the start.
     #[error("a run was found and lost again, which is a fault of the checking engine")]
     LostRun,

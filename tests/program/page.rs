@@ -343,7 +343,7 @@ fn a_run_is_played_by_hand_and_the_engine_says_what_can_go_wrong() {
 
 /// Starts the longest search, and stops it.
 fn stop_a_search(page: &mut Browser, address: &str) {
-    page.go(&format!("{address}#system=five-acceptors-heartbeats"));
+    page.go(&format!("{address}#system=two-rounds"));
     page.wait("document.querySelector('.ask button')");
     page.eval("document.querySelector('.ask button').click()");
     page.wait("document.querySelector('#notice button')");
@@ -403,7 +403,7 @@ fn search(explorer: &Explorer, system: &str) -> BufReader<TcpStream> {
 #[test]
 fn a_search_ends_when_nobody_waits_for_its_answer() {
     let explorer = explore(&[]);
-    let (mut browser, mut line) = (search(&explorer, "five-acceptors-heartbeats"), String::new());
+    let (mut browser, mut line) = (search(&explorer, "two-rounds"), String::new());
     browser.read_line(&mut line).unwrap();
     assert_eq!(line, "HTTP/1.1 102 Processing\r\n");
     assert_ne!(children(explorer.program.id()), "");

@@ -218,7 +218,12 @@ impl<'u, A: CheckableActor, O: Observer<A>, W: Word> Search<'u, A, O, W> {
                 self.situations.fill(self.universe, gap);
             }
             for (watch, one, two) in pass.unions {
-                self.watches[watch].union(one, two);
+                let union = self.watches[watch].union(one, two);
+                // Most unions are whole states, which would otherwise need one more pass.
+                self.watches[watch].judged(union);
+            }
+            for (watch, facts) in pass.sets {
+                self.watches[watch].judged(facts);
             }
             for (watch, step) in pass.verdicts {
                 self.watches[watch].judged_step(step);
@@ -244,6 +249,7 @@ impl<'u, A: CheckableActor, O: Observer<A>, W: Word> Search<'u, A, O, W> {
                 for id in facts.len()..self.situations.len(actor) {
                     let situation = self.situations.get(actor, id as SituationId);
                     facts.push(watch.situation(self.universe, actor, situation));
+                    watch.judged(facts[id]);
                 }
             }
         }
@@ -387,6 +393,8 @@ struct Pass<W> {
     found: Found<W>,
     /// Pairs of sets of facts whose union is missing from the table.
     unions: BTreeSet<(usize, FactsId, FactsId)>,
+    /// Sets of facts whose verdict is missing from the table.
+    sets: BTreeSet<(usize, FactsId)>,
     /// Steps whose verdict is missing from the table.
     verdicts: BTreeSet<(usize, StepFacts)>,
 }
@@ -467,18 +475,20 @@ impl<W: Word> Reader<'_, W> {
         let mut complete = true;
         for (number, watch) in watches.iter().enumerate() {
             let judged = match watch.looks_at {
-                Scope::Steps => Judged::Nothing,
+                Scope::Steps => Some(Judged::Nothing),
                 Scope::EachActor => {
-                    let each = self.facts[number].iter().zip(state);
-                    let judged = each.map(|(facts, id)| watch.judged(facts[*id as usize]));
-                    judged.max().unwrap_or(Judged::Nothing)
+                    let mut each = self.facts[number].iter().zip(state);
+                    each.try_fold(Judged::Nothing, |worst, (facts, id)| {
+                        Some(worst.max(pass.judged(number, *watch, facts[*id as usize])?))
+                    })
                 }
                 Scope::States => {
                     let all = self.all_facts(number, state, *watch, pass);
-                    complete &= all.is_some();
-                    all.map_or(Judged::Nothing, |all| watch.judged(all))
+                    all.and_then(|all| pass.judged(number, *watch, all))
                 }
             };
+            complete &= judged.is_some();
+            let judged = judged.unwrap_or(Judged::Nothing);
             pass.looking[number] = u64::from(judged.is_something());
             if judged.is_found() {
                 pass.find(number, (word, None));
@@ -556,8 +566,18 @@ impl<W: Word> Pass<W> {
             again: Vec::new(),
             found: vec![None; watches],
             unions: BTreeSet::new(),
+            sets: BTreeSet::new(),
             verdicts: BTreeSet::new(),
         }
+    }
+
+    /// Returns an observer's judgement of a set of facts. If it is missing from the table, notes the gap.
+    fn judged(&mut self, number: usize, watch: Lookup<'_>, facts: FactsId) -> Option<Judged> {
+        let judged = watch.judged(facts);
+        if judged.is_none() {
+            self.sets.insert((number, facts));
+        }
+        judged
     }
 
     fn find(&mut self, number: usize, place: Place<W>) {
@@ -571,6 +591,7 @@ impl<W: Word> Pass<W> {
         self.gaps.extend(other.gaps);
         self.again.extend(other.again);
         self.unions.extend(other.unions);
+        self.sets.extend(other.sets);
         self.verdicts.extend(other.verdicts);
         for (number, place) in (0..).zip(other.found) {
             if let Some(place) = place {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::super::diagram::{Diagram, EMPTY, END, Node, Value, Variable};
+use super::super::diagram::{Diagram, EMPTY, END, Edge, Node, Value, Variable};
 use super::super::observe::{FactsId, Judged, Monitor, NO_FACTS, Observer, Scope};
 use super::super::run::{LocalConfiguration, Run, RunStep, cuts_of_start, step_between};
 use super::super::universe::{
@@ -17,57 +17,64 @@ impl<A: CheckableActor> Symbolic<'_, A> {
     /// same facts are merged before the judgement, so only few distinct sets of facts remain. The observer judges and
     /// counts each distinct set once.
     pub fn finds<O: Observer<A>>(&self, states: Node, watch: &mut Monitor<A, O>) -> bool {
-        let mut shown = Diagram::default();
-        let small = self.shown(states, watch, &mut shown, &mut FxHashMap::default());
-        let each_actor = watch.observer().looks_at() == Scope::EachActor;
-        let mut seen = FxHashSet::from_iter([(small, NO_FACTS)]);
-        let mut open = vec![(small, NO_FACTS)];
+        // Without a limit there is always an answer. If there were none, a finding would be the safe one.
+        self.finds_within(states, watch, usize::MAX).unwrap_or(true)
+    }
+
+    /// Like [`Symbolic::finds`], but `None` if the distinct sets of facts take more than so many bytes.
+    pub fn finds_within<O: Observer<A>>(
+        &self,
+        states: Node,
+        watch: &mut Monitor<A, O>,
+        bytes: usize,
+    ) -> Option<bool> {
+        let mut facts = FactsOfValues::default();
         let mut judged = FxHashSet::default();
-        while let Some((node, facts)) = open.pop() {
-            if node == END && !each_actor {
-                judged.insert(facts);
-            }
-            for (more, child) in shown.edges(node) {
-                let mut all = watch.union(facts, *more);
-                if each_actor && shown.variable(*child).block() != shown.variable(node).block() {
-                    judged.insert(all);
-                    all = NO_FACTS;
-                }
-                let next = (*child, all);
-                if seen.insert(next) {
-                    open.push(next);
-                }
-            }
+        if watch.observer().looks_at() == Scope::EachActor {
+            // The facts of one actor do not depend on the blocks below, so no values need to be merged.
+            let ends = |node, child| {
+                self.diagram.variable(child).block() != self.diagram.variable(node).block()
+            };
+            gather(&self.diagram, states, |node, so_far, (value, child)| {
+                let more = facts.get(self, self.diagram.variable(node), value, watch);
+                let all = watch.union(so_far, more);
+                judged.extend(ends(node, child).then_some(all));
+                (watch.bytes() <= bytes).then_some(if ends(node, child) { NO_FACTS } else { all })
+            })?;
+        } else {
+            let (mut shown, mut known) = (Diagram::default(), vec![EMPTY; self.diagram.numbers()]);
+            let small = self.shown(states, (watch, &mut facts), &mut shown, &mut known);
+            gather(&shown, small, |_, so_far, (more, child)| {
+                let all = watch.union(so_far, more);
+                judged.extend((child == END).then_some(all));
+                (watch.bytes() <= bytes).then_some(all)
+            })?;
         }
         let judged: Vec<Judged> = judged.into_iter().map(|facts| watch.judged(facts)).collect();
         watch.look(judged.iter().filter(|judged| judged.is_something()).count() as u64);
-        judged.iter().any(Judged::is_found)
+        Some(judged.iter().any(Judged::is_found))
     }
 
     /// Replaces each value in the diagram of a set of states with the facts that belong to this value.
     fn shown<O: Observer<A>>(
         &self,
         states: Node,
-        watch: &mut Monitor<A, O>,
+        (watch, facts): (&mut Monitor<A, O>, &mut FactsOfValues),
         shown: &mut Diagram,
-        known: &mut FxHashMap<Node, Node>,
+        known: &mut [Node],
     ) -> Node {
         if states == EMPTY || states == END {
             return states;
         }
-        if let Some(known) = known.get(&states) {
-            return *known;
+        if known[states as usize] == EMPTY {
+            let (begun, variable) = (shown.begin(), self.diagram.variable(states));
+            for (value, child) in self.diagram.edges(states) {
+                let below = self.shown(*child, (watch, facts), shown, known);
+                shown.push(facts.get(self, variable, *value, watch), below);
+            }
+            known[states as usize] = shown.finish_united(begun, variable);
         }
-        let variable = self.diagram.variable(states);
-        let mut all = Vec::new();
-        for (value, child) in self.diagram.edges(states) {
-            let facts = self.facts_of(variable, *value, watch);
-            let below = self.shown(*child, watch, shown, known);
-            all.push(shown.node(variable, vec![(facts, below)]));
-        }
-        let all = shown.union_all(all);
-        known.insert(states, all);
-        all
+        known[states as usize]
     }
 
     fn facts_of<O: Observer<A>>(
@@ -118,6 +125,55 @@ impl<A: CheckableActor> Symbolic<'_, A> {
         let selected = self.diagram.node(variable, edges);
         known.insert((states, facts), selected);
         selected
+    }
+}
+
+/// Follows all paths of a diagram. `step` gets a node, the facts above it and an edge, and returns the facts above the
+/// edge's child, or `None` to give up. Paths that reach a node with the same facts go on as one.
+fn gather(
+    diagram: &Diagram,
+    root: Node,
+    mut step: impl FnMut(Node, FactsId, Edge) -> Option<FactsId>,
+) -> Option<()> {
+    let mut first = vec![None; diagram.numbers()];
+    let mut seen = FxHashSet::default();
+    let mut open = vec![(root, NO_FACTS)];
+    while let Some((node, facts)) = open.pop() {
+        for (value, child) in diagram.edges(node).iter().copied() {
+            let all = step(node, facts, (value, child))?;
+            let is_new = match first[child as usize] {
+                None => first[child as usize].replace(all).is_none(),
+                Some(first) => first != all && seen.insert((child, all)),
+            };
+            open.extend(is_new.then_some((child, all)));
+        }
+    }
+    Some(())
+}
+
+/// The facts of the cores of each block, and of sets of messages, in plain lists: they are read once for each edge.
+#[derive(Default)]
+struct FactsOfValues(Vec<Vec<Option<FactsId>>>);
+
+impl FactsOfValues {
+    #[inline]
+    fn get<A: CheckableActor, O: Observer<A>>(
+        &mut self,
+        symbolic: &Symbolic<'_, A>,
+        variable: Variable,
+        value: Value,
+        watch: &mut Monitor<A, O>,
+    ) -> FactsId {
+        let list =
+            if variable.addressee().is_some() { 0 } else { usize::from(variable.block()) + 1 };
+        if self.0.len() <= list {
+            self.0.resize(list + 1, Vec::new());
+        }
+        let list = &mut self.0[list];
+        if list.len() <= value as usize {
+            list.resize(value as usize + 1, None);
+        }
+        *list[value as usize].get_or_insert_with(|| symbolic.facts_of(variable, value, watch))
     }
 }
 
@@ -182,10 +238,11 @@ impl<A: CheckableActor> Symbolic<'_, A> {
             layers.push(layer);
             self.kept.push(layer);
             let after = self.after(layer, nothing);
+            self.has_room();
             self.universe.healthy()?;
             layer = self.diagram.minus(after, reached);
             reached = self.diagram.union(reached, layer);
-            progress(self.diagram.count(reached));
+            progress(self.count(reached));
             self.kept.extend([layer, reached]);
             self.collect_garbage();
             self.kept.truncate(self.kept.len() - 2);
@@ -364,7 +421,7 @@ impl<A: CheckableActor> Symbolic<'_, A> {
         }
         let edges = self.diagram.edges(node).iter();
         let edges = edges.map(|(set, child)| (*set, self.outboxes(*child, block, sent, known)));
-        let edges = edges.collect();
+        let edges: Vec<_> = edges.collect();
         let outboxes = sent.node(variable, edges);
         known.insert(node, outboxes);
         outboxes

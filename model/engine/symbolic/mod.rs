@@ -11,19 +11,24 @@
 //! The method for closing a set is saturation ("Saturation unbound", Ciardo, Marmorstein and Siminiceanu 2003), but
 //! without a list of events. Once a message is sent, it counts as sent for ever. If a set is closed, the subset of its
 //! states in which a certain message was sent is closed as well. Those states of the lower blocks in which a message
-//! was sent need no further work when this message is delivered to an upper block.
+//! was sent need no further work when this message is delivered to an upper block. The search remembers which sets are
+//! closed, and joins two of them by a plain union: each step begins in one state, so the union is closed too.
 //!
 //! | file | what it holds |
 //! | --- | --- |
-//! | this file | environments; how sets are closed; the check that no step leads out of a set |
+//! | this file | environments; how sets are closed |
+//! | `closure` | the check that no step leads out of a set |
 //! | `moves` | one step, forwards and backwards, and the messages sent in the states of a set |
 //! | `judge` | the states and steps in which an observer finds something, and shortest runs to them |
 
+mod closure;
 mod judge;
 mod moves;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hash;
+use std::sync::Mutex;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use indexmap::IndexSet;
@@ -31,12 +36,14 @@ use num_bigint::BigUint;
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 use stateright::actor::Actor;
 
+use self::closure::Closure;
 pub use self::judge::Alone;
 use self::moves::Offers;
 use super::diagram::{Cache, Diagram, EMPTY, END, Node, Value, Variable};
 use super::universe::{
     CheckableActor, MessageId, NOTHING, Outcome, SetId, Universe, UniverseError,
 };
+use super::weight::ENTRY;
 
 /// An environment, which describes how the upper blocks affect a block and all blocks below it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -59,9 +66,8 @@ struct Slot {
 
 type Slots = BTreeMap<Value, Slot>;
 
-/// A garbage collection starts only if the diagram has at least this number of nodes. After a garbage collection, the
-/// limit for the next garbage collection is at least twice the number of remaining nodes.
-const COLLECT_AT: usize = 1 << 20;
+/// A garbage collection starts after this many new edges, or after half of the living edges if that is more.
+const COLLECT_AFTER: usize = 1 << 24;
 
 pub type ProgressFn<'u> = &'u dyn Fn(&BigUint);
 
@@ -80,6 +86,8 @@ pub struct Symbolic<'u, A: Actor> {
     extended: FxHashMap<(EnvironmentId, usize, SetId), EnvironmentId>,
     below: FxHashMap<(EnvironmentId, u8, u8), EnvironmentId>,
     closed: FxHashMap<(Node, Node, EnvironmentId), Node>,
+    /// Sets that are known to be closed under an environment.
+    known_closed: FxHashSet<(Node, EnvironmentId)>,
     stepped: FxHashMap<(Node, EnvironmentId), Node>,
     filtered: Cache<(Node, MessageId)>,
     noted: Cache<(Node, SetId)>,
@@ -89,6 +97,7 @@ pub struct Symbolic<'u, A: Actor> {
     frames: Vec<Slots>,
     /// Sets in use, which the garbage collection must keep.
     kept: Vec<Node>,
+    collect_after: usize,
     collect_at: usize,
     progress: Option<(ProgressFn<'u>, Instant)>,
 }
@@ -105,6 +114,8 @@ impl<'u, A: CheckableActor> Symbolic<'u, A> {
     pub fn with_order(universe: &'u mut Universe<A>, order: Vec<usize>) -> Self {
         let mut block = vec![0; order.len()];
         (0..).zip(&order).for_each(|(place, actor)| block[*actor] = place);
+        // Garbage counts towards a limit of memory, and must remain a small part of it.
+        let collect_after = COLLECT_AFTER.min(universe.most_bytes() / 64);
         Symbolic {
             universe,
             order,
@@ -114,6 +125,7 @@ impl<'u, A: CheckableActor> Symbolic<'u, A> {
             extended: FxHashMap::default(),
             below: FxHashMap::default(),
             closed: FxHashMap::default(),
+            known_closed: FxHashSet::default(),
             stepped: FxHashMap::default(),
             filtered: Cache::default(),
             noted: Cache::default(),
@@ -121,9 +133,35 @@ impl<'u, A: CheckableActor> Symbolic<'u, A> {
             trimmed: Cache::default(),
             frames: Vec::new(),
             kept: Vec::new(),
-            collect_at: COLLECT_AT,
+            collect_after,
+            collect_at: collect_after,
             progress: None,
         }
+    }
+
+    /// Collects garbage all the time, so that small tests exercise it.
+    #[cfg(test)]
+    pub fn collect_often(&mut self) {
+        (self.collect_after, self.collect_at) = (1, 0);
+    }
+
+    /// Returns the set without one of its states, which the number picks.
+    #[cfg(test)]
+    pub fn without_one(&mut self, states: Node, mut pick: usize) -> Node {
+        let (mut node, mut path) = (states, Vec::new());
+        while node != END {
+            let edges = self.diagram.edges(node);
+            let (value, child) = edges[pick % edges.len()];
+            path.push((self.diagram.variable(node), value));
+            (node, pick) = (child, pick / edges.len());
+        }
+        let above = |below, (variable, value)| self.diagram.node(variable, [(value, below)]);
+        let one = path.into_iter().rev().fold(END, above);
+        self.diagram.minus(states, one)
+    }
+
+    pub fn universe(&self) -> &Universe<A> {
+        self.universe
     }
 
     pub fn diagram(&self) -> &Diagram {
@@ -131,11 +169,11 @@ impl<'u, A: CheckableActor> Symbolic<'u, A> {
     }
 
     pub fn count(&self, states: Node) -> BigUint {
-        self.diagram.count(states)
+        self.diagram.count([states])
     }
 
     pub fn report_to(&mut self, progress: ProgressFn<'u>) {
-        self.progress = Some((progress, Instant::now()));
+        self.progress = Some((progress, Instant::now() + REPORT_EVERY));
     }
 
     pub fn reach(&mut self) -> Result<Node, UniverseError> {
@@ -205,6 +243,9 @@ impl<'u, A: CheckableActor> Symbolic<'u, A> {
         if add == END && old == EMPTY {
             return END;
         }
+        if self.known_closed.contains(&(add, env)) {
+            return self.join_closed(old, add, env);
+        }
         if let Some(known) = self.closed.get(&(old, add, env)) {
             return *known;
         }
@@ -217,7 +258,22 @@ impl<'u, A: CheckableActor> Symbolic<'u, A> {
         };
         self.kept.truncate(self.kept.len() - 2);
         self.closed.insert((old, add, env), closed);
+        self.known_closed.insert((closed, env));
         closed
+    }
+
+    fn join_closed(&mut self, one: Node, two: Node, env: EnvironmentId) -> Node {
+        let union = self.diagram.union(one, two);
+        self.known_closed.insert((union, env));
+        union
+    }
+
+    /// True if one of these messages goes to a block below that of its sender.
+    fn goes_down(&self, sent: SetId) -> bool {
+        self.universe.members(sent).iter().any(|message| {
+            let (from, to, _) = self.universe.message(*message);
+            self.block[to] > self.block[from]
+        })
     }
 
     /// Closes the blocks below an outbox, separately for each value of the outbox. The outbox affects only the
@@ -249,20 +305,33 @@ impl<'u, A: CheckableActor> Symbolic<'u, A> {
         self.frames.push(slots);
         // Cores get their numbers in the order of discovery, so later cores are unlikely to add states to the open core
         // with the lowest number.
-        while let Some(core) = open.pop_first() {
+        while let Some(core) = open.pop_first().filter(|_| self.has_room()) {
             let slot = self.slot(core);
             let (closed, pending) = (slot.closed, std::mem::take(&mut slot.pending));
-            let pending = self.diagram.union_all(pending);
             let crashes = self.universe.crashes(actor, core);
             let below = self.below_core(env, top.block(), crashes);
-            let more = self.close(closed, pending, below);
+            let (ready, pending): (Vec<Node>, Vec<Node>) =
+                pending.into_iter().partition(|set| self.known_closed.contains(&(*set, below)));
+            let ready = self.diagram.union_all(ready);
+            let pending = self.diagram.union_all(pending);
+            let base = self.join_closed(closed, ready, below);
+            let more = self.close(base, pending, below);
             if more == closed {
                 continue;
             }
             self.slot(core).closed = more;
             self.report();
             for (outcome, states) in self.moves(actor, core, more, env) {
+                if !self.has_room() {
+                    break;
+                }
                 let states = self.note(states, outcome.sent);
+                let after = self.universe.crashes(actor, outcome.core);
+                if !self.goes_down(outcome.sent) && after >= crashes {
+                    // The step took a closed part of a closed set, and gives the lower blocks nothing new to do.
+                    let below = self.below_core(env, top.block(), after);
+                    self.known_closed.insert((states, below));
+                }
                 let slot = self.slot(outcome.core);
                 if slot.closed != states {
                     slot.pending.push(states);
@@ -271,19 +340,20 @@ impl<'u, A: CheckableActor> Symbolic<'u, A> {
             }
         }
         let slots = self.frames.pop().into_iter().flatten();
-        let edges = slots.map(|(core, slot)| (core, slot.closed)).collect();
+        let edges = slots.map(|(core, slot)| (core, slot.closed));
         self.diagram.node(top, edges)
     }
 
     /// Reports the number of states found so far. States that are not closed yet are not counted.
     fn report(&mut self) {
-        let Some((progress, last)) = self.progress else { return };
-        let [slots] = &self.frames[..] else { return };
-        if last.elapsed() < REPORT_EVERY {
-            return;
+        let (Some((progress, due)), [slots]) = (self.progress, &self.frames[..]) else { return };
+        let now = Instant::now();
+        if now >= due {
+            progress(&self.diagram.count(slots.values().map(|slot| slot.closed)));
+            // Counting walks the whole diagram, and must remain a small part of the work.
+            let pause = REPORT_EVERY.max(now.elapsed() * 30);
+            self.progress = Some((progress, Instant::now() + pause));
         }
-        progress(&slots.values().map(|slot| self.diagram.count(slot.closed)).sum());
-        self.progress = Some((progress, Instant::now()));
     }
 
     /// Returns the slot for a core in the last entry of `frames`, which is the node that is being built.
@@ -292,8 +362,29 @@ impl<'u, A: CheckableActor> Symbolic<'u, A> {
         self.frames[now].entry(core).or_default()
     }
 
+    /// False if the search must end, because it has used up its memory or an actor has failed.
+    fn has_room(&mut self) -> bool {
+        self.universe.has_room(self.own_bytes())
+    }
+
+    /// The estimated memory of the search and its universe.
+    pub fn bytes(&self) -> usize {
+        self.universe.bytes() + self.own_bytes()
+    }
+
+    fn own_bytes(&self) -> usize {
+        let entries =
+            self.closed.len() + self.known_closed.len() + self.stepped.len() + self.extended.len();
+        let environments =
+            self.environments.len() * (2 * ENTRY + self.order.len() * size_of::<SetId>());
+        let slots = self.frames.iter().map(BTreeMap::len).sum::<usize>() * 4 * ENTRY;
+        let caches = self.filtered.bytes() + self.noted.bytes() + self.trimmed.bytes();
+        let sets = self.diagram.bytes() + self.offers.bytes();
+        entries * ENTRY + environments + slots + caches + sets
+    }
+
     fn collect_garbage(&mut self) {
-        if self.diagram.len() < self.collect_at {
+        if self.diagram.stored_edges() < self.collect_at {
             return;
         }
         let slots = self.frames.iter().flat_map(BTreeMap::values);
@@ -301,61 +392,44 @@ impl<'u, A: CheckableActor> Symbolic<'u, A> {
         let roots: Vec<Node> = slots.chain(self.kept.iter().copied()).collect();
         let live = self.diagram.collect(roots);
         self.closed.retain(|key, result| [key.0, key.1, *result].iter().all(|n| live.has(*n)));
+        self.known_closed.retain(|(set, _)| live.has(*set));
         self.stepped.retain(|key, result| live.has(key.0) && live.has(*result));
         self.filtered.retain(|key, result| live.has(key.0) && live.has(result));
         self.offers.retain(&live);
         self.noted.retain(|key, result| live.has(key.0) && live.has(result));
         self.trimmed.retain(|key, result| live.has(key.0) && live.has(result));
-        self.collect_at = COLLECT_AT.max(self.diagram.len() * 2);
+        let living = self.diagram.stored_edges();
+        self.collect_at = living + self.collect_after.max(living / 2);
     }
 }
 
-impl<A: CheckableActor> Symbolic<'_, A> {
-    /// True if the set contains all initial states and all successors of its own states. A set that contains all
-    /// initial states and all successors of its states contains every reachable state. The check computes each step
-    /// again, so that the check does not depend on the search that produced the set.
-    pub fn is_closed(&mut self, states: Node) -> Result<bool, UniverseError> {
-        let (start, nothing) = (self.start(), self.nothing());
-        let begins = self.diagram.minus(start, states) == EMPTY;
-        let before = self.kept.len();
-        self.kept.push(states);
-        let closed = begins && self.stays(states, nothing, &mut FxHashSet::default());
-        self.kept.truncate(before);
-        self.universe.healthy()?;
-        Ok(closed)
-    }
+/// A thread whose stack is deep enough for the diagrams of so many actors, even without optimisations. Operations
+/// recurse once for each variable, and each actor may have an outbox for each actor.
+pub fn deep_thread(actors: usize) -> thread::Builder {
+    thread::Builder::new().stack_size((2 << 20) + actors * actors * 8192)
+}
 
-    /// True if no step of these blocks, and no delivery to them, leads to a state outside this part of the set.
-    fn stays(
-        &mut self,
-        states: Node,
-        env: EnvironmentId,
-        known: &mut FxHashSet<(Node, EnvironmentId)>,
-    ) -> bool {
-        if states == EMPTY || states == END || !known.insert((states, env)) {
-            return true;
-        }
-        self.collect_garbage();
-        let top = self.diagram.variable(states);
-        let actor = self.order[usize::from(top.block())];
-        for (value, child) in self.diagram.edges(states).to_vec() {
-            let below = if top.addressee().is_some() {
-                self.below_outbox(env, top, value)
-            } else {
-                for (outcome, from) in self.moves(actor, value, child, env) {
-                    let after = self.note(from, outcome.sent);
-                    let into = self.diagram.child(states, top, outcome.core);
-                    if self.diagram.minus(after, into) != EMPTY {
-                        return false;
-                    }
-                }
-                let crashes = self.universe.crashes(actor, value);
-                self.below_core(env, top.block(), crashes)
-            };
-            if !self.stays(child, below, known) {
-                return false;
-            }
-        }
-        true
+impl<A: CheckableActor> Symbolic<'_, A>
+where
+    Universe<A>: Sync,
+{
+    /// True if the set contains all initial states and all successors of its own states, and so every reachable state.
+    /// The check runs on a second thread, while this thread does the work `beside`, whose result is returned too.
+    pub fn is_closed<T>(&mut self, states: Node, beside: impl FnOnce(&Self) -> T) -> (bool, T) {
+        // The check takes over nothing that the search has worked out about sets, and needs the room.
+        self.offers = Offers::default();
+        (self.closed, self.known_closed, self.filtered, self.noted) = Default::default();
+        self.diagram.shrink();
+        let start = self.start();
+        self.note_offers(states);
+        let closure = Mutex::new(Some(Closure::new(self)));
+        let check = || closure.lock().ok()?.take().map(|closure| closure.holds(start, states));
+        thread::scope(|scope| {
+            // Without a second thread, this thread does both.
+            let second = deep_thread(self.order.len()).spawn_scoped(scope, check);
+            let done = beside(self);
+            let closed = second.map_or_else(|_| check(), |it| it.join().ok().flatten());
+            (closed == Some(true), done)
+        })
     }
 }

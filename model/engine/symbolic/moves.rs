@@ -6,13 +6,12 @@
 //! states, `Offers` records which messages were sent in some of the states, and which messages were sent in all of
 //! them.
 
-use std::collections::BTreeMap;
-
 use indexmap::IndexSet;
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
 use super::super::diagram::{EMPTY, END, Live, Node, Variable};
 use super::super::universe::{CheckableActor, CoreId, MessageId, Outcome, SetId};
+use super::super::weight::ENTRY;
 use super::{EnvironmentId, Symbolic};
 
 /// Sets of messages, each with its outbox, in the order of the outboxes from the top down.
@@ -43,14 +42,15 @@ impl<A: CheckableActor> Symbolic<'_, A> {
         for place in 0..self.universe.inbox(actor).len() {
             let message = self.universe.inbox(actor)[place];
             let (from, to, _) = self.universe.message(message);
-            if self.block[from] < self.block[to] || self.universe.ignores(actor, core, message) {
+            if self.block[from] < self.block[to]
+                || self.offers.in_set(states).of(message) == Offered::Nowhere
+                || self.universe.hear(core, message).is_empty()
+            {
                 continue;
             }
             let offered = self.filter_noted(states, message);
-            if offered != EMPTY {
-                let outcomes = self.universe.hear(core, message).iter();
-                moves.extend(outcomes.map(|outcome| (*outcome, offered)));
-            }
+            let outcomes = self.universe.hear(core, message).iter();
+            moves.extend(outcomes.map(|outcome| (*outcome, offered)));
         }
         if self.universe.crash_budget() > 0 {
             self.keep_to_budget(actor, core, env, &mut moves);
@@ -84,7 +84,7 @@ impl<A: CheckableActor> Symbolic<'_, A> {
     /// Returns the states in which this message was sent. The caller must first have called `note_offers` for the given
     /// states.
     fn filter_noted(&mut self, states: Node, message: MessageId) -> Node {
-        match self.offers.of(states, message) {
+        match self.offers.in_set(states).of(message) {
             Offered::Nowhere => return EMPTY,
             Offered::Everywhere => return states,
             Offered::Somewhere => {}
@@ -95,21 +95,24 @@ impl<A: CheckableActor> Symbolic<'_, A> {
         let (from, to, _) = self.universe.message(message);
         let outbox = Variable::outbox(self.block[from], to);
         let variable = self.diagram.variable(states);
-        let mut edges = self.diagram.edges(states).to_vec();
-        if variable == outbox {
-            edges.retain(|(sent, _)| self.universe.members(*sent).binary_search(&message).is_ok());
-        } else {
-            edges.iter_mut().for_each(|(_, child)| *child = self.filter_noted(*child, message));
+        let (begun, mut edges) = (self.diagram.begin(), self.diagram.cursor(states));
+        while let Some((value, child)) = self.diagram.next(&mut edges) {
+            if variable != outbox {
+                let child = self.filter_noted(child, message);
+                self.diagram.push(value, child);
+            } else if self.universe.members(value).binary_search(&message).is_ok() {
+                self.diagram.push(value, child);
+            }
         }
-        let filtered = self.diagram.node(variable, edges);
+        let filtered = self.diagram.finish(begun, variable);
         self.filtered.put((states, message), filtered);
         filtered
     }
 
-    fn notes(&mut self, sent: SetId) -> Notes {
+    fn notes(&self, sent: SetId) -> Notes {
         let Some(first) = self.universe.members(sent).first() else { return Notes::new() };
         let block = self.block[self.universe.message(*first).0];
-        let parts = self.universe.by_addressee(sent).into_iter();
+        let parts = self.universe.by_addressee(sent);
         parts.map(|(to, sent)| (Variable::outbox(block, to), sent)).collect()
     }
 
@@ -130,18 +133,16 @@ impl<A: CheckableActor> Symbolic<'_, A> {
             return known;
         }
         let variable = self.diagram.variable(states).min(outbox);
-        let edges = self.diagram.edges_at(states, variable).to_vec();
-        let mut after = BTreeMap::<u32, Vec<Node>>::new();
-        for (value, child) in edges {
+        let (begun, mut edges) = (self.diagram.begin(), self.diagram.cursor_at(states, variable));
+        while let Some((value, child)) = self.diagram.next(&mut edges) {
             if variable == outbox {
-                after.entry(self.universe.union(value, sent)).or_default().push(child);
+                self.diagram.push(self.universe.union(value, sent), child);
             } else {
-                after.entry(value).or_default().push(self.note_in(child, outbox, sent));
+                let child = self.note_in(child, outbox, sent);
+                self.diagram.push(value, child);
             }
         }
-        let all = |(value, sets)| (value, self.diagram.union_all(sets));
-        let edges = after.into_iter().map(all).collect();
-        let noted = self.diagram.node(variable, edges);
+        let noted = self.diagram.finish_united(begun, variable);
         self.noted.put((states, sent), noted);
         noted
     }
@@ -177,24 +178,22 @@ impl<A: CheckableActor> Symbolic<'_, A> {
         }
         let top = self.diagram.variable(states);
         let actor = self.order[usize::from(top.block())];
-        let mut after = BTreeMap::<u32, Vec<Node>>::new();
+        let begun = self.diagram.begin();
         for (value, child) in self.diagram.edges(states).to_vec() {
             let below = if top.addressee().is_some() {
                 self.below_outbox(env, top, value)
             } else {
                 for (outcome, states) in self.moves(actor, value, child, env) {
                     let noted = self.note(states, outcome.sent);
-                    after.entry(outcome.core).or_default().push(noted);
+                    self.diagram.push(outcome.core, noted);
                 }
                 let crashes = self.universe.crashes(actor, value);
                 self.below_core(env, top.block(), crashes)
             };
             let lower = self.after(child, below);
-            after.entry(value).or_default().push(lower);
+            self.diagram.push(value, lower);
         }
-        let all = |(value, sets)| (value, self.diagram.union_all(sets));
-        let edges = after.into_iter().map(all).collect();
-        let stepped = self.diagram.node(top, edges);
+        let stepped = self.diagram.finish_united(begun, top);
         self.stepped.insert((states, env), stepped);
         stepped
     }
@@ -281,27 +280,35 @@ pub(super) struct Offers {
     of: Vec<u32>,
 }
 
+/// The messages that were sent in one set of states.
+#[derive(Clone, Copy)]
+pub(super) struct Offer<'o>(&'o [(u64, u64)]);
+
+impl Offer<'_> {
+    #[inline]
+    pub(super) fn of(self, message: MessageId) -> Offered {
+        let (word, bit) = place(message);
+        match self.0.get(word) {
+            Some((_, each)) if each & bit != 0 => Offered::Everywhere,
+            Some((some, _)) if some & bit != 0 => Offered::Somewhere,
+            _ => Offered::Nowhere,
+        }
+    }
+}
+
 const UNKNOWN: u32 = u32::MAX;
 
 impl Offers {
+    #[inline]
     fn number(&self, states: Node) -> Option<usize> {
         let number = self.of.get(states as usize).copied().filter(|number| *number != UNKNOWN);
         number.map(|number| number as usize)
     }
 
-    fn bits(&self, states: Node) -> &[(u64, u64)] {
-        self.number(states).map_or(&[], |number| &self.different[number])
-    }
-
-    /// Returns whether a message was sent in none, some or all states of a set. The caller must already have recorded
-    /// the messages of this set.
-    pub(super) fn of(&self, states: Node, message: MessageId) -> Offered {
-        let (word, bit) = place(message);
-        match self.bits(states).get(word) {
-            Some((_, each)) if each & bit != 0 => Offered::Everywhere,
-            Some((some, _)) if some & bit != 0 => Offered::Somewhere,
-            _ => Offered::Nowhere,
-        }
+    /// The messages of a set of states. The caller must already have recorded them.
+    #[inline]
+    pub(super) fn in_set(&self, states: Node) -> Offer<'_> {
+        Offer(self.number(states).map_or(&[], |number| &self.different[number]))
     }
 
     fn note(&mut self, states: Node, bits: &[(u64, u64)]) {
@@ -314,9 +321,24 @@ impl Offers {
         self.of[place] = number as u32;
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        let each = self.different.last().map_or(0, |bits| size_of_val(&**bits)) + ENTRY;
+        size_of_val(&*self.of) + self.different.len() * each
+    }
+
     pub(super) fn retain(&mut self, live: &Live) {
-        let gone = |(node, _): &(Node, &mut u32)| !live.has(*node);
-        (0..).zip(&mut self.of).filter(gone).for_each(|(_, number)| *number = UNKNOWN);
+        let mut moved = vec![UNKNOWN; self.different.len()];
+        for (node, number) in (0..).zip(&mut self.of).filter(|(_, number)| **number != UNKNOWN) {
+            if live.has(node) {
+                moved[*number as usize] = 0;
+            } else {
+                *number = UNKNOWN;
+            }
+        }
+        (0..).zip(moved.iter_mut().filter(|it| **it != UNKNOWN)).for_each(|(new, it)| *it = new);
+        let mut each = moved.iter();
+        self.different.retain(|_| each.next() != Some(&UNKNOWN));
+        self.of.iter_mut().filter(|it| **it != UNKNOWN).for_each(|it| *it = moved[*it as usize]);
     }
 }
 
@@ -356,7 +378,7 @@ impl<A: CheckableActor> Symbolic<'_, A> {
             let (value, child) = self.diagram.edges(states)[place];
             self.note_offers(child);
             one.clear();
-            one.extend_from_slice(self.offers.bits(child));
+            one.extend_from_slice(self.offers.in_set(child).0);
             if outbox {
                 self.universe.members(value).iter().for_each(|message| add(&mut one, *message));
             }

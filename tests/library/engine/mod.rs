@@ -17,7 +17,7 @@ use crate::model::engine::observe::{Judged, Monitor, Observer, Remember, Scope};
 use crate::model::engine::replay::Replay;
 use crate::model::engine::swarm::{Walks, swarm};
 use crate::model::engine::symbolic::Symbolic;
-use crate::model::engine::universe::{DiskModel, Faults, Universe, UniverseError};
+use crate::model::engine::universe::{Faults, Universe, UniverseError};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 use stateright::{Checker, Expectation, Model};
@@ -88,7 +88,7 @@ impl Observer<Toy> for Wanted {
         Self::facts(state, saved)
     }
 
-    fn message(&self, _: usize, message: &usize) -> Vec<usize> {
+    fn message(&self, _: usize, _: usize, message: &usize) -> Vec<usize> {
         vec![20 + message]
     }
 
@@ -114,7 +114,7 @@ fn wanted() -> impl Strategy<Value = Wanted> {
 }
 
 fn universe(toys: &[Toy], crashes: &[u8], total: u8) -> Universe<Toy> {
-    let faults = Faults { crashes: crashes.to_vec(), total, machine: DiskModel::Sound };
+    let faults = Faults { crashes: crashes.to_vec(), total, ..Faults::default() };
     Universe::new(toys.to_vec(), faults).unwrap()
 }
 
@@ -147,24 +147,33 @@ fn back_ends_agree_with_a_simple_search() {
             prop_assert!(replayed.is_ok());
         }
 
-        for order in [vec![0, 1, 2], vec![2, 0, 1]] {
+        for (order, collects) in [(vec![0, 1, 2], false), (vec![2, 0, 1], true)] {
             let mut drawn = universe(&toys, &crashes, total);
             let mut symbolic = Symbolic::with_order(&mut drawn, order);
+            if collects {
+                symbolic.collect_often();
+            }
             let reach = symbolic.reach().unwrap();
             prop_assert_eq!(symbolic.count(reach), simple.len().into());
             let mut watch = Monitor::new(wanted.clone());
             prop_assert_eq!(symbolic.finds(reach, &mut watch), nearest.is_some());
             prop_assert_eq!(watch.looked(), different);
-            prop_assert!(symbolic.is_closed(reach).unwrap());
+            prop_assert!(symbolic.is_closed(reach, |_| ()).0);
+            for pick in 1..8usize {
+                let fewer = symbolic.without_one(reach, pick.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+                prop_assert!(!symbolic.is_closed(fewer, |_| ()).0);
+            }
             let goal = symbolic.select(reach, &mut watch);
             // A smaller set is not closed: it lacks a start state, or some step leaves the set.
-            prop_assert_eq!(symbolic.is_closed(goal).unwrap(), goal == reach);
+            prop_assert_eq!(symbolic.is_closed(goal, |_| ()).0, goal == reach);
             prop_assert_eq!(
                 symbolic.count(goal),
                 simple.keys().filter(|s| looks(s)).count().into()
             );
             let run = symbolic.shortest(&mut watch, &mut |_| {}).unwrap();
             prop_assert_eq!(run.as_ref().map(|run| run.steps.len()), nearest);
+            // The search for a run may have collected the goal as garbage.
+            let goal = symbolic.select(reach, &mut watch);
             let stuck = symbolic.stuck(reach, goal).unwrap();
             let stuck = symbolic.count(stuck);
             if let Some(run) = run {
@@ -173,6 +182,24 @@ fn back_ends_agree_with_a_simple_search() {
             }
             prop_assert_eq!(stuck, stuck_states(&toys, &crashes, total, &simple, looks).into());
         }
+        Ok(())
+    });
+    outcome.unwrap();
+}
+
+/// With Stateright's kind of crashes, a recovery gives the lower blocks more to do.
+#[test]
+fn crashes_that_end_leave_exactly_one_closed_set() {
+    let mut runner =
+        TestRunner::new(Config { cases: 100, failure_persistence: None, ..Config::default() });
+    let outcome = runner.run(&(toys(), any::<usize>()), |((toys, _, total), pick)| {
+        let faults = Faults { crashes: vec![1; 3], total, at_once: true, ..Faults::default() };
+        let mut universe = Universe::new(toys, faults).unwrap();
+        let mut symbolic = Symbolic::new(&mut universe);
+        symbolic.collect_often();
+        let reach = symbolic.reach().unwrap();
+        let fewer = symbolic.without_one(reach, pick);
+        prop_assert!(symbolic.is_closed(reach, |_| ()).0 && !symbolic.is_closed(fewer, |_| ()).0);
         Ok(())
     });
     outcome.unwrap();
@@ -448,7 +475,7 @@ impl Observer<Toy> for Down {
         if state.is_none() { vec![()] } else { vec![] }
     }
 
-    fn message(&self, _: usize, _: &usize) -> Vec<()> {
+    fn message(&self, _: usize, _: usize, _: &usize) -> Vec<()> {
         Vec::new()
     }
 
@@ -460,7 +487,7 @@ impl Observer<Toy> for Down {
 /// In a fair run, an actor eventually receives each message, but it need not crash.
 #[test]
 fn a_fair_run_needs_no_crash() {
-    let faults = Faults { crashes: vec![1], total: 1, machine: DiskModel::Sound };
+    let faults = Faults { crashes: vec![1], total: 1, ..Faults::default() };
     let mut universe = Universe::new(vec![Toy::stubborn()], faults).unwrap();
     let fairness = fairness(&mut universe, &mut Monitor::new(Down), |_| {}).unwrap();
     assert!(fairness.lasso.is_some(), "{fairness:?}");
@@ -475,7 +502,7 @@ impl Observer<Toy> for Anything {
         vec![]
     }
 
-    fn message(&self, _: usize, _: &usize) -> Vec<()> {
+    fn message(&self, _: usize, _: usize, _: &usize) -> Vec<()> {
         Vec::new()
     }
 

@@ -51,7 +51,7 @@ impl Observer<Toy> for WantedStep {
         Wanted::facts(state, saved)
     }
 
-    fn message(&self, _: usize, message: &usize) -> Vec<usize> {
+    fn message(&self, _: usize, _: usize, message: &usize) -> Vec<usize> {
         vec![20 + message]
     }
 
