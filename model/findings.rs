@@ -70,18 +70,19 @@ pub(super) fn said_but_not_remembered(_: &Members, facts: &Facts) -> Judged<Stri
     });
     let pairs = memories.flat_map(|memory| facts.iter().map(move |said| (memory, said)));
     let each = pairs.filter_map(|((acceptor, memory, promised), said)| match said {
-        Fact::SaidPromised(who, ballot) if who == acceptor => Some(
-            (ballot > promised)
-                .then(|| format!("{acceptor} has promised {ballot}, but now goes by {promised}")),
-        ),
+        Fact::SaidPromised(who, ballot) if who == acceptor => {
+            Some((ballot > promised).then(|| {
+                format!("{acceptor} has promised {ballot}, but now its promise is {promised}")
+            }))
+        }
         Fact::SaidVoted(who, vote) if who == acceptor => {
             let Vote { instance, ballot, decree } = vote;
             let last = last_vote(facts, *acceptor, memory, vote);
             let is_gone = last < *ballot && !is_trimmed(facts, *acceptor, memory, *instance);
             Some(is_gone.then(|| {
                 format!(
-                    "{acceptor} has voted for {decree} at {instance} under {ballot}, but now goes \
-                     by a vote under {last}"
+                    "{acceptor} has voted for {decree} at {instance} under {ballot}, but now the \
+                     ballot of its last vote there is {last}"
                 )
             }))
         }
