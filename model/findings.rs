@@ -81,8 +81,8 @@ pub(super) fn said_but_not_remembered(_: &Members, facts: &Facts) -> Judged<Stri
             let is_gone = last < *ballot && !is_trimmed(facts, *acceptor, memory, *instance);
             Some(is_gone.then(|| {
                 format!(
-                    "{acceptor} has voted for {decree} at {instance} under {ballot}, but now the \
-                     ballot of its last vote there is {last}"
+                    "{acceptor} has reported a vote for {decree} at {instance} under {ballot}, but \
+                     the ballot of its last vote there is {last}"
                 )
             }))
         }

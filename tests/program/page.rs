@@ -438,6 +438,7 @@ fn a_student_guesses_watches_and_breaks_amnesia() {
         to_the_end(&mut page);
         let is_right = text(&mut page, "#answer").contains("Right");
         assert_eq!(is_right, ![1, 2, 6].contains(&lesson), "{lesson}");
+        assert_eq!(page.eval("document.getElementById('sound') !== null"), lesson >= 3);
         has_one_scroll_area(&mut page);
         click(&mut page, "#onward");
     }

@@ -47,8 +47,9 @@ function drawQuestion(step) {
   if (step < lastStep()) return [asked, guessed, h('p', {}, 'Step through the run. The answer is at its end.')];
   const isRight = place().guess === right;
   return [asked, !isRight && guessed, h('div', { id: 'answer' },
-    h('p', {}, h('strong', {}, isRight ? '✓ Right. ' : '✗ The answer is another one. ', words(guesses[right]), '.')), paragraphs(answer),
+    h('p', {}, h('strong', {}, isRight ? '✓ Right. ' : '✗ Not quite. The right answer: ', words(guesses[right]), '.')), paragraphs(answer),
     h('p', { class: 'onward' }, h('a', { id: 'onward', href: toLesson(number + 1) }, `Next: ${LESSONS[number + 1].title}`),
+      lesson().fault && h('a', { id: 'sound', href: linkAfresh({ system: lesson().system, run, step: 0 }) }, 'The same run without the fault'),
       lesson().exercise && h('a', { href: toExercise(number) }, 'Exercise: do it yourself')))];
 }
 
@@ -72,18 +73,20 @@ function tellHowFar() {
 
 function drawExercise() {
   const number = place().exercise;
-  const { title, run, text, hints = [], exercise: task } = exercise();
+  const { title, run, text, answer, hints = [], exercise: task } = exercise();
   const hint = (text, place) => h('details', { id: `hint-${place}` }, h('summary', {}, `Hint ${place + 1}`), h('p', {}, text));
   const solved = () => h('div', { id: 'answer' }, h('p', {}, h('strong', {}, `Solved, in ${steps(lastStep())}.`)),
-    h('p', {}, `To keep it as a test, put this into examples/lessons.rs as run ${number}: `, h('code', {}, place().run)),
-    LESSONS[number + 1] ? h('a', { href: toLesson(number + 1) }, `Next: ${LESSONS[number + 1].title}`) : [h('p', {}, 'The other exercises:'), drawExercises()]);
+    !run && paragraphs(answer),
+    h('details', { id: 'keep' }, h('summary', {}, 'Keep it as a test'),
+      h('p', {}, `Put this into examples/lessons.rs as run ${number}: `, h('code', {}, place().run))),
+    LESSONS[number + 1] ? h('a', { href: toLesson(number + 1) }, `Next: ${LESSONS[number + 1].title}`) : [h('p', {}, 'All exercises:'), drawExercises()]);
   return h('section', { class: 'lesson', id: `exercise-${number}`, tabindex: 0, 'aria-label': 'Exercise' },
     h('h2', {}, `Exercise ${number}. ${title}`), !run && paragraphs(text),
     story.fault && h('p', {}, `The fault: ${story.fault_is}.`),
     h('p', {}, h('strong', {}, task), " You are the network: choose each step under 'What happens next?'."),
     drawFoldedNotation(), hints.map(hint),
     isSolved() ? solved() : h('details', { id: 'exercises' }, h('summary', {}, 'All exercises'), drawExercises()),
-    h('p', { class: 'onward' }, h('a', { id: 'free', href: linkAfresh({ system: story.system }) }, 'Free play, by the rules'),
+    h('p', { class: 'onward' }, h('a', { id: 'free', href: linkAfresh({ system: story.system }) }, 'Free play, without a fault'),
       h('a', { href: '#' }, 'All faults and systems')));
 }
 

@@ -213,7 +213,7 @@ function drawRules(step) {
     h('strong', {}, '⚑ Here the fault acts'),
     h('dl', {},
       h('dt', {}, 'With the fault'), h('dd', {}, does(story)),
-      h('dt', {}, 'By the rules'), h('dd', {}, does(right))));
+      h('dt', {}, 'Without the fault'), h('dd', {}, does(right))));
 }
 
 // Replaces the view. An element with an id keeps its focus and how far it is scrolled, and stays open if it was.
@@ -289,6 +289,7 @@ async function draw() {
   $('system').value = now.system;
   $('fault').value = now.fault;
   $('proof').checked = now.proof;
+  $('proof').parentElement.style.display = lesson() || exercise() ? 'none' : '';
   try {
     if (SAVED) [story, right] = SAVED[now.story] ?? SAVED[0];
     else if (!now.system) return drawCatalogue();

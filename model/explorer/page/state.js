@@ -22,7 +22,7 @@ function vote(cell) {
 // An actor's picture in one line.
 function inBrief(actor) {
   const cells = (all) => all.map((cell) => `${cell.decree} at ${cell.instance}`).join(', ') || 'nothing';
-  if (actor.role === 'acceptor') return `has promised ${actor.promised}, and voted for ${cells(actor.votes)}`;
+  if (actor.role === 'acceptor') return `has promised ${actor.promised === 'none' ? 'nothing' : actor.promised}, and voted for ${cells(actor.votes)}`;
   if (actor.role === 'leader') return `is ${actor.stance}${actor.ballot ? ` under ${actor.ballot}` : ''}, and knows to be chosen: ${cells(actor.chosen)}`;
   return `was told ${actor.told.join('; ') || 'nothing'}`;
 }

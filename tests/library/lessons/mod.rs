@@ -224,7 +224,7 @@ fn lesson_3_breaks_a_promise() {
         run.by_the_rules(8).is_safe() && !run.until(8).is_safe()
     });
     lesson.notes(10, "A2 breaks its promise, and C101#0 is chosen.", |it| it.chooses(FIRST));
-    lesson.notes(10, "By the rules, A2 would refuse.", |_| {
+    lesson.notes(10, "Without the fault, A2 would refuse.", |_| {
         run.by_the_rules(10).end().sends("Nack") == ["L1"]
     });
     lesson.notes(11, "A2 votes again, under 1.L2. Its row shows only the last vote,", |it| {
@@ -240,7 +240,7 @@ fn lesson_4_has_quorums_that_do_not_meet() {
     text.explains("A group that is large enough to promise, or to choose, is a quorum.");
     text.says("In this lesson both leaders ask all three acceptors.", asked(run) == [ALL; 2]);
     let is_enough = run.at(2).heard("Promise") == 1 && proposes(run.at(2), ACCEPT_FIRST);
-    text.says("With this fault, one promise is enough to propose.", is_enough);
+    text.says("Now we add a fault: one promise is enough to propose.", is_enough);
     let takes_two = run.at(4).heard("Accept") == 2 && run.at(4).chooses(FIRST);
     text.says("It still takes two votes to choose.", takes_two);
     text.says("Can two different values be chosen? Yes:", has_two_values(run.end()));
@@ -259,6 +259,10 @@ fn lesson_4_has_quorums_that_do_not_meet() {
         "so L2 heard nothing of the chosen value.",
         alone && run.end().heard("Accepted") == 0,
     );
+    let voters = [FIRST, SECOND].map(|value| run.end().chosen_by(value));
+    text.says("The two groups of voters do share A2.", voters == ["A1 and A2", "A2 and A3"]);
+    let again = "That does not help, because A2 may vote again, even for a leader that it has not promised.";
+    text.says(again, run.at(6).promised("A2") == "1.L1" && run.at(7).votes()[1] == FOR_SECOND);
     text.explains("Every quorum that promises must meet every quorum that chooses.");
     text.says("Majorities are one way to have that.", run.by_the_rules(0).is_safe());
     lesson.notes(2, "One promise makes L1 primary.", |it| it.elects("L1"));
@@ -280,7 +284,7 @@ fn lesson_5_forgets_a_promise_that_was_sent() {
     text.says("An acceptor that crashes comes back with what is on its disk.", recalls);
     text.explains("So a promise or a vote must be on disk before anybody hears of it.");
     let is_unsaved = run.at(5).sends("Promise 1.L2") == ["L2"] && run.at(5).saved().is_empty();
-    text.says("With this fault, messages leave first.", is_unsaved);
+    text.says("Now we add a fault: messages leave first.", is_unsaved);
     text.says("Both leaders ask all three acceptors,", asked(run) == [ALL; 2]);
     let once = run.until(0).may_crash() == ALL && run.may_crash().is_empty();
     text.says("and one acceptor may crash, once.", once);
@@ -291,7 +295,10 @@ fn lesson_5_forgets_a_promise_that_was_sent() {
     text.explains("so everything depends on its memory.");
     let crash = sound.at(5);
     let is_unsent = crash.saved() == ["A2 saves: promised 1.L2"] && crash.sends("").is_empty();
-    text.says("By the rules, the same crash leaves the promise saved and not sent,", is_unsent);
+    text.says(
+        "Without the fault, the same crash leaves the promise saved and not sent,",
+        is_unsent,
+    );
     text.says("and nobody relies on it.", sound.is_safe());
     l1_has_proposed(lesson);
     lesson.notes(5, "A2 sends L2 its promise, and crashes before the promise is on disk.", |it| {
@@ -316,12 +323,12 @@ fn lesson_6_overlooks_a_chosen_value() {
     let lesson @ Lesson { run, text, .. } = &Lesson::new(6);
     let adopts = proposes(run.by_the_rules(10).end(), "Accept 1.L2 at 0: C101#0");
     text.says("If promises tell of votes, the new leader must propose the value", adopts);
-    text.explains("with the highest ballot among them, because that value may be chosen already.");
+    text.explains("of the vote with the highest ballot, because that value may be chosen already.");
     let other = run.until(8).then(&["L2 hears from A3: Promise", "L2 hears from A2: Promise"]);
     let overlooks = proposes(run.at(10), "Accept 1.L2 at 0: no-op");
     let only_last = overlooks && proposes(other.end(), "Accept 1.L2 at 0: C101#0");
     let fault =
-        "With this fault, the leader looks only at the promise that completes its majority.";
+        "Now we add a fault: the leader looks only at the promise that completes its majority.";
     text.says(fault, only_last);
     text.says("A1 and A2 have chosen a value.", run.at(6).chosen_by(FIRST) == "A1 and A2");
     let promised = ALL.map(|name| run.at(8).promised(name));
@@ -340,9 +347,13 @@ fn lesson_6_overlooks_a_chosen_value() {
     lesson.notes(8, "The promise of A3 tells of none.", |it| {
         it.is("A3 hears") && it.sends("Promise 1.L2, no votes") == ["L2"]
     });
-    lesson.notes(10, "L2 looks only at the promise of A3, and proposes no-op.", |_| only_last);
-    lesson.explains(10, "That is an empty value, with which a leader fills a gap in the log.");
-    lesson.notes(10, "By the rules, it would propose C101#0.", |_| adopts);
+    lesson.notes(10, "L2 looks only at the promise of A3, and loses the value.", |_| only_last);
+    lesson.notes(
+        10,
+        "It takes instance 0 for a gap in the log, and fills it with no-op, an empty value.",
+        |_| overlooks,
+    );
+    lesson.notes(10, "Without the fault, it would propose C101#0.", |_| adopts);
     lesson.notes(12, "Now no-op is chosen too.", |it| it.chooses("no-op"));
 }
 
@@ -354,17 +365,33 @@ fn lesson_7_learns_what_is_not_chosen() {
     text.explains("Their promises may tell of different values,");
     text.explains("so each vote must be told with the ballot that it was cast under.");
     let seem = run.end().heard("Promise 1.L3, voted 1.L3") == 2;
-    text.says("With this fault, a promise names the ballot that is being promised instead.", seem);
+    text.says(
+        "Now we add a fault: a promise names the ballot that is being promised instead.",
+        seem,
+    );
     let are_two = run.end().votes() == [FOR_FIRST, "", FOR_SECOND];
     text.says("A1 and A3 have voted for different values, and nobody else has voted.", are_two);
     let learns = run.at(13).learned("L3").is_empty() && run.at(14).learned("L3") == [FIRST];
     text.says("What does L3 conclude from their promises? That a value is chosen already", learns);
     text.says("Both votes seem to be under one ballot.", seem);
-    text.explains("A ballot has only one value,");
-    text.says("so L3 counts them as two votes for the same value.", learns);
+    let first = run.at(13).is("L3 hears from A1") && learns;
+    text.says(
+        "L3 does not compare the values, and counts two votes for the one that it heard of first.",
+        first,
+    );
+    let steps = [
+        "A1 hears from L2: Prepare",
+        "A2 hears from L2: Prepare",
+        "L2 hears from A1: Promise",
+        "L2 hears from A2: Promise",
+    ];
+    let told = Run::new("passive", "", &Run::of_lesson(1).place.run).then(&steps);
+    let rule = "A leader also learns from promises: if a majority tells of votes under one ballot, their value is chosen.";
+    text.says(rule, told.end().learned("L2") == [FIRST] && told.end().heard("Accepted") == 0);
+    text.says("It compares only the ballots, because a ballot has only one value.", learns);
     let sound = run.by_the_rules(12).then(&["L3 hears from A1", "L3 hears from A3"]);
     let adopts = proposes(sound.end(), "Accept 1.L3 at 0: C102#0");
-    text.says("By the rules, it would propose C102#0, whose ballot is higher.", adopts);
+    text.says("Without the fault, it would propose C102#0, whose ballot is higher.", adopts);
     let two = Run::new(&Run::of_lesson(1).place.system, &run.place.fault, "");
     let never = two.shortest("only what is chosen is learned").is_none();
     text.says(
@@ -395,6 +422,7 @@ fn the_hints_of_the_last_exercise_lead_to_a_solution() {
     text.says("twice at most.", once.may_crash() == ["A2"] && twice.may_crash().is_empty());
     text.says("Only A2 can tell one leader what the other has done.", is_split);
     text.explains("What must it forget?");
+    text.says("A2 is the only acceptor in both majorities.", is_split);
     let first = Run::new(&run.place.system, "amnesia", &Run::of_lesson(1).place.run);
     text.says("Let L1 have its value chosen.", first.end().chosen() == [FIRST]);
     let end = first.then(&["A2 crashes", "A2 recovers", "A2 hears from L2", "A3 hears from L2"]);
@@ -402,6 +430,8 @@ fn the_hints_of_the_last_exercise_lead_to_a_solution() {
     let end = end.then(&["A2 hears from L2: Accept", "A3 hears from L2: Accept"]);
     let solves = has_two_values(end.end());
     text.says("Then crash A2, and let it recover before it hears from L2.", solves);
+    let why = "Once it forgets what it has saved, nothing keeps the two leaders from choosing different values.";
+    text.says(why, solves && run.by_the_rules(0).shortest("one value per instance").is_none());
 
     // `examples/lessons.rs` must see the solution, although the run violates another property first.
     let violated = Violation::all(&end.place.system, Some("amnesia"), &end.place.run).unwrap();
