@@ -17,7 +17,7 @@ use crate::model::mutants::{Mutant, mutant, mutants};
 use crate::model::report::Verdict as PropertyVerdict;
 use crate::model::scope::{self, Measured};
 use crate::model::system::{LeftOut, System};
-use crate::model::systems::{measured_system, system, systems};
+use crate::model::systems::{LARGEST, measured_system, system, systems};
 use crate::proof::spec::faults::FAULTS;
 use crate::text::unknown;
 
@@ -28,6 +28,8 @@ use crate::text::unknown;
     after_help = "Examples:
   synod check                             every system
   synod check dueling gap                 these two
+  synod check five-acceptors-crashes      10^15 states, checked only if named
+  synod check two-rounds-refused-all      10^16 states, checked only if named
   synod check dueling --backend explicit  state by state
   synod check dueling --properties        property by property
   synod check --all --table               and write what was checked to model/SCOPE.md
@@ -173,7 +175,7 @@ pub(in crate::cli) fn run(args: &Args) -> Ended {
     }
     let find = |name: &String| match measured_system(name).filter(|_| args.worker) {
         Some(system) => Ok(system),
-        None => find_system(name),
+        None => find_among(systems().chain(&LARGEST), name),
     };
     let named: Result<Vec<&'static System>, String> = args.systems.iter().map(find).collect();
     let named = each_once(named.map_err(fail_by(Verdict::BadUse))?);

@@ -17,13 +17,24 @@ const ONE: Bounds = Bounds { acceptors: 1, audience: Audience::Proposer, ..BASE 
 /// A leader that campaigns at once, and submits no commands itself.
 const FIRST: LeaderBounds = campaigner(&[1], 0);
 
+const COMES_LATE: Bounds = Bounds {
+    leaders: &[campaigner(&[1], 1), FIRST],
+    instances: 3,
+    clients: &[ClientBounds {
+        is_original: false,
+        timers: &[Timer::Retry, Timer::GiveUp],
+        ..CLIENT
+    }],
+    ..ONE
+};
+
 const ASKED: &str = "a request is answered";
 const REJECTED: &str = "a request is rejected";
 const UNKNOWN: &str = "an outcome is unknown";
 const LATE: &str = "a client that came late is served";
 
 /// Systems with clients that retry requests, give up requests, send requests too late, are forgotten, or come back.
-pub(super) static SESSIONS: [System; 11] = [
+pub(super) static SESSIONS: [System; 13] = [
     System {
         name: "given-up",
         about: "a client gives requests up at any time, sent or not",
@@ -133,19 +144,41 @@ pub(super) static SESSIONS: [System; 11] = [
     System {
         name: "late",
         about: "a client comes late, asks for a lease, and gives up if it takes too long",
-        bounds: Bounds {
-            leaders: &[campaigner(&[1], 1), FIRST],
-            instances: 3,
-            clients: &[ClientBounds {
-                is_original: false,
-                timers: &[Timer::Retry, Timer::GiveUp],
-                ..CLIENT
-            }],
-            ..ONE
-        },
+        bounds: COMES_LATE,
         also: &[ASKED, REJECTED, UNKNOWN, LATE],
         left_out: &[],
         states: 300_044,
+        ..SYSTEM
+    },
+    System {
+        name: "late-and-crash",
+        about: "the same, and the first leader or the acceptor may crash while the lease is asked for or used",
+        bounds: Bounds {
+            rounds: 2,
+            crashes: Crashes { who: &["L1", "A1"], total: 1 },
+            ..COMES_LATE
+        },
+        also: &[ASKED, REJECTED, UNKNOWN, LATE],
+        left_out: &[],
+        states: 32_054_291,
+        ..SYSTEM
+    },
+    System {
+        name: "expiry-and-crash",
+        about: "a client is forgotten after one instance, and asks again, while its leader may crash",
+        bounds: Bounds {
+            leaders: &[campaigner(&[1, 2], 0), campaigner(&[2, 3], 1)],
+            acceptors: 3,
+            instances: 3,
+            rounds: 2,
+            lease: 1,
+            clients: &[RETRYING],
+            crashes: Crashes { who: &["L1"], total: 1 },
+            ..ONE
+        },
+        also: &[ASKED, "a session has expired", "two leaders have equal logs"],
+        left_out: &[NONE_REJECTED],
+        states: 16_077_032_078,
         ..SYSTEM
     },
     System {

@@ -41,10 +41,28 @@ const FOLLOWER: LeaderBounds =
 /// Leaders make snapshots only at a Close.
 const AT_CLOSE: u64 = u64::MAX - 1;
 
+const RELEASED: Bounds = Bounds {
+    leaders: &[KEEPER, FOLLOWER],
+    rounds: 4,
+    snapshot: AT_CLOSE,
+    crashes: Crashes { who: &["L1", "L2", "A1"], total: 1 },
+    epochs: founded(1, 1, &[CLOSE]),
+    ..ONE
+};
+
+const SLEPT: Bounds = Bounds {
+    leaders: &[KEEPER, FOLLOWER],
+    instances: 3,
+    rounds: 3,
+    snapshot: AT_CLOSE,
+    epochs: founded(2, 1, &[Close { leaders: &[1], ..CLOSE }, Close { number: 2, ..CLOSE }]),
+    ..ONE
+};
+
 const ONE_LEADER: &[LeftOut] =
     &[NO_CLIENTS[0], NO_CLIENTS[1], NO_CLIENTS[2], NO_CLIENTS[3], NO_CLIENTS[4], ALONE];
 
-pub(super) static EPOCHS: [System; 10] = [
+pub(super) static EPOCHS: [System; 12] = [
     System {
         name: "closed",
         about: "a Close is chosen beyond a gap, and a rival gets a command chosen above it, which is void",
@@ -155,35 +173,33 @@ pub(super) static EPOCHS: [System; 10] = [
     System {
         name: "released",
         about: "a leader joins, both save the state, and the acceptor deletes the old epoch; anybody may crash",
-        bounds: Bounds {
-            leaders: &[KEEPER, FOLLOWER],
-            rounds: 4,
-            snapshot: AT_CLOSE,
-            crashes: Crashes { who: &["L1", "L2", "A1"], total: 1 },
-            epochs: founded(1, 1, &[CLOSE]),
-            ..ONE
-        },
+        bounds: RELEASED,
         also: &[DECIDES, BEGINS, "an acceptor trims"],
         states: 48_620,
         ..SYSTEM
     },
     System {
+        name: "released-and-crashes",
+        about: "the same with two crashes",
+        bounds: Bounds { rounds: 6, crashes: Crashes { total: 2, ..RELEASED.crashes }, ..RELEASED },
+        also: &[DECIDES, BEGINS, "an acceptor trims"],
+        states: 1_530_702,
+        ..SYSTEM
+    },
+    System {
         name: "slept",
         about: "three epochs, of which a leader misses the second, and catches up by the log or by a snapshot",
-        bounds: Bounds {
-            leaders: &[KEEPER, FOLLOWER],
-            instances: 3,
-            rounds: 3,
-            snapshot: AT_CLOSE,
-            epochs: founded(
-                2,
-                1,
-                &[Close { leaders: &[1], ..CLOSE }, Close { number: 2, ..CLOSE }],
-            ),
-            ..ONE
-        },
+        bounds: SLEPT,
         also: &[DECIDES, BEGINS, "an acceptor trims"],
         states: 301_907,
+        ..SYSTEM
+    },
+    System {
+        name: "slept-and-crash",
+        about: "the same, and anybody may crash in any epoch, before or after the acceptor trims",
+        bounds: Bounds { rounds: 6, crashes: RELEASED.crashes, ..SLEPT },
+        also: &[DECIDES, BEGINS, "an acceptor trims"],
+        states: 41_172_000,
         ..SYSTEM
     },
     System {

@@ -13,10 +13,11 @@ mod epochs;
 mod protocol;
 mod reads;
 
+pub use self::protocol::LARGEST;
 use super::system::{Bounds, ClientBounds, Crashes, Effort, LeaderBounds, LeftOut, System};
 use crate::paxos::{Audience, LeaderId, Quorums, Start, Timer};
 
-/// All systems that the checker explores completely.
+/// All systems that the checker explores completely, but for [`LARGEST`].
 pub fn systems() -> impl Iterator<Item = &'static System> {
     let first = protocol::SMALL.iter().chain(&protocol::FULL).chain(&clients::SESSIONS);
     first
@@ -33,7 +34,7 @@ pub fn system(name: &str) -> Option<&'static System> {
 /// Finds the system with this name. The function also finds systems that serve only for measurements.
 pub fn measured_system(name: &str) -> Option<&'static System> {
     let measured = || GRID.iter().map(|point| &point.system);
-    systems().chain(measured()).find(|system| system.name == name)
+    systems().chain(&LARGEST).chain(measured()).find(|system| system.name == name)
 }
 
 /// A leader that campaigns at once, submits its own commands, and has no timers.

@@ -523,9 +523,40 @@ pub(super) static FULL: [System; 22] = [
     },
 ];
 
+/// The largest systems that were exhausted. They are checked only if they are named.
+pub static LARGEST: [System; 2] = [
+    System {
+        name: "five-acceptors-crashes",
+        about: "two leaders ask five acceptors, with heartbeats, refusals, and two crashes of any acceptors",
+        bounds: Bounds {
+            leaders: &[elector(&[1, 2, 3, 4, 5], 1), elector(&[1, 2, 3, 4, 5], 1)],
+            acceptors: 5,
+            crashes: Crashes { who: &["A1", "A2", "A3", "A4", "A5"], total: 2 },
+            ..BASE
+        },
+        also: &["a command is chosen", "a primary steps down", "a recovered acceptor votes"],
+        states: 1_466_084_214_058_405,
+        effort: Effort::Minutes,
+        ..SYSTEM
+    },
+    System {
+        name: "two-rounds-refused-all",
+        about: "two rounds each, heartbeats and refusals; each leader asks each acceptor",
+        bounds: Bounds {
+            leaders: &[elector(&[1, 2, 3], 1), elector(&[1, 2, 3], 1)],
+            rounds: 2,
+            ..BASE
+        },
+        also: &["a command is chosen", "two primaries at once", "a primary steps down"],
+        states: 35_449_226_804_052_537,
+        effort: Effort::Minutes,
+        ..SYSTEM
+    },
+];
+
 /// Systems in which promises consist of several pages, or in which leaders and acceptors send more messages than are
 /// needed for safety.
-pub(super) static UPKEEP: [System; 13] = [
+pub(super) static UPKEEP: [System; 14] = [
     System {
         name: "pages",
         about: "a promise has a page for each vote; two are asked for at a time",
@@ -541,6 +572,27 @@ pub(super) static UPKEEP: [System; 13] = [
         },
         also: &["a command is chosen", "a gap is filled by a no-op"],
         states: 43_299_649,
+        ..SYSTEM
+    },
+    System {
+        name: "pages-resent",
+        about: "leaders ask again for pages and votes, and an acceptor may crash between two pages",
+        bounds: Bounds {
+            leaders: &[
+                LeaderBounds { timers: &[Timer::Resend], ..campaigner(&[1, 2], 2) },
+                LeaderBounds { timers: &[Timer::Resend], ..campaigner(&[1, 2], 1) },
+            ],
+            acceptors: 2,
+            instances: 2,
+            audience: Audience::Proposer,
+            nacks: false,
+            page: 1,
+            pages: 2,
+            crashes: Crashes { who: &["A1", "A2"], total: 1 },
+            ..BASE
+        },
+        also: &["a command is chosen", "a gap is filled by a no-op", "a recovered acceptor votes"],
+        states: 2_590_624_587,
         ..SYSTEM
     },
     System {

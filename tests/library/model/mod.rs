@@ -133,7 +133,10 @@ systems! {
     ticks: "ticks";
     rests: "rests";
     next_life: "next-life";
+    late_and_crash: "late-and-crash";
+    expiry_and_crash: "expiry-and-crash";
     pages: "pages";
+    pages_resent: "pages-resent";
     candidacies: "candidacies";
     three_electors: "three-electors";
     missed_votes: "missed-votes";
@@ -156,7 +159,9 @@ systems! {
     old_disk: "old-disk";
     removed_primary: "removed-primary";
     released: "released";
+    released_and_crashes: "released-and-crashes";
     slept: "slept";
+    slept_and_crash: "slept-and-crash";
     across: "across";
     deposed: "deposed";
     deposed_flexible: "deposed-flexible";

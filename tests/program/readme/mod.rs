@@ -41,10 +41,11 @@ fn pages() -> Vec<(String, String)> {
 
 /// Commands that the tests do not run, each with the reason. The tests still parse those that start with `synod`. An
 /// entry that ends with ` ...` covers all commands with this beginning.
-const NOT_RUN: [(&str, &str); 18] = [
+const NOT_RUN: [(&str, &str); 19] = [
     ("cargo install --path . --locked", "it writes into the user's folder"),
     ("cargo test --locked", "that is what runs this test"),
     ("synod check", "minutes; tests/library/model checks the systems that take seconds"),
+    ("synod check five-acceptors-crashes", "minutes; .ci/deep runs it"),
     ("synod mutants", "seconds to minutes; tests/library/model hunts for all faults"),
     ("synod mutants --refinement", "minutes; tests/library/refinement.rs"),
     ("synod prove --sensitivity", "half a minute; tests/library/proof"),
