@@ -13,6 +13,7 @@
 //! | [`walk`] | explores systems by random walks if they have too many states to visit them all |
 //! | [`trace`] | describes counterexamples in words |
 //! | [`custom`] | checks a user's own state machine |
+//! | [`actors`] | checks a user's own Stateright model |
 //! | [`engine`] | explores the states of any Stateright actors |
 //! | [`acceptor_symmetry`] | symmetry reduction over acceptors |
 //! | [`stock`] | the same systems in Stateright's own actor model |
@@ -21,6 +22,7 @@
 //! | [`scope`] | the page that lists what was checked, and what was not |
 
 pub mod acceptor_symmetry;
+pub mod actors;
 pub mod backend;
 pub mod check;
 pub mod custom;

@@ -24,9 +24,16 @@
 #[cfg(feature = "cli")]
 pub mod cli;
 /// Checks your state machine in all states that a small cluster can reach. The checked cluster runs the same actors as
-/// a real cluster.
+/// a real cluster. [`ActorCheck`](check::ActorCheck) checks any other Stateright actors on the same engine.
 #[cfg(feature = "check")]
 pub mod check {
+    /// The types around [`ActorCheck`].
+    pub mod actors {
+        pub use crate::model::actors::{
+            Checkable, End, Error, History, Outcome, Part, Replayed, Report, Run, Verdict,
+        };
+    }
+    pub use crate::model::actors::ActorCheck;
     pub use crate::model::custom::{
         Applied, Check, CheckFailed, CheckReport, CheckVerdict, Checked,
     };

@@ -62,7 +62,6 @@ pub enum Picture {
         told: Vec<String>,
     },
     /// The actor has no role in Paxos. If all actors of a story are of this kind, the page shows nothing about Paxos.
-    #[allow(dead_code, reason = "only tests build such stories")]
     Actor {
         up: bool,
         /// The state as text, of any length.

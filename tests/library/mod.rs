@@ -1,6 +1,7 @@
 //! Tests of the library that use its internal interfaces: the protocol, the checks, the proof, the journal, the host,
 //! clusters and clients.
 
+mod actors;
 mod cluster;
 pub(crate) mod common;
 mod config;

@@ -76,7 +76,7 @@ fn data_flows_one_way() {
     let above = [&["crate::lab", "crate::cli", "crate::demo", "crate::load"], &checks[..]].concat();
     let above_runtime = [&["crate::cluster"], &above[..]].concat();
     let above_protocol = [&["crate::runtime"], &above_runtime[..]].concat();
-    let rules: [(&str, &[&str]); 12] = [
+    let rules: [(&str, &[&str]); 13] = [
         ("src/codec", &["crate::"]),
         ("src/paxos", &[&["crate::machine"], &above_protocol[..]].concat()),
         ("src/machine", &above_protocol),
@@ -90,6 +90,7 @@ fn data_flows_one_way() {
         ("model/simulation", &["crate::cli"]),
         // The checking engine works with any actors, so it must not depend on the protocol.
         ("model/engine", &["crate::paxos", "crate::proof", "super::super::super"]),
+        ("model/actors", &["crate::paxos", "crate::proof"]),
     ];
     for (folder, forbidden) in rules {
         for (path, text) in sources(&[folder]) {

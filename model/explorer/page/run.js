@@ -102,9 +102,11 @@ function drawRun(story, until, selected, acts, select) {
       step === acts ? h('span', { class: 'broken' }, '⚑ here the fault acts') : null,
       news.map((it) => h('span', { class: 'broken' }, `✗ ${it.property.name}`)));
   });
-  const head = h('div', { class: 'steps-head', 'aria-hidden': 'true' }, story.actors.map((name) => h('span', { title: name }, name)));
+  // A lane is narrow: above it, 'Paxos Server 0' is 'PS0'.
+  const short = (name) => (/ \d+$/.test(name) ? name.replace(/([^\s\d])\S* +/gu, '$1') : name);
+  const head = h('div', { class: 'steps-head', 'aria-hidden': 'true' }, story.actors.map((name) => h('span', { title: name }, short(name))));
   const list = h('ol', { class: 'steps' }, rows);
-  const letters = Math.max(...story.actors.map((name) => name.length));
+  const letters = Math.max(...story.actors.map((name) => short(name).length));
   return h('div', { class: 'run', style: `--lanes: ${story.actors.length}; --letters: ${letters}` }, head, list);
 }
 
