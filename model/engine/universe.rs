@@ -164,7 +164,7 @@ impl<A: CheckableActor> Universe<A> {
             let (actor, cores) = cores.max_by_key(|(_, cores)| *cores).unwrap_or_default();
             self.fail::<()>(UniverseError::Full { actor, cores, messages: self.messages.len() });
         }
-        if self.scale.is_crowded {
+        if self.scale.is_crowded && self.most_bytes < usize::MAX {
             let (actor, what) = ("the system".to_owned(), "values with the same hash");
             self.fail::<()>(UniverseError::TooMany { actor, what, most: MOST_ALIKE });
         }

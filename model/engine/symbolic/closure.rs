@@ -17,7 +17,8 @@ use super::super::weight::Index;
 use super::Symbolic;
 use super::moves::{Offered, Offers};
 
-/// A step as the variables below the actor's core see it. A part that is dealt with becomes [`Step::NONE`]'s.
+/// A step as the variables below the actor's core see it. A field that no longer matters has the value that it has in
+/// [`Step::NONE`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Step {
     /// The message that must have been sent.
@@ -78,7 +79,7 @@ impl<'s, A: CheckableActor> Closure<'s, A> {
         }
     }
 
-    /// True if `states` contains `start` and all its own successors. The offers of both sets must be noted.
+    /// True if `states` contains `start` and all its own successors. The offers of `states` must be noted.
     pub(super) fn holds(mut self, start: Node, states: Node) -> bool {
         self.leads_into(start, states, Step::NONE)
             && self.stays(states, 0, self.universe.crash_budget())
