@@ -51,7 +51,7 @@ const NOT_RUN: [(&str, &str); 19] = [
     ("synod prove --sensitivity", "half a minute; tests/library/proof"),
     ("synod prove --solver z3 --solver cvc5", "needs solvers that a fresh machine has not"),
     ("synod check --refinement", "minutes; tests/library/refinement.rs"),
-    ("synod check --refinement --backend explicit heartbeats", "half a minute; .ci/run runs it"),
+    ("synod check --refinement --backend explicit heartbeats", "a minute; .ci/deep runs it"),
     ("synod explore ...", "serves a browser until it is stopped"),
     ("synod simulate --mutants", "minutes; tests/library/simulation.rs looks for some"),
     (
