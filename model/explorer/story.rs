@@ -111,6 +111,8 @@ pub struct Choice {
     pub actor: usize,
     pub words: String,
     pub hears: Option<usize>,
+    /// Whether `crashes_after` is set. Programs that were written against a release read this field.
+    pub crashes_within: bool,
     /// The number of commands that the actor performs before it crashes; `None` if it completes the step.
     pub crashes_after: Option<usize>,
     /// False if the step changes nothing.
@@ -236,6 +238,7 @@ impl Choice {
             actor,
             words: event_in_words(bounds, actor, event, false),
             hears: heard(sent, actor, event),
+            crashes_within: next.step.cut.is_some(),
             crashes_after: next.step.cut,
             matters: next.matters,
         }

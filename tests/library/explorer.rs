@@ -93,6 +93,14 @@ fn a_run_that_begins_with_a_crash_has_a_link() {
     assert_eq!((story.steps(), story.violation()), (0, None));
 }
 
+#[test]
+fn a_choice_keeps_its_released_field() {
+    let answer = reply(br#"{"ask": "story", "system": "acceptor-crash"}"#).unwrap();
+    let answer = String::from_utf8(answer).unwrap();
+    assert!(answer.contains(r#""crashes_within":true,"crashes_after":1"#));
+    assert!(answer.contains(r#""crashes_within":false,"crashes_after":null"#));
+}
+
 /// A run of actors that know nothing of Paxos. One message is delivered once, and one is lost.
 fn ping_pong() -> Story {
     let actor = |state: &str| Picture::Actor {
