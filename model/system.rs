@@ -17,6 +17,7 @@ use crate::paxos::{
     Instance, Leader, LeaderId, Limits, Members, MembersError, Node, Quorums, RequestId, Role,
     Roster, Rulebook, Saving, Script, Seat, Session, Setup, Start, Timer, Timing,
 };
+use crate::text::counted;
 
 #[derive(Clone, Copy, Debug)]
 pub struct LeaderBounds {
@@ -420,27 +421,26 @@ fn timing(timers: &[Timer]) -> Timing {
 
 impl fmt::Display for Bounds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let count = |n: u64, what: &str| format!("{n} {what}{}", if n == 1 { "" } else { "s" });
         let own: u64 = self.leaders.iter().map(|leader| leader.commands).sum();
         let asked: u64 = self.clients.iter().map(|client| client.commands).sum();
         let mut parts = vec![
-            count(self.leaders.len() as u64, "leader"),
-            count(u64::from(self.acceptors), "acceptor"),
-            count(self.instances, "instance"),
-            count(u64::from(self.rounds), "round"),
-            count(own + asked, "command"),
+            counted(self.leaders.len() as u64, "leader"),
+            counted(u64::from(self.acceptors), "acceptor"),
+            counted(self.instances, "instance"),
+            counted(u64::from(self.rounds), "round"),
+            counted(own + asked, "command"),
         ];
         if !self.clients.is_empty() {
-            parts.push(count(self.clients.len() as u64, "client"));
+            parts.push(counted(self.clients.len() as u64, "client"));
         }
         if self.reads() > 0 {
             parts.push(format!(
                 "{}, {} a ballot",
-                count(self.reads() as u64, "read"),
-                count(self.polls, "poll")
+                counted(self.reads() as u64, "read"),
+                counted(self.polls, "poll")
             ));
         }
-        parts.extend(self.epochs.map(|epochs| count(epochs.closes.len() as u64, "Close")));
+        parts.extend(self.epochs.map(|epochs| counted(epochs.closes.len() as u64, "Close")));
         match self.quorums {
             Quorums::Majority => {}
             Quorums::Sizes { phase1, phase2 } => {
@@ -464,7 +464,7 @@ impl fmt::Display for Bounds {
             parts.push("snapshots".to_owned());
         }
         if self.reply_bytes < u64::MAX {
-            parts.push(format!("{} of replies", count(self.reply_bytes, "byte")));
+            parts.push(format!("{} of replies", counted(self.reply_bytes, "byte")));
         }
         let Crashes { who, total } = self.crashes;
         if total > 0 {

@@ -59,6 +59,12 @@ pub(crate) fn grouped(number: impl Display) -> String {
     grouped
 }
 
+/// A number with a noun, which gets an `s` unless the number is 1.
+pub(crate) fn counted(number: impl Display, noun: &str) -> String {
+    let number = grouped(number);
+    format!("{number} {noun}{}", if number == "1" { "" } else { "s" })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -11,7 +11,7 @@ use super::super::engine::weight::MOST_ALIKE;
 use super::property::Condition;
 use super::run::Run;
 use super::{ActorCheck, Checkable, History};
-use crate::text::grouped;
+use crate::text::counted;
 
 /// The reason why a model has no verdicts.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -252,17 +252,15 @@ impl fmt::Display for Verdict {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let count =
-            |n: u128, what| format!("{} {what}{}", grouped(n), if n == 1 { "" } else { "s" });
         let (seconds, megabytes) = (self.elapsed.as_secs_f64(), self.bytes.div_ceil(1_000_000));
         if self.states > 0 {
-            write!(f, "{} in ", count(self.states, "state"))?;
+            write!(f, "{} in ", counted(self.states, "state"))?;
         }
         write!(f, "{seconds:.2} s and {megabytes} MB: ")?;
         match &self.end {
             End::Exhausted => write!(f, "all that are reachable"),
             End::Decided => write!(f, "the search stopped at what it had found"),
-            End::Steps(steps) => write!(f, "all within {}", count(*steps as u128, "step")),
+            End::Steps(steps) => write!(f, "all within {}", counted(steps, "step")),
             End::Memory(sizes) => write!(
                 f,
                 "NOT FINISHED, the memory limit is reached\n  {sizes}\n  If one of these grows without end, bound it \
@@ -274,7 +272,7 @@ impl fmt::Display for Report {
         for Outcome { name, expectation, verdict, run } in &self.outcomes {
             write!(f, "\n  {:<10}  {name:<width$}  {verdict}", kind(expectation))?;
             match run {
-                Some(run) => write!(f, " after {}", count(run.steps().len() as u128, "step"))?,
+                Some(run) => write!(f, " after {}", counted(run.steps().len(), "step"))?,
                 None if *verdict == Verdict::Fails => write!(f, ": no state has it")?,
                 None => {}
             }

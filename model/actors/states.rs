@@ -182,27 +182,28 @@ impl<'c, A: Checkable, C: Sync, H: History> Search<'c, A, C, H> {
                 && !self.is_full()
             {
                 self.at = self.expanded;
-                if self.inside[self.at] {
-                    row.copy_from_slice(self.rows.get(self.at));
-                    let delivers =
-                        !self.tables.duplicates() || self.rows.has_new_deliveries(self.at);
-                    self.tables.room =
-                        self.tables.bytes() + (self.check.most_bytes.saturating_sub(self.bytes()));
-                    match self
-                        .tables
-                        .steps(&row, delivers, &mut next, |_, next| self.rows.add(next, self.at))
-                    {
-                        Err(Stop::Fickle) => {
-                            return Err(Error::NotDeterministic { steps: self.steps_so_far() });
-                        }
-                        Err(Stop::Full) => break,
-                        Ok(()) if self.tables.scale.is_crowded => return Err(Error::WeakHash),
-                        Ok(()) => {}
+                match self.expand(&mut row, &mut next) {
+                    Err(Stop::Fickle) => {
+                        return Err(Error::NotDeterministic { steps: self.steps_so_far() });
                     }
+                    Err(Stop::Full) => break,
+                    Ok(()) if self.tables.scale.is_crowded => return Err(Error::WeakHash),
+                    Ok(()) => {}
                 }
                 self.expanded += 1;
             }
         }
+    }
+
+    /// Adds the successors of the current state, if it is within the boundary. The arguments are buffers for two rows.
+    fn expand(&mut self, row: &mut [u32], next: &mut [u32]) -> Result<(), Stop> {
+        if !self.inside[self.at] {
+            return Ok(());
+        }
+        row.copy_from_slice(self.rows.get(self.at));
+        let delivers = !self.tables.duplicates() || self.rows.has_new_deliveries(self.at);
+        self.tables.room = self.tables.bytes() + self.check.most_bytes.saturating_sub(self.bytes());
+        self.tables.steps(row, delivers, next, |_, next| self.rows.add(next, self.at))
     }
 
     fn early_end(&self, depth: usize) -> Option<End> {

@@ -19,14 +19,14 @@ use crate::model::scope::{self, Measured};
 use crate::model::system::{LeftOut, System};
 use crate::model::systems::{LARGEST, measured_system, system, systems};
 use crate::proof::spec::faults::FAULTS;
-use crate::text::unknown;
+use crate::text::{counted, unknown};
 
 /// Visit every reachable state of each system, and check its properties.
 #[derive(Debug, Parser)]
 #[command(
     args_conflicts_with_subcommands = true,
     after_help = "Examples:
-  synod check                             every system
+  synod check                             every system but the two largest
   synod check dueling gap                 these two
   synod check five-acceptors-crashes      10^15 states, checked only if named
   synod check two-rounds-refused-all      10^16 states, checked only if named
@@ -45,9 +45,9 @@ a number of states, or of different sets of facts on decision diagrams."
 pub(in crate::cli) struct Args {
     #[command(subcommand)]
     command: Option<Subcommand>,
-    /// The systems to check. By default, all systems are checked.
+    /// The systems to check. By default, all systems but the two largest are checked.
     systems: Vec<String>,
-    /// Check all systems.
+    /// Check all systems but the two largest.
     #[arg(long, conflicts_with_all = ["mutant", "list"])]
     all: bool,
     /// How to explore the states.
@@ -363,15 +363,11 @@ fn least_judged(checked: &Checked) -> String {
 fn in_all(systems: &[Checked]) -> String {
     let finished = || systems.iter().filter(|checked| checked.error.is_none());
     let states: u128 = finished().map(|checked| checked.unique_states).sum();
-    let (states, all) = (grouped(states), count(systems.len(), "system"));
+    let (states, all) = (grouped(states), counted(systems.len(), "system"));
     match finished().count() {
         count if count == systems.len() => format!("{all}, {states} states"),
         count => format!("{count} of {all} finished, {states} states"),
     }
-}
-
-fn count(number: usize, what: &str) -> String {
-    format!("{number} {what}{}", if number == 1 { "" } else { "s" })
 }
 
 fn properties(checked: &Checked) {

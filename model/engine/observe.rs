@@ -198,8 +198,8 @@ impl<A: Actor, O: Observer<A>> Monitor<A, O> {
 
     /// The memory that the sets of facts and their unions take, roughly.
     pub fn bytes(&self) -> usize {
-        let largest = self.sets.last().map_or(0, |set| size_of_val(&**set));
-        self.sets.len() * (ENTRY + largest) + (self.unions.len() + self.facts.len()) * ENTRY
+        let latest = self.sets.last().map_or(0, |set| size_of_val(&**set));
+        self.sets.len() * (ENTRY + latest) + (self.unions.len() + self.facts.len()) * ENTRY
     }
 
     pub fn members(&self, facts: FactsId) -> BTreeSet<O::Fact> {

@@ -15,6 +15,7 @@ use crate::runtime::identity::{NamedBallot, NamedRecord, Names};
 use crate::runtime::journal::disk::{Inspected, JournalError, inspect};
 use crate::runtime::journal::folder::Directory;
 use crate::runtime::membership::Membership;
+use crate::text::counted;
 
 /// Show the contents of a journal, and check every byte of it. This command does not change the journals.
 ///
@@ -287,17 +288,17 @@ fn show(report: &Report) {
         return warn(format_args!("synod: {directory}: {error}"));
     };
     let Contents { cluster, member, segments, segment_bytes, used_bytes, entries, .. } = contents;
-    let counted = [
-        count(contents.rounds, "round"),
-        count(contents.promises, "promise"),
-        count(contents.votes, "vote"),
+    let kinds = [
+        counted(contents.rounds, "round"),
+        counted(contents.promises, "promise"),
+        counted(contents.votes, "vote"),
     ];
     let torn = match contents.torn_bytes {
         0 => None,
         torn => Some(format!(
             "{}, of a batch that nobody was told of; the next start clears them, \
              unless a node is writing them now",
-            count(torn as u64, "byte")
+            counted(torn as u64, "byte")
         )),
     };
     let voted = contents.instances.map(|(first, last)| format!("instances {first} to {last}"));
@@ -306,10 +307,10 @@ fn show(report: &Report) {
         ("cluster", cluster.clone()),
         ("member", member.clone()),
         ("segments", format!("{} of {} bytes", grouped(segments), grouped(segment_bytes))),
-        ("in use", count(*used_bytes as u64, "byte")),
+        ("in use", counted(*used_bytes as u64, "byte")),
         ("torn", or_none(torn)),
         ("entries", grouped(entries)),
-        ("records", counted.join(", ")),
+        ("records", kinds.join(", ")),
         ("last round", or_none(contents.last_round.map(grouped))),
         ("highest promise", or_none(contents.highest_promise.as_ref().map(NamedBallot::to_string))),
         ("voted in", or_none(voted)),
@@ -323,10 +324,6 @@ fn show(report: &Report) {
     for (number, record) in (1u64..).zip(contents.records.iter().flatten()) {
         say(format_args!("{number:>8}  {}", in_words(record)));
     }
-}
-
-fn count(number: u64, one: &str) -> String {
-    format!("{} {one}{}", grouped(number), if number == 1 { "" } else { "s" })
 }
 
 /// Describes a record, with the first bytes of its command.

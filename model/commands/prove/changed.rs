@@ -15,6 +15,7 @@ use crate::proof::sensitivity::{Row, Without, changes};
 use crate::proof::spec::faults::FAULTS;
 use crate::proof::spec::vocabulary::{BALLOT, INSTANCE, NODE, VALUE};
 use crate::proof::spec::{Named, specifications};
+use crate::text::counted;
 use crate::text::unknown;
 
 #[derive(Serialize)]
@@ -65,10 +66,8 @@ fn size(countermodel: &Countermodel) -> String {
     } else {
         [(EPOCH, "epoch"), (INSTANCE, "instance")]
     };
-    let each = [one, two, (VALUE, "value")].map(|(sort, name)| {
-        let number = countermodel.structure.elements(sort).len();
-        format!("{number} {name}{}", if number == 1 { "" } else { "s" })
-    });
+    let each = [one, two, (VALUE, "value")]
+        .map(|(sort, name)| counted(countermodel.structure.elements(sort).len(), name));
     each.join(", ")
 }
 
