@@ -547,9 +547,9 @@ pub struct Cache<K> {
     news: usize,
 }
 
-/// The minimum and maximum number of slots, given as exponents of two.
-const FIRST: u32 = 12;
-const MOST: u32 = 22;
+/// The number of slots at first, and the most bytes that a cache grows to.
+const FIRST: usize = 1 << 12;
+const MOST_BYTES: usize = 64 << 20;
 
 impl<K> Default for Cache<K> {
     fn default() -> Self {
@@ -574,7 +574,7 @@ impl<K: Copy + Eq + Hash> Cache<K> {
 
     #[inline]
     pub fn put(&mut self, key: K, result: Node) {
-        if self.news >= self.slots.len() && self.slots.len() < 1 << MOST {
+        if self.news >= self.slots.len() && self.bytes() * 4 <= MOST_BYTES {
             self.grow();
         }
         self.news += 1;
@@ -583,7 +583,7 @@ impl<K: Copy + Eq + Hash> Cache<K> {
     }
 
     fn grow(&mut self) {
-        let size = (self.slots.len() * 4).clamp(1 << FIRST, 1 << MOST);
+        let size = (self.slots.len() * 4).max(FIRST);
         let old = std::mem::replace(&mut self.slots, vec![None; size]);
         self.news = 0;
         for (key, result) in old.into_iter().flatten() {

@@ -1,10 +1,14 @@
 //! Checks that no step leads out of a set of states, so that a fault of the search cannot hide a reachable state.
 //!
 //! The check uses neither the environments of the search nor its operations on sets. For each step, it walks down from
-//! the states before the step and from the states after it, side by side. It only reads, so it can run on one thread
-//! while another thread judges the properties.
+//! the states before the step and from the states after it, side by side. It only reads, so threads can share the work.
+//!
+//! One walk from the top checks each actor's own steps, and the messages from the blocks above it. Most of the work is
+//! in the messages from below, because only some states have sent them. They are checked message by message: walks for
+//! different messages share few results, so each thread can take the next message, and keep a cache of its own.
 
-use std::sync::Arc;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustc_hash::FxHashMap;
 use stateright::actor::Actor;
@@ -35,8 +39,17 @@ impl Step {
 
 type ListId = u32;
 
-/// A message with its outcomes, if the search has tried it.
-type Delivery<'s> = (MessageId, Option<&'s [Outcome]>);
+/// For each block, its nodes that test the core, each with the crashes that the upper blocks have left.
+type Cores = Vec<Vec<(Node, u8)>>;
+
+/// The work that the threads of one check share.
+#[derive(Default)]
+pub(super) struct Shared {
+    /// What the walk from the top has found; `None` if a step leads out.
+    cores: OnceLock<Option<Cores>>,
+    /// The first message that no thread has taken.
+    next: AtomicUsize,
+}
 
 pub(super) struct Closure<'s, A: Actor> {
     universe: &'s Universe<A>,
@@ -52,8 +65,6 @@ pub(super) struct Closure<'s, A: Actor> {
     compared: FxHashMap<(ListId, ListId), (ListId, ListId)>,
     /// For each budget of crashes and each node: the messages from above for which it was checked, if it was visited.
     checked: Vec<Vec<Option<ListId>>>,
-    /// For each actor and core, the messages that it is not known to ignore.
-    heeded: FxHashMap<(usize, CoreId), Arc<[Delivery<'s>]>>,
     /// The steps that are known to lead from a first set into a second one.
     inside: Cache<(Node, Node, Step)>,
 }
@@ -61,7 +72,7 @@ pub(super) struct Closure<'s, A: Actor> {
 impl<'s, A: CheckableActor> Closure<'s, A> {
     pub(super) fn new(symbolic: &'s Symbolic<'_, A>) -> Self {
         let Symbolic { universe, diagram, offers, order, block, .. } = symbolic;
-        let (extended, compared, heeded, inside) = Default::default();
+        let (extended, compared, inside) = Default::default();
         let lists = [Box::default()].into_iter().collect();
         let checked = vec![Vec::new(); usize::from(universe.crash_budget()) + 1];
         Closure {
@@ -74,19 +85,46 @@ impl<'s, A: CheckableActor> Closure<'s, A> {
             extended,
             compared,
             checked,
-            heeded,
             inside,
         }
     }
 
-    /// True if `states` contains `start` and all its own successors. The offers of `states` must be noted.
-    pub(super) fn holds(mut self, start: Node, states: Node) -> bool {
-        self.leads_into(start, states, Step::NONE)
-            && self.stays(states, 0, self.universe.crash_budget())
+    /// Takes work until none is left. If this returns true on all threads, `states` contains `start` and all its own
+    /// successors. The offers of `states` must be noted.
+    pub(super) fn holds(mut self, start: Node, states: Node, shared: &Shared) -> bool {
+        let universe = self.universe;
+        let cores = shared.cores.get_or_init(|| {
+            let stays = self.leads_into(start, states, Step::NONE)
+                && self.stays(states, 0, universe.crash_budget());
+            stays.then(|| self.cores())
+        });
+        let Some(cores) = cores else { return false };
+        let all: Vec<_> = self.order.iter().flat_map(|actor| universe.inbox(*actor)).collect();
+        while let Some(message) = all.get(shared.next.fetch_add(1, Ordering::Relaxed)) {
+            let block = self.block[universe.message(**message).1];
+            if !self.delivers_within(&cores[usize::from(block)], **message) {
+                return false;
+            }
+        }
+        true
     }
 
-    /// True if no step of these blocks leaves the states, where `budget` crashes are allowed, and the upper blocks have
-    /// sent the messages `above`. Only what is new since the last visit is checked.
+    /// The nodes for cores that [`Closure::stays`] has visited.
+    fn cores(&self) -> Cores {
+        let mut cores = vec![Vec::new(); self.order.len()];
+        for (budget, checked) in (0..=u8::MAX).zip(&self.checked) {
+            for (node, _) in (0..).zip(checked).filter(|(_, above)| above.is_some()) {
+                let top = self.diagram.variable(node);
+                if top.addressee().is_none() {
+                    cores[usize::from(top.block())].push((node, budget));
+                }
+            }
+        }
+        cores
+    }
+
+    /// True if these blocks stay within the states by their own steps, where `budget` crashes are allowed, and by the
+    /// messages `above`, which the upper blocks have sent. Only what is new since the last visit is checked.
     fn stays(&mut self, states: Node, above: ListId, budget: u8) -> bool {
         let checked = &mut self.checked[usize::from(budget)];
         checked.resize(self.diagram.numbers(), None);
@@ -113,12 +151,10 @@ impl<'s, A: CheckableActor> Closure<'s, A> {
             self.lists[new as usize].iter().partition(|it| universe.message(**it).1 == actor);
         let rest = self.list(rest);
         edges.all(|(core, child)| {
-            let hears = |message: &MessageId| {
-                let outcomes = universe.known_hear(core, *message);
-                self.lands(states, (core, child), outcomes, Step::NONE.needs, budget)
-            };
-            heard.iter().all(hears)
-                && (before.is_some() || self.acts_within(states, (core, child), budget))
+            let mut lands =
+                |outcomes| self.lands(states, (core, child), outcomes, Step::NONE.needs, budget);
+            heard.iter().all(|message| lands(universe.known_hear(core, *message)))
+                && (before.is_some() || lands(universe.known_alone(actor, core)))
                 && budget
                     .checked_sub(self.crashes(top, core))
                     .is_some_and(|left| self.stays(child, rest, left))
@@ -152,20 +188,20 @@ impl<'s, A: CheckableActor> Closure<'s, A> {
         both
     }
 
-    /// True if an actor with this core stays within the states by its own steps, and by messages from below.
-    fn acts_within(&mut self, states: Node, (core, below): (CoreId, Node), budget: u8) -> bool {
-        let universe = self.universe;
-        let actor = self.order[usize::from(self.diagram.variable(states).block())];
-        let heeded = Arc::clone(self.heeded.entry((actor, core)).or_insert_with(|| {
-            let each = universe.inbox(actor).iter().map(|it| (*it, universe.known_hear(core, *it)));
-            each.filter(|(_, outcomes)| !matches!(outcomes, Some([]))).collect()
-        }));
-        let (edge, offers) = ((core, below), self.offers.in_set(below));
-        self.lands(states, edge, universe.known_alone(actor, core), Step::NONE.needs, budget)
-            && heeded.iter().all(|(message, outcomes)| {
-                offers.of(*message) == Offered::Nowhere
-                    || self.lands(states, edge, *outcomes, *message, budget)
+    /// True if the addressee of a message stays within each of these sets, wherever the set itself has sent the message.
+    fn delivers_within(&mut self, sets: &[(Node, u8)], message: MessageId) -> bool {
+        let (universe, diagram, offers) = (self.universe, self.diagram, self.offers);
+        let is_sent = |states| offers.in_set(states).of(message) != Offered::Nowhere;
+        let mut known = FxHashMap::default();
+        sets.iter().filter(|(states, _)| is_sent(*states)).all(|(states, budget)| {
+            diagram.edges(*states).iter().all(|&(core, below)| {
+                let outcomes =
+                    *known.entry(core).or_insert_with(|| universe.known_hear(core, message));
+                matches!(outcomes, Some([]))
+                    || !is_sent(below)
+                    || self.lands(*states, (core, below), outcomes, message, *budget)
             })
+        })
     }
 
     /// True if all these outcomes of a core are in the states. `None` is a step that the search has never tried.
@@ -201,7 +237,18 @@ impl<'s, A: CheckableActor> Closure<'s, A> {
                 Offered::Somewhere => {}
             }
         }
-        self.inside.get((from, into, step)).is_some() || self.edges_lead_into(from, into, step)
+        // A look into the cache costs more than one edge does.
+        if self.diagram.edges(from).len() == 1 {
+            return self.edges_lead_into(from, into, step);
+        }
+        if self.inside.get((from, into, step)).is_some() {
+            return true;
+        }
+        let is_inside = self.edges_lead_into(from, into, step);
+        if is_inside {
+            self.inside.put((from, into, step), END);
+        }
+        is_inside
     }
 
     fn edges_lead_into(&mut self, from: Node, into: Node, step: Step) -> bool {
@@ -236,7 +283,6 @@ impl<'s, A: CheckableActor> Closure<'s, A> {
                 return false;
             }
         }
-        self.inside.put((from, into, step), END);
         true
     }
 

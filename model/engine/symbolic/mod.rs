@@ -27,7 +27,6 @@ mod moves;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hash;
-use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -36,7 +35,7 @@ use num_bigint::BigUint;
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 use stateright::actor::Actor;
 
-use self::closure::Closure;
+use self::closure::{Closure, Shared};
 pub use self::judge::Alone;
 use self::moves::Offers;
 use super::diagram::{Cache, Diagram, EMPTY, END, Node, Value, Variable};
@@ -414,7 +413,7 @@ where
     Universe<A>: Sync,
 {
     /// True if the set contains all initial states and all successors of its own states, and so every reachable state.
-    /// The check runs on a second thread, while this thread does the work `beside`, whose result is returned too.
+    /// A second thread begins the check. This thread joins it after the work `beside`, whose result is returned too.
     pub fn is_closed<T>(&mut self, states: Node, beside: impl FnOnce(&Self) -> T) -> (bool, T) {
         // The check takes over nothing that the search has worked out about sets, and needs the room.
         self.offers = Offers::default();
@@ -422,14 +421,15 @@ where
         self.diagram.shrink();
         let start = self.start();
         self.note_offers(states);
-        let closure = Mutex::new(Some(Closure::new(self)));
-        let check = || closure.lock().ok()?.take().map(|closure| closure.holds(start, states));
+        let (first, second, shared) = (Closure::new(self), Closure::new(self), Shared::default());
         thread::scope(|scope| {
-            // Without a second thread, this thread does both.
+            let check = || second.holds(start, states, &shared);
             let second = deep_thread(self.order.len()).spawn_scoped(scope, check);
             let done = beside(self);
-            let closed = second.map_or_else(|_| check(), |it| it.join().ok().flatten());
-            (closed == Some(true), done)
+            let here = first.holds(start, states, &shared);
+            // A thread that could not start has taken no work.
+            let there = second.map_or(true, |it| it.join().unwrap_or(false));
+            (here && there, done)
         })
     }
 }
