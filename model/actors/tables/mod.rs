@@ -4,23 +4,23 @@
 //! do not exist, the history, and the message that a duplicating network delivered last. The steps are exactly those of
 //! Stateright's `ActorModel`. A handler runs twice for each pair of local configuration and event, and never again.
 
+mod rows;
+
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Debug};
 use std::hash::{Hash, Hasher};
-use std::iter::repeat_n;
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 use stateright::actor::{
-    Actor, ActorModel, ActorModelAction, ActorModelState, Command, Envelope, Id, LossyNetwork,
-    Network, Out, RandomChoices, Timers, is_no_op, is_no_op_with_timer,
+    Actor, ActorModel, ActorModelAction, Command, Envelope, Id, LossyNetwork, Network, Out,
+    is_no_op, is_no_op_with_timer,
 };
 
-use super::super::engine::observe::{FactsId, Monitor, NO_FACTS, Observer};
+pub(super) use self::rows::envelopes;
 use super::super::engine::universe::Within;
 use super::super::engine::weight::{ENTRY, Index, Scale};
-use super::property::{FactObserver, Part};
 use super::{Checkable, History};
 
 pub(super) type Action<A> =
@@ -59,7 +59,8 @@ struct Local<A: Actor> {
     actor: usize,
     state: Arc<A::State>,
     timers: BTreeSet<A::Timer>,
-    choices: BTreeMap<String, Vec<A::Random>>,
+    /// Each step copies this map, so the alternatives are shared.
+    choices: BTreeMap<String, Arc<[A::Random]>>,
     storage: Option<A::Storage>,
     is_down: bool,
 }
@@ -71,7 +72,7 @@ impl<A: Checkable> Local<A> {
 
     /// The number of this configuration's own events. The last one is its crash, or else its recovery.
     fn events(&self) -> usize {
-        self.timers.len() + self.choices.values().map(Vec::len).sum::<usize>() + 1
+        self.timers.len() + self.choices.values().map(|all| all.len()).sum::<usize>() + 1
     }
 
     fn event(&self, mut place: usize) -> Action<A> {
@@ -213,35 +214,6 @@ impl<'m, A: Checkable, C, H: History> Tables<'m, A, C, H> {
     /// The most messages that have waited for one actor.
     pub(super) fn fullest(&self) -> usize {
         self.added.values().map(|list| self.lists[*list as usize].len()).max().unwrap_or(0)
-    }
-
-    /// Returns the row of a state.
-    pub(super) fn row(&mut self, state: &ActorModelState<A, H>) -> Vec<u32> {
-        let mut row = vec![0; self.width()];
-        for (actor, own) in state.actor_states.iter().enumerate() {
-            let local = Local {
-                actor,
-                state: Arc::clone(own),
-                timers: state.timers_set[actor].iter().cloned().collect(),
-                choices: state.random_choices[actor]
-                    .map
-                    .iter()
-                    .map(|(k, v)| (k.clone(), v.clone()))
-                    .collect(),
-                storage: state.actor_storages[actor].clone(),
-                is_down: state.crashed[actor],
-            };
-            row[actor] = self.scale.number(&mut self.locals, local);
-        }
-        let all = envelopes(&state.network).map(|it| self.message(it.to_cloned_msg())).collect();
-        let all = self.list(all);
-        self.post(&mut row, all);
-        row[self.history()] = self.scale.number(&mut self.histories, Same(state.history.clone()));
-        row[self.history() + 1] = match &state.network {
-            Network::UnorderedDuplicating(_, Some(last)) => self.message(last.clone()),
-            _ => NO_MESSAGE,
-        };
-        row
     }
 
     fn message(&mut self, envelope: Envelope<A::Msg>) -> u32 {
@@ -477,7 +449,7 @@ impl<'m, A: Checkable, C, H: History> Tables<'m, A, C, H> {
                 Command::SetTimer(timer, _) => _ = timers.insert(timer),
                 Command::CancelTimer(timer) => _ = timers.remove(&timer),
                 Command::ChooseRandom(key, all) if all.is_empty() => _ = choices.remove(&key),
-                Command::ChooseRandom(key, all) => _ = choices.insert(key, all),
+                Command::ChooseRandom(key, all) => _ = choices.insert(key, all.into()),
                 Command::Save(saved) => storage = Some(saved),
             }
         }
@@ -491,117 +463,4 @@ impl<'m, A: Checkable, C, H: History> Tables<'m, A, C, H> {
             sends: self.list(sends),
         })
     }
-
-    /// Changes a state, whose row is `from`, into the state of the row `to`. Only the parts that differ are copied.
-    pub(super) fn change(&self, state: &mut ActorModelState<A, H>, from: &[u32], to: &[u32]) {
-        let (actors, history) = (self.actors(), self.history());
-        for place in (0..self.width()).filter(|place| from[*place] != to[*place]) {
-            let new = to[place] as usize;
-            if place < actors {
-                let local = &self.locals[new];
-                state.actor_states[place] = Arc::clone(&local.state);
-                state.timers_set[place] = Timers::new();
-                local
-                    .timers
-                    .iter()
-                    .for_each(|timer| _ = state.timers_set[place].set(timer.clone()));
-                state.random_choices[place] =
-                    RandomChoices { map: local.choices.clone().into_iter().collect() };
-                state.actor_storages[place].clone_from(&local.storage);
-                state.crashed[place] = local.is_down;
-            } else if place < history {
-                self.change_mailbox(
-                    &mut state.network,
-                    &self.lists[from[place] as usize],
-                    &self.lists[new],
-                );
-            } else if place == history {
-                state.history.clone_from(&self.histories[new].0);
-            } else if let Network::UnorderedDuplicating(_, last) = &mut state.network {
-                *last = self.messages.get_index(new).cloned();
-            }
-        }
-    }
-
-    fn change_mailbox(&self, network: &mut Network<A::Msg>, from: &[u32], to: &[u32]) {
-        // A channel's queue is rebuilt as a whole. Elsewhere, the messages that both mailboxes begin with stay.
-        let same = from.iter().zip(to).take_while(|(one, two)| one == two).count();
-        let same = if self.kind == Kind::Ordered { 0 } else { same };
-        let [old, new] =
-            [from, to].map(|list| list[same..].iter().map(|it| &self.messages[*it as usize]));
-        match network {
-            Network::UnorderedDuplicating(all, _) => {
-                old.for_each(|envelope| _ = all.remove(envelope));
-                all.extend(new.cloned());
-            }
-            Network::UnorderedNonDuplicating(all) => {
-                for envelope in old {
-                    match all.get_mut(envelope) {
-                        Some(copies @ 2..) => *copies -= 1,
-                        _ => _ = all.remove(envelope),
-                    }
-                }
-                new.for_each(|envelope| *all.entry(envelope.clone()).or_default() += 1);
-            }
-            Network::Ordered(all) => {
-                old.for_each(|it| _ = all.remove(&(it.src, it.dst)));
-                new.for_each(|it| {
-                    all.entry((it.src, it.dst)).or_default().push_back(it.msg.clone())
-                });
-            }
-        }
-    }
-
-    /// Returns the facts of a state. `known` has the facts of the locals, lists and histories that were seen before.
-    pub(super) fn facts(
-        &self,
-        row: &[u32],
-        watch: &mut Monitor<A, FactObserver<'_, A, H>>,
-        known: &mut [Vec<Option<FactsId>>; 3],
-    ) -> FactsId {
-        let (actors, mut all) = (self.actors(), NO_FACTS);
-        for place in (0..2 * actors).chain([self.history()]) {
-            let table = if place == self.history() { 2 } else { place / actors };
-            let (known, part) = (&mut known[table], row[place] as usize);
-            known.resize(known.len().max(part + 1), None);
-            let more = *known[part].get_or_insert_with(|| {
-                let observer = watch.observer();
-                let facts = match table {
-                    0 => {
-                        let Local { actor, state, storage, is_down, .. } = &self.locals[part];
-                        observer.core(*actor, (!is_down).then_some(&**state), storage.as_ref())
-                    }
-                    1 => {
-                        let all = self.lists[part].iter().map(|it| &self.messages[*it as usize]);
-                        all.flat_map(|it| observer.message(it.src.into(), it.dst.into(), &it.msg))
-                            .collect()
-                    }
-                    _ => observer.facts.of(Part::History(&self.histories[part].0)),
-                };
-                watch.number(facts)
-            });
-            all = watch.union(all, more);
-        }
-        all
-    }
-}
-
-/// All messages of a network, each as often as it is there. The messages of an ordered channel keep their order.
-pub(super) fn envelopes<M: Eq + Hash>(network: &Network<M>) -> impl Iterator<Item = Envelope<&M>> {
-    fn borrowed<M>(Envelope { src, dst, msg }: &Envelope<M>) -> Envelope<&M> {
-        Envelope { src: *src, dst: *dst, msg }
-    }
-    let all: Vec<_> = match network {
-        Network::UnorderedDuplicating(all, _) => all.iter().map(borrowed).collect(),
-        Network::UnorderedNonDuplicating(all) => {
-            all.iter().flat_map(|(it, copies)| repeat_n(borrowed(it), *copies)).collect()
-        }
-        Network::Ordered(all) => all
-            .iter()
-            .flat_map(|(&(src, dst), queue)| {
-                queue.iter().map(move |msg| Envelope { src, dst, msg })
-            })
-            .collect(),
-    };
-    all.into_iter()
 }
