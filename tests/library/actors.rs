@@ -581,15 +581,20 @@ fn diagrams_refuse_what_they_cannot_judge() {
     assert_eq!((length(&report, "two"), length(&report, "zero")), (Some(2), Some(1)));
 }
 
+/// An actor that counts to 2 and beyond, and one that stops at 1.
+const FAULTY: Odd = Odd(|state, number, out| {
+    *state.to_mut() = number + 1;
+    out.send(0.into(), number + 1);
+});
+const MENDED: Odd = Odd(|state, _, _| *state.to_mut() = 1);
+
+fn below_2(actor: Odd) -> ActorCheck<Odd> {
+    check_of(actor).facts(Always, "below <2>", count, |counts| !counts.contains(&2))
+}
+
 #[test]
 fn a_counterexample_is_told_in_words_as_a_page_and_as_a_test() {
-    let check =
-        |actor| check_of(actor).facts(Always, "below <2>", count, |counts| !counts.contains(&2));
-    let answers = Odd(|state, number, out| {
-        *state.to_mut() = number + 1;
-        out.send(0.into(), number + 1);
-    });
-    let report = check(answers.clone()).stop_at_failure().run().unwrap();
+    let report = below_2(FAULTY).stop_at_failure().run().unwrap();
     assert!(matches!(report.verdict("anything"), Some(Verdict::Undecided(_))));
     let run = report.discovery("below <2>").unwrap();
     let words = "   0. the actors start
@@ -602,24 +607,40 @@ fn a_counterexample_is_told_in_words_as_a_page_and_as_a_test() {
         actor 0: 2";
     assert!(report.to_string().ends_with(words), "{report}");
     assert!(run.page().contains("actor 0 hears from actor 0: 1") && !run.page().contains("<2>"));
-    let test = r#"#[test]
-fn replay_below_2() {
-    let steps: [&str; 2] = [
-        "actor 0 hears from actor 0: 0",
-        "actor 0 hears from actor 0: 1",
-    ];
-    let replayed = check().replay(&steps).unwrap();
-    if replayed.played == steps.len() {
-        assert!(!replayed.violated.contains(&"below <2>"));
-    } else {
-        // The steps are no longer possible in these words, so only a new search can tell.
-        let report = check().run().unwrap();
-        assert!(report.discovery("below <2>").is_none(), "{report}");
-    }
-}
-"#;
-    assert_eq!(run.test(), test);
-    assert_eq!(check(answers).replay(run.steps()).unwrap().violated, ["below <2>"]);
-    let mended = check(Odd(|state, _, _| *state.to_mut() = 1)).replay(run.steps()).unwrap();
+    assert_eq!(run.test(), include_str!("../fixtures/printed_test.txt"));
+    assert_eq!(below_2(FAULTY).replay(run.steps()).unwrap().violated, ["below <2>"]);
+    let mended = below_2(MENDED).replay(run.steps()).unwrap();
     assert_eq!((mended.played, mended.violated.len()), (1, 0));
+}
+
+/// The test that a counterexample has printed. It runs as it stands, on the mended actor.
+mod printed {
+    use std::cell::RefCell;
+
+    use super::{ActorCheck, FAULTY, MENDED, Odd, below_2};
+
+    thread_local!(static ACTOR: RefCell<Odd> = const { RefCell::new(MENDED) });
+
+    fn check() -> ActorCheck<Odd> {
+        below_2(ACTOR.with_borrow(Odd::clone))
+    }
+
+    include!("../fixtures/printed_test.txt");
+
+    #[test]
+    #[should_panic(expected = "replayed.violated")]
+    fn fails_until_the_fault_is_mended() {
+        ACTOR.set(FAULTY);
+        replay_below_2();
+    }
+
+    #[test]
+    #[should_panic(expected = "actor 0: 2")]
+    fn fails_if_other_steps_show_the_fault() {
+        ACTOR.set(Odd(|state, number, out| {
+            *state.to_mut() = 1 + number / 7;
+            out.send(0.into(), 7);
+        }));
+        replay_below_2();
+    }
 }
