@@ -146,7 +146,7 @@ pub static ORIGINAL: [Mutant; 12] = [
     },
     Mutant {
         name: "amnesia",
-        fault: "an acceptor comes back from a crash with an empty memory",
+        fault: "an acceptor comes back from a crash with an empty disk",
         rules: Rules { recall: |_| Cow::default(), ..PAXOS },
         system: "acceptor-crash",
         property: "one value per instance",

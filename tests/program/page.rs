@@ -242,6 +242,15 @@ fn has_one_scroll_area(page: &mut Browser) {
     assert_eq!(scrolling, json!([]));
 }
 
+/// True if the first element that this selector finds is wholly on the screen, and nothing hides its middle.
+fn is_in_sight(page: &mut Browser, selector: &str) -> bool {
+    page.eval(&format!(
+        "{{ const it = document.querySelector({selector:?}), box = it.getBoundingClientRect(); \
+         box.top >= 0 && box.bottom <= innerHeight \
+         && it.contains(document.elementFromPoint(box.x + box.width / 2, box.y + box.height / 2)) }}"
+    )) == true
+}
+
 fn has_no_errors(page: &Browser, own: &str) {
     assert_eq!(page.errors, Vec::<String>::new());
     let elsewhere = page.fetched.iter().find(|url| {
@@ -435,14 +444,30 @@ fn a_student_guesses_watches_and_breaks_amnesia() {
         page.wait("document.querySelector('.player').innerText.includes('Step 0 of')");
         assert_eq!(page.eval(is_answered), false);
         assert_eq!(page.eval("document.querySelectorAll('.steps li').length"), 1);
+        for _ in 0..2 {
+            click(&mut page, "#forward");
+            assert!(is_in_sight(&mut page, ".steps .here"), "{lesson}");
+            assert!(is_in_sight(&mut page, ".state table"), "{lesson}");
+        }
         to_the_end(&mut page);
+        let violations = page.eval("document.querySelectorAll('.finding.bad strong').length");
+        assert_eq!(violations, u64::from(lesson >= 3), "{lesson}");
         let is_right = text(&mut page, "#answer").contains("Right");
         assert_eq!(is_right, ![1, 2, 6].contains(&lesson), "{lesson}");
-        assert_eq!(page.eval("document.getElementById('sound') !== null"), lesson >= 3);
+        if lesson >= 3 {
+            click(&mut page, "#sound");
+            page.wait(
+                "document.querySelector('.lesson').innerText.includes('is without the fault')",
+            );
+            assert!(is_in_sight(&mut page, ".note") && !text(&mut page, ".note").is_empty());
+            to_the_end(&mut page);
+            assert_eq!(page.eval("document.querySelector('.finding')"), Value::Null, "{lesson}");
+        }
         has_one_scroll_area(&mut page);
         click(&mut page, "#onward");
     }
     page.wait("document.getElementById('exercise-8')");
+    assert!(is_in_sight(&mut page, ".next li"));
     take(&mut page, &["A2 crashes"]);
     assert!(text(&mut page, ".next button:disabled").contains("A2 is down"));
     click(&mut page, "#undo");
@@ -453,11 +478,14 @@ fn a_student_guesses_watches_and_breaks_amnesia() {
     let second = ["L2 → A2", "L2 → A3", "A2 → L2", "A3 → L2", "L2 → A2", "L2 → A3"];
     first.iter().chain(&["A2 crashes", "A2 recovers"]).for_each(|step| take(&mut page, &[step]));
     assert!(text(&mut page, ".state").contains("Here the fault acts"));
+    assert!(text(&mut page, ".note").starts_with("Chosen: C101#0."));
     for step in second {
         assert_eq!(page.eval(is_answered), false);
         take(&mut page, &[step]);
     }
     assert!(text(&mut page, "#answer").starts_with("Solved, in 14 steps."));
+    let shapes = "[...document.querySelectorAll('.chosen .command')].map((it) => it.dataset.shape)";
+    assert_eq!(page.eval(&format!("new Set({shapes}).size")), 2);
     has_one_scroll_area(&mut page);
     click(&mut page, "#free");
     page.wait("!document.querySelector('.lesson') && document.querySelector('.next')");
@@ -469,13 +497,13 @@ fn a_student_guesses_watches_and_breaks_amnesia() {
 fn a_link_to_a_lesson_asks_before_it_answers() {
     let Some(mut page) = Browser::open("page-guess", WINDOW) else { return };
     let explorer = explore(&[]);
-    let run = "c29af2e7.f4686214.e6e5278c.7395f319.146cda5b.d435b1c1";
+    let run = "c29af2e7.f4686214.e6e5278c.7395f319.146cda5b.d435b1c1.8eac3b82.4ef55018";
     page.go(&format!("{}#system=dueling&run={run}&lesson=1", explorer.link));
     page.wait("document.getElementById('guess-2') && !document.getElementById('answer')");
     click(&mut page, "#guess-2");
     click(&mut page, "#branch");
     page.wait("document.querySelector('.lesson').innerText.includes('Back to the run')");
-    page.go(&format!("{}#lesson=1&guess=2&run={run}&step=4", explorer.link));
+    page.go(&format!("{}#lesson=1&guess=2&run={run}&step=7", explorer.link));
     click(&mut page, "#play");
     page.wait("document.getElementById('answer')?.innerText.includes('Right')");
     has_no_errors(&page, &explorer.link);

@@ -14,15 +14,22 @@ const toLesson = (number) => (LESSONS[number].run ? toStart(number, { lesson: nu
 
 const guess = () => lesson()?.guesses?.[place().guess];
 
-// True if the player holds the run of the lesson, and the student has guessed.
-const isTold = () => Boolean(guess()) && place().run === lesson().run;
+// The run with notes that the player holds once the student has guessed: the lesson's own, or the one without the fault.
+function told() {
+  const { fault, run } = place();
+  const it = guess() && (fault === lesson().fault ? lesson() : !fault && lesson().sound);
+  return it && it.run === run ? it : null;
+}
 
 // What the player says of a step in a lesson or an exercise.
 function noteOf(step) {
-  if (isTold()) return [lesson().notes[step], step === 0 && 'Press Step or Play.'].filter(Boolean).join(' ');
+  if (told()) return [told().notes[step], step === 0 && 'Press Step or Play.'].filter(Boolean).join(' ');
   if (lesson() && !guess()) return 'Read the lesson, and make your guess. Then its run plays here.';
-  const isOther = exercise() && !isSolved() && violations(story, story.frames[step]).length;
-  return isOther ? 'A property is violated, but not yet the one of the exercise. Go on.' : '';
+  if (!exercise()) return '';
+  const frame = story.frames[step];
+  const chosen = [...new Set(frame.chosen.map((cell) => cell.decree))].join(' and ') || 'nothing yet';
+  const [other] = isSolved() ? [] : violations(story, frame);
+  return `Chosen: ${chosen}.${other ? ` '${other.property.name}' is violated, but the exercise asks for more.` : ''}`;
 }
 
 const paragraphs = (texts) => texts.map((text) => h('p', {}, words(text)));
@@ -34,22 +41,29 @@ function drawNotation() {
 const drawFoldedNotation = () => h('details', { id: 'notation' }, h('summary', {}, 'Notation of the lessons'), drawNotation());
 
 function drawQuestion(step) {
-  const { question, guesses, right, run, answer } = lesson();
+  const { question, guesses, right, fault, run, sound, answer } = lesson();
   const number = place().lesson;
-  const watch = (choice) => link({ guess: choice, run, step: 0, lost: [] });
+  const watch = (choice) => link({ guess: choice, fault, run, step: 0, lost: [] });
   const asked = h('p', {}, h('strong', {}, words(question)));
   if (!guess()) {
     const button = (text, choice) => h('button', { type: 'button', id: `guess-${choice}`, onclick: () => { location.hash = watch(choice); } }, text);
     return [asked, h('div', { class: 'guesses', role: 'group', 'aria-label': 'Your guess' }, 'Guess first:', guesses.map(button))];
   }
   const guessed = h('p', {}, `Your guess: ${guess()}.`);
-  if (!isTold()) return [asked, guessed, h('p', {}, h('a', { href: watch(place().guess) }, 'Back to the run of the lesson'))];
+  const onward = h('a', { id: 'onward', href: toLesson(number + 1) }, `Next: ${LESSONS[number + 1].title}`);
+  const back = h('a', { href: watch(place().guess) }, 'Back to the run of the lesson');
+  if (!told()) return [asked, guessed, h('p', {}, back)];
+  if (told() === sound) {
+    return h('div', { id: step === lastStep() ? 'answer' : null },
+      h('p', {}, h('strong', {}, 'This run is without the fault.')), h('p', { class: 'onward' }, onward, back));
+  }
   if (step < lastStep()) return [asked, guessed, h('p', {}, 'Step through the run. The answer is at its end.')];
   const isRight = place().guess === right;
   return [asked, !isRight && guessed, h('div', { id: 'answer' },
     h('p', {}, h('strong', {}, isRight ? '✓ Right. ' : '✗ Not quite. The right answer: ', words(guesses[right]), '.')), paragraphs(answer),
-    h('p', { class: 'onward' }, h('a', { id: 'onward', href: toLesson(number + 1) }, `Next: ${LESSONS[number + 1].title}`),
-      lesson().fault && h('a', { id: 'sound', href: linkAfresh({ system: lesson().system, run, step: 0 }) }, 'The same run without the fault'),
+    h('p', { class: 'onward' },
+      sound && h('a', { id: 'sound', href: link({ fault: '', run: sound.run, step: Object.keys(sound.notes)[0] }) }, 'See it without the fault'),
+      onward,
       lesson().exercise && h('a', { href: toExercise(number) }, 'Exercise: do it yourself')))];
 }
 

@@ -236,17 +236,30 @@ function drawAbout() {
     !SAVED && drawFoldedNotation());
 }
 
+// On a narrow screen the diagram shows only the steps around the selected one, until all steps are asked for.
+let showsAllSteps = false;
+
+function drawDiagram(run) {
+  const toggle = () => { showsAllSteps = !showsAllSteps; drawStory(); };
+  return h('section', { class: showsAllSteps ? 'diagram all' : 'diagram', 'aria-label': 'The run' }, h('div', { class: 'window' }, run),
+    h('button', { type: 'button', id: 'all-steps', onclick: toggle }, showsAllSteps ? 'Fewer steps' : 'All steps'));
+}
+
+// The lesson's run that was drawn last.
+let toldBefore = null;
+
 function drawStory() {
   const [shown, step, acts] = [story, selected(), whereItActs()];
-  const run = drawRun(story, isTold() ? step : lastStep(), step, acts, stepTo);
+  const run = drawRun(story, told() ? step : lastStep(), step, acts, stepTo);
   const left = story.left ? h('p', { class: 'finding' }, `The link has ${story.left} more steps, which are not possible here.`) : null;
   const taught = lesson() ? drawLesson(step) : exercise() && drawExercise();
-  const before = { view: document.querySelector('.lesson')?.id, guesses: $('guess-0'), answer: $('answer') };
+  const before = { view: document.querySelector('.lesson')?.id, told: toldBefore, answer: $('answer') };
   show('whole', taught, h('div', { class: 'stage' }, drawContents(), !taught && drawAbout(), left, drawPlayer(step, acts),
-    h('div', { class: 'columns' }, h('section', { 'aria-label': 'The run' }, run), drawState(step, acts))));
+    h('div', { class: 'columns' }, drawDiagram(run), drawState(step, acts))));
   // What is to be read next comes into sight.
+  toldBefore = told();
   if (before.view !== taught?.id) scrollTo(0, 0);
-  else if (before.guesses && isTold()) document.querySelector('.stage').scrollIntoView();
+  else if (told() && told() !== before.told) document.querySelector('.stage').scrollIntoView();
   else if (!before.answer) $('answer')?.scrollIntoView({ block: 'nearest' });
   new ResizeObserver(() => run.isConnected && drawLanes(shown, step, run)).observe(run);
   const [here, around] = [run.querySelector('.here'), run.parentElement];

@@ -46,5 +46,5 @@ function drawPlayer(step, acts) {
       button('forward', 'Step ›', step < last, () => stepTo(step + 1)),
       button('last', 'End', step < last, () => stepTo(last))),
     h('p', {}, h('strong', {}, last ? `Step ${step} of ${last}` : 'Step 0'), ': ', words(story.frames[step].event || 'the start')),
-    (note || isTold()) && h('p', { class: 'note' }, words(note)));
+    (note || told()) && h('p', { class: 'note' }, words(note)));
 }

@@ -31,11 +31,22 @@ function hue(ballot) {
 // False for a story of actors that have no role in Paxos.
 const isPaxos = () => story.frames[0].actors.some((actor) => actor.role !== 'actor');
 
-// Text in which each ballot has its colour.
+// A command, such as C101#0. The names of commands differ in one digit, so each client has a shape and a colour.
+const COMMAND = /(\bC\d+#\d+)/;
+const SHAPES = [['◆', 320], ['●', 285], ['▲', 170], ['■', 45]];
+
+function drawCommand(name) {
+  const [shape, hue] = SHAPES[parseInt(name.slice(1), 10) % SHAPES.length];
+  return h('span', { class: 'command', 'data-shape': shape, style: `--hue: ${hue}` }, name);
+}
+
+const drawBallot = (name) => h('span', { class: 'ballot', style: `--hue: ${hue(name)}` }, name);
+
+// Text in which each ballot and each command has its colour.
 function words(text) {
   if (!isPaxos()) return text;
-  return text.split(ballot()).map((part, place) =>
-    place % 2 ? h('span', { class: 'ballot', style: `--hue: ${hue(part)}` }, part) : part);
+  const marked = (text, pattern, mark, rest) => text.split(pattern).map((part, place) => (place % 2 ? mark(part) : rest(part)));
+  return marked(text, ballot(), drawBallot, (part) => marked(part, COMMAND, drawCommand, String));
 }
 
 // Equal messages to several actors, in one line.
@@ -51,9 +62,12 @@ function sentLines(story, frame) {
   });
 }
 
+// The violations that the page points out. A lesson is about one property, and so is an exercise once it is solved.
 function violations(story, frame) {
-  return story.properties.map((property, place) => ({ property, ...frame.verdicts[place] }))
+  const all = story.properties.map((property, place) => ({ property, ...frame.verdicts[place] }))
     .filter((verdict) => verdict.is === 'violated');
+  const taught = told() ? lesson() : exercise() && isSolved() && exercise();
+  return taught ? all.filter(({ property }) => property.name === taught.property) : all;
 }
 
 // The ballots of a run, from the lowest up.
@@ -100,7 +114,7 @@ function drawRun(story, until, selected, acts, select) {
       }, step ? `${step}. ` : '', words(frame.event || 'The start'), frame.at == null ? null : h('small', {}, ` ${(frame.at - story.frames[0].at).toFixed(3)} s`)),
       step <= selected && [...frame.saved, ...sentLines(story, frame)].map((line) => h('span', { class: 'effect' }, words(line))),
       step === acts ? h('span', { class: 'broken' }, '⚑ here the fault acts') : null,
-      news.map((it) => h('span', { class: 'broken' }, `✗ ${it.property.name}`)));
+      news.map((it) => h('span', { class: 'broken' }, `✗ violated: ${it.property.name}`)));
   });
   // A lane is narrow: above it, 'Paxos Server 0' is 'PS0'.
   const short = (name) => (/ \d+$/.test(name) ? name.replace(/([^\s\d])\S* +/gu, '$1') : name);
@@ -157,7 +171,7 @@ function drawLanes(story, selected, run) {
     if (isOnItsWay(message)) {
       const earlier = waiting[message.to]++;
       const [cx, cy] = [x[message.to] - side * (7 + 8 * (earlier % 3)), height - 7 - 8 * (Math.floor(earlier / 3) % 3)];
-      line(message, 'flying', cx, cy);
+      line(message, message.step < selected ? 'flying old' : 'flying', cx, cy);
       svg.append(h('circle', { cx, cy, r: 3.5, fill: ink(message) }));
     } else if (!message.heard.length) {
       line(message, 'lost', x[message.from] + 14 * side, y[message.step] + 7);

@@ -16,14 +16,14 @@ function cellsAt(cells, instance) {
 }
 
 function vote(cell) {
-  return [cell.decree, cell.ballot ? [' under ', words(cell.ballot)] : ''];
+  return [words(cell.decree), cell.ballot ? [' under ', words(cell.ballot)] : ''];
 }
 
 // An actor's picture in one line.
 function inBrief(actor) {
   const cells = (all) => all.map((cell) => `${cell.decree} at ${cell.instance}`).join(', ') || 'nothing';
   if (actor.role === 'acceptor') return `has promised ${actor.promised === 'none' ? 'nothing' : actor.promised}, and voted for ${cells(actor.votes)}`;
-  if (actor.role === 'leader') return `is ${actor.stance}${actor.ballot ? ` under ${actor.ballot}` : ''}, and knows to be chosen: ${cells(actor.chosen)}`;
+  if (actor.role === 'leader') return `is ${actor.stance}${actor.ballot ? ` under ${actor.ballot}` : ''}, and takes to be chosen: ${cells(actor.chosen)}`;
   return `was told ${actor.told.join('; ') || 'nothing'}`;
 }
 
@@ -74,17 +74,17 @@ function drawLeaders(story, frame, before) {
     return h('tr', {},
       h('th', { scope: 'row' }, story.actors[place]),
       h('td', {}, fresh(key(actor), key(old), stance)),
-      h('td', {}, fresh([actor.chosen, actor.trimmed], old && [old.chosen, old.trimmed], since + knows || '–')));
+      h('td', {}, fresh([actor.chosen, actor.trimmed], old && [old.chosen, old.trimmed], words(since + knows || '–'))));
   };
   return h('div', { class: 'scroll' }, h('table', {},
-    h('thead', {}, h('tr', {}, ['Leader', 'is', 'knows to be chosen'].map((it) => h('th', { scope: 'col' }, it)))),
+    h('thead', {}, h('tr', {}, ['Leader', 'is', 'takes to be chosen'].map((it) => h('th', { scope: 'col' }, it)))),
     h('tbody', {}, frame.actors.map(row))));
 }
 
 function drawClients(story, frame, before) {
   const rows = frame.actors.map((actor, place) => actor.role === 'client' && h('tr', {},
     h('th', { scope: 'row' }, story.actors[place]),
-    h('td', {}, fresh(actor.told, before?.actors[place].told, actor.told.join('; ') || 'nothing yet')))).filter(Boolean);
+    h('td', {}, fresh(actor.told, before?.actors[place].told, words(actor.told.join('; ') || 'nothing yet'))))).filter(Boolean);
   return rows.length ? h('div', { class: 'scroll' }, h('table', {},
     h('thead', {}, h('tr', {}, ['Client', 'was told'].map((it) => h('th', { scope: 'col' }, it)))),
     h('tbody', {}, rows))) : null;

@@ -65,8 +65,17 @@ pub struct Lesson {
 
 impl Lesson {
     pub fn new(number: usize) -> Self {
+        Self::of(&all()["lessons"][number], Run::of_lesson(number))
+    }
+
+    /// The run of a lesson without its fault, which has only notes.
+    pub fn without_fault(number: usize) -> Self {
         let it = &all()["lessons"][number];
-        let run = Run::of_lesson(number);
+        let [system, run] = [&it["system"], &it["sound"]["run"]].map(|it| it.as_str().unwrap());
+        Self::of(&it["sound"], Run::new(system, "", run))
+    }
+
+    fn of(it: &Value, run: Run) -> Self {
         let right =
             it["right"].as_u64().map_or(&Value::Null, |right| &it["guesses"][right as usize]);
         let texts = [&it["text"], &it["question"], right, &it["answer"], &it["hints"]];

@@ -37,13 +37,13 @@ fn has_two_values(step: Step) -> bool {
 }
 
 #[test]
-fn each_run_is_a_shortest_solution_of_its_exercise() {
+fn each_run_begins_with_a_shortest_solution_of_its_exercise() {
     for number in 1..=7 {
         let (run, all) = (Run::of_lesson(number), all());
         let property = all["lessons"][number]["property"].as_str().unwrap();
+        let run = run.until(run.shortest(property).unwrap());
         let violates = run.story.violations().any(|(_, violated, _)| violated == property);
         assert!(violates || run.story.reached().contains(&property), "{number}");
-        assert_eq!(run.shortest(property), Some(run.last()), "{number}");
     }
 }
 
@@ -59,7 +59,9 @@ fn the_notation_is_that_of_the_runs() {
     let [zero, one, two, three, six] = [0, 1, 2, 3, 6].map(Run::of_lesson);
     text.says("L1 is a leader, or proposer, which proposes values.", proposes(one.at(4), "Accept"));
     text.says("A1 is an acceptor, which votes on them.", one.at(5).votes()[0] == FOR_FIRST);
-    text.says("This is the value that L1 wants to have chosen.", proposes(two.at(4), ACCEPT_FIRST));
+    text.says("This is the value that L1 wants to have chosen:", proposes(two.at(4), ACCEPT_FIRST));
+    let legend = "the first command of client 101.";
+    text.says(legend, format!("{}.", one.story.legend).contains(&format!("{FIRST} is {legend}")));
     text.says("L2 wants C102#0.", proposes(two.at(8), ACCEPT_SECOND));
     text.explains("The place in a log that the value is for.");
     let instances = |it| system(&Run::of_lesson(it).place.system).unwrap().bounds.instances;
@@ -141,14 +143,12 @@ fn lesson_1_chooses_a_value_with_six_messages() {
         "How many messages must arrive, at the least, until a value is chosen? 6",
         least == Some(6),
     );
-    let heard = ["Prepare", "Promise", "Accept "].map(|kind| run.end().heard(kind));
+    let heard = ["Prepare", "Promise", "Accept "].map(|kind| run.at(6).heard(kind));
     text.says("Six: two Prepare, two Promise and two Accept,", heard == [2; 3]);
-    text.says("all between one leader and two acceptors.", run.end().acted() == ["L1", "A1", "A2"]);
-    let knows = ["L1", "L2"].iter().any(|leader| !run.end().learned(leader).is_empty());
-    text.says("No leader knows yet that the value is chosen.", !knows);
-    let later = run.then(&["L1 hears from A1: Accepted", "L1 hears from A2: Accepted"]);
-    let learns = later.at(7).learned("L1").is_empty() && later.at(8).learned("L1") == [FIRST];
-    text.says("L1 learns it when both Accepted arrive.", learns);
+    text.says("all between one leader and two acceptors.", run.at(6).acted() == ["L1", "A1", "A2"]);
+    let learns = run.at(7).learned("L1").is_empty() && run.at(8).learned("L1") == [FIRST];
+    let tell = learns && run.at(8).heard("Accepted") == 2;
+    text.says("Two more messages, the two Accepted, tell L1 that the value is chosen.", tell);
     lesson.notes(2, "A1 and A2 have promised, but L1 has not heard it yet.", |it| {
         ALL.map(|name| it.promised(name)) == ["1.L1", "1.L1", "none"] && it.heard("Promise") == 0
     });
@@ -160,6 +160,11 @@ fn lesson_1_chooses_a_value_with_six_messages() {
         it.votes() == [FOR_FIRST, "", ""] && it.chosen().is_empty()
     });
     lesson.notes(6, "The second vote chooses C101#0.", |it| it.chooses(FIRST));
+    lesson.notes(6, "No leader knows it yet.", |it| {
+        ["L1", "L2"].iter().all(|leader| it.learned(leader).is_empty())
+    });
+    lesson
+        .notes(8, "L1 has heard of both votes, and so learns that its value is chosen.", |_| tell);
 }
 
 /// Checks the note that L1 has become primary in step 4, and has got no vote for its proposal.
@@ -175,23 +180,37 @@ fn lesson_2_has_two_primaries_that_do_no_harm() {
     text.explains("A silent leader may have crashed, or its messages may be late.");
     text.explains("Nobody can tell which, so another leader may take over at any time.");
     text.says("Each works under a ballot of its own.", asked(run).iter().all(|it| !it.is_empty()));
-    let late = run.then(&["A2 hears from L1: Accept"]);
-    let refuses = late.end().votes()[1].is_empty() && late.end().sends("Nack") == ["L1"];
+    let late = run.at(10);
+    let refuses = late.is("A2 hears from L1: Accept") && late.sends("Nack") == ["L1"];
+    let refuses = refuses && late.votes()[1].is_empty();
     text.says("Whoever has promised 1.L2 does not vote under 1.L1 any more.", refuses);
-    text.says("It will refuse the Accept of L1.", refuses);
-    let both = ["L1", "L2"].map(|leader| run.end().stance(leader)) == ["primary"; 2];
+    text.says("So it refuses the Accept of L1.", refuses);
+    let both = ["L1", "L2"].map(|leader| run.at(8).stance(leader)) == ["primary"; 2];
     text.says("Can both leaders be primary at once? Yes,", both);
-    text.says("but only one value can be chosen", run.until(0).is_safe());
+    let is_safe = run.until(0).is_safe();
+    text.says("but only one value can be chosen", is_safe);
     let counts = run.at(4).is("L1 hears from A2: Promise") && run.at(7).is("L2 hears from A2");
     text.says("A2 is in both majorities,", counts);
     text.says("and has promised the higher ballot last.", run.end().promised("A2") == "1.L2");
-    text.says("Press 'What can still go wrong?', and the engine finds nothing.", run.is_safe());
+    text.says("No other order does harm either.", is_safe);
+    text.says(
+        "Press 'What can still go wrong?' at any step, and the engine finds nothing.",
+        is_safe,
+    );
     l1_has_proposed(lesson);
     lesson.notes(5, "A2 has promised 1.L1, and now promises the higher 1.L2.", |it| {
         [it.before().promised("A2"), it.promised("A2")] == ["1.L1", "1.L2"]
     });
     lesson.notes(8, "L2 is primary too, and L1 has not noticed.", |it| it.elects("L2") && both);
     lesson.notes(8, "Each has proposed its own value.", |it| proposes(it, ACCEPT_SECOND));
+    lesson.notes(9, "A1 has not heard of L2, and votes for C101#0.", |it| {
+        it.promised("A1") == "1.L1" && it.votes() == [FOR_FIRST, "", ""]
+    });
+    lesson.notes(10, "A2 has promised 1.L2, and refuses.", |_| refuses);
+    lesson.notes(10, "C101#0 cannot get its second vote.", |it| {
+        asked(run)[0] == ["A1", "A2"] && refuses && it.stance("L2") == "primary"
+    });
+    lesson.notes(12, "C102#0 is chosen, and nothing else.", |it| it.chosen() == [SECOND]);
 }
 
 #[test]
@@ -202,7 +221,8 @@ fn lesson_3_breaks_a_promise() {
     let fault =
         "an acceptor votes whenever it is asked to, although it has promised a higher ballot.";
     text.says(fault, is_stale);
-    text.says("The run begins like that of lesson 2.", run.codes(8) == Run::of_lesson(2).place.run);
+    let is_same = run.place.run == Run::of_lesson(2).place.run;
+    text.says("The messages arrive in the same order as in lesson 2.", is_same);
     text.explains("What is the worst that can happen?");
     text.says("Two different values are chosen", has_two_values(run.end()));
     text.explains("A promise says two things: these are my votes so far,");
@@ -347,13 +367,11 @@ fn lesson_6_overlooks_a_chosen_value() {
     lesson.notes(8, "The promise of A3 tells of none.", |it| {
         it.is("A3 hears") && it.sends("Promise 1.L2, no votes") == ["L2"]
     });
-    lesson.notes(10, "L2 looks only at the promise of A3, and loses the value.", |_| only_last);
-    lesson.notes(
-        10,
-        "It takes instance 0 for a gap in the log, and fills it with no-op, an empty value.",
-        |_| overlooks,
-    );
-    lesson.notes(10, "Without the fault, it would propose C101#0.", |_| adopts);
+    lesson.notes(10, "L2 knows that instance 0 is in use,", |it| {
+        it.heard("Promise 1.L2, voted") == 1
+    });
+    lesson.notes(10, "but seeks its value only in the promise of A3.", |_| only_last);
+    lesson.notes(10, "It finds none, and fills the gap with no-op, an empty value.", |_| overlooks);
     lesson.notes(12, "Now no-op is chosen too.", |it| it.chooses("no-op"));
 }
 
@@ -385,10 +403,11 @@ fn lesson_7_learns_what_is_not_chosen() {
         "L2 hears from A1: Promise",
         "L2 hears from A2: Promise",
     ];
-    let told = Run::new("passive", "", &Run::of_lesson(1).place.run).then(&steps);
-    let rule = "A leader also learns from promises: if a majority tells of votes under one ballot, their value is chosen.";
+    let told = Run::new("passive", "", &Run::of_lesson(1).codes(6)).then(&steps);
+    text.explains("These leaders take a shortcut that a lecture may leave out:");
+    let rule = "if a majority of promises tells of votes under one ballot, their value is chosen.";
     text.says(rule, told.end().learned("L2") == [FIRST] && told.end().heard("Accepted") == 0);
-    text.says("It compares only the ballots, because a ballot has only one value.", learns);
+    text.says("Only the ballots are compared, because a ballot has only one value.", learns);
     let sound = run.by_the_rules(12).then(&["L3 hears from A1", "L3 hears from A3"]);
     let adopts = proposes(sound.end(), "Accept 1.L3 at 0: C102#0");
     text.says("Without the fault, it would propose C102#0, whose ballot is higher.", adopts);
@@ -410,6 +429,47 @@ fn lesson_7_learns_what_is_not_chosen() {
 }
 
 #[test]
+fn without_the_faults_the_runs_go_well() {
+    let [three, four, five, six, seven] = [3, 4, 5, 6, 7].map(Lesson::without_fault);
+    let refuses = |it: Step| it.is("A2 hears") && it.sends("Nack 1.L1, promised 1.L2") == ["L1"];
+    let adopts = |it: Step| proposes(it, "Accept 1.L2 at 0: C101#0");
+    three.notes(10, "A2 keeps its promise, and refuses.", refuses);
+    three.notes(12, "Only C102#0 is chosen.", |it| it.chosen() == [SECOND]);
+
+    four.notes(2, "One promise is not enough.", |it| it.stance("L1") == "candidate A1");
+    four.notes(6, "A1 and A2 have chosen C101#0.", |it| it.chosen_by(FIRST) == "A1 and A2");
+    four.notes(8, "L2 must wait for a second promise, which can only come from A1 or A2.", |it| {
+        it.stance("L2") == "candidate A3"
+    });
+    four.notes(10, "That promise tells of C101#0,", |it| it.is("voted 1.L1 at 0: C101#0"));
+    four.notes(10, "so L2 proposes it instead of its own value.", adopts);
+
+    five.notes(5, "A2 saves its promise, and crashes before it is sent.", |it| {
+        it.is("crashes") && it.saved() == ["A2 saves: promised 1.L2"] && it.sends("").is_empty()
+    });
+    five.notes(6, "A2 comes back with the promise 1.L2.", |it| {
+        it.is("A2 recovers") && it.promised("A2") == "1.L2"
+    });
+    five.notes(10, "A2 remembers its promise, and refuses.", refuses);
+
+    six.notes(9, "L2 hears of the vote for C101#0.", |it| it.is("L2 hears") && it.is(FIRST));
+    six.notes(10, "L2 proposes C101#0 instead of its own value.", adopts);
+    six.explains(10, "This is the central rule of Paxos.");
+    six.notes(12, "The same value is chosen again, under 1.L2.", |it| it.chosen() == [FIRST; 2]);
+    six.notes(12, "That does no harm.", |_| six.run.is_safe());
+
+    seven.notes(11, "A1 tells of C101#0 under 1.L1.", |it| {
+        it.is("A1 hears") && it.sends("Promise 1.L3, voted 1.L1 at 0: C101#0") == ["L3"]
+    });
+    seven.notes(12, "A3 tells of C102#0 under 1.L2.", |it| {
+        it.is("A3 hears") && it.sends("Promise 1.L3, voted 1.L2 at 0: C102#0") == ["L3"]
+    });
+    seven.notes(14, "L3 proposes C102#0, whose ballot is higher.", |it| {
+        proposes(it, "Accept 1.L3 at 0: C102#0")
+    });
+}
+
+#[test]
 fn the_hints_of_the_last_exercise_lead_to_a_solution() {
     let Lesson { run, text, .. } = &Lesson::new(8);
     let is_new = (0..8).all(|lesson| all()["lessons"][lesson]["fault"] != "amnesia");
@@ -423,7 +483,7 @@ fn the_hints_of_the_last_exercise_lead_to_a_solution() {
     text.says("Only A2 can tell one leader what the other has done.", is_split);
     text.explains("What must it forget?");
     text.says("A2 is the only acceptor in both majorities.", is_split);
-    let first = Run::new(&run.place.system, "amnesia", &Run::of_lesson(1).place.run);
+    let first = Run::new(&run.place.system, "amnesia", &Run::of_lesson(1).codes(6));
     text.says("Let L1 have its value chosen.", first.end().chosen() == [FIRST]);
     let end = first.then(&["A2 crashes", "A2 recovers", "A2 hears from L2", "A3 hears from L2"]);
     let end = end.then(&["L2 hears from A2", "L2 hears from A3"]);
