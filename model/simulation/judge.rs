@@ -125,8 +125,8 @@ pub(super) struct Judge {
 struct Trusted {
     /// The ballots that acceptors without a recording have promised.
     ballots: BTreeSet<Ballot>,
-    /// The instances whose chosen decree came from a leader without a recording.
-    chosen: BTreeSet<Instance>,
+    /// The decrees that a leader without a recording has said to be chosen.
+    chosen: BTreeSet<(Instance, Name)>,
 }
 
 #[derive(Debug, Default)]
@@ -230,17 +230,24 @@ impl Judge {
                 votes.iter().for_each(|vote| self.assume_voted(by, vote));
             }
             Message::Chosen { first, decrees, .. } => {
-                let told = (first.0..).take(decrees.len()).map(Instance);
-                self.trusted.chosen.extend(told);
+                for (at, decree) in (first.0..).map(Instance).zip(decrees.decrees()) {
+                    self.submitted.extend(decree.command().cloned());
+                    let name = self.places.entry(at).or_default().name(&decree);
+                    self.trusted.chosen.insert((at, name));
+                }
             }
             _ => {}
         }
     }
 
     fn is_trusted(&self, at: Instance, act: Act) -> bool {
+        let Trusted { ballots, chosen } = &self.trusted;
         match act {
-            Act::Proposed(ballot, _) => self.trusted.ballots.contains(&ballot),
-            Act::Learned(_) => self.trusted.chosen.contains(&at),
+            // A primary proposes chosen decrees again, to acceptors that have missed them.
+            Act::Proposed(ballot, name) => {
+                ballots.contains(&ballot) || chosen.contains(&(at, name))
+            }
+            Act::Learned(name) => chosen.contains(&(at, name)),
             _ => false,
         }
     }
@@ -322,10 +329,8 @@ impl Judge {
         self.steps += 1;
         let Some(place) = self.places.get(&at) else { return Ok(()) };
         let mut before = place.acts.clone();
-        if self.trusted.chosen.contains(&at) {
-            // The votes that have chosen this decree may come later in the replay.
-            before.retain(|act| !matches!(act, Act::Learned(_)));
-        }
+        // The votes that have chosen a trusted decree may come later in the replay.
+        before.retain(|act| !(matches!(act, Act::Learned(_)) && self.is_trusted(at, *act)));
         for (name, decree) in (1..).zip(&place.decrees) {
             if decree.command().is_some_and(|command| self.submitted.contains(command)) {
                 before.push(Act::Submitted(name));
@@ -585,7 +590,7 @@ mod tests {
     use stateright::actor::Id;
 
     use super::*;
-    use crate::paxos::Quorums;
+    use crate::paxos::{Quorums, Run};
 
     fn ballot(round: u32) -> Ballot {
         Ballot { round, leader: LeaderId(0) }
@@ -622,7 +627,7 @@ mod tests {
     }
 
     /// The primary has no recording, and a follower learns from it what is chosen. The votes of the acceptors are
-    /// replayed later.
+    /// replayed later. The follower takes over, and proposes the decree again. No other decree is taken on trust.
     #[test]
     fn a_follower_may_learn_from_a_primary_without_a_recording() {
         let [primary, follower, acceptor] = [0, 1, 2].map(Id::from);
@@ -638,6 +643,22 @@ mod tests {
             &Message::Chosen { first, decrees: decrees.into_iter().collect(), until: first.next() },
         );
         judge.see(Step { by: follower, learned, ..Step::default() }).unwrap();
-        judge.see(Step { by: acceptor, voted: vec![vote], ..Step::default() }).unwrap();
+        let votes =
+            |vote: &Vote| Step { by: acceptor, voted: vec![vote.clone()], ..Step::default() };
+        judge.see(votes(&vote)).unwrap();
+
+        let proposes = |vote: &Vote| Step {
+            by: follower,
+            said: vec![Message::Accept(Run::of(vote.clone()))],
+            ..Step::default()
+        };
+        let again = Vote { ballot: Ballot { round: 9, leader: LeaderId(1) }, ..vote };
+        judge.see(proposes(&again)).unwrap();
+        judge.see(votes(&again)).unwrap();
+
+        let other = Vote { ballot: ballot(10), decree: stand_in(7), ..again };
+        assert!(judge.see(proposes(&other)).is_err());
+        let learned = vec![(first, other.decree, true)];
+        assert!(judge.see(Step { by: follower, learned, ..Step::default() }).is_err());
     }
 }
