@@ -32,7 +32,7 @@ function hue(ballot) {
 const isPaxos = () => story.frames[0].actors.some((actor) => actor.role !== 'actor');
 
 // A command, such as C101#0. The names of commands differ in one digit, so each client has a shape and a colour.
-const COMMAND = /(\bC\d+#\d+)/;
+const COMMAND = /(\bC\d{1,4}#\d{1,9}\b)/;
 const SHAPES = [['◆', 320], ['●', 285], ['▲', 170], ['■', 45]];
 
 function drawCommand(name) {
