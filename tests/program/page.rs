@@ -454,6 +454,7 @@ fn a_student_guesses_watches_and_breaks_amnesia() {
         assert_eq!(violations, u64::from(lesson >= 3), "{lesson}");
         let is_right = text(&mut page, "#answer").contains("Right");
         assert_eq!(is_right, ![1, 2, 6].contains(&lesson), "{lesson}");
+        assert_eq!(page.eval("document.getElementById('sound') !== null"), lesson >= 3);
         if lesson >= 3 {
             click(&mut page, "#sound");
             page.wait(

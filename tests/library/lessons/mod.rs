@@ -41,7 +41,11 @@ fn each_run_begins_with_a_shortest_solution_of_its_exercise() {
     for number in 1..=7 {
         let (run, all) = (Run::of_lesson(number), all());
         let property = all["lessons"][number]["property"].as_str().unwrap();
-        let run = run.until(run.shortest(property).unwrap());
+        let shortest = run.shortest(property).unwrap();
+        // Lessons 1 and 2 go on, to show their answers.
+        let more = [2, 4].get(number - 1).unwrap_or(&0);
+        assert_eq!(run.last(), shortest + more, "{number}");
+        let run = run.until(shortest);
         let violates = run.story.violations().any(|(_, violated, _)| violated == property);
         assert!(violates || run.story.reached().contains(&property), "{number}");
     }
