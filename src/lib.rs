@@ -6,7 +6,8 @@
 //! [`Backup`] saves its state. A [`Change`] adds, removes or replaces a member.
 //!
 //! The feature `check` adds the model checker for your state machine. The feature `lab` adds experiments on clusters,
-//! and `cli` adds the command line. `docs/architecture.md` describes the parts of the project.
+//! and `operator` adds the commands for members and clients. `full`, the default, adds all of it.
+//! `docs/architecture.md` describes the parts of the project.
 //!
 //! # A state machine in a cluster
 //!
@@ -21,7 +22,7 @@
     warn(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)
 )]
 
-#[cfg(feature = "cli")]
+#[cfg(feature = "operator")]
 pub mod cli;
 /// Checks your state machine in all states that a small cluster can reach. The checked cluster runs the same actors as
 /// a real cluster. [`ActorCheck`](check::ActorCheck) checks any other Stateright actors on the same engine.
@@ -44,9 +45,9 @@ pub mod check {
 #[cfg(not(target_family = "wasm"))]
 mod cluster;
 mod codec;
-#[cfg(feature = "cli")]
+#[cfg(feature = "operator")]
 mod demo;
-#[cfg(feature = "cli")]
+#[cfg(feature = "operator")]
 mod gateway;
 #[cfg(feature = "full")]
 #[doc(hidden)]
@@ -54,7 +55,7 @@ pub mod internals;
 #[cfg(feature = "lab")]
 #[path = "../model/lab/mod.rs"]
 pub mod lab;
-#[cfg(any(feature = "cli", feature = "lab"))]
+#[cfg(any(feature = "operator", feature = "lab"))]
 mod load;
 mod machine;
 #[cfg(feature = "check")]
@@ -77,7 +78,7 @@ mod runtime;
 #[path = "../model/simulation/mod.rs"]
 mod simulation;
 mod table;
-#[cfg(feature = "cli")]
+#[cfg(feature = "operator")]
 mod tcp;
 #[cfg(all(test, feature = "full"))]
 #[path = "../tests/library/mod.rs"]

@@ -312,7 +312,7 @@ impl SharedClient {
 
     /// Lets new requests wait for the next answer while others are open, as in Nagle's algorithm. Requests that trickle
     /// in then share datagrams, blocks and syncs.
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "operator")]
     pub(crate) fn gather(&self) {
         self.0.0.state().gathers = true;
     }

@@ -206,7 +206,7 @@ impl KeyFile {
         Ok(KeyFile { optional_until: time(written.optional_until)?, entries })
     }
 
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "operator")]
     fn to_toml(&self) -> String {
         let time = |name: &str, time: Option<SystemTime>| {
             time.map(|time| format!("{name} = {}\n", humantime::format_rfc3339_seconds(time)))
@@ -251,7 +251,7 @@ impl KeyFile {
     }
 
     /// Replaces the file at once, and keeps its owner and mode. Only its owner can read a new file.
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "operator")]
     pub fn write(&self, path: &Path) -> io::Result<()> {
         use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 

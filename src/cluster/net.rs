@@ -45,7 +45,7 @@ pub(crate) trait Link: Debug + Send + Sync {
         None
     }
 
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "operator")]
     fn is_refused(&self) -> bool {
         false
     }
@@ -84,7 +84,7 @@ impl Link for Arc<Udp> {
         keys.quotas.get(&keys.own?.id).cloned()
     }
 
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "operator")]
     fn is_refused(&self) -> bool {
         self.unauthenticated.get() > 0
     }
@@ -223,7 +223,7 @@ impl Net {
     }
 
     /// Whether a member has said that it does not accept this client's key, or its lack of one.
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "operator")]
     pub(crate) fn is_refused(&self) -> bool {
         self.link.is_refused()
     }

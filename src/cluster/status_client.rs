@@ -153,7 +153,7 @@ pub struct Endpoint {
 }
 
 impl StatusClient {
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "operator")]
     pub(crate) fn is_refused(&self) -> bool {
         self.net.is_refused()
     }

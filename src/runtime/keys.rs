@@ -15,7 +15,7 @@ use super::wire::{Kind, Opened};
 
 /// The role of a key. Each role may do all that the earlier ones may.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
+#[cfg_attr(feature = "operator", derive(clap::ValueEnum))]
 #[serde(rename_all = "lowercase")]
 pub enum Access {
     /// Reads values, the log, the status and backups.

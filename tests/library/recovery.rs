@@ -400,7 +400,7 @@ fn a_newer_version_is_not_taken_for_damage() {
 /// Checks that this version reads these records from the journal of an earlier version, and can add records to that
 /// journal.
 ///
-/// The fixtures were created at commit be1fba8 with that version's `create`, `open` and `append`. All files except
+/// The fixtures were created by 0.1.0 with that version's `create`, `open` and `append`. All files except
 /// `identity` are stored as the output of `od -A d -t x1`.
 fn is_read(name: &str, expected: Vec<Record>) {
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(name);

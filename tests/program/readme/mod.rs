@@ -70,7 +70,7 @@ const NOT_RUN: [(&str, &str); 19] = [
 ];
 
 /// The beginning of commands that run the program from a checkout, without installing it.
-const IN_CHECKOUT: &str = "cargo run --locked --no-default-features --features cli -- ";
+const IN_CHECKOUT: &str = "cargo run --locked --no-default-features --features operator -- ";
 
 /// Other programs that the tests run. Every system has these programs, and they do no harm in a new folder.
 const HARMLESS: [&str; 6] = ["cat", "export", "kill", "ls", "rm", "unset"];
