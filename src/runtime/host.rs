@@ -909,7 +909,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             let network = self.drops.network(&self.transport, now);
             let (journal, noticed) = (self.journal_stats(now), self.noticed(now));
             let host = (self.counters.read(), network, journal, self.waits_for(), noticed);
-            let report = report(request, (&self.state, &self.chain), host);
+            let kept = self.page_of_history(request);
+            let report = kept.unwrap_or_else(|| report(request, (&self.state, &self.chain), host));
             self.send_one(to, &report);
         }
         for (to, handshake) in handshakes {

@@ -13,7 +13,7 @@ use super::udp::Network;
 use super::wire::{Framed, Kind};
 use crate::paxos::limits::PAGE;
 use crate::paxos::{
-    AcceptorId, AnyStateMachine, Ballot, Decree, Instance, LeaderId, Stance, State,
+    AcceptorId, AnyStateMachine, Ballot, Block, Decree, Instance, LeaderId, Stance, State,
 };
 
 /// A request that a running role answers with a [`Report`].
@@ -255,10 +255,19 @@ impl Page {
             (leader.learner().first_unchosen(), leader.executor().applied());
         let first = from.max(leader.learner().trimmed());
         let decrees = leader.learner().page(first, first_unchosen, PAGE);
+        Page::new(from, (first, &decrees), applied, first_unchosen)
+    }
+
+    pub(super) fn new(
+        asked: Instance,
+        (first, decrees): (Instance, &Block),
+        applied: &[Instance],
+        first_unchosen: Instance,
+    ) -> Self {
         let was_applied = |instance| applied.binary_search(&instance).is_ok();
         let numbered = first.number(decrees.iter().map(Decree::shown));
         let entries = numbered.map(|(at, decree)| (decree, was_applied(at))).collect();
-        Page { asked: from, first, entries, first_unchosen }
+        Page { asked, first, entries, first_unchosen }
     }
 }
 

@@ -8,11 +8,13 @@ use std::sync::atomic::Ordering;
 use stateright::actor::{Id, Out};
 
 use super::{Effects, Host, HostError, HostedActor};
+use crate::paxos::limits::PAGE;
 use crate::paxos::spans::Spans;
 use crate::paxos::{Message, Timer};
 use crate::runtime::identity::Party;
 use crate::runtime::journal::Journal;
-use crate::runtime::snapshots::{SnapshotError, Stored, Transfer};
+use crate::runtime::snapshots::{Excerpt, History, SnapshotError, Stored, Transfer};
+use crate::runtime::status::{Page, Report, StatusRequest};
 use crate::runtime::udp::Transport;
 
 impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
@@ -26,15 +28,23 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
         if let Some(saving) = saving.filter(|saving| !self.keeper.has(saving.until)) {
             self.chain.follow(history, saving.until);
-            let (machine, mut since) = (&saving.machine, Spans::default());
+            let (machine, kept) = (&saving.machine, leader.snapshots().kept_until());
+            let since = || {
+                let mut since = Spans::default();
+                let blocks = history.blocks(kept..saving.until);
+                blocks.for_each(|(first, block)| since.insert(first, (), &block));
+                since
+            };
             let interval =
                 self.actor.leader_setup().map_or(u64::MAX, |setup| setup.limits.snapshot);
             // A full snapshot of a small state costs little more than an increment.
-            if machine.size() / 2 > interval.max(machine.snapshot_interval()) {
-                let blocks = history.blocks(leader.snapshots().kept_until()..saving.until);
-                blocks.for_each(|(first, block)| since.insert(first, (), &block));
+            let is_large = machine.size() / 2 > interval.max(machine.snapshot_interval());
+            self.keeper.keep(saving, self.chain.end(), is_large.then(since).unwrap_or_default());
+            let of_change = (kept < saving.epoch.begin).then(since);
+            if let Some(decrees) = of_change.filter(|it| (it.size() as u64) < interval) {
+                let applied = leader.executor().applied().to_vec();
+                self.keeper.keep_history(History { decrees, applied });
             }
-            self.keeper.keep(saving, self.chain.end(), since);
         }
         match self.keeper.go_on() {
             Ok(false) => {}
@@ -56,6 +66,18 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             self.chain.follow(leader.learner(), leader.learner().first_unchosen());
         }
         Ok(())
+    }
+
+    /// Answers a request for decrees that the leader has trimmed, if it has kept some of them as a history.
+    pub(super) fn page_of_history(&mut self, request: StatusRequest) -> Option<Report> {
+        let (StatusRequest::Log(asked), Some(leader)) = (request, self.state.as_leader()) else {
+            return None;
+        };
+        let (trimmed, end) = (leader.learner().trimmed(), leader.learner().first_unchosen());
+        let found = (asked < trimmed).then(|| self.keeper.history(asked))?;
+        let found = found.inspect_err(|error| self.snapshot_failed(error)).ok()?;
+        let Excerpt { first, decrees, applied } = found.filter(|it| it.first < trimmed)?;
+        Some(Report::Log(Page::new(asked, (first, &decrees.up_to(PAGE)), &applied, end)))
     }
 
     fn on_snapshot_durable(&mut self) -> Result<(), HostError> {

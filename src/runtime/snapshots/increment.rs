@@ -8,13 +8,16 @@
 //! file  = "syni", version (u32), chunks, table, number of chunks (u32)
 //! table = for each chunk, its first instance (u64) and its size in bytes (u64)
 //! chunk = CRC-32 of the cluster's digest and the rest of the chunk (u32), then the first instance and a block of
-//!         decrees, both encoded by the codec
+//!         decrees, both encoded by the codec, and in a [history](super::history) its applied instances
 //! ```
 //!
 //! All numbers are little-endian.
 
 use std::io;
 use std::ops::Range;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::snapshot_dir::{SnapshotError, VERSION, read};
 use crate::codec;
@@ -24,6 +27,7 @@ use crate::runtime::identity::ClusterDigest;
 use crate::runtime::journal::folder::Folder;
 use crate::runtime::journal::segment::crc;
 
+const PREFIX: &str = "increment-";
 const MAGIC: &[u8; 4] = b"syni";
 /// The number of bytes before the first chunk.
 const HEAD: u64 = 8;
@@ -34,27 +38,38 @@ const MOST_CHUNKS: u32 = 1 << 20;
 
 /// The file name of the increment with these instances.
 pub(super) fn name(instances: &Range<Instance>) -> String {
-    format!("increment-{:020}-{:020}", instances.start.0, instances.end.0)
+    name_after(PREFIX, instances)
+}
+
+pub(super) fn name_after(prefix: &str, instances: &Range<Instance>) -> String {
+    format!("{prefix}{:020}-{:020}", instances.start.0, instances.end.0)
 }
 
 /// The instances of the increment with this file name; `None` if the file is not an increment.
 pub fn instances(name: &str) -> Option<Range<Instance>> {
-    let (first, end) = name.strip_prefix("increment-")?.split_once('-')?;
-    let instances = Instance(first.parse().ok()?)..Instance(end.parse().ok()?);
-    (self::name(&instances) == name).then_some(instances)
+    instances_after(PREFIX, name)
 }
 
-/// Encodes consecutive decrees as an increment, and passes its bytes to `write` part by part.
-pub(super) fn write(
+pub(super) fn instances_after(prefix: &str, name: &str) -> Option<Range<Instance>> {
+    let (first, end) = name.strip_prefix(prefix)?.split_once('-')?;
+    let instances = Instance(first.parse().ok()?)..Instance(end.parse().ok()?);
+    (name_after(prefix, &instances) == name).then_some(instances)
+}
+
+/// Encodes consecutive decrees as an increment, and passes its bytes to `write` part by part. Each chunk ends with the
+/// `note` about its instances.
+pub(super) fn write<N: Serialize>(
     cluster: ClusterDigest,
     decrees: &Spans,
+    note: impl Fn(Range<Instance>) -> N,
     write: &mut dyn FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
     let (mut first, mut table) = (decrees.first().unwrap_or_default(), Vec::new());
     write([*MAGIC, VERSION.to_le_bytes()].as_flattened())?;
     while Some(first) < decrees.end() {
         let block = decrees.page(first..ALL.end, CHUNK);
-        let chunk = codec::to_vec(&(first, &block), usize::MAX).map_err(io::Error::other)?;
+        let chunk = codec::to_vec(&(first, &block, note(span(first, &block))), usize::MAX);
+        let chunk = chunk.map_err(io::Error::other)?;
         write(&crc(&[&cluster.0, &chunk]).to_le_bytes())?;
         write(&chunk)?;
         table.push([first.0, 4 + chunk.len() as u64].map(u64::to_le_bytes));
@@ -63,12 +78,12 @@ pub(super) fn write(
     write(&[table.as_flattened().as_flattened(), &(table.len() as u32).to_le_bytes()].concat())
 }
 
-/// Reads the decrees from this instance to the end of its chunk. The result has at least one decree.
-pub(super) fn read_from(
+/// Reads the decrees from this instance to the end of its chunk, and the chunk's note. The result has at least one decree.
+pub(super) fn read_from<N: DeserializeOwned>(
     (folder, name): (&dyn Folder, &str),
     cluster: ClusterDigest,
     from: Instance,
-) -> Result<Block, SnapshotError> {
+) -> Result<(Block, N), SnapshotError> {
     use SnapshotError::Damaged;
     let number = |bytes: &[u8]| bytes.try_into().ok().map(u32::from_le_bytes);
     let version =
@@ -90,7 +105,7 @@ pub(super) fn read_from(
     if *checksum != crc(&[&cluster.0, chunk]).to_le_bytes() {
         return Err(Damaged);
     }
-    let (first, block): (Instance, Block) = codec::decode(chunk, usize::MAX)?;
+    let (first, block, note): (Instance, Block, N) = codec::decode(chunk, usize::MAX)?;
     let rest = block.slice(places(first, &(from..ALL.end)));
-    span(first, &block).contains(&from).then_some(rest).ok_or(Damaged)
+    span(first, &block).contains(&from).then_some((rest, note)).ok_or(Damaged)
 }

@@ -10,11 +10,13 @@
 //!
 //! **Architecture invariant: the number of files is limited.** A leader keeps its last two snapshots, one older snapshot
 //! while others fetch it, the snapshots that it is writing and fetching, and two snapshots for backups while clients
-//! fetch them. It keeps the increments after the oldest of its snapshots.
+//! fetch them. It keeps the increments after the oldest of its snapshots, and a [history] for each change of members
+//! since the last snapshot that was due.
 //!
 //! **Architecture invariant: a turn of the leader never waits for a background thread.** The leader waits only at
 //! shutdown, so that no thread uses the folder after the folder is unlocked.
 
+mod history;
 mod increment;
 mod snapshot_dir;
 
@@ -27,6 +29,7 @@ use crossbeam_channel::{Receiver, TryRecvError};
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 
+pub use self::history::{Excerpt, History};
 pub use self::snapshot_dir::{
     BEGINNING, PREFIX, SnapshotDir, SnapshotError, SnapshotFile, Stored, is_snapshot, is_temporary,
 };
@@ -50,6 +53,8 @@ pub struct Keeper {
     dir: Option<SnapshotDir>,
     /// The snapshot that must be written next, and the decrees since the last one if an increment is enough.
     next: Option<(Stored, Arc<Spans>)>,
+    /// The log that must outlast the next snapshot.
+    history: Option<Arc<History>>,
     /// The thread that is writing a snapshot, and the first instance after this snapshot. The thread may still be
     /// writing an earlier snapshot than `next`.
     writing: Option<(Instance, Background<bool>)>,
@@ -181,10 +186,20 @@ impl Keeper {
     /// `since` has the decrees since the last durable snapshot if an increment is enough, and is empty otherwise.
     pub fn keep(&mut self, snapshot: &Arc<Snapshot>, chain: Chain, since: Spans) {
         self.next = Some((Stored { snapshot: Arc::clone(snapshot), chain }, Arc::new(since)));
-        self.rests_until = None;
+        (self.history, self.rests_until) = (None, None);
         if let Some((_, writing)) = &self.writing {
             writing.progress.stop();
         }
+    }
+
+    /// Writes this history before the snapshot of the last call of [`keep`](Self::keep), and keeps the earlier ones.
+    pub fn keep_history(&mut self, history: History) {
+        self.history = Some(Arc::new(history));
+    }
+
+    /// The first decrees that a history has at or after this instance.
+    pub fn history(&self, from: Instance) -> Result<Option<Excerpt>, SnapshotError> {
+        self.dir.as_ref().map_or(Ok(None), |dir| dir.history(from))
     }
 
     /// Continues to write the snapshot. Returns true once the snapshot is durable. After an error, the keeper tries
@@ -202,6 +217,7 @@ impl Keeper {
                 let is_full_due =
                     written.inspect_err(|_| self.rests_until = Some(now + RETRY_AFTER))?;
                 self.compaction.last = self.next.take().map(|(stored, _)| stored);
+                self.history = None;
                 if is_full_due {
                     self.compaction.begin(dir);
                 }
@@ -216,7 +232,13 @@ impl Keeper {
             // During a compaction, the folder still has the increments that it replaces.
             let is_compacting = self.compaction.writing.is_some();
             let (until, (next, since)) = (next.0.snapshot.until, next.clone());
+            let history = self.history.clone();
             let writing = Background::begin(dir, move |dir, progress| {
+                match history {
+                    Some(history) => dir.put_history(&history, progress)?,
+                    None if next.snapshot.epoch.number > 0 => dir.remove_history(),
+                    None => {}
+                }
                 Ok(dir.put_after(&next, &since, progress)? && !is_compacting)
             })?;
             self.writing = Some((until, writing));
@@ -290,12 +312,17 @@ impl Keeper {
         }
     }
 
-    /// Reads some trimmed decrees from this instance on; `None` if no increment has this instance.
+    /// Reads some trimmed decrees from this instance on; `None` if no increment or history has this instance.
     ///
     /// If no full snapshot covers the instance either, a file is damaged or lost, and the keeper writes a new one.
     pub fn decrees(&mut self, from: Instance) -> Result<Option<Block>, SnapshotError> {
         let Some(dir) = &self.dir else { return Ok(None) };
-        let decrees = dir.decrees(from);
+        let decrees = match dir.decrees(from) {
+            Ok(None) => {
+                dir.history(from).map(|it| it.filter(|it| it.first == from).map(|it| it.decrees))
+            }
+            decrees => decrees,
+        };
         let until = self.compaction.last.as_ref().map_or(from, |last| last.snapshot.until);
         if !matches!(decrees, Ok(Some(_))) && from < until && dir.last_full(until) <= Some(from) {
             self.compaction.begin(dir);

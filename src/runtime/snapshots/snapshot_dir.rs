@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{LONGEST_WAIT, increment};
+use super::{LONGEST_WAIT, history, increment};
 use crate::codec::{self, DecodeError};
 use crate::paxos::executor::Sessions;
 use crate::paxos::learner::Learner;
@@ -86,7 +86,7 @@ impl Form {
     }
 
     /// The name of the file with the snapshot of the history before this instance.
-    fn name(self, until: Instance) -> String {
+    pub(super) fn name(self, until: Instance) -> String {
         format!("{}{}", name(until), self.suffix())
     }
 }
@@ -102,9 +102,9 @@ fn end(name: &str) -> Option<Instance> {
     (self::name(until) == name).then_some(until)
 }
 
-/// True for full snapshots and for increments.
+/// True for full snapshots, increments and histories.
 pub fn is_snapshot(name: &str) -> bool {
-    end(name).is_some() || increment::instances(name).is_some()
+    end(name).is_some() || increment::instances(name).or(history::instances(name)).is_some()
 }
 
 /// True for the files that a starting member deletes.
@@ -144,7 +144,7 @@ impl Progress {
 pub struct SnapshotDir {
     environment: Environment,
     path: PathBuf,
-    cluster: Arc<ClusterIdentity>,
+    pub(super) cluster: Arc<ClusterIdentity>,
     /// A state machine of the same type as the state machines in the snapshots.
     machine: Arc<AnyStateMachine>,
     /// The time of the last request for each file that was fetched lately. All clones share these times.
@@ -169,7 +169,7 @@ impl SnapshotDir {
         &self.environment
     }
 
-    fn folder(&self) -> Box<dyn Folder> {
+    pub(super) fn folder(&self) -> Box<dyn Folder> {
         self.environment.look_at_folder(&self.path)
     }
 
@@ -221,7 +221,8 @@ impl SnapshotDir {
             (Learner::after(snapshot.until), (&*self.folder(), &*increment::name(instances)));
         while log.first_unchosen() < instances.end {
             let from = log.first_unchosen();
-            log.learn(from, &increment::read_from(file, self.cluster.digest(), from)?);
+            let (decrees, ()) = increment::read_from(file, self.cluster.digest(), from)?;
+            log.learn(from, &decrees);
         }
         chain.follow(&log, log.first_unchosen());
         let retention =
@@ -250,8 +251,9 @@ impl SnapshotDir {
     pub(super) fn decrees(&self, from: Instance) -> Result<Option<Block>, SnapshotError> {
         let folder = self.folder();
         let name = Self::increments_from(&*folder, from)?.first().map(increment::name);
-        name.map(|name| increment::read_from((&*folder, &name), self.cluster.digest(), from))
-            .transpose()
+        let Some(name) = name else { return Ok(None) };
+        let (decrees, ()) = increment::read_from((&*folder, &name), self.cluster.digest(), from)?;
+        Ok(Some(decrees))
     }
 
     /// The end of the last full snapshot that does not reach beyond this instance.
@@ -276,7 +278,7 @@ impl SnapshotDir {
         }
         // The log grows in memory until the increment is durable, so there are no pauses.
         self.write_file((Form::Written, until), Some(progress), 0, |out| {
-            increment::write(self.cluster.digest(), decrees, out)
+            increment::write(self.cluster.digest(), decrees, |_| (), out)
         })?;
         folder.rename(&Form::Written.name(until), &increment::name(&(first..until)))?;
         folder.sync()?;
@@ -407,7 +409,7 @@ impl SnapshotDir {
     }
 
     /// Writes what `encode` produces. After each piece, the call pauses `rest` times as long as the piece took.
-    fn write_file(
+    pub(super) fn write_file(
         &self,
         (form, until): (Form, Instance),
         progress: Option<&Progress>,
