@@ -10,10 +10,10 @@ use serde_json::{Map, Value};
 
 use super::bytes::{JsonBytes, word};
 use super::config::{ConfigFile, check_leader};
-use super::output::{Ended, Verdict, fail_by, is_lost, json, say, warn};
+use super::output::{Ended, Verdict, fail, fail_by, is_lost, json, say, warn};
 use crate::cluster::client::RequestName;
 use crate::cluster::config::ClusterConfig;
-use crate::cluster::status_client::{StatusClient, StatusError};
+use crate::cluster::status_client::{Endpoint, StatusClient, StatusError};
 use crate::machine::Machine;
 use crate::machine::batch::{KvCondition, KvOperation};
 use crate::machine::kv::KvCommand;
@@ -22,8 +22,10 @@ use crate::runtime::status::Page;
 
 /// Print the history of a running cluster: the chosen commands, instance by instance.
 ///
-/// The history is read from one leader, which may not know the latest commands yet, but the printed part of the history
-/// never changes.
+/// The history is read from leaders, which may not know the latest commands yet, but the printed part of the history
+/// never changes. If no leader has kept instances that belong into the output, a line with the operation "gap" takes
+/// their place, whatever --prefix says. Its field `last` is the last missing instance. Without --follow, the exit code
+/// is then 1.
 ///
 /// With --json, the output has one object for each instance. The field `operation` of each object is "put", "get",
 /// "delete", "cas", "list", "no-op" or "propose". The operation "propose" stands for bytes that are not a command of
@@ -42,7 +44,7 @@ use crate::runtime::status::Page;
 pub(super) struct Args {
     #[command(flatten)]
     file: ConfigFile,
-    /// The first instance to print.
+    /// The first instance to print. With 0, the output begins with the first instance that is kept.
     #[arg(long, default_value_t = 0)]
     from: u64,
     /// Also print new commands when they are chosen, until interrupted.
@@ -51,7 +53,7 @@ pub(super) struct Args {
     /// Print only the commands that may change keys with this prefix. A command with a condition may have changed nothing.
     #[arg(long)]
     prefix: Option<OsString>,
-    /// Read the history of this member, which must be a leader. The default is the leader with the longest history.
+    /// Read the history of this member, which must be a leader. The default is any leader that has the instances.
     #[arg(long)]
     leader: Option<String>,
     /// Wait at most this many seconds for an answer.
@@ -67,66 +69,101 @@ const REST: Duration = Duration::from_millis(100);
 /// With `--follow`, the command asks another leader if it gets no answer or no new commands for this time, because the
 /// current leader may be down or cut off. The waiting time grows as long as no leader answers.
 const TURN: Duration = Duration::from_millis(300);
+/// The longest wait for the other leaders, if one has trimmed what is asked for.
+const SEARCH: Duration = Duration::from_secs(1);
 
 pub(super) fn run(args: &Args) -> Ended {
     let config = args.file.read_for_client().map_err(fail_by(Verdict::BadUse))?.current();
     check_leader(&config, args.leader.as_deref()).map_err(fail_by(Verdict::BadUse))?;
-    let within = Duration::from_secs_f64(args.timeout);
-    let status_client = StatusClient::new(&config).map_err(StatusError::from);
-    let status_client = status_client.map_err(fail_by(Verdict::NotDone))?;
-    let printer = Printer { args, config: &config, status_client: &status_client };
-    let printed = if args.follow { printer.follow(within) } else { printer.print(within) };
-    printed.map(|()| Verdict::Holds).map_err(fail_by(Verdict::NotDone))
+    let mut printer = Printer {
+        args,
+        within: Duration::from_secs_f64(args.timeout),
+        config,
+        next: Instance(args.from),
+        has_begun: args.from > 0,
+        has_gap: false,
+    };
+    if !args.follow {
+        printer.print().map_err(fail_by(Verdict::NotDone))?;
+        return Ok((!printer.has_gap).into());
+    }
+    while let Some(later) = printer.follow().map_err(fail_by(Verdict::NotDone))? {
+        check_leader(&later, args.leader.as_deref()).map_err(|words| {
+            fail(format_args!("the members have changed: {words}"), Verdict::NotDone)
+        })?;
+        printer.config = later;
+    }
+    Ok(Verdict::Holds)
 }
 
 struct Printer<'a> {
     args: &'a Args,
-    config: &'a ClusterConfig,
-    status_client: &'a StatusClient,
+    within: Duration,
+    config: ClusterConfig,
+    /// The first instance that is not printed yet.
+    next: Instance,
+    /// False as long as the output may begin wherever the log begins.
+    has_begun: bool,
+    has_gap: bool,
 }
 
 impl Printer<'_> {
-    fn print(&self, within: Duration) -> Result<(), StatusError> {
-        let leader =
-            self.status_client.most_advanced_leader(self.args.leader.as_deref(), within)?;
-        let mut from = Instance(self.args.from);
-        loop {
-            let page = self.status_client.page(leader, from, within)?;
-            from = self.show(from, &page);
-            if page.entries.is_empty() || is_lost() {
-                return Ok(());
-            }
+    fn print(&mut self) -> Result<(), StatusError> {
+        let client = StatusClient::new(&self.config)?;
+        let furthest = client.most_advanced_leader(self.args.leader.as_deref(), self.within)?;
+        let mut leader = furthest;
+        while !is_lost() {
+            let (source, page) = self.page(&client, leader, self.within)?;
+            self.show(&page);
+            leader = match page.entries.is_empty() {
+                true if source == furthest => break,
+                true => furthest,
+                false => source,
+            };
         }
+        Ok(())
     }
 
-    /// Prints the history, and then all new commands, without end. If the leader does not answer soon, or has had no
-    /// new commands for a while, the next request goes to the leader with the longest history. If no leader answers,
-    /// the wait for an answer grows to at most `within`, because the network may be slow.
-    fn follow(&self, within: Duration) -> Result<(), StatusError> {
-        let (mut from, mut turn) = (Instance(self.args.from), TURN.min(within));
+    /// Prints the history, and then all new commands, until the members change. Returns their configuration, or `None`
+    /// if nobody reads the output any more.
+    ///
+    /// If the leader does not answer soon, or has had no new commands for a while, the next request goes to the leader
+    /// with the longest history. If no leader answers, the wait for an answer grows, because the network may be slow.
+    fn follow(&mut self) -> Result<Option<ClusterConfig>, StatusError> {
+        let (client, within) = (StatusClient::new(&self.config)?, self.within);
+        let (mut turn, mut watch_at) = (TURN.min(within), Instant::now());
         let (mut heard, mut news, mut leader) = (Instant::now(), Instant::now(), None);
         while !is_lost() {
+            if Instant::now() >= watch_at {
+                let members = client.watch_members()?;
+                if members.epoch.number > self.config.epoch() {
+                    return Ok(Some(self.config.at(&members)));
+                }
+                watch_at = Instant::now() + REST;
+            }
             let at = match leader {
                 Some(at) => Ok(at),
-                None => self.status_client.most_advanced_leader(self.args.leader.as_deref(), turn),
+                None => client.most_advanced_leader(self.args.leader.as_deref(), turn),
             };
-            match at.and_then(|at| Ok((at, self.status_client.page(at, from, turn)?))) {
+            match at.and_then(|at| self.page(&client, at, turn)) {
                 Ok((at, page)) => {
-                    let now = Instant::now();
+                    let (now, from) = (Instant::now(), self.next);
                     (heard, turn) = (now, TURN.min(within));
-                    let next = self.show(from, &page);
-                    if next > from || leader.is_none() {
+                    self.show(&page);
+                    if self.next > from || leader.is_none() {
                         news = now;
                     }
                     leader = (news.elapsed() < TURN).then_some(at);
-                    if next == from {
+                    if self.next == from {
                         thread::sleep(REST);
                     }
-                    from = next;
                 }
                 Err(error @ (StatusError::Silence(_) | StatusError::Stranger(_))) => {
                     if heard.elapsed() >= within {
                         warn(format_args!("synod: {error}"));
+                        if let Some(later) = self.later_file() {
+                            return Ok(Some(later));
+                        }
                         heard = Instant::now();
                     }
                     (leader, turn) = (None, (turn * 2).min(within));
@@ -135,30 +172,52 @@ impl Printer<'_> {
                 Err(error) => return Err(error),
             }
         }
-        Ok(())
+        Ok(None)
     }
 
-    fn show(&self, from: Instance, page: &Page) -> Instance {
-        if from < page.first {
-            let (first, last) = (from, page.first.0.saturating_sub(1));
+    /// All known members may have gone while this process was stopped or cut off. Only a new file tells of others.
+    fn later_file(&self) -> Option<ClusterConfig> {
+        let file = self.args.file.read_for_client().ok()?;
+        (file.identity() == self.config.identity() && file.epoch() > self.config.epoch())
+            .then_some(file)
+    }
+
+    /// The next page, and its leader. Leaders trim at different times, so another may have what this one lacks.
+    fn page<'c>(
+        &self,
+        client: &'c StatusClient,
+        leader: &'c Endpoint,
+        within: Duration,
+    ) -> Result<(&'c Endpoint, Page), StatusError> {
+        let page = client.page(leader, self.next, within)?;
+        let other = match page.first > self.next && self.args.leader.is_none() {
+            true => client.earliest_page(self.next, self.within.min(SEARCH))?,
+            false => None,
+        };
+        Ok(other.filter(|(_, other)| other.first < page.first).unwrap_or((leader, page)))
+    }
+
+    fn show(&mut self, page: &Page) {
+        let json_or_text = |line: Line<'_>| if self.args.json { json(&line) } else { say(line) };
+        if self.next < page.first {
+            let (first, last) = (self.next.0, page.first.0 - 1);
             warn(format_args!(
                 "synod: instances {first} to {last} are in a snapshot, and not kept"
             ));
+            if self.has_begun {
+                json_or_text(Line::gap(first, last));
+                self.has_gap = true;
+            }
         }
         // `zip` takes the entry before the instance, so it never counts past the last instance.
         for ((decree, applied), instance) in page.entries.iter().zip(page.first.0..) {
             let mut line = Line::new(self.config.machine, instance, decree, *applied);
-            if self
-                .args
-                .prefix
-                .as_ref()
-                .is_some_and(|prefix| !line.keep_writes(prefix.as_encoded_bytes()))
-            {
-                continue;
+            let prefix = self.args.prefix.as_ref();
+            if prefix.is_none_or(|prefix| line.keep_writes(prefix.as_encoded_bytes())) {
+                json_or_text(line);
             }
-            if self.args.json { json(&line) } else { say(line) }
         }
-        page.first.plus(page.entries.len() as u64)
+        (self.next, self.has_begun) = (page.first.plus(page.entries.len() as u64), true);
     }
 }
 
@@ -181,6 +240,12 @@ enum Shown<'d> {
     NoOp {
         operation: &'static str,
         command: (),
+    },
+    /// The instances from that of the line up to `last` are not kept.
+    Gap {
+        operation: &'static str,
+        command: (),
+        last: u64,
     },
     Kv(#[serde(serialize_with = "operands")] KvCommand<&'d [u8]>),
     Batch {
@@ -352,6 +417,11 @@ impl<'d> Line<'d> {
         Line { instance, applied, request, shown }
     }
 
+    fn gap(first: u64, last: u64) -> Self {
+        let shown = Shown::Gap { operation: "gap", command: (), last };
+        Line { instance: first, applied: false, request: None, shown }
+    }
+
     /// Removes the operations that cannot change a key with this prefix. Returns true if any is left.
     fn keep_writes(&mut self, prefix: &[u8]) -> bool {
         self.applied
@@ -383,6 +453,9 @@ impl fmt::Display for Line<'_> {
         }
         match shown {
             Shown::NoOp { operation, .. } => return f.write_str(operation),
+            Shown::Gap { operation, last, .. } => {
+                return write!(f, "{operation}: the instances up to {last} are not kept");
+            }
             Shown::Bytes { operation, bytes, .. } => write!(f, "{operation} {}", word(bytes))?,
             Shown::Kv(command) => words(command, f)?,
             Shown::Batch { command, .. } => f.write_str(command)?,

@@ -1,9 +1,11 @@
 //! Asks members for their status and for their histories. If a member does not answer in time, it may be down or
 //! unreachable, and a client cannot distinguish these two cases.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use thiserror::Error;
@@ -15,6 +17,7 @@ use super::net::{Inbox, Net};
 use crate::paxos::{Decree, Instance, LeaderId};
 use crate::runtime::chain::HistoryDigest;
 use crate::runtime::identity::Party;
+use crate::runtime::membership::{Greeting, Membership};
 use crate::runtime::notice::Notice;
 use crate::runtime::status::{
     LeaderStatus, Noticed, Page, Report, RoleStatus, Status, StatusRequest, Versions,
@@ -61,6 +64,8 @@ pub enum VersionError {
 pub struct StatusClient {
     net: Net,
     members: Vec<Endpoint>,
+    /// The members of the configuration, or those of a later epoch that an answer to a greeting has told of.
+    latest: Mutex<Membership>,
 }
 
 /// The result of a status request to the address of a member's role.
@@ -176,7 +181,22 @@ impl StatusClient {
                 *place += 1;
             }
         }
-        Ok(StatusClient { net: Net::new(config)?, members })
+        Ok(StatusClient { net: Net::new(config)?, members, latest: Mutex::new(config.listed()) })
+    }
+
+    fn latest(&self) -> MutexGuard<'_, Membership> {
+        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the latest members that this client has heard of, and asks all roles for later ones without waiting.
+    /// Their answers arrive together with those of the next requests.
+    #[cfg(feature = "operator")]
+    pub(crate) fn watch_members(&self) -> Result<Membership, StatusError> {
+        let latest = self.latest().clone();
+        let greeting = Greeting { stage: latest.stage(), asks: true, ..Greeting::default() };
+        let greeting = encode_one(self.net.me().header(Party::Client, 0), &greeting)?;
+        self.members.iter().for_each(|asked| _ = self.net.send(asked.party, &greeting));
+        Ok(latest)
     }
 
     /// All roles of all members, in the order of the configuration.
@@ -256,7 +276,25 @@ impl StatusClient {
         }
     }
 
-    /// Finds the leader of the member `name`. If no name is given, the leader with the longest history is chosen.
+    /// Asks all leaders for a page. Returns the one with decrees that begins soonest, if any.
+    #[cfg(feature = "operator")]
+    pub(crate) fn earliest_page(
+        &self,
+        from: Instance,
+        within: Duration,
+    ) -> Result<Option<(&Endpoint, Page)>, StatusError> {
+        let leaders = self.members.iter().filter(|asked| asked.part == RoleKind::Leader);
+        let leaders: Vec<&Endpoint> = leaders.collect();
+        let mut heard = self.ask(StatusRequest::Log(from), &leaders, within)?.reports;
+        let pages = leaders.into_iter().filter_map(|asked| match heard.remove(&asked.party)? {
+            Report::Log(page) if !page.entries.is_empty() => Some((asked, page)),
+            _ => None,
+        });
+        Ok(pages.min_by_key(|(_, page)| page.first))
+    }
+
+    /// Finds the leader of the member `name`. If no name is given, the leader whose history reaches furthest is chosen,
+    /// and among several the one that has trimmed least.
     pub fn most_advanced_leader(
         &self,
         name: Option<&str>,
@@ -273,8 +311,8 @@ impl StatusClient {
         let heard = self.ask(StatusRequest::Status, &leaders, within)?.or_strangers()?;
         let known = leaders
             .into_iter()
-            .filter_map(|asked| Some((leader(heard.get(&asked.party)?)?.first_unchosen, asked)));
-        let most = known.max_by_key(|(known, _)| *known);
+            .filter_map(|asked| Some((leader(heard.get(&asked.party)?)?, asked)));
+        let most = known.max_by_key(|(it, _)| (it.first_unchosen, Reverse(it.trimmed)));
         most.map(|(_, at)| at).ok_or_else(|| StatusError::Silence("any leader".to_owned()))
     }
 
@@ -419,6 +457,12 @@ impl StatusClient {
             let by = |asked: &&&Endpoint| asked.party == opened.header.from;
             if opened.kind == Kind::Notice {
                 self.note(whom, at, &opened, heard);
+            } else if opened.kind == Kind::Greeting && self.net.me().is_meant(&opened.header) {
+                let mut latest = self.latest();
+                if let Some(later) = opened.message().ok().and_then(|it: Greeting| it.news(&latest))
+                {
+                    *latest = later;
+                }
             } else if self.net.me().is_meant(&opened.header)
                 && let (Some(asked), Ok(report)) = (whom.iter().find(by), opened.message())
             {
