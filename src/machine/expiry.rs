@@ -4,6 +4,7 @@
 //! command with its time that starts the timer, and later one that deletes the key. So all leaders delete a key at the
 //! same instance. However long these commands are delayed, a key does not expire early.
 
+use std::slice;
 use std::time::Duration;
 
 use super::batch::{BatchBuilder, KvExpiry, KvOperation};
@@ -30,6 +31,10 @@ struct Timer {
 }
 
 const RUNNING: u64 = u64::MAX;
+static FIRST_RUNNING: [u8; 8] = RUNNING.to_be_bytes();
+
+/// The size of an encoded timer without its key, in bytes.
+pub(super) const TIMER: usize = 16;
 
 impl Timer {
     fn encode(self, key: &[u8]) -> Bytes {
@@ -108,25 +113,31 @@ impl Timers {
         self.of(key).is_some_and(|timer| timer.number == RUNNING && timer.millis < time)
     }
 
-    /// The batch that starts the new timers, and deletes as many expired keys as fit.
-    pub(super) fn due(&self, time: u64) -> Option<Bytes> {
+    /// The batches that start the new timers, and delete the expired keys.
+    pub(super) fn due(&self, time: u64) -> impl Iterator<Item = Bytes> {
+        let mut operations = self.operations(time).into_iter().flatten().peekable();
+        std::iter::from_fn(move || {
+            operations.peek()?;
+            let mut batch = BatchBuilder::default();
+            while operations.next_if(|next| batch.push(slice::from_ref(next)).is_ok()).is_some() {}
+            (batch.operations > 0).then_some(batch.bytes)
+        })
+    }
+
+    /// `None` without timers.
+    fn operations(&self, time: u64) -> Option<impl Iterator<Item = KvOperation>> {
         if self.queue.len() == 0 {
             return None;
         }
         let (first, _) = Timer::decode(self.queue.iter().next()?.0)?;
         let start =
             (first.number < RUNNING).then_some(KvOperation::Start { timers: self.count, time });
-        let running = RUNNING.to_be_bytes();
         let expired = self
             .queue
-            .from(&running)
-            .map_while(|(it, _)| Timer::decode(it).filter(|(it, _)| it.millis < time));
-        let operations = start
-            .into_iter()
-            .chain(expired.map(|(_, key)| KvOperation::Expire { key: key.to_vec(), time }));
-        let mut batch = BatchBuilder::default();
-        let fitting = operations.map_while(|operation| batch.push(&[operation]).ok()).count();
-        (fitting > 0).then_some(batch.bytes)
+            .from(&FIRST_RUNNING)
+            .map_while(move |(it, _)| Timer::decode(it).filter(|(it, _)| it.millis < time))
+            .map(move |(_, key)| KvOperation::Expire { key: key.to_vec(), time });
+        Some(start.into_iter().chain(expired))
     }
 }
 

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use thiserror::Error;
 
-use super::batch::{KvOperation, answer};
-use super::expiry::Timers;
+use super::batch::{KvCondition, KvOperation, answer};
+use super::expiry::{TIMER, Timers};
 use super::shared_map::{SharedMap, Size};
 use super::{append, encode, restore};
 use crate::codec::fields::{Reader, Writer};
@@ -230,6 +230,17 @@ impl KvStore {
         memory(size(&self.entries)) + 2 * memory(size(&self.timers.by_key))
     }
 
+    /// Whether a write of this value may raise the footprint.
+    ///
+    /// Other commands may come between this answer and the write. So neither a condition on the value nor the deletion
+    /// of another key counts as room: many pipelined commands could claim the same room.
+    fn needs_room(&self, (key, value): Entry<'_>, may_create: bool, expires: bool) -> bool {
+        let Some(before) = self.entries.get(key) else { return may_create };
+        let timer = |has_one| u64::from(has_one) * 2 * ((key.len() + TIMER) as u64 + ENTRY);
+        let had_timer = self.timers.by_key.get(key).is_some();
+        value.len() as u64 + timer(expires) > before.len() as u64 + timer(had_timer)
+    }
+
     /// Whether this command changes no key that lacks the prefix.
     pub(crate) fn writes_only(prefix: &[u8], command: &[u8]) -> bool {
         use KvCommand::{CompareAndSet, Delete, Get, List, Put};
@@ -365,6 +376,10 @@ impl StateMachine for KvStore {
     }
 
     fn due(&self, time: Duration) -> Option<Vec<u8>> {
+        self.all_due(time).next()
+    }
+
+    fn all_due(&self, time: Duration) -> impl Iterator<Item = Vec<u8>> {
         self.timers.due(time.as_millis() as u64)
     }
 
@@ -423,13 +438,20 @@ impl StateMachine for KvStore {
     }
 
     fn may_grow(&self, command: &[u8]) -> bool {
-        matches!(
-            KvCommand::decode(command),
-            Some(KvCommand::Put { .. } | KvCommand::CompareAndSet { .. })
-        ) || KvOperation::decode(command)
-            .iter()
-            .flatten()
-            .any(|it| matches!(it, KvOperation::Set { .. }))
+        match KvCommand::decode(command) {
+            Some(KvCommand::Put { key, value }) => self.needs_room((key, value), true, false),
+            Some(KvCommand::CompareAndSet { key, expected, value }) => {
+                self.needs_room((key, value), expected.is_none(), false)
+            }
+            Some(_) => false,
+            None => KvOperation::decode(command).iter().flatten().any(|operation| {
+                let KvOperation::Set { key, value, condition, expire } = operation else {
+                    return false;
+                };
+                let may_create = matches!(condition, KvCondition::Always | KvCondition::Absent);
+                self.needs_room((key, value), may_create, expire.is_some())
+            }),
+        }
     }
 }
 
@@ -489,12 +511,15 @@ mod tests {
     }
 
     #[test]
-    fn only_puts_may_make_the_store_larger() {
+    fn only_writes_that_create_a_key_may_make_an_empty_store_larger() {
         let grows = |command: &KvCommand| {
             StateMachine::may_grow(&KvStore::default(), &command.encode().unwrap())
         };
         for command in of_sizes(3, 5) {
-            let writes = matches!(command, KvCommand::Put { .. } | KvCommand::CompareAndSet { .. });
+            let writes = matches!(
+                command,
+                KvCommand::Put { .. } | KvCommand::CompareAndSet { expected: None, .. }
+            );
             assert_eq!(grows(&command), writes, "{command}");
         }
         assert!(!StateMachine::may_grow(&KvStore::default(), b"\xf0"), "no command of the store");
@@ -614,6 +639,29 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
+
+        /// A write that takes effect may grow exactly if it raises the footprint.
+        #[test]
+        fn only_what_needs_room_may_grow(
+            writes in proptest::collection::vec((0..2_u8, 0..4_usize, 0..4_usize, any::<bool>()), 1..20),
+        ) {
+            let mut store = KvStore::default();
+            for (key, length, condition, expires) in writes {
+                // A timer takes as much memory as 290 bytes of the value.
+                let (key, value) = (vec![key], vec![7; [0, 1, 290, 291][length]]);
+                let (before, equal) = (store.footprint(), KvCondition::Equal(vec![7]));
+                let condition =
+                    [KvCondition::Always, KvCondition::Absent, KvCondition::Present, equal][condition].clone();
+                let expire = expires.then_some(Duration::from_secs(1));
+                let command = match (condition, expire) {
+                    (KvCondition::Always, None) => KvCommand::Put { key, value }.encode(),
+                    (condition, _) => KvOperation::encode(&[KvOperation::Set { key, value, condition, expire }]),
+                };
+                let (command, earlier) = (command.unwrap(), store.clone());
+                store.apply(&command);
+                prop_assert!(store == earlier || earlier.may_grow(&command) == (store.footprint() > before));
+            }
+        }
 
         /// A restored store behaves like the original store. Equal stores have equal snapshots,
         /// whatever commands have created them.

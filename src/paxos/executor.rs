@@ -232,20 +232,18 @@ impl Executor {
     }
 
     /// Checks that there is memory for what a command may add to the state machine. `must_wait` says
-    /// whether the log must become shorter first.
-    pub(super) fn has_memory(
+    /// whether the log, to which every command adds, must become shorter first.
+    pub(crate) fn has_memory(
         &self,
         payload: &[u8],
         must_wait: bool,
         limit: u64,
     ) -> Result<(), Refusal> {
         let bytes = self.machine().footprint();
-        let refusal = match bytes >= limit {
-            true => Refusal::StoreFull(StoreFull { bytes, limit, is_quota: false }),
-            false if must_wait => Refusal::Overloaded,
-            false => return Ok(()),
-        };
-        if self.machine().may_grow(payload) { Err(refusal) } else { Ok(()) }
+        if bytes >= limit && self.machine().may_grow(payload) {
+            return Err(Refusal::StoreFull(StoreFull { bytes, limit, is_quota: false }));
+        }
+        if must_wait { Err(Refusal::Overloaded) } else { Ok(()) }
     }
 }
 

@@ -1,5 +1,7 @@
 //! The state machine that applies the chosen commands, and its recovery from panics.
 
+mod defaults;
+
 use std::any::Any;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -12,6 +14,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use self::defaults::{Method, runs_default};
 use super::invariants::{Invariants, holds};
 use super::limits::MAX_REPLY;
 use super::message::{CommandRef, Instance};
@@ -50,8 +53,9 @@ use super::message::{CommandRef, Instance};
 /// share the data that does not change. A state machine with gigabytes of data should also
 /// implement [`pieces`](StateMachine::pieces) and [`assemble`](StateMachine::assemble), so that a
 /// snapshot is never in memory as a whole. A large state machine should implement
-/// [`size`](StateMachine::size) too, so that snapshots are not written too often, and so that
-/// primaries refuse commands before the members run out of memory.
+/// [`size`](StateMachine::size) too, so that snapshots are not written too often, and
+/// [`may_grow`](StateMachine::may_grow), so that primaries refuse commands before the members run
+/// out of memory.
 ///
 /// ```
 /// use synod::{Answer, AnyStateMachine, RestoreError, StateMachine};
@@ -112,6 +116,13 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
         None
     }
 
+    /// All commands that the state machine wants at this time. The primary proposes as many of them
+    /// together as it needs to keep up, and asks again once they are applied. Implement this method
+    /// too if one command of [`due`](StateMachine::due) may not hold all that is due.
+    fn all_due(&self, time: Duration) -> impl Iterator<Item = Vec<u8>> {
+        self.due(time).into_iter()
+    }
+
     /// Whether the state machine reads [`Context::time`]. If so, a primary writes the time to the
     /// log every 10 ms while commands arrive. Otherwise the time may be very old.
     fn reads_time() -> bool {
@@ -137,8 +148,8 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
         Self::restore(&pieces.collect::<Vec<_>>().concat())
     }
 
-    /// The approximate size of a snapshot, in bytes. A leader writes the whole state only after at
-    /// least this many bytes of commands, so that it does not write a large state again for a few
+    /// The approximate size of a snapshot, in bytes. A leader writes the whole state only after
+    /// about this many bytes of commands, so that it does not write a large state again for a few
     /// changes. The default size is 0, which is right for a small state machine.
     fn size(&self) -> u64 {
         0
@@ -180,7 +191,11 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     /// The approximate memory that the state takes, in bytes. Primaries compare it with
     /// the limit `store` before they accept a command, so this method must be
     /// fast.
+    ///
+    /// A state machine that implements neither this method nor [`may_grow`](StateMachine::may_grow)
+    /// has a limit only if the cluster's configuration sets one.
     fn footprint(&self) -> u64 {
+        defaults::note(Method::Footprint);
         self.size()
     }
 
@@ -188,6 +203,7 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     /// the limit `store`, primaries refuse such commands. Commands that read
     /// or delete should return false, so that clients can make room.
     fn may_grow(&self, _command: &[u8]) -> bool {
+        defaults::note(Method::MayGrow);
         true
     }
 }
@@ -332,11 +348,14 @@ impl StateMachine for () {
 /// versions and their snapshots are equal.
 pub struct AnyStateMachine(Box<dyn Object>, u32);
 
+/// A due command counts as at least this many bytes, which bounds the number of short ones.
+pub(crate) const LEAST_DUE: usize = 4096;
+
 /// An object-safe version of [`StateMachine`].
 trait Object: Send + Sync {
     fn apply_at(&mut self, context: Context, command: &[u8], reply: &mut Vec<u8>);
     fn reads_time(&self) -> bool;
-    fn due(&self, time: Duration) -> Option<Vec<u8>>;
+    fn due(&self, time: Duration, bytes: usize) -> Vec<Vec<u8>>;
     fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> bool;
     fn snapshot(&self) -> Vec<u8>;
     fn restore(&self, snapshot: &[u8]) -> Result<AnyStateMachine, RestoreError>;
@@ -365,8 +384,15 @@ impl<M: StateMachine> Object for M {
         M::reads_time()
     }
 
-    fn due(&self, time: Duration) -> Option<Vec<u8>> {
-        StateMachine::due(self, time)
+    fn due(&self, time: Duration, bytes: usize) -> Vec<Vec<u8>> {
+        let (mut all, mut commands, mut taken) = (self.all_due(time), Vec::new(), 0);
+        while taken < bytes
+            && let Some(command) = all.next()
+        {
+            taken += command.len().max(LEAST_DUE);
+            commands.push(command);
+        }
+        commands
     }
 
     fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> bool {
@@ -539,8 +565,10 @@ impl AnyStateMachine {
         }
     }
 
-    pub(crate) fn due(&self, millis: u64) -> Option<Vec<u8>> {
-        catch_unwind(AssertUnwindSafe(|| self.0.due(Duration::from_millis(millis)))).ok()?
+    /// The first commands that are due, until they have this many bytes.
+    pub(crate) fn due(&self, millis: u64, bytes: usize) -> Vec<Vec<u8>> {
+        let due = AssertUnwindSafe(|| self.0.due(Duration::from_millis(millis), bytes));
+        catch_unwind(due).unwrap_or_default()
     }
 
     pub(crate) fn reads_time(&self) -> bool {
@@ -589,6 +617,13 @@ impl AnyStateMachine {
     /// during the check.
     pub fn may_grow(&self, command: &[u8]) -> bool {
         catch_unwind(AssertUnwindSafe(|| self.0.may_grow(command))).unwrap_or(true)
+    }
+
+    /// Whether the state machine implements `footprint` or `may_grow`. If not, it was not written
+    /// for a limit, at which even its reads and deletes would be refused.
+    pub(crate) fn expects_limit(&self) -> bool {
+        !runs_default(Method::Footprint, || self.footprint())
+            || !runs_default(Method::MayGrow, || self.may_grow(&[]))
     }
 }
 

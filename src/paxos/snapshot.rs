@@ -2,8 +2,9 @@
 //!
 //! A leader makes a snapshot once the decrees since the last snapshot have at least
 //! [`Limits::snapshot`](super::Limits::snapshot) bytes, and at least as many bytes as the
-//! [state machine asks for](super::StateMachine::snapshot_interval). Leaders with the same limit make
-//! their snapshots at the same instances. Once a snapshot is on disk, the leader tells the primary.
+//! [state machine asks for](super::StateMachine::snapshot_interval), now or by its size at the last
+//! snapshot. Leaders with the same limit usually make their snapshots at the same instances. Once a
+//! snapshot is on disk, the leader tells the primary.
 //!
 //! Once a majority of leaders has a snapshot on disk, the log entries that all these snapshots
 //! cover are **trimmed**: acceptors delete their votes for these entries, and leaders delete the
@@ -11,7 +12,7 @@
 //! ask for them. A leader that has missed trimmed decrees gets a snapshot instead.
 //!
 //! Commands may arrive faster than a snapshot can be written. A primary whose log has twice as many
-//! bytes as [`Setup::store`](super::Setup::store) lets such commands wait until its snapshot is on
+//! bytes as [`Setup::store`](super::Setup::store) lets new commands wait until its snapshot is on
 //! disk, so that the log does not outgrow the memory.
 //!
 //! Trimming is safe. An acceptor reports nothing about trimmed instances, not even that their votes
@@ -149,11 +150,7 @@ impl Snapshots {
         step: &mut Step,
     ) {
         self.bytes += Decree::size_of(decree) as u64;
-        let interval = || match setup.blocks {
-            Some(_) => executor.machine().snapshot_interval(),
-            None => executor.machine().size(),
-        };
-        if self.bytes < setup.limits.snapshot || self.bytes < interval() {
+        if self.bytes < setup.limits.snapshot || self.bytes < self.interval(executor, setup) {
             return;
         }
         self.bytes = 0;
@@ -161,6 +158,18 @@ impl Snapshots {
             let snapshot = executor.snapshot(instance.next(), step.rules);
             self.save(Arc::new(snapshot), step);
         }
+    }
+
+    /// The bytes of decrees that the state machine asks for between two snapshots. A state may grow
+    /// faster than its commands, so the last snapshot sets a bound that the commands must reach.
+    /// With the factor 2, the bound has no effect on a state that grows half as fast or slower.
+    fn interval(&self, executor: &Executor, setup: &Setup) -> u64 {
+        if setup.blocks.is_none() {
+            return executor.machine().size();
+        }
+        let last = self.saving.as_ref().or(self.kept.as_ref());
+        let before = last.map_or(0, |last| last.machine.snapshot_interval());
+        executor.machine().snapshot_interval().min(before.saturating_mul(2))
     }
 
     fn save(&mut self, snapshot: Arc<Snapshot>, step: &mut Step) {

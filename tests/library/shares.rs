@@ -280,5 +280,30 @@ fn a_quota_confines_writes_to_its_prefix_and_bounds_their_size() {
         Some(StoreFull { bytes: 1000, limit: 1000, is_quota: true })
     );
     assert_eq!(refusal(5, &put("a/2", 1)), None, "a repeated request gets its answer");
-    assert_eq!([refusal(7, &batch(&[delete("a/1")])), refusal(8, &put("a/3", 1))], [None, None]);
+    assert_eq!(refusal(7, &put("a/2", 1)), None, "it needs no room");
+    assert_eq!([refusal(8, &batch(&[delete("a/1")])), refusal(9, &put("a/3", 1))], [None, None]);
+}
+
+/// The client fills the window in each round trip, with keys that expire at once.
+#[test]
+fn expiry_keeps_up_with_writes() {
+    let (mut primary, mut most) = (Primary::new(Limits::default()), 0);
+    for round in 0..20 {
+        let write = |client| {
+            let set = |number| KvOperation::Set {
+                key: format!("{round:1000}/{client}/{number}").into(),
+                value: Vec::new(),
+                condition: KvCondition::Always,
+                expire: Some(Duration::from_millis(1)),
+            };
+            request(client, round, &KvOperation::encode(&Vec::from_iter((0..30).map(set))).unwrap())
+        };
+        primary.turn(from_client(1, (1..=16).map(write)));
+        primary.clock.pass(Duration::from_millis(10));
+        primary.round_trip();
+        let machine = primary.host.state().as_leader().unwrap().executor().machine();
+        let keys = machine.downcast_ref::<KvStore>().unwrap().count();
+        most = if round < 15 { 0 } else { most.max(keys) };
+    }
+    assert!((1..=5 * 16 * 30).contains(&most), "{most} keys");
 }

@@ -72,6 +72,10 @@ impl Clients {
         self.spent.clear();
     }
 
+    pub(super) fn window_bytes(&self) -> usize {
+        self.window.bytes
+    }
+
     fn line(&mut self, is_read: bool) -> &mut Line {
         if is_read { &mut self.reads } else { &mut self.commands }
     }

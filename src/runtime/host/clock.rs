@@ -4,6 +4,7 @@
 use super::{Effects, Host, HostedActor};
 use crate::paxos::limits::MAX_COMMAND;
 use crate::paxos::log_time::{RESOLUTION, tick_interval};
+use crate::paxos::machine::LEAST_DUE;
 use crate::paxos::{Command, Instance, Message, RequestId, Timer};
 use crate::runtime::journal::Journal;
 use crate::runtime::udp::Transport;
@@ -15,6 +16,8 @@ pub(super) struct Submitted {
     tick: (Instance, u64),
     /// The last command that was due, and its time unless the next one may follow at once.
     due: (RequestId, u64),
+    /// The bytes of due commands that may be submitted next; 0 stands for one command.
+    due_bytes: usize,
 }
 
 impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
@@ -56,8 +59,10 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
     }
 
-    /// Submits the command that is due, unless the last one is pending or recent. A long command suggests that more is
-    /// due, so no pause follows it.
+    /// Submits the commands that are due, unless the last ones are pending or recent. A long command suggests that more
+    /// is due, so no pause follows it, and the next round may have twice as many bytes.
+    ///
+    /// During one round, clients get at most one window of commands in. A round may have two windows, so it keeps up.
     pub(super) fn submit_due(&mut self, effects: &mut Effects) {
         let (last, then) = self.submitted.due;
         let Some(leader) =
@@ -66,12 +71,19 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             return;
         };
         let time = self.millis();
-        if time.abs_diff(then) >= RESOLUTION
-            && let Some(payload) = leader.executor().machine().due(time)
-        {
-            let command = Command::due(&payload, leader.learner().first_unchosen());
-            self.submitted.due =
-                (command.id, if payload.len() > MAX_COMMAND / 4 { 0 } else { time });
+        if time.abs_diff(then) < RESOLUTION {
+            return;
+        }
+        let most = self.submitted.due_bytes.clamp(1, 2 * self.clients.window_bytes());
+        let (due, end) =
+            (leader.executor().machine().due(time, most), leader.learner().first_unchosen());
+        let bytes: usize = due.iter().map(|payload| payload.len().max(LEAST_DUE)).sum();
+        self.submitted.due_bytes = 2 * bytes;
+        for (sequence, payload) in (0..).zip(due) {
+            let mut command = Command::due(&payload, end);
+            // The commands of a round need different names, and nobody waits for their answers.
+            (command.id.sequence, command.acknowledged) = (sequence, sequence);
+            self.submitted.due = (command.id, if bytes > MAX_COMMAND / 4 { 0 } else { time });
             self.tell(self.id, Message::Request(command), effects);
         }
     }

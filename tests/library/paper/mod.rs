@@ -14,3 +14,4 @@ mod laws;
 mod members;
 mod phase1;
 mod phase2;
+mod room;

@@ -269,7 +269,7 @@ fn a_full_store_takes_what_cannot_make_it_larger() {
         ..super::bench::command(sequence)
     };
     let put = |sequence| ask(sequence, KvCommand::Put { key: key(), value: vec![7; 99] });
-    let set = KvCommand::CompareAndSet { key: key(), expected: None, value: Vec::new() };
+    let set = KvCommand::CompareAndSet { key: key(), expected: None, value: vec![7; 100] };
     let is_taken =
         |sent: Sent| sent.iter().all(|(_, message)| matches!(message, Message::Accept(_)));
     assert!(is_taken(bench.hear(client(0), Message::Request(put(0)))));
@@ -284,7 +284,8 @@ fn a_full_store_takes_what_cannot_make_it_larger() {
             refused(n, Refusal::StoreFull(StoreFull { bytes: 228, limit: 200, is_quota: false })),
         )]
     };
-    assert_eq!(bench.hear(client(0), Message::Request(put(2))), full(2));
+    let longer = KvCommand::Put { key: key(), value: vec![7; 100] };
+    assert_eq!(bench.hear(client(0), Message::Request(ask(2, longer))), full(2));
     assert_eq!(bench.hear(client(0), Message::Request(ask(2, set))), full(2));
     assert_eq!(bench.hear(client(0), Message::Request(put(1))), [], "it is proposed already");
     let answered = bench.hear(client(0), Message::Request(put(0)));
