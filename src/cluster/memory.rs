@@ -20,8 +20,8 @@ const LEAST: u64 = 16 << 20;
 /// if the operating system does not say how much memory there is.
 pub fn store_limit(members: u64) -> u64 {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-    let all =
-        total(&read("/proc/meminfo")).into_iter().chain(of_groups(&read("/proc/self/cgroup")));
+    let groups = of_groups(Path::new("/sys/fs/cgroup"), &read("/proc/self/cgroup"));
+    let all = total(&read("/proc/meminfo")).into_iter().chain(groups);
     let shared = all.min().map(|bytes| bytes / members.max(1));
     let own = address_space(&read("/proc/self/limits")).map(|bytes| bytes / RESERVED);
     shared.into_iter().chain(own).min().map_or(u64::MAX, limit)
@@ -43,25 +43,26 @@ fn address_space(text: &str) -> Option<u64> {
     line.split_whitespace().next()?.parse().ok()
 }
 
-/// The folder and the name of the file with a control group's memory limit, for a line of `/proc/self/cgroup`. Control
-/// groups have two versions, and the first version has a folder for each controller.
-fn limit_file(line: &str) -> Option<(&str, &str, &str)> {
+/// The folder, the group and the names of the files with a control group's memory limits, for a line of
+/// `/proc/self/cgroup`. Control groups have two versions, and the first version has a folder for each controller. Above
+/// `memory.high`, the kernel nearly stops a process that cannot give memory back.
+fn limit_files(line: &str) -> Option<(&str, &str, &[&str])> {
     let (_, rest) = line.split_once(':')?;
     match rest.split_once(':')? {
-        ("", group) => Some(("/sys/fs/cgroup", group, "memory.max")),
-        ("memory", group) => Some(("/sys/fs/cgroup/memory", group, "memory.limit_in_bytes")),
+        ("", group) => Some(("", group, &["memory.max", "memory.high"])),
+        ("memory", group) => Some(("memory", group, &["memory.limit_in_bytes"])),
         _ => None,
     }
 }
 
 /// The lowest memory limit of this process's control group and of the groups that contain it.
-fn of_groups(text: &str) -> Option<u64> {
-    let limits = text.lines().filter_map(limit_file).flat_map(|(folder, group, file)| {
-        let folder = Path::new(folder);
+fn of_groups(root: &Path, text: &str) -> Option<u64> {
+    let limits = text.lines().filter_map(limit_files).flat_map(|(folder, group, files)| {
+        let folder = &root.join(folder);
         let group = folder.join(group.trim_start_matches('/'));
         let groups = group.ancestors().take_while(|group| group.starts_with(folder));
-        let limits =
-            groups.map(|group| fs::read_to_string(group.join(file)).ok()?.trim().parse().ok());
+        let files = groups.flat_map(|group| files.iter().map(|file| group.join(file)));
+        let limits = files.map(|file| fs::read_to_string(file).ok()?.trim().parse().ok());
         limits.flatten().collect::<Vec<u64>>()
     });
     limits.min()
@@ -70,6 +71,7 @@ fn of_groups(text: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::lab::cleanup::Scratch;
 
     #[test]
     fn the_limits_are_read_as_the_system_writes_them() {
@@ -79,10 +81,26 @@ mod tests {
         assert_eq!(address_space(limits), Some(900_000_000));
         assert_eq!(address_space(&limits.replace("900000000", "unlimited")), None);
         assert_eq!(total("MemTotal:        2048 kB\nMemFree:          96 kB\n"), Some(2 << 20));
-        assert_eq!(limit_file("0::/a:b"), Some(("/sys/fs/cgroup", "/a:b", "memory.max")));
-        let first = ("/sys/fs/cgroup/memory", "/x", "memory.limit_in_bytes");
-        assert_eq!((limit_file("4:memory:/x"), limit_file("7:blkio:/")), (Some(first), None));
-        assert_eq!((address_space(""), total(""), of_groups("")), (None, None, None));
+        assert_eq!((address_space(""), total("")), (None, None));
+    }
+
+    #[test]
+    fn the_lowest_limit_of_all_enclosing_groups_counts() {
+        let scratch = Scratch::new(&std::env::temp_dir(), "groups").unwrap();
+        let root = scratch.path();
+        for (file, limit) in [
+            ("a:b/memory.max", "900\n"),
+            ("a:b/memory.high", "max\n"),
+            ("a:b/c/memory.max", "max\n"),
+            ("a:b/c/memory.high", "700\n"),
+            ("memory/x/memory.limit_in_bytes", "500\n"),
+        ] {
+            fs::create_dir_all(root.join(file).parent().unwrap()).unwrap();
+            fs::write(root.join(file), limit).unwrap();
+        }
+        let lines = ["0::/a:b", "0::/a:b/c", "0::/a:b/c/d", "4:memory:/x", "7:blkio:/x", ""];
+        let limits = [Some(900), Some(700), Some(700), Some(500), None, None];
+        assert_eq!(lines.map(|line| of_groups(root, line)), limits);
     }
 
     #[test]
