@@ -77,6 +77,8 @@ mod runtime;
 #[cfg(all(feature = "check", feature = "lab"))]
 #[path = "../model/simulation/mod.rs"]
 mod simulation;
+#[cfg(not(target_family = "wasm"))]
+mod system;
 mod table;
 #[cfg(feature = "operator")]
 mod tcp;

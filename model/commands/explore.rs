@@ -5,12 +5,12 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
 use std::{fmt, fs, thread};
 
 use clap::Parser;
+use crossbeam_channel::{RecvTimeoutError, bounded};
 use num_bigint::BigUint;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::io::retry_on_intr;
 use serde::Serialize;
 use stateright::Model;
 use tiny_http::{Header, Method, Request, Response, Server};
@@ -352,7 +352,7 @@ const ANSWER: &str = "answer";
 struct Searches(Mutex<Weak<ChildProcess>>);
 
 /// The time between two checks whether somebody still waits for the answer of a search.
-const PULSE: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
+const PULSE: Duration = Duration::from_secs(1);
 
 /// An interim response, which says that the final response will take longer (RFC 2518).
 const PROCESSING: &[u8] = b"HTTP/1.1 102 Processing\r\n\r\n";
@@ -373,15 +373,19 @@ impl Searches {
         if let Some(before) = self.replace(&child) {
             let _ = before.kill();
         }
-        let wait = || poll(&mut [PollFd::new(&output, PollFlags::IN)], Some(&PULSE));
-        while retry_on_intr(wait)? == 0 {
-            if !is_awaited() {
-                return Ok(Vec::new());
+        // Windows cannot wait for a pipe with a time limit. The thread ends with the child.
+        let (tell, told) = bounded(1);
+        thread::Builder::new().spawn(move || {
+            let mut answer = Vec::new();
+            let _ = tell.send(output.read_to_end(&mut answer).map(|_| answer));
+        })?;
+        loop {
+            match told.recv_timeout(PULSE) {
+                Ok(answer) => return answer,
+                Err(RecvTimeoutError::Timeout) if is_awaited() => {}
+                Err(_) => return Ok(Vec::new()),
             }
         }
-        let mut answer = Vec::new();
-        output.read_to_end(&mut answer)?;
-        Ok(answer)
     }
 
     fn replace(&self, next: &Arc<ChildProcess>) -> Option<Arc<ChildProcess>> {

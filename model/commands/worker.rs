@@ -8,8 +8,8 @@
 use std::io::{self, BufRead, BufReader, PipeReader};
 use std::process::{Child, Command, ExitStatus};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{fs, thread};
 
 use indicatif::ProgressBar;
 use num_bigint::BigUint;
@@ -22,6 +22,7 @@ use crate::model::check::check;
 use crate::model::properties::Kind;
 use crate::model::report::{Outcome, Report, Verdict as PropertyVerdict};
 use crate::model::system::System;
+use crate::system::process::peak_bytes;
 
 /// The result of checking one system, as JSON. If the check did not finish, the field `error` is set, and the list of
 /// properties is empty.
@@ -155,12 +156,6 @@ impl CheckedProperty {
             counterexample: counterexample.as_ref().map(ToString::to_string),
         }
     }
-}
-
-fn peak_bytes() -> Option<u64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
-    line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok().map(|kilobytes| kilobytes * 1024)
 }
 
 /// Runs a check inside the child process. From time to time, the child prints a line with the number of states found so

@@ -7,17 +7,15 @@
 //! | by SIGKILL, or in a crash | [`obey_parent`] ends the children; the next [`Scratch`] removes the folders |
 //! | by SIGKILL or in a crash, while SIGSTOP has stopped a child | on Linux the kernel kills the child |
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, BufRead, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
 
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
-use signal_hook::consts::{SIGINT, SIGTERM};
-use signal_hook::iterator::Signals;
+use crate::system::files::{create_private_folder, is_own};
+use crate::system::process::{self, Request};
 
 /// The child processes and folders that must be gone when this process has ended. When a signal ends the process, the
 /// thread that handles the signal locks this list and never unlocks it. While the list is locked, no thread can add
@@ -66,7 +64,7 @@ impl Killable {
     /// sends no signal.
     fn end(&mut self) -> io::Result<ExitStatus> {
         if self.group && !self.gone {
-            let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
+            process::kill_group(&self.child);
         }
         self.child.kill()?;
         self.gone = true;
@@ -85,6 +83,7 @@ impl ChildProcess {
     /// the child alone, without the rest of its process group. To end the child and its group, callers use
     /// [`kill`](ChildProcess::kill), or drop this value.
     pub fn start_group(command: &mut Command) -> io::Result<Self> {
+        process::lead_group(command);
         Self::spawn(command, true)
     }
 
@@ -116,10 +115,10 @@ impl ChildProcess {
             .map_or(Ok(()), |pipe| writeln!(pipe, "{line}").and_then(|()| pipe.flush()))
     }
 
-    /// Sends a signal to the child, unless the child has ended.
-    pub fn signal(&self, signal: Signal) -> io::Result<()> {
+    /// Pauses or continues the child, unless the child has ended.
+    pub fn set_paused(&self, is_paused: bool) -> io::Result<()> {
         self.with(|child| match child.try_wait()? {
-            None => Ok(kill_process(Pid::from_child(child), signal)?),
+            None => process::set_paused(child, is_paused),
             Some(_) => Ok(()),
         })
     }
@@ -147,8 +146,7 @@ impl Drop for ChildProcess {
 pub fn obey_parent(mut obey: impl FnMut(&str) + Send + 'static) -> io::Result<()> {
     // If the parent has already ended, the kernel sends no signal, but the standard input has ended too, so the thread
     // below ends this process.
-    #[cfg(target_os = "linux")]
-    if let Err(error) = rustix::process::set_parent_process_death_signal(Some(Signal::KILL)) {
+    if let Err(error) = process::end_with_parent() {
         tracing::debug!(%error, "the kernel will not say that the parent is gone");
     }
     let listen = move || {
@@ -161,9 +159,10 @@ pub fn obey_parent(mut obey: impl FnMut(&str) + Send + 'static) -> io::Result<()
 /// After this call, SIGINT and SIGTERM kill all child processes and remove all temporary folders before they end this
 /// process.
 pub fn end_on_signals() {
-    let listening = Signals::new([SIGINT, SIGTERM]).and_then(|mut signals| {
-        let listen = move || signals.forever().next().into_iter().for_each(end_by);
-        thread::Builder::new().name("synod-signals".to_owned()).spawn(listen)
+    let listening = process::on_signals(false, |request| {
+        if let Request::End(signal) = request {
+            end_by(signal);
+        }
     });
     if let Err(error) = listening {
         tracing::warn!("cannot wait for signals, so that one may leave files behind: {error}");
@@ -215,7 +214,7 @@ impl Scratch {
         }
         for number in 0..TRIES {
             let path = base.join(format!("{prefix}{}-{number}", std::process::id()));
-            match DirBuilder::new().mode(0o700).create(&path) {
+            match create_private_folder(&path) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
                 made => made?,
             }
@@ -299,13 +298,12 @@ fn lock(folder: &Path) -> io::Result<File> {
 /// Finds this user's temporary folders whose processes have ended. A process has ended if nobody holds the lock of its
 /// folder.
 fn left_over(base: &Path, prefix: &str) -> io::Result<Vec<PathBuf>> {
-    let own = rustix::process::geteuid().as_raw();
     let mut found = Vec::new();
     for entry in fs::read_dir(base)?.flatten() {
         let named = entry.file_name().to_str().is_some_and(|name| name.starts_with(prefix));
         // Symbolic links are not followed.
-        let is_own = |it: fs::Metadata| it.is_dir() && it.uid() == own;
-        if named && entry.metadata().is_ok_and(is_own) && is_free(&entry.path().join(RUNNING)) {
+        let is_ours = |it: fs::Metadata| it.is_dir() && is_own(&it);
+        if named && entry.metadata().is_ok_and(is_ours) && is_free(&entry.path().join(RUNNING)) {
             found.push(entry.path());
         }
     }

@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
 use thiserror::Error;
 
 use super::cleanup::ChildProcess;
@@ -21,6 +20,8 @@ use crate::cluster::member::{Member, MemberError};
 use crate::cluster::status_client::StatusError;
 use crate::load::LoadError;
 use crate::machine::kv::TooLong;
+use crate::system::process::processor_time;
+use crate::system::require_unix;
 
 /// The reason why the cluster of an experiment could not be set up.
 #[derive(Debug, Error)]
@@ -128,6 +129,7 @@ impl Processes {
     /// start the members. The argument `program` is the program that each member runs, and `file` is the text of the
     /// configuration file.
     pub fn new(program: Program, folder: &Path, file: &str) -> Result<Self, ProcessError> {
+        require_unix("a cluster of processes").map_err(system("start members"))?;
         let config: ClusterConfig = file.parse()?;
         let (folder, at) = (folder.to_owned(), folder.join("cluster.toml"));
         let written = fs::create_dir_all(&folder).and_then(|()| fs::write(&at, file));
@@ -193,17 +195,17 @@ impl Processes {
 
     /// Pauses a member with SIGSTOP, so that the member takes no step until it is continued.
     pub fn pause(&self, name: &str) -> Result<(), ProcessError> {
-        self.signal(name, Signal::STOP)
+        self.set_paused(name, true)
     }
 
     /// Continues a paused member with SIGCONT.
     pub fn resume(&self, name: &str) -> Result<(), ProcessError> {
-        self.signal(name, Signal::CONT)
+        self.set_paused(name, false)
     }
 
-    fn signal(&self, name: &str, signal: Signal) -> Result<(), ProcessError> {
+    fn set_paused(&self, name: &str, is_paused: bool) -> Result<(), ProcessError> {
         let Some(child) = self.up.get(name) else { return Ok(()) };
-        child.signal(signal).map_err(system(format!("signal {name}")))
+        child.set_paused(is_paused).map_err(system(format!("signal {name}")))
     }
 
     /// From now on, makes the member `hearer` lose this percentage of all datagrams that come from the member
@@ -232,7 +234,7 @@ impl Processes {
     /// The processor time that all running members have used since they were started. Returns `None` if the operating
     /// system does not report this time.
     pub fn processor_time(&self) -> Option<Duration> {
-        self.up.values().map(|child| processor_time(child.with(|child| child.id()))).sum()
+        self.up.values().map(|child| child.with(|child| processor_time(child))).sum()
     }
 
     /// Describes the first member that has ended by itself, with the last line of its output. Returns `None` if all
@@ -248,15 +250,4 @@ impl Processes {
         }
         Ok(None)
     }
-}
-
-/// The processor time that a process has used, as Linux reports it.
-fn processor_time(pid: u32) -> Option<Duration> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The second field is the program's name in brackets, which may contain anything. Fields 14 and 15 are user time
-    // and system time.
-    let (_, fields) = stat.rsplit_once(')')?;
-    let ticks = fields.split_whitespace().skip(11).take(2).map(|field| field.parse::<u64>().ok());
-    let ticks = ticks.sum::<Option<u64>>()?;
-    Some(Duration::from_secs(ticks) / rustix::param::clock_ticks_per_second() as u32)
 }

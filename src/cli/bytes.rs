@@ -4,23 +4,23 @@
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::io::{self, Read};
-use std::os::unix::ffi::OsStringExt;
 
 use serde::Serialize;
 
 use super::output::grouped;
 use crate::machine::kv::{Bytes, MAX_ENTRY};
+use crate::system::process::bytes_of;
 
 /// The argument that stands for the standard input.
 const STANDARD_INPUT: &str = "-";
 
 pub(super) fn of(argument: OsString) -> Bytes {
-    argument.into_vec()
+    bytes_of(argument)
 }
 
 /// The bytes of a value: the argument itself, or the standard input if the argument is `-`.
 pub(super) fn value(argument: OsString) -> Result<Bytes, String> {
-    if argument == STANDARD_INPUT { read(io::stdin().lock()) } else { Ok(argument.into_vec()) }
+    if argument == STANDARD_INPUT { read(io::stdin().lock()) } else { Ok(of(argument)) }
 }
 
 /// Reads all bytes. Returns an error if there are more bytes than a value may have.

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::net::Ipv6Addr;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
@@ -148,7 +147,7 @@ pub(super) fn address(host: &str, port: u16) -> Result<Address, String> {
 /// Creates a file that only the current user can read. Without keys, whoever reads the configuration can
 /// use the cluster like a member.
 fn create_private(path: &Path) -> io::Result<File> {
-    File::options().write(true).create_new(true).mode(0o600).open(path)
+    crate::system::files::private().create_new(true).open(path)
 }
 
 /// Writes the configuration file, the initial state of the cluster, and the journals of the members on this machine.

@@ -17,6 +17,8 @@ use crate::cluster::member::Member;
 use crate::runtime::host::{Histogram, Reading};
 use crate::runtime::run::Probe;
 use crate::runtime::status::{LeaderStatus, RoleStatus};
+use crate::system::files::free_bytes;
+use crate::system::process::resident_bytes;
 use crate::tcp;
 
 /// Connections must not take the file descriptors that the journal needs.
@@ -143,6 +145,7 @@ fn of_role(probe: &Probe) -> Option<Vec<Sample>> {
         ("queue", counts.dropped),
         ("share", reading.beyond_share),
         ("buffer", socket.network().dropped.unwrap_or_default()),
+        ("flood", socket.dropped_of_floods()),
         ("unauthenticated", socket.unauthenticated.get()),
         ("replayed", socket.replayed.get()),
         ("malformed", counts.malformed),
@@ -160,11 +163,6 @@ fn of_role(probe: &Probe) -> Option<Vec<Sample>> {
     Some(all)
 }
 
-fn resident_bytes() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    status.split_once("VmRSS:")?.1.split_whitespace().next()?.parse().ok().map(|kib: u64| kib << 10)
-}
-
 impl Collector for Metrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let mut all = vec![
@@ -174,8 +172,7 @@ impl Collector for Metrics {
         all.extend(
             resident_bytes().map(|bytes| sample("memory_bytes", "Resident memory", Gauge(bytes))),
         );
-        let free =
-            rustix::fs::statvfs(&self.data).map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize));
+        let free = free_bytes(&self.data);
         all.extend(
             free.map(|free| sample("disk_free_bytes", "Room in the data directory", Gauge(free))),
         );

@@ -24,13 +24,16 @@ mod snapshot;
 mod status;
 mod table;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::{Shell, generate};
 
 use logging::{Format, LOG_VARIABLE};
-use output::{EXIT_CODES, Ended, Verdict, fail_by};
+use output::{EXIT_CODES, Ended, Verdict, fail, fail_by};
+
+use crate::system::require_unix;
 
 /// A replicated log with Multi-Paxos. The code that runs is also the code that is model-checked.
 #[derive(Debug, Parser)]
@@ -72,6 +75,22 @@ enum Command {
     #[command(flatten)]
     Laboratory(commands::Command),
     Completions(CompletionsArgs),
+    Manpages(ManpagesArgs),
+}
+
+impl Command {
+    /// The name of a command that writes journals or keys, or runs members.
+    fn needs_unix(&self) -> Option<&'static str> {
+        match self {
+            Command::Init(_) => Some("`synod init`"),
+            Command::Node(_) => Some("`synod node`"),
+            Command::Auth(_) => Some("`synod auth`"),
+            Command::Recover(_) => Some("`synod recover`"),
+            #[cfg(feature = "full")]
+            Command::Laboratory(commands::Command::Chaos(_)) => Some("`synod chaos`"),
+            _ => None,
+        }
+    }
 }
 
 /// The definition of the whole command line. Each help text ends with the exit codes, and the values of options may be
@@ -109,12 +128,15 @@ fn run(cli: Cli) -> Ended {
     let wanted = cli.log.clone().or_else(variable).filter(|wanted| !wanted.is_empty());
     let usual = match cli.command {
         Command::Node(_) => "info",
+        // Stateright's runtime knows only the error that Unix has for a timeout, and would warn at every timer.
+        Command::Demo(_) if cfg!(windows) => "warn,stateright=error",
         #[cfg(feature = "full")]
         Command::Laboratory(ref command) => command.usual_log_level(),
         _ => "warn",
     };
     logging::start(wanted.as_deref().unwrap_or(usual), cli.log_format)
         .map_err(fail_by(Verdict::BadUse))?;
+    cli.command.needs_unix().map_or(Ok(()), require_unix).map_err(fail_by(Verdict::BadUse))?;
     match cli.command {
         Command::Demo(args) => demo::run(&args),
         Command::Init(args) => init::run(&args),
@@ -142,7 +164,25 @@ fn run(cli: Cli) -> Ended {
             output::say_bytes(&script);
             Ok(Verdict::Holds)
         }
+        Command::Manpages(args) => write_manpages(&args),
     }
+}
+
+/// Write a manual page for each command.
+#[derive(Debug, Parser)]
+#[command(after_help = "Examples:
+  synod manpages ~/.local/share/man/man1")]
+struct ManpagesArgs {
+    /// The folder for the pages, which is created if necessary.
+    folder: PathBuf,
+}
+
+fn write_manpages(ManpagesArgs { folder }: &ManpagesArgs) -> Ended {
+    let written =
+        std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(command(), folder));
+    written.map(|()| Verdict::Holds).map_err(|error| {
+        fail(format_args!("cannot write into {}: {error}", folder.display()), Verdict::NotDone)
+    })
 }
 
 /// Print a completion script for a shell.

@@ -1,13 +1,11 @@
 //! `synod node`: runs a member of a cluster.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::{io, thread};
 
 use clap::Parser;
 use crossbeam_channel::{Receiver, unbounded};
-use signal_hook::consts::{SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
-use signal_hook::iterator::Signals;
 
 use super::config::{Addresses, ConfigFile, listen_at};
 use super::output::{Ended, Verdict, announce, fail, fail_by, warn};
@@ -16,6 +14,7 @@ use crate::cluster::config::ClusterConfig;
 use crate::cluster::member::{Conditions, FailedRole, Member, MemberError, RunningRole};
 use crate::runtime::lossy::Losses;
 use crate::runtime::wire::VERSION;
+use crate::system::process::{Request, on_signals};
 
 /// Run one member of a cluster until it gets SIGTERM or SIGINT.
 ///
@@ -176,19 +175,15 @@ fn verdict(may_pass: bool) -> Verdict {
 /// Returns a channel that receives each SIGTERM and SIGINT. SIGUSR1 and SIGUSR2 change the log level.
 pub(super) fn listen() -> Result<Receiver<i32>, Verdict> {
     let cannot = |error| fail(format_args!("cannot wait for signals: {error}"), Verdict::NotDone);
-    let mut signals = Signals::new([SIGTERM, SIGINT, SIGUSR1, SIGUSR2]).map_err(cannot)?;
     let (told, listens) = unbounded();
-    let pass_on = move || {
-        signals.forever().try_for_each(|signal| {
-            if matches!(signal, SIGTERM | SIGINT) {
-                return told.send(signal);
-            }
-            logging::change_level(signal == SIGUSR1)
+    let obey = move |request| match request {
+        Request::End(signal) => drop(told.send(signal)),
+        Request::LogMore | Request::LogAsBefore => {
+            logging::change_level(request == Request::LogMore)
                 .inspect(|it| warn(format_args!("the log level is {it}")));
-            Ok(())
-        })
+        }
     };
-    thread::Builder::new().name("synod-signals".to_owned()).spawn(pass_on).map_err(cannot)?;
+    on_signals(true, obey).map_err(cannot)?;
     Ok(listens)
 }
 

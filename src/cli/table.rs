@@ -11,8 +11,9 @@
 use std::fmt;
 use std::io::{self, IsTerminal};
 
-use rustix::termios::tcgetwinsize;
 use unicode_width::UnicodeWidthStr;
+
+use crate::system::process::terminal_width;
 
 /// The assumed width of a terminal that does not report its width.
 const USUAL: usize = 80;
@@ -186,11 +187,7 @@ pub(super) fn paragraph(text: &str) -> String {
 
 /// The width of the terminal; `None` if the standard output is not a terminal.
 pub(super) fn columns() -> Option<usize> {
-    let stdout = io::stdout();
-    stdout.is_terminal().then(|| match tcgetwinsize(stdout).map(|size| size.ws_col) {
-        Ok(0) | Err(_) => USUAL,
-        Ok(columns) => columns.into(),
-    })
+    io::stdout().is_terminal().then(|| terminal_width().map_or(USUAL, usize::from))
 }
 
 impl fmt::Display for Table {

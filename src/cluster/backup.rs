@@ -1,8 +1,7 @@
 //! Copies a snapshot from a running cluster to a file, as a backup.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -19,6 +18,7 @@ use crate::runtime::journal::folder::{Directory, Folder, Medium, UNFINISHED};
 use crate::runtime::snapshots::{Fetch, SnapshotError, SnapshotFile, Transfer};
 use crate::runtime::status::RoleStatus;
 use crate::runtime::wire::{Kind, OpenedDatagram, WireError, encode_one};
+use crate::system::files::{is_at, private};
 
 /// The time between two requests for a snapshot.
 const AGAIN: Duration = Duration::from_millis(50);
@@ -152,13 +152,11 @@ impl Backup<'_> {
 /// Creates the file that receives a backup, and locks it, because another process may save a backup under the same name.
 /// If an earlier process has left an incomplete file, that file is used again.
 fn create(path: &Path) -> io::Result<File> {
-    let file =
-        OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(path)?;
+    let file = private().create(true).truncate(false).open(path)?;
     // Some file systems have no locks.
     let is_locked = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
     // The other process may have finished since this process opened the file. The file is then its backup.
-    let own = file.metadata()?.ino();
-    if is_locked || !fs::metadata(path).is_ok_and(|found| found.ino() == own) {
+    if is_locked || !is_at(&file, path)? {
         let why = "another process saves a backup under this name";
         return Err(io::Error::new(io::ErrorKind::ResourceBusy, why));
     }

@@ -18,6 +18,7 @@ use toml::value::{Date, Datetime, Offset, Time};
 use super::config::{self, ConfigError, MAX_FILE, check_name};
 use crate::runtime::environment::Environment;
 use crate::runtime::keys::{Access, Key, Keys, Quota};
+use crate::system::files;
 
 /// The name of the key file beside the configuration file.
 pub const KEY_FILE: &str = "cluster.keys";
@@ -235,8 +236,7 @@ impl KeyFile {
             if !found.is_file() {
                 return Err(io::Error::other("it is no regular file"));
             }
-            #[cfg(unix)]
-            if std::os::unix::fs::MetadataExt::mode(&found) & 0o006 != 0 {
+            if files::is_open_to_all(&found) {
                 return Err(io::Error::other("it is open to all users: close it with chmod 600"));
             }
             File::open(path)?.take(MAX_FILE as u64 + 1).read_to_end(&mut bytes)?;
@@ -253,23 +253,20 @@ impl KeyFile {
     /// Replaces the file at once, and keeps its owner and mode. Only its owner can read a new file.
     #[cfg(feature = "operator")]
     pub fn write(&self, path: &Path) -> io::Result<()> {
-        use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
-
         let (text, path) =
             (self.to_toml(), path.canonicalize().or_else(|_| std::path::absolute(path))?);
         KeyFile::parse(text.as_bytes()).map_err(|error| io::Error::other(error.what))?;
         let draft =
             path.with_added_extension(format!("{:x}", Environment::system().unique()? as u32));
-        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&draft)?;
+        let mut file = files::private().create_new(true).open(&draft)?;
         let mut finish = || {
             if let Ok(old) = fs::metadata(&path) {
-                fchown(&file, Some(old.uid()), Some(old.gid()))?;
-                file.set_permissions(old.permissions())?;
+                files::copy_access(&old, &file)?;
             }
             file.write_all(text.as_bytes())?;
             file.sync_all()?;
             fs::rename(&draft, &path)?;
-            path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+            path.parent().map_or(Ok(()), files::sync_folder)
         };
         finish().inspect_err(|_| drop(fs::remove_file(&draft)))
     }

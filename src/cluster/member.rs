@@ -42,6 +42,7 @@ use crate::runtime::snapshots::{
 };
 use crate::runtime::udp::{Network, Udp};
 use crate::runtime::wire::{HEADER, VERSION};
+use crate::system::sockets;
 use crate::text::unknown;
 
 /// The kind of a role: leader or acceptor.
@@ -375,9 +376,11 @@ impl ClusterConfig {
             let (name, role) = (&member.name, kind.name());
             tracing::info!(
                 "{name}/{role} has a receive buffer of {} KiB, and asked for {}: sysctl -w \
-                 net.core.rmem_max={buffer_wanted} allows it",
+                 {}={} allows it",
                 buffer >> 10,
-                buffer_wanted >> 10
+                buffer_wanted >> 10,
+                sockets::BUFFER_SETTING,
+                sockets::setting_for(buffer_wanted)
             );
         }
 

@@ -29,6 +29,7 @@ use crate::runtime::run::{Running, run};
 use crate::runtime::status::{Counters, Counts};
 use crate::runtime::udp::Udp;
 use crate::runtime::wire::{self, Header, WireError};
+use crate::system::sockets::PLAIN_DATAGRAM;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -326,7 +327,14 @@ fn setup(config: &Config, ids: Vec<Id>) -> Result<Setup, MembersError> {
     let leaders: Vec<Id> = ids.by_ref().take(config.leaders.into()).collect();
     let acceptors: Vec<Id> = ids.take(config.acceptors.into()).collect();
     let members = Members::new(leaders, acceptors, config.quorums.clone())?;
-    Ok(Setup::new(members, Limits::default()))
+    let limits = match config.runtime {
+        Runtime::Pump => Limits::default(),
+        // Stateright sends each message as one datagram, from a plain socket. Half is left for what a page does not count.
+        Runtime::Spawn => {
+            Limits { page: PLAIN_DATAGRAM / 2, run: PLAIN_DATAGRAM / 2, ..Limits::default() }
+        }
+    };
+    Ok(Setup::new(members, limits))
 }
 
 /// A member before its start.

@@ -94,7 +94,8 @@ impl StateMachine for Ledger {
     }
 
     fn footprint(&self) -> u64 {
-        self.bytes + (self.commands.len() * size_of::<ByteBuf>()) as u64
+        // The size of a `ByteBuf` with 64 bits. All members must count alike.
+        self.bytes + self.commands.len() as u64 * 24
     }
 }
 

@@ -1,20 +1,23 @@
 //! Gives an address that floods a member's socket a receive buffer of its own.
 //!
 //! The system drops whatever arrives at a full buffer, heartbeats and votes too. So a flooding address gets a **lane**: a
-//! second socket at the member's port, which is connected to that address. Linux prefers it for that address's datagrams.
+//! second socket at the flooded address and port, which is connected to the flooding address. Linux prefers it for that
+//! address's datagrams. Other systems have no lanes.
+//!
 //! Lanes are read mostly while the member's socket is empty, so what the flood sends too much is dropped there, at no cost.
 
 use std::collections::VecDeque;
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use ahash::AHashMap;
 use socket2::{Domain, SockRef, Socket, Type};
 
 use super::pump::Received;
+use crate::system::sockets::{dropped, share_port};
 
 /// What a datagram takes of a buffer apart from its content, in bytes.
 const DATAGRAM: usize = 512;
@@ -27,7 +30,7 @@ const TURN: usize = 8;
 /// A lane is closed once it has had no backlog for this time.
 const CALM: Duration = Duration::from_secs(5);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Floods {
     /// The size of the socket's receive buffer, and of each lane's.
     buffer: usize,
@@ -35,35 +38,30 @@ pub(super) struct Floods {
     counted: AtomicUsize,
     /// The senders of those bytes, except of the first quarter of a buffer.
     senders: Mutex<AHashMap<SocketAddr, usize>>,
+    /// An address that floods, and gets a lane at its next datagram.
+    found: Mutex<Option<SocketAddr>>,
+    /// Whether `found` has an address. Spares all other datagrams the lock.
+    has_found: AtomicBool,
     reads: AtomicUsize,
     /// The lane that is read next comes first.
     lanes: Mutex<VecDeque<Lane>>,
+    /// The drops at lanes that are closed. Invariant: changes only while `lanes` is locked.
+    dropped_before: AtomicU64,
 }
 
 #[derive(Debug)]
 struct Lane {
     from: SocketAddr,
-    socket: UdpSocket,
+    to: SocketAddr,
+    socket: Arc<UdpSocket>,
     /// The bytes that were read since the lane was last empty.
     backlog: usize,
     busy_at: Instant,
 }
 
-/// Lets sockets of the same user have this socket's port, if they ask for it. A second member does not.
-#[cfg(target_os = "linux")]
-fn share_port(socket: &Socket, shares: bool) -> io::Result<()> {
-    socket.set_reuse_port(shares)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn share_port(_: &Socket, _: bool) -> io::Result<()> {
-    Err(io::ErrorKind::Unsupported.into())
-}
-
 impl Floods {
     pub(super) fn new(buffer: usize) -> Self {
-        let (counted, senders, reads, lanes) = Default::default();
-        Floods { buffer, counted, senders, reads, lanes }
+        Floods { buffer, ..Floods::default() }
     }
 
     fn lanes(&self) -> MutexGuard<'_, VecDeque<Lane>> {
@@ -80,9 +78,29 @@ impl Floods {
             && (self.reads.fetch_add(1, Ordering::Relaxed).is_multiple_of(TURN) || !has_more())
     }
 
-    /// Counts a datagram that is not a member's. Returns an address that floods: the socket was never empty for half a
-    /// buffer, and at least a quarter of that came from this address.
-    pub(super) fn count(
+    /// Counts a datagram that is not a member's.
+    pub(super) fn count(&self, from: SocketAddr, length: usize, has_more: impl FnOnce() -> bool) {
+        if let Some(flood) = self.find(from, length, has_more) {
+            let mut found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
+            *found = Some(flood);
+            self.has_found.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// True, once, if [`count`](Self::count) has found that this address floods.
+    pub(super) fn take_found(&self, from: SocketAddr) -> bool {
+        if !self.has_found.load(Ordering::Relaxed) {
+            return false;
+        }
+        let mut found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_it = found.take_if(|found| *found == from).is_some();
+        self.has_found.store(found.is_some(), Ordering::Relaxed);
+        is_it
+    }
+
+    /// Returns an address that floods: the socket was never empty for half a buffer, and at least a quarter of that came
+    /// from this address.
+    fn find(
         &self,
         from: SocketAddr,
         length: usize,
@@ -102,31 +120,44 @@ impl Floods {
         (has_more && bytes >= watched / 4).then_some(heaviest)
     }
 
-    /// Opens a lane beside this socket. Returns false if the address has one, or if there are too many.
+    /// Opens a lane beside this socket. Returns false if these two addresses have one, or if there are too many.
     pub(super) fn open(
         &self,
         shared: &UdpSocket,
         from: SocketAddr,
+        to: SocketAddr,
         now: Instant,
     ) -> io::Result<bool> {
         let mut lanes = self.lanes();
-        if lanes.len() >= MOST_LANES || lanes.iter().any(|lane| lane.from == from) {
+        if lanes.len() >= MOST_LANES || lanes.iter().any(|lane| (lane.from, lane.to) == (from, to))
+        {
             return Ok(false);
         }
-        let (address, shared) = (shared.local_addr()?, SockRef::from(shared));
-        let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
-        if address.is_ipv6() {
+        let shared = SockRef::from(shared);
+        let socket = Socket::new(Domain::for_address(to), Type::DGRAM, None)?;
+        if to.is_ipv6() {
             socket.set_only_v6(shared.only_v6()?)?;
         }
         socket.set_nonblocking(true)?;
         socket.set_recv_buffer_size(self.buffer)?;
         share_port(&socket, true)?;
         share_port(&shared, true)?;
-        let bound = socket.bind(&address.into());
+        let bound = socket.bind(&to.into());
         share_port(&shared, false).and(bound)?;
         socket.connect(&from.into())?;
-        lanes.push_back(Lane { from, socket: socket.into(), backlog: 0, busy_at: now });
+        let socket = Arc::new(socket.into());
+        lanes.push_back(Lane { from, to, socket, backlog: 0, busy_at: now });
         Ok(true)
+    }
+
+    /// The number of datagrams that the system has dropped at all lanes so far.
+    pub(super) fn dropped(&self) -> u64 {
+        let lanes = self.lanes();
+        let before = self.dropped_before.load(Ordering::Relaxed);
+        let open: Vec<_> = lanes.iter().map(|lane| Arc::clone(&lane.socket)).collect();
+        // The system takes a while to tell, and the member must not wait for that.
+        drop(lanes);
+        before + open.iter().filter_map(|socket| dropped(socket)).sum::<u64>()
     }
 
     /// Takes a datagram from the lanes in turn, without waiting, and closes those that are calm.
@@ -142,6 +173,9 @@ impl Floods {
             }
             if received.is_some() || now < lane.busy_at + CALM {
                 lanes.push_back(lane);
+            } else {
+                self.dropped_before
+                    .fetch_add(dropped(&lane.socket).unwrap_or(0), Ordering::Relaxed);
             }
             if let Some((length, from)) = received {
                 return Some(Received::one(length, from));
@@ -163,7 +197,7 @@ mod tests {
     fn only_an_address_that_keeps_the_socket_busy_is_a_flood() {
         let found = |senders: usize, empty_every: usize| {
             let floods = Floods::new(100 * DATAGRAM);
-            (1..1000).find_map(|it| floods.count(at(it % senders), 0, || it % empty_every != 0))
+            (1..1000).find_map(|it| floods.find(at(it % senders), 0, || it % empty_every != 0))
         };
         assert_eq!(found(1, 1000), Some(at(0)));
         assert!(found(3, 1000).is_some());
@@ -177,7 +211,7 @@ mod tests {
         shared.set_nonblocking(true).unwrap();
         let (to, from) = (shared.local_addr().unwrap(), flood.local_addr().unwrap());
         let (floods, now, mut buffer) = (Floods::new(1 << 16), Instant::now(), [0; 9]);
-        assert_eq!([0; 2].map(|_| floods.open(&shared, from, now).unwrap()), [true, false]);
+        assert_eq!([0; 2].map(|_| floods.open(&shared, from, to, now).unwrap()), [true, false]);
         let second = Socket::new(Domain::IPV4, Type::DGRAM, None).unwrap();
         second.set_reuse_address(true).unwrap();
         assert!(second.bind(&to.into()).is_err());
@@ -185,7 +219,10 @@ mod tests {
             other.send_to(b"other", to).unwrap();
             assert_eq!(shared.recv(&mut buffer).unwrap(), 5);
         }
-        assert!(floods.open(&shared, at(9), now - CALM).unwrap(), "a second lane, which is calm");
+        assert!(
+            floods.open(&shared, at(9), to, now - CALM).unwrap(),
+            "a second lane, which is calm"
+        );
         assert_eq!((0..2 * TURN).filter(|_| floods.have_turn(|| true)).count(), 2);
         flood.send_to(b"lane", to).unwrap();
         assert_eq!(floods.receive(&mut buffer, now + CALM), Some(Received::one(4, from)));

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use quinn_udp::{RecvMeta, Transmit, UdpSocketState};
 use serde::{Deserialize, Serialize};
-use socket2::{Domain, SockRef, Socket, Type};
+use socket2::{Domain, Socket, Type};
 use stateright::actor::Id;
 
 use super::environment::{Clock, Random, SystemClock, SystemRandom};
@@ -23,6 +23,7 @@ use super::pump::{Datagram, Received, Source};
 use super::status::Counter;
 use super::wire::sender;
 use crate::paxos::limits::MAX_DATAGRAM;
+use crate::system::sockets::{self, PLAIN_DATAGRAM, dropped, is_passing, mtu_of_loopback};
 
 /// The size of the receive buffer that a socket requests, in bytes. The kernel may provide a smaller buffer.
 const RECEIVE_BUFFER: usize = 4 * 1024 * 1024;
@@ -92,6 +93,7 @@ fn open(address: SocketAddr) -> io::Result<UdpSocket> {
     if is_everywhere(address) {
         socket.set_only_v6(false)?;
     }
+    sockets::allow_large_datagrams(&socket)?;
     socket.bind(&address.into())?;
     Ok(socket.into())
 }
@@ -124,14 +126,7 @@ impl Udp {
             }
             socket => socket?,
         };
-        // Some systems refuse a size that is too large, others reduce it.
-        let options = SockRef::from(&socket);
-        if let Err(error) = options.set_recv_buffer_size(RECEIVE_BUFFER) {
-            tracing::debug!(%error, "the receive buffer stays as it is");
-        }
-        // Linux reports twice the usable size, because it includes the space for its own overhead.
-        let doubled = if cfg!(target_os = "linux") { 2 } else { 1 };
-        let buffer = options.recv_buffer_size()? / doubled;
+        let buffer = sockets::grow_receive_buffer(&socket, RECEIVE_BUFFER)?;
         let offload = UdpSocketState::new((&socket).into())?;
         // `UdpSocketState::new` has made the socket non-blocking, but the pump's threads must block until a datagram
         // arrives.
@@ -292,7 +287,7 @@ impl Udp {
 
     /// Sends a datagram. Threads wait for datagrams at this socket, so the socket is blocking, but this call never waits.
     fn send_now(&self, datagram: &[u8], to: SocketAddr) -> io::Result<()> {
-        SockRef::from(&self.socket).send_to_with_flags(datagram, &to.into(), DONT_WAIT).map(drop)
+        sockets::send_now(&self.socket, datagram, to)
     }
 
     fn destination(&self, to: Id) -> io::Result<SocketAddr> {
@@ -344,22 +339,36 @@ impl Udp {
         }
     }
 
-    fn look_for_flood(&self, from: SocketAddr, length: usize) {
-        let Some(flood) = self.floods.count(from, length, || self.has_more()) else { return };
-        let (now, flood_at) = (SystemClock.now(), canonical(flood));
-        match self.floods.open(&self.socket, flood, now) {
+    /// Gives a flood its lane. Only a datagram tells which of the machine's addresses is flooded.
+    #[cold]
+    fn set_flood_apart(&self, came: &RecvMeta) {
+        let mut to = self.address;
+        if let Some(ip) = came.dst_ip.filter(|_| to.ip().is_unspecified()) {
+            to = self.mapped(SocketAddr::new(ip, to.port()));
+            // A link-local address needs its link.
+            if let (SocketAddr::V6(to), Some(link)) = (&mut to, came.interface_index) {
+                to.set_scope_id(link);
+            }
+        }
+        let (now, flood) = (SystemClock.now(), canonical(came.addr));
+        match self.floods.open(&self.socket, came.addr, to, now) {
             Ok(true)
                 if self.limits.lock().unwrap_or_else(PoisonError::into_inner).1.allows(now) =>
             {
+                let to = SocketAddr::new(to.ip().to_canonical(), to.port());
                 tracing::warn!(
                     event = "drops",
-                    "{flood_at} floods {}, and is served after all others",
-                    self.address
+                    "{flood} floods {to}, and is served after all others"
                 );
             }
             Ok(_) => {}
-            Err(error) => tracing::debug!(%error, %flood_at, "cannot set a flood apart"),
+            Err(error) => tracing::debug!(%error, %flood, "cannot set a flood apart"),
         }
+    }
+
+    /// The number of datagrams of floods that the operating system has dropped at their lanes.
+    pub fn dropped_of_floods(&self) -> u64 {
+        self.floods.dropped()
     }
 
     /// The socket that sends to this member. The first call for a member opens the socket.
@@ -387,6 +396,9 @@ impl Udp {
         }
         let together = offload.max_gso_segments().min(MAX_DATAGRAM / self.path).max(1);
         self.parts(key, frame)?.chunks(together).try_for_each(|parts| {
+            if let [alone] = parts {
+                return self.explained(socket.send_to(alone, destination).map(drop));
+            }
             // All parts except the last have `path` bytes.
             let (contents, segment_size) = (&parts.concat(), Some(self.path));
             let all = Transmit { destination, ecn: None, contents, segment_size, src_ip: None };
@@ -428,7 +440,10 @@ impl Source for Udp {
             // An empty datagram is a wake-up, or comes from a stranger. In both cases, there is nothing to read.
             Ok(_) => Ok(match of {
                 [RecvMeta { len: 0, .. }] => Received::Nothing,
-                [RecvMeta { addr: from, len: length, stride: each, .. }] => {
+                [ref came @ RecvMeta { addr: from, len: length, stride: each, .. }] => {
+                    if self.floods.take_found(from) {
+                        self.set_flood_apart(came);
+                    }
                     Received::Datagrams { from, length, each }
                 }
             }),
@@ -443,7 +458,7 @@ impl Source for Udp {
             it.access == Access::Member && sender(&it.bytes).is_some_and(|it| it != Party::Client)
         };
         if self.guard.is_member && !opened.as_ref().is_ok_and(is_of_member) {
-            self.look_for_flood(from, bytes.len());
+            self.floods.count(from, bytes.len(), || self.has_more());
         }
         match opened {
             _ if bytes == REFUSAL => self.on_unauthenticated(from, true),
@@ -455,7 +470,7 @@ impl Source for Udp {
     }
 
     fn has_more(&self) -> bool {
-        cfg!(unix) && SockRef::from(&self.socket).recv_with_flags(&mut [], PEEK | DONT_WAIT).is_ok()
+        sockets::has_datagram(&self.socket)
     }
 
     /// Wakes the waiting thread by sending an empty datagram to the socket itself. If the empty datagram is lost, the
@@ -472,33 +487,6 @@ impl Source for Udp {
         }
     }
 }
-
-/// True if the socket still works after this error, because no datagram has arrived or the destination has refused an
-/// earlier datagram.
-fn is_passing(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        ErrorKind::WouldBlock
-            | ErrorKind::TimedOut
-            | ErrorKind::Interrupted
-            | ErrorKind::ConnectionRefused
-            | ErrorKind::ConnectionReset
-            | ErrorKind::HostUnreachable
-            | ErrorKind::NetworkUnreachable
-    )
-}
-
-/// The flag with which a send fails instead of waiting.
-#[cfg(unix)]
-const DONT_WAIT: i32 = libc::MSG_DONTWAIT;
-#[cfg(not(unix))]
-const DONT_WAIT: i32 = 0;
-
-/// The flag with which a datagram stays in the socket's buffer.
-#[cfg(unix)]
-const PEEK: i32 = libc::MSG_PEEK;
-#[cfg(not(unix))]
-const PEEK: i32 = 0;
 
 /// The default maximum size of a datagram to another machine, in bytes. Every IPv6 link can carry datagrams of this
 /// size without fragmentation (RFC 8200, section 5), and so can the usual tunnels.
@@ -534,40 +522,7 @@ impl Default for Network {
 /// and is 8 KiB if the MTU is unknown.
 pub fn loopback_path() -> usize {
     let fits = |mtu: usize| mtu.saturating_sub(HEADERS).clamp(LEAST_PATH, MAX_DATAGRAM);
-    mtu_of_loopback().map_or(8 * 1024, fits)
-}
-
-/// The MTU of the loopback interface in the network namespace of this process. Returns `None` on operating systems
-/// other than Linux.
-fn mtu_of_loopback() -> Option<usize> {
-    let told = std::fs::read_to_string("/proc/sys/net/ipv6/conf/lo/mtu").ok()?;
-    told.trim().parse().ok()
-}
-
-/// The number of datagrams that the operating system has dropped at this socket.
-#[cfg(target_os = "linux")]
-fn dropped(socket: &UdpSocket) -> Option<u64> {
-    use std::os::fd::AsRawFd;
-    use std::os::unix::fs::MetadataExt;
-
-    let inode = std::fs::metadata(format!("/proc/self/fd/{}", socket.as_raw_fd())).ok()?.ino();
-    let table = if socket.local_addr().ok()?.is_ipv6() { "udp6" } else { "udp" };
-    let table = std::fs::read_to_string(format!("/proc/self/net/{table}")).ok()?;
-    table.lines().find_map(|line| dropped_of(line, inode))
-}
-
-#[cfg(not(target_os = "linux"))]
-fn dropped(_: &UdpSocket) -> Option<u64> {
-    None
-}
-
-/// Reads the number of dropped datagrams from a line of `/proc/net/udp`, if the line belongs to the socket with this
-/// inode. The tenth field of the line is the inode, and the last field is the number of dropped datagrams.
-#[cfg(target_os = "linux")]
-fn dropped_of(line: &str, inode: u64) -> Option<u64> {
-    let mut fields = line.split_ascii_whitespace();
-    let is_it = fields.nth(9)?.parse() == Ok(inode);
-    fields.last()?.parse().ok().filter(|_| is_it)
+    mtu_of_loopback().map_or(PLAIN_DATAGRAM, fits)
 }
 
 /// The bit that is set in the actor ids of IPv6 addresses. The actor ids of IPv4 addresses have only 48 bits.
@@ -847,23 +802,33 @@ mod tests {
         assert_eq!(socket.recv(&mut buffer).unwrap(), path);
     }
 
-    /// A new socket has dropped no datagrams, and later the count is the number of datagrams that did not fit into the
-    /// receive buffer.
+    /// A connected socket takes the address that the route prefers, so a lane must be bound to the flooded one.
     #[test]
     #[cfg(target_os = "linux")]
-    fn datagrams_dropped_by_the_kernel_are_counted() {
-        let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
-        assert_eq!(dropped(&socket), Some(0));
-        socket2::SockRef::from(&socket).set_recv_buffer_size(4096).unwrap();
-        let (to, mut received) = (socket.local_addr().unwrap(), 0);
-        for _ in 0..100 {
-            socket.send_to(&[0; 1000], to).unwrap();
+    fn a_flood_at_a_second_address_gets_a_lane_whose_drops_are_counted() {
+        for everywhere in ["0.0.0.0:0", "[::]:0"] {
+            let mut member = Udp::bind(everywhere.parse().unwrap()).unwrap();
+            (member.guard.is_member, member.floods) = (true, Floods::new(8192));
+            let flood = UdpSocket::bind("127.0.0.1:0").unwrap();
+            let to = SocketAddr::from(([127, 0, 0, 2], member.address().port()));
+            let burst = || (0..100).for_each(|_| assert!(flood.send_to(&[0; 100], to).is_ok()));
+            let mut buffer = [0; 200];
+            burst();
+            while member.has_more() {
+                let received = member.receive(&mut buffer).unwrap();
+                received.datagrams(&buffer).for_each(|(from, it)| drop(member.admit(from, it)));
+            }
+            burst();
+            assert!(!member.has_more(), "the flood stays out of the member's socket");
+            let later = Instant::now() + Duration::from_secs(3600);
+            let dropped = member.dropped_of_floods();
+            let kept =
+                std::iter::from_fn(|| member.floods.receive(&mut buffer, Instant::now())).count();
+            assert!(dropped > 0 && dropped + kept as u64 == 100, "{dropped} and {kept}");
+            assert!(
+                member.floods.receive(&mut buffer, later).is_none() && !member.floods.has_lanes()
+            );
+            assert_eq!(member.dropped_of_floods(), dropped, "a closed lane still counts");
         }
-        socket.set_nonblocking(true).unwrap();
-        while socket.recv(&mut [0; 1000]).is_ok() {
-            received += 1;
-        }
-        assert_eq!(dropped(&socket), Some(100 - received));
-        assert!(received < 100);
     }
 }

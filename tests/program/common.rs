@@ -120,6 +120,17 @@ impl Cluster {
     }
 }
 
+/// Compiles `tests/fixtures/NAME.c` into a library for `LD_PRELOAD`.
+pub(crate) fn preload(name: &str, folder: &Path) -> PathBuf {
+    let library = folder.join(format!("{name}.so"));
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/fixtures/{name}.c"));
+    let mut compiler = Command::new("cc");
+    compiler.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(source).arg("-ldl");
+    let made = compiler.output().unwrap();
+    assert!(made.status.success(), "{}", err(&made));
+    library
+}
+
 pub(crate) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

@@ -21,3 +21,4 @@ mod refusals;
 mod released;
 mod status;
 mod store;
+mod systems;

@@ -6,7 +6,6 @@ use std::fs::{self, File};
 use std::io::{Write, pipe};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -14,7 +13,7 @@ use serde_json::Value;
 use synod::lab::{Chaos, Program, StoreWorkload, free_ports};
 use synod::{Ballot, RoleStatus, StatusClient};
 
-use crate::common::{self, CONFIG, Cluster, Log, Member, err, json, out};
+use crate::common::{self, CONFIG, Cluster, Log, Member, err, json, out, preload};
 
 /// The test kills and restarts one primary after another. At the end, only one member keeps running.
 #[test]
@@ -235,17 +234,6 @@ const SLACK: Duration = Duration::from_secs(2);
 /// election timeout. If slow disks were the reason, the primary would be replaced in every attempt.
 const TRIES: u32 = 3;
 
-/// Compiles a library that slows down disk syncs. A process must load this library before all others.
-fn slow_syncs(folder: &Path) -> PathBuf {
-    let library = folder.join("slow_sync.so");
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/slow_sync.c");
-    let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(source).arg("-ldl");
-    let made = compiler.output().unwrap();
-    assert!(made.status.success(), "{}", err(&made));
-    library
-}
-
 /// Returns the highest ballot of all leaders, and the longest duration of the acceptors' last syncs.
 fn highest_ballot(client: &StatusClient) -> (Ballot, Duration) {
     let (mut ballot, mut slowest) = (Ballot::default(), 0);
@@ -262,7 +250,7 @@ fn highest_ballot(client: &StatusClient) -> (Ballot, Duration) {
 /// Puts values on slow disks for a while. Returns the log if another leader became primary, or tried to.
 fn deposed_on_slow_disks() -> Option<String> {
     let (cluster, log) = (Cluster::new("slow"), Log::new());
-    let library = slow_syncs(&cluster.folder);
+    let library = preload("slow_sync", &cluster.folder);
     let _members = ["n1", "n2", "n3"].map(|name| {
         let mut command = cluster.node(name);
         command.env("LD_PRELOAD", &library).env("SYNC_MS", SYNC.as_millis().to_string());

@@ -2,7 +2,6 @@
 //! solvers on them.
 
 use std::io::{self, Read, Write};
-use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -10,7 +9,6 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 use serde::Serialize;
 
 use super::ProveError;
@@ -20,6 +18,7 @@ use crate::cli::output::{Bars, Verdict, json, say, table};
 use crate::lab::cleanup::ChildProcess;
 use crate::proof::smt::{Answer, Query};
 use crate::proof::spec::specifications;
+use crate::system::process::has_ended_well;
 
 /// Creates all queries: the queries of the proof, and one query for each change to the specification.
 pub(super) fn queries(progress: bool) -> Result<Vec<Query>, ProveError> {
@@ -263,7 +262,7 @@ impl Solver {
     fn hear(&self, question: &str, expected: Answer) -> Result<Option<String>, ProveError> {
         let program = || self.program.clone();
         let mut command = Command::new(&self.program);
-        command.args(self.flags(expected)).process_group(0);
+        command.args(self.flags(expected));
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         let child = ChildProcess::start_group(&mut command);
         let child = child.map_err(|source| ProveError::NoSolver { program: program(), source })?;
@@ -305,13 +304,10 @@ impl Running {
     /// system does not reuse the process id.
     fn ended_well(&self, within: Duration) -> Option<bool> {
         let end = Instant::now() + within;
-        let pid = self.0.with(|child| Pid::from_child(child));
-        let look = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
         loop {
-            match waitid(WaitId::Pid(pid), look) {
+            match self.0.with(has_ended_well) {
                 Ok(None) if Instant::now() < end => thread::sleep(Duration::from_millis(1)),
-                Ok(status) => return status.map(|status| status.exit_status() == Some(0)),
-                Err(_) => return None,
+                ended => return ended.ok()?,
             }
         }
     }

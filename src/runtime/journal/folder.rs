@@ -4,9 +4,8 @@
 //! between any two system calls.
 
 use std::fmt::Debug;
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Read};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,6 +14,9 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
 use tracing::warn;
+
+use crate::system::files::{self, create_private_folder, private, sync_folder};
+use crate::system::require_unix;
 
 pub trait Medium: Debug + Send {
     /// Writes bytes at an offset of the file. Any gap between the end of the file and the offset is filled with zeros.
@@ -127,23 +129,16 @@ pub(super) const LOCK: &str = "lock";
 /// The suffix in the names of incomplete files.
 pub(crate) const UNFINISHED: &str = ".unfinished";
 
-/// The options to create a file, or to open a file for writing. Only the current user can read the file, since it
-/// contains clients' data.
-fn private() -> OpenOptions {
-    let mut options = OpenOptions::new();
-    options.create(true).write(true).mode(0o600);
-    options
-}
-
 impl Directory {
     /// Locks an existing folder. The error [`WouldBlock`](io::ErrorKind::WouldBlock) means that another process has
     /// locked the folder.
     pub fn lock(path: &Path) -> io::Result<Self> {
+        require_unix("a member with journals")?;
         if let Some(link) = path.ancestors().find(|path| path.is_symlink() && !path.exists()) {
             let why = format!("{} is a symbolic link that leads nowhere", link.display());
             return Err(io::Error::new(io::ErrorKind::NotADirectory, why));
         }
-        let lock = private().truncate(false).open(path.join(LOCK))?;
+        let lock = private().create(true).truncate(false).open(path.join(LOCK))?;
         lock.try_lock()?;
         Ok(Directory { path: path.to_owned(), _lock: Some(lock) })
     }
@@ -168,7 +163,7 @@ pub fn create_private(path: &Path) -> io::Result<()> {
     let missing = |path: &&Path| !path.as_os_str().is_empty() && !path.is_dir();
     let missing: Vec<&Path> = path.ancestors().take_while(missing).collect();
     for path in missing.into_iter().rev() {
-        match DirBuilder::new().mode(0o700).create(path) {
+        match create_private_folder(path) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists || !path.is_dir() => {
                 return Err(error);
             }
@@ -178,10 +173,6 @@ pub fn create_private(path: &Path) -> io::Result<()> {
         sync_folder(above.unwrap_or(Path::new(".")))?;
     }
     Ok(())
-}
-
-fn sync_folder(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
 }
 
 impl Folder for Directory {
@@ -212,15 +203,9 @@ impl Folder for Directory {
     }
 
     fn read_part(&self, name: &str, from: u64, most: usize) -> io::Result<Vec<u8>> {
-        let (file, mut bytes) = (File::open(self.path.join(name))?, vec![0; most]);
-        let mut read = 0;
-        while let Some(rest) = bytes.get_mut(read..).filter(|rest| !rest.is_empty()) {
-            match file.read_at(rest, from + read as u64)? {
-                0 => break,
-                more => read += more,
-            }
-        }
-        bytes.truncate(read);
+        let (mut file, mut bytes) = (File::open(self.path.join(name))?, Vec::with_capacity(most));
+        file.seek(SeekFrom::Start(from))?;
+        file.take(most as u64).read_to_end(&mut bytes)?;
         Ok(bytes)
     }
 
@@ -229,7 +214,7 @@ impl Folder for Directory {
     }
 
     fn make(&mut self, name: &str) -> io::Result<Box<dyn Medium>> {
-        Ok(Box::new(private().truncate(true).open(self.path.join(name))?))
+        Ok(Box::new(private().create(true).truncate(true).open(self.path.join(name))?))
     }
 
     fn open(&mut self, name: &str) -> io::Result<Box<dyn Medium>> {
@@ -265,7 +250,7 @@ impl Folder for Directory {
 
 impl Medium for File {
     fn write_at(&mut self, offset: usize, bytes: &[u8]) -> io::Result<()> {
-        self.write_all_at(bytes, offset as u64)
+        files::write_at(self, offset as u64, bytes)
     }
 
     fn sync(&mut self) -> io::Result<()> {

@@ -1,0 +1,145 @@
+//! The calls on UDP sockets whose limits, flags or errors depend on the system.
+
+use std::io::{self, ErrorKind};
+use std::mem::MaybeUninit;
+use std::net::{SocketAddr, UdpSocket};
+
+use socket2::{SockRef, Socket};
+
+/// The largest datagram that every system sends over its loopback interface with a socket that nobody has set up. macOS
+/// and the BSDs refuse more than 9,216 bytes.
+pub const PLAIN_DATAGRAM: usize = 8 * 1024;
+
+/// The kernel's setting that limits receive buffers.
+pub const BUFFER_SETTING: &str =
+    if cfg!(target_os = "linux") { "net.core.rmem_max" } else { "kern.ipc.maxsockbuf" };
+
+/// The least value of [`BUFFER_SETTING`] that allows a buffer of this size. The BSDs count their own overhead too.
+pub fn setting_for(buffer: usize) -> usize {
+    if cfg!(target_os = "linux") { buffer } else { buffer.saturating_mul(2) }
+}
+
+/// A send buffer with room for any datagram.
+const SEND_BUFFER: usize = 128 * 1024;
+
+/// Windows has no flag for it, and seldom lets a send of a datagram wait.
+#[cfg(windows)]
+const DONT_WAIT: i32 = 0;
+#[cfg(unix)]
+const DONT_WAIT: i32 = libc::MSG_DONTWAIT;
+
+/// Asks for a receive buffer of `wanted` bytes, and returns the size that the socket has got.
+pub fn grow_receive_buffer(socket: &UdpSocket, wanted: usize) -> io::Result<usize> {
+    let socket = SockRef::from(socket);
+    // Linux reports twice the usable size, because it includes the space for its own overhead.
+    let doubled = if cfg!(target_os = "linux") { 2 } else { 1 };
+    let usual = socket.recv_buffer_size()? / doubled;
+    // Linux reduces a size that is too large. The BSDs refuse it, and FreeBSD would leave the socket 41 KiB.
+    let mut size = wanted;
+    while socket.set_recv_buffer_size(size).is_err() && size / 2 > usual {
+        size /= 2;
+    }
+    Ok(socket.recv_buffer_size()? / doubled)
+}
+
+/// Lets a socket send datagrams of any size. macOS and the BSDs refuse those that are larger than the send buffer.
+pub fn allow_large_datagrams(socket: &Socket) -> io::Result<()> {
+    match socket.send_buffer_size()? < SEND_BUFFER {
+        true => socket.set_send_buffer_size(SEND_BUFFER),
+        false => Ok(()),
+    }
+}
+
+/// Sends a datagram from a blocking socket, and fails instead of waiting.
+pub fn send_now(socket: &UdpSocket, datagram: &[u8], to: SocketAddr) -> io::Result<()> {
+    SockRef::from(socket).send_to_with_flags(datagram, &to.into(), DONT_WAIT).map(drop)
+}
+
+/// True if a datagram is known to wait at a blocking socket.
+pub fn has_datagram(socket: &UdpSocket) -> bool {
+    // On macOS and the BSDs, a receive of no bytes succeeds even if the socket is empty.
+    let one_byte = &mut [MaybeUninit::uninit()];
+    // MSG_PEEK is 2 on every system.
+    cfg!(unix) && SockRef::from(socket).recv_with_flags(one_byte, 2 | DONT_WAIT).is_ok()
+}
+
+/// True if a socket still works after a receive has failed with this error: no datagram has come, or one was lost, or the
+/// system tells what became of one that was sent.
+pub fn is_passing(error: &io::Error) -> bool {
+    #[cfg(unix)]
+    const WITHOUT_KIND: [i32; 3] = [libc::EHOSTDOWN, libc::ENOBUFS, libc::EMSGSIZE];
+    // WSAENETRESET (the time to live has run out), WSAENOBUFS, WSAEMSGSIZE.
+    #[cfg(windows)]
+    const WITHOUT_KIND: [i32; 3] = [10052, 10055, 10040];
+    matches!(
+        error.kind(),
+        ErrorKind::WouldBlock
+            | ErrorKind::TimedOut
+            | ErrorKind::Interrupted
+            | ErrorKind::ConnectionRefused
+            | ErrorKind::ConnectionReset
+            | ErrorKind::HostUnreachable
+            | ErrorKind::NetworkUnreachable
+    ) || error.raw_os_error().is_some_and(|code| WITHOUT_KIND.contains(&code))
+}
+
+/// The MTU of the loopback interface in the network namespace of this process, if the system tells it.
+pub fn mtu_of_loopback() -> Option<usize> {
+    std::fs::read_to_string("/proc/sys/net/ipv6/conf/lo/mtu").ok()?.trim().parse().ok()
+}
+
+/// Lets sockets of the same user have this socket's port, if they ask for it. A second member does not.
+#[cfg(target_os = "linux")]
+pub fn share_port(socket: &Socket, shares: bool) -> io::Result<()> {
+    socket.set_reuse_port(shares)
+}
+
+/// The option has other meanings on the BSDs, and Windows lacks it.
+#[cfg(not(target_os = "linux"))]
+pub fn share_port(_: &Socket, _: bool) -> io::Result<()> {
+    Err(ErrorKind::Unsupported.into())
+}
+
+/// The number of datagrams that the system has dropped at this socket, if it tells.
+#[cfg(target_os = "linux")]
+pub fn dropped(socket: &UdpSocket) -> Option<u64> {
+    use std::os::fd::AsRawFd;
+    use std::os::unix::fs::MetadataExt;
+
+    let inode = std::fs::metadata(format!("/proc/self/fd/{}", socket.as_raw_fd())).ok()?.ino();
+    let table = if socket.local_addr().ok()?.is_ipv6() { "udp6" } else { "udp" };
+    let table = std::fs::read_to_string(format!("/proc/self/net/{table}")).ok()?;
+    // The tenth field of a line is the inode, and the last is the number of drops.
+    table.lines().find_map(|line| {
+        let mut fields = line.split_ascii_whitespace();
+        let is_it = fields.nth(9)?.parse() == Ok(inode);
+        fields.last()?.parse().ok().filter(|_| is_it)
+    })
+}
+
+#[cfg(not(target_os = "linux"))]
+pub fn dropped(_: &UdpSocket) -> Option<u64> {
+    None
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn datagrams_dropped_by_the_kernel_are_counted() {
+        let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+        assert_eq!(dropped(&socket), Some(0));
+        assert_eq!(grow_receive_buffer(&socket, 4096).unwrap(), 4096);
+        let (to, mut received) = (socket.local_addr().unwrap(), 0);
+        for _ in 0..100 {
+            socket.send_to(&[0; 1000], to).unwrap();
+        }
+        while has_datagram(&socket) {
+            assert_eq!(socket.recv(&mut [0; 1000]).unwrap(), 1000);
+            received += 1;
+        }
+        assert_eq!(dropped(&socket), Some(100 - received));
+        assert!((1..100).contains(&received));
+    }
+}
