@@ -1,10 +1,38 @@
 name: CI
 on: [push, pull_request]
+permissions:
+  contents: read
+defaults:
+  run:
+    shell: bash
 jobs:
-  check:
+  linux:
     runs-on: ubuntu-latest
     timeout-minutes: 40
     steps:
       - uses: actions/checkout@v4
-      - run: rustup show
+      - run: rustup update stable
       - run: .ci/run
+
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup update stable
+      # The usual limit is 256 open files, and the usual temporary folder is behind a symbolic link.
+      - run: ulimit -n 10240 && TMPDIR=$RUNNER_TEMP cargo test --locked
+      - run: .ci/smoke target/debug/synod
+      - run: target/debug/synod chaos --rounds 5 --seed 1
+
+  # The tests run members, which Windows refuses.
+  windows:
+    runs-on: windows-latest
+    timeout-minutes: 40
+    steps:
+      - run: git config --global core.autocrlf false
+      - uses: actions/checkout@v4
+      - run: rustup update stable
+      - run: cargo build --locked --release
+      - run: .ci/smoke target/release/synod.exe
+      - run: target/release/synod.exe prove

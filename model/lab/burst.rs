@@ -13,6 +13,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
+use socket2::SockRef;
 
 use crate::paxos::limits::MAX_DATAGRAM;
 use crate::runtime::pump::{Datagram, End, Pump, Received, Source, Turn};
@@ -20,6 +21,7 @@ use crate::runtime::run::QUEUE;
 use crate::runtime::status::Counters;
 use crate::runtime::threads::Native;
 use crate::runtime::udp::Udp;
+use crate::system::sockets::{allow_large_datagrams, is_passing};
 
 /// If no message arrives for this long, all missing messages of a burst count as lost.
 const QUIET: Duration = Duration::from_millis(100);
@@ -128,7 +130,12 @@ impl Burst {
         let Burst { messages, size, .. } = *self;
         thread::spawn(move || {
             let (socket, message) = (UdpSocket::bind(LOOPBACK)?, vec![0; size]);
-            (0..messages).try_for_each(|_| socket.send_to(&message, to).map(drop))
+            allow_large_datagrams(&SockRef::from(&socket))?;
+            (0..messages).try_for_each(|_| match socket.send_to(&message, to) {
+                // The BSDs tell the sender of a loss that Linux keeps quiet about.
+                Err(error) if !is_passing(&error) => Err(error),
+                _ => Ok(()),
+            })
         })
     }
 }

@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use crate::system::memory_of_bsd;
+
 /// The memory that a member needs for each byte of its store, at most: three versions of the store while a snapshot is
 /// written, and twice its size for the leader's log and for the acceptor's votes. docs/figures.md has measurements.
 const FACTOR: u64 = 8;
@@ -13,6 +15,9 @@ const BASE: u64 = 384 << 20;
 /// The address space that a member needs for each byte of memory, because the allocator reserves space for each thread.
 const RESERVED: u64 = 2;
 
+/// The address space that Linux leaves to a process of 32 bits.
+const SPACE_OF_32_BITS: u64 = 3 << 30;
+
 /// The smallest default size of a store, in bytes.
 const LEAST: u64 = 16 << 20;
 
@@ -21,9 +26,11 @@ const LEAST: u64 = 16 << 20;
 pub fn store_limit(members: u64) -> u64 {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let groups = of_groups(Path::new("/sys/fs/cgroup"), &read("/proc/self/cgroup"));
-    let all = total(&read("/proc/meminfo")).into_iter().chain(groups);
+    let all = total(&read("/proc/meminfo")).or_else(memory_of_bsd).into_iter().chain(groups);
     let shared = all.min().map(|bytes| bytes / members.max(1));
-    let own = address_space(&read("/proc/self/limits")).map(|bytes| bytes / RESERVED);
+    let of_pointers = (usize::BITS == 32).then_some(SPACE_OF_32_BITS);
+    let own = address_space(&read("/proc/self/limits")).into_iter().chain(of_pointers);
+    let own = own.map(|bytes| bytes / RESERVED);
     shared.into_iter().chain(own).min().map_or(u64::MAX, limit)
 }
 

@@ -1,4 +1,5 @@
-//! All that differs between operating systems, for files, sockets and processes. Other code names no system.
+//! What differs between operating systems, for files, sockets and processes. No other code uses an interface of one
+//! system.
 //!
 //! `docs/machines.md` says what works on which system, and how that is checked.
 
@@ -8,6 +9,7 @@ pub mod process;
 pub mod sockets;
 
 use std::io;
+use std::process::Command;
 
 /// Refuses, on Windows, what rests on Unix: files that only their owner reads, durable folders, and signals.
 pub fn require_unix(what: &str) -> io::Result<()> {
@@ -16,4 +18,15 @@ pub fn require_unix(what: &str) -> io::Result<()> {
     }
     let why = format!("{what} does not work on Windows: use Linux, also in WSL, or macOS");
     Err(io::Error::new(io::ErrorKind::Unsupported, why))
+}
+
+/// The memory of this machine in bytes, on macOS and FreeBSD. Their call for it needs unsafe code, so a program is asked.
+pub fn memory_of_bsd() -> Option<u64> {
+    let (sysctl, name) = match std::env::consts::OS {
+        "macos" => ("/usr/sbin/sysctl", "hw.memsize"),
+        "freebsd" => ("/sbin/sysctl", "hw.physmem"),
+        _ => return None,
+    };
+    let told = Command::new(sysctl).args(["-n", name]).output().ok()?;
+    str::from_utf8(&told.stdout).ok()?.trim().parse().ok()
 }

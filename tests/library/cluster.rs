@@ -216,6 +216,7 @@ fn bombard(cluster: &Cluster, seed: u64) {
 /// the receiver.
 fn salvo(to: SocketAddr, mut next: impl FnMut() -> Vec<u8>, taken: impl Fn() -> Option<u64>) {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    crate::system::sockets::allow_large_datagrams(&socket2::SockRef::from(&socket)).unwrap();
     for volley in 0..SALVO / VOLLEY {
         for _ in 0..VOLLEY {
             socket.send_to(&next(), to).unwrap();

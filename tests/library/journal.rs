@@ -518,6 +518,9 @@ fn makers() -> usize {
 /// ends and the lock is released, even if a segment is unfinished.
 #[test]
 fn the_thread_that_makes_segments_ends_with_the_journal() {
+    if !cfg!(target_os = "linux") {
+        return eprintln!("left out: only Linux lists the threads of a process");
+    }
     let folder = Temporary::new("segments");
     create(&mut Directory::lock(&folder).unwrap(), &identity(), SEGMENT, JournalId(7)).unwrap();
     let open = || {

@@ -2,7 +2,7 @@
 //! init`, and output that cannot be written.
 
 use std::ffi::OsStr;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{BufRead, BufReader, pipe};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
@@ -10,7 +10,9 @@ use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 
-use crate::common::{CONFIG, Cluster, Folder, Log, Member, err, has_keys, json, out, synod};
+use crate::common::{
+    CONFIG, Cluster, Folder, Log, Member, err, full_disk, has_keys, json, out, synod,
+};
 
 #[test]
 fn impossible_arguments_are_refused() {
@@ -236,6 +238,7 @@ fn init_writes_no_journals_for_several_machines() {
 fn cheap(command: &str) -> &'static [&'static str] {
     match command {
         "" => &["--help", "--version", ""],
+        "manpages" => &["manpages RUN", "manpages saved"],
         "demo" => &["demo --commands 20 --acceptors 3"],
         "init" => &["init RUN --members 1"],
         "node" => &["node --help"],
@@ -324,10 +327,9 @@ impl Running {
         self.command(line).stdout(output).stderr(Stdio::piped()).output().unwrap()
     }
 
-    /// Runs a command that writes its output to a full disk.
-    fn run_full(&mut self, line: &str) -> Output {
-        let full = File::options().write(true).open("/dev/full").unwrap();
-        self.run(line, full)
+    /// Runs a command that writes its output to a full disk. Returns `None` on macOS, which has no such device.
+    fn run_full(&mut self, line: &str) -> Option<Output> {
+        full_disk().map(|full| self.run(line, full))
     }
 
     /// Runs a command after the reader of its output has closed the pipe.
@@ -353,14 +355,18 @@ fn every_command_says_that_its_output_is_lost_and_lets_its_reader_go_away() {
     let mut written = 0;
     for line in all.iter().flat_map(|command| cheap(command)) {
         let read = running.run(line, Stdio::piped());
-        let full = running.run_full(line);
-        let (code, error) = (full.status.code(), err(&full));
-        if read.stdout.is_empty() {
-            assert_eq!(code, read.status.code(), "{line}: {error}");
-        } else {
-            written += 1;
-            assert_eq!(code, Some(5), "{line}: {error}");
-            assert!(error.contains("cannot write the output: No space left"), "{line}: {error}");
+        written += usize::from(!read.stdout.is_empty());
+        if let Some(full) = running.run_full(line) {
+            let (code, error) = (full.status.code(), err(&full));
+            if read.stdout.is_empty() {
+                assert_eq!(code, read.status.code(), "{line}: {error}");
+            } else {
+                assert_eq!(code, Some(5), "{line}: {error}");
+                assert!(
+                    error.contains("cannot write the output: No space left"),
+                    "{line}: {error}"
+                );
+            }
         }
         let closed = running.run_closed(line);
         let error = err(&closed);
@@ -377,7 +383,8 @@ fn every_command_says_that_its_output_is_lost_and_lets_its_reader_go_away() {
 fn the_history_is_followed_until_nobody_reads_it_whichever_leader_dies() {
     let mut running = Running::start("follower");
     for line in ["log --follow", "log --follow --json"] {
-        assert_eq!(running.run_full(line).status.code(), Some(5), "{line}");
+        let full = running.run_full(line);
+        assert!(full.is_none_or(|full| full.status.code() == Some(5)), "{line}");
         assert_eq!(running.run_closed(line).status.code(), Some(0), "{line}");
     }
     // The command ends when it writes its next entry, as with `| head -1`.

@@ -120,6 +120,11 @@ impl Cluster {
     }
 }
 
+/// A file on which every write finds the disk full. macOS has none.
+pub(crate) fn full_disk() -> Option<fs::File> {
+    (!cfg!(target_os = "macos")).then(|| fs::File::options().write(true).open("/dev/full").unwrap())
+}
+
 /// Compiles `tests/fixtures/NAME.c` into a library for `LD_PRELOAD`.
 pub(crate) fn preload(name: &str, folder: &Path) -> PathBuf {
     let library = folder.join(format!("{name}.so"));

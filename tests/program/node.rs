@@ -2,7 +2,7 @@
 //! record.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{Write, pipe};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -212,9 +212,9 @@ fn a_log_that_cannot_be_written_neither_ends_nor_delays_a_member() {
     let (writer, _reader) = unread();
     let stuck = || Stdio::from(OwnedFd::from(writer.try_clone().unwrap()));
     let gone = || Stdio::from(pipe().unwrap().1);
-    let full = File::options().write(true).open("/dev/full").unwrap();
-    let logs = [(stuck(), stuck()), (gone(), gone()), (Stdio::null(), full.into())];
-    for (case, (out, err)) in logs.into_iter().enumerate() {
+    let full = common::full_disk().map(|full| (Stdio::null(), full.into()));
+    let logs = [(stuck(), stuck()), (gone(), gone())].into_iter().chain(full);
+    for (case, (out, err)) in logs.enumerate() {
         let config = ["--config", "one/cluster.toml"];
         let node = cluster.command(&[&["--log", "debug", "node", "n1"], &config[..]].concat());
         let member = Member::logging_to(node, out, err);

@@ -361,7 +361,7 @@ fn stop_a_search(page: &mut Browser, address: &str) {
 }
 
 fn children(id: u32) -> String {
-    let list = Command::new("ps").args(["-o", "pid=", "--ppid", &id.to_string()]).output();
+    let list = Command::new("pgrep").args(["-P", &id.to_string()]).output();
     out(&list.unwrap()).trim().to_owned()
 }
 

@@ -313,7 +313,7 @@ fn commands_for_other_machines_are_understood() {
 /// does not restart the member.
 #[test]
 fn the_unit_starts_a_member_and_knows_when_not_to() {
-    let (folder, unit) = (Folder::new("manual-unit"), read(".ci/deb/synod@.service"));
+    let (folder, unit) = (Folder::new("manual-unit"), read("packaging/deb/synod@.service"));
     let value = |key: &str| {
         let line = unit.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
         line.unwrap_or_else(|| panic!("no {key} in {unit}"))
