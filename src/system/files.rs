@@ -67,6 +67,12 @@ mod imp {
     pub fn free_bytes(folder: &Path) -> Option<u64> {
         rustix::fs::statvfs(folder).ok().map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
     }
+
+    /// The standard library cannot tell.
+    #[cfg(not(feature = "operator"))]
+    pub fn free_bytes(_: &Path) -> Option<u64> {
+        None
+    }
 }
 
 #[cfg(windows)]
@@ -110,7 +116,6 @@ mod imp {
         true
     }
 
-    #[cfg(feature = "operator")]
     pub fn free_bytes(_: &Path) -> Option<u64> {
         None
     }
