@@ -289,7 +289,7 @@ struct Submission {
 impl SharedClient {
     /// Creates a client of this cluster, with an id that no other client has.
     pub fn new(config: &ClusterConfig) -> Result<Self, ClientError> {
-        SharedClient::over(Arc::new(Net::new(config)?), config)
+        SharedClient::over(Arc::new(Net::wakeable(config)?), config)
     }
 
     pub(crate) fn over(net: Arc<Net>, config: &ClusterConfig) -> Result<Self, ClientError> {
@@ -407,6 +407,14 @@ struct Worker {
     /// The deadlines of all callers that have submitted an earlier request again. The driver repeats a request until the
     /// last deadline of its callers.
     deadlines: BTreeSet<(Instant, Handle)>,
+}
+
+/// If the thread panics, say in the waker of a task, no request is left without an outcome.
+impl Drop for Worker {
+    fn drop(&mut self) {
+        self.queue.state().failure.get_or_insert_with(|| "its thread has panicked".to_owned());
+        self.queue.take(&mut self.submissions);
+    }
 }
 
 impl Worker {
@@ -658,6 +666,24 @@ mod tests {
         let (settler, pending) = request();
         drop(settler);
         assert_eq!(pending.wait(), Outcome::Unknown(Unknown::Silence));
+    }
+
+    #[test]
+    fn no_request_waits_for_a_thread_that_has_panicked() {
+        struct Panics;
+        impl Wake for Panics {
+            fn wake(self: Arc<Self>) {
+                panic!("a fault of the caller");
+            }
+        }
+        let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let file = ClusterConfig::sample("silent", 1, silent.local_addr().unwrap().port());
+        let client = SharedClient::new(&file.unwrap().parse().unwrap()).unwrap();
+        let (other, waker) = (client.read(b"", LONGEST).unwrap(), Waker::from(Arc::new(Panics)));
+        let submit = || client.read(b"", Duration::from_millis(5)).unwrap();
+        while Pin::new(&mut submit()).poll(&mut Context::from_waker(&waker)).is_ready() {}
+        assert_eq!(other.wait(), Outcome::Unknown(Unknown::Silence));
+        assert!(matches!(client.read(b"", LONGEST), Err(ClientError::Ended(_))));
     }
 
     #[test]

@@ -11,13 +11,14 @@ use super::config::{Address, ClusterConfig};
 use super::resolver::{keep_placed, place};
 use crate::machine::kv::KvStore;
 use crate::paxos::limits::MAX_DATAGRAM;
-use crate::runtime::environment::Environment;
+use crate::runtime::environment::{Clock, Environment, SystemClock};
 use crate::runtime::identity::{Me, Party};
 use crate::runtime::keys::{Access, Quota};
 use crate::runtime::membership::{Greeting, Membership};
 use crate::runtime::parts::Assembly;
 use crate::runtime::pump::{Datagram, Received, Source};
 use crate::runtime::udp::{Udp, canonical};
+use crate::runtime::waiter::Waiter;
 use crate::runtime::wire::{Header, Kind, OpenedDatagram, WireError, bundle};
 
 /// Carries frames between a client and the members, over a real socket or a simulated network.
@@ -57,44 +58,57 @@ pub(crate) trait Link: Debug + Send + Sync {
     fn place(&self, _me: &Me, _book: &[(Party, Address)]) {}
 }
 
-impl Link for Arc<Udp> {
+/// A real socket.
+#[derive(Debug)]
+struct Socket {
+    udp: Arc<Udp>,
+    /// Only a client that other threads wake needs it.
+    waiter: Option<Waiter>,
+}
+
+impl Link for Socket {
     fn send(&self, to: Party, frame: &[u8]) -> io::Result<()> {
         let to = to.id().ok_or_else(|| io::Error::other("it is no member"))?;
-        Udp::send(self, to, frame)
+        Udp::send(&self.udp, to, frame)
     }
 
     fn receive(&self, buffer: &mut [u8], until: Instant) -> io::Result<Received> {
-        self.receive_before(buffer, until)
+        match &self.waiter {
+            Some(waiter) => {
+                waiter.receive(buffer, until.saturating_duration_since(SystemClock.now()))
+            }
+            None => self.udp.receive_before(buffer, until),
+        }
     }
 
     fn address(&self, of: Party) -> Option<SocketAddr> {
-        self.addresses().address(of.id()?)
+        self.udp.addresses().address(of.id()?)
     }
 
     fn admit(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
-        Source::admit(&**self, from, bytes)
+        self.udp.admit(from, bytes)
     }
 
     fn access(&self) -> Option<Access> {
-        self.keyring().read().own.map(|key| key.access)
+        self.udp.keyring().read().own.map(|key| key.access)
     }
 
     fn quota(&self) -> Option<Arc<Quota>> {
-        let keys = self.keyring().read();
+        let keys = self.udp.keyring().read();
         keys.quotas.get(&keys.own?.id).cloned()
     }
 
     #[cfg(feature = "operator")]
     fn is_refused(&self) -> bool {
-        self.unauthenticated.get() > 0
+        self.udp.unauthenticated.get() > 0
     }
 
     fn wake(&self) {
-        Source::wake(&**self);
+        self.waiter.iter().for_each(Waiter::wake);
     }
 
     fn place(&self, me: &Me, book: &[(Party, Address)]) {
-        place(self, me, book);
+        place(&self.udp, me, book);
     }
 }
 
@@ -130,12 +144,22 @@ impl Default for Inbox {
 impl Net {
     /// Opens a socket to the members of this cluster. Background threads keep the members' addresses up to date.
     pub(crate) fn new(config: &ClusterConfig) -> io::Result<Self> {
+        Net::open(config, false)
+    }
+
+    /// Like [`new`](Self::new), for a client that other threads [`wake`](Self::wake).
+    pub(crate) fn wakeable(config: &ClusterConfig) -> io::Result<Self> {
+        Net::open(config, true)
+    }
+
+    fn open(config: &ClusterConfig, is_wakeable: bool) -> io::Result<Self> {
         let only_v4 = config.parties().all(|(_, it)| it.ip().is_some_and(|ip| ip.is_ipv4()));
-        let socket = Arc::new(
+        let udp = Arc::new(
             Udp::bind_anywhere(config.path(), only_v4)?.with_keys(&config.client_keys()?, false),
         );
-        keep_placed(&socket, config);
-        Ok(Net::over(Box::new(socket), config, Environment::system()))
+        let waiter = is_wakeable.then(|| Waiter::new(Arc::clone(&udp))).transpose()?;
+        keep_placed(&udp, config);
+        Ok(Net::over(Box::new(Socket { udp, waiter }), config, Environment::system()))
     }
 
     pub(crate) fn over(

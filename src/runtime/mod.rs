@@ -41,4 +41,5 @@ pub mod snapshots;
 pub mod status;
 pub mod threads;
 pub mod udp;
+pub(crate) mod waiter;
 pub mod wire;

@@ -420,6 +420,26 @@ impl Udp {
         sent
     }
 
+    pub(super) fn socket(&self) -> &UdpSocket {
+        &self.socket
+    }
+
+    /// Receives by one system call, and passes on each of its errors.
+    pub(super) fn read(&self, buffer: &mut [u8]) -> io::Result<Received> {
+        let (buffers, mut of) = (&mut [IoSliceMut::new(buffer)], [RecvMeta::default()]);
+        self.offload.recv((&self.socket).into(), buffers, &mut of)?;
+        Ok(match of {
+            // An empty datagram is a wake-up, or comes from a stranger. In both cases, there is nothing to read.
+            [RecvMeta { len: 0, .. }] => Received::Nothing,
+            [ref came @ RecvMeta { addr: from, len: length, stride: each, .. }] => {
+                if self.floods.take_found(from) {
+                    self.set_flood_apart(came);
+                }
+                Received::Datagrams { from, length, each }
+            }
+        })
+    }
+
     pub fn network(&self) -> Network {
         let (buffer, dropped) = (self.buffer, dropped(&self.socket));
         let together = self.offload.max_gso_segments();
@@ -435,20 +455,9 @@ impl Source for Udp {
             }
             self.set_patience(if self.floods.has_lanes() { LANE_PATIENCE } else { PATIENCE })?;
         }
-        let (buffers, mut of) = (&mut [IoSliceMut::new(buffer)], [RecvMeta::default()]);
-        match self.offload.recv((&self.socket).into(), buffers, &mut of) {
-            // An empty datagram is a wake-up, or comes from a stranger. In both cases, there is nothing to read.
-            Ok(_) => Ok(match of {
-                [RecvMeta { len: 0, .. }] => Received::Nothing,
-                [ref came @ RecvMeta { addr: from, len: length, stride: each, .. }] => {
-                    if self.floods.take_found(from) {
-                        self.set_flood_apart(came);
-                    }
-                    Received::Datagrams { from, length, each }
-                }
-            }),
+        match self.read(buffer) {
             Err(error) if is_passing(&error) => Ok(Received::Nothing),
-            Err(error) => Err(error),
+            received => received,
         }
     }
 
@@ -474,11 +483,13 @@ impl Source for Udp {
     }
 
     /// Wakes the waiting thread by sending an empty datagram to the socket itself. If the empty datagram is lost, the
-    /// waiting thread still checks after [`PATIENCE`] whether it must stop.
+    /// waiting thread still checks after [`PATIENCE`] whether it must stop. A longer wait needs a
+    /// [`Waiter`](super::waiter::Waiter).
     fn wake(&self) {
         let local: IpAddr = match self.address.ip() {
             IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
-            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+            // Many containers have no `::1`, and such a socket has both versions of IP.
+            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.to_ipv6_mapped().into(),
             own => own,
         };
         let own = SocketAddr::new(local, self.address.port());
