@@ -17,7 +17,7 @@ use crate::cluster::config::ClusterConfig;
 use crate::cluster::driver::ClientError;
 use crate::machine::Machine;
 use crate::machine::batch::{KvCondition, KvOperation, KvResult};
-use crate::machine::kv::{Bytes, KvCommand, KvReply};
+use crate::machine::kv::{Bytes, KvCommand, KvReply, MAX_KEY};
 use crate::paxos::{Answer, Done, Instance, Outcome, Unknown};
 
 /// The options of all commands that send a request.
@@ -402,6 +402,9 @@ fn page(
     after: Option<Bytes>,
     (limit, values): (u64, bool),
 ) -> Result<(Vec<(ByteBuf, ByteBuf)>, bool), Verdict> {
+    // Version 0.1.2 has stored longer keys. After most of them, a command has room only for a small limit.
+    let is_long = after.as_ref().is_some_and(|rest| prefix.len() + rest.len() > MAX_KEY);
+    let limit = if is_long { 1 } else { limit };
     let batch =
         [KvOperation::List { prefix: prefix.to_vec(), after: after.clone(), limit, values }];
     let command = KvCommand::List { prefix: prefix.to_vec(), after, limit };

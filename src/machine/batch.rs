@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use super::append;
-use super::kv::{Bytes, KvStore, MAX_ENTRY, TooLong};
+use super::kv::{Bytes, KvStore, MAX_ENTRY, MAX_KEY, TooLong};
 use crate::codec::{self, LENGTH};
 use crate::paxos::limits::{MAX_COMMAND, MAX_REPLY};
 
@@ -181,7 +181,9 @@ impl BatchBuilder {
         let before = self.bytes.len();
         more.iter().for_each(|operation| append(operation, &mut self.bytes));
         let after = self.bytes.len();
-        if after > MAX_COMMAND || self.operations + more.len() > MAX_BATCH {
+        let has_long_key =
+            more.iter().any(|it| matches!(it, KvOperation::Set { key, .. } if key.len() > MAX_KEY));
+        if has_long_key || after > MAX_COMMAND || self.operations + more.len() > MAX_BATCH {
             self.bytes.truncate(before);
             return Err(TooLong(after));
         }
@@ -286,6 +288,14 @@ mod tests {
 
     fn list(values: bool) -> KvOperation {
         KvOperation::List { prefix: Vec::new(), after: None, limit: u64::MAX, values }
+    }
+
+    #[test]
+    fn any_listing_can_go_on_after_the_longest_key() {
+        let key = vec![7; MAX_KEY];
+        let (prefix, after) = (key[..300].to_vec(), Some(key[300..].to_vec()));
+        let next = KvOperation::List { prefix, after, limit: u64::MAX, values: false };
+        assert_eq!(KvOperation::encode(&[next]).map(|it| it.len()), Ok(MAX_COMMAND));
     }
 
     #[test]

@@ -129,6 +129,10 @@ pub struct TooLong(pub usize);
 /// the command can be sent and the value fits into a reply.
 pub const MAX_ENTRY: usize = if MAX_COMMAND < MAX_REPLY { MAX_COMMAND } else { MAX_REPLY } - 64;
 
+/// The maximum length of a key that is written. A listing could not go on after a longer one, because the key and the
+/// other operands must fit into the command for the next page.
+pub(crate) const MAX_KEY: usize = MAX_COMMAND - 22;
+
 /// The approximate memory that an entry takes in addition to its key and value, in bytes.
 const ENTRY: u64 = 128;
 
@@ -142,7 +146,9 @@ impl KvCommand {
     /// Encodes the command. Returns an error if the command is too long to send.
     pub fn encode(&self) -> Result<Bytes, TooLong> {
         let bytes = encode(self);
-        if bytes.len() > MAX_ENTRY + 64 { Err(TooLong(bytes.len())) } else { Ok(bytes) }
+        let has_long_key = matches!(self, Self::Put { key, .. } | Self::CompareAndSet { key, .. } if key.len() > MAX_KEY);
+        let is_too_long = has_long_key || bytes.len() > MAX_ENTRY + 64;
+        if is_too_long { Err(TooLong(bytes.len())) } else { Ok(bytes) }
     }
 
     /// Decodes a command into owned keys and values; `None` if the bytes are not a command of this
