@@ -1,13 +1,15 @@
-//! Serves a bounded number of TCP connections on one thread.
+//! Serves a bounded number of TCP connections on one thread. Strangers cannot keep others out.
 
 use std::io::{self, Write};
-use std::net::{self, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::task::JoinHandle;
 
 /// The pause after `accept` has failed, mostly for lack of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -15,41 +17,111 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// After this much silence, the system finds out whether the other machine is still there.
 const KEEPALIVE: Duration = Duration::from_secs(60);
 
-/// Listens until the process ends, and returns the address. Beyond `most` connections, a new one gets `refusal`.
+/// The number of connections that may wait to be accepted. All clients of a server that has restarted come at once.
+const BACKLOG: u32 = 1024;
+
+/// The place of a connection. Until it is [kept](Self::keep), a full server gives it to a new connection.
+#[derive(Clone, Debug, Default)]
+pub struct Seat(Arc<AtomicBool>);
+
+impl Seat {
+    pub fn keep(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The open connections, the oldest first.
+#[derive(Default)]
+struct Open(Vec<(JoinHandle<()>, Seat)>);
+
+impl Open {
+    /// Returns false if all of `most` seats are kept.
+    async fn make_room(&mut self, most: usize) -> bool {
+        self.0.retain(|(task, _)| !task.is_finished());
+        if self.0.len() < most {
+            return true;
+        }
+        let stranger = self.0.iter().position(|(_, seat)| !seat.0.load(Ordering::Relaxed));
+        let Some((task, _)) = stranger.map(|place| self.0.remove(place)) else { return false };
+        task.abort();
+        // Only then is its socket closed.
+        let _ = task.await;
+        true
+    }
+}
+
+fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    // On Windows, this option would let another program take the port.
+    socket.set_reuseaddr(cfg!(unix))?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
+
+/// Listens until the process ends, and returns the address. Beyond `most` kept seats, a new connection gets `refusal`.
 pub fn serve<F: Future<Output = io::Result<()>> + Send + 'static>(
     address: SocketAddr,
     (most, refusal): (usize, &'static str),
-    handle: impl Fn(TcpStream) -> F + Send + 'static,
+    handle: impl Fn(TcpStream, Seat) -> F + Send + 'static,
 ) -> io::Result<SocketAddr> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let listener = net::TcpListener::bind(address)?;
-    listener.set_nonblocking(true)?;
-    let listener = runtime.block_on(async { TcpListener::from_std(listener) })?;
-    let (address, open) = (listener.local_addr()?, Arc::new(()));
+    let listener = runtime.block_on(async { listen(address) })?;
+    let (address, mut open) = (listener.local_addr()?, Open::default());
     let accept = async move {
         loop {
-            match listener.accept().await {
-                Err(_) => tokio::time::sleep(PAUSE).await,
-                Ok((stream, _)) if Arc::strong_count(&open) > most => {
-                    let _ = stream
-                        .into_std()
-                        .and_then(|mut stream| stream.write_all(refusal.as_bytes()));
-                }
-                Ok((stream, from)) => {
-                    let _ = stream.set_nodelay(true);
-                    let _ = SockRef::from(&stream)
-                        .set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));
-                    let (served, counted) = (handle(stream), Arc::clone(&open));
-                    tokio::spawn(async move {
-                        served.await.unwrap_or_else(
-                            |error| tracing::debug!(%from, %error, "a connection ends"),
-                        );
-                        drop(counted);
-                    });
-                }
+            let Ok((stream, from)) = listener.accept().await else {
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            };
+            if !open.make_room(most).await {
+                let _ = stream.into_std().and_then(|mut it| it.write_all(refusal.as_bytes()));
+                continue;
             }
+            let _ = stream.set_nodelay(true);
+            let _ =
+                SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));
+            let seat = Seat::default();
+            let served = handle(stream, seat.clone());
+            let task = tokio::spawn(async move {
+                served
+                    .await
+                    .unwrap_or_else(|error| tracing::debug!(%from, %error, "a connection ends"));
+            });
+            open.0.push((task, seat));
         }
     };
     thread::Builder::new().name("synod-tcp".to_owned()).spawn(move || runtime.block_on(accept))?;
     Ok(address)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+    use std::net;
+
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[test]
+    fn a_full_server_closes_its_oldest_stranger_and_refuses_only_if_it_has_none() {
+        let echo = |mut stream: TcpStream, seat: Seat| async move {
+            loop {
+                let byte = stream.read_u8().await?;
+                seat.keep();
+                stream.write_u8(byte).await?;
+            }
+        };
+        let address = serve(([127, 0, 0, 1], 0).into(), (3, "full"), echo).unwrap();
+        let connect = || net::TcpStream::connect(address).unwrap();
+        let talk = |mut stream: &net::TcpStream| {
+            stream.write_all(b"a").and_then(|()| stream.read_exact(&mut [0])).unwrap()
+        };
+        let known = connect();
+        talk(&known);
+        let [oldest, younger, new] = [(); 3].map(|()| connect());
+        assert_eq!(io::read_to_string(oldest).unwrap(), "");
+        [&known, &younger, &new].into_iter().for_each(talk);
+        assert_eq!(io::read_to_string(connect()).unwrap(), "full");
+    }
 }

@@ -13,7 +13,7 @@ use super::node::listen;
 use super::output::{Ended, Verdict, announce, fail, fail_by};
 use crate::cluster::client::SharedClient;
 use crate::cluster::config::{MAX_FILE, decode};
-use crate::gateway::serve;
+use crate::gateway::{MAX_PASSWORD, serve};
 use crate::machine::Machine;
 
 /// Serve the key-value store to Redis clients, until SIGTERM or SIGINT.
@@ -34,7 +34,7 @@ pub(super) struct Args {
     /// Let other machines in without a password.
     #[arg(long, conflicts_with = "password_file")]
     no_password: bool,
-    /// Wait at most this many seconds for the cluster. Clients should wait longer, or they may send a command twice.
+    /// Answer each command within this many seconds. Clients should wait longer, or they may send a command twice.
     #[arg(long, default_value_t = 3.0, value_parser = seconds)]
     timeout: f64,
     #[command(flatten)]
@@ -79,5 +79,11 @@ fn password(path: &Path) -> Result<String, String> {
     read.map_err(|error| format!("cannot read {shown}: {error}"))?;
     let text = decode(&bytes).map_err(|error| format!("{shown}, {error}"))?;
     let line = text.trim_start_matches('\u{feff}').lines().next().filter(|line| !line.is_empty());
-    line.map(str::to_owned).ok_or_else(|| format!("the first line of {shown} is empty"))
+    match line {
+        None => Err(format!("the first line of {shown} is empty")),
+        Some(line) if line.len() > MAX_PASSWORD => {
+            Err(format!("the password in {shown} is too long: take at most {MAX_PASSWORD} bytes"))
+        }
+        Some(line) => Ok(line.to_owned()),
+    }
 }

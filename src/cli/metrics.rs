@@ -19,7 +19,7 @@ use crate::runtime::run::Probe;
 use crate::runtime::status::{LeaderStatus, RoleStatus};
 use crate::system::files::free_bytes;
 use crate::system::process::resident_bytes;
-use crate::tcp;
+use crate::tcp::{self, Seat};
 
 /// Connections must not take the file descriptors that the journal needs.
 const CONNECTIONS: (usize, &str) =
@@ -42,18 +42,21 @@ pub(super) fn serve(
         member.roles().iter().map(|role| (role.kind.name(), role.running.probe())).collect();
     registry.register_collector(Box::new(Metrics { roles, data }));
     let registry = Arc::new(registry);
-    tcp::serve(address, CONNECTIONS, move |stream| {
-        let answered = answer(stream, Arc::clone(&registry));
+    tcp::serve(address, CONNECTIONS, move |stream, seat| {
+        let answered = answer(stream, seat, Arc::clone(&registry));
         async { tokio::time::timeout(PATIENCE, answered).await? }
     })
 }
 
-async fn answer(mut stream: TcpStream, registry: Arc<Registry>) -> io::Result<()> {
+async fn answer(mut stream: TcpStream, seat: Seat, registry: Arc<Registry>) -> io::Result<()> {
     let (mut lines, mut body) =
         (BufReader::new((&mut stream).take(MAX_REQUEST)).lines(), String::new());
     let request = lines.next_line().await?.unwrap_or_default();
     while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
-    let (status, kind) = if request.split([' ', '?']).take(2).eq(["GET", "/metrics"]) {
+    seat.keep();
+    let mut words = request.split([' ', '?']);
+    let (method, path) = (words.next(), words.next());
+    let (status, kind) = if let (Some("GET" | "HEAD"), Some("/metrics")) = (method, path) {
         text::encode(&mut body, &registry).map_err(io::Error::other)?;
         ("200 OK", "application/openmetrics-text; version=1.0.0; charset=utf-8")
     } else {
@@ -64,6 +67,9 @@ async fn answer(mut stream: TcpStream, registry: Arc<Registry>) -> io::Result<()
         "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\nConnection: close",
         body.len()
     );
+    if method == Some("HEAD") {
+        body.clear();
+    }
     stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await
 }
 

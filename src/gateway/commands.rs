@@ -9,14 +9,34 @@ use super::resp::{OK, Reply, number};
 use crate::machine::batch::{KvCondition, KvExpiry, KvOperation, KvResult};
 use crate::machine::kv::Bytes;
 
-const SUPPORTED: &str =
-    "GET, MGET, SET, SETEX, PSETEX, SETNX, DEL, DELEX, EXISTS, TTL, PTTL, SCAN and PING";
+pub(super) const COMMANDS: [&str; 22] = [
+    "GET", "MGET", "SET", "SETEX", "PSETEX", "SETNX", "DEL", "UNLINK", "DELEX", "EXISTS", "TTL",
+    "PTTL", "SCAN", "PING", "ECHO", "HELLO", "AUTH", "SELECT", "CLIENT", "INFO", "COMMAND", "QUIT",
+];
 
 /// A command for the store. It has at least one operation, and either all of them read or none.
 #[derive(Debug)]
 pub(super) struct Request {
     pub(super) operations: Vec<KvOperation>,
     form: Form,
+    /// The total length of its keys and values.
+    bytes: usize,
+}
+
+/// A full store admits or refuses a request as a whole, so only commands of one kind share a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Read,
+    Delete,
+    /// Sets only a key that exists, as the renewal of a lock does.
+    Replace,
+    Set,
+}
+
+impl Kind {
+    pub(super) fn needs_room(self) -> bool {
+        matches!(self, Kind::Replace | Kind::Set)
+    }
 }
 
 /// The form of a reply.
@@ -42,6 +62,7 @@ impl Request {
         cursors: &Cursors,
     ) -> Result<Self, String> {
         use KvCondition::{Absent, Always, Equal};
+        let mut bytes = arguments.iter().map(Vec::len).sum();
         let each = |keys: &mut [Bytes], of: fn(Bytes) -> KvOperation| {
             keys.iter_mut().map(take).map(of).collect()
         };
@@ -56,7 +77,9 @@ impl Request {
             (b"TTL", key @ [_]) => (each(key, KvOperation::Expiry), Form::Time(1000)),
             (b"PTTL", key @ [_]) => (each(key, KvOperation::Expiry), Form::Time(1)),
             (b"SCAN", [cursor, options @ ..]) => {
-                (vec![scan(cursors.key(cursor)?, options)?], Form::Single)
+                let after = cursors.key(cursor)?;
+                bytes += after.as_ref().map_or(0, Vec::len);
+                (vec![scan(after, options)?], Form::Single)
             }
             (b"SET", [key, value, options @ ..]) => {
                 (set(key, value, set_options(options)?), Form::Single)
@@ -68,7 +91,9 @@ impl Request {
                 (set(key, value, (Always, Some(expiry(time, 1)?))), Form::Single)
             }
             (b"SETNX", [key, value]) => (set(key, value, (Absent, None)), Form::Count),
-            (b"DEL", keys @ [_, ..]) | (b"DELEX", keys @ [_]) => (each(keys, delete), Form::Count),
+            (b"DEL" | b"UNLINK", keys @ [_, ..]) | (b"DELEX", keys @ [_]) => {
+                (each(keys, delete), Form::Count)
+            }
             (b"DELEX", [key, option, value]) => match option.eq_ignore_ascii_case(b"IFEQ") {
                 true => (
                     vec![KvOperation::Delete { key: take(key), condition: Equal(take(value)) }],
@@ -81,21 +106,33 @@ impl Request {
                     ));
                 }
             },
-            _ if SUPPORTED.split([' ', ',']).any(|it| it.as_bytes() == name) => {
+            _ if COMMANDS.iter().any(|it| it.as_bytes() == name) => {
                 return Err(format!(
                     "wrong number of arguments for {} command",
                     shown(name).to_lowercase()
                 ));
             }
             _ => {
-                return Err(format!("unknown command {}: synod has only {SUPPORTED}", shown(name)));
+                let all = COMMANDS.join(", ");
+                return Err(format!("unknown command {}: synod has only {all}", shown(name)));
             }
         };
-        Ok(Request { operations, form })
+        Ok(Request { operations, form, bytes })
     }
 
-    pub(super) fn is_read(&self) -> bool {
-        self.operations.first().is_some_and(KvOperation::is_read)
+    pub(super) fn kind(&self) -> Kind {
+        use KvCondition::{Equal, Present};
+        match self.operations.first() {
+            Some(KvOperation::Set { condition: Present | Equal(_), .. }) => Kind::Replace,
+            Some(KvOperation::Set { .. }) => Kind::Set,
+            Some(KvOperation::Delete { .. }) => Kind::Delete,
+            _ => Kind::Read,
+        }
+    }
+
+    /// The memory that the operations take, in bytes.
+    pub(super) fn size(&self) -> usize {
+        self.operations.capacity() * size_of::<KvOperation>() + self.bytes
     }
 
     pub(super) fn reply(
@@ -140,21 +177,25 @@ impl Request {
 
 fn expiry(time: &[u8], unit: i64) -> Result<Duration, &'static str> {
     let time: i64 = number(time).ok_or("value is not an integer or out of range")?;
-    let millis =
-        time.checked_mul(unit).filter(|millis| *millis > 0).ok_or("invalid expire time")?;
+    // As in Redis, the end must be a number of milliseconds too.
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
+    let is_valid = |millis: &i64| *millis > 0 && millis.checked_add(now).is_some();
+    let millis = time.checked_mul(unit).filter(is_valid).ok_or("invalid expire time")?;
     Ok(Duration::from_millis(millis as u64))
 }
 
+/// As in Redis, an option may be repeated, and the last one counts.
 fn set_options(options: &mut [Bytes]) -> Result<(KvCondition, Option<Duration>), String> {
-    let (mut condition, mut expire, mut options) = (None, None, options.iter_mut());
+    use KvCondition::{Absent, Always, Equal, Present};
+    let (mut condition, mut time, mut options) = (Always, None, options.iter_mut());
     while let Some(option) = options.next() {
         let mut argument = || options.next().map(take).ok_or("syntax error");
-        match &*option.to_ascii_uppercase() {
-            b"NX" if condition.is_none() => condition = Some(KvCondition::Absent),
-            b"XX" if condition.is_none() => condition = Some(KvCondition::Present),
-            b"IFEQ" if condition.is_none() => condition = Some(KvCondition::Equal(argument()?)),
-            b"EX" if expire.is_none() => expire = Some(expiry(&argument()?, 1000)?),
-            b"PX" if expire.is_none() => expire = Some(expiry(&argument()?, 1)?),
+        match (&*option.to_ascii_uppercase(), &condition, &time) {
+            (b"NX", Always | Absent, _) => condition = Absent,
+            (b"XX", Always | Present, _) => condition = Present,
+            (b"IFEQ", Always | Equal(_), _) => condition = Equal(argument()?),
+            (b"EX", _, None | Some((_, 1000))) => time = Some((argument()?, 1000)),
+            (b"PX", _, None | Some((_, 1))) => time = Some((argument()?, 1)),
             _ => {
                 return Err(format!(
                     "syntax error at {}: SET takes one of NX, XX and IFEQ here, and EX or PX",
@@ -163,7 +204,7 @@ fn set_options(options: &mut [Bytes]) -> Result<(KvCondition, Option<Duration>),
             }
         }
     }
-    Ok((condition.unwrap_or(KvCondition::Always), expire))
+    Ok((condition, time.map(|(time, unit)| expiry(&time, unit)).transpose()?))
 }
 
 fn scan(after: Option<Bytes>, options: &[Bytes]) -> Result<KvOperation, &'static str> {
@@ -175,7 +216,7 @@ fn scan(after: Option<Bytes>, options: &[Bytes]) -> Result<KvOperation, &'static
                     .ok_or("MATCH takes only a prefix and a star here, such as user:*")?
             }
             [name, it] if name.eq_ignore_ascii_case(b"COUNT") => {
-                limit = number(it).filter(|it| *it > 0).ok_or("syntax error")?
+                limit = number::<i64>(it).filter(|it| *it > 0).ok_or("syntax error")? as u64
             }
             _ => return Err("syntax error: SCAN takes only MATCH and COUNT here"),
         }

@@ -6,10 +6,16 @@ use redis_protocol::resp2::types::{BorrowedFrame, OwnedFrame};
 
 use crate::machine::kv::Bytes;
 
-/// A longer request ends its connection. The limit is far above that of the store, which refuses in words.
-pub(super) const MAX_REQUEST: usize = 1 << 20;
+/// A longer request is read but not kept. The limit is far above that of the store.
+const MAX_REQUEST: usize = 1 << 20;
 const MAX_WORDS: usize = 16 * 1024;
 const MAX_LINE: usize = 4096;
+
+/// The limits of Redis for a client that has not authenticated: the number of words, and the bytes of each.
+const STRANGERS_WORDS: usize = 10;
+pub const STRANGERS_WORD: usize = 16 * 1024;
+
+pub(super) const TOO_LONG: &str = "ERR too long: a command and its reply have at most 32 KiB each, and 1024 keys; a key has at most 32746 bytes";
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Reply {
@@ -60,6 +66,13 @@ impl Reply {
     }
 }
 
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Parsed {
+    /// At least one word.
+    Words(Vec<Bytes>),
+    TooLong,
+}
+
 /// Collects the words of a request as they arrive. Only flat strings reach the codec, which would follow nested arrays to
 /// any depth.
 #[derive(Debug, Default)]
@@ -67,22 +80,36 @@ pub(super) struct Parser {
     words: Vec<Bytes>,
     missing: usize,
     bytes: usize,
+    is_too_long: bool,
+    /// The number of bytes that are left of a word that is not kept.
+    skipped: usize,
 }
 
 impl Parser {
-    /// Takes what it can from `input`. Returns a request once it is whole, with at least one word.
-    pub(super) fn next(&mut self, input: &mut &[u8]) -> Result<Option<Vec<Bytes>>, &'static str> {
-        while self.missing > 0 || self.words.is_empty() {
+    /// Takes what it can from `input`. Returns a request once it is whole.
+    pub(super) fn next(
+        &mut self,
+        input: &mut &[u8],
+        is_let_in: bool,
+    ) -> Result<Option<Parsed>, &'static str> {
+        loop {
+            let skipped = self.skipped.min(input.len());
+            (self.skipped, *input) = (self.skipped - skipped, input.split_at(skipped).1);
+            if self.missing + self.skipped == 0 && (self.is_too_long || !self.words.is_empty()) {
+                let Parser { words, is_too_long, .. } = std::mem::take(self);
+                return Ok(Some(if is_too_long { Parsed::TooLong } else { Parsed::Words(words) }));
+            }
             let Some(end) = input.iter().take(MAX_LINE).position(|byte| *byte == b'\n') else {
                 return if input.len() < MAX_LINE { Ok(None) } else { Err("a line is too long") };
             };
-            let (line, rest) = input.split_at(end + 1);
-            let length = |digits: &[u8], most| {
-                number(digits.strip_suffix(b"\r\n")?).filter(|it: &usize| *it <= most)
-            };
+            let (line, mut rest) = input.split_at(end + 1);
             match (self.missing, line) {
                 (0, [b'*', digits @ ..]) => {
-                    self.missing = length(digits, MAX_WORDS).ok_or("invalid multibulk length")?
+                    self.missing = length(digits).ok_or("invalid multibulk length")?;
+                    if !is_let_in && self.missing > STRANGERS_WORDS {
+                        return Err("unauthenticated multibulk length");
+                    }
+                    self.is_too_long = self.missing > MAX_WORDS;
                 }
                 (0, _) if line.iter().any(|byte| b"\"'".contains(byte)) => {
                     return Err("quotes need a Redis client");
@@ -93,32 +120,51 @@ impl Parser {
                         .map(Bytes::from),
                 ),
                 (_, [b'$', digits @ ..]) => {
-                    length(digits, MAX_REQUEST - self.bytes)
-                        .ok_or("invalid bulk length: a request has at most 1 MiB")?;
-                    let Some((frame, taken)) = decode(input).map_err(|_| "invalid bulk length")?
-                    else {
-                        return Ok(None);
-                    };
-                    let (OwnedFrame::BulkString(word), ([.., b'\r', b'\n'], rest)) =
-                        (frame, input.split_at(taken))
-                    else {
-                        return Err("a string is longer than its length");
-                    };
-                    (self.missing, self.bytes, *input) =
-                        (self.missing - 1, self.bytes + word.len(), rest);
-                    self.words.push(word);
-                    continue;
+                    let length = length(digits).ok_or("invalid bulk length")?;
+                    if !is_let_in && length > STRANGERS_WORD {
+                        return Err("unauthenticated bulk length");
+                    }
+                    if self.is_too_long || length > MAX_REQUEST - self.bytes {
+                        (self.is_too_long, self.skipped) = (true, length + 2);
+                    } else {
+                        let Some(word) = word(input)? else { return Ok(None) };
+                        (self.bytes, rest) = (self.bytes + length, *input);
+                        self.words.push(word);
+                    }
+                    self.missing -= 1;
                 }
                 _ => return Err("expected '$'"),
             }
             *input = rest;
         }
-        Ok(Some(std::mem::take(self).words))
     }
 }
 
+fn length(line: &[u8]) -> Option<usize> {
+    number::<i32>(line.strip_suffix(b"\r\n")?)?.try_into().ok()
+}
+
+/// Takes a string from `input`, if it is whole.
+fn word(input: &mut &[u8]) -> Result<Option<Bytes>, &'static str> {
+    let Some((frame, taken)) = decode(input).map_err(|_| "invalid bulk length")? else {
+        return Ok(None);
+    };
+    let (OwnedFrame::BulkString(word), ([.., b'\r', b'\n'], rest)) = (frame, input.split_at(taken))
+    else {
+        return Err("a string is longer than its length");
+    };
+    *input = rest;
+    Ok(Some(word))
+}
+
+/// Like Redis, takes no plus sign and no leading zeros.
 pub(super) fn number<T: std::str::FromStr>(digits: &[u8]) -> Option<T> {
-    str::from_utf8(digits).ok()?.parse().ok()
+    match digits {
+        [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..] => {
+            str::from_utf8(digits).ok()?.parse().ok()
+        }
+        _ => None,
+    }
 }
 
 #[cfg(test)]
@@ -127,12 +173,12 @@ mod tests {
 
     use super::*;
 
-    fn parse(bytes: &[u8], piece: usize) -> Result<Vec<Vec<Bytes>>, &'static str> {
+    fn parse(bytes: &[u8], piece: usize) -> Result<Vec<Parsed>, &'static str> {
         let (mut parser, mut buffer, mut all) = (Parser::default(), Vec::new(), Vec::new());
         for piece in bytes.chunks(piece) {
             buffer.extend(piece);
             let mut rest = &buffer[..];
-            while let Some(words) = parser.next(&mut rest)? {
+            while let Some(words) = parser.next(&mut rest, true)? {
                 all.push(words);
             }
             buffer = rest.to_vec();
@@ -146,7 +192,7 @@ mod tests {
             words.insert(0, first);
             let mut bytes = Vec::new();
             Reply::Array(words.iter().cloned().map(Reply::Bulk).collect()).write(false, &mut bytes);
-            prop_assert_eq!(parse(&bytes.repeat(2), piece), Ok(vec![words; 2]));
+            prop_assert_eq!(parse(&bytes.repeat(2), piece), Ok(vec![Parsed::Words(words); 2]));
         }
 
         #[test]
@@ -156,12 +202,26 @@ mod tests {
     }
 
     #[test]
-    fn claims_beyond_the_limits_are_refused_at_once() {
-        for text in
-            ["*1\r\n*1\r\n", "*16385\r\n", "*2\r\n$1\r\na\r\n$1048576\r\n", &"a".repeat(MAX_LINE)]
-        {
+    fn what_is_no_request_is_refused_at_once() {
+        for text in ["*1\r\n*1\r\n", "*2147483648\r\n", "*1\r\n$-1\r\n", &"a".repeat(MAX_LINE)] {
             assert!(parse(text.as_bytes(), usize::MAX).is_err(), "{text}");
         }
-        assert_eq!(parse(b"*1\r\n$1048576\r\n", 1), Ok(vec![]));
+    }
+
+    #[test]
+    fn a_request_beyond_the_limits_is_skipped_as_it_comes() {
+        let long = format!("*3\r\n$1\r\na\r\n$1048576\r\n{}\r\n$1\r\nb\r\n", "\n".repeat(1 << 20));
+        let many = format!("*16385\r\n{}", "$1\r\na\r\n".repeat(16_385));
+        let all = vec![Parsed::TooLong, Parsed::TooLong, Parsed::Words(vec![b"PING".into()])];
+        assert_eq!(parse(format!("{long}{many}PING\r\n").as_bytes(), 999), Ok(all));
+        let mut half = &long.as_bytes()[..1 << 19];
+        assert_eq!((Parser::default().next(&mut half, true), half.len()), (Ok(None), 0));
+    }
+
+    #[test]
+    fn a_stranger_may_send_ten_words_of_16_kib() {
+        let parse = |text: &str| Parser::default().next(&mut text.as_bytes(), false);
+        assert_eq!(parse("*10\r\n$16384\r\n"), Ok(None));
+        assert!(parse("*11\r\n").is_err() && parse("*1\r\n$16385\r\n").is_err());
     }
 }

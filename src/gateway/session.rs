@@ -1,7 +1,7 @@
 //! The state of one connection, and the commands that need no cluster.
 
 use super::Gateway;
-use super::commands::{Request, shown};
+use super::commands::{COMMANDS, Request, shown};
 use super::resp::{OK, Reply};
 use crate::machine::kv::Bytes;
 
@@ -11,11 +11,16 @@ const REDIS_VERSION: &str = "8.4.0";
 const NO_TRANSACTIONS: &str =
     "synod has no transactions: nothing from MULTI to EXEC or DISCARD is done";
 
+/// A connection ends after so many commands without the password, so that hardly any replies are kept for it.
+const STRANGERS_COMMANDS: usize = 128;
+
 #[derive(Debug, Default)]
 pub(super) struct Session {
     pub(super) is_resp3: bool,
     pub(super) has_ended: bool,
     is_authenticated: bool,
+    /// The number of commands before the client was let in.
+    attempts: usize,
     is_in_transaction: bool,
     name: Option<Bytes>,
 }
@@ -34,6 +39,11 @@ impl Session {
     ) -> Result<Action, String> {
         let (name, arguments) = words.split_first_mut().ok_or("ERR empty command")?;
         name.make_ascii_uppercase();
+        self.attempts += usize::from(!self.is_let_in(gateway));
+        if self.attempts > STRANGERS_COMMANDS {
+            self.has_ended = true;
+            return Err("NOAUTH too many commands without authentication".into());
+        }
         Ok(Action::Reply(match (&**name, &*arguments) {
             (b"QUIT", _) => {
                 self.has_ended = true;
@@ -46,6 +56,8 @@ impl Session {
             }
             (b"AUTH", [password]) => self.authenticate(b"default", password, gateway)?,
             (b"AUTH", [user, password]) => self.authenticate(user, password, gateway)?,
+            (b"AUTH", []) => return Err("ERR wrong number of arguments for 'auth' command".into()),
+            (b"AUTH", _) => return Err("ERR syntax error".into()),
             (b"HELLO", options) => self.hello(options, gateway)?,
             _ if !self.is_let_in(gateway) => return Err("NOAUTH Authentication required.".into()),
             // Clients expect MULTI to succeed, and some fail badly otherwise. Redis too aborts after refused commands.
@@ -61,24 +73,29 @@ impl Session {
                     _ => return Err(format!("ERR {NO_TRANSACTIONS}")),
                 }
             }
+            (b"EXEC", []) => return Err("ERR EXEC without MULTI".into()),
+            (b"DISCARD", []) => return Err("ERR DISCARD without MULTI".into()),
             (b"PING", []) => Reply::Simple("PONG"),
             (b"PING" | b"ECHO", [text]) => Reply::Bulk(text.clone()),
             (b"SELECT", [database]) if database == b"0" => OK,
-            (b"SELECT", _) => return Err("ERR synod has only database 0".into()),
+            (b"SELECT", [_]) => return Err("ERR synod has only database 0".into()),
             (b"CLIENT", [what, rest @ ..]) => self.client(what, rest)?,
             (b"INFO", _) => Reply::text(&format!(
                 "# Server\r\nserver_name:synod\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nloading:0\r\nrole:master\r\n"
             )),
+            (b"COMMAND", [what]) if what.eq_ignore_ascii_case(b"COUNT") => {
+                Reply::Number(COMMANDS.len() as i64)
+            }
             (b"COMMAND", _) => Reply::Array(Vec::new()),
             _ => {
-                return Request::parse(name, arguments, &gateway.cursors)
+                return Request::parse(name, arguments, &gateway.shared.cursors)
                     .map(Action::Ask)
                     .map_err(|words| format!("ERR {words}"));
             }
         }))
     }
 
-    fn is_let_in(&self, gateway: &Gateway) -> bool {
+    pub(super) fn is_let_in(&self, gateway: &Gateway) -> bool {
         self.is_authenticated || gateway.password.is_none()
     }
 
@@ -90,8 +107,9 @@ impl Session {
     ) -> Result<Reply, &'static str> {
         let right = gateway.password.ok_or("ERR Client sent AUTH, but no password is set")?;
         // `Hash` compares in constant time.
-        self.is_authenticated = right == blake3::hash(password) && user == b"default";
-        self.is_authenticated.then_some(OK).ok_or("WRONGPASS invalid username-password pair")
+        let is_right = right == blake3::hash(password) && user == b"default";
+        self.is_authenticated |= is_right;
+        is_right.then_some(OK).ok_or("WRONGPASS invalid username-password pair")
     }
 
     fn hello(&mut self, options: &[Bytes], gateway: &Gateway) -> Result<Reply, String> {
@@ -131,6 +149,10 @@ impl Session {
             (b"SETINFO", [_, _]) => {}
             (b"SETNAME", [name]) => self.name = Some(name.clone()),
             (b"GETNAME", []) => return Ok(self.name.clone().map_or(Reply::Null, Reply::Bulk)),
+            (b"SETINFO" | b"SETNAME" | b"GETNAME", _) => {
+                let what = what.to_ascii_lowercase().escape_ascii().to_string();
+                return Err(format!("ERR wrong number of arguments for 'client|{what}' command"));
+            }
             _ => return Err(format!("ERR unknown subcommand {}", shown(what))),
         }
         Ok(OK)

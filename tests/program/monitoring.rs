@@ -26,7 +26,12 @@ fn metrics_count_what_happens_and_the_log_is_json_at_any_level() {
         member
     };
     let members: Vec<Member> = ["n1", "n2", "n3"].into_iter().zip(&ports).map(start).collect();
-    let _silent = TcpStream::connect(("127.0.0.1", ports[0])).unwrap();
+    let connect = || TcpStream::connect(("127.0.0.1", ports[0])).unwrap();
+    let _silent = [(); 40].map(|()| connect());
+    let mut head = connect();
+    head.write_all(b"HEAD /metrics HTTP/1.1\r\n\r\n").unwrap();
+    let head = std::io::read_to_string(head).unwrap();
+    assert!(head.starts_with("HTTP/1.1 200") && head.ends_with("\r\n\r\n"), "{head}");
     cluster.put("k", "v");
     cluster.done(&["get", "k"]);
     let sum = |name: &str| -> u64 {
