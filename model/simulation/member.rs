@@ -305,6 +305,7 @@ impl Role {
     ) -> Result<Running, HostError> {
         let (fault, end) = (start.net.fault, End::new(&self.clock, start.net));
         ready.admission.take_if(|_| start.options.is_rash);
+        ready.divergence.take_if(|_| fault == Some(ShellFault::PanicsUncompared));
         if let Some(gossip) = &mut ready.gossip {
             gossip.observer = Some(Box::new((end.clone(), config.clone())));
             gossip.speaks = speaks;
@@ -385,14 +386,19 @@ impl Journal for SimulatedJournal {
     }
 }
 
-/// The state machine of simulated members: a key-value store that panics after writing the key [`PANICS`].
+/// The state machine of simulated members: a key-value store that panics after writing the key [`PANICS`], or
+/// after every put if the flag is set.
 #[derive(Clone, Debug, Default)]
-struct Fragile(KvStore);
+struct Fragile(KvStore, bool);
 
 const PANICS: &[u8] = b"panic";
 
 pub(super) fn fragile_machine() -> AnyStateMachine {
     AnyStateMachine::new(Fragile::default())
+}
+
+pub(super) fn ailing_machine() -> AnyStateMachine {
+    AnyStateMachine::new(Fragile(KvStore::default(), true))
 }
 
 /// A command that makes the state machine panic. Each value of the argument gives a different command.
@@ -434,7 +440,8 @@ impl StateMachine for Fragile {
 
     fn apply(&mut self, command: &[u8]) -> Vec<u8> {
         let reply = self.0.apply(command);
-        if matches!(KvCommand::decode(command), Some(KvCommand::Put { key, .. }) if key == PANICS) {
+        if matches!(KvCommand::decode(command), Some(KvCommand::Put { key, .. }) if key == PANICS || self.1)
+        {
             // This way to panic prints no message.
             resume_unwind(Box::new("this key cannot be written"));
         }
@@ -446,7 +453,7 @@ impl StateMachine for Fragile {
     }
 
     fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
-        KvStore::restore(snapshot).map(Fragile)
+        KvStore::restore(snapshot).map(|store| Fragile(store, false))
     }
 
     /// The stores of simulations are small, so they claim to be larger. Many snapshots are incremental then.

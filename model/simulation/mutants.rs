@@ -49,6 +49,8 @@ pub enum ShellFault {
     FailureUntold,
     /// A snapshot disappears while another leader fetches it.
     FetchedRemoved,
+    /// Leaders do not compare the panics of their state machines.
+    PanicsUncompared,
 }
 
 impl ShellFault {
@@ -65,6 +67,7 @@ impl ShellFault {
             ShellFault::FailedWriteIgnored => planned.any(|fault| matches!(fault, Fault::Full(_))),
             ShellFault::FolderNotSynced => planned.any(|fault| matches!(fault, Fault::Power(_))),
             ShellFault::OneSocket => planned.any(|fault| matches!(fault, Fault::Power(_))),
+            ShellFault::PanicsUncompared => planned.any(|fault| matches!(fault, Fault::Panics(_))),
             ShellFault::ConstantPatience => scenario.machines.iter().any(|it| it.sync > SLOW),
             // Elsewhere, a campaign ends before another leader campaigns against it.
             ShellFault::SilentCandidates => scenario.is_far_apart(),
@@ -218,5 +221,10 @@ pub static SHELL_MUTANTS: &[ShellMutant] = &[
         "other-machine",
         "the name of the state machine is not compared",
         ShellFault::Unnoticed(Mistake::OtherMachine),
+    ),
+    mutant(
+        "panics-uncompared",
+        "a leader goes on serving although only its own state machine has panicked",
+        ShellFault::PanicsUncompared,
     ),
 ];

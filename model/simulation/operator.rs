@@ -4,7 +4,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::disk::Disk;
-use super::member::{StartOptions, impostor};
+use super::member::{StartOptions, ailing_machine, impostor};
 use super::mutants::ShellFault;
 use super::scenario::{Fault, Planned};
 use super::world::{Event, World};
@@ -72,6 +72,13 @@ impl World<'_> {
             Fault::Fail(member) => self.roles_of(member, |role| role.disk.fail_sync()),
             Fault::Flood(member, datagrams) => self.flood(member, datagrams),
             Fault::Twice(member) => return self.start_again(member),
+            Fault::Panics(member) => {
+                self.members.get_mut(member).into_iter().for_each(|member| member.end());
+                let options =
+                    StartOptions { machine: Some(ailing_machine()), ..Default::default() };
+                let started = self.start_with(member, &self.config.clone(), options);
+                return started.or_else(|refusal| self.has_ended(member, refusal));
+            }
             Fault::Flip(member) | Fault::Mistake(member, _) => {
                 let older = self.copies(member);
                 let (refused, aside, is_hidden, is_made) = (None, Vec::new(), false, false);
@@ -90,7 +97,7 @@ impl World<'_> {
         self.trace(|| format!("fault {number} ends"));
         match fault {
             Fault::Kill(member, 0) | Fault::Stop(member) => self.bring_up(member),
-            Fault::Kill(member, _) => {
+            Fault::Kill(member, _) | Fault::Panics(member) => {
                 self.members.get_mut(member).into_iter().for_each(|member| member.end());
                 self.bring_up(member);
             }

@@ -35,7 +35,7 @@ pub struct Scenario {
     /// The number of the member whose disk has no room for snapshots while there are faults; `None` if no client makes
     /// backups in this run.
     pub backups: Option<usize>,
-    /// The planned faults, in the order of their start.
+    /// The planned faults.
     pub faults: Vec<Planned>,
     /// The time at which the last fault has ended.
     pub calm: Time,
@@ -194,7 +194,26 @@ impl Scenario {
             past,
             gaps,
         };
-        if Scenario::changes_members(seed) { scenario.with_changes() } else { scenario }
+        if Scenario::changes_members(seed) {
+            scenario.with_changes()
+        } else {
+            scenario.with_panics()
+        }
+    }
+
+    /// In some runs, one member begins with a state machine that panics at every put. The other leaders must be able to
+    /// object within a second, so this needs a fast network, and ends before the first storm.
+    fn with_panics(mut self) -> Self {
+        let random = &mut Rng::with_seed(self.seed ^ 0x009a_41c5);
+        let leaders = self.file.members.iter().filter(|member| member.leader.is_some()).count();
+        let is_fast = self.network.late == 0
+            && self.network.delay < Duration::from_millis(5)
+            && self.machines.iter().all(|machine| machine.sync < SLOW / 5);
+        if leaders > 1 && is_fast && self.past == 0 && random.u8(..3) == 0 {
+            let fault = Fault::Panics(random.usize(..leaders));
+            self.faults.push(Planned { at: Time::ZERO, lasts: REST * 3 / 4, fault });
+        }
+        self
     }
 
     pub fn changes_members(seed: u64) -> bool {
@@ -419,6 +438,8 @@ pub enum Fault {
     /// An operator starts a second process of a running member.
     Twice(usize),
     Mistake(usize, Mistake),
+    /// The state machine of a member panics at every put, until an operator restarts the member.
+    Panics(usize),
 }
 
 #[derive(Clone, Debug)]
@@ -517,6 +538,7 @@ impl Fault {
             Fault::Flood(..) => "floods of noise",
             Fault::Flip(_) => "bits flipped on disk",
             Fault::Twice(_) | Fault::Mistake(..) => "operators' mistakes",
+            Fault::Panics(_) => "panics at one member",
         }
     }
 

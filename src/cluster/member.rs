@@ -22,18 +22,19 @@ use crate::paxos::{
 };
 use crate::runtime::environment::Environment;
 use crate::runtime::handshake::{Admission, Opened};
-use crate::runtime::host::{Gossip, HostError, Ready};
+use crate::runtime::host::{Divergence, Gossip, HostError, Ready};
 use crate::runtime::identity::{ClusterIdentity, Me, Party, StateDigest};
 use crate::runtime::journal::Journal;
 use crate::runtime::journal::disk::{
     DiskJournal, JournalError, Recovered, advice, create, create_to_join, is_made,
 };
 use crate::runtime::journal::folder::Folder;
+use crate::runtime::journal::identity::PANICS;
 use crate::runtime::journal::identity::{Identity, JournalId};
 use crate::runtime::journal::peers::{Peers, PeersError};
 use crate::runtime::journal::segment::SEGMENT;
 use crate::runtime::lossy::{Losses, Lossy};
-use crate::runtime::panics::wrap_hook;
+use crate::runtime::panics::{holding_panics, wrap_hook};
 use crate::runtime::pump::End;
 use crate::runtime::recording::{self, Recorder};
 use crate::runtime::run::{Ended, Running, run};
@@ -175,7 +176,7 @@ impl Member {
     ) -> Result<Self, MemberError> {
         wrap_hook();
         let environment = Environment::system();
-        let config = &config.with_store_limit(name)?;
+        let config = &config.with_store_limit(name, machine)?;
         let installation = Installation::new(config, base, name, &environment)?;
         conditions.without.iter().try_for_each(|other| config.member(other).map(drop))?;
         let keys = config
@@ -341,10 +342,10 @@ impl ClusterConfig {
     }
 
     /// Returns this configuration with a limit for the store of this member. If the configuration has no limit, the
-    /// limit follows from the memory of the machine.
-    fn with_store_limit(&self, name: &str) -> Result<Self, MemberError> {
+    /// limit follows from the memory of the machine, provided that the state machine was written for a limit.
+    fn with_store_limit(&self, name: &str, machine: &AnyStateMachine) -> Result<Self, MemberError> {
         let (member, mut config) = (self.member(name)?, self.clone());
-        if config.store_limit().is_none() {
+        if config.store_limit().is_none() && holding_panics(|| machine.expects_limit()) {
             let host =
                 |member: &MemberConfig| member.addresses().next().map(|at| at.host().to_owned());
             let here = self.members.iter().filter(|other| host(other) == host(member)).count();
@@ -574,10 +575,17 @@ impl<'a> Installation<'a> {
         let admission = Admission::new((party, opened), peers, without, now);
         let admission = Some(if disk == DiskId::FOUNDER { admission } else { admission.joining() });
         let gossip = Some(Gossip::new(self.environment.look_at_folder(&path), disk, now));
+        let divergence = (kind == RoleKind::Leader)
+            .then(|| Divergence::open(self.environment.look_at_folder(&path)))
+            .transpose()
+            .map_err(|source| MemberError::Folder { path: path.join(PANICS), source })?;
+        let finals = divergence.as_ref().map(Divergence::finals);
+        let machine = &machine.clone().skipping(finals.unwrap_or(&BTreeSet::new()));
         let role = self.config.role((party, disk), machine.clone())?;
         let actor = Node::new(role, Saving::Changes, self.config.timing.clone());
         let storage = recovered.storage.take();
-        let mut ready = Ready { admission, storage, gossip, ..Ready::new(me, actor, journal) };
+        let mut ready =
+            Ready { admission, storage, gossip, divergence, ..Ready::new(me, actor, journal) };
         match kind {
             RoleKind::Leader => self.recall_snapshot(&path, machine, &mut ready)?,
             // The state with which the cluster begins is only in snapshots, so acceptors have no votes for this state.

@@ -20,7 +20,7 @@ use crate::runtime::identity::Party;
 use crate::runtime::membership::{Greeting, Membership};
 use crate::runtime::notice::Notice;
 use crate::runtime::status::{
-    LeaderStatus, Noticed, Page, Report, RoleStatus, Status, StatusRequest, Versions,
+    Concerns, LeaderStatus, Noticed, Page, Report, RoleStatus, Status, StatusRequest, Versions,
 };
 use crate::runtime::wire::{Kind, Opened, WireError, encode_one};
 
@@ -111,6 +111,7 @@ struct Heard {
     reports: BTreeMap<Party, Report>,
     /// The answers to [`StatusRequest::Noticed`], which the client sends together with [`StatusRequest::Status`].
     noticed: BTreeMap<Party, Noticed>,
+    concerns: BTreeMap<Party, Concerns>,
     /// For each role at whose address another process has answered, a description of this process.
     strangers: BTreeMap<Party, String>,
 }
@@ -236,6 +237,9 @@ impl StatusClient {
     ) -> Result<(Vec<Found>, BTreeMap<Party, Noticed>), StatusError> {
         let everybody: Vec<&Endpoint> = self.members.iter().collect();
         let mut heard = self.ask(StatusRequest::Status, &everybody, within)?;
+        for (party, concerns) in std::mem::take(&mut heard.concerns) {
+            heard.noticed.entry(party).or_default().concerns = concerns;
+        }
         let mut found = |asked: &Endpoint| match heard.reports.remove(&asked.party) {
             Some(Report::Status(status)) => Found::Up(status),
             _ => heard.strangers.remove(&asked.party).map_or(Found::Silence, Found::Stranger),
@@ -468,6 +472,8 @@ impl StatusClient {
             {
                 if let Report::Noticed(noticed) = report {
                     heard.noticed.insert(asked.party, noticed);
+                } else if let Report::Concerns(concerns) = report {
+                    heard.concerns.insert(asked.party, concerns);
                 } else if answers(request, &report) {
                     heard.strangers.remove(&asked.party);
                     heard.reports.insert(asked.party, report);
@@ -499,7 +505,7 @@ fn wants_more(heard: &Heard, whom: &[&Endpoint]) -> bool {
 fn leader(report: &Report) -> Option<&LeaderStatus> {
     match report {
         Report::Status(status) => status.as_leader(),
-        Report::Log(_) | Report::Digest(..) | Report::Versions(_) | Report::Noticed(_) => None,
+        _ => None,
     }
 }
 

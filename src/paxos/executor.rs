@@ -77,7 +77,7 @@ impl Executor {
 
     pub(super) fn after(snapshot: &Snapshot) -> Self {
         let Snapshot { applied, sessions, machine, epoch, .. } = snapshot;
-        let mut machine = Checkpointed::at(Arc::clone(machine));
+        let mut machine = Checkpointed::at(Arc::clone(machine), snapshot.until);
         machine.set_time(Instance(0), sessions.time.now());
         Executor {
             before: *applied,

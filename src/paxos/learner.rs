@@ -205,7 +205,7 @@ impl Learner {
     }
 
     /// The total size of the stored decrees up to the first unchosen instance, in bytes.
-    pub(super) fn bytes(&self) -> u64 {
+    pub fn bytes(&self) -> u64 {
         self.prefix.size() as u64
     }
 

@@ -1,6 +1,7 @@
 //! The state machine that applies the chosen commands, and its recovery from panics.
 
 mod defaults;
+mod skipped;
 
 use std::any::Any;
 use std::cmp::Ordering;
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use self::defaults::{Method, runs_default};
+pub use self::skipped::{MOST_SKIPPED, Skipped};
 use super::invariants::{Invariants, holds};
 use super::limits::MAX_REPLY;
 use super::message::{CommandRef, Instance};
@@ -32,6 +34,8 @@ use super::message::{CommandRef, Instance};
 /// had already applied half of the command. The client of a command that panics gets
 /// [`Answer::Panicked`], and the command is not applied again. All leaders skip a command that
 /// panics, even after a restart, because the panic depends only on the state and the command.
+/// Leaders compare their panics. If only some of them panic, as on a full disk, these serve nobody
+/// until an operator has restarted them.
 ///
 /// After a panic, the leader clones an earlier state and applies the later commands to it again.
 /// This recovery clones the state twice, and replays at most the commands since the previous
@@ -215,7 +219,8 @@ pub struct Context {
     /// The position of the command in the log. It grows from command to command, with gaps.
     pub instance: Instance,
     /// The time since 1970 by the clocks of the primaries; zero until the log has a time. It never
-    /// goes back, and is only as exact as these clocks. See [`StateMachine::reads_time`].
+    /// goes back, and is only as exact as these clocks. It does not follow their steps, so that a
+    /// duration stays that duration. See [`StateMachine::reads_time`].
     pub time: Duration,
 }
 
@@ -346,7 +351,15 @@ impl StateMachine for () {
 
 /// A state machine of any type, and its active version. Two machines are equal if their active
 /// versions and their snapshots are equal.
-pub struct AnyStateMachine(Box<dyn Object>, u32);
+pub struct AnyStateMachine(Box<dyn Object>, u32, Omissions);
+
+/// The commands that a state lacks, or will lack. This is no part of the state.
+#[derive(Clone, Default)]
+struct Omissions {
+    skipped: Skipped,
+    /// These commands count as panics, whatever they would do now.
+    planned: BTreeSet<Instance>,
+}
 
 /// A due command counts as at least this many bytes, which bounds the number of short ones.
 pub(crate) const LEAST_DUE: usize = 4096;
@@ -458,7 +471,7 @@ impl<M: StateMachine> Object for M {
 impl AnyStateMachine {
     /// Wraps a state machine.
     pub fn new(machine: impl StateMachine) -> Self {
-        AnyStateMachine(Box::new(machine), 0)
+        AnyStateMachine(Box::new(machine), 0, Omissions::default())
     }
 
     /// Executes a command of the log: activates a version, or applies the command. After an error,
@@ -482,6 +495,9 @@ impl AnyStateMachine {
         // An outdated state machine applies nothing, and its leader stops before it sends anything.
         if self.1 > 0 && self.knows(self.1).is_err() {
             return Ok(());
+        }
+        if !self.2.planned.is_empty() && self.2.planned.contains(&context.instance) {
+            return Err(Panicked);
         }
         let Some(version) = command.activates() else {
             return self.apply_at(context, command.payload, reply);
@@ -548,7 +564,18 @@ impl AnyStateMachine {
         &self,
         pieces: &mut dyn Iterator<Item = Vec<u8>>,
     ) -> Result<Self, RestoreError> {
-        self.0.assemble(pieces)
+        self.0.assemble(pieces).map(|assembled| assembled.skipping(&self.2.planned))
+    }
+
+    /// Lets the commands of these instances count as panics, in snapshots that this machine
+    /// assembles too.
+    pub(crate) fn skipping(mut self, instances: &BTreeSet<Instance>) -> Self {
+        self.2.planned.clone_from(instances);
+        self
+    }
+
+    pub(crate) fn skipped(&self) -> &Skipped {
+        &self.2.skipped
     }
 
     /// The approximate size of a snapshot, in bytes; 0 for a small state machine.
@@ -599,7 +626,7 @@ impl AnyStateMachine {
         if version > 0 {
             self.0.upgrade(version);
         }
-        AnyStateMachine(self.0, version)
+        AnyStateMachine(self.0, version, self.2)
     }
 
     /// Returns an error if the state machine is older than this version.
@@ -635,7 +662,7 @@ impl Default for AnyStateMachine {
 
 impl Clone for AnyStateMachine {
     fn clone(&self) -> Self {
-        AnyStateMachine(self.0.copy().0, self.1)
+        AnyStateMachine(self.0.copy().0, self.1, self.2.clone())
     }
 }
 
@@ -724,11 +751,13 @@ const KEPT: usize = 16;
 
 impl Checkpointed {
     pub(super) fn new(machine: AnyStateMachine) -> Self {
-        Checkpointed::at(Arc::new(machine))
+        Checkpointed::at(Arc::new(machine), Instance(0))
     }
 
-    pub(super) fn at(checkpoint: Arc<AnyStateMachine>) -> Self {
-        let machine = AnyStateMachine::clone(&checkpoint);
+    /// Begins with the state after all decrees below `until`.
+    pub(super) fn at(checkpoint: Arc<AnyStateMachine>, until: Instance) -> Self {
+        let mut machine = AnyStateMachine::clone(&checkpoint);
+        machine.2.skipped.resume_at(until);
         Checkpointed {
             machine,
             checkpoint,
@@ -794,6 +823,7 @@ impl Checkpointed {
             self.panics.remove(0);
         }
         self.panics.push(panic);
+        self.machine.2.skipped.add(panic.instance);
         self.count += 1;
     }
 
@@ -828,7 +858,8 @@ impl Checkpointed {
         let since = before.get(self.applied..).unwrap_or_default();
         let commands: Vec<_> = since.iter().filter_map(|i| Some((*i, log(*i)?))).collect();
         debug_assert_eq!(commands.len(), since.len(), "what was applied is in the log");
-        self.machine = self.rebuild(&commands);
+        let AnyStateMachine(state, version, _) = self.rebuild(&commands);
+        (self.machine.0, self.machine.1) = (state, version);
         self.checkpoint = Arc::new(self.machine.clone());
         self.applied = before.len() + 1;
         Answer::Panicked

@@ -8,6 +8,8 @@
 
 mod clients;
 mod clock;
+mod comparison;
+mod divergence;
 mod error;
 mod gossip;
 mod invariants;
@@ -15,6 +17,7 @@ mod meter;
 mod monitor;
 mod rollout;
 mod snapshots;
+mod steady;
 mod waiting;
 mod window;
 
@@ -32,6 +35,7 @@ use stateright::actor::{Actor, Command, Id, Out};
 
 use self::clients::{Clients, PAGE_COST};
 use self::clock::Submitted;
+pub use self::divergence::{Divergence, Panics};
 pub use self::error::HostError;
 pub use self::gossip::{Gossip, Observer};
 use self::invariants::Saved;
@@ -39,6 +43,8 @@ use self::meter::Meter;
 pub use self::meter::{Histogram, LastReading, Reading};
 use self::monitor::{DiskWatch, Drops, Monitor};
 use self::rollout::Rollout;
+pub use self::steady::Clocks;
+use self::steady::{Now, SteadyClock};
 use super::chain::Chain;
 use super::disk_latency::DiskLatency;
 use super::environment::Environment;
@@ -53,7 +59,7 @@ use super::pump::{Datagram, Turn};
 use super::recording::Recorder;
 use super::references::{Proposals, Reference, References, Route};
 use super::snapshots::Keeper;
-use super::status::{Counters, Noticed, StatusRequest, StoreStatus, report};
+use super::status::{Concerns, Counters, Noticed, Report, StatusRequest, StoreStatus, report};
 use super::udp::Transport;
 use super::wire::{Frame, Framed, Header, Kind, Opened, WireError, bundle, encode_one, open};
 use crate::paxos::limits::{LOG_SLACK, PAGE};
@@ -149,6 +155,8 @@ pub struct Ready<A, J> {
     pub gossip: Option<Gossip>,
     /// The end of the last durable snapshot of the member's leader; `None` unless the member has both roles.
     pub kept: Option<Arc<AtomicU64>>,
+    /// Compares a leader's panics with those of the others; `None` if nothing is compared.
+    pub divergence: Option<Divergence>,
 }
 
 impl<A, J> Ready<A, J> {
@@ -168,6 +176,7 @@ impl<A, J> Ready<A, J> {
             references: References::default(),
             gossip: None,
             kept: None,
+            divergence: None,
         }
     }
 
@@ -189,6 +198,7 @@ impl<A, J> Ready<A, J> {
             references,
             gossip,
             kept,
+            divergence: self.divergence,
         }
     }
 
@@ -250,6 +260,8 @@ pub struct Host<A: HostedActor, T, J> {
     meter: Meter,
     rollout: Rollout,
     submitted: Submitted,
+    clock: SteadyClock,
+    divergence: Option<Divergence>,
     /// The time at which the last full page of decrees arrived in order.
     paged_at: Option<Instant>,
     /// The effects of the actor's start, which the host holds back until the role takes part; `None` from then on.
@@ -304,6 +316,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             meter: Meter::default(),
             rollout: Rollout::default(),
             submitted: Submitted::default(),
+            clock: SteadyClock::new(Now::of(&environment)),
+            divergence: ready.divergence,
             paged_at: None,
             held: Some(effects),
             saved,
@@ -369,7 +383,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Turn for Host<A, T, J> {
         let timers = self.timers.earliest().filter(|_| self.held.is_none());
         let admission = self.since().and(self.admission.as_ref()).and_then(Admission::deadline);
         let gossip = self.gossip.as_ref().map(Gossip::deadline);
-        [timers, admission, gossip, self.keeper.deadline(), self.serves_at()]
+        let doubt = self.divergence.as_ref().and_then(Divergence::deadline);
+        [timers, admission, gossip, doubt, self.keeper.deadline(), self.serves_at()]
             .into_iter()
             .flatten()
             .min()
@@ -420,6 +435,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let began = self.environment.now();
         let mut effects = Effects::default();
         self.clients.begin_turn(began);
+        self.keep_time(began);
+        self.resign_if_differing(&mut effects);
         // What has expired is gone before the requests of this turn.
         self.submit_due(&mut effects);
         for datagram in batch.drain(..) {
@@ -463,6 +480,9 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     }
 
     fn time_out(&mut self, timer: Timer, effects: &mut Effects) {
+        if timer == Timer::Election && self.differs().is_some() {
+            return;
+        }
         let mut out = Out::new();
         if timer == Timer::Resend {
             self.monitor.on_resend(self.environment.now());
@@ -561,7 +581,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 opened.message().map(|transfer| self.on_transfer(src, transfer))
             }
             Kind::Report if matches!(from, Party::Leader(_)) => {
-                opened.message().map(|report| self.rollout.hear(from, &report))
+                opened.message().map(|report| self.on_report(from, report))
             }
             Kind::Report | Kind::Notice | Kind::Transfer => {
                 self.reject(from, &opened.kind);
@@ -572,6 +592,14 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             self.count_malformed(datagram.from, &error);
         }
         Ok(())
+    }
+
+    fn on_report(&mut self, from: Party, report: Report) {
+        match (report, &mut self.divergence) {
+            (Report::Panics(panics), Some(divergence)) => divergence.hear(from, panics),
+            (Report::Clocks(clocks), _) => self.on_clocks(from, clocks),
+            (report, _) => self.rollout.hear(from, &report),
+        }
     }
 
     /// Stores a part of a frame. Once all parts have arrived, the host handles the frame like a datagram.
@@ -729,6 +757,9 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
 
     #[inline]
     fn deliver(&mut self, src: Id, message: Message, out: &mut Out<A>) {
+        if self.ignores(&message) {
+            return;
+        }
         let before = out.len();
         self.actor.on_admitted(&mut self.state, src, message, out);
         self.recorder.note(out.iter().skip(before));
@@ -874,7 +905,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             machine.knows(machine.active())?;
         }
         self.follow_actor()?;
-        let Effects { saves, sends, timers, status_requests, handshakes, .. } = effects;
+        let Effects { saves, mut sends, timers, status_requests, handshakes, .. } = effects;
+        let asked = self.compare_panics(&mut sends);
         if !saves.is_empty() {
             let began = self.environment.now();
             self.saved.add(&saves);
@@ -904,14 +936,15 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             self.meter.send(message.parts().1, now);
         }
         self.send(&sends);
+        self.ask_about_panics(asked);
         // A report may contain state that has changed in this turn, so the report is sent after the records are saved.
         for (to, request) in status_requests {
-            let network = self.drops.network(&self.transport, now);
-            let (journal, noticed) = (self.journal_stats(now), self.noticed(now));
-            let host = (self.counters.read(), network, journal, self.waits_for(), noticed);
-            let kept = self.page_of_history(request);
-            let report = kept.unwrap_or_else(|| report(request, (&self.state, &self.chain), host));
-            self.send_one(to, &report);
+            let report = match request {
+                StatusRequest::Panics => self.panics_report(),
+                StatusRequest::Clocks(question) => self.clocks_report(to, question),
+                _ => self.page_of_history(request).or_else(|| self.status_report(to, request, now)),
+            };
+            report.iter().for_each(|report| self.send_one(to, report));
         }
         for (to, handshake) in handshakes {
             let Some(to) = to.id() else { continue };
@@ -929,6 +962,16 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         Ok(())
     }
 
+    fn status_report(&mut self, to: Id, request: StatusRequest, now: Instant) -> Option<Report> {
+        let network = self.drops.network(&self.transport, now);
+        let (journal, noticed) = (self.journal_stats(now), self.noticed(now));
+        if request == StatusRequest::Noticed && noticed.concerns != Concerns::default() {
+            self.send_one(to, &Report::Concerns(noticed.concerns.clone()));
+        }
+        let host = (self.counters.read(), network, journal, self.waits_for(), noticed);
+        report(request, (&self.state, &self.chain), host)
+    }
+
     fn noticed(&self, now: Instant) -> Noticed {
         let slow_disk = self.disk_watch.slow_disk(&self.disk_latency, now);
         let store = self.state.as_leader().map(|leader| StoreStatus {
@@ -936,7 +979,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             limit: self.actor.leader_setup().map_or(u64::MAX, |setup| setup.store),
         });
         let refused = self.admission.as_ref().map(Admission::refused).unwrap_or_default();
-        Noticed { slow_disk, silent: self.monitor.silent(now), store, refused }
+        let concerns = Concerns { differs: self.differs(), clocks: self.clock_concerns() };
+        Noticed { slow_disk, silent: self.monitor.silent(now), store, refused, concerns }
     }
 
     fn journal_stats(&self, now: Instant) -> Option<JournalStats> {

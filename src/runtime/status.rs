@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use serde::{Deserialize, Serialize};
 
 use super::chain::{Chain, HistoryDigest};
+use super::host::{Clocks, Panics};
+use super::identity::Party;
 use super::journal::JournalStats;
 use super::udp::Network;
 use super::wire::{Framed, Kind};
@@ -29,6 +31,10 @@ pub enum StatusRequest {
     /// Asks what the role has noticed about its disk and about other members. Members of earlier versions do not answer
     /// this request.
     Noticed,
+    /// Asks a leader for the panics of its state machine. Members before 0.1.3 do not answer.
+    Panics,
+    /// Asks a leader for its clocks, with a number that the answer repeats. Members before 0.1.3 do not answer.
+    Clocks(u64),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +48,10 @@ pub enum Report {
     /// The versions of the leader's state machine; `None` if the role that answers is an acceptor.
     Versions(Option<Versions>),
     Noticed(Noticed),
+    Panics(Panics),
+    Clocks(Clocks),
+    /// Precedes [`Report::Noticed`] if there are any. Clients before 0.1.3 drop it.
+    Concerns(Concerns),
 }
 
 /// The versions of a leader's state machine.
@@ -157,6 +167,41 @@ pub struct Noticed {
     pub store: Option<StoreStatus>,
     /// The roles that last started with an empty disk or an older copy of their disk, such as "n1/acceptor".
     pub refused: Vec<String>,
+    /// Travels in a report of its own.
+    #[serde(skip)]
+    pub(crate) concerns: Concerns,
+}
+
+/// What is amiss with a leader's state or its time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Concerns {
+    /// The instance at which the state has begun to differ from that of the other leaders.
+    pub differs: Option<Instance>,
+    pub clocks: ClockConcerns,
+}
+
+/// Steps and differences of clocks, in milliseconds. Those below a second are left out.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClockConcerns {
+    /// How far the wall clocks of other leaders are ahead of this leader's.
+    pub offsets: Vec<(Party, i64)>,
+    /// The last step of the wall clock within the last hour, and its age in seconds.
+    pub step: Option<(i64, u64)>,
+    /// How far the cluster's time is ahead of the wall clock.
+    pub time_ahead: Option<i64>,
+}
+
+pub(crate) fn differs_in_words(name: &str, at: Instance) -> String {
+    format!(
+        "{name} has another state than the other leaders, and serves nobody: the command of instance {at} has made \
+         only some of their state machines panic. Read \"A member has another state\" in docs/recovery.md"
+    )
+}
+
+/// How far one clock is ahead of another, such as "2.5 s behind".
+pub(crate) fn offset_in_words(millis: i64) -> String {
+    let side = if millis < 0 { "behind" } else { "ahead of" };
+    format!("{:.1} s {side}", millis.unsigned_abs() as f64 / 1e3)
 }
 
 /// A disk whose syncs take longer than a leader waits for the primary.
@@ -185,12 +230,13 @@ pub struct Page {
 /// role waits, and what the host has noticed.
 pub(super) type OfHost = (Counts, Network, Option<JournalStats>, Vec<String>, Noticed);
 
+/// `None` for the questions that the host answers by itself.
 pub(super) fn report(
     request: StatusRequest,
     (state, chain): (&State, &Chain),
     (counts, network, journal, waits_for, noticed): OfHost,
-) -> Report {
-    match request {
+) -> Option<Report> {
+    Some(match request {
         StatusRequest::Status => {
             let role = RoleStatus::of(state);
             Report::Status(Box::new(Status { role, counts, network, journal, waits_for }))
@@ -207,7 +253,8 @@ pub(super) fn report(
             Report::Versions(machine.map(versions))
         }
         StatusRequest::Noticed => Report::Noticed(noticed),
-    }
+        StatusRequest::Panics | StatusRequest::Clocks(_) => return None,
+    })
 }
 
 impl RoleStatus {

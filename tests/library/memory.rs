@@ -1,5 +1,5 @@
-//! Tests how much memory a leader needs to remember its clients, with the default limits. The test runs in a process of
-//! its own, because it measures the memory of the whole process.
+//! Tests how much memory a leader needs to remember its clients, and which state machines get a limit. The first test
+//! runs in a process of its own, because it measures the memory of the whole process.
 
 use std::borrow::Cow;
 use std::fs;
@@ -103,4 +103,65 @@ fn keep_to_the_ceiling() {
         let (taken, log) = (after.saturating_sub(before), clients * LOGGED);
         assert!(taken <= ceiling + log, "{taken} bytes for {clients} clients, not {ceiling}");
     }
+}
+
+/// A state machine that is larger than any memory, and tells it in one of these ways.
+macro_rules! huge {
+    ($name:ident, $($methods:tt)*) => {
+        #[derive(Clone)]
+        struct $name;
+
+        impl StateMachine for $name {
+            fn apply(&mut self, _: &[u8]) -> Vec<u8> {
+                Vec::new()
+            }
+
+            fn snapshot(&self) -> Vec<u8> {
+                Vec::new()
+            }
+
+            fn restore(_: &[u8]) -> Result<Self, RestoreError> {
+                Ok($name)
+            }
+
+            fn size(&self) -> u64 {
+                1 << 60
+            }
+
+            $($methods)*
+        }
+    };
+}
+
+huge!(SizeOnly,);
+huge!(
+    WithFootprint,
+    fn footprint(&self) -> u64 {
+        self.size()
+    }
+);
+huge!(
+    WithMayGrow,
+    fn may_grow(&self, _: &[u8]) -> bool {
+        true
+    }
+);
+
+#[test]
+#[cfg(target_os = "linux")]
+fn only_a_machine_that_was_written_for_a_limit_gets_one_unasked() {
+    fn is_served(machine: impl StateMachine, limit: Option<u64>) -> bool {
+        let mut config = crate::tests::common::three_members("huge");
+        config.members.truncate(1);
+        limit.into_iter().for_each(|limit| config.set_store_limit(limit));
+        let cluster = crate::tests::common::Cluster::start_with(config, machine);
+        let mut client = crate::Client::new(&cluster.config).unwrap();
+        let outcome = client.propose(b"read", std::time::Duration::from_secs(60)).unwrap();
+        assert_eq!(matches!(outcome, Outcome::Done(_)), client.store_full().is_none());
+        client.store_full().is_none()
+    }
+    assert!(is_served(SizeOnly, None));
+    assert!(!is_served(SizeOnly, Some(1000)));
+    assert!(!is_served(WithFootprint, None));
+    assert!(!is_served(WithMayGrow, None));
 }

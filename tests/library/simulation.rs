@@ -76,6 +76,7 @@ fn faults_of_the_surroundings_are_found() {
         "wrong-client",
         "one-socket",
         "other-machine",
+        "panics-uncompared",
     ];
     for name in soon {
         let mutant = SHELL_MUTANTS.iter().find(|mutant| mutant.name == name).unwrap();

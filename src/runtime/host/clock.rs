@@ -1,13 +1,23 @@
-//! The commands that bring a primary's clock into the log: [ticks](crate::paxos::log_time), and what the state machine
-//! says is [due](crate::StateMachine::due).
+//! Keeps a leader's [time](super::steady), and submits the commands that bring it into the log:
+//! [ticks](crate::paxos::log_time), and what the state machine says is [due](crate::StateMachine::due).
 
+use std::time::{Duration, Instant};
+
+use stateright::actor::Id;
+
+use super::steady::{Clocks, Now};
 use super::{Effects, Host, HostedActor};
 use crate::paxos::limits::MAX_COMMAND;
 use crate::paxos::log_time::{RESOLUTION, tick_interval};
 use crate::paxos::machine::LEAST_DUE;
-use crate::paxos::{Command, Instance, Message, RequestId, Timer};
+use crate::paxos::{Command, Instance, Message, RequestId, Stance, Timer};
+use crate::runtime::identity::{Names, Party};
 use crate::runtime::journal::Journal;
+use crate::runtime::status::{ClockConcerns, Report, StatusRequest, offset_in_words};
 use crate::runtime::udp::Transport;
+
+/// If nothing is due even this much later, nothing waits for the time.
+const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// What a host has last submitted. Times are in milliseconds since 1970.
 #[derive(Debug, Default)]
@@ -22,7 +32,71 @@ pub(super) struct Submitted {
 
 impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     fn millis(&self) -> u64 {
-        self.environment.since_1970().as_millis() as u64
+        self.clock.time(self.environment.now()).as_millis() as u64
+    }
+
+    /// Compares the cluster's time with the wall clock, and asks the other leaders for theirs.
+    pub(super) fn keep_time(&mut self, began: Instant) {
+        let Some(leader) = self.state.as_leader().filter(|_| self.clock.must_look(began)) else {
+            return;
+        };
+        let (now, executor) = (Now::of(&self.environment), leader.executor());
+        let (machine, logged) = (executor.machine(), executor.sessions().time.now());
+        // The time of the log never goes back, and a state machine that reads it counts its durations from there.
+        let least = Duration::from_millis(if machine.reads_time() { logged } else { 0 });
+        let may_jump = |time: Duration| {
+            let late = time.saturating_add(CENTURY).as_millis() as u64;
+            leader.is_current() && !machine.reads_time() && machine.due(late, 1).is_empty()
+        };
+        if let Some(step) = self.clock.look(now, least, may_jump) {
+            let (name, step) = (self.me.name(), offset_in_words(step));
+            let words = format!(
+                "its clock has stepped, and is {step} where it was. Durations stay as they are"
+            );
+            tracing::warn!(event = "clock", role = name, "{name}: {words}");
+        }
+        if self.takes_part()
+            && let Some(question) = self.clock.poll(self.is_primary(), now)
+        {
+            let others = self.other_leaders().into_iter().filter_map(Party::id);
+            others.for_each(|to| self.send_one(to, &StatusRequest::Clocks(question)));
+        }
+    }
+
+    fn follows(&self, leader: Party) -> bool {
+        let stance = self.state.as_leader().map(|it| it.stance());
+        matches!(stance, Some(Stance::Follower(Some(primary))) if Party::Leader(*primary) == leader)
+    }
+
+    /// Answers a question about the clocks, and asks a primary in return.
+    pub(super) fn clocks_report(&mut self, to: Id, question: u64) -> Option<Report> {
+        self.state.as_leader().filter(|_| self.takes_part())?;
+        let now = Now::of(&self.environment);
+        if self.follows(Party::of(to))
+            && let Some(question) = self.clock.ask_back(question, now)
+        {
+            self.send_one(to, &StatusRequest::Clocks(question));
+        }
+        Some(Report::Clocks(self.clock.answer(question, self.is_primary(), now)))
+    }
+
+    pub(super) fn on_clocks(&mut self, from: Party, clocks: Clocks) {
+        let (sender, now) = ((from, self.follows(from)), Now::of(&self.environment));
+        let Some(offset) = self.clock.hear(sender, clocks, now) else { return };
+        let (name, other) = (self.me.name(), Names::of(self.membership()).party(from));
+        let words = match offset {
+            0 => "agrees with this one again".to_owned(),
+            _ => format!(
+                "is {} this one: see whether both machines run NTP",
+                offset_in_words(offset)
+            ),
+        };
+        tracing::warn!(event = "clock", role = name, "{name}: the clock of {other} {words}");
+    }
+
+    pub(super) fn clock_concerns(&self) -> ClockConcerns {
+        let leader = self.state.as_leader();
+        leader.map(|_| self.clock.concerns(Now::of(&self.environment))).unwrap_or_default()
     }
 
     fn tick(&mut self, end: Instance, effects: &mut Effects) {

@@ -46,9 +46,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
         let rollout = Rollout { asks_at: Some(now + INTERVAL), ..Rollout::default() };
         let answers = std::mem::replace(&mut self.rollout, rollout).newest;
-        let roles = self.membership().active().map(|post| post.party);
-        let is_other = |role: &Party| matches!(role, Party::Leader(_)) && *role != self.me.party();
-        let others: Vec<Party> = roles.filter(is_other).collect();
+        let others = self.other_leaders();
         let common =
             others.iter().try_fold(newest, |newest, other| Some(newest.min(*answers.get(other)?)));
         if let Some(version) = common.filter(|version| *version > active) {

@@ -10,11 +10,11 @@ use stateright::actor::{Id, Out};
 use super::{Effects, Host, HostError, HostedActor};
 use crate::paxos::limits::PAGE;
 use crate::paxos::spans::Spans;
-use crate::paxos::{Message, Timer};
+use crate::paxos::{Instance, Message, Timer};
 use crate::runtime::identity::Party;
 use crate::runtime::journal::Journal;
 use crate::runtime::snapshots::{Excerpt, History, SnapshotError, Stored, Transfer};
-use crate::runtime::status::{Page, Report, StatusRequest};
+use crate::runtime::status::{Page, Report, StatusRequest, differs_in_words};
 use crate::runtime::udp::Transport;
 
 impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
@@ -46,7 +46,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 self.keeper.keep_history(History { decrees, applied });
             }
         }
-        match self.keeper.go_on() {
+        let may_write = self.vouches_for(saving.map_or(Instance(0), |saving| saving.until));
+        match if may_write { self.keeper.go_on() } else { Ok(false) } {
             Ok(false) => {}
             Ok(true) => self.on_snapshot_durable()?,
             Err(error) => self.snapshot_failed(&error),
@@ -119,7 +120,12 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
 
     /// Handles a request from a client that makes a backup. The actor takes no part in a backup.
     pub(super) fn on_backup(&mut self, from: Id, transfer: &Transfer) {
+        let known = self.state.as_leader().map(|leader| leader.learner().first_unchosen());
         match *transfer {
+            Transfer::Want(_) if !self.vouches_for(known.unwrap_or_default()) => {
+                let answer = self.differs().map(|at| differs_in_words(&self.me.name(), at));
+                self.send_one(from, &answer.map_or(Transfer::Soon, Transfer::Failed));
+            }
             Transfer::Ask { .. } => self.on_transfer(from, transfer.clone()),
             Transfer::Want(below) if self.held.is_none() => {
                 let Some(leader) = self.state.as_leader() else { return };
@@ -140,7 +146,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
 
     /// Handles a message from another leader about a snapshot file.
     pub(super) fn on_transfer(&mut self, from: Id, transfer: Transfer) {
-        let Some(leader) = self.state.as_leader().filter(|_| self.held.is_none()) else { return };
+        let takes_part = self.held.is_none() && self.differs().is_none();
+        let Some(leader) = self.state.as_leader().filter(|_| takes_part) else { return };
         match self.keeper.hear(from, transfer, leader.learner().first_unchosen()) {
             Ok(answers) => answers.iter().for_each(|answer| self.send_one(from, answer)),
             Err(error) => self.snapshot_failed(&error),

@@ -321,6 +321,8 @@ const CLUSTER: &str = "cluster";
 pub(super) const PEERS: &str = "peers";
 /// The name of the file with the last [membership](crate::runtime::membership) that the role has heard of.
 pub(crate) const EPOCH: &str = "epoch";
+/// What a leader knows about the panics of its state machine.
+pub(crate) const PANICS: &str = "panics";
 
 /// The number of a journal's first segment.
 pub(super) const FIRST: u64 = 1;
@@ -361,7 +363,7 @@ impl Listing {
                 CLUSTER => listing.cluster = true,
                 PEERS => listing.peers = true,
                 EPOCH => listing.epoch = true,
-                LOCK => {}
+                LOCK | PANICS => {}
                 SPARE => listing.leftovers.push(name),
                 _ if is_temporary(&name) => listing.leftovers.push(name),
                 _ if is_snapshot(&name) => listing.snapshots = true,
@@ -405,7 +407,7 @@ impl Listing {
 }
 
 fn is_own(name: &str) -> bool {
-    [IDENTITY, CLUSTER, PEERS, EPOCH].contains(&name) || segment_number(name).is_some()
+    [IDENTITY, CLUSTER, PEERS, EPOCH, PANICS].contains(&name) || segment_number(name).is_some()
 }
 
 /// The number of the segment with this file name; `None` if the name does not belong to a segment.

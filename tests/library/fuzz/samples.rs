@@ -240,7 +240,7 @@ fn noticed(random: &mut Rng) -> Noticed {
     let store =
         maybe(random, |random| StoreStatus { bytes: number(random), limit: number(random) });
     let refused = list(random, 3, |random| format!("n{}/leader", random.u8(..)));
-    Noticed { slow_disk, silent, store, refused }
+    Noticed { slow_disk, silent, store, refused, ..Noticed::default() }
 }
 
 fn report(random: &mut Rng) -> Report {
