@@ -100,6 +100,8 @@ enum Action {
     },
 }
 
+const TIME_TO_COPY: Duration = Duration::from_secs(3600);
+
 #[derive(Debug, Parser)]
 struct Overlap {
     /// The time that you need to copy the files to all members and clients. Then all send with the new keys. After as long
@@ -129,9 +131,11 @@ pub(super) fn run(Args { action }: &Args) -> Ended {
         Add { name, role, valid, prefix, quota, .. } => {
             let quota =
                 Quota::new(*role, prefix.clone(), *quota).map_err(fail_by(Verdict::BadUse))?;
-            // First in the file, so that members do not send with it before all have it.
+            // Members must not send with it before all have it. So it comes first in the file, or begins later if it has
+            // the name that they prefer.
+            let is_preferred = *role == Access::Member && name == role.name();
             let until = valid.map(|valid| now + valid);
-            KeyEntry::draw(name, *role, None)
+            KeyEntry::draw(name, *role, is_preferred.then(|| now + TIME_TO_COPY))
                 .map(|new| keys.entries.insert(0, KeyEntry { until, quota, ..new }))
         }
         Remove { name, .. } => {

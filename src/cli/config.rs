@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::Read;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use clap::Args;
@@ -13,8 +14,17 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use super::bytes::for_shell;
 use super::init::{PORT, address};
 use crate::cluster::config::{Address, ClusterConfig, MAX_FILE, MemberConfig, check_name};
+use crate::runtime::keys::Keyring;
 
 const USUAL: &str = "cluster.toml";
+
+/// The keys that all clients of this command share.
+static KEYRING: OnceLock<Arc<Keyring>> = OnceLock::new();
+
+/// Names this command's key, if a member has refused it.
+pub(super) fn key_refusal() -> Option<String> {
+    KEYRING.get()?.refusal()
+}
 
 /// The option `--config`.
 #[derive(Debug, Args)]
@@ -65,7 +75,8 @@ impl ConfigFile {
     /// Also checks the keys, for commands that talk to members.
     pub(super) fn read_for_client(&self) -> Result<ClusterConfig, String> {
         let config = self.read()?;
-        config.client_keys().map_err(|error| error.to_string())?;
+        let keyring = config.client_keys().map_err(|error| error.to_string())?;
+        KEYRING.get_or_init(|| keyring);
         Ok(config)
     }
 

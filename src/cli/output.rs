@@ -9,6 +9,7 @@ use std::time::Duration;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 
+use super::config::key_refusal;
 use super::log_queue::{self, Stream};
 use super::logging::line;
 use super::table::Table;
@@ -149,9 +150,13 @@ pub(super) fn with_options(error: impl Display) -> String {
         .replace("call `Member::join`", "start it with --join")
 }
 
-/// Writes an error to the standard error, and returns the verdict.
+/// Writes an error to the standard error, and returns the verdict. To a client, a refused key looks like silence, so it
+/// is named after each error that silence can cause.
 pub(super) fn fail(error: impl Display, verdict: Verdict) -> Verdict {
     warn(format_args!("synod: {}", with_options(error)));
+    if let (Verdict::NotDone | Verdict::Unknown, Some(refusal)) = (verdict, key_refusal()) {
+        warn(format_args!("synod: {refusal}"));
+    }
     verdict
 }
 

@@ -1,5 +1,8 @@
 //! The configuration file of a cluster, `cluster.toml`. All members and clients read the same configuration file.
 
+mod numeric_host;
+mod remembered;
+
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -16,6 +19,8 @@ use serde::Deserialize;
 use thiserror::Error;
 use toml::Spanned;
 
+use self::numeric_host::ipv4;
+pub use self::numeric_host::unclear_number;
 use super::key_watch::KeySource;
 use crate::machine::Machine;
 use crate::paxos::limits::{MAX_DATAGRAM, MAX_REPLY};
@@ -36,7 +41,8 @@ pub struct ClusterConfig {
     /// The replicated state machine, unless an embedding program provides its own.
     pub machine: Machine,
     /// The members of the cluster. The order of the members in the file determines the indexes of leaders and
-    /// acceptors.
+    /// acceptors. Once the members have changed, give a member other addresses with
+    /// [`with_member`](ClusterConfig::with_member), which keeps the places of its roles.
     pub members: Vec<MemberConfig>,
     /// The number of acceptors that form a quorum in each phase.
     pub quorums: Quorums,
@@ -105,14 +111,18 @@ impl ClusterConfig {
     /// The [size of the state machine](crate::StateMachine::footprint) at which a primary refuses commands that may
     /// make it larger, in bytes. Without this setting, each member derives a limit from the memory that it may use.
     pub fn store_limit(&self) -> Option<u64> {
-        self.members
-            .iter()
-            .flat_map(MemberConfig::addresses)
-            .find_map(|address| address.later.store)
+        let carried = self.parties().find_map(|(_, address)| address.later.store);
+        carried.or_else(|| self.remembered().store)
     }
 
-    /// Sets the [limit of the store](ClusterConfig::store_limit). Call it again if you replace all addresses.
+    /// Sets the [limit of the store](ClusterConfig::store_limit).
     pub fn set_store_limit(&mut self, bytes: u64) {
+        self.remember(|it| it.store = Some(bytes));
+        self.carry_store_limit(bytes);
+    }
+
+    /// Sets the limit for this value and its copies only.
+    pub(super) fn carry_store_limit(&mut self, bytes: u64) {
         let addresses = self.members.iter_mut().flat_map(|it| [&mut it.leader, &mut it.acceptor]);
         addresses.flatten().for_each(|address| address.later.store = Some(bytes));
     }
@@ -322,7 +332,9 @@ impl FromStr for ClusterConfig {
         if let Some(store) = &written.limits.store {
             config.set_store_limit(file.within(store, 1..=u64::MAX)?);
         }
-        written.key_file.iter().for_each(|path| config.set_key_source(path, false));
+        written.key_file.iter().for_each(|path| config.name_key_file(path));
+        let addresses = config.members.iter_mut().flat_map(MemberConfig::addresses_mut);
+        addresses.for_each(|address| address.later.file_of = Some(id));
         file.founders(&mut config, written.founders.as_ref(), written.epoch)?;
         Ok(config)
     }
@@ -634,11 +646,14 @@ pub struct Address {
 ///
 /// Programs may build [`ClusterConfig`] and [`Limits`] field by field, so a new field would break those programs. An
 /// address is the only part of a configuration that has private fields, so each address carries these settings.
-/// Comparisons of addresses ignore the settings.
+/// Comparisons of addresses ignore the settings. If a program replaces all addresses, the first two settings are
+/// [`remembered`].
 #[derive(Clone, Debug, Default, Eq)]
 pub(super) struct LaterSettings {
     pub(super) store: Option<u64>,
     pub(super) keys: Option<KeySource>,
+    /// The cluster from whose file the address was read; `None` if a program has made it.
+    pub(super) file_of: Option<ClusterId>,
     /// The epoch whose members the configuration lists.
     pub(super) epoch: u32,
     /// `None` if the configuration lists the founders themselves.
@@ -725,33 +740,11 @@ impl FromStr for Address {
         let in_name = |c: char| c.is_ascii_alphanumeric() || ".-_".contains(c);
         let is_name =
             !host.is_empty() && host.chars().all(in_name) && unclear_number(host).is_none();
-        let (host, later) = (host.to_owned(), LaterSettings::default());
+        // Others get the address as text, so it has the form that all of them read.
+        let host = ipv4(host).map_or_else(|| host.to_owned(), |ip| ip.to_string());
+        let later = LaterSettings::default();
         (is_address || is_name).then_some(Address { host, port, later }).ok_or(())
     }
-}
-
-/// Explains how to write a host that consists of numbers, but is not a plain IPv4 address. Returns `None` for all other
-/// hosts. Many systems read such a host as an address, and not always as the one that its author means: `127.000.000.010`
-/// is 127.0.0.8.
-pub fn unclear_number(host: &str) -> Option<String> {
-    let is_number = |part: &str| match part.strip_prefix("0x").or(part.strip_prefix("0X")) {
-        Some(digits) => digits.bytes().all(|digit| digit.is_ascii_hexdigit()),
-        None => part.bytes().all(|digit| digit.is_ascii_digit()),
-    };
-    let is_numbers = host.split('.').all(is_number) && host.contains(|c: char| c.is_ascii_digit());
-    if !is_numbers || host.parse::<Ipv4Addr>().is_ok() {
-        return None;
-    }
-    let decimal: Option<Vec<u8>> = host.split('.').map(|part| part.parse().ok()).collect();
-    let meant = decimal.and_then(|parts| <[u8; 4]>::try_from(parts).ok()).map(Ipv4Addr::from);
-    Some(match meant {
-        Some(meant) => {
-            format!("'{host}' has leading zeros, which many systems read as octal: write {meant}")
-        }
-        None => format!(
-            "'{host}' is not a plain address: write four decimal numbers up to 255, as in 127.0.0.1"
-        ),
-    })
 }
 
 /// Explains why other machines cannot reach this address. Returns `None` if other machines may be able to reach the

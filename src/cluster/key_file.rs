@@ -138,24 +138,49 @@ impl KeyFile {
             );
             old.until = Some(old.until.map_or(end, |until| until.min(end)));
         }
+        // The names keep their order, which tells members which key is theirs.
+        for (name, successor) in successors {
+            let last = self.entries.iter().rposition(|it| it.name == name);
+            self.entries.insert(last.map_or(0, |last| last + 1), successor);
+        }
         self.entries.retain(|entry| entry.is_valid(now));
-        self.entries.extend(successors.into_values());
         Ok(())
+    }
+
+    fn has_successor(&self, old: &KeyEntry, end: SystemTime) -> bool {
+        self.entries.iter().any(|it| it.name == old.name && it.is_valid(end))
+    }
+
+    /// The key with which the holder of this file sends. The name is chosen first, by what a rotation does not change, so
+    /// that members never move to the key of an operator, which may be removed at any time.
+    fn own(&self, now: SystemTime, is_required: bool) -> Option<&KeyEntry> {
+        let rank = |it: &&KeyEntry| {
+            let has_begun = it.from <= Some(now);
+            let mut namesakes = self.entries.iter().filter(|other| other.name == it.name);
+            let name = (
+                namesakes.any(|other| other.until.is_none()),
+                it.name == it.key.access.name(),
+                self.entries.iter().position(|other| other.name == it.name),
+            );
+            // While tags are optional, no tag is better than a key that others may lack.
+            (it.key.access, has_begun || !is_required, name, has_begun, it.from)
+        };
+        let own = self.entries.iter().filter(|it| it.is_valid(now)).max_by_key(rank);
+        own.filter(|own| is_required || own.from <= Some(now))
     }
 
     pub fn at(&self, now: SystemTime) -> Keys {
         let is_required = self.optional_until.is_none_or(|until| until <= now);
         let valid = self.entries.iter().filter(|entry| entry.is_valid(now));
-        let has_begun = |entry: &KeyEntry| entry.from <= Some(now);
-        let own = valid.clone().max_by_key(|it| (it.key.access, has_begun(it), it.from));
-        let has_successor = |old: &KeyEntry, end| {
-            self.entries.iter().any(|it| it.name == old.name && it.is_valid(end))
-        };
+        let own = self.own(now, is_required);
+        let expired = self.entries.iter().max_by_key(|it| it.until);
+        let expired = expired.filter(|_| valid.clone().next().is_none());
         Keys {
-            own: own.filter(|own| is_required || has_begun(own)).map(|own| own.key),
+            own: own.map(|own| own.key),
+            own_name: own.or(expired).map(|it| it.name.clone()),
             expires: valid
                 .clone()
-                .filter_map(|it| it.until.filter(|end| !has_successor(it, *end)))
+                .filter_map(|it| it.until.filter(|end| !self.has_successor(it, *end)))
                 .min(),
             quotas: valid
                 .clone()
@@ -302,6 +327,48 @@ mod tests {
                 assert!(hears(&slow, &fast) && hears(&fast, &slow) && slow.expires.is_none());
             }
         }
+    }
+
+    #[test]
+    fn members_keep_to_their_own_key_beside_that_of_an_operator() {
+        let overlap = Duration::from_secs(10);
+        for (own, operator) in [("member", "zoe"), ("member", "ann"), ("nodes", "zoe")] {
+            for rotated in [None, Some(own), Some(operator)] {
+                let mut file = KeyFile::draw(None).unwrap();
+                file.entries[0].name = own.to_owned();
+                file.entries.insert(0, KeyEntry::draw(operator, Access::Member, None).unwrap());
+                for now in [0, 100, 200] {
+                    file.rotate(rotated, at(now), overlap).unwrap();
+                    for time in [now, now + 10, now + 20].map(at) {
+                        let begun = |it: &&KeyEntry| it.name == own && it.from <= Some(time);
+                        let newest = file.entries.iter().rfind(begun).map(|it| it.key);
+                        assert_eq!(file.at(time).own, newest, "{own} {operator} {rotated:?}");
+                    }
+                }
+            }
+        }
+    }
+
+    /// A rotation by 0.1.2 has sorted the keys by name.
+    #[test]
+    fn the_key_named_member_is_used_wherever_it_stands_and_not_before_its_time() {
+        let mut file =
+            KeyFile { optional_until: Some(at(20)), ..KeyFile::draw(Some(at(10))).unwrap() };
+        file.entries.push(KeyEntry::draw("zoe", Access::Member, None).unwrap());
+        let names = [9, 10, 20].map(|time| file.at(at(time)).own_name);
+        assert_eq!(names, [None, Some("member".to_owned()), Some("member".to_owned())]);
+    }
+
+    #[test]
+    fn a_refusal_names_the_key_that_has_expired() {
+        let shop = KeyEntry::draw("shop", Access::Writer, None).unwrap();
+        let file = KeyFile {
+            optional_until: None,
+            entries: vec![KeyEntry { until: Some(at(9)), ..shop }],
+        };
+        let words = |time| file.at(at(time)).refused_by(([127, 0, 0, 1], 1).into());
+        assert!(words(8).contains("does not accept the key shop ("), "{}", words(8));
+        assert!(words(9).contains("the key shop has expired"), "{}", words(9));
     }
 
     #[test]

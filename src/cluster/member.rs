@@ -349,7 +349,7 @@ impl ClusterConfig {
             let host =
                 |member: &MemberConfig| member.addresses().next().map(|at| at.host().to_owned());
             let here = self.members.iter().filter(|other| host(other) == host(member)).count();
-            config.set_store_limit(store_limit(here as u64));
+            config.carry_store_limit(store_limit(here as u64));
         }
         Ok(config)
     }

@@ -64,14 +64,14 @@ impl ClusterConfig {
 }
 
 impl ClusterConfig {
-    /// The text of a file with this configuration. Quorums by name and settings that only programs can make are left out.
+    /// The text of a file with this configuration. Quorums by name and timers that only programs can set are left out.
     pub fn to_toml(&self) -> String {
         let ClusterConfig { cluster, id, machine, .. } = self;
         let mut lines =
             vec![format!("cluster = {}\nid = \"{id}\"\nmachine = \"{machine}\"", quoted(cluster))];
         lines.extend(self.begins.map(|state| format!("begins = \"{state}\"")));
-        let keys = self.key_source().filter(|it| !it.is_given && it.path.exists());
-        lines.extend(keys.map(|it| format!("key_file = {}", quoted(it.path.display()))));
+        let keys = self.member_key_source().for_file();
+        lines.extend(keys.map(|path| format!("key_file = {}", quoted(path.display()))));
         let founders = self.founders();
         let names: Vec<String> = founders.members.iter().map(quoted).collect();
         lines.push(format!("# The members below are those of this epoch. Only `synod member` changes them.\nepoch = {}\n\n\

@@ -40,7 +40,9 @@ pub enum Rejected {
     #[error("the history is full")]
     HistoryFull,
     /// The client gave up before it sent the command, because no leader had answered.
-    #[error("no leader has answered, so nobody has taken it on; are the members up?")]
+    #[error(
+        "no leader has answered, so nobody has taken it on; members are down, or refuse the key"
+    )]
     Unreachable,
     /// The client gave up before it sent the command: leaders had answered, but none of them was a
     /// primary that could open a session.

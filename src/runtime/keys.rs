@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::SocketAddr;
 use std::num::NonZeroU64;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
@@ -122,6 +123,8 @@ pub struct Keys {
     pub quotas: BTreeMap<KeyId, Arc<Quota>>,
     /// The key with which this process sends.
     pub own: Option<Key>,
+    /// The name of the own key. If all keys have expired, the name of the last.
+    pub own_name: Option<String>,
     /// True if datagrams without a tag are dropped.
     pub is_required: bool,
     /// When the first key expires that has no successor.
@@ -132,18 +135,54 @@ impl Keys {
     pub fn find(&self, id: KeyId) -> Option<Key> {
         self.valid.iter().find(|key| key.id == id).copied()
     }
+
+    pub fn own_in_words(&self) -> Option<String> {
+        Some(format!("the key {} ({:?})", self.own_name.as_ref()?, self.own?))
+    }
+
+    /// Says why a member drops the datagrams of this process, and what to do.
+    pub fn refused_by(&self, member: SocketAddr) -> String {
+        match (self.own_in_words(), &self.own_name) {
+            (Some(key), _) => format!(
+                "{member} does not accept {key}: it was removed or replaced there, has expired, or is of another \
+                 cluster. Compare `synod auth list` on both machines"
+            ),
+            (None, Some(name)) => format!(
+                "{member} asks for a key, and the key {name} has expired: see `synod auth rotate`"
+            ),
+            (None, None) => format!(
+                "{member} asks for a key, and there is none here: copy cluster.keys, or name a key file"
+            ),
+        }
+    }
 }
 
 /// The current keys, which a background thread replaces.
 #[derive(Debug, Default)]
-pub struct Keyring(RwLock<Keys>);
+pub struct Keyring {
+    keys: RwLock<Keys>,
+    /// The last member that has said that it does not accept these keys. Anybody can forge that, so it only explains.
+    refuser: Mutex<Option<SocketAddr>>,
+}
 
 impl Keyring {
     pub fn read(&self) -> RwLockReadGuard<'_, Keys> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+        self.keys.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn set(&self, keys: Keys) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = keys;
+        *self.keys.write().unwrap_or_else(PoisonError::into_inner) = keys;
+        self.set_refuser(None);
+    }
+
+    pub fn set_refuser(&self, member: Option<SocketAddr>) {
+        *self.refuser.lock().unwrap_or_else(PoisonError::into_inner) = member;
+    }
+
+    /// Describes the last refusal of the current keys.
+    #[cfg(feature = "operator")]
+    pub fn refusal(&self) -> Option<String> {
+        let refuser = *self.refuser.lock().unwrap_or_else(PoisonError::into_inner);
+        Some(self.read().refused_by(refuser?))
     }
 }

@@ -322,20 +322,18 @@ impl Udp {
         if !is_refusal && self.guard.is_member && limits.0.allows(now) {
             let _ = self.send_now(REFUSAL, from);
         }
+        let from = canonical(from);
+        if is_refusal {
+            self.keyring().set_refuser(Some(from));
+        }
         if limits.1.allows(now) {
-            let words = match (is_refusal, self.keyring().read().own) {
-                (true, None) => {
-                    "asks for a key, and there is none here: copy cluster.keys, or name a key file"
-                        .to_owned()
-                }
-                (true, Some(key)) => format!(
-                    "does not accept the key {key:?}, or is of another cluster: compare `synod auth list` on both machines"
+            let words = match is_refusal {
+                true => self.keyring().read().refused_by(from),
+                false => format!(
+                    "{from} sends datagrams without a key that is valid here; they are dropped"
                 ),
-                (false, _) => {
-                    "sends datagrams without a key that is valid here; they are dropped".to_owned()
-                }
             };
-            tracing::warn!(event = "keys", "{} {words}", canonical(from));
+            tracing::warn!(event = "keys", "{words}");
         }
     }
 

@@ -55,8 +55,8 @@ fn each_error_names_a_line_and_a_remedy() {
         ("'localhost:7101'", "'127.000.000.010:7101'", 6, "leading zeros, which many systems"),
         ("'localhost:7101'", "'127.000.000.010:7101'", 6, "write 127.0.0.10"),
         ("'localhost:7101'", "'010.0.0.1:7101'", 6, "write 10.0.0.1"),
-        ("'localhost:7101'", "'0x7f.1:7101'", 6, "write four decimal numbers"),
-        ("'localhost:7101'", "'2130706433:7101'", 6, "write four decimal numbers"),
+        ("'localhost:7101'", "'0x7f.01:7101'", 6, "write four decimal numbers"),
+        ("'localhost:7101'", "'21307064330:7101'", 6, "write four decimal numbers"),
         ("'localhost:7101'", "'\u{ff11}27.0.0.1:7101'", 6, "\\u{ff11}27.0.0.1:7101' is no address"),
         ("acceptor = '[::1]:7102'", "", 8, "has no role"),
         ("acceptor = ", "leader = ", 11, "no member is acceptor"),
@@ -172,8 +172,12 @@ fn hosts_may_be_names_and_addresses_of_both_kinds() {
         ("1.example.org:80", true),
         ("node.1:80", true),
         ("0xbad.example:80", true),
-        ("127.1:80", false),
-        ("0X7F000001:80", false),
+        ("127.01:80", false),
+        ("127.16777216:80", false),
+        ("256.1:80", false),
+        ("1.2.3.4.0:80", false),
+        ("4294967296:80", false),
+        ("0x:80", false),
         ("127.0.0.1.:80", false),
         ("256.0.0.1:80", false),
         ("[::1:7]:x", false),
@@ -185,6 +189,22 @@ fn hosts_may_be_names_and_addresses_of_both_kinds() {
     }
     let resolved = "[::1]:7101".parse::<Address>().unwrap().resolve().unwrap();
     assert!(resolved.is_ipv6() && resolved.port() == 7101);
+}
+
+#[test]
+fn a_short_address_with_one_meaning_is_read_as_the_system_reads_it() {
+    for (host, meant) in [
+        ("127.1", "127.0.0.1"),
+        ("127.2.258", "127.2.1.2"),
+        ("2130706433", "127.0.0.1"),
+        ("0X7F000001", "127.0.0.1"),
+        ("0x7f.0.0.0xa", "127.0.0.10"),
+    ] {
+        let text = ClusterConfig::sample("c", 1, 7101).unwrap().replace("127.0.0.1", host);
+        let config: ClusterConfig = text.parse().unwrap();
+        let leader = config.members[0].leader.as_ref().unwrap();
+        assert_eq!((leader.to_string(), leader.is_loopback()), (format!("{meant}:7101"), true));
+    }
 }
 
 const BOTH: &str = "cluster = 'c'

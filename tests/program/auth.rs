@@ -4,7 +4,7 @@ use std::fs;
 
 use synod::Client;
 
-use crate::common::{CONFIG, Cluster, Log, err, wait_until};
+use crate::common::{CONFIG, Cluster, Log, Member, err, wait_until};
 use crate::members::Load;
 
 fn auth(cluster: &Cluster, args: &[&str]) {
@@ -51,8 +51,9 @@ fn a_reader_cannot_write_whatever_its_file_claims_and_a_removed_key_cannot_read(
     assert_eq!(cluster.config().current().epoch(), 0);
 
     auth(&cluster, &["remove", "writer"]);
-    let is_told = |words: &String| words.contains("does not accept");
-    wait_until("the key is refused", || refusal(&cluster, "writer", &["get", "k"]).filter(is_told));
+    let is_told = |words: &String| words.contains("does not accept the key writer");
+    let get = || refusal(&cluster, "writer", &["get", "k", "--log", "off"]);
+    wait_until("the key is refused", || get().filter(is_told));
     let status = cluster.synod(&[&["status", "--key-file", "writer"][..], &CONFIG].concat());
     assert!(err(&status).contains("cannot tell") && status.stdout.is_empty(), "{}", err(&status));
 }
@@ -76,12 +77,36 @@ fn a_key_keeps_its_quota_when_it_is_rotated_and_a_refusal_names_it() {
 }
 
 #[test]
+fn a_member_does_not_start_without_the_keys_that_its_file_names() {
+    let (cluster, log) = (Cluster::new("lacks-keys"), Log::new());
+    let (path, away) = (cluster.folder.join("test/cluster.keys"), cluster.folder.join("away"));
+    fs::rename(&path, &away).unwrap();
+    fs::remove_dir_all(cluster.data("n1")).unwrap();
+    let first_start = || {
+        let mut node = cluster.node("n1");
+        node.arg("--new");
+        Member::spawn("n1", node, &log)
+    };
+    assert_eq!(first_start().wait(), Some(2));
+    log.says("Copy cluster.keys from another member");
+    log.says("delete the line key_file");
+    let client = cluster.synod(&["get", "k", CONFIG[0], CONFIG[1], "--timeout", "0.01"]);
+    assert!(err(&client).contains("this client has no key"), "{}", err(&client));
+    fs::rename(&away, &path).unwrap();
+    let _member = first_start();
+    log.says("n1: acceptor at");
+}
+
+#[test]
 fn a_running_cluster_gets_keys_and_changes_them_and_no_request_fails() {
     let (cluster, log) = (Cluster::new("keyed"), Log::new());
     let path = cluster.folder.join("test/cluster.keys");
     fs::remove_file(&path).unwrap();
+    cluster.edit(|text| text.replace("key_file", "#"));
     let members = cluster.start(&log);
-    log.says("runs without keys");
+    (0..3).for_each(|_| drop(log.wait_for("runs without keys")));
+    // Clients in a program find the keys by this line, as soon as there are any.
+    cluster.edit(|text| text.replace("# = ", "key_file = "));
     let load = Load::on(&cluster);
     auth(&cluster, &["init", "--overlap", "3s"]);
     (0..3).for_each(|_| drop(log.wait_for("keys are required")));
