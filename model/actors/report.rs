@@ -225,7 +225,8 @@ impl Report {
 }
 
 impl Verdict {
-    fn passes(&self) -> bool {
+    /// True for [`Verdict::Holds`] and [`Verdict::HoldsSoFar`].
+    pub fn passes(&self) -> bool {
         matches!(self, Verdict::Holds | Verdict::HoldsSoFar)
     }
 }

@@ -57,11 +57,7 @@ impl Run {
         let mut test =
             format!("#[test]\nfn replay_{name}() {{\n    let steps: [&str; {count}] = [\n");
         steps.iter().for_each(|step| _ = writeln!(test, "        {step:?},"));
-        let [list, found] = if self.is_example {
-            ["replayed.reached", "is_some"]
-        } else {
-            ["!replayed.violated", "is_none"]
-        };
+        let list = if self.is_example { "replayed.reached" } else { "!replayed.violated" };
         test + &format!(
             "    ];
     let replayed = check().replay(&steps).unwrap();
@@ -70,7 +66,7 @@ impl Run {
     }} else {{
         // The steps are no longer possible in these words, so only a new search can tell.
         let report = check().run().unwrap();
-        assert!(report.discovery({property:?}).{found}(), \"{{report}}\");
+        assert!(report.verdict({property:?}).is_some_and(|it| it.passes()), \"{{report}}\");
     }}
 }}
 "

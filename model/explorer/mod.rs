@@ -8,11 +8,13 @@
 //! | file | what it holds |
 //! | --- | --- |
 //! | this file | questions and answers; the catalogue of systems, faults and the proof |
+//! | `code` | the code that stands for a step in a link |
 //! | `position` | a position in a run, with the possible next steps and searches from this position |
 //! | [`story`] | a run or a countermodel, step by step, as the page shows it |
 //! | [`picture`] | pictures of actors |
 //! | [`page`] | the page itself |
 
+mod code;
 pub mod page;
 pub mod picture;
 mod position;
@@ -25,7 +27,7 @@ pub use self::position::Aim;
 use self::position::{Found, Position};
 use self::story::Story;
 use super::error::CheckError;
-use super::mutants::{Mutant, ORIGINS, SOUND, mutant};
+use super::mutants::{Mutant, ORIGINS, SOUND, mutant, mutants};
 use super::properties::Kind;
 use super::system::System;
 use super::systems::{system, systems};
@@ -85,7 +87,7 @@ pub enum Answer {
 /// The reason why a question has no answer.
 #[derive(Debug, Error)]
 pub enum ExploreError {
-    /// The question names a system, fault or property that does not exist.
+    /// The question names a system, fault, property or step that does not exist.
     #[error("there is no {0} named '{1}': the link is of another version, or was changed")]
     Unknown(&'static str, String),
     /// The system has too many states for a search.
@@ -132,6 +134,17 @@ impl Place {
         Ok(story)
     }
 
+    fn codes(&self) -> impl DoubleEndedIterator<Item = &str> {
+        self.run.split('.').filter(|code| !code.is_empty())
+    }
+
+    /// True if all steps of the run are possible with some fault, or with none. Then all its codes are understood.
+    fn is_a_run(&self) -> bool {
+        let faults = mutants().map(|it| it.name).chain([""]);
+        let mut places = faults.map(|fault| Place { fault: fault.to_owned(), ..self.clone() });
+        places.any(|place| Position::of(&place).is_ok_and(|end| end.left == 0))
+    }
+
     fn system(&self) -> Result<&'static System, ExploreError> {
         system(&self.system).ok_or_else(|| ExploreError::Unknown("system", self.system.clone()))
     }
@@ -157,7 +170,7 @@ pub fn answer(question: &Question) -> Result<Answer, ExploreError> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplayedRun {
     /// The number of steps of the run that were replayed. The number of replayed steps is smaller than the number of
-    /// steps in the run if some step was not possible.
+    /// steps in the run if some step needs a fault that was left out.
     pub steps: usize,
     /// The goals and examples that the run has reached at its end, such as "a command is chosen".
     pub reached: Vec<&'static str>,
@@ -200,8 +213,9 @@ pub enum ReplayedRunError {
 
 /// Replays a run that the explorer has saved, and checks every property after each step.
 ///
-/// If a step is no longer possible because the protocol has changed, the replay ends before that step. The function
-/// returns an error if the run violates a property.
+/// The function returns an error if the run violates a property. A run that was saved with a fault may be replayed
+/// without it, and then ends before the first step that needs the fault. A run that ends early for any other reason is
+/// [`ExploreError::Unknown`], so that a test does not pass because its steps are not understood.
 ///
 /// When the explorer saves a run as a test, the test calls this function.
 pub fn replay_run(
@@ -218,7 +232,14 @@ pub fn replay_run(
 
 fn replayed(system: &str, fault: Option<&str>, run: &str) -> Result<Story, ExploreError> {
     let (system, fault) = (system.to_owned(), fault.unwrap_or_default().to_owned());
-    Place { system, fault, run: run.to_owned() }.story(false)
+    let place = Place { system, fault, run: run.to_owned() };
+    let story = place.story(false)?;
+    match story.left.checked_sub(1).and_then(|after| place.codes().nth_back(after)) {
+        Some(code) if story.violation().is_none() && !place.is_a_run() => {
+            Err(ExploreError::Unknown("possible step", code.to_owned()))
+        }
+        _ => Ok(story),
+    }
 }
 
 /// Answers a question that is given as JSON, and returns the answer as JSON.

@@ -1,7 +1,7 @@
 //! A position in a run: the steps taken so far, the steps that are possible next, and searches from this position.
 //!
-//! The code of a step is a checksum of the step's event, so a link does not depend on the order in which the search
-//! found states. If the protocol has changed since a link was made, the run stops at the first step of the link that is
+//! A link names each step by its [code](super::code), so it does not depend on the order in which the search found
+//! states. If the protocol has changed since a link was made, the run stops at the first step of the link that is
 //! no longer possible.
 
 use num_bigint::BigUint;
@@ -17,9 +17,8 @@ use super::super::mutants::Mutant;
 use super::super::properties::{Kind, Property};
 use super::super::property_observer::watch;
 use super::super::system::{Effort, System};
+use super::code::Spelling;
 use super::{ExploreError, Place};
-use crate::codec;
-use crate::paxos::limits::MAX_DATAGRAM;
 use crate::paxos::{Members, Node};
 
 pub(super) struct Position {
@@ -43,28 +42,12 @@ pub(super) struct Possible {
     after: LocalConfiguration,
 }
 
-/// Computes the code of a step. The text of a message omits some fields, so the checksum also covers the message's
-/// bytes.
-fn code(actor: usize, event: &Event<Node<&'static Mutant>>, cut: Option<usize>) -> String {
-    let (what, bytes) = match event {
-        Event::Recover => ("recovers".to_owned(), Vec::new()),
-        Event::Crash => ("crashes".to_owned(), Vec::new()),
-        Event::Fire(timer) => (format!("{timer:?}"), Vec::new()),
-        Event::Hear(from, message) => {
-            let bytes = codec::to_vec(message, MAX_DATAGRAM).unwrap_or_default();
-            (format!("{} {message}", usize::from(*from)), bytes)
-        }
-    };
-    let words = format!("{actor} {what} {cut:?}").into_bytes();
-    format!("{:x}", crc32fast::hash(&[words, bytes].concat()))
-}
-
 pub(super) fn codes(universe: &Universe<Node<&'static Mutant>>, run: &Run) -> Vec<String> {
     let cuts = run.starts.iter().enumerate().filter_map(|(actor, cut)| Some((actor, (*cut)?)));
     let starts = cuts.map(|(actor, cut)| code_of_start(actor, cut));
     let steps = run.steps.iter().map(|step| {
         let RunStep { actor, stimulus, cut } = *step;
-        code(actor, &universe.describe(actor, stimulus), cut)
+        Spelling::Current.code(actor, &universe.describe(actor, stimulus), cut)
     });
     starts.chain(steps).collect()
 }
@@ -99,7 +82,7 @@ impl Position {
     /// Finds the position that a link describes. If a step of the link is not possible, the run stops before that step.
     pub fn of(place: &Place) -> Result<Self, ExploreError> {
         let mut position = Self::start(place.system()?, place.fault()?)?;
-        let codes: Vec<&str> = place.run.split('.').filter(|code| !code.is_empty()).collect();
+        let codes: Vec<&str> = place.codes().collect();
         for (done, code) in codes.iter().enumerate() {
             if !position.begin_with(code) && !position.go(code) {
                 position.left = codes.len() - done;
@@ -135,8 +118,10 @@ impl Position {
     }
 
     fn go(&mut self, code: &str) -> bool {
-        let mut possible = self.possible().into_iter();
-        let Some(next) = possible.find(|next| next.code == code) else { return false };
+        let is_meant = |Possible { code: current, step, event, .. }: &Possible| {
+            current == code || Spelling::First.code(step.actor, event, step.cut) == code
+        };
+        let Some(next) = self.possible().into_iter().find(is_meant) else { return false };
         self.take(next);
         true
     }
@@ -171,7 +156,7 @@ impl Position {
                     let event = self.universe.describe(actor, stimulus);
                     let (step, matters) = (RunStep { actor, stimulus, cut }, after != *own);
                     all.push(Possible {
-                        code: code(actor, &event, cut),
+                        code: Spelling::Current.code(actor, &event, cut),
                         step,
                         event,
                         matters,

@@ -635,6 +635,13 @@ mod printed {
     }
 
     #[test]
+    #[should_panic(expected = "VACUOUS")]
+    fn fails_if_the_new_search_judges_nothing() {
+        ACTOR.set(Odd(|_, _, _| {}));
+        replay_below_2();
+    }
+
+    #[test]
     #[should_panic(expected = "actor 0: 2")]
     fn fails_if_other_steps_show_the_fault() {
         ACTOR.set(Odd(|state, number, out| {

@@ -42,6 +42,14 @@ fn each_fault_shows_at_the_end_of_its_run() {
     assert!(seen >= 10, "{seen}");
 }
 
+#[test]
+fn a_test_that_an_earlier_release_has_saved_finds_its_fault() {
+    let run = "9116cf49.f4686214.11cb3d90.b5981e76.e9283d1f.310f5433.c29af2e7.e6e5278c.7395f319.c43f4199.ed0f8155.67a969d5";
+    let error = replay_run("dueling", Some("stale-accept"), run).unwrap_err();
+    assert!(matches!(&error, ReplayedRunError::Violation(it) if it.step == 12), "{error}");
+    assert_eq!(replay_run("dueling", None, run).unwrap().steps, 12);
+}
+
 /// From each state on a shortest run, the search finds the rest of that run.
 #[test]
 fn a_search_goes_on_from_the_place_shown() {
@@ -61,13 +69,20 @@ fn a_search_goes_on_from_the_place_shown() {
 }
 
 #[test]
-fn a_changed_link_leads_as_far_as_it_can() {
+fn a_changed_link_leads_as_far_as_it_can_and_fails_as_a_test() {
     let (Place { run, .. }, steps) = caught("stale-accept");
     let broken = run.replacen('.', ".0.", 3);
-    assert_eq!(replay_run("dueling", None, &broken).unwrap().steps, 1);
-    assert_eq!(replay_run("dueling", None, "s0x99.s9x1.s.sx.�.").unwrap().steps, 0);
+    let played = |system, run: &str| {
+        let is_refused = matches!(replay_run(system, None, run), Err(ReplayedRunError::Explore(_)));
+        assert!(is_refused, "a saved test with {run} passes");
+        let question = Question::Story { at: place(system, "", run), refinement: false };
+        let Answer::Story(story) = answer(&question).unwrap() else { panic!() };
+        story.steps()
+    };
+    assert_eq!(played("dueling", &broken), 1);
+    assert_eq!(played("dueling", "s0x99.s9x1.s.sx.\u{fffd}."), 0);
     for code in ["s9x1", "s0x0", "s0x99", "s18446744073709551615x1", "s-1x1", "sx", "s"] {
-        assert_eq!(replay_run("leader-crash", None, code).unwrap().steps, 0, "{code}");
+        assert_eq!(played("leader-crash", code), 0, "{code}");
     }
     for (system, fault) in [("duelling", ""), ("dueling", "stale-accent")] {
         let error = place(system, fault, &run).search(&Aim::Wrong).unwrap_err();

@@ -325,7 +325,8 @@ async function savedPage() {
 
 // The run as a test, which fails for as long as the fault is there.
 function savedTest() {
-  const { system, fault, run } = place();
+  const { system, fault } = place();
+  const run = runUpTo(lastStep());
   const found = fault && violations(story, story.frames.at(-1))[0];
   const fails = found ? `\n/// With Some("${fault}") the test fails: '${found.property.name}' is violated.` : '';
   return `//! A run of the system '${system}', step by step: ${fault ? story.fault_is : story.about}.
