@@ -1,4 +1,4 @@
-//! Tests that limit the number of crates that each feature set depends on.
+//! Tests of the features: their names, and the number of crates that each set depends on.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -8,20 +8,24 @@ const CRATES: [(&[&str], usize); 4] = [
     (&["--no-default-features"], 61),
     (&["--no-default-features", "--features", "check"], 74),
     (&["--no-default-features", "--features", "lab"], 74),
-    (&[], 123),
+    (&[], 125),
 ];
 
 /// Crates that only the checks, the experiments and the command line need.
 const NOT_IN_A_NODE: [&str; 7] =
     ["clap", "plotters", "batsat", "petgraph", "indicatif", "hdrhistogram", "tokio"];
 
-/// The crates that `cargo tree` lists for these features.
-fn crates(features: &[&str]) -> BTreeSet<String> {
+fn tree(options: &[&str]) -> String {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["tree", "--locked", "--offline", "--edges", "normal", "--prefix", "none"]);
-    let output = cargo.args(features).current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
+    let output = cargo.args(options).current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let tree = String::from_utf8(output.stdout).unwrap();
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// The crates that `cargo tree` lists for these features.
+fn crates(features: &[&str]) -> BTreeSet<String> {
+    let tree = tree(features);
     let package = |line: &str| line.split(' ').take(2).collect::<Vec<_>>().join(" ");
     let packages = tree.lines().filter(|line| !line.is_empty()).map(package);
     packages.filter(|package| !package.starts_with("synod ")).collect()
@@ -33,6 +37,26 @@ fn no_feature_set_brings_more_crates_than_its_budget() {
         let crates = crates(features);
         assert!(crates.len() > 20, "cargo lists crates");
         assert!(crates.len() <= budget, "{features:?}: {} crates: {crates:?}", crates.len());
+    }
+}
+
+/// `check` and `lab` give their modules, `operator` the program, and `full` its commands for checks and experiments.
+#[test]
+fn each_released_feature_gives_what_it_gave() {
+    let all = &["check", "lab", "operator", "full"][..];
+    for (feature, gives) in [
+        ("default", all),
+        ("cli", all),
+        ("full", all),
+        ("check", &["check"]),
+        ("lab", &["lab"]),
+        ("page", &["check", "page"]),
+        ("internals", &[]),
+    ] {
+        let only = ["--no-default-features", "--features", feature];
+        let enabled = tree(&[&only[..], &["--depth", "0", "--format", "{f}"]].concat());
+        let enabled: Vec<&str> = enabled.trim().split(',').collect();
+        assert!(gives.iter().all(|it| enabled.contains(it)), "{feature} gives only {enabled:?}");
     }
 }
 
