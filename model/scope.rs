@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use super::system::{Bounds, LeftOut, System};
-use super::systems::systems;
+use super::systems::{LARGEST, systems};
 use crate::paxos::{Audience, Timer};
 use crate::text::grouped;
 
@@ -70,7 +70,20 @@ pub fn page(measured: &[Measured]) -> String {
     for (system, one) in &each {
         let _ = writeln!(page, "{}{}", row(system), columns(*one));
     }
-    page + &left_out()
+    page + &left_out() + &largest()
+}
+
+/// The systems that `--all` leaves out. Their numbers of states are those that a check must find.
+fn largest() -> String {
+    let mut list = "\n## The largest systems\n\n\
+        These take minutes and gigabytes, so they are not part of the run above. `synod check NAME` checks one, and \
+        passes only if it finds this number of states. [figures.md](../docs/figures.md#checks) has time and memory.\n\n\
+        | system | what it shows | bounds | leaves out | states |\n| --- | --- | --- | --- | ---: |\n"
+        .to_owned();
+    for system in &LARGEST {
+        let _ = writeln!(list, "{} {} |", row(system), grouped(system.states));
+    }
+    list
 }
 
 fn claim(each: &[(&System, Option<&Measured>)]) -> String {

@@ -64,7 +64,8 @@ pub(in crate::cli) struct Args {
     /// step that violates the specification.
     #[arg(long, conflicts_with_all = ["table", "compare_stock", "list"])]
     refinement: bool,
-    /// Check this system on stock Stateright and on both back ends of the engine, and compare the results.
+    /// Check this system on stock Stateright and on both back ends of the engine, and compare the results. The exit code is 3
+    /// if one of them gives up.
     #[arg(long, conflicts_with_all = ["systems", "mutant", "list", "all"])]
     compare_stock: Option<String>,
     /// After all checks, save a page about their results in this file. The page lists what was checked, and what was
@@ -122,6 +123,11 @@ impl Choice {
     pub(super) fn for_mutant(self, mutant: &Mutant) -> Backend {
         system(mutant.system).map_or(Backend::Symbolic, |system| self.backend(system))
     }
+
+    /// Back ends choose different runs among the shortest, and the explorer shows that of the diagrams.
+    fn to_show(self, mutant: &Mutant) -> Backend {
+        if let Choice::Auto = self { Backend::Symbolic } else { self.for_mutant(mutant) }
+    }
 }
 
 impl Args {
@@ -163,7 +169,7 @@ pub(in crate::cli) fn run(args: &Args) -> Ended {
     }
     if let Some(name) = &args.mutant {
         let mutant = find_mutant(name).map_err(fail_by(Verdict::BadUse))?;
-        let how = (args.held(), args.backend.for_mutant(mutant));
+        let how = (args.held(), args.backend.to_show(mutant));
         return show_counterexample(mutant, how, args.json);
     }
     if args.table.is_some() && !args.all {
@@ -200,7 +206,10 @@ fn each_once(systems: Vec<&'static System>) -> Vec<&'static System> {
 }
 
 pub(super) fn find_system(name: &str) -> Result<&'static System, String> {
-    find_among(systems(), name)
+    match LARGEST.iter().any(|system| system.name == name) {
+        true => Err(format!("{name} is too large for this; `synod check {name}` checks it")),
+        false => find_among(systems(), name),
+    }
 }
 
 pub(super) fn find_among(
@@ -280,9 +289,14 @@ fn list(as_json: bool) {
         for system in systems() {
             rows.add_row([system.name, &grouped(system.states), system.about]);
         }
+        for system in &LARGEST {
+            let about = format!("{}; checked only if named", system.about);
+            rows.add_row([system.name, &grouped(system.states), &about]);
+        }
         return say(rows);
     }
-    let systems = systems().map(Listed::new).collect();
+    let largest = LARGEST.iter().map(|it| Listed { only_if_named: true, ..Listed::new(it) });
+    let systems = systems().map(Listed::new).chain(largest).collect();
     json(&List { systems });
 }
 
@@ -300,6 +314,7 @@ struct Listed {
     states: u128,
     properties: Vec<&'static str>,
     left_out: &'static [LeftOut],
+    only_if_named: bool,
 }
 
 impl Listed {
@@ -312,6 +327,7 @@ impl Listed {
             states: system.states,
             properties: system.properties().map(|property| property.name).collect(),
             left_out: system.left_out,
+            only_if_named: false,
         }
     }
 }
@@ -477,9 +493,32 @@ struct Compared<'a> {
     stock: Side,
     explicit: Side,
     symbolic: Side,
-    /// True if all back ends gave the same verdicts for the system. Any two back ends must give the same verdict on
-    /// each property that both can judge. Both back ends of the checking engine must find the same number of states.
+    /// True if all back ends have finished, and have the same results.
     agree: bool,
+    /// True if the results differ. Both fields are false if a back end has given up, and the others agree.
+    differ: bool,
+}
+
+/// Compares the results, and tells the verdict in words. Any two back ends must give the same verdict on each property
+/// that both can judge. Both back ends of the checking engine must find the same number of states.
+fn compare(sides @ [stock, explicit, symbolic]: &[Checked; 3]) -> (Verdict, String) {
+    let same = |one: &Checked, two: &Checked| {
+        one.judged().all(|property| {
+            let mut others = two.judged().filter(|other| other.name == property.name);
+            others.all(|other| other.holds == property.holds)
+        })
+    };
+    let counts = !explicit.complete || explicit.unique_states == symbolic.unique_states;
+    if !(counts && same(stock, symbolic) && same(explicit, symbolic)) {
+        return (Verdict::Fails, "They DO NOT AGREE.".to_owned());
+    }
+    let gave_up: Vec<&str> =
+        sides.iter().filter(|it| !it.complete).map(|it| &*it.backend).collect();
+    if gave_up.is_empty() {
+        return (Verdict::Holds, "They agree.".to_owned());
+    }
+    let gave_up = gave_up.join(" and ");
+    (Verdict::Unknown, format!("NOT COMPARED: {gave_up} gave up. Take a system with fewer states."))
 }
 
 #[derive(Serialize)]
@@ -508,25 +547,19 @@ fn compare_stock(system: &'static System, as_json: bool) -> Result<Verdict, Stri
     let explicit = check(Backend::Explicit, Some(MOST))?;
     let quickest = symbolic.seconds.min(explicit.seconds);
     let limit = Duration::from_secs_f64(quickest * PATIENCE).clamp(LEAST, MOST);
-    let stock = check(Backend::Stock, Some(limit))?;
-    let same = |one: &Checked, two: &Checked| {
-        one.judged().all(|property| {
-            let mut others = two.judged().filter(|other| other.name == property.name);
-            others.all(|other| other.holds == property.holds)
-        })
-    };
-    let counts = !explicit.complete || explicit.unique_states == symbolic.unique_states;
-    let agree = counts && same(&stock, &symbolic) && same(&explicit, &symbolic);
+    let sides = [check(Backend::Stock, Some(limit))?, explicit, symbolic];
+    let (verdict, words) = compare(&sides);
     if as_json {
-        let [stock, explicit, symbolic] = [&stock, &explicit, &symbolic].map(Side::from);
-        json(&Compared { system: system.name, stock, explicit, symbolic, agree });
+        let [stock, explicit, symbolic] = sides.each_ref().map(Side::from);
+        let (agree, differ) = (verdict == Verdict::Holds, verdict == Verdict::Fails);
+        json(&Compared { system: system.name, stock, explicit, symbolic, agree, differ });
     } else {
-        show_compared(system, &[stock, explicit, symbolic], agree);
+        show_compared(system, &sides, &words);
     }
-    Ok(agree.into())
+    Ok(verdict)
 }
 
-fn show_compared(system: &System, sides: &[Checked], agree: bool) {
+fn show_compared(system: &System, sides: &[Checked], words: &str) {
     say(format_args!("{}: {}\n", system.name, system.bounds));
     let headings = ["", "states", "seconds", "states/s", "MB", "complete", "violated"];
     let mut rows = table(headings, &[1, 2, 3, 4]);
@@ -543,13 +576,15 @@ fn show_compared(system: &System, sides: &[Checked], agree: bool) {
         ]);
     }
     say(rows);
-    say(format_args!("\nThey {}.", if agree { "agree" } else { "DO NOT AGREE" }));
+    say(format_args!("\n{words}"));
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::model::check::check;
+    use crate::model::explorer::{Aim, Answer, Place, Question, answer};
+    use crate::model::hunt::catch;
 
     fn checked(system: &'static System) -> Checked {
         Checked::new(&check(system, Held::ToProperties, Backend::Explicit, &|_| {}).unwrap())
@@ -559,6 +594,35 @@ mod tests {
     fn what_holds_of_something_is_shown() {
         let outcome = outcome(&checked(system("gap").unwrap()));
         assert_eq!(outcome.as_deref(), Ok("all 12 hold, 5 left out"));
+    }
+
+    #[test]
+    fn check_and_explore_show_the_same_run_of_a_fault() {
+        for fault in mutants().filter(|it| system(it.system).unwrap().states <= FEW / 10) {
+            let trace = catch(fault, Choice::Auto.to_show(fault), &|_| {}).unwrap().trace.unwrap();
+            let (system, run) = (fault.system.into(), String::new());
+            let start = Place { system, fault: fault.name.into(), run };
+            let run = start.search(&Aim::Property(fault.property.into())).unwrap().run.unwrap();
+            let question = Question::Story { at: Place { run, ..start }, refinement: false };
+            let Answer::Story(story) = answer(&question).unwrap() else { panic!() };
+            let explored: Vec<_> = story.frames[1..].iter().map(|it| &it.event).collect();
+            let checked: Vec<_> =
+                trace.steps.iter().map(|it| it.event.trim_end_matches(" (once more)")).collect();
+            assert_eq!(checked, explored, "{}", fault.name);
+        }
+    }
+
+    #[test]
+    fn a_back_end_that_has_given_up_agrees_with_nobody() {
+        let whole = checked(system("gap").unwrap());
+        let mut sides = [whole.clone(), whole.clone(), whole];
+        assert_eq!(compare(&sides).0, Verdict::Holds);
+        (sides[0].complete, sides[0].backend) = (false, "stock".to_owned());
+        sides[0].properties.clear();
+        let (verdict, words) = compare(&sides);
+        assert!(verdict == Verdict::Unknown && words.contains("stock gave up"), "{words}");
+        sides[1].unique_states += 1;
+        assert_eq!(compare(&sides).0, Verdict::Fails);
     }
 
     /// The page reports a failure for each property that had nothing to judge, and for each property that a back end

@@ -151,7 +151,9 @@ pub(super) fn show_counterexample(
                 say(trace);
                 let refinement = if held == Held::ToSpecification { " --refinement" } else { "" };
                 let name = mutant.name;
-                warn(format_args!("\nSee it: synod explore --mutant {name}{refinement}"));
+                let is_same = held == Held::ToSpecification || backend == Backend::Symbolic;
+                let what = if is_same { "it" } else { "a run of the same length" };
+                warn(format_args!("\nSee {what}: synod explore --mutant {name}{refinement}"));
             }
             (None, Held::ToProperties) => {
                 say(format_args!("'{}' holds all the same", mutant.property));

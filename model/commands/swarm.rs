@@ -15,7 +15,7 @@ use crate::model::engine::swarm::Walks;
 use crate::model::engine::universe::DiskModel;
 use crate::model::properties::Kind;
 use crate::model::system::System;
-use crate::model::systems::{LARGE, systems};
+use crate::model::systems::{LARGE, LARGEST, systems};
 use crate::model::walk::{Swarm, walk};
 use crate::paxos::Paxos;
 
@@ -222,7 +222,7 @@ impl Seen {
 }
 
 pub(super) fn run(args: &Args) -> Ended {
-    let system = find_among(LARGE.iter().chain(systems()), &args.system)
+    let system = find_among(LARGE.iter().chain(systems()).chain(&LARGEST), &args.system)
         .map_err(fail_by(Verdict::BadUse))?;
     let part = args.shard.map_or_else(|| part_from(|name| env::var(name).ok()), |p| Ok(Some(p)));
     let part = part.map_err(fail_by(Verdict::BadUse))?.unwrap_or((0, 1));

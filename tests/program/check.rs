@@ -195,6 +195,8 @@ fn both_lists_of_systems_have_the_same_names() {
     let shown = out(&synod(&["check", "--list"]));
     let systems = listed_systems();
     assert!(systems.len() >= 40, "{} systems", systems.len());
+    let largest = systems.iter().filter(|it| it["only_if_named"] == true).map(|it| &it["name"]);
+    assert!(largest.eq(&["five-acceptors-crashes", "two-rounds-refused-all"]));
     for system in systems {
         assert!(shown.contains(system["name"].as_str().unwrap()), "{system}");
         assert!(system["left_out"].is_array(), "{system}");
