@@ -1,4 +1,7 @@
 //! A simulated client that saves one backup after another, with the product's own code.
+//!
+//! A backup must contain all that any leader had learned when the backup began, and so every acknowledged write. Only the
+//! judge knows how much that is: the client has to ask the cluster.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,8 +14,10 @@ use super::environment::{Disks, Seeded, VirtualClock};
 use super::network::{End, Net as Network};
 use super::scenario::Time;
 use crate::cluster::backup::{Download, answer, ask};
+use crate::cluster::census::Census;
 use crate::cluster::config::ClusterConfig;
 use crate::cluster::net::{Inbox, Net};
+use crate::cluster::status_client::StatusError;
 use crate::paxos::Instance;
 use crate::runtime::environment::{Clock, Environment};
 use crate::runtime::identity::Party;
@@ -33,15 +38,25 @@ const NAME: &str = "backup";
 pub(super) struct BackupClient {
     clock: VirtualClock,
     pub(super) end: End,
+    config: ClusterConfig,
     net: Net,
     inbox: Inbox,
     leaders: Vec<Party>,
     random: Rng,
+    asking: Option<Asking>,
     current: Option<Current>,
     begins_at: Time,
     /// The number of complete backups since the faults ended; `None` while there are faults.
     last: Option<u64>,
     pub(super) wakes_at: Option<Time>,
+}
+
+/// A backup that waits for a confirmed read.
+#[derive(Debug)]
+struct Asking {
+    census: Census,
+    /// The backup must contain all instances before this one.
+    known: Instance,
 }
 
 #[derive(Debug)]
@@ -50,7 +65,7 @@ struct Current {
     download: Download,
     disk: Disk,
     /// The backup must contain all instances before this one.
-    below: Instance,
+    known: Instance,
     /// The time at which the leader first told the client to wait.
     waits_since: Option<Time>,
 }
@@ -66,10 +81,12 @@ impl BackupClient {
         BackupClient {
             clock,
             net: Net::over(Box::new(end.clone()), config, environment),
+            config: config.clone(),
             end,
             inbox: Inbox::default(),
             leaders: parties.filter(|party| matches!(party, Party::Leader(_))).collect(),
             random: Rng::with_seed(seed),
+            asking: None,
             current: None,
             begins_at: Time::ZERO,
             last: None,
@@ -91,8 +108,11 @@ impl BackupClient {
     pub(super) fn turn(&mut self, now: Time, known: Instance) -> Result<Time, String> {
         self.clock.set(now);
         let at = self.clock.now();
-        if self.current.is_none() && now >= self.begins_at {
-            self.begin(known).map_err(|error| error.to_string())?;
+        if self.current.is_none()
+            && now >= self.begins_at
+            && let Some(next) = self.confirm(known).map_err(|error| error.to_string())?
+        {
+            return Ok(next.max(now + Duration::from_nanos(1)));
         }
         while self.end.has_news() {
             let frame = self.net.receive_once(&mut self.inbox, at + Duration::from_nanos(1));
@@ -127,12 +147,37 @@ impl BackupClient {
         }
     }
 
-    fn begin(&mut self, below: Instance) -> std::io::Result<()> {
+    /// Begins the download once a read is confirmed. Until then, returns the time of the next turn.
+    fn confirm(&mut self, known: Instance) -> Result<Option<Time>, StatusError> {
+        let Asking { mut census, known } = match self.asking.take() {
+            Some(asking) => asking,
+            None => {
+                let (end, environment) = (self.end.clone(), self.net.environment().clone());
+                let net = Net::over(Box::new(end), &self.config, environment);
+                Asking { census: Census::new(&self.config, net)?, known }
+            }
+        };
+        census.greet(&[])?;
+        while self.end.has_news() {
+            census.listen()?;
+        }
+        if let Some(confirmed) = census.confirmed() {
+            // The census has put its own addresses into the book of the shared socket.
+            self.end.learn(self.config.parties());
+            self.begin(confirmed.until, known)?;
+            return Ok(None);
+        }
+        let next = self.clock.until(census.greets_at);
+        self.asking = Some(Asking { census, known });
+        Ok(Some(next))
+    }
+
+    fn begin(&mut self, below: Instance, known: Instance) -> std::io::Result<()> {
         let Some(leader) = self.random.choice(self.leaders.iter().copied()) else { return Ok(()) };
         let mut disk = Disk::default();
         let file = (Path::new(NAME), disk.make(NAME)?);
         let download = Download::new(("the leader", below), file, (WITHIN, self.clock.now()));
-        self.current = Some(Current { leader, download, disk, below, waits_since: None });
+        self.current = Some(Current { leader, download, disk, known, waits_since: None });
         Ok(())
     }
 
@@ -161,9 +206,9 @@ impl Current {
         self.download.finish().map_err(|error| error.to_string())?;
         let file = SnapshotFile::open(Box::new(self.disk), NAME);
         let file = file.map_err(|error| format!("a backup is not sound: {error}"))?;
-        match file.until() >= self.below {
+        match file.until() >= self.known {
             true => Ok(()),
-            false => Err(format!("a backup ends at {}, before {}", file.until(), self.below)),
+            false => Err(format!("a backup ends at {}, before {}", file.until(), self.known)),
         }
     }
 }

@@ -8,22 +8,20 @@ use std::time::{Duration, Instant};
 use stateright::actor::Id;
 use thiserror::Error;
 
+use super::census::Census;
 use super::client::LONGEST;
 use super::config::ClusterConfig;
 use super::net::{Inbox, Net};
-use super::status_client::{Endpoint, Found, StatusClient, StatusError};
+use super::status_client::{Endpoint, StatusClient, StatusError};
 use crate::paxos::Instance;
 use crate::runtime::identity::{Party, shown};
 use crate::runtime::journal::folder::{Directory, Folder, Medium, UNFINISHED};
 use crate::runtime::snapshots::{Fetch, SnapshotError, SnapshotFile, Transfer};
-use crate::runtime::status::RoleStatus;
 use crate::runtime::wire::{Kind, OpenedDatagram, WireError, encode_one};
 use crate::system::files::{is_at, private};
 
 /// The time between two requests for a snapshot.
 const AGAIN: Duration = Duration::from_millis(50);
-/// The maximum time to wait for members that may be down.
-const A_WHILE: Duration = Duration::from_secs(1);
 
 /// The reason why a backup failed.
 #[derive(Debug, Error)]
@@ -31,8 +29,8 @@ pub enum BackupError {
     /// No member answered a request for its status.
     #[error(transparent)]
     Status(#[from] StatusError),
-    /// The cluster has no primary leader.
-    #[error("there is no primary now; `synod status` tells why")]
+    /// No primary leader that this client reaches is confirmed by a quorum.
+    #[error("there is no primary now that a quorum confirms; `synod status` tells why")]
     NoPrimary,
     /// The leader has made no progress in time.
     #[error(
@@ -71,7 +69,7 @@ pub struct Backup<'a> {
 
 impl Backup<'_> {
     /// Saves the cluster's state to a new file, which is durable when the call returns. The saved state includes all
-    /// commands that the primary had answered before the call. The function `progress` is called with the number of
+    /// commands that were acknowledged before the call. The function `progress` is called with the number of
     /// received bytes and the total number of bytes.
     pub fn save(
         &self,
@@ -83,17 +81,16 @@ impl Backup<'_> {
             return Err(BackupError::Exists(path.to_owned()));
         }
         let (mut folder, name) = Directory::of(path).map_err(failed)?;
-        let config = &self.config.current();
+        let (config, below) = &self.confirm()?;
         let status_client = StatusClient::new(config).map_err(StatusError::from)?;
         let (net, mut inbox) = (Net::new(config).map_err(StatusError::from)?, Inbox::default());
-        let below = self.known_to_the_primary(&status_client, (&net, &mut inbox))?;
         let leader = status_client.most_advanced_leader(self.leader, self.within())?;
         let unfinished = path.with_file_name(format!("{name}{UNFINISHED}"));
         let file = create(&unfinished).map_err(failed)?;
         // The file stays locked until this handle is closed.
         let _lock = file.try_clone().map_err(failed)?;
         let time = (self.within(), net.now());
-        let download = Download::new((&leader.member, below), (path, Box::new(file)), time);
+        let download = Download::new((&leader.member, *below), (path, Box::new(file)), time);
         let fetched = fetch(download, (&net, &mut inbox, leader), &mut progress);
         let saved = fetched.and_then(|()| {
             let file = SnapshotFile::at(&unfinished)?;
@@ -111,41 +108,15 @@ impl Backup<'_> {
         self.within.min(LONGEST)
     }
 
-    /// Waits for a primary, and returns the first instance whose chosen decree the primary does not know.
-    fn known_to_the_primary(
-        &self,
-        status_client: &StatusClient,
-        (net, inbox): (&Net, &mut Inbox),
-    ) -> Result<Instance, BackupError> {
-        let until = net.now() + self.within();
-        loop {
-            match Self::look_for_primary(status_client, self.within.min(A_WHILE))? {
-                Some(known) => return Ok(known),
-                None if net.now() > until => return Err(BackupError::NoPrimary),
-                None => {
-                    // No member sends to this socket yet, so this call only waits.
-                    let rested = net.now() + AGAIN;
-                    net.rest(inbox, rested).map_err(StatusError::from)?;
-                }
-            }
-        }
-    }
-
-    fn look_for_primary(
-        status_client: &StatusClient,
-        within: Duration,
-    ) -> Result<Option<Instance>, BackupError> {
-        let found = status_client.survey(within)?;
-        let known = found.into_iter().filter_map(|found| match found {
-            Found::Up(status) => match status.role {
-                RoleStatus::Leader(leader) if leader.stance == "primary" && leader.current => {
-                    Some((leader.ballot, leader.first_unchosen))
-                }
-                _ => None,
-            },
-            Found::Stranger(_) | Found::Silence => None,
-        });
-        Ok(known.max().map(|(_, known)| known))
+    /// Waits for a confirmed read. Returns the current members, and the instance before which the backup must have all.
+    fn confirm(&self) -> Result<(ClusterConfig, Instance), BackupError> {
+        let census = Census::take(self.config, self.within, |it| it.confirmed().is_some());
+        let census = census.map_err(|error| match error {
+            StatusError::Silence(_) => BackupError::NoPrimary,
+            error => error.into(),
+        })?;
+        let confirmed = census.confirmed().ok_or(BackupError::NoPrimary)?;
+        Ok((census.list().config, confirmed.until))
     }
 }
 

@@ -1,4 +1,6 @@
 //! Asks a cluster who its members are, and who answers at each address.
+//!
+//! Members may be behind, and may be cut off. What they say is current only once it is [confirmed](super::confirmation).
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -7,6 +9,7 @@ use serde::Serialize;
 
 use super::client::LONGEST;
 use super::config::{Address, ClusterConfig};
+use super::confirmation::{Confirmation, Confirmed};
 use super::later::stand_in;
 use super::net::{Inbox, Net};
 use super::status_client::StatusError;
@@ -14,7 +17,7 @@ use crate::paxos::{DiskId, Instance};
 use crate::runtime::identity::Party;
 use crate::runtime::membership::{Greeting, Membership, Post};
 use crate::runtime::notice::Notice;
-use crate::runtime::wire::{Kind, encode_one};
+use crate::runtime::wire::{Kind, WireError, encode_one};
 
 /// The time between two rounds of greetings.
 const ROUND: Duration = Duration::from_millis(50);
@@ -35,18 +38,21 @@ pub(crate) struct Census {
     answers: Vec<(Address, Option<(Instant, Greeting)>)>,
     /// The token for the first address. Each further address has the next number.
     token: u64,
+    confirmation: Confirmation,
     pub(crate) greets_at: Instant,
 }
 
 impl Census {
     pub(crate) fn new(config: &ClusterConfig, net: Net) -> io::Result<Self> {
+        let random = net.environment().unique()?;
         let mut census = Census {
             config: config.clone(),
             membership: config.founding(),
             stranger: None,
             inbox: Inbox::default(),
             answers: Vec::new(),
-            token: net.environment().unique()? as u64,
+            token: random as u64,
+            confirmation: Confirmation::new((random >> 64) as u64),
             greets_at: net.now(),
             net,
         };
@@ -75,7 +81,7 @@ impl Census {
 
     /// Greets all addresses if a round is due. Primaries also get this Close, unless it is empty. Returns true if a
     /// Close was sent.
-    pub(super) fn greet(&mut self, close: &[u8]) -> Result<bool, StatusError> {
+    pub(crate) fn greet(&mut self, close: &[u8]) -> Result<bool, StatusError> {
         if self.now() < self.greets_at {
             return Ok(false);
         }
@@ -92,11 +98,34 @@ impl Census {
                 &encode_one(self.net.me().header(Party::Client, 0), &greeting)?,
             );
         }
+        if self.primary().is_none() {
+            for post in self.membership.active().filter(|post| self.claim(post).is_some()) {
+                self.send(post.party, &self.confirmation.read(self.net.me(), post.party)?);
+            }
+            self.follow_up()?;
+        }
         Ok(is_sent)
     }
 
+    fn follow_up(&self) -> Result<(), WireError> {
+        let question = self.confirmation.follow_up(self.net.me(), self.membership.stage())?;
+        question.iter().for_each(|(leader, frame)| self.send(*leader, frame));
+        Ok(())
+    }
+
+    fn post(&self, party: Party) -> Option<&Post> {
+        self.membership.active().find(|post| post.party == party)
+    }
+
+    fn send(&self, to: Party, frame: &[u8]) {
+        let address = self.post(to).and_then(|post| self.config.address(post));
+        if let Some(index) = self.answers.iter().position(|(at, _)| Some(at) == address.as_ref()) {
+            self.net.send(stand_in(index), frame);
+        }
+    }
+
     /// Waits for one datagram, but not beyond the next round.
-    pub(super) fn listen(&mut self) -> io::Result<()> {
+    pub(crate) fn listen(&mut self) -> io::Result<()> {
         let Some(datagram) = self.net.receive_once(&mut self.inbox, self.greets_at)? else {
             return Ok(());
         };
@@ -105,9 +134,19 @@ impl Census {
             let notice = opened.message::<Notice>().ok();
             self.stranger = notice.map(|it| it.in_words("a member", self.net.me().cluster()));
         }
-        let greeting =
-            opened.message::<Greeting>().ok().filter(|_| self.net.me().is_meant(&opened.header));
-        let Some(greeting) = greeting else { return Ok(()) };
+        if !self.net.me().is_meant(&opened.header) {
+            return Ok(());
+        }
+        if let Ok(greeting) = opened.message() {
+            self.on_greeting(greeting, now);
+        }
+        if self.confirmation.hear(&opened) {
+            self.follow_up().map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
+    fn on_greeting(&mut self, greeting: Greeting, now: Instant) {
         if let Some(membership) = greeting.news(&self.membership) {
             self.include(
                 membership.needed().filter_map(|post| self.config.address(post)).collect(),
@@ -119,7 +158,6 @@ impl Census {
         {
             *answer = Some((now, greeting));
         }
-        Ok(())
     }
 
     /// The recent answer from this address.
@@ -142,9 +180,24 @@ impl Census {
         self.membership.active().all(|post| self.near(post).is_some())
     }
 
+    /// The recent answer of a role that calls itself the primary of the last epoch.
+    fn claim(&self, post: &Post) -> Option<&Greeting> {
+        self.of(post).filter(|it| it.is_primary && it.reached == Some(self.membership.epoch.number))
+    }
+
+    /// `Some` once this census knows all changes of the members that were chosen before it began.
+    pub(crate) fn confirmed(&self) -> Option<Confirmed> {
+        self.confirmation.confirmed()
+    }
+
+    /// The recent answer of the primary, if a quorum has confirmed it since this census began.
     pub(super) fn primary(&self) -> Option<&Greeting> {
-        let mut answers = self.membership.active().filter_map(|post| self.of(post));
-        answers.find(|it| it.is_primary && it.reached == Some(self.membership.epoch.number))
+        self.claim(self.post(self.confirmed()?.leader)?)
+    }
+
+    /// True if somebody calls itself primary, and no quorum has confirmed that yet.
+    pub(super) fn is_confirming(&self) -> bool {
+        self.primary().is_none() && self.membership.active().any(|it| self.claim(it).is_some())
     }
 
     /// Returns an error unless somebody has answered who knows at least the epoch of the file.
@@ -158,7 +211,7 @@ impl Census {
     }
 
     /// Asks until the answers are enough, or until the time is over.
-    fn take(
+    pub(super) fn take(
         config: &ClusterConfig,
         within: Duration,
         is_enough: fn(&Census) -> bool,
@@ -182,7 +235,7 @@ impl Census {
                 (Some(_), _) if post.is_leaving => RoleState::Leaving,
                 (Some(Greeting { reached: None, .. }), _) => RoleState::Starting,
                 (Some(own), _) if own.reached < Some(epoch.number) => RoleState::CatchingUp,
-                (Some(own), _) if own.is_primary => RoleState::Primary,
+                (Some(own), _) if self.primary() == Some(own) => RoleState::Primary,
                 (Some(_), _) => RoleState::Up,
             };
             let role = ListedRole {
@@ -211,6 +264,7 @@ impl Census {
             begin: epoch.begin,
             released: *is_released,
             version: *version,
+            confirmed: self.confirmed().is_some(),
             members,
             config,
         }
@@ -229,6 +283,9 @@ pub struct MemberList {
     pub released: bool,
     /// The version of the protocol that the members speak with each other.
     pub version: u8,
+    /// True if a quorum has confirmed that the list has all changes from before it was asked for. Otherwise the list is
+    /// only what the members that answer remember.
+    pub confirmed: bool,
     /// The members, including removed ones that are still needed.
     pub members: Vec<ListedMember>,
     /// The configuration with these members. [`ClusterConfig::to_toml`] gives its file.
@@ -271,7 +328,7 @@ pub struct ListedRole {
 pub enum RoleState {
     /// The role takes part.
     Up,
-    /// The role is the primary leader.
+    /// The role is the primary leader, as a quorum has confirmed.
     Primary,
     /// The role is removed, and must keep running until the change is released.
     Leaving,
@@ -286,9 +343,11 @@ pub enum RoleState {
 }
 
 impl MemberList {
-    /// Asks the cluster. One address of the configuration must answer. Waits at most `within` for silent members.
+    /// Asks the cluster. One address of the configuration must answer. Waits at most `within` for silent members, and
+    /// for the list to be [confirmed](MemberList::confirmed).
     pub fn ask(config: &ClusterConfig, within: Duration) -> Result<Self, StatusError> {
-        Census::take(config, within, Census::is_complete).map(|census| census.list())
+        let is_enough = |it: &Census| it.is_complete() && it.primary().is_some();
+        Census::take(config, within, is_enough).map(|census| census.list())
     }
 }
 
@@ -296,8 +355,9 @@ impl MemberList {
 const BRIEFLY: Duration = Duration::from_millis(500);
 
 impl ClusterConfig {
-    /// This configuration with the members that the cluster has now, for a [`StatusClient`](crate::StatusClient).
+    /// This configuration with the latest members that anybody tells of, for a [`StatusClient`](crate::StatusClient).
     /// Returns an unchanged copy if nobody answers within half a second. Other clients follow changes by themselves.
+    /// [`MemberList::ask`] tells whether the members are certainly current.
     pub fn current(&self) -> Self {
         let is_enough = |it: &Census| it.primary().is_some() || it.is_complete();
         Census::take(self, BRIEFLY, is_enough)

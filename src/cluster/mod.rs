@@ -5,6 +5,7 @@ pub mod census;
 pub mod change;
 pub mod client;
 pub mod config;
+mod confirmation;
 pub mod driver;
 pub mod events;
 pub mod health;
