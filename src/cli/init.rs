@@ -17,6 +17,7 @@ use crate::cluster::config::{
 use crate::cluster::key_file::{KEY_FILE, KeyFile};
 use crate::cluster::member::Member;
 use crate::cluster::sample::{begin_with, with_key_file};
+use crate::runtime::environment::Environment;
 use crate::runtime::journal::segment::SEGMENT;
 
 /// Create a new cluster.
@@ -34,7 +35,7 @@ pub(super) struct Args {
     #[command(flatten)]
     layout: Layout,
     /// Start the new cluster with the state in this file, which `synod snapshot save` has written. The old cluster does
-    /// not change, and the new cluster gets a new id.
+    /// not change. The new cluster gets a new id, and numbers its log above that of the old one.
     #[arg(long = "from", value_name = "FILE")]
     state: Option<PathBuf>,
 }
@@ -79,9 +80,11 @@ pub(super) fn found(args: &Layout, state: Option<&Path>) -> Ended {
     };
     let mut text =
         text.map_err(|error| fail(format_args!("cannot draw an id: {error}"), Verdict::NotDone))?;
+    let mut first = None;
     if let Some(path) = state {
-        let state = open(path)?;
-        text = begin_with(&text, &state.cluster().machine, state.digest());
+        let (state, now) = (open(path)?, Environment::system().since_1970());
+        text = begin_with(&text, &state.cluster().machine, state.begins(now));
+        first = Some(state.first_instance(now));
     }
     // The user has not seen the generated text, so the line number of an error would not help.
     let config: ClusterConfig =
@@ -118,6 +121,12 @@ pub(super) fn found(args: &Layout, state: Option<&Path>) -> Ended {
         return Err(fail(format_args!("{error}; {left}"), Verdict::NotWritten));
     }
     explain(&folder.join("cluster.toml"), &config, args);
+    if let Some(first) = first {
+        say(format_args!(
+            "\nThe log goes on at instance {}, above those of the old cluster.",
+            grouped(first.0)
+        ));
+    }
     Ok(Verdict::Holds)
 }
 

@@ -643,12 +643,9 @@ impl<'a> Installation<'a> {
             }
             file => file?,
         };
-        if file.digest() != state {
-            let found = file.digest();
-            let words = format!("it has state {found}, and the cluster begins with {state}");
-            return Err(SnapshotError::Foreign(words));
-        }
-        snapshots.begin_with(&file).map(Some)
+        let first = snapshots.first(&file, state)?;
+        snapshots.put(&first, None)?;
+        Ok(Some(first))
     }
 
     /// The member's role of this kind, with its index in the cluster.

@@ -78,6 +78,12 @@ fn write(decree: DecreeRef<'_>, bytes: &mut Vec<u8>) {
 }
 
 impl Chain {
+    /// The chain of a history that begins at this instance.
+    pub fn after(begin: Instance) -> Self {
+        let marks = (begin.0 > 0).then_some(Mark { at: begin.0, digest: None });
+        Chain { marks: marks.into_iter().collect(), end: begin.0, ..Chain::default() }
+    }
+
     fn last_mark(&self) -> Mark {
         self.marks.last().copied().unwrap_or_default()
     }

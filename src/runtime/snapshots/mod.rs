@@ -16,6 +16,7 @@
 //! **Architecture invariant: a turn of the leader never waits for a background thread.** The leader waits only at
 //! shutdown, so that no thread uses the folder after the folder is unlocked.
 
+mod beginning;
 mod history;
 mod increment;
 mod snapshot_dir;
@@ -29,11 +30,12 @@ use crossbeam_channel::{Receiver, TryRecvError};
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 
+pub use self::beginning::BEGINNING;
 pub use self::history::{Excerpt, History};
-pub use self::snapshot_dir::{
-    BEGINNING, PREFIX, SnapshotDir, SnapshotError, SnapshotFile, Stored, is_snapshot, is_temporary,
-};
 use self::snapshot_dir::{Form, Progress};
+pub use self::snapshot_dir::{
+    PREFIX, SnapshotDir, SnapshotError, SnapshotFile, Stored, is_snapshot, is_temporary,
+};
 use super::chain::Chain;
 use super::journal::folder::Medium;
 use super::wire::{Framed, Kind};

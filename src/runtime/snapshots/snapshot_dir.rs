@@ -29,7 +29,7 @@ use crate::paxos::executor::Sessions;
 use crate::paxos::learner::Learner;
 use crate::paxos::spans::Spans;
 use crate::paxos::{
-    AnyStateMachine, Block, Decree, Epoch, Instance, Outdated, RestoreError, Retention, Snapshot,
+    AnyStateMachine, Block, Epoch, Instance, Outdated, RestoreError, Retention, Snapshot,
 };
 use crate::runtime::chain::Chain;
 use crate::runtime::environment::Environment;
@@ -39,10 +39,6 @@ use crate::runtime::panics::holding_panics;
 
 /// The prefix in the file names of snapshots.
 pub const PREFIX: &str = "snapshot-";
-
-/// The first instance of a cluster that begins with a given state. Instance 0 stands for the state with which the
-/// cluster begins.
-pub const BEGINNING: Instance = Instance(1);
 
 /// The number of bytes written between two disk syncs; a larger number would delay the disk syncs of the journal.
 const SYNCED_BYTES: usize = 256 << 10;
@@ -225,9 +221,7 @@ impl SnapshotDir {
             log.learn(from, &decrees);
         }
         chain.follow(&log, log.first_unchosen());
-        let retention =
-            Retention { lease: self.cluster.lease, reply_bytes: self.cluster.reply_bytes };
-        let snapshot = Arc::new(holding_panics(|| snapshot.followed_by(&log, retention)));
+        let snapshot = Arc::new(holding_panics(|| snapshot.followed_by(&log, self.retention())));
         snapshot.machine.knows(snapshot.machine.active())?;
         Ok(Stored { snapshot, chain: chain.end() })
     }
@@ -291,18 +285,13 @@ impl SnapshotDir {
         SnapshotFile::open(self.folder(), name)?.stored(&self.cluster, &self.machine)
     }
 
-    /// Creates the first snapshot of a cluster that begins with the state in this file.
-    pub fn begin_with(&self, file: &SnapshotFile) -> Result<Stored, SnapshotError> {
-        let machine = Arc::new(file.machine(&self.machine)?);
-        let (mut history, mut chain) = (Learner::default(), Chain::default());
-        history.learn(Instance(0), &[Decree::Noop].into_iter().collect());
-        chain.follow(&history, BEGINNING);
-        let (until, sessions) = (BEGINNING, Sessions::default());
-        let snapshot =
-            Arc::new(Snapshot { until, applied: 0, sessions, machine, epoch: Epoch::default() });
-        let stored = Stored { snapshot, chain: chain.end() };
-        self.put(&stored, None)?;
-        Ok(stored)
+    /// The first snapshot of a cluster that [begins](super::beginning) with the state in this file.
+    pub fn first(&self, file: &SnapshotFile, begins: StateDigest) -> Result<Stored, SnapshotError> {
+        file.first_snapshot(begins, &self.machine, self.retention())
+    }
+
+    fn retention(&self) -> Retention {
+        Retention { lease: self.cluster.lease, reply_bytes: self.cluster.reply_bytes }
     }
 
     /// The size of a snapshot file, in bytes.
@@ -629,6 +618,15 @@ impl SnapshotFile {
     /// The number of commands that the state machine had applied.
     pub fn applied(&self) -> u64 {
         self.state.applied
+    }
+
+    /// The time of the log, in milliseconds since 1970; 0 if it has none.
+    pub(super) fn time(&self) -> u64 {
+        self.state.sessions.time.now()
+    }
+
+    pub(super) fn active(&self) -> u32 {
+        self.active
     }
 
     /// The number of clients with a session in the snapshot.
