@@ -20,7 +20,7 @@ use crate::runtime::journal::folder::Directory;
 ///
 /// The new cluster begins with the member's last snapshot and all its later votes. It lacks what the other members have
 /// decided without this one, and it may contain writes that were never acknowledged. If a majority of the members can
-/// still start, start them, and use `synod member replace` instead.
+/// still start, start them, and use `synod member replace` instead. The command only reads the member's disk.
 #[derive(Debug, Parser)]
 #[command(after_help = "Examples:
   synod recover again --from prod/data/n1 --config prod/cluster.toml
@@ -33,7 +33,7 @@ pub(super) struct Args {
     from: PathBuf,
     #[command(flatten)]
     file: ConfigFile,
-    /// If a part between the member's snapshot and its votes is deleted, take the state before that part.
+    /// Take the part that the disk has, even if it cannot have all writes, for example because its votes are lost.
     #[arg(long)]
     partial: bool,
 }
@@ -44,19 +44,9 @@ pub(super) fn run(args: &Args) -> Ended {
     let name = member.name.clone();
     let refuse = |words: String| fail(format_args!("{words}. Nothing was made"), Verdict::NotDone);
     has_no_quorum(&config, &member).map_err(refuse)?;
-    let read = Rescued::read(
-        &config.with_only(member),
-        "".as_ref(),
-        &name,
-        &config.machine.start(),
-        args.partial,
-    );
-    let rescued = read.map_err(|error| match error {
-        RescueError::Trimmed(..) => {
-            refuse(format!("{error}. With --partial, take the state before the gap"))
-        }
-        RescueError::Member(_) => refuse(error.to_string()),
-    })?;
+    let (only, machine) = (config.with_only(member), config.machine.start());
+    let rescued = Rescued::read(&only, args.file.folder(), &name, &machine, args.partial)
+        .map_err(|error| refuse(with_advice(&error)))?;
     let state = PathBuf::from(format!(".recover-{}.snapshot", std::process::id()));
     let saved = rescued.save(&config, &state);
     saved.map_err(|error| {
@@ -67,21 +57,32 @@ pub(super) fn run(args: &Args) -> Ended {
     founded.inspect(|_| explain(&name, &rescued))
 }
 
+/// The error, and what `--partial` would do about it.
+pub(super) fn with_advice(error: &RescueError) -> String {
+    match error {
+        RescueError::Trimmed(..) | RescueError::NoVotes(..) | RescueError::Removed(_) => {
+            format!("{error}. With --partial, take the part that this disk has")
+        }
+        RescueError::Member(_) | RescueError::Empty(_) => error.to_string(),
+    }
+}
+
 /// The member whose data directory this is. The file need not list it, and its addresses do not matter.
 fn survivor(args: &Args) -> Result<MemberConfig, String> {
     let folders = ROLE_KINDS.map(|kind| Some(args.from.join(kind.name())).filter(|it| it.is_dir()));
-    let Some(first) = folders.iter().flatten().next() else {
-        return Err(format!(
-            "{} is not the data directory of a member: take one like data/n1",
-            args.from.display()
-        ));
-    };
-    let role = inspect(&Directory::look(first))
-        .map_err(|error| format!("{}: {error}", first.display()))?
-        .member;
+    // One journal is enough to tell the name.
+    let names = folders.iter().flatten().map(|folder| {
+        let role = inspect(&Directory::look(folder)).map(|journal| journal.member);
+        role.map_err(|error| format!("{}: {error}", folder.display()))
+    });
+    let role = names.reduce(Result::or).unwrap_or_else(|| {
+        let from = args.from.display();
+        Err(format!("{from} is not the data directory of a member: take one like data/n1"))
+    })?;
+    let data = std::path::absolute(&args.from).map_err(|error| error.to_string())?;
     let [leader, acceptor] = folders.map(|folder| folder.and("localhost:1".parse().ok()));
     let member = MemberConfig::new(role.split('/').next().unwrap_or_default(), leader, acceptor);
-    Ok(MemberConfig { data: args.from.clone(), ..member })
+    Ok(MemberConfig { data, ..member })
 }
 
 /// Returns an error if the old cluster can go on, with the members that answer and the stopped one.
@@ -105,27 +106,41 @@ fn has_no_quorum(config: &ClusterConfig, stopped: &MemberConfig) -> Result<(), S
     ))
 }
 
-fn explain(name: &str, Rescued { commands, from_votes, missing, .. }: &Rescued) {
+fn explain(name: &str, rescued: &Rescued) {
+    let commands = grouped(rescued.commands);
     say(format_args!(
-        "\nThe new cluster begins with the state of {name} after {} commands.",
-        grouped(commands)
+        "\nThe new cluster begins with the state of {name} after {commands} commands."
     ));
-    say(format_args!(
-        "It may lack what the others decided without {name}. Nobody can tell from this disk."
-    ));
-    if *missing > 0 {
-        say(format_args!(
-            "It does lack {} log entries, of which {name} has no usable vote.",
-            grouped(missing)
-        ));
-    }
-    if *from_votes > 0 {
-        let count = grouped(from_votes);
-        say(format_args!(
-            "It may have too much: the last {count} commands had the vote of {name}, and perhaps no other."
-        ));
-    }
+    doubts(name, rescued).iter().for_each(say);
     say(
         "Give all clients the new file and new keys, and never start the old members again. The file has default settings.",
     );
+}
+
+/// How the rescued state may differ from that of the cluster, in sentences.
+pub(super) fn doubts(name: &str, rescued: &Rescued) -> Vec<String> {
+    let Rescued { from_votes, missing, uncertain, partial, .. } = rescued;
+    let mut doubts = vec![format!(
+        "It may lack what the others decided without {name}. Nobody can tell from this disk."
+    )];
+    doubts.extend(partial.iter().map(|why| format!("It is only a part: {why}.")));
+    if *missing > 0 {
+        let count = grouped(missing);
+        doubts
+            .push(format!("It does lack {count} log entries, of which {name} has no usable vote."));
+    }
+    if *from_votes > 0 {
+        let count = grouped(from_votes);
+        doubts.push(format!(
+            "It may have too much: the last {count} commands had the vote of {name}, and perhaps no other."
+        ));
+    }
+    if *uncertain > 0 {
+        let count = grouped(uncertain);
+        doubts.push(format!(
+            "It may have wrong writes: {count} log entries are votes for a primary that was replaced. They are right \
+             if {name} had caught up with the last primary."
+        ));
+    }
+    doubts
 }

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::config::{ConfigFile, check_leader};
 use super::output::{Bars, Ended, Verdict, fail, fail_by, grouped, json, say, table, warn};
+use super::recover::{doubts, with_advice};
 use crate::cluster::backup::{Backup, BackupError};
 use crate::cluster::rescue::Rescued;
 use crate::machine::Machine;
@@ -39,9 +40,9 @@ enum Command {
 
 /// Save the state of a running cluster to a new file.
 ///
-/// The saved state includes every command that the primary had answered before the save started. A command is saved
-/// either completely or not at all. The cluster stays available during the save. If the save fails, no incomplete file
-/// is left.
+/// The saved state includes every command that was acknowledged before the save started. A quorum must confirm that. A
+/// command is saved either completely or not at all. The cluster stays available during the save. If the save fails, no
+/// incomplete file is left.
 #[derive(Debug, Parser)]
 #[command(after_help = "Examples:
   synod snapshot save monday.snapshot --config prod/cluster.toml
@@ -97,6 +98,9 @@ struct RescueArgs {
     new: PathBuf,
     #[command(flatten)]
     file: ConfigFile,
+    /// Take the part that the disk has, even if it cannot have all writes, for example because its votes are lost.
+    #[arg(long)]
+    partial: bool,
     /// Print one line of JSON.
     #[arg(long)]
     json: bool,
@@ -125,23 +129,18 @@ pub(super) fn run(args: &Args) -> Ended {
     }
 }
 
-fn rescue_member(RescueArgs { name, new, file, json }: &RescueArgs) -> Ended {
+fn rescue_member(RescueArgs { name, new, file, partial, json }: &RescueArgs) -> Ended {
     let config = file.read().map_err(fail_by(Verdict::BadUse))?;
     if new.exists() {
         return Err(fail(BackupError::Exists(new.clone()), Verdict::NotDone));
     }
-    let rescued = Rescued::read(&config, file.folder(), name, &config.machine.start(), false)
-        .map_err(fail_by(Verdict::NotDone))?;
+    let rescued = Rescued::read(&config, file.folder(), name, &config.machine.start(), *partial)
+        .map_err(|error| fail(with_advice(&error), Verdict::NotDone))?;
     rescued.save(&config, new).map_err(|source| {
         fail(BackupError::File { path: new.clone(), source }, Verdict::NotDone)
     })?;
-    let missing = rescued.missing;
-    if missing > 0 {
-        warn(format_args!(
-            "{name} has not voted in {} of the last log entries, which are missing",
-            grouped(missing)
-        ));
-    }
+    warn(format_args!("The state of {name} is saved."));
+    doubts(name, &rescued).iter().for_each(warn);
     Ok(show(&open(new)?, *json))
 }
 

@@ -19,3 +19,4 @@ pub mod rescue;
 mod resolver;
 pub(crate) mod sample;
 pub mod status_client;
+mod stopped;

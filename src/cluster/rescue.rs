@@ -3,10 +3,11 @@
 //! Without a majority, nobody can tell which votes belong to chosen decrees. So the saved state is the member's last
 //! snapshot, followed by the member's last vote in each later instance. If the member has voted under the ballot that
 //! chose a decree, its last vote in this instance is for this decree, because all higher ballots have the same decree.
-//! The saved state thus contains each acknowledged write that was chosen with this member's vote. It may also contain
-//! writes that were never chosen, and it lacks writes that were chosen without this member's vote.
+//! A running acceptor also corrects the votes that have lost. So the disk of a member that has
+//! caught up gives the chosen log. Any other disk may contain writes that were never chosen, and lacks writes that were
+//! chosen without this member's vote.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -14,11 +15,11 @@ use serde::Serialize;
 use thiserror::Error;
 
 use super::config::ClusterConfig;
-use super::member::{Installation, MemberError};
+use super::member::MemberError;
+use super::stopped::{StoppedMember, Votes};
 use crate::paxos::learner::Learner;
-use crate::paxos::{AnyStateMachine, Decree, Instance, Record, Retention, Snapshot};
-use crate::runtime::environment::Environment;
-use crate::runtime::snapshots::Stored;
+use crate::paxos::{AnyStateMachine, Instance, Record, Retention, Snapshot, Standing, Vote};
+use crate::runtime::snapshots::{BEGINNING, Stored};
 
 /// The reason why a member's state cannot be saved.
 #[derive(Debug, Error)]
@@ -33,6 +34,22 @@ pub enum RescueError {
          another member. An older snapshot or a backup lacks all later writes. See docs/recovery.md"
     )]
     Trimmed(String, Instance),
+    /// The votes of the member with this name are missing, for this reason.
+    #[error(
+        "the acceptor of {0} {1}, so this disk lacks all writes after its last snapshot. Try another member"
+    )]
+    NoVotes(String, String),
+    /// The cluster has gone on without this disk of the member with this name.
+    #[error(
+        "this disk of {0} was removed or replaced, so it lacks all later writes. Try another member"
+    )]
+    Removed(String),
+    /// The disk of the member with this name has no part of the state.
+    #[error(
+        "this disk of {0} has neither a snapshot nor the votes from the beginning of the log, so it has no state. Try \
+         another member, or a backup"
+    )]
+    Empty(String),
 }
 
 /// The state on the disk of a stopped member, for a cluster that has lost most of its disks for good.
@@ -48,13 +65,18 @@ pub struct Rescued {
     pub from_votes: u64,
     /// The number of log entries before the last vote that the state lacks.
     pub missing: u64,
+    /// The number of log entries that come from votes for a primary that was replaced later. If the member had not caught
+    /// up with the next primary, other commands may have been decided in their place.
+    pub uncertain: u64,
+    /// Why the state is only a part, if `partial` was needed.
+    pub partial: Option<String>,
     #[serde(skip)]
     snapshot: Arc<Snapshot>,
 }
 
 impl Rescued {
-    /// Reads the disk of a stopped member. If a part between its snapshot and its votes is deleted, the result is an error,
-    /// or with `partial` the state before that part.
+    /// Reads the disk of a stopped member, which may be read-only. If the disk cannot have all writes, for example because
+    /// its votes are lost, the result is an error, or with `partial` the part that it has.
     pub fn read(
         config: &ClusterConfig,
         base: &Path,
@@ -62,29 +84,29 @@ impl Rescued {
         machine: &AnyStateMachine,
         partial: bool,
     ) -> Result<Self, RescueError> {
-        let environment = Environment::system();
-        let installation = Installation::new(config, base, name, &environment)?;
-        let mut records = Vec::new();
-        for (kind, _) in installation.roles() {
-            records.extend(
-                installation
-                    .prepare(kind, machine, &BTreeSet::new())?
-                    .ready
-                    .storage
-                    .unwrap_or_default()
-                    .0,
-            );
-        }
+        let stopped = StoppedMember::open(config, base, name, machine)?;
+        let snapshot = stopped.snapshot(machine)?;
+        let (votes, flaw) = match stopped.votes()? {
+            Votes::Kept(votes) => (votes, None),
+            Votes::Outdated(votes) => (votes, Some(RescueError::Removed(name.to_owned()))),
+            Votes::Lacking(why) => (Vec::new(), Some(RescueError::NoVotes(name.to_owned(), why))),
+        };
+        let beginning = config.begins.map(|_| Record::Trimmed(BEGINNING));
+        let records: Vec<Record> =
+            snapshot.map(Record::Snapshot).into_iter().chain(beginning).chain(votes).collect();
         let retention =
             Retention { lease: config.limits.lease, reply_bytes: config.limits.reply_bytes };
-        match Rescued::of(&records, machine, retention) {
-            (_, Some(trimmed)) if !partial => Err(RescueError::Trimmed(name.to_owned(), trimmed)),
-            (rescued, _) => Ok(rescued),
+        let (rescued, hole) = Rescued::of(&records, machine, retention);
+        match flaw.or(hole.map(|trimmed| RescueError::Trimmed(name.to_owned(), trimmed))) {
+            Some(flaw @ RescueError::Trimmed(..)) if !partial => Err(flaw),
+            _ if rescued.snapshot.until == Instance(0) => Err(RescueError::Empty(name.to_owned())),
+            Some(flaw) if !partial => Err(flaw),
+            flaw => Ok(Rescued { partial: flaw.map(|flaw| flaw.to_string()), ..rescued }),
         }
     }
 
     /// Also returns the end of the deleted part, if the state ends before it.
-    pub(crate) fn of(
+    fn of(
         records: &[Record],
         machine: &AnyStateMachine,
         retention: Retention,
@@ -98,7 +120,9 @@ impl Rescued {
             epoch,
         });
         let (mut begins, mut trimmed) = (BTreeMap::new(), Instance(0));
+        let mut standing = Standing::default();
         for record in records {
+            standing.add(record);
             match record.parts().1 {
                 Record::Snapshot(snapshot) => last = Arc::clone(snapshot),
                 Record::Began(epoch) => drop(begins.insert(epoch.number, epoch.begin)),
@@ -110,7 +134,7 @@ impl Rescued {
             }
         }
         begins.insert(last.epoch.number, last.epoch.begin);
-        let mut votes: BTreeMap<Instance, Decree> = BTreeMap::new();
+        let mut votes: BTreeMap<Instance, (u32, Vote)> = BTreeMap::new();
         for (epoch, record) in records.iter().map(Record::parts) {
             // Votes beyond the end of their epoch are void.
             let end = begins.range(epoch.saturating_add(1)..).next().map(|(_, begin)| *begin);
@@ -119,7 +143,7 @@ impl Rescued {
                 record
                     .votes()
                     .filter(|vote| counts(vote.instance))
-                    .map(|vote| (vote.instance, vote.decree)),
+                    .map(|vote| (vote.instance, (epoch, vote))),
             );
         }
         // A member that has joined has no votes from before its first epoch.
@@ -127,7 +151,11 @@ impl Rescued {
         let begun = begins.into_values().filter(|begin| first.is_none_or(|first| *begin <= first));
         let trimmed = begun.fold(trimmed, Instance::max);
         let mut later = Learner::after(last.until);
-        votes.into_iter().for_each(|(at, decree)| later.learn(at, &[decree].into_iter().collect()));
+        let mut overtaken = Vec::new();
+        for (at, (epoch, vote)) in votes {
+            overtaken.extend((Some(vote.ballot) != standing.promised(epoch)).then_some(at));
+            later.learn(at, &[vote.decree].into_iter().collect());
+        }
         let (end, hole) = (
             later.known_until().max(trimmed),
             Some(trimmed).filter(|it| *it > later.first_unchosen()),
@@ -142,6 +170,8 @@ impl Rescued {
                 commands: snapshot.applied,
                 from_votes: snapshot.applied - last.applied,
                 missing,
+                uncertain: overtaken.partition_point(|at| *at < snapshot.until) as u64,
+                partial: None,
                 snapshot,
             },
             hole,

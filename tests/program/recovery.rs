@@ -1,11 +1,14 @@
 //! Follows the recoveries of docs/recovery.md. Where the page shows commands, the tests run these commands.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Output;
+use std::time::SystemTime;
 
 use synod::lab::free_ports;
 
-use crate::common::{CONFIG, Cluster, Log, Member, err, out, wait_until};
+use crate::common::{CONFIG, Cluster, Log, Member, err, json, out, wait_until};
 use crate::readme::page::blocks;
 
 const N1: [&str; 3] = ["n1", CONFIG[0], CONFIG[1]];
@@ -121,4 +124,121 @@ fn a_moved_and_mended_member_votes_again() {
     drop(members.remove(0));
     cluster.put("colour", "red");
     assert_eq!(cluster.done(&["get", "colour"]), "red");
+}
+
+/// The primary loses its quorum, and does not notice for a minute. The others might have gone on without it.
+#[test]
+fn neither_a_backup_nor_a_list_of_members_rests_on_the_word_of_a_primary() {
+    let (cluster, log) = (Cluster::new("unconfirmed"), Log::new());
+    cluster.edit(|file| file.replace("\nresend = ", "\nresend = 6000\n# "));
+    let mut members = cluster.start(&log);
+    cluster.put("colour", "blue");
+    let list = json(&cluster.ask(&["member", "list", "--json"]));
+    let mut listed = list["members"].as_array().unwrap().iter();
+    let primary = listed.find(|member| member["leader"]["state"] == "primary").unwrap();
+    members.retain(|member| primary["name"] == member.name);
+
+    let briefly = |args: &[&str]| cluster.synod(&[args, &CONFIG, &["--timeout", "0.5"]].concat());
+    let save = briefly(&["snapshot", "save", "stale.snapshot"]);
+    assert_eq!(save.status.code(), Some(4), "{}", out(&save));
+    assert!(!cluster.folder.join("stale.snapshot").exists());
+    let later = briefly(&["member", "list", "--json"]);
+    assert_eq!([&list, &json(&later)].map(|it| it["confirmed"].as_bool()), [true, false].map(Some));
+    assert!(!out(&later).contains("primary"), "{}", out(&later));
+}
+
+/// A cluster of one member, beside the cluster of a test.
+struct Single<'a>(&'a Cluster, String);
+
+impl<'a> Single<'a> {
+    /// Runs `init` or `recover` with these arguments, of which the second is the new name.
+    fn found(cluster: &'a Cluster, args: &[&str]) -> (Self, Member) {
+        let port = free_ports(2).unwrap()[0].to_string();
+        let made = cluster.synod(&[args, &["--members", "1", "--port", &port]].concat());
+        assert!(made.status.success(), "{}", err(&made));
+        let file = format!("{}/cluster.toml", args[1]);
+        let node = cluster.command(&["node", "n1", "--config", &file]);
+        (Single(cluster, file), Member::spawn("n1", node, &Log::new()))
+    }
+
+    fn ask(&self, args: &[&str]) -> Output {
+        self.0.synod(&[args, &["--config", &self.1, "--timeout", "30", "--json"]].concat())
+    }
+
+    /// Returns the instance and the name of the request.
+    fn put(&self, value: &str) -> (u64, String) {
+        let done = json(&self.ask(&["put", "owner", value]));
+        (done["instance"].as_u64().unwrap(), done["request"].as_str().unwrap().to_owned())
+    }
+}
+
+#[test]
+fn a_new_cluster_gives_higher_numbers_and_applies_no_old_request_again() {
+    let cluster = Cluster::new("numbers");
+    let (old, member) = Single::found(&cluster, &["init", "old"]);
+    let (_, request) = old.put("first");
+    old.put("second");
+    assert!(old.ask(&["snapshot", "save", "old.snapshot"]).status.success());
+    let (mut highest, _) = old.put("second");
+    drop(member);
+    for args in [
+        &["recover", "a", "--from", "old/data/n1", "--config", "old/cluster.toml"][..],
+        &["init", "b", "--from", "old.snapshot"],
+        &["init", "c", "--from", "b.snapshot"],
+        &["recover", "d", "--from", "c/data/n1", "--config", "c/cluster.toml"],
+    ] {
+        let (new, _member) = Single::found(&cluster, args);
+        let again = new.ask(&["put", "owner", "first", "--again", &request]);
+        assert_eq!(again.status.code(), Some(3), "{args:?}: {}", out(&again));
+        assert_eq!(json(&new.ask(&["get", "owner"]))["value"], "second");
+        assert!(new.ask(&["snapshot", "save", &format!("{}.snapshot", args[1])]).status.success());
+        let (instance, _) = new.put("second");
+        assert!(instance > highest, "{args:?}: {instance} after {highest}");
+        highest = instance;
+    }
+}
+
+/// The names of the files of both roles, and the times of their last changes.
+fn files(data: &Path) -> BTreeMap<PathBuf, SystemTime> {
+    let roles = ["leader", "acceptor"].map(|role| fs::read_dir(data.join(role)).unwrap());
+    let files = roles.into_iter().flatten().map(Result::unwrap);
+    files.map(|file| (file.path(), file.metadata().unwrap().modified().unwrap())).collect()
+}
+
+#[test]
+fn a_disk_is_only_read_and_is_refused_if_it_cannot_have_the_state() {
+    let (cluster, log) = (Cluster::new("bad-disks"), Log::new());
+    let rescue = |name, more: &[&str]| {
+        let _ = fs::remove_file(cluster.folder.join("rescued"));
+        cluster.synod(&[&["snapshot", "rescue", name, "rescued", "--json"], more, &CONFIG].concat())
+    };
+    let is_refused = |name, more: &[&str], words| {
+        let output = rescue(name, more);
+        assert_eq!(output.status.code(), Some(4), "{name}: {}", out(&output));
+        assert!(err(&output).contains(words), "{name}: {}", err(&output));
+    };
+    is_refused("n1", &["--partial"], "has no state");
+
+    cluster.edit(|file| file.replace("snapshot = 8388608", "snapshot = 100"));
+    let members = cluster.start(&log);
+    let has_none = |name| last_snapshot(&cluster.data(name).join("leader")).is_none();
+    while ["n1", "n2"].into_iter().any(has_none) {
+        cluster.put("colour", "blue");
+    }
+    is_refused("n1", &[], "is in use");
+    drop(members);
+
+    fs::remove_file(cluster.data("n2/acceptor/lock")).unwrap();
+    let before = files(&cluster.data("n2"));
+    assert_eq!(json(&rescue("n2", &["--partial"]))["keys"], 1);
+    assert_eq!(files(&cluster.data("n2")), before);
+
+    fs::remove_dir_all(cluster.data("n1/acceptor")).unwrap();
+    let recover =
+        cluster.synod(&[&["recover", "new", "--from", "test/data/n1"][..], &CONFIG].concat());
+    assert_eq!(recover.status.code(), Some(4), "{}", out(&recover));
+    assert!(!cluster.folder.join("new").exists());
+    is_refused("n1", &[], "the acceptor of n1 has no folder");
+    let part = rescue("n1", &["--partial"]);
+    assert!(json(&part)["keys"] == 1 && err(&part).contains("It is only a part"), "{part:?}");
 }

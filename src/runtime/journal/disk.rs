@@ -164,7 +164,7 @@ impl DiskJournal {
 
     /// The id under which epochs name this journal.
     pub fn disk(&self) -> DiskId {
-        if self.joins { DiskId(self.id.0.max(1)) } else { DiskId::FOUNDER }
+        disk_id(self.id, self.joins)
     }
 
     /// The space that a segment has for the entries of one batch, in bytes.
@@ -497,6 +497,20 @@ pub fn inspect(folder: &dyn Folder) -> Result<Inspected, JournalError> {
     let used = read.scanned.iter().map(|segment| segment.end).sum();
     let identity = read.owner.cluster.clone();
     Ok(Inspected { member, cluster, identity, segment, used, recovered: read.recovered() })
+}
+
+/// Reads the records of this role, and the id of its disk, without changing anything.
+pub fn records(
+    folder: &dyn Folder,
+    identity: &Identity,
+) -> Result<(Vec<Record>, DiskId), JournalError> {
+    let read = read(folder, Some(identity))?;
+    let disk = disk_id(read.owner.label.id, read.owner.label.joins);
+    Ok((read.recovered().storage.unwrap_or_default().0, disk))
+}
+
+fn disk_id(journal: JournalId, joins: bool) -> DiskId {
+    if joins { DiskId(journal.0.max(1)) } else { DiskId::FOUNDER }
 }
 
 fn list(folder: &dyn Folder) -> Result<Listing, JournalError> {

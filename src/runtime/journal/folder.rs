@@ -143,6 +143,20 @@ impl Directory {
         Ok(Directory { path: path.to_owned(), _lock: Some(lock) })
     }
 
+    /// Opens a folder only for reading, and keeps others from [locking](Directory::lock) it. The error
+    /// [`WouldBlock`](io::ErrorKind::WouldBlock) means that another process has locked the folder.
+    pub fn share(path: &Path) -> io::Result<Self> {
+        let lock = match File::open(path.join(LOCK)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            lock => Some(lock?),
+        };
+        // A copy may be on a file system without locks, where no member can run.
+        if let Some(Err(fs::TryLockError::WouldBlock)) = lock.as_ref().map(File::try_lock_shared) {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        Ok(Directory { _lock: lock, ..Directory::look(path) })
+    }
+
     /// Opens a folder without locking it. Callers may only read from the folder, unless they hold the folder's lock
     /// themselves.
     pub fn look(path: &Path) -> Self {

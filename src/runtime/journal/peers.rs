@@ -86,6 +86,12 @@ pub(super) fn has_joined(folder: &dyn Folder) -> bool {
     }
 }
 
+/// Returns an error if the role is known to have taken part with another state machine. Changes nothing.
+pub fn check_machine(folder: &dyn Folder, machine: &str) -> Result<(), PeersError> {
+    let known = folder.read(FILE, MAX_TEXT).ok().and_then(|bytes| Known::decode(&bytes).ok());
+    known.map_or(Ok(()), |known| known.admits(machine))
+}
+
 #[derive(Debug)]
 pub struct Peers {
     folder: Box<dyn Folder>,
@@ -149,12 +155,8 @@ impl Peers {
     /// Sets the name of the state machine that the role's member runs. If the member has taken part with the name in
     /// the configuration file, its state machine may still get a name of its own. That name never changes.
     pub fn with_machine(self, machine: &str) -> Result<Self, PeersError> {
-        match self.known.machine {
-            Some(found) if found != machine => {
-                Err(PeersError::OtherMachine { found, running: machine.to_owned() })
-            }
-            _ => Ok(Peers { machine: machine.to_owned(), ..self }),
-        }
+        self.known.admits(machine)?;
+        Ok(Peers { machine: machine.to_owned(), ..self })
     }
 
     /// The name of the role that remembers these journals, such as "n1/leader".
@@ -253,6 +255,13 @@ impl Peers {
 }
 
 impl Known {
+    fn admits(&self, machine: &str) -> Result<(), PeersError> {
+        match self.machine.clone().filter(|found| found != machine) {
+            Some(found) => Err(PeersError::OtherMachine { found, running: machine.to_owned() }),
+            None => Ok(()),
+        }
+    }
+
     fn encode(&self) -> String {
         let Known { cluster, member, machine, joined, peers } = self;
         let mut text = match (cluster, machine) {

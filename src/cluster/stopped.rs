@@ -1,0 +1,116 @@
+//! Reads the files of a stopped member. It changes nothing, so the disk may be read-only.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::config::{BEGINS, ClusterConfig};
+use super::member::{MemberError, ROLE_KINDS, RoleKind};
+use crate::paxos::{AnyStateMachine, Record, Snapshot};
+use crate::runtime::environment::Environment;
+use crate::runtime::identity::ClusterIdentity;
+use crate::runtime::journal::disk::{JournalError, records};
+use crate::runtime::journal::folder::Directory;
+use crate::runtime::journal::identity::Identity;
+use crate::runtime::journal::peers::check_machine;
+use crate::runtime::membership::Membership;
+use crate::runtime::snapshots::{SnapshotDir, SnapshotError, SnapshotFile};
+
+/// The data directory of a member, which cannot start while this value lives.
+#[derive(Debug)]
+pub(super) struct StoppedMember {
+    cluster: Arc<ClusterIdentity>,
+    name: String,
+    data: PathBuf,
+    /// The file with the state that the cluster has begun with.
+    begins: PathBuf,
+    _folders: Vec<Directory>,
+}
+
+/// The records of a member's acceptor.
+#[derive(Debug)]
+pub(super) enum Votes {
+    Kept(Vec<Record>),
+    /// The cluster has gone on without this disk.
+    Outdated(Vec<Record>),
+    /// There are none. The text says why, and continues "the acceptor".
+    Lacking(String),
+}
+
+impl StoppedMember {
+    /// Returns an error if the member is running, or has run another state machine.
+    pub(super) fn open(
+        config: &ClusterConfig,
+        base: &Path,
+        name: &str,
+        machine: &AnyStateMachine,
+    ) -> Result<Self, MemberError> {
+        let (data, cluster) = (base.join(&config.member(name)?.data), Arc::new(config.identity()));
+        if !data.is_dir() {
+            return Err(MemberError::Folder { path: data, source: io::ErrorKind::NotFound.into() });
+        }
+        let share = |kind: RoleKind| {
+            let path = data.join(kind.name());
+            let folder = Directory::share(&path).map_err(|source| match source.kind() {
+                io::ErrorKind::WouldBlock => MemberError::InUse { path: path.clone() },
+                _ => MemberError::Folder { path: path.clone(), source },
+            })?;
+            check_machine(&folder, machine.name().unwrap_or(&cluster.machine))
+                .map_err(|source| MemberError::Peers { path, source })?;
+            Ok(folder)
+        };
+        let _folders = ROLE_KINDS.into_iter().map(share).collect::<Result<_, MemberError>>()?;
+        let (name, begins) = (name.to_owned(), base.join(BEGINS));
+        Ok(StoppedMember { cluster, name, data, begins, _folders })
+    }
+
+    /// The leader's last snapshot, or else the state that the cluster has begun with.
+    pub(super) fn snapshot(
+        &self,
+        machine: &AnyStateMachine,
+    ) -> Result<Option<Arc<Snapshot>>, MemberError> {
+        let path = self.data.join(RoleKind::Leader.name());
+        let snapshots = SnapshotDir::new(&Environment::system(), &path, &self.cluster, machine);
+        let last = if path.is_dir() { snapshots.last() } else { Ok(None) };
+        let last = last.map_err(|(file, source)| match source {
+            SnapshotError::Outdated(outdated) => MemberError::Unknown(outdated.to_string()),
+            source => MemberError::Snapshot { path: path.join(file), source },
+        })?;
+        let last = match (last, self.cluster.begins) {
+            (None, Some(begins)) if self.begins.exists() => SnapshotFile::at(&self.begins)
+                .and_then(|file| snapshots.first(&file, begins))
+                .map(Some)
+                .map_err(|source| MemberError::Snapshot { path: self.begins.clone(), source })?,
+            (last, _) => last,
+        };
+        Ok(last.map(|stored| stored.snapshot))
+    }
+
+    pub(super) fn votes(&self) -> Result<Votes, MemberError> {
+        let path = self.data.join(RoleKind::Acceptor.name());
+        if !path.is_dir() {
+            return Ok(Votes::Lacking(format!("has no folder {}", path.display())));
+        }
+        let (folder, member) = (Directory::look(&path), format!("{}/acceptor", self.name));
+        let identity = Identity { cluster: ClusterIdentity::clone(&self.cluster), member };
+        let (records, disk) = match records(&folder, &identity) {
+            Ok(read) => read,
+            Err(JournalError::Missing | JournalError::HalfMade) => {
+                return Ok(Votes::Lacking(format!("has no journal in {}", path.display())));
+            }
+            Err(JournalError::Damaged { file, at, why, .. }) => {
+                return Ok(Votes::Lacking(format!("has damage at byte {at} of {file} ({why})")));
+            }
+            Err(source) => return Err(MemberError::Journal { path, source }),
+        };
+        // Whichever role has heard of the removal first has stopped the other one.
+        let memberships = ROLE_KINDS.map(|kind| Directory::look(&self.data.join(kind.name())));
+        let memberships = memberships.iter().filter_map(|folder| Membership::load(folder));
+        let last = memberships.max_by_key(Membership::stage);
+        Ok(match last {
+            _ if records.is_empty() => Votes::Lacking("has never taken part".to_owned()),
+            Some(last) if last.post(&identity.member, disk).is_none() => Votes::Outdated(records),
+            _ => Votes::Kept(records),
+        })
+    }
+}
