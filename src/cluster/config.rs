@@ -334,7 +334,7 @@ impl FromStr for ClusterConfig {
         }
         written.key_file.iter().for_each(|path| config.name_key_file(path));
         let addresses = config.members.iter_mut().flat_map(MemberConfig::addresses_mut);
-        addresses.for_each(|address| address.later.file_of = Some(id));
+        addresses.for_each(|address| address.later.file_of = Some(Arc::new(id)));
         file.founders(&mut config, written.founders.as_ref(), written.epoch)?;
         Ok(config)
     }
@@ -647,13 +647,13 @@ pub struct Address {
 /// Programs may build [`ClusterConfig`] and [`Limits`] field by field, so a new field would break those programs. An
 /// address is the only part of a configuration that has private fields, so each address carries these settings.
 /// Comparisons of addresses ignore the settings. If a program replaces all addresses, the first two settings are
-/// [`remembered`].
+/// [`remembered`]. Errors contain addresses, so large settings are behind pointers.
 #[derive(Clone, Debug, Default, Eq)]
 pub(super) struct LaterSettings {
     pub(super) store: Option<u64>,
-    pub(super) keys: Option<KeySource>,
+    pub(super) keys: Option<Arc<KeySource>>,
     /// The cluster from whose file the address was read; `None` if a program has made it.
-    pub(super) file_of: Option<ClusterId>,
+    pub(super) file_of: Option<Arc<ClusterId>>,
     /// The epoch whose members the configuration lists.
     pub(super) epoch: u32,
     /// `None` if the configuration lists the founders themselves.

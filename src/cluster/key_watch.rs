@@ -90,23 +90,23 @@ impl ClusterConfig {
 
     fn tell_of_keys(&mut self, tell: impl Fn(&mut KeySource)) {
         self.remember(|it| tell(&mut it.keys));
-        let mut source = self.key_source().cloned().unwrap_or_default();
+        let mut source = self.key_source().map(|it| KeySource::clone(it)).unwrap_or_default();
         tell(&mut source);
         self.carry_keys(&source);
     }
 
     fn carry_keys(&mut self, source: &KeySource) {
         let addresses = self.members.iter_mut().flat_map(MemberConfig::addresses_mut);
-        addresses.for_each(|address| address.later.keys = Some(source.clone()));
+        addresses.for_each(|address| address.later.keys = Some(Arc::new(source.clone())));
     }
 
-    pub(super) fn key_source(&self) -> Option<&KeySource> {
+    pub(super) fn key_source(&self) -> Option<&Arc<KeySource>> {
         self.parties().find_map(|(_, address)| address.later.keys.as_ref())
     }
 
     /// Clients do not get remembered keys: a program may well have one with a key and one without.
     pub(super) fn member_key_source(&self) -> KeySource {
-        self.key_source().cloned().unwrap_or_else(|| self.remembered().keys)
+        self.key_source().map_or_else(|| self.remembered().keys, |it| KeySource::clone(it))
     }
 
     /// Looks for keys in the folder of the configuration file too, and returns the path of the key file. It need not exist
@@ -119,7 +119,7 @@ impl ClusterConfig {
     }
 
     pub(crate) fn client_keys(&self) -> io::Result<Arc<Keyring>> {
-        let Some(source) = self.key_source() else {
+        let Some(source) = self.key_source().map(Arc::as_ref) else {
             if let Some(lost) = self.remembered().keys.path() {
                 tracing::warn!(
                     event = "keys",

@@ -30,7 +30,7 @@ impl ClusterConfig {
 
     /// The settings that this configuration may have lost. It has lost none while it has an address of its file.
     pub(in crate::cluster) fn remembered(&self) -> Remembered {
-        let is_whole = self.parties().any(|(_, it)| it.later.file_of == Some(self.id));
+        let is_whole = self.parties().any(|(_, it)| it.later.file_of.as_deref() == Some(&self.id));
         all().get(&self.id).filter(|_| !is_whole).cloned().unwrap_or_default()
     }
 }
