@@ -63,7 +63,7 @@ pub(super) fn run(args: &Args) -> Ended {
     }
     let (signals, timeout) = (listen()?, Duration::from_secs_f64(args.timeout));
     let client = SharedClient::new(&config).map_err(fail_by(Verdict::NotDone))?;
-    let served = serve(address, client, timeout, password.as_deref().map(str::as_bytes));
+    let served = serve(address, (&config, client), timeout, password.as_deref().map(str::as_bytes));
     let address = served.map_err(|error| {
         fail(format_args!("cannot listen at {address}: {error}"), Verdict::Fails)
     })?;

@@ -421,6 +421,18 @@ impl StatusClient {
         }
     }
 
+    /// The cluster's time since 1970; `None` if this leader does not tell it in time.
+    #[cfg(feature = "operator")]
+    pub(crate) fn time(&self, leader: &Endpoint, within: Duration) -> Option<Duration> {
+        // The number tells a late answer to an earlier question from the answer to this one.
+        let question = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
+        let mut heard = self.ask(StatusRequest::Clocks(question), &[leader], within).ok()?;
+        match heard.reports.remove(&leader.party)? {
+            Report::Clocks(clocks) => clocks.time,
+            _ => None,
+        }
+    }
+
     /// Repeats a request until all endpoints have answered, but for no longer than `within`.
     fn ask(
         &self,
@@ -522,6 +534,7 @@ fn answers(request: StatusRequest, report: &Report) -> bool {
         (StatusRequest::Log(from), Report::Log(page)) => page.asked == from,
         (StatusRequest::Digest(of), Report::Digest(at, _)) => *at == of,
         (StatusRequest::Versions, Report::Versions(_)) => true,
+        (StatusRequest::Clocks(question), Report::Clocks(clocks)) => clocks.question == question,
         _ => false,
     }
 }

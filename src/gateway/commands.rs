@@ -6,6 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use super::resp::{OK, Reply, number};
+use super::time::ClusterTime;
 use crate::machine::batch::{KvCondition, KvExpiry, KvOperation, KvResult};
 use crate::machine::kv::Bytes;
 
@@ -139,6 +140,7 @@ impl Request {
         &self,
         mut results: impl Iterator<Item = KvResult>,
         cursors: &Cursors,
+        time: &ClusterTime,
     ) -> Reply {
         let single = |result| match result {
             KvResult::Value(Some(value)) => Reply::Bulk(value),
@@ -165,9 +167,7 @@ impl Request {
                 let left = match expiry {
                     KvExpiry::Never => return Reply::Number(-1),
                     KvExpiry::After(time) => time,
-                    KvExpiry::At(end) => {
-                        end.saturating_sub(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
-                    }
+                    KvExpiry::At(end) => end.saturating_sub(time.now()),
                 };
                 Reply::Number(((left.as_millis() + unit / 2) / unit).try_into().unwrap_or(i64::MAX))
             }

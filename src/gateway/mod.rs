@@ -9,6 +9,7 @@ mod output;
 mod pipeline;
 mod resp;
 mod session;
+mod time;
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,6 +21,7 @@ use self::connection::Connection;
 use self::pipeline::Shared;
 pub use self::resp::STRANGERS_WORD as MAX_PASSWORD;
 use crate::cluster::client::SharedClient;
+use crate::cluster::config::ClusterConfig;
 use crate::runtime::environment::Environment;
 use crate::tcp;
 
@@ -36,13 +38,14 @@ struct Gateway {
 /// Serves clients until the process ends, and returns the address.
 pub fn serve(
     address: SocketAddr,
-    client: SharedClient,
+    (config, client): (&ClusterConfig, SharedClient),
     timeout: Duration,
     password: Option<&[u8]>,
 ) -> io::Result<SocketAddr> {
     client.gather();
     let cursors = Cursors::new(Environment::system().unique()? as u64);
     let shared = Arc::new(Shared::new(timeout, cursors));
+    shared.time.follow(config)?;
     let gateway = Arc::new(Gateway { client, password: password.map(blake3::hash), shared });
     tcp::serve(address, CONNECTIONS, move |stream, seat| {
         Connection::new(Arc::clone(&gateway), seat).run(stream)

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use super::commands::{Cursors, Kind, Request};
 use super::output::Output;
 use super::resp::{Reply, TOO_LONG};
+use super::time::ClusterTime;
 use crate::machine::batch::{BatchBuilder, KvResult};
 use crate::machine::kv::Bytes;
 
@@ -31,6 +32,7 @@ const LATE: &[u8] =
 pub(super) struct Shared {
     timeout: Duration,
     pub(super) cursors: Cursors,
+    pub(super) time: ClusterTime,
     unread: Arc<AtomicUsize>,
     /// The number of writes that are still sent alone.
     alone: AtomicUsize,
@@ -38,7 +40,8 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) fn new(timeout: Duration, cursors: Cursors) -> Self {
-        Shared { timeout, cursors, unread: Arc::default(), alone: AtomicUsize::new(0) }
+        let (time, unread, alone) = Default::default();
+        Shared { timeout, cursors, time, unread, alone }
     }
 }
 
@@ -232,7 +235,7 @@ impl Pipeline {
             let reply = match (&mut results, ..request.operations.len()) {
                 (Err(words), _) => Reply::Error(words.clone()),
                 (Ok(results), own) if results.range(own).all(|it| *it != KvResult::TooLong) => {
-                    request.reply(results.drain(own), &self.shared.cursors)
+                    request.reply(results.drain(own), &self.shared.cursors, &self.shared.time)
                 }
                 // The other reads have taken its room.
                 _ if request.kind() == Kind::Read && count > 1 => return self.most = place.max(1),

@@ -125,7 +125,8 @@ pub enum KvExpiry {
     Never,
     /// After this time. The primary has not started the timer yet.
     After(Duration),
-    /// At this time since 1970, by the primary's clock.
+    /// At this time since 1970, by the cluster's time. It is the primary's clock, without the steps that
+    /// this clock has made while keys had timers.
     At(Duration),
 }
 
