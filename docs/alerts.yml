@@ -10,16 +10,32 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer."
           action: Read its log, and start it. If its disk is lost, see docs/members.md.
+      # Members that are down report no cluster, so its name comes from what they reported within the last day.
       - alert: SynodNoQuorum
         expr: >-
           max by (cluster) (synod_primary) == 0
           or max by (cluster) (synod_has_quorum and synod_primary == 1) == 0
-          or sum(up{job="synod"}) == 0
+          or max by (cluster) (last_over_time(synod_build_info[1d]) and on (job, instance) up{job="synod"} == 0)
+          unless on (cluster) synod_primary
+          or sum(up{job="synod"}) == 0 unless on () last_over_time(synod_build_info[1d])
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.cluster }} has no primary with a quorum, and serves no clients."
+          summary: "{{ or $labels.cluster `The cluster` }} has no primary with a quorum, and serves no clients."
           action: Start the members that `synod status` names. If most disks are lost, see docs/recovery.md.
+      - alert: SynodStateDiffers
+        expr: synod_state_differs == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.member }} has another state than the other leaders, and serves nobody."
+          action: Read "A member has another state" in docs/recovery.md.
+      - alert: SynodClocksDiffer
+        expr: max by (cluster) (synod_clock_offset_seconds) >= 1
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "The clocks of {{ $labels.cluster }} differ by {{ $value }} s."
+          action: See whether NTP runs on the machines that `synod status` names.
       - alert: SynodPeerSilent
         expr: min by (cluster, peer) (synod_peer_up) == 0
         for: 30s

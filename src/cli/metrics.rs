@@ -108,6 +108,7 @@ impl Sample {
 #[rustfmt::skip]
 fn of_leader(leader: &LeaderStatus, Reading { noticed, totals, lag, peers, has_quorum, .. }: &Reading) -> Vec<Sample> {
     let (store, chosen) = (noticed.store.unwrap_or_default(), leader.first_unchosen.0);
+    let offset = noticed.concerns.clocks.offsets.iter().map(|(_, by)| by.unsigned_abs() / 1000).max();
     let mut all = vec![
         sample("primary", "1 if this member takes itself for the primary", Gauge((leader.stance == "primary").into())),
         sample("has_quorum", "0 if too many acceptors owe answers", Gauge((*has_quorum).into())),
@@ -120,6 +121,8 @@ fn of_leader(leader: &LeaderStatus, Reading { noticed, totals, lag, peers, has_q
         sample("sessions", "Clients that are remembered", Gauge(leader.sessions)),
         sample("store_bytes", "Memory of the state machine", Gauge(store.bytes)),
         sample("store_limit_bytes", "The size at which puts are refused", Gauge(store.limit)),
+        sample("state_differs", "1 if the state is not that of the other leaders", Gauge(noticed.concerns.differs.is_some().into())),
+        sample("clock_offset_seconds", "The largest known difference from another leader's clock", Gauge(offset.unwrap_or(0))),
     ];
     for (peer, is_up) in peers {
         all.push(sample("peer_up", "0 if an acceptor owes answers", Gauge((*is_up).into())).with("peer", peer));
