@@ -44,6 +44,10 @@ pub enum Topic {
     Late,
     Executed,
     Primary,
+    Follower,
+    /// The topic of [`Fact::Campaigned`] and [`Fact::Confirmed`]. Only systems that name a property with this topic have
+    /// it, because a leader campaigns without a pre-vote after a handover, after a Close, and at the start of a model.
+    Campaigns,
     Neglected,
     Forgotten,
     Proposed,
@@ -106,6 +110,11 @@ pub enum Fact {
     /// The leader has executed the decrees in this list, starting at instance 0, and has got this result.
     Executed(LeaderId, Arc<(Vec<Decree>, Executor)>),
     Primary(LeaderId, Ballot),
+    Follower(LeaderId),
+    /// A leader has asked for promises for this ballot.
+    Campaigned(Ballot),
+    /// The acceptor has said that it had promised no higher ballot than this one.
+    Confirmed(AcceptorId, Ballot),
     /// The leader is primary, and would leave this instance undecided for ever.
     Neglected(LeaderId, Instance),
     /// The leader has accepted this request, but will neither propose nor answer it.
@@ -357,6 +366,9 @@ fn observe_leader(topic: Topic, leader: &Leader, state: &leader::State, facts: &
                 facts.insert(Fact::Primary(me, ballot));
             }
         }
+        Topic::Follower if matches!(state.stance(), Stance::Follower(_)) => {
+            facts.insert(Fact::Follower(me));
+        }
         Topic::Neglected => {
             facts.extend(state.neglected().into_iter().map(|i| Fact::Neglected(me, i)));
         }
@@ -410,6 +422,12 @@ fn said_by(acceptor: Option<AcceptorId>, message: &Message, topics: &[Topic]) ->
         }
         Message::Refused { id, reason } => {
             [shown(Topic::Refused, Some(Fact::Refused(*id, *reason))), None]
+        }
+        Message::Prepare { ballot, .. } => {
+            [shown(Topic::Campaigns, Some(Fact::Campaigned(*ballot))), None]
+        }
+        Message::Confirmed { ballot, .. } => {
+            [shown(Topic::Campaigns, acceptor.map(|it| Fact::Confirmed(it, *ballot))), None]
         }
         Message::Accept(run) if topics.contains(&Topic::Proposed) => {
             return run.votes().map(Fact::Proposed).collect();

@@ -579,6 +579,34 @@ pub(super) fn made_up_for(members: &Members, facts: &Facts) -> Judged<String> {
     each.collect()
 }
 
+pub(super) fn primary_elected(_: &Members, facts: &Facts) -> Judged<String> {
+    let each = facts.iter().map(|fact| match fact {
+        Fact::Primary(leader, ballot) => Some(format!("{leader} is primary under {ballot}")),
+        _ => None,
+    });
+    each.collect()
+}
+
+pub(super) fn all_follow(members: &Members, facts: &Facts) -> Judged<String> {
+    let all = members.leader_places().all(|leader| facts.contains(&Fact::Follower(leader)));
+    [all.then(|| "no leader leads or campaigns".to_owned())].into_iter().collect()
+}
+
+pub(super) fn campaign_without_quorum(members: &Members, facts: &Facts) -> Judged<String> {
+    let campaigns = facts.iter().filter_map(|fact| match fact {
+        Fact::Campaigned(ballot) => Some(*ballot),
+        _ => None,
+    });
+    let each = campaigns.map(|ballot| {
+        let all = members.numbered_acceptors().map(|(acceptor, _)| acceptor);
+        let heard = all.filter(|it| facts.contains(&Fact::Confirmed(*it, ballot))).collect();
+        let words =
+            || format!("{} campaigns under {ballot}, and no quorum has answered it", ballot.leader);
+        (!members.phase1(heard)).then(words)
+    });
+    each.collect()
+}
+
 pub(super) fn stepped_down(_: &Members, facts: &Facts) -> Judged<String> {
     let primary =
         |leader| facts.iter().any(|f| matches!(f, Fact::Primary(who, _) if *who == leader));

@@ -20,7 +20,7 @@ use crate::paxos::{
 
 pub type Origin = (&'static str, &'static [Mutant]);
 
-pub static ORIGINS: [Origin; 7] = [
+pub static ORIGINS: [Origin; 8] = [
     ("The program of 2009 that this project rebuilds had them", &ORIGINAL),
     ("Disks and restarts do this to whoever trusts them", &CRASHES),
     ("Shortcuts that are easily taken", &SHORTCUTS),
@@ -28,6 +28,7 @@ pub static ORIGINS: [Origin; 7] = [
     ("Snapshots, and votes that are dropped", &SNAPSHOTS),
     ("Members that come and go", &EPOCHS),
     ("Reads without a log entry", &READS),
+    ("Leaders that send, and hear nothing", &CONTACT),
 ];
 
 pub fn mutants() -> impl Iterator<Item = &'static Mutant> {
@@ -495,7 +496,7 @@ pub static CLIENTS: [Mutant; 15] = [
     },
 ];
 
-pub static SNAPSHOTS: [Mutant; 6] = [
+pub static SNAPSHOTS: [Mutant; 7] = [
     Mutant {
         name: "trimmed-looks-empty",
         fault: "an acceptor that has dropped its votes promises as if it had never voted there",
@@ -553,6 +554,21 @@ pub static SNAPSHOTS: [Mutant; 6] = [
         rules: Rules { takes_on: |_, _| true, ..PAXOS },
         system: "taken-on",
         property: "what is trimmed is kept",
+        strays: Strays::Unseen,
+        ..SOUND
+    },
+    Mutant {
+        name: "full-hides-done",
+        fault: "a primary whose history is full rejects a waiting request, although a snapshot contains it",
+        rules: Rules {
+            beyond_history: |_, command, _| Message::Refused {
+                id: command.id,
+                reason: Refusal::HistoryFull,
+            },
+            ..PAXOS
+        },
+        system: "full-and-taken-on",
+        property: "rejected is never done",
         strays: Strays::Unseen,
         ..SOUND
     },
@@ -800,5 +816,24 @@ static READS: [Mutant; 6] = [
         rules: Rules { read_index: |found, _| found, ..PAXOS },
         system: "deposed-flexible",
         ..STALE_READ
+    },
+];
+
+static CONTACT: [Mutant; 2] = [
+    Mutant {
+        name: "deaf-primary-stays",
+        fault: "an idle primary goes on with its heartbeats, although it hears no quorum",
+        rules: Rules { may_lead: |_, _| true, ..PAXOS },
+        system: "deaf-primary",
+        property: "a leader without a quorum steps down",
+        ..SOUND
+    },
+    Mutant {
+        name: "deaf-follower-campaigns",
+        fault: "a follower campaigns, and so deposes the primary, although it hears no quorum",
+        rules: Rules { may_campaign: |_, heard| !heard.is_empty(), ..PAXOS },
+        system: "deaf-follower",
+        property: "only who hears a quorum campaigns",
+        ..SOUND
     },
 ];

@@ -177,7 +177,7 @@ impl Property {
 
 /// All properties of the protocol. Every system is checked against all properties of kind [`Kind::Always`]. Properties
 /// about snapshots or epochs apply only to systems that have them.
-pub static PROPERTIES: [Property; 46] = [
+pub static PROPERTIES: [Property; 49] = [
     Property::new("one value per instance", Kind::Always, &[Topic::Cast], two_values_chosen),
     Property::new(
         "only what is chosen is learned",
@@ -358,6 +358,19 @@ pub static PROPERTIES: [Property; 46] = [
     )
     .remembering(what_reads_must_see),
     Property::new("a read sees a command", Kind::Sometimes, &[Topic::Reads], read_sees_command),
+    Property::new("a primary is elected", Kind::Sometimes, &[Topic::Primary], primary_elected),
+    Property::new(
+        "a leader without a quorum steps down",
+        Kind::Eventually,
+        &[Topic::Follower],
+        all_follow,
+    ),
+    Property::new(
+        "only who hears a quorum campaigns",
+        Kind::Always,
+        &[Topic::Campaigns],
+        campaign_without_quorum,
+    ),
 ];
 
 const CHAIN: &[Topic] = &[Topic::Epochs, Topic::Cast];

@@ -91,6 +91,8 @@ pub struct Bounds {
     pub candidacies: bool,
     /// True if a primary also sends heartbeats to acceptors.
     pub upkeep: bool,
+    /// True if leaders lead and campaign only while they hear a quorum. They then have the least patience.
+    pub checks_quorum: bool,
     /// The size at which a page of votes or decrees is complete, in bytes. If the size is 1 byte, each vote or decree
     /// has its own page.
     pub page: usize,
@@ -183,6 +185,7 @@ impl System {
         let concerns = move |p: &Property| {
             (has_snapshots || !p.topics.contains(&Topic::Snapshots))
                 && (has_epochs || !p.topics.contains(&Topic::Epochs))
+                && !p.topics.contains(&Topic::Campaigns)
         };
         let held =
             move |p: &&Property| p.kind == Kind::Always && concerns(p) || also.contains(&p.name);
@@ -290,6 +293,7 @@ impl Bounds {
         let Bounds { rounds, instances, window, waiting, client_window, .. } = *self;
         let Bounds { lease, reply_bytes, snapshot, page, pages, .. } = *self;
         let (backoff, missed) = (0, 1);
+        let patience = if self.checks_quorum { 0 } else { Limits::default().patience };
         let limits = Limits {
             rounds,
             instances,
@@ -303,9 +307,10 @@ impl Bounds {
             pages,
             backoff,
             missed,
+            patience,
             ..Limits::default()
         };
-        let Bounds { audience, tells, nacks, candidacies, upkeep, .. } = *self;
+        let Bounds { audience, tells, nacks, candidacies, upkeep, checks_quorum, .. } = *self;
         let gathers = self.leaders.iter().any(|leader| leader.timers.contains(&Timer::Propose));
         Ok(Setup {
             audience,
@@ -314,6 +319,7 @@ impl Bounds {
             candidacies,
             upkeep,
             gathers,
+            checks_quorum,
             may_be_member: |_| true,
             polls: self.polls,
             blocks: (gathers && tells).then_some(limits.run),
@@ -462,6 +468,9 @@ impl fmt::Display for Bounds {
         }
         if self.snapshot < u64::MAX {
             parts.push("snapshots".to_owned());
+        }
+        if self.checks_quorum {
+            parts.push("checks of the quorum".to_owned());
         }
         if self.reply_bytes < u64::MAX {
             parts.push(format!("{} of replies", counted(self.reply_bytes, "byte")));

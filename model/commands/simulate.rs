@@ -363,7 +363,12 @@ const NOT_HERE: [&str; 4] =
 /// `unnamed-disk-votes`, because they check Closes and disks as well.
 ///
 /// The faults of reads need two leaders that serve clients at the same time, which is rare in a simulation.
-const LEFT_OUT: [&str; 12] = [
+///
+/// A simulated history is never full. Deaf leaders do harm only while a cut lasts, which `tests/library/cuts.rs` judges.
+const LEFT_OUT: [&str; 15] = [
+    "full-hides-done",
+    "deaf-primary-stays",
+    "deaf-follower-campaigns",
     "deposed-primary-reads",
     "one-confirms",
     "confirms-any-ballot",

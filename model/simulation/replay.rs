@@ -414,8 +414,9 @@ impl Replay {
             (Input::TimedOut(timer), Some(state)) => {
                 actor.on_timeout(actor.id, state, &timer, &mut out);
             }
-            (Input::Blocks, _) => {
-                playing.actor.node = self.nodes.get(&party).cloned().unwrap_or(actor.node);
+            (version @ (Input::Blocks | Input::Contact), _) => {
+                let node = self.nodes.get(&party).map(|node| as_recorded(node, Some(&version)));
+                playing.actor.node = node.unwrap_or(actor.node);
                 return Ok(None);
             }
             (Input::Full, state) => {
@@ -429,7 +430,7 @@ impl Replay {
     }
 
     fn begin_life(&mut self, party: Party) {
-        let Some(node) = self.nodes.get(&party).map(before_blocks) else { return };
+        let Some(node) = self.nodes.get(&party).map(|node| as_recorded(node, None)) else { return };
         let (id, record) =
             (party.id().unwrap_or_default(), StepLog::new(self.tracer.level(), None));
         let actor = Watched { id, node, fault: None, record };
@@ -471,11 +472,16 @@ impl Replay {
     }
 }
 
-/// The same node, with the limits of the versions whose recordings have no [`Input::Blocks`].
-fn before_blocks(node: &Node<ActiveRules>) -> Node<ActiveRules> {
+/// The same node, with the settings of the version whose recordings have this input after the start.
+fn as_recorded(node: &Node<ActiveRules>, version: Option<&Input>) -> Node<ActiveRules> {
     let mut role = node.role().clone();
     if let Role::Leader(Leader { setup, .. }) | Role::Acceptor(Acceptor { setup, .. }) = &mut role {
-        *setup = Arc::new(Setup { blocks: None, trims: 8 * 1024, ..Setup::clone(setup) });
+        let of_0_1_2 = Setup { checks_quorum: false, ..Setup::clone(setup) };
+        *setup = match version {
+            None => Arc::new(Setup { blocks: None, trims: 8 * 1024, ..of_0_1_2 }),
+            Some(Input::Blocks) => Arc::new(of_0_1_2),
+            Some(_) => return node.clone(),
+        };
     }
     Node::with_rulebook(role, Saving::Changes, node.timing().clone(), ActiveRules::default())
 }

@@ -283,7 +283,7 @@ const SLEEPER: LeaderBounds =
     LeaderBounds { start: Start::Follow, timers: &[Timer::Election], ..campaigner(&[1], 1) };
 
 /// Systems in which leaders make snapshots and acceptors trim their votes.
-pub(super) static SNAPSHOTS: [System; 3] = [
+pub(super) static SNAPSHOTS: [System; 4] = [
     System {
         name: "trimmed",
         about: "two leaders have a snapshot and the acceptors drop their votes; a third one, which has slept, takes over",
@@ -330,6 +330,23 @@ pub(super) static SNAPSHOTS: [System; 3] = [
         also: &["a request is answered", "an acceptor trims"],
         left_out: &[NONE_REJECTED, NONE_UNKNOWN],
         states: 241_744,
+        ..SYSTEM
+    },
+    System {
+        name: "full-and-taken-on",
+        about: "a candidate takes on a snapshot that contains its waiting request, and fills the history",
+        bounds: Bounds {
+            leaders: &[
+                KEEPER,
+                LeaderBounds { timers: &[Timer::Election, Timer::Snapshot], ..FOLLOWER },
+            ],
+            instances: 2,
+            clients: &[ClientBounds { commands: 2, ..RETRYING }],
+            ..ONE_TRIMMED
+        },
+        also: &[ASKED, REJECTED, "an acceptor trims"],
+        left_out: &[NONE_UNKNOWN],
+        states: 970_493_624,
         ..SYSTEM
     },
 ];

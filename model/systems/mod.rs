@@ -7,8 +7,10 @@
 //! | `clients` | clients that retry, give up or are forgotten; leaders that make snapshots |
 //! | `epochs` | members that change |
 //! | `reads` | reads without a log entry |
+//! | `contact` | leaders that hear no quorum |
 
 mod clients;
+mod contact;
 mod epochs;
 mod protocol;
 mod reads;
@@ -25,6 +27,7 @@ pub fn systems() -> impl Iterator<Item = &'static System> {
         .chain(&clients::SNAPSHOTS)
         .chain(&epochs::EPOCHS)
         .chain(&reads::READS)
+        .chain(&contact::CONTACT)
 }
 
 pub fn system(name: &str) -> Option<&'static System> {
@@ -67,6 +70,7 @@ pub(super) const BASE: Bounds = Bounds {
     nacks: true,
     candidacies: false,
     upkeep: false,
+    checks_quorum: false,
     page: usize::MAX,
     pages: 1,
     polls: 1,

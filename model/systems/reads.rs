@@ -4,13 +4,13 @@ use super::{BASE, CLIENT, NO_CLIENTS, NONE_FINAL, NONE_OVER, NONE_TRUE, SYSTEM, 
 use crate::model::system::{Bounds, ClientBounds, Close, Crashes, Epochs, LeftOut, System};
 use crate::paxos::{Audience, Quorums, Timer};
 
-const FRESH: &str = "reads see all that was applied";
+pub(super) const FRESH: &str = "reads see all that was applied";
 const SEES: &str = "a read sees a command";
 const CHOSEN: &str = "a command is chosen";
 
 const NO_LOGS: LeftOut =
     LeftOut { property: "equal logs, equal histories", why: "only one leader learns anything" };
-const ONE_LEARNS: &[LeftOut] =
+pub(super) const ONE_LEARNS: &[LeftOut] =
     &[NO_CLIENTS[0], NO_CLIENTS[1], NO_CLIENTS[2], NO_CLIENTS[3], NO_CLIENTS[4], NO_LOGS];
 
 const FIRST_PROPOSES: &[LeftOut] = &[
@@ -29,7 +29,7 @@ const READER: ClientBounds =
     ClientBounds { commands: 0, reads: 1, timers: &[Timer::Idle], ..CLIENT };
 
 /// The second leader writes, and nobody tells the first that it is deposed.
-const RIVALS: Bounds = Bounds {
+pub(super) const RIVALS: Bounds = Bounds {
     leaders: &[campaigner(&[1], 0), campaigner(&[1], 1)],
     acceptors: 1,
     nacks: false,

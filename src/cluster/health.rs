@@ -346,16 +346,20 @@ impl Survey<'_> {
     fn unheard(&self) -> Vec<Finding> {
         let answers = |member: &str| self.voters().any(|asked| asked.member == member);
         let unheard = self.unheard_acceptors().filter(|(_, acceptor, _)| answers(acceptor));
-        let unheard = unheard.map(|(leader, acceptor, seconds)| {
-            format!("{leader} has had no answer from {acceptor} for {}", lasted(seconds))
+        let unheard: Vec<_> = unheard.collect();
+        let Some((one, other, _)) = unheard.first() else { return Vec::new() };
+        let is_in_all = |member| unheard.iter().all(|(from, to, _)| from == member || to == member);
+        let cut_off = match (is_in_all(one), is_in_all(other)) {
+            (true, false) => format!("{one} is cut off: "),
+            (false, true) => format!("{other} is cut off: "),
+            _ => String::new(),
+        };
+        let links = unheard.iter().map(|(leader, acceptor, seconds)| {
+            format!("{leader} has had no answer from {acceptor} for {}", lasted(*seconds))
         });
-        let unheard: Vec<String> = unheard.collect();
-        if unheard.is_empty() {
-            return Vec::new();
-        }
         let words = format!(
-            "{}, although all of them answer here: look at the network and the firewalls between them",
-            unheard.join(", ")
+            "{cut_off}{}, although all of them answer here: look at the network and the firewalls between them",
+            links.collect::<Vec<_>>().join(", ")
         );
         finding("silent", State::Degraded, words)
     }
@@ -781,6 +785,8 @@ mod tests {
         let noticed = [(0, Noticed { silent, ..Noticed::default() })];
         let cut = "n1 has had no answer from n3 for 5 min, although all of them answer here";
         notices(&found, &noticed, State::Degraded, &[cut]);
+        let by_two = [noticed[0].clone(), (1, noticed[0].1.clone())];
+        notices(&found, &by_two, State::Degraded, &["n3 is cut off: n1 has had no answer"]);
         found[5].1 = Found::Silence;
         let since = "not to be reached; n3 has been silent for 5 min. See whether it runs";
         notices(&found, &noticed, State::Degraded, &[since]);

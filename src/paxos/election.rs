@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use stateright::actor::Id;
 
+use super::contact::Contact;
 use super::leader::{
     Candidate, Leader, PendingRequests, Primary, Stall, Stance, State, Unannounced,
 };
@@ -43,9 +44,19 @@ impl Candidate {
 
 impl Leader {
     pub(super) fn on_election_timeout(&self, state: &mut State, step: &mut Step) {
-        if matches!(state.stance, Stance::Follower(_)) {
-            self.campaign(state, step);
+        match (&state.stance, self.next_ballot(state)) {
+            (Stance::Follower(_), Some(ballot)) if self.setup.checks_quorum => {
+                self.pre_vote(state, ballot, step);
+            }
+            (Stance::Follower(_), _) => self.campaign(state, step),
+            _ => {}
         }
+    }
+
+    /// The ballot of this leader's next campaign; `None` if it may not campaign.
+    fn next_ballot(&self, state: &State) -> Option<Ballot> {
+        Ballot::next(self.me, state.round, state.seen)
+            .filter(|ballot| self.is_member() && ballot.round <= self.setup.limits.rounds)
     }
 
     /// Phase 1a: asks the acceptors to promise a ballot that was never used before. The leader
@@ -62,11 +73,10 @@ impl Leader {
         step: &mut Step,
     ) {
         self.announce_epoch(state, step);
-        let ballot = Ballot::next(self.me, state.round, state.seen)
-            .filter(|ballot| self.is_member() && ballot.round <= self.setup.limits.rounds);
-        let Some(ballot) = ballot else {
+        let Some(ballot) = self.next_ballot(state) else {
             return self.restart_election_timer(state, step);
         };
+        state.pre_vote = None;
         state.round = ballot.round;
         state.seen = ballot;
         step.save(Record::Round(ballot.round));
@@ -198,6 +208,7 @@ impl Leader {
             open: Spans::default(),
             next,
             stall: Stall::default(),
+            contact: Contact::default(),
             unannounced: Unannounced::default(),
             is_outvoted: false,
             close: None,
@@ -259,9 +270,10 @@ impl Leader {
         }
     }
 
-    /// Restarts the election timer. Each failed campaign doubles the random range of the timer, so
-    /// that two candidates do not campaign at the same time again and again.
-    fn restart_election_timer(&self, state: &State, step: &mut Step) {
+    /// Restarts the election timer, and ends a pre-vote. Each failed campaign doubles the random
+    /// range of the timer, so that two candidates do not campaign at the same time again and again.
+    fn restart_election_timer(&self, state: &mut State, step: &mut Step) {
+        state.pre_vote = None;
         step.set_longer(Timer::Election, state.failed);
     }
 
@@ -270,6 +282,10 @@ impl Leader {
     /// or has forwarded a heartbeat.
     pub(super) fn on_sign_of_life(&self, state: &mut State, ballot: Ballot, step: &mut Step) {
         self.observe_ballot(state, ballot, step);
+        // A pre-vote may have given the primary up.
+        if ballot == state.seen && state.pre_vote.is_some() && ballot.leader != self.me {
+            state.stance = Stance::Follower(Some(ballot.leader));
+        }
         if ballot == state.seen && matches!(state.stance, Stance::Follower(Some(_))) {
             state.failed = 0;
             self.restart_election_timer(state, step);

@@ -12,6 +12,7 @@ use stateright::actor::Id;
 
 use super::block::{Block, BlockBuilder};
 use super::command_queue::CommandQueue;
+use super::contact::{Contact, PreVote};
 use super::executor::Executor;
 use super::learner::Learner;
 use super::limits::{Limits, PENDING_BYTES, WINDOW_BYTES};
@@ -64,6 +65,8 @@ pub struct State {
     /// The number of failed campaigns in a row, up to [`Limits::backoff`](super::Limits::backoff).
     pub(super) failed: u32,
     pub(super) stance: Stance,
+    /// Invariant: only a follower has one.
+    pub(super) pre_vote: Option<PreVote>,
     pub(super) learner: Learner,
     /// Invariant: the executor has executed exactly the chosen decrees in the learner's prefix.
     pub(super) executor: Executor,
@@ -115,6 +118,7 @@ pub struct Primary {
     /// is open or known to be chosen.
     pub(super) next: Instance,
     pub(super) stall: Stall,
+    pub(super) contact: Contact,
     pub(super) unannounced: Unannounced,
     /// Whether a higher ballot has chosen another decree than this primary has proposed. Only
     /// [upkeep](Setup::upkeep) depends on it, so it stays false without upkeep.
@@ -303,6 +307,10 @@ impl State {
         state.learner = self.learner.with_acceptors_renamed(name);
         if let Stance::Primary(primary) = &mut state.stance {
             primary.reads.rename_acceptors(name);
+            primary.contact.heard = primary.contact.heard.iter().map(name).collect();
+        }
+        if let Some(PreVote { heard, .. }) = &mut state.pre_vote {
+            *heard = heard.iter().map(name).collect();
         }
         if let Stance::Candidate(Candidate { promised, pages, .. }) = &mut state.stance {
             *promised = promised.iter().map(name).collect();
@@ -331,6 +339,7 @@ impl Leader {
             seen: Ballot::NONE,
             failed: 0,
             stance: Stance::Follower(None),
+            pre_vote: None,
             learner: Learner::default(),
             executor: Executor::new(self.machine.clone()),
             snapshots: Snapshots::default(),
@@ -442,7 +451,7 @@ impl Leader {
             self.send_to_acceptors(&Message::Accept(run), step);
         }
         if learner.first_unchosen().0 >= limits.instances {
-            primary.pending.refuse_all(Refusal::HistoryFull, step);
+            primary.pending.refuse_all(executor, limits, step);
         }
         self.serve_reads(state, step);
     }
@@ -467,6 +476,7 @@ impl Leader {
         step: &mut Step,
     ) {
         self.on_sign_of_life(state, run.ballot, step);
+        self.on_contact(state, acceptor, run.ballot, step);
         let before = state.learner.first_unchosen();
         let Setup { members, limits, .. } = &*self.setup;
         state.learner.count(acceptor, run, limits.window, members, step.rules);
@@ -528,14 +538,16 @@ impl Leader {
     }
 
     /// Resends prepares and proposals that were not answered. A primary whose oldest proposal stays
-    /// stalled is evidently not reaching a quorum, so it steps down and lets another leader try.
+    /// stalled is evidently not reaching a quorum, so it steps down and lets another leader try. So
+    /// does an idle primary that has [lost its quorum](super::contact).
     pub(super) fn on_resend_timeout(&self, state: &mut State, step: &mut Step) {
         match &mut state.stance {
-            Stance::Follower(_) => return,
+            Stance::Follower(_) => return self.resend_pre_vote(state, step),
             Stance::Candidate(_) => return self.resend_prepares(state, step),
             Stance::Primary(primary) => {
                 let polls = self.resend_poll(primary.ballot, &mut primary.reads, step);
-                if primary.count_stalled().max(polls) > self.setup.limits.patience {
+                let is_stalled = primary.count_stalled().max(polls) > self.setup.limits.patience;
+                if is_stalled || self.has_lost_quorum(primary, step) {
                     return self.step_down(state, None, step);
                 }
                 self.resend_accepts(primary, &state.learner, step);
@@ -786,9 +798,10 @@ impl PendingRequests {
         }
     }
 
-    fn refuse_all(&mut self, reason: Refusal, step: &mut Step) {
-        for id in std::mem::take(&mut self.waiting).iter().map(|command| command.id) {
-            self.answer(id, Message::Refused { id, reason }, step);
+    /// Answers the waiting requests, for which the history has no room.
+    fn refuse_all(&mut self, executor: &Executor, limits: &Limits, step: &mut Step) {
+        for command in std::mem::take(&mut self.waiting).iter() {
+            self.answer(command.id, (step.rules.beyond_history)(executor, command, limits), step);
         }
     }
 }

@@ -693,9 +693,10 @@ pub enum Message {
     Begin(Epoch),
     /// Member to leader: asks for `Begin`.
     NotBegun,
-    /// Primary to acceptors: asks whether its ballot still counts, before it answers [reads](super::reads).
+    /// Leader to acceptors: asks whether a ballot still counts, before a primary answers [reads](super::reads), or to
+    /// [hear a quorum](super::contact).
     Confirm { ballot: Ballot, poll: u64 },
-    /// Acceptor to primary: the sender had promised no higher ballot when this poll arrived.
+    /// Acceptor to leader: the sender had promised no higher ballot when this poll arrived.
     Confirmed { ballot: Ballot, poll: u64 },
 }
 

@@ -35,6 +35,7 @@ pub mod acceptor;
 mod block;
 pub mod client;
 mod command_queue;
+mod contact;
 pub mod election;
 mod encoding;
 pub mod epoch;

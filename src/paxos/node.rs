@@ -578,13 +578,15 @@ pub struct Setup {
     /// Whether a primary gathers commands that arrive together, and proposes them in one message. A
     /// primary that gathers commands needs the timer [`Timer::Propose`].
     pub gathers: bool,
+    /// Whether a leader leads and campaigns only while it [hears a quorum](super::contact).
+    pub checks_quorum: bool,
 }
 
 impl Setup {
     /// The settings of a running cluster: all options are on.
     pub fn new(members: Members, limits: Limits) -> Self {
         let (store, trims, blocks, audience) = (u64::MAX, TRIMMED, None, Audience::Proposer);
-        let [tells, nacks, candidacies, upkeep, gathers] = [true; 5];
+        let [tells, nacks, candidacies, upkeep, gathers, checks_quorum] = [true; 6];
         Setup {
             members,
             disk: DiskId::FOUNDER,
@@ -600,6 +602,7 @@ impl Setup {
             candidacies,
             upkeep,
             gathers,
+            checks_quorum,
         }
     }
 }

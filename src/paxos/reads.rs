@@ -60,6 +60,11 @@ impl Reads {
         (self.clients.len(), self.bytes)
     }
 
+    /// The number of the last poll; 0 before the first.
+    pub(super) fn last_poll(&self) -> u64 {
+        self.polled
+    }
+
     pub(super) fn redirect(&self, primary: Option<LeaderId>, step: &mut Step) {
         for (client, query) in self.clients.iter().zip(self.queries.iter()) {
             step.send(*client, Message::Redirect { id: query.id, primary });
@@ -159,6 +164,7 @@ impl Leader {
         answered: (Ballot, u64),
         step: &mut Step,
     ) {
+        self.on_contact(state, acceptor, answered.0, step);
         let Stance::Primary(primary) = &mut state.stance else { return };
         for poll in &mut primary.reads.polls {
             if !(step.rules.confirms)(answered, (primary.ballot, poll.number)) {

@@ -197,6 +197,13 @@ pub struct Rules {
     pub confirms: fn(answered: (Ballot, u64), poll: (Ballot, u64)) -> bool,
     /// Whether these confirmations rule out a later primary. They must meet every phase-1 quorum (PMS 2.2).
     pub is_confirmed: fn(members: &Members, confirmed: AcceptorSet) -> bool,
+    /// Whether a primary that hears only these acceptors stays primary. They must be enough to decide (Ongaro 6.2).
+    pub may_lead: fn(members: &Members, heard: AcceptorSet) -> bool,
+    /// Whether a follower that hears only these acceptors campaigns. They must be enough to elect it (Ongaro 9.6).
+    pub may_campaign: fn(members: &Members, heard: AcceptorSet) -> bool,
+    /// The answer to a waiting request once the history is full. The executor is asked first, because a snapshot that
+    /// came while the request waited may contain it (Ongaro 6.3).
+    pub beyond_history: fn(executor: &Executor, CommandRef<'_>, limits: &Limits) -> Message,
 }
 
 /// The correct rules of Paxos.
@@ -259,6 +266,9 @@ pub const PAXOS: Rules = Rules {
     may_confirm: |promised, asked| asked >= promised,
     confirms: |answered, poll| answered.0 == poll.0 && answered.1 >= poll.1,
     is_confirmed: Members::phase2,
+    may_lead: Members::phase2,
+    may_campaign: Members::phase1,
+    beyond_history,
 };
 
 /// The rules of a node, as a type.
@@ -291,6 +301,14 @@ fn adopt_highest(adopted: &mut Adopted, votes: Vec<Vote>) {
             adopted.insert(vote.instance, (vote.ballot, vote.decree));
         }
     }
+}
+
+fn beyond_history(executor: &Executor, command: CommandRef<'_>, limits: &Limits) -> Message {
+    let (id, end) = (command.id, Instance(limits.instances));
+    executor.reply(id).unwrap_or_else(|| match executor.admit(command, end, limits, &PAXOS) {
+        Err(reason @ (Refusal::Forgotten | Refusal::Expired)) => Message::Refused { id, reason },
+        _ => Message::Refused { id, reason: Refusal::HistoryFull },
+    })
 }
 
 fn trim_point(members: &Members, own: Instance, others: &[Instance]) -> Instance {

@@ -37,9 +37,11 @@ pub enum Input {
     TimedOut(Timer),
     /// The last input of an incomplete recording, which has reached its maximum size.
     Full,
-    /// The actor proposes and trims with the limits for blocks. This input follows the start, except in recordings of
-    /// earlier versions.
+    /// The actor proposes and trims with the limits for blocks. This input follows the start in recordings of version
+    /// 0.1.2.
     Blocks,
+    /// The actor has all settings of version 0.1.3. This input follows the start in place of [`Input::Blocks`].
+    Contact,
 }
 
 /// An entry of a block, in its encoded form.
@@ -297,7 +299,7 @@ impl Recorder {
                 writer.add(&Input::Found(records.to_vec()))?;
             }
             writer.add(&Input::Start(storage.is_some()))?;
-            writer.add(&Input::Blocks)
+            writer.add(&Input::Contact)
         });
     }
 

@@ -20,7 +20,7 @@ fn millis(millis: f64) -> Duration {
 
 /// Creates a scenario with this number of leaders and three acceptors, each as a member of its own. The function `sync`
 /// returns the duration of a disk sync for each member, in milliseconds.
-fn scenario(leaders: usize, one_way: f64, sync: impl Fn(usize) -> f64) -> Scenario {
+pub(super) fn scenario(leaders: usize, one_way: f64, sync: impl Fn(usize) -> f64) -> Scenario {
     let leader = |n: usize| FileMember {
         name: format!("l{n}"),
         leader: Some(7000 + n as u16),
@@ -174,7 +174,7 @@ fn grid() {
 }
 
 /// Adds clients to a scenario for a limited time. The clients send a request at each interval `every`, in milliseconds.
-fn under_load(scenario: Scenario, every: f64, lasting: Duration) -> Scenario {
+pub(super) fn under_load(scenario: Scenario, every: f64, lasting: Duration) -> Scenario {
     let load = Load {
         clients: 1,
         at_once: 64,

@@ -441,12 +441,13 @@ fn messages_that_came_during_a_save_are_heard_before_timers_fire() {
     let heartbeat = Message::Heartbeat { ballot: ballot(0), chosen: Instance(0) };
     host.turn(&mut vec![asked]).unwrap();
     host.turn(&mut vec![said(&[heartbeat])]).unwrap();
+    // A campaign begins with a pre-vote.
     let campaigns = |events: Vec<Event>| {
         let sent = events.into_iter().filter_map(|event| match event {
             Event::Sent(ACCEPTOR, messages) => Some(messages),
             _ => None,
         });
-        sent.flatten().filter(|message| matches!(message, Message::Prepare { .. })).count()
+        sent.flatten().filter(|message| matches!(message, Message::Confirm { .. })).count()
     };
     assert_eq!(campaigns(log.take()), 0);
     // Without further heartbeats, the follower campaigns after an election timeout, which includes the duration of

@@ -6,6 +6,7 @@ mod cluster;
 pub(crate) mod common;
 mod config;
 mod custom;
+mod cuts;
 mod driver;
 mod elections;
 mod engine;

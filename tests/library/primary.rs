@@ -46,6 +46,7 @@ impl Primary {
             Host::start(ready, sent.clone(), Arc::default(), environment(&clock, 1)).unwrap();
         let mut primary = Primary { config, host, sent, clock };
         primary.wait(Duration::from_secs(1));
+        primary.hear(ACCEPTOR, &Message::Confirmed { ballot: BALLOT, poll: 0 });
         let (from, votes) = (Instance(0), Vec::new());
         primary.hear(
             ACCEPTOR,

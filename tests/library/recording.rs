@@ -93,8 +93,8 @@ impl Life {
         self.recorder.end_turn();
     }
 
-    /// Lets the election timer of a leader expire, so that the leader campaigns.
-    fn campaign(&mut self, me: Party) {
+    /// Lets the election timer of a leader expire, so that the leader asks whether it may campaign.
+    fn time_out(&mut self, me: Party) {
         let mut out = Out::new();
         self.recorder.time_out(Timer::Election);
         self.node.on_timeout(me.id().unwrap(), &mut self.state, &Timer::Election, &mut out);
@@ -150,7 +150,7 @@ fn a_vote_that_only_the_disk_explains_is_not_taken_on_trust() {
     let other = Party::Leader(LeaderId(1));
     let mut leader = recordings.start_as(other, &[], MOST);
     leader.hear_from(ACCEPTOR, Message::Accepted(Run::of(vote(6, 1))));
-    leader.campaign(other);
+    leader.time_out(other);
     let with = recordings.replay().unwrap();
     assert_eq!((with.failure, with.lives), (None, 3));
     assert_eq!(with.trusted, without.trusted);
@@ -162,8 +162,11 @@ fn a_vote_that_only_the_disk_explains_is_not_taken_on_trust() {
 fn votes_in_promises_explain_what_a_leader_learns() {
     let (recordings, me) = (Recordings::new("told"), LeaderId(1));
     let mut leader = recordings.start_as(Party::Leader(me), &[], MOST);
-    leader.campaign(Party::Leader(me));
+    leader.time_out(Party::Leader(me));
     let (ballot, from) = (Ballot { round: 1, leader: me }, Instance(0));
+    for acceptor in [0, 1].map(AcceptorId) {
+        leader.hear_from(Party::Acceptor(acceptor), Message::Confirmed { ballot, poll: 0 });
+    }
     for acceptor in [0, 1].map(AcceptorId) {
         let promise =
             Message::Promise { ballot, from, votes: vec![vote(0, 1)], next: None, end: None };

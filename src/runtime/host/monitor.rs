@@ -239,7 +239,9 @@ impl Monitor {
                 let why = self.why_candidate(now);
                 format!("{before}candidate from now on, under {}: {why}", ballot(own))
             }
-            Seen::Follower(None) => format!("{before}follower from now on: no primary is known"),
+            Seen::Follower(None) => {
+                format!("{before}follower from now on: no primary is known{}", self.owing())
+            }
             Seen::Follower(Some(leader)) if state.seen() == Ballot::NONE => {
                 format!(
                     "{before}follower from now on: {} is to lead the new epoch",
@@ -260,6 +262,15 @@ impl Monitor {
             ),
         };
         self.tell(now, &words, "election");
+    }
+
+    /// Names the acceptors that owe many answers, which is why a leader gives up or does not campaign.
+    fn owing(&self) -> String {
+        let owing = self.acceptors.iter().filter(|peer| peer.reasons >= REASONS / 2);
+        match owing.map(|peer| peer.name.as_str()).collect::<Vec<_>>().join(", ") {
+            names if names.is_empty() => names,
+            names => format!(", and this leader hears nothing from {names}"),
+        }
     }
 
     fn note_election(&mut self, seen: Seen, now: Instant) {

@@ -169,6 +169,10 @@ systems! {
     read_twice: "read-twice";
     read_and_crash: "read-and-crash";
     read_across: "read-across";
+    full_and_taken_on: "full-and-taken-on";
+    deaf_primary: "deaf-primary";
+    deaf_follower: "deaf-follower";
+    checked_and_read: "checked-and-read";
 }
 
 /// Stateright's explorer can also show the runs in which mutants violate their properties.

@@ -129,6 +129,9 @@ mutants! {
     old_poll_counts: "old-poll-counts" in 14;
     old_ballot_confirms: "old-ballot-confirms" in 18;
     read_overtakes_proposal: "read-overtakes-proposal" in 12;
+    full_hides_done: "full-hides-done" in 25;
+    deaf_primary_stays: "deaf-primary-stays" in 4;
+    deaf_follower_campaigns: "deaf-follower-campaigns" in 3;
 }
 
 /// No single state shows these faults. Only a whole run can show that something never happens.
@@ -177,6 +180,7 @@ fn no_property_is_trivial() {
         ("one answer per request", rules_of("double-decide"), "retry"),
         ("one snapshot per instance", rules_of("sessions-left-out"), "taken-on"),
         ("what was chosen stays chosen", rules_of("amnesia"), "acceptor-crash"),
+        ("reads see all that was applied", rules_of("old-poll-counts"), "checked-and-read"),
         ("clients see one order", rules_of("double-decide"), "retry"),
         ("a stable leader's commands are chosen", rules_of("silent-reject"), "comeback"),
         ("every request is answered", Rules { is_chosen: |_, _| false, ..PAXOS }, "retry"),
@@ -209,6 +213,7 @@ const RETRY: System = System {
         nacks: true,
         candidacies: false,
         upkeep: false,
+        checks_quorum: false,
         page: usize::MAX,
         pages: 1,
         clients: &[RETRYING],

@@ -187,7 +187,8 @@ pub(crate) fn setup(acceptors: usize, quorums: Quorums, limits: Limits) -> Arc<S
     // Leaders propose each command alone and at once, and do not announce campaigns. Tests of runs use `gathering` in
     // `phase2.rs`, and tests of announcements use `announcing`.
     let limits = Limits { run: 0, ..limits };
-    Arc::new(Setup { gathers: false, candidacies: false, ..Setup::new(members, limits) })
+    let setup = Setup::new(members, limits);
+    Arc::new(Setup { gathers: false, candidacies: false, checks_quorum: false, ..setup })
 }
 
 /// Creates a cluster with three acceptors, where any two acceptors are a quorum.

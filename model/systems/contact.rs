@@ -1,0 +1,85 @@
+//! Systems whose leaders lead and campaign only while they hear a quorum.
+
+use super::reads::{FRESH, ONE_LEARNS, RIVALS};
+use super::{ALONE, BASE, NO_CLIENTS, SYSTEM, campaigner};
+use crate::model::system::{Bounds, LeaderBounds, LeftOut, System};
+use crate::paxos::{Audience, Quorums, Start, Timer};
+
+const CHECKED: Bounds = Bounds {
+    audience: Audience::Proposer,
+    candidacies: true,
+    upkeep: true,
+    checks_quorum: true,
+    ..BASE
+};
+
+const fn idle(property: &'static str) -> LeftOut {
+    LeftOut { property, why: "the primary is idle, and proposes nothing" }
+}
+
+const IDLE: &[LeftOut] = &[
+    NO_CLIENTS[0],
+    NO_CLIENTS[1],
+    NO_CLIENTS[2],
+    NO_CLIENTS[3],
+    NO_CLIENTS[4],
+    ALONE,
+    idle("one value per instance"),
+    idle("only what is chosen is learned"),
+    idle("only what was submitted is chosen"),
+    idle("one value per ballot"),
+    idle("nothing is applied twice"),
+    idle("every chosen command is applied"),
+    idle("no gap is left"),
+    idle("no request is forgotten"),
+];
+
+/// A leader that begins as a follower, like a member.
+const fn follower(asks: &'static [u8], commands: u64) -> LeaderBounds {
+    let timers = &[Timer::Election, Timer::Resend];
+    LeaderBounds { start: Start::Follow, timers, ..campaigner(asks, commands) }
+}
+
+pub(super) static CONTACT: [System; 3] = [
+    System {
+        name: "deaf-primary",
+        about: "an idle primary hears two acceptors, which were enough to elect it, and needs all three to decide",
+        bounds: Bounds {
+            leaders: &[LeaderBounds {
+                timers: &[Timer::Heartbeat, Timer::Resend],
+                ..campaigner(&[1, 2], 0)
+            }],
+            quorums: &Quorums::Sizes { phase1: 2, phase2: 3 },
+            ..CHECKED
+        },
+        also: &["a primary is elected", "a leader without a quorum steps down"],
+        left_out: IDLE,
+        states: 15,
+        ..SYSTEM
+    },
+    System {
+        name: "deaf-follower",
+        about: "one leader hears two of three acceptors, and the other one only the third",
+        bounds: Bounds { leaders: &[follower(&[1, 2], 1), follower(&[3], 0)], ..CHECKED },
+        also: &["a command is chosen", "only who hears a quorum campaigns"],
+        left_out: ONE_LEARNS,
+        states: 26_933,
+        ..SYSTEM
+    },
+    System {
+        name: "checked-and-read",
+        about: "a client reads from a deposed primary, to which answers to its check of the quorum are under way",
+        bounds: Bounds {
+            leaders: &[
+                LeaderBounds { timers: &[Timer::Resend], ..campaigner(&[1], 0) },
+                follower(&[1], 1),
+            ],
+            checks_quorum: true,
+            ..RIVALS
+        },
+        also: &[FRESH, "a command is chosen"],
+        left_out: ONE_LEARNS,
+        states: 3_124,
+        ..SYSTEM
+    },
+];
