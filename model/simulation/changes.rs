@@ -1,7 +1,8 @@
 //! An administrator who changes the members again and again while there are faults, with the product's own tool.
 //!
 //! Members are added, removed, moved and upgraded, and disks are lost for good and replaced. Former members are left
-//! running or come back, until their machines are emptied for other members.
+//! running or come back, until their machines are emptied for other members. Sometimes a new address is first given
+//! under a name that only the administrator's machine resolves, and that change must be refused.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use fastrand::Rng;
 use super::Failure;
 use super::environment::{Disks, Seeded, VirtualClock};
 use super::member::{Member, Standing};
-use super::network::{End, Net as Network, Place, address};
+use super::network::{End, Net as Network, Place, address, alias};
 use super::scenario::{Time, magnitude};
 use super::world::{Event, World};
 use crate::cluster::census::Census;
@@ -43,6 +44,8 @@ pub(super) struct Administrator {
     /// The addresses and the data directory of each machine.
     machines: Vec<MemberConfig>,
     ongoing: Option<(Change, Changing)>,
+    /// The change that is meant, while the ongoing one has addresses that no member reaches.
+    meant: Option<Change>,
     /// The members after the last change.
     last: Option<Membership>,
     /// What the ongoing change waits for.
@@ -67,7 +70,7 @@ impl Administrator {
     ) -> Self {
         let (clock, random) = (VirtualClock::default(), Arc::new(Seeded::new(!seed)));
         Administrator {
-            end: End::new(&clock, network),
+            end: End::new(&clock, &network.with_aliases()),
             wakes_at: None,
             environment: Environment::new(
                 Arc::new(clock.clone()),
@@ -79,6 +82,7 @@ impl Administrator {
             file: file.clone(),
             machines,
             ongoing: None,
+            meant: None,
             last: None,
             waits_for: String::new(),
             is_hasty: false,
@@ -105,6 +109,11 @@ impl Administrator {
     fn go_on(&mut self) -> Result<Option<Membership>, Failure> {
         while let Some((change, changing)) = &mut self.ongoing {
             match changing.turn(&mut |words| words.clone_into(&mut self.waits_for)) {
+                _ if self.meant.is_some() && changing.may_have_begun() => {
+                    return Err(Failure::new(format!(
+                        "nobody reaches '{change}', and it is proposed"
+                    )));
+                }
                 // An earlier try has removed the member, and an upgrade has closed another epoch since.
                 Err(ChangeError::Invalid(_))
                     if self.is_repeated
@@ -114,7 +123,7 @@ impl Administrator {
                 }
                 Err(error @ ChangeError::Invalid(_)) => return Err(Failure::new(error)),
                 Err(_) => {
-                    let again = change.clone();
+                    let again = self.meant.take().unwrap_or_else(|| change.clone());
                     self.say(again)?;
                 }
                 Ok(done) if done.is_some() || self.is_hasty && changing.is_made => {
@@ -125,6 +134,16 @@ impl Administrator {
             }
         }
         Ok(None)
+    }
+
+    /// The change that gives these addresses to a member, or sometimes one that names their aliases first.
+    fn place(&mut self, member: &MemberConfig, change: fn(&MemberConfig) -> Change) -> Change {
+        if self.random.u8(..8) > 0 {
+            return change(member);
+        }
+        self.meant = Some(change(member).forced());
+        let [leader, acceptor] = [&member.leader, &member.acceptor].map(|at| alias(at.as_ref()?));
+        change(&MemberConfig { leader, acceptor, ..member.clone() })
     }
 
     /// True if the cluster works without this member.
@@ -197,7 +216,7 @@ impl World<'_> {
                 let added =
                     MemberConfig { name: names.find(is_free).unwrap_or_default(), ..machine };
                 self.install(admin, new, &added)?;
-                Change::add(&added).with_quorums(Quorums::Majority)
+                admin.place(&added, |it| Change::add(it).with_quorums(Quorums::Majority))
             }
             (3..5, _) if !is_last => {
                 self.members
@@ -218,10 +237,10 @@ impl World<'_> {
                     member.standing = if kind == 6 { Standing::Lost } else { Standing::Spare };
                 }
                 if kind == 6 {
-                    Change::replace_at(&moved)
+                    admin.place(&moved, Change::replace_at)
                 } else {
                     self.replace(new, &self.copies(old));
-                    Change::move_to(&moved)
+                    admin.place(&moved, Change::move_to)
                 }
             }
             (8.., _) => {

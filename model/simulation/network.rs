@@ -36,6 +36,11 @@ pub(super) fn address(place: Place) -> SocketAddrV4 {
     SocketAddrV4::new(Ipv4Addr::from_bits(FIRST + place as u32), PORT)
 }
 
+/// Another name for an address, which no member can resolve.
+pub(super) fn alias(of: &Address) -> Option<Address> {
+    format!("alias-of-{of}").parse().ok()
+}
+
 #[derive(Debug)]
 pub(super) struct Sent {
     /// The time on the sender's clock when the datagram was sent.
@@ -63,6 +68,13 @@ impl Net {
         let (places, off) = (Arc::new(places.collect()), Arc::default());
         let addresses = Arc::new(config.parties().map(|(_, at)| at.clone()).zip(0..).collect());
         Net { datagram: config.path(), places, addresses, off, fault }
+    }
+
+    /// The same network for a machine that also knows each address by its [`alias`].
+    pub(super) fn with_aliases(&self) -> Self {
+        let aliases = self.addresses.iter().filter_map(|(at, place)| Some((alias(at)?, *place)));
+        let addresses = Arc::new(aliases.chain(BTreeMap::clone(&self.addresses)).collect());
+        Net { addresses, ..self.clone() }
     }
 
     /// Switches the machine with these roles off or on.
@@ -206,6 +218,12 @@ impl Observer for (End, ClusterConfig) {
         let (book, seeds) = self.1.address_book(membership);
         self.0.learn(book.iter().map(|(party, at)| (*party, at)));
         seeds
+    }
+
+    fn on_trial(&mut self, membership: &Membership, addresses: &[String]) -> Vec<Party> {
+        let (book, tried) = self.1.trial_book(membership, addresses);
+        self.0.learn(book.iter().map(|(party, at)| (*party, at)));
+        tried
     }
 }
 

@@ -73,7 +73,8 @@ const TURN: Duration = Duration::from_millis(300);
 const SEARCH: Duration = Duration::from_secs(1);
 
 pub(super) fn run(args: &Args) -> Ended {
-    let config = args.file.read_for_client().map_err(fail_by(Verdict::BadUse))?.current();
+    let file = args.file.read_for_client().map_err(fail_by(Verdict::BadUse))?;
+    let (config, end) = file.current_with_end();
     check_leader(&config, args.leader.as_deref()).map_err(fail_by(Verdict::BadUse))?;
     let mut printer = Printer {
         args,
@@ -85,6 +86,11 @@ pub(super) fn run(args: &Args) -> Ended {
     };
     if !args.follow {
         printer.print().map_err(fail_by(Verdict::NotDone))?;
+        if end.is_none_or(|end| printer.next < end) && args.leader.is_none() && !is_lost() {
+            warn(
+                "synod: no quorum has confirmed the end of this log, so later commands may be missing",
+            );
+        }
         return Ok((!printer.has_gap).into());
     }
     while let Some(later) = printer.follow().map_err(fail_by(Verdict::NotDone))? {

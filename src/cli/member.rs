@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Parser, Subcommand};
 
 use super::config::{Addresses, ConfigFile, seconds};
-use super::output::{Bars, Ended, Verdict, fail, fail_by, grouped, json, say, table};
+use super::output::{Bars, Ended, Verdict, fail, fail_by, grouped, json, say, table, warn};
 use crate::cluster::census::{ListedMember, ListedRole, MemberList, RoleState};
 use crate::cluster::change::{Change, ChangeError};
 use crate::cluster::config::{ClusterConfig, MemberConfig};
@@ -28,12 +28,13 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show the members that the cluster has now.
+    /// Show the members that the cluster has now. If no quorum confirms the list, it is shown with exit code 3.
     #[command(after_help = "Examples:
   synod member list
   synod member list --file > new.toml")]
     List(ListArgs),
-    /// Add a member. First start it with `synod node NAME --join` and the same addresses.
+    /// Add a member. First start it with `synod node NAME --join` and the same addresses. A member that has one role
+    /// gets the other.
     #[command(after_help = "Examples:
   synod member add n4 --host node4.example.org
   synod member add witness --acceptor node5.example.org:7102")]
@@ -83,8 +84,8 @@ struct ChangeArgs {
     name: String,
     #[command(flatten)]
     file: ConfigFile,
-    /// Make the change even if the cluster could then survive no failure, or if too few members answer. It then stops
-    /// until enough of them do.
+    /// Make the change even if the cluster could then survive no failure, if the new member seems too small for
+    /// the state, or if too few members answer. The cluster then stops until enough of them do.
     #[arg(long)]
     force: bool,
     /// The sizes of the new quorums, for a cluster that does not use majorities.
@@ -169,6 +170,11 @@ fn list(args: &ListArgs) -> Ended {
         (true, _) => say(members.config.to_toml().trim_end()),
         (_, true) => json(&members),
         _ => show(&members, &config),
+    }
+    members.misplaced.iter().for_each(|words| warn(format_args!("synod: {words}")));
+    if !members.confirmed {
+        let words = "no quorum has confirmed this list, so it may lack later changes: `synod status` tells why";
+        return Err(fail(words, Verdict::Unknown));
     }
     Ok(Verdict::Holds)
 }

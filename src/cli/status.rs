@@ -8,8 +8,9 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::config::ConfigFile;
-use super::output::{Ended, Verdict, fail, fail_by, grouped, is_lost, json, say, table};
+use super::output::{Ended, Verdict, fail, fail_by, grouped, is_lost, json, say, table, warn};
 use super::table::{columns, wrap};
+use crate::cluster::census::MemberList;
 use crate::cluster::config::ClusterConfig;
 use crate::cluster::health::{Health, State};
 use crate::cluster::member::RoleKind;
@@ -65,8 +66,8 @@ struct Row<'a> {
 }
 
 pub(super) fn run(args: &Args) -> Ended {
-    let mut config = args.file.read_for_client().map_err(fail_by(Verdict::BadUse))?;
-
+    let file = args.file.read_for_client().map_err(fail_by(Verdict::BadUse))?;
+    let mut config = file.clone();
     let within = Duration::from_secs_f64(args.timeout);
     loop {
         config = config.current();
@@ -94,6 +95,10 @@ pub(super) fn run(args: &Args) -> Ended {
                 false if args.watch.is_some() => format!("{text}\n"),
                 false => text,
             });
+        }
+        if health.verdict != State::Healthy && config.epoch() > file.epoch() {
+            let misplaced = MemberList::ask(&file, within).ok().and_then(|list| list.misplaced);
+            misplaced.into_iter().for_each(|words| warn(format_args!("synod: {words}")));
         }
         match args.watch {
             Some(seconds) if !is_lost() => std::thread::sleep(Duration::from_secs_f64(seconds)),

@@ -15,6 +15,7 @@ use super::net::{Inbox, Net};
 use super::status_client::StatusError;
 use crate::paxos::{DiskId, Instance};
 use crate::runtime::identity::Party;
+use crate::runtime::membership::trial::Trial;
 use crate::runtime::membership::{Greeting, Membership, Post};
 use crate::runtime::notice::Notice;
 use crate::runtime::wire::{Kind, WireError, encode_one};
@@ -37,7 +38,9 @@ pub(crate) struct Census {
     inbox: Inbox,
     answers: Vec<(Address, Option<(Instant, Greeting)>)>,
     /// The token for the first address. Each further address has the next number.
-    token: u64,
+    pub(super) token: u64,
+    /// What a change asks of all roles with each greeting.
+    pub(super) trial: Option<Trial>,
     confirmation: Confirmation,
     pub(crate) greets_at: Instant,
 }
@@ -53,6 +56,7 @@ impl Census {
             answers: Vec::new(),
             token: random as u64,
             confirmation: Confirmation::new((random >> 64) as u64),
+            trial: None,
             greets_at: net.now(),
             net,
         };
@@ -92,7 +96,9 @@ impl Census {
             let close = if is_primary { close.to_vec() } else { Vec::new() };
             is_sent |= !close.is_empty();
             let (stage, token) = (self.membership.stage(), self.token.wrapping_add(index as u64));
-            let greeting = Greeting { stage, token, close, asks: true, ..Greeting::default() };
+            let trial = self.trial.clone();
+            let greeting =
+                Greeting { stage, token, close, trial, asks: true, ..Greeting::default() };
             self.net.send(
                 stand_in(index),
                 &encode_one(self.net.me().header(Party::Client, 0), &greeting)?,
@@ -174,6 +180,15 @@ impl Census {
     /// The recent answer of a role with the right disk.
     pub(super) fn of(&self, post: &Post) -> Option<&Greeting> {
         self.near(post).filter(|answer| answer.disk == post.disk && answer.role == post.name())
+    }
+
+    /// Tells of a role that runs at its address in the file, while the members look for it at that of a later epoch.
+    pub(super) fn misplaced(&self) -> Option<String> {
+        self.membership.active().filter(|post| self.of(post).is_none()).find_map(|post| {
+            let (written, words) = self.config.overruled(post)?;
+            self.at(written).filter(|it| it.disk == post.disk && it.role == post.name())?;
+            Some(words)
+        })
     }
 
     pub(super) fn is_complete(&self) -> bool {
@@ -267,6 +282,7 @@ impl Census {
             confirmed: self.confirmed().is_some(),
             members,
             config,
+            misplaced: self.misplaced(),
         }
     }
 }
@@ -291,6 +307,9 @@ pub struct MemberList {
     /// The configuration with these members. [`ClusterConfig::to_toml`] gives its file.
     #[serde(skip)]
     pub config: ClusterConfig,
+    /// See [`Census::misplaced`].
+    #[serde(skip)]
+    pub(crate) misplaced: Option<String>,
 }
 
 /// A member in a [`MemberList`].

@@ -1,7 +1,11 @@
 //! Changes the members of a running cluster.
 //!
 //! A change is safe whatever it says, because it is a Close in the log. The checks here only keep the cluster
-//! available: a Close cannot be undone, and the next epoch needs a quorum of its own.
+//! available: a Close cannot be undone, and the next epoch needs a quorum of its own. So a change first
+//! [tries out](crate::runtime::membership::trial) what that epoch will depend on. If it would have no quorum without a
+//! new member, the member's leader joins alone. Its acceptor follows in another epoch, once the leader holds the state.
+
+mod fitness;
 
 use std::time::{Duration, Instant};
 
@@ -16,6 +20,7 @@ use super::status_client::StatusError;
 use crate::paxos::{AcceptorId, AcceptorSet, DiskId, Quorums};
 use crate::runtime::identity::shown;
 use crate::runtime::keys::Access;
+use crate::runtime::membership::trial::Trial;
 use crate::runtime::membership::{Greeting, Membership, Post};
 use crate::text::unknown;
 
@@ -84,7 +89,8 @@ impl Change {
         Change { verb, member, quorums: None, is_forced: false }
     }
 
-    /// Adds a member that runs at these addresses, after [`Member::join`](crate::Member::join).
+    /// Adds a member that runs at these addresses, after [`Member::join`](crate::Member::join). A member that has one
+    /// role gets the other.
     pub fn add(member: &MemberConfig) -> Self {
         Change::new(Verb::Add, member.clone())
     }
@@ -116,7 +122,8 @@ impl Change {
         Change { quorums: Some(quorums), ..self }
     }
 
-    /// Makes the change even if too few members answer, or if the last change is not released.
+    /// Makes the change even if too few members answer, if the new member seems too small for the state, or if the last
+    /// change is not released.
     pub fn forced(self) -> Self {
         Change { is_forced: true, ..self }
     }
@@ -154,8 +161,10 @@ impl Change {
         let has_left = !is_member && now.posts.iter().any(|post| post.member == *name);
         let mut next = now.draft();
         match self.verb {
-            Verb::Remove if has_left => return Ok(None),
-            Verb::Add if is_member => return self.is_added(census).map(|()| None),
+            Verb::Remove if has_left => return self.has_its_quorums(now).map(|()| None),
+            Verb::Add if has_left && next.posts.iter().any(|post| post.member == *name) => {
+                return Err(Refused(format!("the removal of {name} is not released yet")));
+            }
             Verb::Add => self.add_to(&mut next, census)?,
             _ if !is_member => {
                 return Err(Invalid(unknown("member", name, now.members())));
@@ -164,6 +173,12 @@ impl Change {
                 next.posts.iter_mut().for_each(|post| post.is_leaving |= post.member == *name)
             }
             Verb::Replace | Verb::Move => {
+                if let Some((kind, _)) = self.new_roles(now).next() {
+                    return Err(Invalid(format!(
+                        "{name} has no {0}: leave that address out, or say: synod member add {name} --{0} HOST:PORT",
+                        kind.name()
+                    )));
+                }
                 let mut own = next.posts.iter_mut().filter(|post| post.member == *name);
                 own.try_for_each(|post| self.renew(post, census))?;
             }
@@ -172,8 +187,8 @@ impl Change {
             // An upgrade may have closed further epochs since the same change was first applied.
             let newest = now.active().map(|post| post.since).fold(1, u32::max);
             let is_new = |post: &Post| post.member == *name && post.since == newest;
-            return match self.verb == Verb::Move || now.active().any(is_new) {
-                true => Ok(None),
+            return match self.verb != Verb::Replace || now.active().any(is_new) {
+                true => self.has_its_quorums(now).map(|()| None),
                 false => Err(Refused(format!(
                     "{name} runs with the disk that the cluster knows: there is nothing to replace"
                 ))),
@@ -204,33 +219,57 @@ impl Change {
         Ok(Some(next))
     }
 
-    fn is_added(&self, census: &Census) -> Result<(), ChangeError> {
-        let name = &self.member.name;
-        let is_it = |post: &Post| {
-            let is_there =
-                census.config.address(post).as_ref() == RoleKind::of(post).address(&self.member);
-            post.since > 0
-                && is_there
-                && census.near(post).is_none_or(|answer| answer.disk == post.disk)
+    /// Refuses quorums that differ from the cluster's, when there is nothing else to change.
+    fn has_its_quorums(&self, now: &Membership) -> Result<(), ChangeError> {
+        let plain = |quorums: &Quorums| {
+            let (phase1, phase2) = quorums.sizes(now.acceptors().count());
+            match quorums {
+                Quorums::Majority => Quorums::Sizes { phase1, phase2 },
+                _ => quorums.clone(),
+            }
         };
-        match census.membership.active().filter(|post| post.member == *name).all(is_it) {
-            true => Ok(()),
-            false => Err(Refused(format!(
-                "{name} is a member already. For a new disk say: synod member replace {name}"
-            ))),
+        if self.quorums.as_ref().is_none_or(|quorums| plain(quorums) == plain(&now.quorums)) {
+            return Ok(());
         }
+        let (phase1, phase2) = now.sizes();
+        Err(Refused(format!(
+            "`{self}` has been done already, and the quorums are {phase1} and {phase2}. Other quorums can only come \
+             with a change of members"
+        )))
+    }
+
+    /// The roles that this change has addresses for, and that the member lacks.
+    fn new_roles(&self, now: &Membership) -> impl Iterator<Item = (RoleKind, &Address)> {
+        let given = ROLE_KINDS.into_iter().filter(|kind| self.post(now, *kind).is_none());
+        given.filter_map(|kind| Some((kind, kind.address(&self.member)?)))
+    }
+
+    fn post<'m>(&self, of: &'m Membership, kind: RoleKind) -> Option<&'m Post> {
+        of.active().find(|post| post.member == self.member.name && RoleKind::of(post) == kind)
     }
 
     fn add_to(&self, next: &mut Membership, census: &Census) -> Result<(), ChangeError> {
         let (name, number) = (&self.member.name, next.epoch.number.saturating_add(1));
-        if self.member.addresses().next().is_none() {
+        let now = &census.membership;
+        let given =
+            ROLE_KINDS.map(|kind| Some((kind.address(&self.member)?, self.post(now, kind))));
+        let given = given.iter().flatten();
+        if given.clone().next().is_none() {
             return Err(Invalid(format!("{name} has no address")));
         }
-        if next.posts.iter().any(|post| post.member == *name) {
-            return Err(Refused(format!("the removal of {name} is not released yet")));
+        let is_other = |(address, post): &(&Address, Option<&Post>)| {
+            post.is_some_and(|post| {
+                census.config.address(post).as_ref() != Some(address)
+                    || census.near(post).is_some_and(|answer| answer.disk != post.disk)
+            })
+        };
+        let is_founder = given.clone().all(|(_, post)| post.is_some_and(|post| post.since == 0));
+        if is_founder || given.clone().any(is_other) {
+            return Err(Refused(format!(
+                "{name} is a member already. For a new disk say: synod member replace {name}"
+            )));
         }
-        for kind in ROLE_KINDS {
-            let Some(address) = kind.address(&self.member) else { continue };
+        for (kind, address) in self.new_roles(now) {
             let (member, party, disk) =
                 (name.clone(), kind.free_place(next), self.answer(kind, address, census)?.disk);
             next.posts.push(Post {
@@ -327,14 +366,28 @@ impl Change {
         Err(Refused(words))
     }
 
-    fn without_primary(&self) -> ChangeError {
-        let advice = match self.verb {
-            Verb::Move => {
-                "If there is no quorum without this member, change its addresses in all files, and restart all members"
-            }
-            _ => "If most disks are lost for good, see `synod recover`",
+    fn without_primary(&self, census: &Census) -> ChangeError {
+        let is_stranded = |post: &&Post| {
+            post.moved > 0 && census.of(post).is_some_and(|it| it.reached < Some(post.moved))
         };
-        Refused(format!("nobody is primary: `synod status` tells why. {advice}"))
+        let advice = match (census.misplaced(), census.membership.active().find(is_stranded)) {
+            (Some(words), _) => format!("Here {words}"),
+            (_, Some(post)) if self.verb != Verb::Move => format!(
+                "{} runs, and has not caught up. Start the members that are down, or let the others reach it at {}. \
+                 For another address, edit the file that `synod member list --file` prints, and restart them with it",
+                post.name(),
+                post.address
+            ),
+            _ if self.verb == Verb::Move => {
+                "If there is no quorum without this member, change its addresses in the \
+                file that `synod member list --file` prints, and restart all members with it"
+                    .to_owned()
+            }
+            _ => "If most disks are lost for good, see `synod recover`".to_owned(),
+        };
+        Refused(format!(
+            "nobody is primary, and even a forced change needs one: `synod status` tells why. {advice}"
+        ))
     }
 
     /// Checks that the next epoch can work, and can be released.
@@ -344,19 +397,11 @@ impl Change {
                 .of(post)
                 .is_some_and(|it| it.reached.is_some() || post.member == self.member.name)
         };
-        let spare = |of: &Membership| {
-            let ready = of.acceptors().filter(|post| is_ready(post));
-            let ready: AcceptorSet =
-                ready.map(|post| AcceptorId(post.party.place() as u8)).collect();
-            let (all, (phase1, phase2)) = (of.acceptors().count(), of.sizes());
-            let works = of.quorums.phase1(ready, all) && of.quorums.phase2(ready, all);
-            ready.len().checked_sub(phase1.max(phase2)).filter(|_| works)
-        };
         let mut down = next.members();
         down.retain(|name| next.active().any(|post| post.member == *name && !is_ready(post)));
         let (down, all) = (down.join(", "), next.members().join(", "));
         let leaders = next.active().filter(|post| post.is_leader());
-        let words = if spare(next).is_none() {
+        let words = if spare(next, is_ready).is_none() {
             format!(
                 "the cluster would stop: its members would be {all}, and it has no quorum without {down}. Start {down} first"
             )
@@ -364,7 +409,8 @@ impl Change {
             format!(
                 "the change could not be released: most of the leaders must save the state. Start {down} first"
             )
-        } else if spare(next) == Some(0) && spare(&census.membership) > Some(0) {
+        } else if spare(next, is_ready) == Some(0) && spare(&census.membership, is_ready) > Some(0)
+        {
             format!(
                 "with {all}, the next failure would stop the cluster. Say --force if you want that"
             )
@@ -373,6 +419,72 @@ impl Change {
         };
         if self.is_forced { Ok(()) } else { Err(Refused(words)) }
     }
+
+    /// Checks what the trial has found out about the roles that get a disk or an address.
+    fn check_trial(&self, next: &Membership, census: &Census) -> Result<(), ChangeError> {
+        if let Some(words) = renewed(next).find_map(|post| fitness::unreached(census, post)) {
+            return Err(Refused(words));
+        }
+        let mut empty = renewed(next).filter(|post| post.since > next.epoch.number);
+        let words = empty.find_map(|post| fitness::cramped(census, post)).or_else(|| {
+            let old = renewed(next).find_map(|post| fitness::untried(census, post))?;
+            needs_newcomer(next, census).then(|| {
+                format!(
+                    "the cluster would have no quorum without {}, and {old} runs synod 0.1.2, which cannot test \
+                     whether the members reach it. Upgrade {old} first, or say --force if you are sure",
+                    self.member.name
+                )
+            })
+        });
+        words.filter(|_| !self.is_forced).map_or(Ok(()), |words| Err(Refused(words)))
+    }
+
+    /// The epoch that must come first: it has the new leader, but not yet the acceptor that would fail with it.
+    fn first_step(&self, next: &Membership, census: &Census) -> Option<Membership> {
+        let now = &census.membership;
+        if self.new_roles(now).count() < ROLE_KINDS.len() || !needs_newcomer(next, census) {
+            return None;
+        }
+        let mut first = Membership { quorums: now.quorums.clone(), ..next.clone() };
+        first.posts.retain(|post| post.member != self.member.name || post.is_leader());
+        Some(first)
+    }
+
+    /// True after the [first step](Self::first_step), until the new leader has the state.
+    fn waits_for_leader(&self, census: &Census) -> bool {
+        let now = &census.membership;
+        self.verb == Verb::Add
+            && self.new_roles(now).any(|(kind, _)| kind == RoleKind::Acceptor)
+            && self
+                .post(now, RoleKind::Leader)
+                .is_some_and(|leader| leader.since > 0 && !has_arrived(leader, census))
+    }
+}
+
+/// The roles to which a draft gives a disk or an address.
+fn renewed(draft: &Membership) -> impl Iterator<Item = &Post> {
+    draft.active().filter(|post| post.moved > draft.epoch.number)
+}
+
+/// The number of ready acceptors that may fail; `None` if they are no quorum.
+fn spare(of: &Membership, is_ready: impl Fn(&Post) -> bool) -> Option<usize> {
+    let ready = of.acceptors().filter(|post| is_ready(post));
+    let ready: AcceptorSet = ready.map(|post| AcceptorId(post.party.place() as u8)).collect();
+    let (all, (phase1, phase2)) = (of.acceptors().count(), of.sizes());
+    let works = of.quorums.phase1(ready, all) && of.quorums.phase2(ready, all);
+    ready.len().checked_sub(phase1.max(phase2)).filter(|_| works)
+}
+
+/// True if the acceptors that take part now are no quorum of this draft.
+fn needs_newcomer(draft: &Membership, census: &Census) -> bool {
+    let takes_part = |post: &Post| {
+        post.moved <= draft.epoch.number && census.of(post).is_some_and(|it| it.reached.is_some())
+    };
+    spare(draft, takes_part).is_none()
+}
+
+fn has_arrived(post: &Post, census: &Census) -> bool {
+    census.of(post).is_some_and(|it| it.reached >= Some(post.since.max(post.moved)))
 }
 
 /// A change in progress. Its turns never wait beyond the next round of greetings.
@@ -384,6 +496,8 @@ pub(crate) struct Changing {
     sent: Option<Membership>,
     /// True once the cluster has what the change asks for.
     pub(crate) is_made: bool,
+    /// True once the cluster has the first of two epochs.
+    is_half_made: bool,
     waits_for: String,
     began: Instant,
     refused_since: Option<Instant>,
@@ -400,6 +514,8 @@ enum Next {
 impl Changing {
     pub(crate) fn new(change: Change, mut census: Census, within: Duration) -> Self {
         census.include(change.member.addresses().cloned().collect());
+        // With this in every greeting, an answer without findings is that of an older program.
+        census.trial = Some(Trial::Ask { number: census.token, addresses: Vec::new() });
         let (began, waits_for) = (census.now(), String::new());
         let deadline = began + within.min(LONGEST);
         Changing {
@@ -407,6 +523,7 @@ impl Changing {
             census,
             sent: None,
             is_made: false,
+            is_half_made: false,
             waits_for,
             began,
             refused_since: None,
@@ -426,14 +543,15 @@ impl Changing {
         }
         let next = self.next();
         self.refused_since = next.is_err().then(|| self.refused_since.unwrap_or(now));
-        let is_final =
-            self.sent.is_none() && self.refused_since.is_some_and(|since| now >= since + PATIENCE);
+        let is_final = !self.may_have_begun()
+            && self.refused_since.is_some_and(|since| now >= since + PATIENCE);
         let (waits_for, draft, close) = match next {
             Ok(Next::Return) => return Ok(Some(self.census.list())),
             Ok(Next::Send(draft, close)) => {
                 (format!("epoch {} is not closed yet", draft.epoch.number), Some(draft), close)
             }
             Err(error @ Invalid(_)) if self.sent.is_none() => return Err(error),
+            Err(error @ Unfinished(_)) if is_final || now >= self.deadline => return Err(error),
             Ok(Next::Wait(words)) | Err(Refused(words) | Invalid(words) | Unfinished(words)) => {
                 (words, None, Vec::new())
             }
@@ -452,47 +570,47 @@ impl Changing {
     }
 
     /// A Close that seems lost may still be chosen, so nothing is certain once it was sent.
+    pub(crate) fn may_have_begun(&self) -> bool {
+        self.sent.is_some() || self.is_half_made
+    }
+
     fn failure(&self, words: String) -> ChangeError {
-        if self.sent.is_some() || self.is_made { Unfinished(words) } else { Refused(words) }
+        if self.may_have_begun() || self.is_made { Unfinished(words) } else { Refused(words) }
+    }
+
+    /// Puts the new addresses of this draft on trial. Returns false if they are on trial already.
+    fn begin_trial(&mut self, draft: &Membership) -> bool {
+        let new: Vec<String> = renewed(draft).map(|post| post.address.clone()).collect();
+        let Some(Trial::Ask { number, addresses }) = &mut self.census.trial else { return false };
+        let is_new = *addresses != new;
+        if is_new {
+            (*number, *addresses) = (number.wrapping_add(1), new);
+        }
+        is_new
     }
 
     fn next(&mut self) -> Result<Next, ChangeError> {
-        let Changing { change, census, sent, is_made, .. } = self;
+        self.census.has_answers().map_err(|error| Refused(error.to_string()))?;
+        let now = &self.census.membership;
+        if let Some(sent) = self.sent.take_if(|sent| sent.epoch.number < now.epoch.number) {
+            let is_it = |kind| self.change.post(&sent, kind) == self.change.post(now, kind);
+            let is_chosen = ROLE_KINDS.into_iter().all(is_it) && sent.quorums == now.quorums;
+            self.is_made = is_chosen && self.change.new_roles(now).next().is_none();
+            self.is_half_made |= is_chosen;
+        }
+        if !self.is_made {
+            if let Some(next) = self.make()? {
+                return Ok(next);
+            }
+            self.is_made = true;
+        }
+        let Changing { change, census, .. } = self;
         let (name, now) = (&change.member.name, &census.membership);
-        let own = |of: &Membership| -> Vec<Post> {
-            of.active().filter(|post| post.member == *name).cloned().collect()
-        };
-        census.has_answers().map_err(|error| Refused(error.to_string()))?;
-        if let Some(sent) = sent.take_if(|sent| sent.epoch.number < now.epoch.number) {
-            *is_made = own(&sent) == own(now);
-        }
-        if !*is_made {
-            if !census.is_complete() && census.now() < self.began + SURVEY {
-                return Ok(Next::Wait("not all members have answered".to_owned()));
-            }
-            let draft = change.draft(census);
-            if census.primary().is_none() && !matches!(draft, Ok(None)) {
-                return Err(change.without_primary());
-            }
-            if let Some(draft) = draft? {
-                change.check(&draft, census)?;
-                if !now.is_released && !change.is_forced {
-                    return Ok(Next::Wait("the last change is not released yet. If it waits for a member that is lost, say --force".to_owned()));
-                }
-                let close = draft.close().ok_or_else(|| {
-                    Invalid("these are too many members, or their names are too long".to_owned())
-                })?;
-                return Ok(Next::Send(draft, close));
-            }
-            *is_made = true;
-        }
-        if change.verb != Verb::Remove && own(now).is_empty() {
+        let mut own = now.active().filter(|post| post.member == *name).peekable();
+        if change.verb != Verb::Remove && own.peek().is_none() {
             return Err(Invalid(format!("another change has removed {name} in the meantime")));
         }
-        let has_arrived = |post: &Post| {
-            census.of(post).is_some_and(|it| it.reached >= Some(post.since.max(post.moved)))
-        };
-        Ok(match (own(now).iter().all(has_arrived), now.is_released) {
+        Ok(match (own.all(|post| has_arrived(post, census)), now.is_released) {
             (false, _) => Next::Wait(format!(
                 "epoch {} has begun, and {name} has not caught up yet",
                 now.epoch.number
@@ -503,5 +621,59 @@ impl Changing {
             )),
             (true, true) => Next::Return,
         })
+    }
+
+    /// The next step towards a Close; `None` if the cluster already has what the change asks for.
+    fn make(&mut self) -> Result<Option<Next>, ChangeError> {
+        let wait = |words: &str| Ok(Some(Next::Wait(words.to_owned())));
+        let (change, census) = (&self.change, &self.census);
+        // A member that has just started would count as down.
+        let starts = |post: &Post| census.of(post).is_some_and(|it| it.reached.is_none());
+        let is_early = !census.is_complete() || census.membership.active().any(starts);
+        if is_early && census.now() < self.began + SURVEY {
+            return wait("not all members have answered");
+        }
+        if census.is_confirming() && census.now() < self.began + PATIENCE {
+            return wait("no quorum has confirmed the primary yet");
+        }
+        if change.waits_for_leader(census) {
+            self.is_half_made = true;
+            return wait(&format!(
+                "the leader of {0} has joined, and has not caught up yet, so its acceptor does not count. If {0} \
+                 cannot hold the state, say: synod member remove {0} --force",
+                change.member.name
+            ));
+        }
+        let draft = change.draft(census);
+        if matches!(draft, Ok(None)) && census.confirmed().is_none() {
+            return Err(Unfinished(format!(
+                "epoch {} has it, but no quorum confirms that no later one has undone it",
+                census.membership.epoch.number
+            )));
+        }
+        if census.primary().is_none() && !matches!(draft, Ok(None)) {
+            return Err(change.without_primary(census));
+        }
+        let Some(draft) = draft? else { return Ok(None) };
+        change.check(&draft, census)?;
+        if self.begin_trial(&draft) {
+            return wait("the members try the new addresses");
+        }
+        let (change, census) = (&self.change, &self.census);
+        change.check_trial(&draft, census)?;
+        if !census.membership.is_released && !change.is_forced {
+            return wait(
+                "the last change is not released yet. If it waits for a member that is lost, say --force",
+            );
+        }
+        let too_many =
+            || Invalid("these are too many members, or their names are too long".to_owned());
+        let close = draft.close().ok_or_else(too_many)?;
+        Ok(Some(match change.first_step(&draft, census) {
+            Some(first) => {
+                first.close().map(|close| Next::Send(first, close)).ok_or_else(too_many)?
+            }
+            None => Next::Send(draft, close),
+        }))
     }
 }

@@ -1,15 +1,18 @@
 //! Follows the changes of a cluster for one role: updates the addresses of its socket, and tells the embedding program.
 
+use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-use super::config::ClusterConfig;
+use super::config::{Address, ClusterConfig};
 use super::resolver::place;
 use crate::runtime::host::Observer;
 use crate::runtime::identity::{Me, Party};
 use crate::runtime::membership::Membership;
+use crate::runtime::membership::trial::Room;
 use crate::runtime::udp::Udp;
+use crate::system::files::free_bytes;
 
 /// The number of events that wait for a slow reader. Beyond it, the oldest event is dropped.
 const KEPT: usize = 64;
@@ -30,6 +33,12 @@ pub struct Event {
 #[derive(Debug)]
 pub(super) struct Follower {
     config: ClusterConfig,
+    /// The name of the role, such as "n2/leader".
+    role: String,
+    /// The folder of the role's journal.
+    folder: PathBuf,
+    /// The largest store that the member's memory allows, whatever the configuration says.
+    memory: u64,
     socket: Weak<Udp>,
     last: Event,
     sender: Sender<Event>,
@@ -37,14 +46,28 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    pub(super) fn new(config: &ClusterConfig, socket: &Arc<Udp>) -> Self {
+    pub(super) fn new(
+        config: &ClusterConfig,
+        (role, folder): (String, PathBuf),
+        memory: u64,
+        socket: &Arc<Udp>,
+    ) -> Self {
         let (sender, events) = bounded(KEPT);
         Follower {
             config: config.clone(),
+            role,
+            folder,
+            memory,
             socket: Arc::downgrade(socket),
             last: Event::default(),
             sender,
             events,
+        }
+    }
+
+    fn place(&self, book: &[(Party, Address)]) {
+        if let Some(socket) = self.socket.upgrade() {
+            place(&socket, &Me::new(Party::Client, Arc::new(self.config.identity())), book);
         }
     }
 
@@ -62,12 +85,28 @@ impl Follower {
 impl Observer for Follower {
     fn on_members(&mut self, membership: &Membership) -> Vec<Party> {
         let (book, seeds) = self.config.address_book(membership);
-        if let Some(socket) = self.socket.upgrade() {
-            place(&socket, &Me::new(Party::Client, Arc::new(self.config.identity())), &book);
+        self.place(&book);
+        let own = membership.active().find(|post| post.name() == self.role);
+        if let Some((_, words)) = own.and_then(|post| self.config.overruled(post)) {
+            tracing::warn!(event = "epoch", role = self.role, "{words}");
         }
         let members = membership.members().into_iter().map(str::to_owned).collect();
         self.tell(Event { epoch: membership.epoch.number, members, ..self.last.clone() });
         seeds
+    }
+
+    fn on_trial(&mut self, membership: &Membership, addresses: &[String]) -> Vec<Party> {
+        let (book, tried) = self.config.trial_book(membership, addresses);
+        // A party keeps its address until its name has another, and the last trial's must prove nothing.
+        if let Some(socket) = self.socket.upgrade() {
+            socket.addresses().renew(|party| !tried.contains(&party));
+        }
+        self.place(&book);
+        tried
+    }
+
+    fn room(&self) -> Room {
+        Room { memory: self.memory, disk: free_bytes(&self.folder).unwrap_or(Room::UNKNOWN.disk) }
     }
 
     fn on_primary(&mut self, primary: Option<String>) {

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use super::config::{Address, ClusterConfig, ConfigError, Founders, MemberConfig};
+use super::config::{Address, ClusterConfig, ConfigError, Founders, MAX_MEMBERS, MemberConfig};
 use super::member::{ROLE_KINDS, RoleKind};
 use crate::paxos::{LeaderId, Quorums};
 use crate::runtime::identity::{MemberRoles, Party};
@@ -75,6 +75,16 @@ impl ClusterConfig {
             .map(drop)
     }
 
+    /// Like [`current`](Self::current), with an instance above all writes so far, if a quorum confirms one.
+    #[cfg(feature = "operator")]
+    pub(crate) fn current_with_end(&self) -> (Self, Option<crate::paxos::Instance>) {
+        let within = std::time::Duration::from_secs(1);
+        match super::census::Census::take(self, within, |it| it.confirmed().is_some()) {
+            Ok(census) => (census.list().config, census.confirmed().map(|it| it.until)),
+            Err(_) => (self.clone(), None),
+        }
+    }
+
     /// The epoch whose members this configuration lists.
     pub fn epoch(&self) -> u32 {
         self.parties().map(|(_, address)| address.later.epoch).max().unwrap_or_default()
@@ -122,10 +132,29 @@ impl ClusterConfig {
 
     /// The address of a role. This configuration decides, unless a later epoch has set another address.
     pub(crate) fn address(&self, post: &Post) -> Option<Address> {
-        let own =
-            self.member(&post.member).ok().and_then(|member| RoleKind::of(post).address(member));
+        let own = self.written(post);
         let own = own.filter(|address| address.later.is_given || address.later.epoch >= post.moved);
         own.cloned().or_else(|| post.address.parse().ok())
+    }
+
+    fn written(&self, post: &Post) -> Option<&Address> {
+        RoleKind::of(post).address(self.member(&post.member).ok()?)
+    }
+
+    /// The address that this configuration has for a role, if a later epoch has set another, with advice for the case
+    /// that the role runs there.
+    pub(super) fn overruled(&self, post: &Post) -> Option<(&Address, String)> {
+        let written = self.written(post).filter(|it| self.address(post).as_ref() != Some(it))?;
+        let Post { member, address, moved, .. } = post;
+        let words = format!(
+            "the file and the epoch differ: {} runs at {written}, as the file of epoch {} says, but epoch {moved} has \
+             set {address}, and the members look for it there. If the others have a quorum, say `synod member move \
+             {member}` with its addresses. If not, write the new addresses into the file that `synod member list \
+             --file` prints, and restart all members with that file",
+            post.name(),
+            self.epoch()
+        );
+        Some((written, words))
     }
 
     /// The addresses that a member needs. If this configuration is newer than the membership, all its addresses follow
@@ -141,6 +170,19 @@ impl ClusterConfig {
             newer.enumerate().map(|(index, (_, at))| (stand_in(index), at.clone())).collect();
         let parties = seeds.iter().map(|(party, _)| *party).collect();
         (known.chain(seeds).collect(), parties)
+    }
+
+    /// The [address book](Self::address_book) with these addresses [on trial](crate::runtime::membership::trial). Their
+    /// stand-ins are the second result.
+    pub(crate) fn trial_book(
+        &self,
+        membership: &Membership,
+        addresses: &[String],
+    ) -> (Vec<(Party, Address)>, Vec<Party>) {
+        let parties = (ROLE_KINDS.len() * MAX_MEMBERS..).map(stand_in);
+        let tried = parties.zip(addresses.iter().filter_map(|address| address.parse().ok()));
+        let book = self.address_book(membership).0.into_iter().chain(tried.clone()).collect();
+        (book, tried.map(|(party, _)| party).collect())
     }
 
     /// This configuration with the members of another epoch.

@@ -189,7 +189,9 @@ impl Member {
             let socket =
                 Arc::new(config.bind((installation.member, kind), address)?.with_keys(&keys, true));
             if let Some(gossip) = &mut prepared.ready.gossip {
-                let follower = Follower::new(config, &socket);
+                let role = (format!("{name}/{}", kind.name()), installation.path(kind));
+                let follower =
+                    Follower::new(config, role, config.memory_allows(installation.member), &socket);
                 events.get_or_insert_with(|| follower.events.clone());
                 gossip.observer = Some(Box::new(follower));
                 gossip.speaks = speaks;
@@ -346,12 +348,15 @@ impl ClusterConfig {
     fn with_store_limit(&self, name: &str, machine: &AnyStateMachine) -> Result<Self, MemberError> {
         let (member, mut config) = (self.member(name)?, self.clone());
         if config.store_limit().is_none() && holding_panics(|| machine.expects_limit()) {
-            let host =
-                |member: &MemberConfig| member.addresses().next().map(|at| at.host().to_owned());
-            let here = self.members.iter().filter(|other| host(other) == host(member)).count();
-            config.carry_store_limit(store_limit(here as u64));
+            config.carry_store_limit(self.memory_allows(member));
         }
         Ok(config)
+    }
+
+    /// The largest store that the memory of this machine allows a member, beside the others that run here.
+    fn memory_allows(&self, member: &MemberConfig) -> u64 {
+        let host = |member: &MemberConfig| member.addresses().next().map(|at| at.host().to_owned());
+        store_limit(self.members.iter().filter(|other| host(other) == host(member)).count() as u64)
     }
 
     /// All roles of all members with their addresses, leaders first.

@@ -391,7 +391,8 @@ impl Admission {
         format!(
             "{member} does not take part yet: {why}. No answer from {}. Start those that are down. Those that are up \
              may be slow, or may not reach {member}: if it has moved, restart them with the file that has its new \
-             address. A member that will never answer can be named in `without`; read docs/recovery.md first",
+             address, which after a change of members must come from `synod member list --file`. A member that \
+             will never answer can be named in `without`; read docs/recovery.md first",
             self.waits_for().join(", ")
         )
     }

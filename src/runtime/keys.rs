@@ -42,9 +42,9 @@ impl Access {
             _ if self == Access::Member => true,
             _ if frame.header.from != Party::Client => false,
             Kind::StatusRequest | Kind::Transfer | Kind::Part => true,
-            Kind::Greeting => {
-                frame.message().is_ok_and(|it: Greeting| it.close.is_empty() && it.role.is_empty())
-            }
+            Kind::Greeting => frame.message().is_ok_and(|it: Greeting| {
+                it.close.is_empty() && it.role.is_empty() && it.trial.is_none()
+            }),
             Kind::Protocol if self == Access::Writer => true,
             Kind::Protocol => requests::commands(frame.body())
                 .is_some_and(|all| all.iter().all(|it| it.id.is_read())),

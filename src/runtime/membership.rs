@@ -3,17 +3,20 @@
 //! The log alone decides who votes: the actors read the Closes themselves. A host needs the membership to find the other
 //! members, to shake hands with them, and to notice that its role has been removed.
 
+pub mod trial;
+
 use std::collections::BTreeSet;
 use std::io;
 
 use serde::{Deserialize, Serialize};
 
+use self::trial::Trial;
 use super::identity::{ClusterIdentity, Party};
 use super::journal::folder::Folder;
 use super::journal::identity::EPOCH;
 use super::journal::segment::crc;
-use super::wire::{Framed, Kind, VERSION};
-use crate::codec::{self, DecodeError};
+use super::wire::{BODY, Framed, Kind, VERSION};
+use crate::codec::{self, DecodeError, EncodeError};
 use crate::paxos::limits::{MAX_COMMAND, MAX_DATAGRAM};
 use crate::paxos::{DiskId, Epoch, Quorums, Roster, Seat};
 
@@ -205,6 +208,9 @@ pub struct Greeting {
     /// From tools: a Close that a primary is to propose, or nothing.
     #[serde(with = "serde_bytes")]
     pub close: Vec<u8>,
+    /// Appended in 0.1.3, and only if there is one.
+    #[serde(skip)]
+    pub trial: Option<Trial>,
 }
 
 impl Greeting {
@@ -219,7 +225,16 @@ impl Greeting {
 impl Framed for Greeting {
     const KIND: Kind = Kind::Greeting;
 
+    fn write(&self, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        match self.trial {
+            Some(_) => codec::encode(&(self, &self.trial), BODY, out),
+            None => codec::encode(self, BODY, out),
+        }
+    }
+
     fn take(bytes: &mut &[u8]) -> Result<Self, DecodeError> {
-        codec::take(&mut std::mem::take(bytes))
+        let bytes = &mut std::mem::take(bytes);
+        let greeting = codec::take(bytes)?;
+        Ok(Greeting { trial: codec::take(bytes).unwrap_or_default(), ..greeting })
     }
 }

@@ -199,7 +199,7 @@ pub enum WireError {
 }
 
 /// The maximum size of all messages in a frame, in bytes.
-const BODY: usize = MAX_DATAGRAM - HEADER;
+pub(super) const BODY: usize = MAX_DATAGRAM - HEADER;
 
 /// A frame that is being filled with messages to one destination.
 #[derive(Debug)]

@@ -2,6 +2,7 @@
 
 mod auth;
 mod budget;
+mod changes;
 mod check;
 mod cli;
 mod common;

@@ -69,14 +69,14 @@ fn count_up(mut client: Client, key: u8, ends: &AtomicBool) -> Vec<u64> {
     positions
 }
 
-fn node(cluster: &Cluster, name: &'static str, options: &[&str], log: &Log) -> Member {
+pub(crate) fn node(cluster: &Cluster, name: &'static str, options: &[&str], log: &Log) -> Member {
     let mut command = cluster.node(name);
     command.args(options);
     Member::spawn(name, command, log)
 }
 
 /// Waits until three members take part, and returns their list.
-fn all_take_part(cluster: &Cluster) -> Value {
+pub(crate) fn all_take_part(cluster: &Cluster) -> Value {
     wait_until("three of three take part", || {
         let list: Value =
             serde_json::from_slice(&cluster.ask(&["member", "list", "--json"]).stdout).ok()?;
@@ -85,7 +85,7 @@ fn all_take_part(cluster: &Cluster) -> Value {
     })
 }
 
-fn refusal(cluster: &Cluster, args: &[&str], code: i32, words: &str) {
+pub(crate) fn refusal(cluster: &Cluster, args: &[&str], code: i32, words: &str) {
     let output = cluster.ask(&[&["member"], args].concat());
     assert!(
         output.status.code() == Some(code) && err(&output).contains(words),
@@ -127,8 +127,8 @@ fn a_change_that_would_stop_the_cluster_is_refused() {
     refusal(&cluster, &["remove", "n2"], 4, "no quorum without n3");
     assert!(cluster.done(&["member", "remove", "n3"]).contains("Switch it off"));
     members.pop();
-    // The change is made, even if nobody is primary any more.
-    cluster.done(&["member", "remove", "n3"]);
+    // Without a quorum, nobody knows whether n3 has been added again.
+    refusal(&cluster, &["remove", "n3"], 3, "no quorum confirms");
 }
 
 /// The other members still have the file with the old addresses.
@@ -240,7 +240,9 @@ fn all_machines_are_exchanged_while_anybody_is_killed() {
         turmoil.scrap(&c);
         turmoil.on_new_machine("replace", &c);
     }
-    assert_eq!(all_take_part(cluster)["epoch"], 5 * rounds);
+    // An addition takes two epochs while a member is down.
+    let epoch = all_take_part(cluster)["epoch"].as_u64().unwrap() as usize;
+    assert!((5 * rounds..=7 * rounds).contains(&epoch), "epoch {epoch}");
     println!("{rounds} rounds, {} kills", turmoil.kills);
     load.was_applied_once(cluster);
 }

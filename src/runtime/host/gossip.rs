@@ -19,6 +19,7 @@ use crate::paxos::{Command, DiskId, Epoch, LeaderId, Message, Stance, State};
 use crate::runtime::identity::{Names, Party};
 use crate::runtime::journal::Journal;
 use crate::runtime::journal::folder::Folder;
+use crate::runtime::membership::trial::{Findings, Room, Trial, Trials};
 use crate::runtime::membership::{Greeting, Membership, Post, Stage};
 use crate::runtime::udp::Transport;
 use crate::runtime::wire::{Header, VERSION, encode_one};
@@ -35,6 +36,14 @@ pub trait Observer: Debug + Send {
     /// Gives the addresses of these members to the host's transport. Returns the parties under which the transport
     /// reaches further addresses that may know a later epoch.
     fn on_members(&mut self, membership: &Membership) -> Vec<Party>;
+
+    /// Gives these addresses to the transport, beside those of the members and instead of those of the last trial.
+    /// Returns the parties under which the transport reaches them.
+    fn on_trial(&mut self, membership: &Membership, addresses: &[String]) -> Vec<Party>;
+
+    fn room(&self) -> Room {
+        Room::UNKNOWN
+    }
 
     /// The primary has changed, as far as this role knows.
     fn on_primary(&mut self, _member: Option<String>) {}
@@ -57,6 +66,7 @@ pub struct Gossip {
     /// The newest version of each role that takes part, as told since the last round.
     versions: BTreeMap<Party, u8>,
     seeds: Vec<Party>,
+    trials: Trials,
     primary: Option<LeaderId>,
     greets_at: Instant,
     interval: Duration,
@@ -78,6 +88,7 @@ impl Gossip {
             stages: BTreeMap::new(),
             versions: BTreeMap::new(),
             seeds: Vec::new(),
+            trials: Trials::default(),
             primary: None,
             greets_at: now,
             interval: SOON,
@@ -162,6 +173,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         (gossip.since, gossip.greets_at, gossip.interval) = (own.map(|post| post.since), now, SOON);
         gossip.seeds =
             gossip.observer.iter_mut().flat_map(|it| it.on_members(&membership)).collect();
+        gossip.trials.on_members();
         gossip.versions.clear();
         if let (Some(admission), Some(_)) = (&mut self.admission, own) {
             admission.follow(party, &membership, now);
@@ -231,6 +243,13 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         heard: &Greeting,
         effects: &mut Effects,
     ) -> Result<(), HostError> {
+        // A probe is no answer to this role, so it must not count among the roles that this one hears.
+        if let (Some(Trial::Probe(number)), Some(gossip)) = (&heard.trial, &mut self.gossip) {
+            let sender = self.me.membership().post(&heard.role, heard.disk);
+            sender.into_iter().for_each(|post| gossip.trials.on_probe(*number, post.name()));
+            return Ok(());
+        }
+        let trial = heard.trial.as_ref().and_then(|trial| self.on_trial(trial));
         if from == Party::Client {
             let next = self.membership().after(&heard.close);
             if next.is_some_and(|next| next.version == self.membership().version) {
@@ -254,11 +273,32 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         // The role with the earlier stage gets the epoch in the next greeting or the one after, and that ends it.
         if heard.asks || heard.stage != membership.stage() && heard.epoch.is_none() {
             let epoch = (heard.stage < membership.stage()).then(|| membership.epoch.clone());
-            let answer = Greeting { epoch, hears, token: heard.token, ..self.greeting() };
+            let answer = Greeting { epoch, hears, trial, token: heard.token, ..self.greeting() };
             self.greet(self.transport.id(address), &answer);
         }
         self.upgrade(effects);
         Ok(())
+    }
+
+    /// Sends the probes that a tool asks for, and returns the answer to the tool.
+    fn on_trial(&mut self, trial: &Trial) -> Option<Trial> {
+        let Trial::Ask { number, addresses } = trial else { return None };
+        let Gossip { trials, observer, .. } = self.gossip.as_mut()?;
+        let observer = observer.as_mut()?;
+        let place = || observer.on_trial(self.me.membership(), addresses);
+        let probed = trials.on_ask(addresses, self.environment.now(), place);
+        let machine = self.state.as_leader().map(|leader| leader.executor().machine());
+        let state =
+            machine.map(|it| Room { memory: it.footprint().max(it.size()), disk: it.size() });
+        let (reached_by, room) = (trials.reached_by(*number), observer.room());
+        let found = Findings { number: *number, reached_by, state, room };
+        let probe = Greeting { trial: Some(Trial::Probe(*number)), ..self.greeting() };
+        if let Ok(bytes) = encode_one(self.me.header(Party::Client, 0), &probe) {
+            for to in probed.into_iter().filter_map(Party::id) {
+                self.count_sent(to, self.transport.send(to, &bytes));
+            }
+        }
+        Some(Trial::Found(found))
     }
 
     fn propose_close(&mut self, close: &[u8], effects: &mut Effects) {
@@ -306,6 +346,11 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
         if now < gossip.greets_at {
             return;
+        }
+        if gossip.trials.expire(now)
+            && let Some(observer) = &mut gossip.observer
+        {
+            observer.on_trial(membership, &[]);
         }
         let is_recent = gossip.interval < RARELY;
         // The first round comes when the next epoch is about to be elected, and must not wait for the disk.

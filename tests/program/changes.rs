@@ -1,0 +1,290 @@
+//! Tests of what a change of members proves before it is made, and of what it must not lose: the log, and its watchers.
+
+use std::fs;
+use std::net::UdpSocket;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
+
+use serde_json::Value;
+use synod::lab::free_ports;
+use synod::{Client, KvCommand, Outcome};
+
+use crate::common::{CONFIG, Cluster, Log, Member, err, json, out, wait_until};
+use crate::members::{all_take_part, node, refusal};
+
+/// The options that place a member at two free ports.
+fn places() -> [String; 4] {
+    let ports = free_ports(2).unwrap();
+    let at = |place: usize| format!("127.0.0.1:{}", ports[place]);
+    ["--leader".to_owned(), at(0), "--acceptor".to_owned(), at(1)]
+}
+
+fn with<'a>(args: &[&'a str], more: &'a [String]) -> Vec<&'a str> {
+    args.iter().copied().chain(more.iter().map(String::as_str)).collect()
+}
+
+fn fill(cluster: &Cluster, values: u32) {
+    let mut client = Client::new(&cluster.config()).unwrap();
+    for key in 0..values {
+        let put = KvCommand::Put { key: key.to_le_bytes().to_vec(), value: vec![7; 32_000] };
+        let outcome = client.propose(&put.encode().unwrap(), Duration::from_secs(60)).unwrap();
+        assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
+    }
+}
+
+fn set_snapshot(cluster: &Cluster, bytes: u64) {
+    cluster.edit(|file| file.replace("\nsnapshot = ", &format!("\nsnapshot = {bytes} # ")));
+}
+
+/// Starts a member with `--join`, and waits until it listens.
+fn join(cluster: &Cluster, name: &'static str, places: &[String]) -> Member {
+    let log = Log::new();
+    let member = node(cluster, name, &with(&["--join"], places), &log);
+    log.says("acceptor at");
+    member
+}
+
+fn replace_n3(cluster: &Cluster, members: &mut Vec<Member>) {
+    members.pop();
+    fs::remove_dir_all(cluster.data("n3")).unwrap();
+    members.push(join(cluster, "n3", &[]));
+    cluster.done(&["member", "replace", "n3"]);
+}
+
+/// Translates addresses as a router does, and passes only some datagrams on to a member.
+struct Router {
+    outside: Vec<String>,
+    ends: Arc<AtomicBool>,
+}
+
+impl Router {
+    fn to(inside: &[String], passes: fn(&[u8]) -> bool) -> Self {
+        let ends = Arc::new(AtomicBool::new(false));
+        let translate = |word: &String| {
+            let Ok(inside) = word.parse() else { return word.clone() };
+            let (socket, ends) = (UdpSocket::bind("127.0.0.1:0").unwrap(), Arc::clone(&ends));
+            socket.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
+            let outside = socket.local_addr().unwrap().to_string();
+            thread::spawn(move || {
+                let (mut tool, mut buffer) = (inside, vec![0; 1 << 16]);
+                while !ends.load(Ordering::Relaxed) {
+                    let Ok((length, from)) = socket.recv_from(&mut buffer) else { continue };
+                    let bytes = &buffer[..length];
+                    if from == inside {
+                        let _ = socket.send_to(bytes, tool);
+                    } else if passes(bytes) {
+                        tool = if is_of_tool(bytes) { from } else { tool };
+                        let _ = socket.send_to(bytes, inside);
+                    }
+                }
+            });
+            outside
+        };
+        Router { outside: inside.iter().map(translate).collect(), ends }
+    }
+}
+
+impl Drop for Router {
+    fn drop(&mut self) {
+        self.ends.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The offset of the frame in a datagram with a tag. A frame has its kind at 4, and the role of its sender at 23.
+const FRAME: usize = 22;
+
+fn is_of_tool(datagram: &[u8]) -> bool {
+    datagram.get(FRAME + 23) == Some(&0)
+}
+
+fn is_greeting(datagram: &[u8]) -> bool {
+    datagram.get(FRAME + 4..FRAME + 6) == Some(b"sg")
+}
+
+#[test]
+fn an_address_that_only_the_operator_reaches_is_refused() {
+    let (cluster, log) = (Cluster::new("unreached"), Log::new());
+    let (mut members, inside) = (cluster.start(&log), places());
+    all_take_part(&cluster);
+    members.pop();
+    let (_new, router) = (join(&cluster, "n4", &inside), Router::to(&inside, is_of_tool));
+    let words = format!("does not reach n4/leader at {}", router.outside[1]);
+    refusal(&cluster, &with(&["add", "n4", "--force"], &router.outside), 4, &words);
+    cluster.put("decided by", "n1 and n2");
+}
+
+/// The state never arrives at the first new member, although it passes all checks.
+#[test]
+fn a_quorum_needs_a_new_member_only_once_that_holds_the_state() {
+    let (cluster, log) = (Cluster::new("two-steps"), Log::new());
+    let (mut members, inside) = (cluster.start(&log), places());
+    all_take_part(&cluster);
+    members.pop();
+    let (_new, router) = (join(&cluster, "n4", &inside), Router::to(&inside, is_greeting));
+    let add = with(&["member", "add", "n4", CONFIG[0], CONFIG[1]], &router.outside);
+    let adding = Member::spawn("add", cluster.command(&add), &log);
+    log.says("epoch 1 begins");
+    cluster.put("decided by", "n1 and n2");
+    drop(adding);
+    cluster.done(&["member", "remove", "n4", "--force"]);
+
+    let at = places();
+    let _new = join(&cluster, "n5", &at);
+    let list = json(&cluster.ask(&with(&["member", "add", "n5", "--json"], &at)));
+    assert_eq!(["leader", "acceptor"].map(|role| &list["members"][3][role]["since"]), [3, 4]);
+    cluster.put("decided by", "n1, n2 and n5");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_member_with_too_little_memory_is_refused() {
+    let (cluster, log) = (Cluster::new("cramped"), Log::new());
+    let (_members, at) = (cluster.start(&log), places());
+    fill(&cluster, 700);
+    let mut small = std::process::Command::new("sh");
+    small.args(["-c", "ulimit -v 1000000 && exec \"$@\"", "sh", env!("CARGO_BIN_EXE_synod")]);
+    small.args(with(&["node", "n4", "--join", CONFIG[0], CONFIG[1]], &at));
+    small.current_dir(&*cluster.folder).env("MALLOC_ARENA_MAX", "2");
+    let _new = Member::spawn("n4", small, &log);
+    log.says("n4: acceptor at");
+    refusal(&cluster, &with(&["add", "n4"], &at), 4, "its memory allows a store of 16 MiB");
+}
+
+#[test]
+fn a_change_does_all_that_it_is_told_or_is_refused() {
+    let (cluster, log) = (Cluster::new("witness"), Log::new());
+    let (_members, at) = (cluster.start(&log), places());
+    all_take_part(&cluster);
+    let witness = join(&cluster, "w", &at[2..]);
+    cluster.done(&with(&["member", "add", "w"], &at[2..]));
+    drop(witness);
+    let _both = join(&cluster, "w", &at);
+    refusal(&cluster, &with(&["move", "w"], &at), 2, "w has no leader");
+    for again in [&["--json"][..], &["--json", "--quorums", "3", "3"]] {
+        let list = json(&cluster.ask(&with(&[&["member", "add", "w"], again].concat(), &at)));
+        assert_eq!([&list["epoch"], &list["members"][3]["leader"]["since"]], [2, 2]);
+    }
+    let other_quorums = with(&["add", "w", "--quorums", "4", "1"], &at);
+    refusal(&cluster, &other_quorums, 4, "the quorums are 3 and 3");
+}
+
+#[test]
+fn members_say_how_to_change_addresses_that_an_epoch_has_set() {
+    let (cluster, log) = (Cluster::new("readdressed"), Log::new());
+    let mut members = cluster.start(&log);
+    all_take_part(&cluster);
+    replace_n3(&cluster, &mut members);
+    let (old, ports) = (cluster.config(), free_ports(6).unwrap());
+    members.clear();
+    let readdress = |file: String| {
+        let moves = old.parties().zip(&ports);
+        moves.fold(file, |file, ((_, at), port)| {
+            file.replace(&at.to_string(), &format!("127.0.0.1:{port}"))
+        })
+    };
+    cluster.edit(readdress);
+    members = ["n1", "n3"].map(|name| Member::start(&cluster, name, &log)).into();
+    let words = "the file and the epoch differ: n3/";
+    log.says(words);
+    let ask = |args: &[&str]| cluster.synod(&[args, &CONFIG].concat());
+    let list = wait_until("the list tells", || {
+        Some(ask(&["member", "list", "--file"])).filter(|list| err(list).contains(words))
+    });
+    wait_until("the status tells", || err(&ask(&["status"])).contains(words).then_some(()));
+
+    members.clear();
+    cluster.edit(|_| readdress(out(&list)));
+    let _members = ["n1", "n3"].map(|name| Member::start(&cluster, name, &log));
+    cluster.put("decided by", "n1 and n3");
+}
+
+#[test]
+fn a_log_that_is_kept_outlasts_changes_and_restarts_and_reaches_new_leaders() {
+    let (cluster, log) = (Cluster::new("kept-log"), Log::new());
+    set_snapshot(&cluster, 1 << 40);
+    let mut members = cluster.start(&log);
+    all_take_part(&cluster);
+    for key in ["first", "second"] {
+        fill(&cluster, 10);
+        cluster.put(key, "entry");
+        replace_n3(&cluster, &mut members);
+    }
+    let whole = cluster.done(&["log", "--json"]);
+    assert!(whole.starts_with(r#"{"instance":0,"#) && whole.contains("put second entry"));
+    members.clear();
+    let _members = cluster.start(&log);
+    for leader in ["n1", "n2", "n3"] {
+        wait_until("each leader has the whole log", || {
+            out(&cluster.ask(&["log", "--json", "--leader", leader]))
+                .starts_with(&whole)
+                .then_some(())
+        });
+    }
+}
+
+fn watcher(cluster: &Cluster, log: &Log) -> Member {
+    let args = ["log", "--follow", "--json", "--prefix", "w/", CONFIG[0], CONFIG[1]];
+    let watcher = Member::spawn("watcher", cluster.command(&args), log);
+    cluster.put("w/1", "x");
+    log.says("put w/1");
+    watcher
+}
+
+#[test]
+fn the_log_has_a_gap_only_where_no_leader_has_kept_it_and_says_so() {
+    let (cluster, log) = (Cluster::new("gap"), Log::new());
+    set_snapshot(&cluster, 100_000);
+    let mut members = cluster.start(&log);
+    let watcher = watcher(&cluster, &log);
+    watcher.signal("STOP");
+    let trimmed = |leader: &str| {
+        let output = cluster.ask(&["log", "--json", "--from", "1", "--leader", leader]);
+        let first: Value = serde_json::from_str(out(&output).lines().next()?).unwrap();
+        assert_eq!(output.status.code() == Some(1), out(&output).contains(r#""gap""#));
+        first["last"].as_u64().filter(|last| *last > 8)
+    };
+    wait_until("all leaders trim", || {
+        fill(&cluster, 4);
+        ["n1", "n2", "n3"].into_iter().try_for_each(|leader| trimmed(leader).map(drop))
+    });
+    cluster.put("w/2", "x");
+    watcher.signal("CONT");
+    log.wait_for(r#""operation":"gap""#);
+    log.wait_for("put w/2");
+
+    // A leader that starts again has only the log after its snapshot.
+    members.pop();
+    members.push(Member::start(&cluster, "n3", &log));
+    all_take_part(&cluster);
+    let first = |args: &[&str]| -> u64 {
+        let log = cluster.done(&[&["log"], args].concat());
+        log.split_whitespace().next().unwrap().parse().unwrap()
+    };
+    assert!(first(&[]) <= first(&["--leader", "n1"]));
+}
+
+#[test]
+fn a_watcher_follows_the_members_when_all_leaders_are_exchanged() {
+    let (cluster, log) = (Cluster::new("watched"), Log::new());
+    let (mut members, at) = (cluster.start(&log), places());
+    all_take_part(&cluster);
+    let _watcher = watcher(&cluster, &log);
+    let _new = join(&cluster, "n4", &at);
+    cluster.done(&with(&["member", "add", "n4"], &at));
+    cluster.put("w/2", "x");
+    log.says("put w/2");
+    let new = cluster.done(&["member", "list", "--file"]);
+    fs::write(cluster.folder.join("test/new.toml"), new).unwrap();
+    let done = |args: &[&str]| {
+        let output = cluster.synod(&[args, &["--config", "test/new.toml"]].concat());
+        assert!(output.status.success(), "{output:?}");
+    };
+    for old in ["n3", "n2", "n1"] {
+        done(&["member", "remove", old, "--force"]);
+        members.pop();
+    }
+    done(&["put", "w/3", "x"]);
+    log.says("put w/3");
+}
