@@ -103,6 +103,18 @@ mod tests {
 
     use super::*;
 
+    /// Other systems cut the backlog down to 128 by default.
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn hundreds_of_connections_may_wait_to_be_accepted() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
+        let listener = runtime.block_on(async { listen(([127, 0, 0, 1], 0).into()) }).unwrap();
+        let address = listener.local_addr().unwrap();
+        for _ in 0..500 {
+            net::TcpStream::connect_timeout(&address, Duration::from_secs(10)).unwrap();
+        }
+    }
+
     #[test]
     fn a_full_server_closes_its_oldest_stranger_and_refuses_only_if_it_has_none() {
         let echo = |mut stream: TcpStream, seat: Seat| async move {

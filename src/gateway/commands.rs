@@ -15,6 +15,9 @@ pub(super) const COMMANDS: [&str; 22] = [
     "PTTL", "SCAN", "PING", "ECHO", "HELLO", "AUTH", "SELECT", "CLIENT", "INFO", "COMMAND", "QUIT",
 ];
 
+/// These are known, but only to refuse transactions as clients expect it.
+const TRANSACTIONS: [&str; 3] = ["MULTI", "EXEC", "DISCARD"];
+
 /// A command for the store. It has at least one operation, and either all of them read or none.
 #[derive(Debug)]
 pub(super) struct Request {
@@ -82,9 +85,11 @@ impl Request {
                 bytes += after.as_ref().map_or(0, Vec::len);
                 (vec![scan(after, options)?], Form::Single)
             }
-            (b"SET", [key, value, options @ ..]) => {
-                (set(key, value, set_options(options)?), Form::Single)
-            }
+            (b"SET", [key, value, options @ ..]) => match set_options(options)? {
+                Some(options) => (set(key, value, options), Form::Single),
+                // It changes nothing, and its reply is null.
+                None => (vec![KvOperation::Expiry(take(key))], Form::Single),
+            },
             (b"SETEX", [key, time, value]) => {
                 (set(key, value, (Always, Some(expiry(time, 1000)?))), Form::Single)
             }
@@ -107,7 +112,7 @@ impl Request {
                     ));
                 }
             },
-            _ if COMMANDS.iter().any(|it| it.as_bytes() == name) => {
+            _ if COMMANDS.iter().chain(&TRANSACTIONS).any(|it| it.as_bytes() == name) => {
                 return Err(format!(
                     "wrong number of arguments for {} command",
                     shown(name).to_lowercase()
@@ -184,16 +189,15 @@ fn expiry(time: &[u8], unit: i64) -> Result<Duration, &'static str> {
     Ok(Duration::from_millis(millis as u64))
 }
 
-/// As in Redis, an option may be repeated, and the last one counts.
-fn set_options(options: &mut [Bytes]) -> Result<(KvCondition, Option<Duration>), String> {
-    use KvCondition::{Absent, Always, Equal, Present};
-    let (mut condition, mut time, mut options) = (Always, None, options.iter_mut());
+/// As in Redis, an option may be repeated, and NX or XX may follow IFEQ. Returns `None` if no key meets the conditions.
+fn set_options(options: &mut [Bytes]) -> Result<Option<(KvCondition, Option<Duration>)>, String> {
+    let (mut exists, mut equal, mut time, mut options) = (None, None, None, options.iter_mut());
     while let Some(option) = options.next() {
         let mut argument = || options.next().map(take).ok_or("syntax error");
-        match (&*option.to_ascii_uppercase(), &condition, &time) {
-            (b"NX", Always | Absent, _) => condition = Absent,
-            (b"XX", Always | Present, _) => condition = Present,
-            (b"IFEQ", Always | Equal(_), _) => condition = Equal(argument()?),
+        match (&*option.to_ascii_uppercase(), exists, &time) {
+            (b"NX", None | Some(false), _) => exists = Some(false),
+            (b"XX", None | Some(true), _) => exists = Some(true),
+            (b"IFEQ", None, _) => equal = Some(argument()?),
             (b"EX", _, None | Some((_, 1000))) => time = Some((argument()?, 1000)),
             (b"PX", _, None | Some((_, 1))) => time = Some((argument()?, 1)),
             _ => {
@@ -204,7 +208,15 @@ fn set_options(options: &mut [Bytes]) -> Result<(KvCondition, Option<Duration>),
             }
         }
     }
-    Ok((condition, time.map(|(time, unit)| expiry(&time, unit)).transpose()?))
+    let expire = time.map(|(time, unit)| expiry(&time, unit)).transpose()?;
+    let condition = match (exists, equal) {
+        (Some(false), Some(_)) => return Ok(None),
+        (_, Some(value)) => KvCondition::Equal(value),
+        (Some(false), None) => KvCondition::Absent,
+        (Some(true), None) => KvCondition::Present,
+        (None, None) => KvCondition::Always,
+    };
+    Ok(Some((condition, expire)))
 }
 
 fn scan(after: Option<Bytes>, options: &[Bytes]) -> Result<KvOperation, &'static str> {

@@ -21,7 +21,7 @@ const WINDOW: usize = 512 * 1024;
 /// A pipeline may be longer than any cluster can do in the time. So it gets its time anew after so many answers.
 const ROUND_TRIPS: u32 = 16;
 
-/// After a refusal, so many writes must succeed alone before writes share a request again.
+/// After a refusal, so many `SET`s must succeed alone before writes share a request again.
 const ALONE: usize = 256;
 
 const LATE: &[u8] =

@@ -61,7 +61,7 @@ impl Session {
             (b"HELLO", options) => self.hello(options, gateway)?,
             _ if !self.is_let_in(gateway) => return Err("NOAUTH Authentication required.".into()),
             // Clients expect MULTI to succeed, and some fail badly otherwise. Redis too aborts after refused commands.
-            (b"MULTI", _) if !self.is_in_transaction => {
+            (b"MULTI", []) if !self.is_in_transaction => {
                 self.is_in_transaction = true;
                 OK
             }

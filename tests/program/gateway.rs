@@ -84,6 +84,8 @@ fn a_pipeline_is_answered_in_order_and_an_unknown_outcome_leaves_it_open() {
         "SET a 1 XX => $-1
         set a 1 nx ex 1000 => +OK
         SET a 2 NX => $-1
+        SET a 2 IFEQ 1 NX => $-1
+        SET a 1 IFEQ 0 IFEQ 1 XX EX 0 EX 1000 => +OK
         SET a 2 IFEQ 1 => +OK
         TTL a => :-1
         TTL b => :-2
@@ -157,6 +159,7 @@ fn mistakes_get_the_errors_of_redis() {
         CLIENT => -ERR wrong number of arguments for 'client' command
         CLIENT SETNAME => -ERR wrong number of arguments for 'client|setname' command
         UNLINK => -ERR wrong number of arguments for 'unlink' command
+        MULTI now => -ERR wrong number of arguments for 'multi' command
         EXEC => -ERR EXEC without MULTI
         DISCARD => -ERR DISCARD without MULTI
         SETEX a +9 1 => -ERR value is not an integer or out of range
