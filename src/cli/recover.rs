@@ -60,7 +60,10 @@ pub(super) fn run(args: &Args) -> Ended {
 /// The error, and what `--partial` would do about it.
 pub(super) fn with_advice(error: &RescueError) -> String {
     match error {
-        RescueError::Trimmed(..) | RescueError::NoVotes(..) | RescueError::Removed(_) => {
+        RescueError::Trimmed(..)
+        | RescueError::NoVotes(..)
+        | RescueError::Removed(_)
+        | RescueError::Differs(..) => {
             format!("{error}. With --partial, take the part that this disk has")
         }
         RescueError::Member(_) | RescueError::Empty(_) => error.to_string(),

@@ -1,5 +1,7 @@
 //! Judges the health of a cluster by the status of its members.
 
+mod concerns;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
@@ -52,7 +54,7 @@ impl State {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
     /// The topic of the finding: "quorum", "primary", "histories", "stranger", "silent", "waits", "behind", "votes",
-    /// "snapshots", "disk", "refused" or "store".
+    /// "snapshots", "disk", "refused", "store", "state" or "clock".
     pub about: &'static str,
     /// The state that the cluster would have if this were the only finding.
     pub state: State,
@@ -92,6 +94,7 @@ fn health((cluster, window): (&Membership, u64), checkup: &Checkup) -> Health {
         survey.primary(),
         survey.quorum(),
         survey.histories(),
+        survey.states(),
         survey.strangers(),
         survey.refused(),
         survey.silent(),
@@ -102,6 +105,7 @@ fn health((cluster, window): (&Membership, u64), checkup: &Checkup) -> Health {
         survey.votes(),
         survey.snapshots(),
         survey.store(),
+        survey.clocks(),
     ];
     let findings: Vec<Finding> = parts.into_iter().flatten().collect();
     let worst = findings.iter().map(|finding| finding.state).max();
@@ -525,7 +529,7 @@ mod tests {
     use super::*;
     use crate::paxos::{AcceptorId, Ballot, Instance, LeaderId};
     use crate::runtime::identity::{ClusterId, MemberRoles};
-    use crate::runtime::status::{Counts, StoreStatus};
+    use crate::runtime::status::{Concerns, Counts, StoreStatus};
     use crate::runtime::udp::Network;
 
     const WINDOW: u64 = 100;
@@ -640,6 +644,21 @@ mod tests {
         let refused = |role: &str| Noticed { refused: vec![role.to_owned()], ..Noticed::default() };
         let noticed = [(0, refused("n3/leader")), (1, refused("n3/acceptor"))];
         notices(&found, &noticed, State::Degraded, &["the others refuse n3: it was last started"]);
+    }
+
+    #[test]
+    fn a_state_that_differs_and_clocks_that_differ_or_step_are_named() {
+        let with = |concerns| Noticed { concerns, ..Noticed::default() };
+        let differs = with(Concerns { differs: Some(Instance(7)), ..Concerns::default() });
+        notices(&healthy(), &[(2, differs)], State::Inconsistent, &["n3 has another state"]);
+        let mut concerns = Concerns::default();
+        (concerns.clocks.step, concerns.clocks.time_ahead) = (Some((-5000, 9)), Some(5000));
+        let words =
+            ["n2 stepped 9 s ago, to 5.0 s behind", "time is 5.0 s ahead of the clock of n2"];
+        notices(&healthy(), &[(1, with(concerns.clone()))], State::Healthy, &words);
+        concerns.clocks.offsets.push((Party::Leader(LeaderId(0)), 1500));
+        let words = ["the clock of n1 is 1.5 s ahead of that of n2"];
+        notices(&healthy(), &[(1, with(concerns))], State::Degraded, &words);
     }
 
     #[test]

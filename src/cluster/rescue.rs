@@ -50,6 +50,11 @@ pub enum RescueError {
          another member, or a backup"
     )]
     Empty(String),
+    /// The member with this name has treated the command of this instance differently from the other leaders.
+    #[error(
+        "the state of {0} differs from that of the other leaders since log entry {1}. Try another member"
+    )]
+    Differs(String, Instance),
 }
 
 /// The state on the disk of a stopped member, for a cluster that has lost most of its disks for good.
@@ -85,6 +90,8 @@ impl Rescued {
         partial: bool,
     ) -> Result<Self, RescueError> {
         let stopped = StoppedMember::open(config, base, name, machine)?;
+        let panics = stopped.panics()?;
+        let machine = &machine.clone().skipping(panics.finals());
         let snapshot = stopped.snapshot(machine)?;
         let (votes, flaw) = match stopped.votes()? {
             Votes::Kept(votes) => (votes, None),
@@ -97,6 +104,8 @@ impl Rescued {
         let retention =
             Retention { lease: config.limits.lease, reply_bytes: config.limits.reply_bytes };
         let (rescued, hole) = Rescued::of(&records, machine, retention);
+        let differs = panics.taints(rescued.snapshot.machine.skipped());
+        let flaw = flaw.or(differs.map(|at| RescueError::Differs(name.to_owned(), at)));
         match flaw.or(hole.map(|trimmed| RescueError::Trimmed(name.to_owned(), trimmed))) {
             Some(flaw @ RescueError::Trimmed(..)) if !partial => Err(flaw),
             _ if rescued.snapshot.until == Instance(0) => Err(RescueError::Empty(name.to_owned())),

@@ -8,10 +8,11 @@ use super::config::{BEGINS, ClusterConfig};
 use super::member::{MemberError, ROLE_KINDS, RoleKind};
 use crate::paxos::{AnyStateMachine, Record, Snapshot};
 use crate::runtime::environment::Environment;
+use crate::runtime::host::Divergence;
 use crate::runtime::identity::ClusterIdentity;
 use crate::runtime::journal::disk::{JournalError, records};
 use crate::runtime::journal::folder::Directory;
-use crate::runtime::journal::identity::Identity;
+use crate::runtime::journal::identity::{Identity, PANICS};
 use crate::runtime::journal::peers::check_machine;
 use crate::runtime::membership::Membership;
 use crate::runtime::snapshots::{SnapshotDir, SnapshotError, SnapshotFile};
@@ -84,6 +85,13 @@ impl StoppedMember {
             (last, _) => last,
         };
         Ok(last.map(|stored| stored.snapshot))
+    }
+
+    /// What the leader knows about the panics of its state machine.
+    pub(super) fn panics(&self) -> Result<Divergence, MemberError> {
+        let path = self.data.join(RoleKind::Leader.name());
+        Divergence::open(Box::new(Directory::look(&path)))
+            .map_err(|source| MemberError::Folder { path: path.join(PANICS), source })
     }
 
     pub(super) fn votes(&self) -> Result<Votes, MemberError> {

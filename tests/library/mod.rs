@@ -28,4 +28,5 @@ mod refinement;
 mod shares;
 mod simulation;
 mod snapshots;
+mod unlike;
 mod versions;

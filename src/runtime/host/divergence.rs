@@ -126,6 +126,17 @@ impl Divergence {
         &self.finals
     }
 
+    /// The instance at which the leader has differed, if a state that was just read from its disk may do so too. A
+    /// snapshot from after that instance contains the difference.
+    pub fn taints(&self, skipped: &Skipped) -> Option<Instance> {
+        self.differed.filter(|at| skipped.since() > *at || self.lacks(skipped, *at))
+    }
+
+    /// Whether a state lacks the command of this instance, although its panic is not final.
+    fn lacks(&self, skipped: &Skipped, at: Instance) -> bool {
+        skipped.instances.contains(&at) && !self.finals.contains(&at)
+    }
+
     pub(super) fn differs(&self) -> Option<Instance> {
         self.differs
     }
@@ -196,11 +207,11 @@ impl Divergence {
         own.peers.iter().copied().filter(|peer| asks && self.must_ask(peer)).collect()
     }
 
-    /// Whether the difference from before the restart is still there. A snapshot from after it contains it.
+    /// Whether the difference from before the restart is still there. A snapshot that is fetched later is free of it.
     fn recall(&mut self, own: &Own<'_>) -> Option<Instance> {
         let at = self.differed?;
-        let is_in_snapshot = self.asked_at.is_none() && own.skipped.since() > at;
-        if is_in_snapshot || own.skipped.instances.contains(&at) && !self.finals.contains(&at) {
+        let is_from_disk = self.asked_at.is_none();
+        if is_from_disk && self.taints(own.skipped).is_some() || self.lacks(own.skipped, at) {
             return Some(at);
         }
         self.differed.take_if(|_| own.end > at);
@@ -216,7 +227,7 @@ impl Divergence {
             // Later differences may only follow from the first.
             let mut differences = skipped.instances.symmetric_difference(&peer.skipped.instances);
             let first = differences.find(|at| both.contains(*at))?;
-            (skipped.instances.contains(first) && !self.finals.contains(first)).then_some(first)
+            self.lacks(skipped, *first).then_some(first)
         });
         lacks.chain(self.finals.iter().find(has_applied)).min().copied()
     }
