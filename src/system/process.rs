@@ -11,6 +11,7 @@ pub use imp::*;
 
 /// What a signal asks of this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(windows, expect(dead_code, reason = "no signal ever comes"))]
 pub enum Request {
     /// SIGINT or SIGTERM, with its number.
     End(i32),

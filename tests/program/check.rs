@@ -9,12 +9,18 @@ use serde_json::Value;
 
 use crate::common::{Folder, err, has_keys, json, out, synod};
 
+/// Only Linux is known to limit the memory of a process, and to tell its peak.
+const IS_LINUX: bool = cfg!(target_os = "linux");
+
 fn files(folder: &Folder) -> usize {
     fs::read_dir(&**folder).unwrap().count()
 }
 
 /// Runs the program with so little memory that it cannot visit all states of most systems.
 fn starved(args: &[&str]) -> Output {
+    if !IS_LINUX {
+        return synod(args);
+    }
     let limited = "ulimit -v 38000 && exec \"$0\" \"$@\"";
     let program = env!("CARGO_BIN_EXE_synod");
     Command::new("sh").args(["-c", limited, program]).args(args).output().unwrap()
@@ -33,6 +39,9 @@ fn row<'p>(page: &'p str, name: &str) -> Vec<&'p str> {
 /// systems together.
 #[test]
 fn a_table_claims_nothing_of_checks_that_died() {
+    if !IS_LINUX {
+        return eprintln!("left out: macOS does not limit the memory of a process");
+    }
     let folder = Folder::new("starved");
     let path = folder.0.join("lie.md");
     fs::write(&path, "what was there before").unwrap();
@@ -79,6 +88,9 @@ fn a_table_claims_nothing_of_checks_that_died() {
 /// The report also has the checks that finished.
 #[test]
 fn a_check_that_died_is_in_the_report_with_its_reason() {
+    if !IS_LINUX {
+        return eprintln!("left out: macOS does not limit the memory of a process");
+    }
     let output = starved(&["check", "three-leaders", "gap", "--backend", "explicit", "--json"]);
     assert_eq!(output.status.code(), Some(1));
     let systems = entries(&output);
@@ -212,7 +224,6 @@ fn systems_are_checked_and_reported_in_json() {
         "name",
         "bounds",
         "backend",
-        "peak_bytes",
         "unique_states",
         "total_states",
         "depth",
@@ -222,6 +233,7 @@ fn systems_are_checked_and_reported_in_json() {
     ];
     for system in report["systems"].as_array().unwrap() {
         has_keys(system, &keys);
+        assert_eq!(system["peak_bytes"].is_u64(), IS_LINUX);
         assert_eq!(system["complete"], true);
         assert_eq!(system["unique_states"], system["expected_states"]);
         for property in system["properties"].as_array().unwrap() {
@@ -246,7 +258,8 @@ fn a_system_is_compared_with_stock_stateright() {
     let report = json(&output);
     has_keys(&report, &["system", "stock", "explicit", "symbolic", "agree"]);
     for side in ["stock", "explicit", "symbolic"] {
-        has_keys(&report[side], &["seconds", "unique_states", "peak_bytes", "complete"]);
+        has_keys(&report[side], &["seconds", "unique_states", "complete"]);
+        assert_eq!(report[side]["peak_bytes"].is_u64(), IS_LINUX);
         assert_eq!(report[side]["complete"], true, "{side}");
     }
     assert_eq!(report["explicit"]["unique_states"], report["symbolic"]["unique_states"]);
