@@ -1,13 +1,13 @@
 //! UDP sockets, the maximum size of their datagrams, and the addresses that belong to actor ids.
 
 use std::collections::{BTreeMap, HashMap};
-use std::io::{self, ErrorKind, IoSliceMut};
+use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6, UdpSocket};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use quinn_udp::{RecvMeta, Transmit, UdpSocketState};
+use quinn_udp::RecvMeta;
 use serde::{Deserialize, Serialize};
 use socket2::{Domain, Socket, Type};
 use stateright::actor::Id;
@@ -23,7 +23,7 @@ use super::pump::{Datagram, Received, Source};
 use super::status::Counter;
 use super::wire::sender;
 use crate::paxos::limits::MAX_DATAGRAM;
-use crate::system::sockets::{self, PLAIN_DATAGRAM, dropped, is_passing, mtu_of_loopback};
+use crate::system::sockets::{self, Offload, PLAIN_DATAGRAM, dropped, is_passing, mtu_of_loopback};
 
 /// The size of the receive buffer that a socket requests, in bytes. The kernel may provide a smaller buffer.
 const RECEIVE_BUFFER: usize = 4 * 1024 * 1024;
@@ -45,8 +45,7 @@ const LANE_PATIENCE: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub struct Udp {
     socket: UdpSocket,
-    /// The operating system's interface for sending and receiving several datagrams at once.
-    offload: UdpSocketState,
+    offload: Offload,
     address: SocketAddr,
     /// The sockets that send to other members.
     outgoing: Mutex<BTreeMap<Party, Arc<Outgoing>>>,
@@ -74,14 +73,14 @@ pub struct Udp {
 #[derive(Debug)]
 struct Outgoing {
     socket: UdpSocket,
-    offload: UdpSocketState,
+    offload: Offload,
 }
 
 impl Outgoing {
     /// Binds a socket to this address, at a port that the operating system chooses.
     fn bind(from: IpAddr) -> io::Result<Self> {
         let socket = open(SocketAddr::new(from, 0))?;
-        let offload = UdpSocketState::new((&socket).into())?;
+        let offload = Offload::new(&socket)?;
         socket.set_nonblocking(true)?;
         Ok(Outgoing { socket, offload })
     }
@@ -127,9 +126,8 @@ impl Udp {
             socket => socket?,
         };
         let buffer = sockets::grow_receive_buffer(&socket, RECEIVE_BUFFER)?;
-        let offload = UdpSocketState::new((&socket).into())?;
-        // `UdpSocketState::new` has made the socket non-blocking, but the pump's threads must block until a datagram
-        // arrives.
+        let offload = Offload::new(&socket)?;
+        // `Offload::new` has made the socket non-blocking, but the pump's threads must block until a datagram arrives.
         socket.set_nonblocking(false)?;
         socket.set_read_timeout(Some(PATIENCE))?;
         let (address, addresses) = (socket.local_addr()?, Addresses::default());
@@ -392,16 +390,10 @@ impl Udp {
             return self
                 .explained(socket.send_to(&self.guard.seal(key, frame), destination).map(drop));
         }
-        let together = offload.max_gso_segments().min(MAX_DATAGRAM / self.path).max(1);
-        self.parts(key, frame)?.chunks(together).try_for_each(|parts| {
-            if let [alone] = parts {
-                return self.explained(socket.send_to(alone, destination).map(drop));
-            }
-            // All parts except the last have `path` bytes.
-            let (contents, segment_size) = (&parts.concat(), Some(self.path));
-            let all = Transmit { destination, ecn: None, contents, segment_size, src_ip: None };
-            self.explained(offload.try_send(socket.into(), &all))
-        })
+        let together = offload.together().min(MAX_DATAGRAM / self.path).max(1);
+        self.parts(key, frame)?
+            .chunks(together)
+            .try_for_each(|parts| self.explained(offload.send(socket, parts, destination)))
     }
 
     /// Returns the argument `sent` unchanged. If `sent` shows that a datagram is too large for the network, the socket
@@ -424,12 +416,10 @@ impl Udp {
 
     /// Receives by one system call, and passes on each of its errors.
     pub(super) fn read(&self, buffer: &mut [u8]) -> io::Result<Received> {
-        let (buffers, mut of) = (&mut [IoSliceMut::new(buffer)], [RecvMeta::default()]);
-        self.offload.recv((&self.socket).into(), buffers, &mut of)?;
-        Ok(match of {
+        Ok(match self.offload.receive(&self.socket, buffer)? {
             // An empty datagram is a wake-up, or comes from a stranger. In both cases, there is nothing to read.
-            [RecvMeta { len: 0, .. }] => Received::Nothing,
-            [ref came @ RecvMeta { addr: from, len: length, stride: each, .. }] => {
+            RecvMeta { len: 0, .. } => Received::Nothing,
+            ref came @ RecvMeta { addr: from, len: length, stride: each, .. } => {
                 if self.floods.take_found(from) {
                     self.set_flood_apart(came);
                 }
@@ -440,7 +430,7 @@ impl Udp {
 
     pub fn network(&self) -> Network {
         let (buffer, dropped) = (self.buffer, dropped(&self.socket));
-        let together = self.offload.max_gso_segments();
+        let together = self.offload.together();
         Network { datagram: self.path, together, buffer_wanted: RECEIVE_BUFFER, buffer, dropped }
     }
 }

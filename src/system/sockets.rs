@@ -1,9 +1,10 @@
 //! The calls on UDP sockets whose limits, flags or errors depend on the system.
 
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::net::{SocketAddr, UdpSocket};
 
+use quinn_udp::{RecvMeta, Transmit, UdpSocketState};
 use socket2::{SockRef, Socket};
 
 /// The largest datagram that every system sends over its loopback interface with a socket that nobody has set up. macOS
@@ -27,6 +28,52 @@ const SEND_BUFFER: usize = 128 * 1024;
 const DONT_WAIT: i32 = 0;
 #[cfg(unix)]
 const DONT_WAIT: i32 = libc::MSG_DONTWAIT;
+
+/// The system's interface for sending and receiving several datagrams at once, if it has one.
+#[derive(Debug)]
+pub struct Offload(Option<UdpSocketState>);
+
+impl Offload {
+    /// May make the socket non-blocking.
+    pub fn new(socket: &UdpSocket) -> io::Result<Self> {
+        match UdpSocketState::new(socket.into()) {
+            // Wine lacks some of the options. Linux may already join datagrams, which a plain receive cannot separate.
+            Err(_) if !cfg!(target_os = "linux") => Ok(Offload(None)),
+            state => state.map(Some).map(Offload),
+        }
+    }
+
+    /// The most datagrams that [`send`](Self::send) sends by one system call.
+    pub fn together(&self) -> usize {
+        self.0.as_ref().map_or(1, UdpSocketState::max_gso_segments)
+    }
+
+    /// Sends datagrams, which have the same size except for the last.
+    pub fn send(&self, socket: &UdpSocket, all: &[Vec<u8>], to: SocketAddr) -> io::Result<()> {
+        let (Some(state), [first, _, ..]) = (&self.0, all) else {
+            return all.iter().try_for_each(|one| socket.send_to(one, to).map(drop));
+        };
+        let (contents, segment_size) = (&all.concat(), Some(first.len()));
+        let all = Transmit { destination: to, ecn: None, contents, segment_size, src_ip: None };
+        state.try_send(socket.into(), &all)
+    }
+
+    /// Receives one datagram, or several of one sender.
+    pub fn receive(&self, socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<RecvMeta> {
+        let mut came = RecvMeta::default();
+        if let Some(state) = &self.0 {
+            state.recv(
+                socket.into(),
+                &mut [IoSliceMut::new(buffer)],
+                std::slice::from_mut(&mut came),
+            )?;
+        } else {
+            (came.len, came.addr) = socket.recv_from(buffer)?;
+            came.stride = came.len;
+        }
+        Ok(came)
+    }
+}
 
 /// Asks for a receive buffer of `wanted` bytes, and returns the size that the socket has got.
 pub fn grow_receive_buffer(socket: &UdpSocket, wanted: usize) -> io::Result<usize> {
