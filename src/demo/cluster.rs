@@ -374,7 +374,9 @@ impl Plan<'_> {
             let role = Role::Acceptor(Acceptor { me, setup: Arc::clone(&self.setup) });
             plan(me.to_string(), role, View::default(), me.0 >= acceptors.saturating_sub(failed))
         };
-        let window = self.setup.limits.client_window;
+        // The plain sockets of other systems have buffers for a few dozen requests, and retries would crowd out the votes.
+        let is_narrow = self.config.runtime == Runtime::Spawn && !cfg!(target_os = "linux");
+        let window = if is_narrow { 16 } else { self.setup.limits.client_window };
         let first = LeaderId(leaders.saturating_sub(1).min(1));
         let client = Client::new(0, first, commands, window, Arc::clone(&self.setup));
         let view = View::of_client(commands, finished)?;

@@ -16,12 +16,15 @@
 //! All numbers are little-endian and have 64 bits. Leaders must agree on which commands close an
 //! epoch, so this format never changes.
 
+pub mod actor_id;
+
 use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 
+use self::actor_id::{id_of, number_of};
 use super::message::{Instance, LeaderId};
 use super::quorum::{AcceptorId, AcceptorSet, MAX_ACCEPTORS, Members, Quorums};
 
@@ -80,7 +83,7 @@ impl Roster {
         for seats in [&self.leaders, &self.acceptors] {
             words.push(seats.len() as u64);
             words.extend(seats.iter().flat_map(|Seat { place, id, disk }| {
-                [u64::from(*place), usize::from(*id) as u64, disk.0 as u64, (disk.0 >> 64) as u64]
+                [u64::from(*place), number_of(*id), disk.0 as u64, (disk.0 >> 64) as u64]
             }));
         }
         match &self.quorums {
@@ -101,7 +104,7 @@ impl Roster {
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let from = &mut Words(bytes);
         let seat = |from: &mut Words<'_>| {
-            let (place, id) = (from.take()?, Id::from(from.take::<usize>()?));
+            let (place, id) = (from.take()?, id_of(from.take()?));
             let disk = DiskId(from.take::<u128>()? | from.take::<u128>()? << 64);
             Some(Seat { place, id, disk })
         };

@@ -24,6 +24,7 @@ use stateright::actor::Id;
 use super::environment::{Random, SystemRandom};
 use super::membership::Membership;
 use super::wire::Header;
+use crate::paxos::epoch::actor_id::{id_of, number_of};
 use crate::paxos::{AcceptorId, Ballot, Decree, Instance, LeaderId, Record, Vote};
 
 /// The random id of a cluster. The command `synod init` draws this id, so two clusters have different ids even if their
@@ -398,15 +399,15 @@ pub(super) const PARTY: usize = 3;
 
 /// The bit that is set in the actor ids of members. The ids of IPv4 addresses have only 48 bits, and the ids of IPv6
 /// addresses have bit 63 set.
-const MEMBER: usize = 1 << 62;
+const MEMBER: u64 = 1 << 62;
 
 impl Party {
     /// The actor id for a member's role, which is the same at every node. Returns `None` for clients, because their
     /// actor ids contain their addresses.
     pub fn id(self) -> Option<Id> {
         let [role, low, high] = self.encode();
-        let place = usize::from(u16::from_le_bytes([low, high]));
-        (self != Party::Client).then(|| Id::from(MEMBER | usize::from(role) << 16 | place))
+        let place = u64::from(u16::from_le_bytes([low, high]));
+        (self != Party::Client).then(|| id_of(MEMBER | u64::from(role) << 16 | place))
     }
 
     /// The place among the roles of the same kind.
@@ -416,7 +417,7 @@ impl Party {
     }
 
     pub fn of(id: Id) -> Self {
-        let bits = usize::from(id);
+        let bits = number_of(id);
         if bits >> 62 != 1 {
             return Party::Client;
         }
@@ -814,7 +815,7 @@ mod tests {
             assert_eq!(Party::decode(bytes), None);
         }
         let last = Id::from(SocketAddrV4::new([255; 4].into(), u16::MAX));
-        for id in [last, Id::from(0), Id::from(1 << 63), Id::from(usize::MAX)] {
+        for id in [last, Id::from(0), id_of(1 << 63), id_of(u64::MAX)] {
             assert_eq!(Party::of(id), Party::Client);
         }
     }

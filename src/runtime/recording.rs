@@ -21,6 +21,7 @@ use super::environment::Environment;
 use super::identity::{Me, Party};
 use super::journal::folder::Medium;
 use crate::codec::{self, DecodeError};
+use crate::paxos::epoch::actor_id::number_of;
 use crate::paxos::{Message, Record, Storage, Timer};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -170,7 +171,7 @@ fn after<'a>(
     for effect in effects {
         match effect {
             Command::Send(to, message) => {
-                digest.write_u64(number(*to));
+                digest.write_u64(number_of(*to));
                 // A message that goes to several members is hashed once.
                 if last.replace(message) != Some(message) {
                     message.hash(&mut digest);
@@ -182,10 +183,6 @@ fn after<'a>(
         }
     }
     digest.finish()
-}
-
-fn number(id: Id) -> u64 {
-    usize::from(id) as u64
 }
 
 /// The file name of a recording, such as "n1.leader.3.recording".
@@ -313,11 +310,11 @@ impl Recorder {
 
     /// Adds the messages of a received frame to the recording, in their encoded form.
     pub fn hear(&mut self, from: Id, messages: &[u8]) {
-        self.with(|writer| writer.write(&Entry::Frame(number(from), messages.into())));
+        self.with(|writer| writer.write(&Entry::Frame(number_of(from), messages.into())));
     }
 
     pub fn hear_one(&mut self, from: Id, message: &Message) {
-        self.with(|writer| writer.add(&Input::Heard(number(from), message.clone())));
+        self.with(|writer| writer.add(&Input::Heard(number_of(from), message.clone())));
     }
 
     pub fn note<'a>(

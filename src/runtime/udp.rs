@@ -22,6 +22,7 @@ use super::parts::{self, LEAST_PATH};
 use super::pump::{Datagram, Received, Source};
 use super::status::Counter;
 use super::wire::sender;
+use crate::paxos::epoch::actor_id;
 use crate::paxos::limits::MAX_DATAGRAM;
 use crate::system::sockets::{self, Offload, PLAIN_DATAGRAM, dropped, is_passing, mtu_of_loopback};
 
@@ -611,7 +612,7 @@ impl Addresses {
             SocketAddr::V6(address) => {
                 let mut met = self.met();
                 let known = met.ids.get(&address).copied();
-                Id::from((V6 | known.unwrap_or_else(|| number(&mut met, address))) as usize)
+                actor_id::id_of(V6 | known.unwrap_or_else(|| number(&mut met, address)))
             }
         }
     }
@@ -622,7 +623,7 @@ impl Addresses {
         if member != Party::Client {
             return self.met().members.get(&member).copied();
         }
-        let number = usize::from(id) as u64;
+        let number = actor_id::number_of(id);
         if number & V6 == 0 {
             return Some(SocketAddrV4::from(id).into());
         }
