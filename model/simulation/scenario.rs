@@ -194,11 +194,7 @@ impl Scenario {
             past,
             gaps,
         };
-        if Scenario::changes_members(seed) {
-            scenario.with_changes()
-        } else {
-            scenario.with_panics()
-        }
+        if Self::changes_members(seed) { scenario.with_changes() } else { scenario.with_panics() }
     }
 
     /// In some runs, one member begins with a state machine that panics at every put. The other leaders must be able to

@@ -22,7 +22,7 @@ use crate::paxos::{
 };
 use crate::runtime::environment::Environment;
 use crate::runtime::handshake::{Admission, Opened};
-use crate::runtime::host::{Divergence, Gossip, HostError, Ready};
+use crate::runtime::host::{ClockFile, Divergence, Gossip, HostError, Ready};
 use crate::runtime::identity::{ClusterIdentity, Me, Party, StateDigest};
 use crate::runtime::journal::Journal;
 use crate::runtime::journal::disk::{
@@ -602,7 +602,7 @@ impl<'a> Installation<'a> {
         Ok(PreparedRole { recovered, ready })
     }
 
-    /// Loads the leader's last snapshot, and prepares to write new snapshots.
+    /// Loads the leader's last snapshot and its time, and prepares to write new snapshots.
     fn recall_snapshot(
         &self,
         path: &Path,
@@ -620,6 +620,7 @@ impl<'a> Installation<'a> {
                 .map_err(|source| MemberError::Snapshot { path: self.base.join(BEGINS), source })?,
             (last, _) => last,
         };
+        ready.clock_file = Some(ClockFile::open(self.environment.look_at_folder(path)));
         ready.keeper = Keeper::new(snapshots).after(last.clone());
         if let Some(Stored { snapshot, chain }) = last {
             ready.storage.get_or_insert_default().0.push(Record::Snapshot(snapshot));

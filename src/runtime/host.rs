@@ -8,6 +8,7 @@
 
 mod clients;
 mod clock;
+mod clock_file;
 mod comparison;
 mod divergence;
 mod error;
@@ -35,6 +36,7 @@ use stateright::actor::{Actor, Command, Id, Out};
 
 use self::clients::{Clients, PAGE_COST};
 use self::clock::Submitted;
+pub use self::clock_file::ClockFile;
 pub use self::divergence::{Divergence, Panics};
 pub use self::error::HostError;
 pub use self::gossip::{Gossip, Observer};
@@ -157,6 +159,7 @@ pub struct Ready<A, J> {
     pub kept: Option<Arc<AtomicU64>>,
     /// Compares a leader's panics with those of the others; `None` if nothing is compared.
     pub divergence: Option<Divergence>,
+    pub clock_file: Option<ClockFile>,
 }
 
 impl<A, J> Ready<A, J> {
@@ -177,6 +180,7 @@ impl<A, J> Ready<A, J> {
             gossip: None,
             kept: None,
             divergence: None,
+            clock_file: None,
         }
     }
 
@@ -199,6 +203,7 @@ impl<A, J> Ready<A, J> {
             gossip,
             kept,
             divergence: self.divergence,
+            clock_file: self.clock_file,
         }
     }
 
@@ -316,7 +321,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             meter: Meter::default(),
             rollout: Rollout::default(),
             submitted: Submitted::default(),
-            clock: SteadyClock::new(Now::of(&environment)),
+            clock: SteadyClock::new(Now::of(&environment), ready.clock_file),
             divergence: ready.divergence,
             paged_at: None,
             held: Some(effects),

@@ -388,6 +388,18 @@ fn a_lock_lasts_its_time_when_all_clocks_step_and_the_primary_restarts() {
 }
 
 #[test]
+fn a_lock_lasts_its_time_when_all_members_restart_after_a_step() {
+    for step in [-DAY, DAY] {
+        let mut lab = locked([0; 3]);
+        let began = lab.clock.elapsed();
+        (0..3).for_each(|member| lab.step(member, step));
+        lab.pass(200);
+        (0..3).for_each(|member| lab.start(member, KvStore::default()));
+        lasts_its_time(&mut lab, began);
+    }
+}
+
+#[test]
 fn a_lock_lasts_its_time_under_a_primary_with_another_clock_and_that_is_reported() {
     for ahead in [-DAY, DAY] {
         let mut lab = locked([0, ahead, 0]);

@@ -55,6 +55,11 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             );
             tracing::warn!(event = "clock", role = name, "{name}: {words}");
         }
+        if let Err(error) = self.clock.save()
+            && self.warnings.allows(began)
+        {
+            tracing::warn!("{}: cannot save the cluster's time: {error}", self.me.name());
+        }
         if self.takes_part()
             && let Some(question) = self.clock.poll(self.is_primary(), now)
         {

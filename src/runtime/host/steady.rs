@@ -5,10 +5,12 @@
 //! returns to the primary's wall clock at once if nothing waits for it, and otherwise by one part in [`SLEW`].
 
 use std::collections::BTreeMap;
+use std::io;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+use super::clock_file::ClockFile;
 use crate::runtime::environment::Environment;
 use crate::runtime::identity::Party;
 use crate::runtime::status::ClockConcerns;
@@ -37,7 +39,7 @@ pub struct Clocks {
     /// The number of the question.
     pub question: u64,
     pub wall: Duration,
-    /// The cluster's time; `None` if the leader has only its wall clock to go by.
+    /// The cluster's time; `None` if the leader has only its own machine to go by.
     pub time: Option<Duration>,
 }
 
@@ -62,6 +64,7 @@ pub(super) struct SteadyClock {
     step: Option<(i64, Instant)>,
     /// How far the wall clocks of other leaders are ahead, in milliseconds, each with the time of the answer.
     offsets: BTreeMap<Party, (i64, Instant)>,
+    file: Option<ClockFile>,
 }
 
 /// How far one time is ahead of another, in milliseconds.
@@ -85,10 +88,14 @@ impl Now {
 }
 
 impl SteadyClock {
-    pub(super) fn new(now: Now) -> Self {
-        let (looked, time, offsets) = (now, now.wall, BTreeMap::new());
+    pub(super) fn new(now: Now, file: Option<ClockFile>) -> Self {
+        let ahead = file.as_ref().map_or(0, ClockFile::ahead);
+        let by = Duration::from_millis(ahead.unsigned_abs());
+        let time =
+            if ahead < 0 { now.wall.saturating_sub(by) } else { now.wall.saturating_add(by) };
+        let (looked, offsets) = (now, BTreeMap::new());
         let (is_set, is_urgent) = (false, false);
-        SteadyClock { looked, time, is_set, asked: None, is_urgent, step: None, offsets }
+        SteadyClock { looked, time, is_set, asked: None, is_urgent, step: None, offsets, file }
     }
 
     pub(super) fn time(&self, now: Instant) -> Duration {
@@ -117,6 +124,12 @@ impl SteadyClock {
         self.looked = now;
         self.is_urgent |= jumps || is_notable(step);
         is_notable(step).then(|| self.step.insert((step, now.monotonic)).0)
+    }
+
+    /// Saves what the last look has found.
+    pub(super) fn save(&mut self) -> io::Result<()> {
+        let ahead = ahead(self.time, self.looked.wall);
+        self.file.as_mut().map_or(Ok(()), |file| file.keep(ahead))
     }
 
     /// The number of a question to all other leaders, if one is due. A primary asks regularly, and the others ask it in

@@ -323,6 +323,8 @@ pub(super) const PEERS: &str = "peers";
 pub(crate) const EPOCH: &str = "epoch";
 /// What a leader knows about the panics of its state machine.
 pub(crate) const PANICS: &str = "panics";
+/// How far the cluster's time is ahead of a leader's wall clock.
+pub(crate) const CLOCK: &str = "clock";
 
 /// The number of a journal's first segment.
 pub(super) const FIRST: u64 = 1;
@@ -363,7 +365,7 @@ impl Listing {
                 CLUSTER => listing.cluster = true,
                 PEERS => listing.peers = true,
                 EPOCH => listing.epoch = true,
-                LOCK | PANICS => {}
+                LOCK | PANICS | CLOCK => {}
                 SPARE => listing.leftovers.push(name),
                 _ if is_temporary(&name) => listing.leftovers.push(name),
                 _ if is_snapshot(&name) => listing.snapshots = true,
@@ -407,7 +409,8 @@ impl Listing {
 }
 
 fn is_own(name: &str) -> bool {
-    [IDENTITY, CLUSTER, PEERS, EPOCH, PANICS].contains(&name) || segment_number(name).is_some()
+    [IDENTITY, CLUSTER, PEERS, EPOCH, PANICS, CLOCK].contains(&name)
+        || segment_number(name).is_some()
 }
 
 /// The number of the segment with this file name; `None` if the name does not belong to a segment.
