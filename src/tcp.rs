@@ -1,9 +1,11 @@
 //! Serves a bounded number of TCP connections on one thread. Strangers cannot keep others out.
 
+use std::future::poll_fn;
 use std::io::{self, Write};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::task::{Poll, Waker};
 use std::thread;
 use std::time::Duration;
 
@@ -20,13 +22,57 @@ const KEEPALIVE: Duration = Duration::from_secs(60);
 /// The number of connections that may wait to be accepted. All clients of a server that has restarted come at once.
 const BACKLOG: u32 = 1024;
 
+/// Any thread may raise it, and one task may wait for that.
+#[derive(Debug, Default)]
+struct Flag(Mutex<(bool, Option<Waker>)>);
+
+impl Flag {
+    fn raise(&self) {
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::replace(&mut *state, (true, None)).1.into_iter().for_each(Waker::wake);
+    }
+
+    fn raised(&self) -> impl Future<Output = ()> {
+        poll_fn(|context| {
+            let (is_raised, waker) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            *waker = Some(context.waker().clone());
+            if *is_raised { Poll::Ready(()) } else { Poll::Pending }
+        })
+    }
+}
+
+/// A running server. It goes on if this value is dropped.
+#[derive(Debug)]
+pub struct Server {
+    pub address: SocketAddr,
+    stop: Arc<Flag>,
+    /// Closes when the last connection has ended.
+    ended: mpsc::Receiver<()>,
+}
+
+impl Server {
+    /// Takes no more connections, tells the open ones, and waits at most this long until they have ended.
+    pub fn stop(self, within: Duration) {
+        self.stop.raise();
+        let _ = self.ended.recv_timeout(within);
+    }
+}
+
 /// The place of a connection. Until it is [kept](Self::keep), a full server gives it to a new connection.
 #[derive(Clone, Debug, Default)]
-pub struct Seat(Arc<AtomicBool>);
+pub struct Seat {
+    is_kept: Arc<AtomicBool>,
+    stop: Arc<Flag>,
+}
 
 impl Seat {
     pub fn keep(&self) {
-        self.0.store(true, Ordering::Relaxed);
+        self.is_kept.store(true, Ordering::Relaxed);
+    }
+
+    /// Waits until the server [stops](Server::stop).
+    pub fn stopped(&self) -> impl Future<Output = ()> {
+        self.stop.raised()
     }
 }
 
@@ -41,12 +87,19 @@ impl Open {
         if self.0.len() < most {
             return true;
         }
-        let stranger = self.0.iter().position(|(_, seat)| !seat.0.load(Ordering::Relaxed));
+        let stranger = self.0.iter().position(|(_, seat)| !seat.is_kept.load(Ordering::Relaxed));
         let Some((task, _)) = stranger.map(|place| self.0.remove(place)) else { return false };
         task.abort();
         // Only then is its socket closed.
         let _ = task.await;
         true
+    }
+
+    async fn close(self) {
+        self.0.iter().for_each(|(_, seat)| seat.stop.raise());
+        for (task, _) in self.0 {
+            let _ = task.await;
+        }
     }
 }
 
@@ -58,18 +111,24 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// Listens until the process ends, and returns the address. Beyond `most` kept seats, a new connection gets `refusal`.
+/// Listens until it is stopped. Beyond `most` kept seats, a new connection gets `refusal`.
 pub fn serve<F: Future<Output = io::Result<()>> + Send + 'static>(
     address: SocketAddr,
     (most, refusal): (usize, &'static str),
     handle: impl Fn(TcpStream, Seat) -> F + Send + 'static,
-) -> io::Result<SocketAddr> {
+) -> io::Result<Server> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let listener = runtime.block_on(async { listen(address) })?;
-    let (address, mut open) = (listener.local_addr()?, Open::default());
+    let (stop, (running, ended)) = (Arc::<Flag>::default(), mpsc::channel());
+    let server = Server { address: listener.local_addr()?, stop: Arc::clone(&stop), ended };
+    let mut open = Open::default();
     let accept = async move {
         loop {
-            let Ok((stream, from)) = listener.accept().await else {
+            let accepted = tokio::select! {
+                () = stop.raised() => break,
+                accepted = listener.accept() => accepted,
+            };
+            let Ok((stream, from)) = accepted else {
                 tokio::time::sleep(PAUSE).await;
                 continue;
             };
@@ -89,9 +148,12 @@ pub fn serve<F: Future<Output = io::Result<()>> + Send + 'static>(
             });
             open.0.push((task, seat));
         }
+        drop(listener);
+        open.close().await;
+        drop(running);
     };
     thread::Builder::new().name("synod-tcp".to_owned()).spawn(move || runtime.block_on(accept))?;
-    Ok(address)
+    Ok(server)
 }
 
 #[cfg(test)]
@@ -124,7 +186,7 @@ mod tests {
                 stream.write_u8(byte).await?;
             }
         };
-        let address = serve(([127, 0, 0, 1], 0).into(), (3, "full"), echo).unwrap();
+        let address = serve(([127, 0, 0, 1], 0).into(), (3, "full"), echo).unwrap().address;
         let connect = || net::TcpStream::connect(address).unwrap();
         let talk = |mut stream: &net::TcpStream| {
             stream.write_all(b"a").and_then(|()| stream.read_exact(&mut [0])).unwrap()

@@ -16,6 +16,9 @@ use crate::cluster::config::{MAX_FILE, decode};
 use crate::gateway::{MAX_PASSWORD, serve};
 use crate::machine::Machine;
 
+/// The time for writing the replies to commands whose time has run out, when the gateway stops.
+const LAST_REPLIES: Duration = Duration::from_secs(1);
+
 /// Serve the key-value store to Redis clients, until SIGTERM or SIGINT.
 ///
 /// The gateway is a client of the cluster, and stores nothing. Its clients may do what its key allows. docs/gateway.md
@@ -64,11 +67,12 @@ pub(super) fn run(args: &Args) -> Ended {
     let (signals, timeout) = (listen()?, Duration::from_secs_f64(args.timeout));
     let client = SharedClient::new(&config).map_err(fail_by(Verdict::NotDone))?;
     let served = serve(address, (&config, client), timeout, password.as_deref().map(str::as_bytes));
-    let address = served.map_err(|error| {
+    let server = served.map_err(|error| {
         fail(format_args!("cannot listen at {address}: {error}"), Verdict::Fails)
     })?;
-    announce(format_args!("{}: Redis clients are served at {address}", config.cluster));
+    announce(format_args!("{}: Redis clients are served at {}", config.cluster, server.address));
     let _ = signals.recv();
+    server.stop(timeout + LAST_REPLIES);
     Ok(Verdict::Holds)
 }
 

@@ -46,6 +46,7 @@ pub(super) fn serve(
         let answered = answer(stream, seat, Arc::clone(&registry));
         async { tokio::time::timeout(PATIENCE, answered).await? }
     })
+    .map(|server| server.address)
 }
 
 async fn answer(mut stream: TcpStream, seat: Seat, registry: Arc<Registry>) -> io::Result<()> {

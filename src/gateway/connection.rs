@@ -50,7 +50,10 @@ impl Connection {
         loop {
             let now = Instant::now();
             self.ask(now);
-            if self.session.has_ended && self.pipeline.is_done() {
+            // Half a pipeline would be sent again whole, so a gateway that stops waits for a pause.
+            let is_stopped = self.pipeline.stopped.is_some();
+            let is_over = || is_stopped && self.input.is_empty() && !has_input(&stream);
+            if self.pipeline.is_done() && (self.session.has_ended || is_over()) {
                 return Ok(());
             }
             self.pipeline.catch_up(now, || has_input(&stream));
@@ -71,6 +74,7 @@ impl Connection {
                     _ => self.parse(),
                 },
                 Some(()) = async { sleep_until(alarm?.into()).await; Some(()) } => {}
+                () = self.seat.stopped(), if !is_stopped => self.pipeline.stopped = Some(Instant::now()),
                 else => return Ok(()),
             }
         }

@@ -11,10 +11,10 @@ mod resp;
 mod session;
 mod time;
 
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{io, thread};
 
 use self::commands::Cursors;
 use self::connection::Connection;
@@ -22,11 +22,21 @@ use self::pipeline::Shared;
 pub use self::resp::STRANGERS_WORD as MAX_PASSWORD;
 use crate::cluster::client::SharedClient;
 use crate::cluster::config::ClusterConfig;
+use crate::machine::batch::BatchBuilder;
 use crate::runtime::environment::Environment;
-use crate::tcp;
+use crate::system::process::allow_files;
+use crate::tcp::{self, Server};
 
-/// With one request each, so many connections stay within the limits of a [`SharedClient`], and within 1,024 open files.
-const CONNECTIONS: (usize, &str) = (1000, "-ERR max number of clients reached\r\n");
+/// With one request each, so many connections stay within the limits of a [`SharedClient`].
+const CONNECTIONS: u64 = 1000;
+
+/// The open files that connections must leave for the sockets to the cluster, and for reading the key file again.
+const OWN_FILES: u64 = 24;
+
+const REFUSAL: &str = "-ERR max number of clients reached\r\n";
+
+/// The time between two reads that only keep the client in touch with the cluster.
+const TOUCH: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 struct Gateway {
@@ -35,19 +45,44 @@ struct Gateway {
     shared: Arc<Shared>,
 }
 
-/// Serves clients until the process ends, and returns the address.
+/// Serves clients until the server is stopped.
 pub fn serve(
     address: SocketAddr,
     (config, client): (&ClusterConfig, SharedClient),
     timeout: Duration,
     password: Option<&[u8]>,
-) -> io::Result<SocketAddr> {
+) -> io::Result<Server> {
     client.gather();
+    keep_in_touch(client.clone())?;
     let cursors = Cursors::new(Environment::system().unique()? as u64);
     let shared = Arc::new(Shared::new(timeout, cursors));
     shared.time.follow(config)?;
     let gateway = Arc::new(Gateway { client, password: password.map(blake3::hash), shared });
-    tcp::serve(address, CONNECTIONS, move |stream, seat| {
+    tcp::serve(address, (seats(), REFUSAL), move |stream, seat| {
         Connection::new(Arc::clone(&gateway), seat).run(stream)
     })
+}
+
+fn seats() -> usize {
+    let wanted = CONNECTIONS + OWN_FILES;
+    let files = allow_files(wanted);
+    let seats = files.saturating_sub(OWN_FILES).max(1);
+    if seats < CONNECTIONS {
+        tracing::warn!(
+            "the gateway takes only {seats} connections, as only {files} files may be open: raise `ulimit -n` to {wanted}"
+        );
+    }
+    seats as usize
+}
+
+/// A client learns of new members only from answers. An idle gateway would lose a cluster whose members are exchanged.
+fn keep_in_touch(client: SharedClient) -> io::Result<()> {
+    let (nothing, name) = (BatchBuilder::default().bytes, "synod-touch".to_owned());
+    let touch = move || {
+        loop {
+            thread::sleep(TOUCH);
+            drop(client.read(&nothing, TOUCH));
+        }
+    };
+    thread::Builder::new().name(name).spawn(touch).map(drop)
 }

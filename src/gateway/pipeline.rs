@@ -97,6 +97,8 @@ pub(super) struct Pipeline {
     renewed: Option<Instant>,
     /// Since when input may have waited unread. It counts as arrived then, or each window of it would wait in turn.
     held: Option<Instant>,
+    /// When the gateway was told to stop. No command has more time than one that arrived then.
+    pub(super) stopped: Option<Instant>,
 }
 
 impl Pipeline {
@@ -112,6 +114,7 @@ impl Pipeline {
             answers: 0,
             renewed: None,
             held: None,
+            stopped: None,
         }
     }
 
@@ -163,7 +166,8 @@ impl Pipeline {
     }
 
     fn deadline(&self, arrived: Instant) -> Instant {
-        self.renewed.map_or(arrived, |renewed| renewed.max(arrived)) + self.shared.timeout
+        let start = self.renewed.map_or(arrived, |renewed| renewed.max(arrived));
+        self.stopped.map_or(start, |stopped| stopped.min(start)) + self.shared.timeout
     }
 
     /// The time after which a command is not sent any more: in the moment that is left, it would only become unknown.

@@ -70,6 +70,17 @@ mod imp {
         Ok(())
     }
 
+    /// Raises the limit of open files to `wanted`, as far as the system allows. Returns how many of them may be open.
+    #[cfg(feature = "operator")]
+    pub fn allow_files(wanted: u64) -> u64 {
+        use process::Resource::Nofile;
+        let limit = process::getrlimit(Nofile);
+        let now = limit.current.map_or(wanted, |it| it.min(wanted));
+        let most = limit.maximum.map_or(wanted, |it| it.min(wanted));
+        let raised = process::Rlimit { current: Some(most), ..limit };
+        if now < most && process::setrlimit(Nofile, raised).is_ok() { most } else { now }
+    }
+
     /// Pauses a child as SIGSTOP does, or continues it.
     pub fn set_paused(child: &Child, is_paused: bool) -> io::Result<()> {
         let signal = if is_paused { Signal::STOP } else { Signal::CONT };
@@ -128,6 +139,11 @@ mod imp {
 
     pub fn end_with_parent() -> io::Result<()> {
         Ok(())
+    }
+
+    #[cfg(feature = "operator")]
+    pub fn allow_files(wanted: u64) -> u64 {
+        wanted
     }
 
     pub fn set_paused(_: &Child, _: bool) -> io::Result<()> {

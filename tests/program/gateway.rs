@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use synod::lab::free_ports;
@@ -21,20 +22,23 @@ fn encoded(words: &[&str]) -> String {
 }
 
 struct Gateway {
-    _process: Member,
+    process: Member,
     address: SocketAddr,
     stream: BufReader<TcpStream>,
 }
 
 impl Gateway {
     fn start(cluster: &Cluster, options: &[&str]) -> Self {
+        Gateway::start_by(options, |args| cluster.command(args))
+    }
+
+    fn start_by(options: &[&str], command: impl FnOnce(&[&str]) -> Command) -> Self {
         let (address, log) = (format!("127.0.0.1:{}", free_ports(1).unwrap()[0]), Log::new());
-        let command =
-            cluster.command(&[&["gateway", "--redis", &address], options, &CONFIG].concat());
-        let _process = Member::spawn("gateway", command, &log);
+        let command = command(&[&["gateway", "--redis", &address], options, &CONFIG].concat());
+        let process = Member::spawn("gateway", command, &log);
         log.wait_for("are served");
         let address = address.parse().unwrap();
-        Gateway { _process, address, stream: connect(address) }
+        Gateway { process, address, stream: connect(address) }
     }
 
     fn reconnect(&mut self) {
@@ -238,7 +242,7 @@ fn commands_are_answered_where_ipv6_is_switched_off() {
     cluster.edit(|file| file.replace("127.0.0.1", "localhost"));
     let prepare = "ip link set lo up && echo 1 > /proc/sys/net/ipv6/conf/lo/disable_ipv6";
     let apart = |script: &str| {
-        let mut command = std::process::Command::new("unshare");
+        let mut command = Command::new("unshare");
         command.args(["-rn", "bash", "-c", script, env!("CARGO_BIN_EXE_synod")]).args(CONFIG);
         command.current_dir(&*cluster.folder).output()
     };
@@ -252,4 +256,31 @@ fn commands_are_answered_where_ipv6_is_switched_off() {
         for _ in 1 2; do echo GET k >&3 && read -r -t 20 <&3 && echo "$REPLY"; done"#;
     let output = apart(&format!("{prepare}{ask}")).unwrap();
     assert_eq!(out(&output).matches("-ERR not done").count(), 2, "{}", err(&output));
+}
+
+#[test]
+fn strangers_give_way_however_few_files_may_be_open() {
+    let cluster = Cluster::new("few-files");
+    std::fs::write(cluster.folder.join("password"), "secret").unwrap();
+    let mut gateway = Gateway::start_by(&["--password-file", "password"], |args| {
+        let mut command = Command::new("sh");
+        command.args(["-c", r#"ulimit -n 48 && exec "$0" "$@""#, env!("CARGO_BIN_EXE_synod")]);
+        command.args(args).current_dir(&*cluster.folder);
+        command
+    });
+    let _strangers = [(); 60].map(|()| connect(gateway.address));
+    gateway.reconnect();
+    gateway.converse("AUTH secret => +OK");
+}
+
+#[test]
+fn a_gateway_that_is_stopped_answers_what_it_has_taken() {
+    let cluster = Cluster::new("stopped-gateway");
+    let mut gateway = Gateway::start(&cluster, &["--timeout", "1"]);
+    gateway.send("PING\r\nSET a 1\r\nGET a\r\n");
+    assert_eq!(gateway.reply(), "+PONG");
+    gateway.process.signal("TERM");
+    assert!((0..2).all(|_| gateway.reply().starts_with("-ERR not done")));
+    assert_eq!(gateway.reply(), "");
+    assert_eq!(gateway.process.wait(), Some(0));
 }
