@@ -277,8 +277,8 @@ fn strangers_give_way_however_few_files_may_be_open() {
 fn a_gateway_that_is_stopped_answers_what_it_has_taken() {
     let cluster = Cluster::new("stopped-gateway");
     let mut gateway = Gateway::start(&cluster, &["--timeout", "1"]);
-    gateway.send("PING\r\nSET a 1\r\nGET a\r\n");
-    assert_eq!(gateway.reply(), "+PONG");
+    gateway.converse("PING => +PONG");
+    gateway.send("SET a 1\r\nGET a\r\n");
     gateway.process.signal("TERM");
     assert!((0..2).all(|_| gateway.reply().starts_with("-ERR not done")));
     assert_eq!(gateway.reply(), "");
