@@ -579,6 +579,18 @@ pub(super) fn made_up_for(members: &Members, facts: &Facts) -> Judged<String> {
     each.collect()
 }
 
+/// The last votes of each single acceptor then give only chosen decrees.
+pub(super) fn all_votes_are_right(members: &Members, facts: &Facts) -> Judged<String> {
+    let chosen = chosen(members, facts);
+    let all = facts.iter().all(|fact| match fact {
+        Fact::Voted(_, _, vote) => is_chosen(&chosen, vote.instance, &vote.decree),
+        _ => true,
+    });
+    [all.then(|| "each acceptor's last votes are for chosen decrees".to_owned())]
+        .into_iter()
+        .collect()
+}
+
 pub(super) fn primary_elected(_: &Members, facts: &Facts) -> Judged<String> {
     let each = facts.iter().map(|fact| match fact {
         Fact::Primary(leader, ballot) => Some(format!("{leader} is primary under {ballot}")),

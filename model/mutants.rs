@@ -20,7 +20,7 @@ use crate::paxos::{
 
 pub type Origin = (&'static str, &'static [Mutant]);
 
-pub static ORIGINS: [Origin; 8] = [
+pub static ORIGINS: [Origin; 9] = [
     ("The program of 2009 that this project rebuilds had them", &ORIGINAL),
     ("Disks and restarts do this to whoever trusts them", &CRASHES),
     ("Shortcuts that are easily taken", &SHORTCUTS),
@@ -29,6 +29,7 @@ pub static ORIGINS: [Origin; 8] = [
     ("Members that come and go", &EPOCHS),
     ("Reads without a log entry", &READS),
     ("Leaders that send, and hear nothing", &CONTACT),
+    ("Votes that have lost, on the last disk", &AUDIT),
 ];
 
 pub fn mutants() -> impl Iterator<Item = &'static Mutant> {
@@ -834,6 +835,25 @@ static CONTACT: [Mutant; 2] = [
         rules: Rules { may_campaign: |_, heard| !heard.is_empty(), ..PAXOS },
         system: "deaf-follower",
         property: "only who hears a quorum campaigns",
+        ..SOUND
+    },
+];
+
+static AUDIT: [Mutant; 2] = [
+    Mutant {
+        name: "lost-vote-stays",
+        fault: "an acceptor never asks what became of its vote for an earlier primary",
+        rules: Rules { doubts: |_, _| false, ..PAXOS },
+        system: "vote-beyond-the-log",
+        property: "all votes can still become right",
+        ..SOUND
+    },
+    Mutant {
+        name: "log-ends-before-vote",
+        fault: "a primary leaves an instance free in which an acceptor has a vote for an earlier primary",
+        rules: Rules { fills: |end, _| end, ..PAXOS },
+        system: "vote-beyond-the-log",
+        property: "all votes can still become right",
         ..SOUND
     },
 ];

@@ -177,7 +177,7 @@ impl Property {
 
 /// All properties of the protocol. Every system is checked against all properties of kind [`Kind::Always`]. Properties
 /// about snapshots or epochs apply only to systems that have them.
-pub static PROPERTIES: [Property; 49] = [
+pub static PROPERTIES: [Property; 50] = [
     Property::new("one value per instance", Kind::Always, &[Topic::Cast], two_values_chosen),
     Property::new(
         "only what is chosen is learned",
@@ -370,6 +370,12 @@ pub static PROPERTIES: [Property; 49] = [
         Kind::Always,
         &[Topic::Campaigns],
         campaign_without_quorum,
+    ),
+    Property::new(
+        "all votes can still become right",
+        Kind::AlwaysReachable,
+        &[Topic::Cast, Topic::Voted],
+        all_votes_are_right,
     ),
 ];
 

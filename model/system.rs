@@ -93,6 +93,8 @@ pub struct Bounds {
     pub upkeep: bool,
     /// True if leaders lead and campaign only while they hear a quorum. They then have the least patience.
     pub checks_quorum: bool,
+    /// True if acceptors correct their votes for proposals that have lost.
+    pub audits: bool,
     /// The size at which a page of votes or decrees is complete, in bytes. If the size is 1 byte, each vote or decree
     /// has its own page.
     pub page: usize,
@@ -320,6 +322,7 @@ impl Bounds {
             upkeep,
             gathers,
             checks_quorum,
+            audits: self.audits,
             may_be_member: |_| true,
             polls: self.polls,
             blocks: (gathers && tells).then_some(limits.run),
@@ -468,6 +471,9 @@ impl fmt::Display for Bounds {
         }
         if self.snapshot < u64::MAX {
             parts.push("snapshots".to_owned());
+        }
+        if self.audits {
+            parts.push("audits".to_owned());
         }
         if self.checks_quorum {
             parts.push("checks of the quorum".to_owned());

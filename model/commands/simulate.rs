@@ -359,13 +359,15 @@ const NOT_HERE: [&str; 4] =
 /// `snapshot-goes-back`, a leader takes on an old snapshot, but the runtime gives up the transfer of such a snapshot.
 ///
 /// `outvoted-proposes-again` needs a primary that hears a rival's decree, but never the rival's ballot.
+/// `log-ends-before-vote` needs a run that ends with fewer commands than a deposed primary has proposed.
 /// `released-at-once` needs all leaders to lose a Close together. Hosts mostly hide `any-close-ends` and
 /// `unnamed-disk-votes`, because they check Closes and disks as well.
 ///
 /// The faults of reads need two leaders that serve clients at the same time, which is rare in a simulation.
 ///
 /// A simulated history is never full. Deaf leaders do harm only while a cut lasts, which `tests/library/cuts.rs` judges.
-const LEFT_OUT: [&str; 15] = [
+const LEFT_OUT: [&str; 16] = [
+    "log-ends-before-vote",
     "full-hides-done",
     "deaf-primary-stays",
     "deaf-follower-campaigns",

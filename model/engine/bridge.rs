@@ -373,7 +373,7 @@ macro_rules! conditions {
     };
 }
 
-conditions!(0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48);
+conditions!(0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49);
 
 /// Converts the first [`MOST_PROPERTIES`] of the given properties to Stateright properties.
 pub fn numbered_properties<M: Numbered>(

@@ -476,7 +476,7 @@ impl Replay {
 fn as_recorded(node: &Node<ActiveRules>, version: Option<&Input>) -> Node<ActiveRules> {
     let mut role = node.role().clone();
     if let Role::Leader(Leader { setup, .. }) | Role::Acceptor(Acceptor { setup, .. }) = &mut role {
-        let of_0_1_2 = Setup { checks_quorum: false, ..Setup::clone(setup) };
+        let of_0_1_2 = Setup { checks_quorum: false, audits: false, ..Setup::clone(setup) };
         *setup = match version {
             None => Arc::new(Setup { blocks: None, trims: 8 * 1024, ..of_0_1_2 }),
             Some(Input::Blocks) => Arc::new(of_0_1_2),

@@ -708,7 +708,21 @@ impl World<'_> {
         let roles = self.listed_roles();
         let votes: Vec<u64> = roles.filter_map(votes).collect();
         let is_short = votes.iter().any(|votes| *votes < end.0);
-        is_short.then(|| format!("acceptors have votes at {votes:?} of {end} instances"))
+        is_short
+            .then(|| format!("acceptors have votes at {votes:?} of {end} instances"))
+            .or_else(|| self.lost_vote())
+    }
+
+    /// Finds a vote that would give a rescue from this one disk another log than the leaders have.
+    fn lost_vote(&self) -> Option<String> {
+        let logs = self.leaders().flatten().map(leader::State::learner);
+        let log = logs.max_by_key(|log| log.trimmed())?;
+        self.listed_roles().find_map(|role| {
+            let State::Acceptor(acceptor) = role.state()? else { return None };
+            let mut votes = acceptor.votes_from(log.trimmed());
+            let lost = votes.find(|vote| log.get(vote.instance) != Some(vote.decree.view()))?;
+            Some(format!("{} keeps a vote at {} that has lost", role.party, lost.instance))
+        })
     }
 
     /// Returns the log of a leader: all chosen decrees, each with a flag that is true if the leader applied the decree.

@@ -8,7 +8,9 @@
 //! | `epochs` | members that change |
 //! | `reads` | reads without a log entry |
 //! | `contact` | leaders that hear no quorum |
+//! | `audit` | acceptors that correct their votes |
 
+mod audit;
 mod clients;
 mod contact;
 mod epochs;
@@ -28,6 +30,7 @@ pub fn systems() -> impl Iterator<Item = &'static System> {
         .chain(&epochs::EPOCHS)
         .chain(&reads::READS)
         .chain(&contact::CONTACT)
+        .chain(&audit::AUDIT)
 }
 
 pub fn system(name: &str) -> Option<&'static System> {
@@ -71,6 +74,7 @@ pub(super) const BASE: Bounds = Bounds {
     candidacies: false,
     upkeep: false,
     checks_quorum: false,
+    audits: false,
     page: usize::MAX,
     pages: 1,
     polls: 1,

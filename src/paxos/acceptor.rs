@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use stateright::actor::Id;
 
+use super::audit::Audit;
 use super::invariants::{Invariants, holds};
 use super::message::{Ballot, Decree, Instance, Message, Run, Vote};
 use super::node::{Setup, Step};
@@ -33,8 +34,8 @@ pub struct Acceptor {
     pub setup: Arc<Setup>,
 }
 
-/// The state of an acceptor. Every field except `recovered` is durable, or is computed from durable
-/// fields.
+/// The state of an acceptor. Every field except `recovered` and `audit` is durable, or is computed
+/// from durable fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct State {
     /// The highest ballot that the acceptor has promised. Invariant: this ballot only grows, and is
@@ -51,6 +52,7 @@ pub struct State {
     whole: Instance,
     /// The highest ballot that this acceptor had promised at its last restart after a crash.
     recovered: Option<Ballot>,
+    audit: Audit,
     /// The epoch to which the fields above belong.
     pub(super) seated: Seated<Acceptor>,
     /// The states in the earlier epochs that are not released.
@@ -98,6 +100,7 @@ impl State {
 
     fn delete_trimmed(&mut self) {
         self.votes.remove(Instance(0)..self.trimmed);
+        self.audit.forget(Instance(0)..self.trimmed);
         self.whole = self.votes.first_missing(self.whole.max(self.trimmed));
     }
 
@@ -109,6 +112,7 @@ impl State {
     fn vote(&mut self, run: &Run) {
         self.promised = self.promised.max(run.ballot);
         self.votes.insert(run.first, run.ballot, &run.decrees);
+        self.audit.on_vote(run);
         if run.instances().contains(&self.whole) {
             self.whole = self.votes.first_missing(run.end());
         }
@@ -290,7 +294,8 @@ impl Acceptor {
 
     /// Handles a heartbeat: the primary is alive, and knows the chosen decrees of all instances
     /// below `chosen`. Forwards the heartbeat to the other leaders, in case the primary cannot
-    /// reach them. Asks the primary for the instances that this acceptor has missed.
+    /// reach them. Asks the primary for the instances that this acceptor has missed, and for those
+    /// whose votes it [doubts](super::audit).
     pub(super) fn on_heartbeat(
         &self,
         state: &mut State,
@@ -306,6 +311,12 @@ impl Acceptor {
         for (from, until) in state.missed(chosen, self.setup.limits.missed) {
             step.send(src, Message::CatchUp { from, until });
         }
+        if self.setup.audits {
+            state.audit.on_heartbeat((ballot, chosen), &state.votes, step.rules);
+            for doubted in state.audit.questions() {
+                step.send(src, Message::CatchUp { from: doubted.start, until: doubted.end });
+            }
+        }
     }
 
     /// Phase 2b: the acceptor votes for the decrees and answers the leader, unless it has promised
@@ -317,6 +328,9 @@ impl Acceptor {
             return self.refuse(state, src, run.ballot, step);
         }
         let Some(run) = run.part(state.trimmed..ALL.end) else { return };
+        if state.audit.acquits(&run, &state.votes) {
+            return;
+        }
         for part in state.new_parts(&(step.rules.votes)(&run)) {
             state.vote(&part);
             step.save(Record::VotedRun(part));

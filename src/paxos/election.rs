@@ -326,7 +326,8 @@ impl Leader {
         let heartbeat = Message::Heartbeat { ballot: primary.ballot, chosen };
         step.broadcast(self.others(), &heartbeat);
         if self.setup.upkeep {
-            self.send_to_acceptors(&heartbeat, step);
+            let (ballot, chosen) = (primary.ballot, self.vouched(state, step.rules));
+            self.send_to_acceptors(&Message::Heartbeat { ballot, chosen }, step);
         }
         self.announce_trimmed(state, step);
         step.set(Timer::Heartbeat);

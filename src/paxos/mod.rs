@@ -32,6 +32,7 @@
 //! | [`Stance::Primary`] | distinguished proposer | active leader | none |
 
 pub mod acceptor;
+mod audit;
 mod block;
 pub mod client;
 mod command_queue;

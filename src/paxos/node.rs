@@ -378,6 +378,7 @@ impl Leader {
             }
             (Message::CatchUp { from, until }, Some(_), _) => {
                 self.on_missed(state, src, (from, until), step);
+                self.fill_up_to(state, until, step);
             }
             (Message::CatchUp { from, until }, _, Some(_)) => {
                 self.on_catch_up(state, src, (from, until), step);
@@ -580,13 +581,15 @@ pub struct Setup {
     pub gathers: bool,
     /// Whether a leader leads and campaigns only while it [hears a quorum](super::contact).
     pub checks_quorum: bool,
+    /// Whether acceptors [correct](super::audit) their votes for proposals that have lost. This needs `upkeep`.
+    pub audits: bool,
 }
 
 impl Setup {
     /// The settings of a running cluster: all options are on.
     pub fn new(members: Members, limits: Limits) -> Self {
         let (store, trims, blocks, audience) = (u64::MAX, TRIMMED, None, Audience::Proposer);
-        let [tells, nacks, candidacies, upkeep, gathers, checks_quorum] = [true; 6];
+        let [tells, nacks, candidacies, upkeep, gathers, checks_quorum, audits] = [true; 7];
         Setup {
             members,
             disk: DiskId::FOUNDER,
@@ -603,6 +606,7 @@ impl Setup {
             upkeep,
             gathers,
             checks_quorum,
+            audits,
         }
     }
 }

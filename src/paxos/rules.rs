@@ -79,6 +79,15 @@ pub struct Rules {
     /// stops once one of its proposals has lost to another decree, because a ballot proposes only
     /// one decree in each instance (PMS 2.2, "different proposals have different numbers").
     pub proposes_chosen: fn(is_outvoted: bool) -> bool,
+    /// Whether an acceptor asks what became of a vote, once it hears of this primary. A proposal under
+    /// an earlier ballot may have lost (PMS 2.2: an accepted proposal need not be chosen).
+    pub doubts: fn(voted: Ballot, primary: Ballot) -> bool,
+    /// The instance below which a primary tells acceptors that its proposals are chosen. A primary
+    /// knows other decrees there if one of its proposals has lost (PMS 2.3).
+    pub vouches: fn(chosen: Instance, is_outvoted: bool) -> Instance,
+    /// The end of the instances that a primary fills, after an acceptor has asked for those below
+    /// `asked`. A no-op replaces a vote that phase 1 has not found (PMS 3).
+    pub fills: fn(end: u64, asked: Instance) -> u64,
     /// The first instance that a promise covers. A promise does not cover trimmed instances. The
     /// acceptor may have voted in a trimmed instance before it deleted its votes, so it must not
     /// claim that it has no vote in this instance (PMS 2.2, phase 1b).
@@ -221,6 +230,9 @@ pub const PAXOS: Rules = Rules {
     is_chosen: Members::phase2,
     page: Learner::page,
     proposes_chosen: |is_outvoted| !is_outvoted,
+    doubts: |voted, primary| voted < primary,
+    vouches: |chosen, is_outvoted| if is_outvoted { Instance(0) } else { chosen },
+    fills: |end, asked| end.max(asked.0),
     tells_from: |from, trimmed| from.max(trimmed),
     kept: Snapshots::kept_until,
     trim_point,

@@ -92,3 +92,24 @@ fn both_checks_of_the_quorum_are_needed() {
         assert!(!failures(&cluster(3), &[Cut::Inbound], &options).is_empty(), "{name}");
     }
 }
+
+/// Each member in turn is cut off in both directions, so one of them is a primary whose last proposals lose. The simulator
+/// judges the backups meanwhile, and the votes at the end.
+#[test]
+fn a_deposed_primary_spoils_no_backup_and_keeps_no_vote_that_has_lost() {
+    let mut busy = under_load(cluster(3), 100.0, BEGINS + WITHIN);
+    // The next primary would give the commands of a single client the same instances.
+    (busy.load.clients, busy.backups) = (5, Some(0));
+    let failure = |options: &Options| {
+        (0..3).find_map(|member| {
+            let others = (0..3).filter(|other| *other != member);
+            let links = others.flat_map(|other| [(member, other), (other, member)]).collect();
+            let fault = Planned { at: BEGINS, lasts: WITHIN, fault: Fault::Cut(links, 100) };
+            let scenario = Scenario { faults: vec![fault], ..busy.clone() };
+            Simulator::default().run(&scenario, options).failure.map(|failure| failure.what)
+        })
+    };
+    assert_eq!(failure(&Options::default()), None);
+    let found = failure(&Options::default().with_rules(&mutant("lost-vote-stays").unwrap().rules));
+    assert!(found.as_ref().is_some_and(|what| what.contains("that has lost")), "{found:?}");
+}

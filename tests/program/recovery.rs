@@ -217,6 +217,7 @@ fn a_disk_is_only_read_and_is_refused_if_it_cannot_have_the_state() {
         assert_eq!(output.status.code(), Some(4), "{name}: {}", out(&output));
         assert!(err(&output).contains(words), "{name}: {}", err(&output));
     };
+    is_refused("n1", &[], "has no state");
     is_refused("n1", &["--partial"], "has no state");
 
     cluster.edit(|file| file.replace("snapshot = 8388608", "snapshot = 100"));

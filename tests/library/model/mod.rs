@@ -170,6 +170,8 @@ systems! {
     read_and_crash: "read-and-crash";
     read_across: "read-across";
     full_and_taken_on: "full-and-taken-on";
+    vote_beyond_the_log: "vote-beyond-the-log";
+    lost_vote: "lost-vote";
     deaf_primary: "deaf-primary";
     deaf_follower: "deaf-follower";
     checked_and_read: "checked-and-read";

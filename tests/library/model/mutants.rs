@@ -132,6 +132,8 @@ mutants! {
     full_hides_done: "full-hides-done" in 25;
     deaf_primary_stays: "deaf-primary-stays" in 4;
     deaf_follower_campaigns: "deaf-follower-campaigns" in 3;
+    lost_vote_stays: "lost-vote-stays" in 5;
+    log_ends_before_vote: "log-ends-before-vote" in 5;
 }
 
 /// No single state shows these faults. Only a whole run can show that something never happens.
@@ -146,6 +148,14 @@ fn the_check_of_fair_runs_catches_what_stops_progress() {
         let trace = hunt.trace.unwrap();
         assert_eq!(trace.steps.len(), steps, "{trace}");
     }
+}
+
+/// This fault needs three leaders, and so more states than the explicit back end can visit.
+#[test]
+fn a_primary_whose_proposal_has_lost_must_not_vouch_for_it() {
+    let (rules, lost) = (Rules { vouches: |chosen, _| chosen, ..PAXOS }, system("lost-vote"));
+    let hunt = look_for("all votes can still become right", rules, lost.unwrap());
+    assert_eq!(hunt.trace.unwrap().steps.len(), 17);
 }
 
 /// Creates a mutant with these rules. All mutants have the same type, so that the engine is compiled only once.
@@ -214,6 +224,7 @@ const RETRY: System = System {
         candidacies: false,
         upkeep: false,
         checks_quorum: false,
+        audits: false,
         page: usize::MAX,
         pages: 1,
         clients: &[RETRYING],

@@ -8,6 +8,7 @@
 #![expect(clippy::unwrap_used, reason = "whoever sets up a test may panic")]
 
 mod acceptor;
+mod audit;
 mod bench;
 mod faults;
 mod laws;
