@@ -373,7 +373,18 @@ fn backups_are_kept_only_while_clients_fetch_them() {
             matches!(&pieces[..], [Transfer::Piece { bytes: it, .. }] if it.len() as u64 == bytes)
         );
         assert!(disk.files().len() <= 2);
+        clock.pass(Duration::from_secs(1));
     }
+    // Both files were sent whole, and slower clients still fetch them.
+    let fetch_both = |keeper: &mut Keeper| {
+        [18, 19].map(Instance).map(|until| {
+            let ask = Transfer::Ask { until, at: 0, pieces: 1 };
+            keeper.hear(Id::from(3), ask, until).unwrap().len()
+        })
+    };
+    assert_eq!(fetch_both(&mut keeper), [1, 1]);
+    assert_eq!(keeper.back_up(Instance(20), || stored(20, 100)), Some(Transfer::Soon));
+    assert_eq!(fetch_both(&mut keeper), [1, 1], "a later backup waits");
     assert!(shelf.last().unwrap().is_none(), "a member does not start from a backup");
     clock.pass(Duration::from_secs(10));
     keeper.go_on().unwrap();

@@ -118,7 +118,8 @@ struct Backup {
     writing: Option<Background<()>>,
     /// The number of written bytes when a client was last told to wait.
     told: u64,
-    /// True once the end of the file was sent to a client. The file may then make room for the next backup.
+    /// True once the end of the file was sent to a client. The file may then make room for the next backup, unless
+    /// another client still fetches it.
     is_sent: bool,
 }
 
@@ -274,7 +275,8 @@ impl Keeper {
         let failed = |error: io::Error| Some(Transfer::Failed(error.to_string()));
         let Some(at) = self.backups.iter().position(|backup| backup.until >= below) else {
             if self.backups.len() >= MOST_BACKUPS {
-                let Some(sent) = self.backups.iter().position(|backup| backup.is_sent) else {
+                let is_done = |it: &Backup| it.is_sent && dir.is_idle(Form::Backup, it.until);
+                let Some(sent) = self.backups.iter().position(is_done) else {
                     return Some(Transfer::Soon);
                 };
                 dir.remove(Form::Backup, self.backups.remove(sent).until);

@@ -55,6 +55,9 @@ const SNAPSHOTS_KEPT: usize = 2;
 /// pause between two requests.
 pub(super) const FETCHED_FOR: Duration = LONGEST_WAIT.saturating_mul(2);
 
+/// A client that makes progress asks for pieces more often than this.
+const IDLE: Duration = Duration::from_secs(1);
+
 /// The kinds of files that contain a snapshot. A starting member loads the last [`Complete`](Form::Complete) file, and
 /// deletes all other kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -185,6 +188,11 @@ impl SnapshotDir {
     /// True if somebody has needed this file within the last [`FETCHED_FOR`].
     pub(super) fn is_requested(&self, form: Form, until: Instance) -> bool {
         self.requests().contains_key(&form.name(until))
+    }
+
+    /// True if nobody has needed this file within the last [`IDLE`].
+    pub(super) fn is_idle(&self, form: Form, until: Instance) -> bool {
+        self.requests().get(&form.name(until)).is_none_or(|at| *at + IDLE <= self.environment.now())
     }
 
     /// The first instance after each snapshot, starting with the last snapshot.
