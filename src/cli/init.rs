@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Parser;
 
@@ -84,7 +85,7 @@ pub(super) fn found(args: &Layout, state: Option<&Path>) -> Ended {
     if let Some(path) = state {
         let (state, now) = (open(path)?, Environment::system().since_1970());
         text = begin_with(&text, &state.cluster().machine, state.begins(now));
-        first = Some(state.first_instance(now));
+        first = Some((state.first_instance(now), now));
     }
     // The user has not seen the generated text, so the line number of an error would not help.
     let config: ClusterConfig =
@@ -121,11 +122,19 @@ pub(super) fn found(args: &Layout, state: Option<&Path>) -> Ended {
         return Err(fail(format_args!("{error}; {left}"), Verdict::NotWritten));
     }
     explain(&folder.join("cluster.toml"), &config, args);
-    if let Some(first) = first {
+    if let Some((first, now)) = first {
         say(format_args!(
             "\nThe log goes on at instance {}, above those of the old cluster.",
             grouped(first.0)
         ));
+        if let Some(ahead) =
+            Duration::from_micros(first.0).checked_sub(now).filter(|it| !it.is_zero())
+        {
+            say(format_args!(
+                "That is ahead of the clock: for {} more minutes, another restore may get lower numbers than this one.",
+                grouped(ahead.as_secs() / 60 + 1)
+            ));
+        }
     }
     Ok(Verdict::Holds)
 }

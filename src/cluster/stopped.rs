@@ -75,6 +75,11 @@ impl StoppedMember {
         let last = if path.is_dir() { snapshots.last() } else { Ok(None) };
         let last = last.map_err(|(file, source)| match source {
             SnapshotError::Outdated(outdated) => MemberError::Unknown(outdated.to_string()),
+            SnapshotError::Damaged => MemberError::Unknown(format!(
+                "{} is damaged. Move it away, or leave it out of a copy of the disk, and try again: an \
+                 earlier snapshot and the votes may have the whole state",
+                path.join(file).display()
+            )),
             source => MemberError::Snapshot { path: path.join(file), source },
         })?;
         let last = match (last, self.cluster.begins) {

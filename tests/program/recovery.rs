@@ -234,6 +234,9 @@ fn a_disk_is_only_read_and_is_refused_if_it_cannot_have_the_state() {
     assert_eq!(json(&rescue("n2", &["--partial"]))["keys"], 1);
     assert_eq!(files(&cluster.data("n2")), before);
 
+    fs::write(last_snapshot(&cluster.data("n2/leader")).unwrap(), "damaged").unwrap();
+    is_refused("n2", &[], "is damaged. Move it away");
+
     fs::remove_dir_all(cluster.data("n1/acceptor")).unwrap();
     let recover =
         cluster.synod(&[&["recover", "new", "--from", "test/data/n1"][..], &CONFIG].concat());

@@ -25,7 +25,8 @@ use crate::runtime::identity::StateDigest;
 pub const BEGINNING: Instance = Instance(1);
 
 /// The least distance between the end of a saved state and the first instance of a new cluster, whatever the clock says.
-const MARGIN: u64 = 10_000_000_000;
+/// It may put a cluster ahead of the clock by as many microseconds, so it is no larger.
+const MARGIN: u64 = 1_000_000_000;
 
 impl SnapshotFile {
     /// The value of `begins` for a cluster that is founded with this state, at this time since 1970.
@@ -123,7 +124,7 @@ mod tests {
     fn instances_commands_and_time_go_on_whatever_the_clock_says() {
         let path = temporary("goes-on");
         let file = saved(&path);
-        for (seconds, first) in [(0, 500 + MARGIN), (20_000, 2 * MARGIN)] {
+        for (seconds, first) in [(0, 500 + MARGIN), (2_000, 2 * MARGIN)] {
             let begins = file.begins(Duration::from_secs(seconds));
             let Stored { snapshot, chain } = begin(&file, begins).unwrap();
             let found = (snapshot.until.0, snapshot.applied, snapshot.sessions.time.now());
