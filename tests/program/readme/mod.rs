@@ -64,7 +64,7 @@ const NOT_RUN: [(&str, &str); 19] = [
         "synod check --all --table",
         "minutes, and writes into the repository; tests/program/check.rs",
     ),
-    ("synod check --compare-stock passive", "a minute; tests/library/model"),
+    ("synod check --compare-stock dueling", "ten seconds; tests/program/check.rs"),
     ("synod check swarm everything", "a minute; tests/library/model"),
     ("synod bench engine --plot engine.svg", "minutes; tests/program/cli.rs runs it with a limit"),
 ];
