@@ -194,17 +194,8 @@ impl Change {
                 ))),
             };
         }
-        let (before, after) = (now.acceptors().count(), next.acceptors().count());
-        next.quorums = match &self.quorums {
-            Some(quorums) => quorums.clone(),
-            None if before == after => now.quorums.clone(),
-            None if now.sizes() == Quorums::Majority.sizes(before) => Quorums::Majority,
-            None => {
-                return Err(Invalid(format!(
-                    "this cluster has other quorums than majorities: name those for {after} acceptors with --quorums"
-                )));
-            }
-        };
+        let after = next.acceptors().count();
+        next.quorums = self.quorums_for(after, now)?;
         if let Some(kind) = ROLE_KINDS
             .into_iter()
             .find(|kind| next.active().all(|post| RoleKind::of(post) != *kind))
@@ -217,6 +208,19 @@ impl Change {
         next.quorums.check(after).map_err(|error| Invalid(error.to_string()))?;
         census.config.at(&next).check_addresses().map_err(|error| Invalid(error.what))?;
         Ok(Some(next))
+    }
+
+    /// The quorums of the next epoch, which has this number of acceptors.
+    fn quorums_for(&self, after: usize, now: &Membership) -> Result<Quorums, ChangeError> {
+        let before = now.acceptors().count();
+        match &self.quorums {
+            Some(quorums) => Ok(quorums.clone()),
+            None if before == after => Ok(now.quorums.clone()),
+            None if now.sizes() == Quorums::Majority.sizes(before) => Ok(Quorums::Majority),
+            None => Err(Invalid(format!(
+                "this cluster has other quorums than majorities: name those for {after} acceptors with --quorums"
+            ))),
+        }
     }
 
     /// Refuses quorums that differ from the cluster's, when there is nothing else to change.

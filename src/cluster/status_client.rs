@@ -344,16 +344,17 @@ impl StatusClient {
     }
 
     /// The name of the member whose leader is primary, and the id of that leader. If several leaders claim to be
-    /// primary, the leader with the highest ballot counts.
+    /// primary, the one with the longest history counts, and then the highest ballot: ballots begin anew in each epoch.
+    /// No quorum confirms the claim, as it does for [`MemberList::ask`](crate::MemberList::ask).
     pub fn primary(&self, within: Duration) -> Result<Option<(String, LeaderId)>, StatusError> {
         let asked = self.members.iter().zip(self.status(within)?);
         let primary = asked.filter_map(|(asked, status)| match status?.role {
             RoleStatus::Leader(leader) if leader.stance == "primary" => {
-                Some((leader.ballot, asked.member.clone()))
+                Some((leader.first_unchosen, leader.ballot, asked.member.clone()))
             }
             _ => None,
         });
-        Ok(primary.max().map(|(ballot, name)| (name, ballot.leader)))
+        Ok(primary.max().map(|(_, ballot, name)| (name, ballot.leader)))
     }
 
     /// Waits until there is a primary, and all leaders have equally long histories. Returns false if the leaders do not

@@ -126,7 +126,24 @@ impl Trials {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec;
     use crate::paxos::LeaderId;
+    use crate::runtime::keys::Access;
+    use crate::runtime::membership::Greeting;
+    use crate::runtime::wire::{Header, encode_one, open};
+
+    #[test]
+    fn a_trial_follows_the_fields_of_0_1_2_and_needs_the_key_of_a_member() {
+        let trial = Some(Trial::Ask { number: 1, addresses: vec!["node4:7101".to_owned()] });
+        let plain = Greeting { asks: true, ..Greeting::default() };
+        for greeting in [plain.clone(), Greeting { trial, ..plain.clone() }] {
+            let frame = encode_one(Header::NOBODYS, &greeting).unwrap();
+            let frame = open(&frame).unwrap();
+            assert_eq!(frame.message::<Greeting>().unwrap(), greeting);
+            assert_eq!(codec::take::<Greeting>(&mut frame.body()).unwrap(), plain);
+            assert_eq!(Access::Writer.permits(&frame), greeting.trial.is_none());
+        }
+    }
 
     #[test]
     fn two_tools_take_turns_and_a_tool_that_is_gone_is_forgotten() {
