@@ -422,11 +422,15 @@ impl StatusClient {
         }
     }
 
-    /// The cluster's time since 1970; `None` if this leader does not tell it in time.
+    /// The cluster's time since 1970; `None` if this leader does not tell it in time. Each question needs a
+    /// number of its own, so that a late answer is not taken for a new one.
     #[cfg(feature = "operator")]
-    pub(crate) fn time(&self, leader: &Endpoint, within: Duration) -> Option<Duration> {
-        // The number tells a late answer to an earlier question from the answer to this one.
-        let question = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
+    pub(crate) fn time(
+        &self,
+        leader: &Endpoint,
+        question: u64,
+        within: Duration,
+    ) -> Option<Duration> {
         let mut heard = self.ask(StatusRequest::Clocks(question), &[leader], within).ok()?;
         match heard.reports.remove(&leader.party)? {
             Report::Clocks(clocks) => clocks.time,

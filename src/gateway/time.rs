@@ -38,10 +38,14 @@ impl ClusterTime {
 }
 
 fn ask(told: &Weak<Told>, mut config: ClusterConfig) {
+    let mut questions = 0..;
+    let mut question = || questions.next().unwrap_or_default();
     while told.strong_count() > 0 {
         if let Ok(client) = StatusClient::new(&config) {
             for leader in client.members().iter().filter(|it| it.part == RoleKind::Leader) {
-                while let Some((time, told)) = client.time(leader, POLL).zip(told.upgrade()) {
+                while let Some((time, told)) =
+                    client.time(leader, question(), POLL).zip(told.upgrade())
+                {
                     *told.lock().unwrap_or_else(PoisonError::into_inner) =
                         Some((time, Instant::now()));
                     thread::sleep(POLL);
