@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use rustc_hash::{FxBuildHasher, FxHashSet};
 use serde::Serialize;
-use stateright::actor::{Actor, Command, Id, Out};
+use stateright::actor::{Actor, Command, Out};
 
 use super::Failure;
 use super::judge::Judge;
@@ -19,6 +19,7 @@ use super::trace::{TraceLevel, Tracer};
 use super::watched::{ActiveRules, Step, StepLog, Watched, votes_in};
 use crate::cluster::config::ClusterConfig;
 use crate::model::explorer::story::Story;
+use crate::paxos::epoch::actor_id::id_of;
 use crate::paxos::{
     Acceptor, Ballot, Instance, Leader, MembersError, Message, Node, Record, Role, Saving, Setup,
     Standing, State, Storage, Vote,
@@ -307,7 +308,7 @@ impl Replay {
     fn is_explained(&self, party: Party) -> bool {
         match self.tapes.get(&party).and_then(Tape::next) {
             Some((_, Item::Input(Input::Heard(from, message)))) => {
-                self.unrecorded((Party::of(Id::from(*from as usize)), party), message).is_some()
+                self.unrecorded((Party::of(id_of(*from)), party), message).is_some()
             }
             Some((_, Item::Input(Input::Start(_)))) => self
                 .playing
@@ -335,7 +336,7 @@ impl Replay {
 
     fn play(&mut self, (party, at): (Party, Duration), input: Input) -> Result<(), Failure> {
         if let Input::Heard(from, message) = &input {
-            let by = Id::from(*from as usize);
+            let by = id_of(*from);
             match self.unrecorded((Party::of(by), party), message) {
                 Some(voted) => {
                     let step = Step { by, voted, ..Step::default() };
@@ -405,7 +406,7 @@ impl Replay {
                 *state = Some(Cow::Owned(actor.on_start(actor.id, &storage, &mut out)));
             }
             (Input::Heard(from, message), Some(state)) => {
-                let from = Id::from(from as usize);
+                let from = id_of(from);
                 if !actor.admits(from, &message) {
                     return Ok(None);
                 }
