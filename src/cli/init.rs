@@ -123,20 +123,23 @@ pub(super) fn found(args: &Layout, state: Option<&Path>) -> Ended {
     }
     explain(&folder.join("cluster.toml"), &config, args);
     if let Some((first, now)) = first {
-        say(format_args!(
-            "\nThe log goes on at instance {}, above those of the old cluster.",
-            grouped(first.0)
-        ));
-        if let Some(ahead) =
-            Duration::from_micros(first.0).checked_sub(now).filter(|it| !it.is_zero())
-        {
-            say(format_args!(
-                "That is ahead of the clock: for {} more minutes, another restore may get lower numbers than this one.",
-                grouped(ahead.as_secs() / 60 + 1)
-            ));
-        }
+        explain_numbers(first.0, now);
     }
     Ok(Verdict::Holds)
+}
+
+/// Says at which instance the log of a restored cluster goes on, at this time since 1970.
+fn explain_numbers(first: u64, now: Duration) {
+    say(format_args!(
+        "\nThe log goes on at instance {}, above those of the old cluster.",
+        grouped(first)
+    ));
+    if let Some(ahead) = Duration::from_micros(first).checked_sub(now).filter(|it| !it.is_zero()) {
+        say(format_args!(
+            "That is ahead of the clock: for {} more minutes, another restore may get lower numbers than this one.",
+            grouped(ahead.as_secs() / 60 + 1)
+        ));
+    }
 }
 
 /// The two addresses on each machine: one for the leader, and one for the acceptor.

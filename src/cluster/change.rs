@@ -396,22 +396,27 @@ impl Change {
 
     /// Checks that the next epoch can work, and can be released.
     fn check(&self, next: &Membership, census: &Census) -> Result<(), ChangeError> {
-        let is_ready = |post: &Post| {
-            census
-                .of(post)
-                .is_some_and(|it| it.reached.is_some() || post.member == self.member.name)
+        let is_ready = |post: &Post| match post.member == self.member.name {
+            true => census.of(post).is_some(),
+            false => takes_part(post, census),
         };
         let mut down = next.members();
         down.retain(|name| next.active().any(|post| post.member == *name && !is_ready(post)));
+        let advice = match down.iter().find(|name| fitness::is_cut_off(census, name)) {
+            Some(name) => {
+                format!("{name} runs, and does not answer the primary: mend the network first")
+            }
+            None => format!("Start {} first", down.join(", ")),
+        };
         let (down, all) = (down.join(", "), next.members().join(", "));
         let leaders = next.active().filter(|post| post.is_leader());
         let words = if spare(next, is_ready).is_none() {
             format!(
-                "the cluster would stop: its members would be {all}, and it has no quorum without {down}. Start {down} first"
+                "the cluster would stop: its members would be {all}, and it has no quorum without {down}. {advice}"
             )
         } else if 2 * leaders.clone().filter(|post| is_ready(post)).count() <= leaders.count() {
             format!(
-                "the change could not be released: most of the leaders must save the state. Start {down} first"
+                "the change could not be released: most of the leaders must save the state. {advice}"
             )
         } else if spare(next, is_ready) == Some(0) && spare(&census.membership, is_ready) > Some(0)
         {
@@ -481,10 +486,13 @@ fn spare(of: &Membership, is_ready: impl Fn(&Post) -> bool) -> Option<usize> {
 
 /// True if the acceptors that take part now are no quorum of this draft.
 fn needs_newcomer(draft: &Membership, census: &Census) -> bool {
-    let takes_part = |post: &Post| {
-        post.moved <= draft.epoch.number && census.of(post).is_some_and(|it| it.reached.is_some())
-    };
-    spare(draft, takes_part).is_none()
+    spare(draft, |post| post.moved <= draft.epoch.number && takes_part(post, census)).is_none()
+}
+
+/// That a role answers the tool is not enough: it may be cut off from the others.
+fn takes_part(post: &Post, census: &Census) -> bool {
+    census.of(post).is_some_and(|it| it.reached.is_some())
+        && !fitness::is_cut_off(census, &post.member)
 }
 
 fn has_arrived(post: &Post, census: &Census) -> bool {

@@ -11,7 +11,7 @@ use super::config::{Address, ClusterConfig};
 use super::resolver::{keep_placed, place};
 use crate::machine::kv::KvStore;
 use crate::paxos::limits::MAX_DATAGRAM;
-use crate::runtime::environment::{Clock, Environment, SystemClock};
+use crate::runtime::environment::Environment;
 use crate::runtime::identity::{Me, Party};
 use crate::runtime::keys::{Access, Quota};
 use crate::runtime::membership::{Greeting, Membership};
@@ -74,9 +74,7 @@ impl Link for Socket {
 
     fn receive(&self, buffer: &mut [u8], until: Instant) -> io::Result<Received> {
         match &self.waiter {
-            Some(waiter) => {
-                waiter.receive(buffer, until.saturating_duration_since(SystemClock.now()))
-            }
+            Some(waiter) => waiter.receive_before(buffer, until),
             None => self.udp.receive_before(buffer, until),
         }
     }

@@ -143,18 +143,7 @@ impl Rescued {
             }
         }
         begins.insert(last.epoch.number, last.epoch.begin);
-        let mut votes: BTreeMap<Instance, (u32, Vote)> = BTreeMap::new();
-        for (epoch, record) in records.iter().map(Record::parts) {
-            // Votes beyond the end of their epoch are void.
-            let end = begins.range(epoch.saturating_add(1)..).next().map(|(_, begin)| *begin);
-            let counts = |at: Instance| last.until <= at && end.is_none_or(|end| at < end);
-            votes.extend(
-                record
-                    .votes()
-                    .filter(|vote| counts(vote.instance))
-                    .map(|vote| (vote.instance, (epoch, vote))),
-            );
-        }
+        let votes = last_votes(records, last.until, &begins);
         // A member that has joined has no votes from before its first epoch.
         let first = votes.keys().next().copied();
         let begun = begins.into_values().filter(|begin| first.is_none_or(|first| *begin <= first));
@@ -192,4 +181,21 @@ impl Rescued {
         Stored { snapshot: Arc::clone(&self.snapshot), chain: Default::default() }
             .save_as(to, &config.identity())
     }
+}
+
+/// The last vote in each instance from `from` on, with its epoch. `begins` has the first instance of each epoch.
+fn last_votes(
+    records: &[Record],
+    from: Instance,
+    begins: &BTreeMap<u32, Instance>,
+) -> BTreeMap<Instance, (u32, Vote)> {
+    let mut votes = BTreeMap::new();
+    for (epoch, record) in records.iter().map(Record::parts) {
+        // Votes beyond the end of their epoch are void.
+        let end = begins.range(epoch.saturating_add(1)..).next().map(|(_, begin)| *begin);
+        let counts =
+            |vote: &Vote| from <= vote.instance && end.is_none_or(|end| vote.instance < end);
+        votes.extend(record.votes().filter(counts).map(|vote| (vote.instance, (epoch, vote))));
+    }
+    votes
 }

@@ -5,11 +5,12 @@
 
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mio::net::UdpSocket;
 use mio::{Events, Interest, Poll, Token, Waker};
 
+use super::environment::{Clock, SystemClock};
 use super::pump::Received;
 use super::udp::Udp;
 use crate::system::sockets::is_passing;
@@ -49,8 +50,13 @@ impl Waiter {
         Ok(Waiter { udp, polled, waker, waiting: Mutex::new(waiting) })
     }
 
+    /// Like [`receive`](Self::receive), with a deadline.
+    pub(crate) fn receive_before(&self, buffer: &mut [u8], until: Instant) -> io::Result<Received> {
+        self.receive(buffer, until.saturating_duration_since(SystemClock.now()))
+    }
+
     /// Waits at most this long for a datagram, and writes it to the start of `buffer`. The call may return early.
-    pub(crate) fn receive(&self, buffer: &mut [u8], within: Duration) -> io::Result<Received> {
+    fn receive(&self, buffer: &mut [u8], within: Duration) -> io::Result<Received> {
         let waiting = &mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(received) = self.read(waiting, buffer)? {
             return Ok(received);
@@ -90,7 +96,6 @@ impl Waiter {
 #[cfg(test)]
 mod tests {
     use std::thread;
-    use std::time::Instant;
 
     use super::*;
 

@@ -174,7 +174,7 @@ fn votes_in_promises_explain_what_a_leader_learns() {
     }
     assert_eq!(leader.state.as_leader().unwrap().learner().first_unchosen(), Instance(1));
     let replayed = recordings.replay().unwrap();
-    assert_eq!((replayed.failure, replayed.trusted), (None, 2));
+    assert_eq!((replayed.failure, replayed.trusted), (None, 4), "two confirmations, two promises");
     assert!(replayed.acts_judged > 0);
 }
 

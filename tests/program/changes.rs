@@ -1,6 +1,7 @@
 //! Tests of what a change of members proves before it is made, and of what it must not lose: the log, and its watchers.
 
 use std::fs;
+use std::io::Write;
 use std::net::UdpSocket;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -112,6 +113,28 @@ fn an_address_that_only_the_operator_reaches_is_refused() {
     let (_new, router) = (join(&cluster, "n4", &inside), Router::to(&inside, is_of_tool));
     let words = format!("does not reach n4/leader at {}", router.outside[1]);
     refusal(&cluster, &with(&["add", "n4", "--force"], &router.outside), 4, &words);
+    cluster.put("decided by", "n1 and n2");
+}
+
+#[test]
+fn a_member_that_only_the_operator_reaches_does_not_count() {
+    let (cluster, log) = (Cluster::new("cut-off"), Log::new());
+    let _others = ["n1", "n2"].map(|name| Member::start(&cluster, name, &log));
+    let (orders, mut losses) = std::io::pipe().unwrap();
+    let mut deaf = cluster.node("n3");
+    deaf.arg("--faults").stdin(orders);
+    let _deaf = Member::spawn("n3", deaf, &log);
+    all_take_part(&cluster);
+    losses.write_all(b"n1 100\nn2 100\n").unwrap();
+    wait_until("the primary misses n3", || {
+        let status = out(&cluster.ask(&["status"]));
+        let misses = |it| {
+            status.contains(&format!("primary is {it}"))
+                && status.contains(&format!("{it} has had no answer from n3"))
+        };
+        ["n1", "n2"].into_iter().any(misses).then_some(())
+    });
+    refusal(&cluster, &["remove", "n2"], 4, "n3 runs, and does not answer the primary");
     cluster.put("decided by", "n1 and n2");
 }
 

@@ -135,8 +135,9 @@ const OUTSIDE: [&str; 8] = [
 ];
 
 /// The only files that may call the operating system directly. All other code can run in the simulator.
-const EDGES: [&str; 6] = [
+const EDGES: [&str; 7] = [
     "runtime/environment.rs",
+    "runtime/waiter.rs",
     "runtime/threads.rs",
     "runtime/udp.rs",
     "runtime/identity.rs",

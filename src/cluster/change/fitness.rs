@@ -2,6 +2,7 @@
 //! change names, and whether that role has room for the state.
 
 use crate::cluster::census::Census;
+use crate::runtime::identity::Party;
 use crate::runtime::membership::trial::{Findings, Room, Trial};
 use crate::runtime::membership::{Greeting, Post};
 
@@ -39,6 +40,14 @@ pub(super) fn unreached(census: &Census, new: &Post) -> Option<String> {
         new.address,
         other.member
     ))
+}
+
+/// True if this member answers the tool, and its acceptor does not answer the primary.
+pub(super) fn is_cut_off(census: &Census, member: &str) -> bool {
+    let Some(Findings { silent, .. }) = census.primary().and_then(findings) else { return false };
+    let is_silent = |post: &Post| silent.iter().any(|it| Party::Acceptor(*it) == post.party);
+    let mut own = census.membership.acceptors().filter(|post| post.member == member);
+    own.any(|post| is_silent(post) && census.of(post).is_some())
 }
 
 /// Names a member that is too old to take part in the trial of this role.

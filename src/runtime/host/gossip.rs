@@ -291,7 +291,9 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let state =
             machine.map(|it| Room { memory: it.footprint().max(it.size()), disk: it.size() });
         let (reached_by, room) = (trials.reached_by(*number), observer.room());
-        let found = Findings { number: *number, reached_by, state, room };
+        let silent = self.monitor.silent(self.environment.now());
+        let silent = silent.into_iter().map(|(acceptor, _)| acceptor).collect();
+        let found = Findings { number: *number, reached_by, silent, state, room };
         let probe = Greeting { trial: Some(Trial::Probe(*number)), ..self.greeting() };
         if let Ok(bytes) = encode_one(self.me.header(Party::Client, 0), &probe) {
             for to in probed.into_iter().filter_map(Party::id) {

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+use crate::paxos::AcceptorId;
 use crate::runtime::identity::Party;
 
 /// Other addresses replace the ones on trial only after this time, so two tools take turns.
@@ -43,6 +44,8 @@ pub struct Findings {
     pub number: u64,
     /// The roles whose probes of this trial have arrived.
     pub reached_by: Vec<String>,
+    /// The acceptors that do not answer this leader.
+    pub silent: Vec<AcceptorId>,
     /// The size of a leader's state machine.
     pub state: Option<Room>,
     /// The largest state that the role's memory allows, and its free disk.
