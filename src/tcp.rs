@@ -107,6 +107,10 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     // On Windows, this option would let another program take the port.
     socket.set_reuseaddr(cfg!(unix))?;
+    if address.is_ipv6() && address.ip().is_unspecified() {
+        // FreeBSD and Windows take no IPv4 there by default.
+        socket2::SockRef::from(&socket).set_only_v6(false)?;
+    }
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }

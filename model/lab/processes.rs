@@ -100,7 +100,8 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>, ProcessError> {
         let mut block: Vec<u16> =
             (0..BLOCK).map(|port| PORTS.start + block * BLOCK + port).collect();
         let lock = locks.join(block.first().map_or(String::new(), u16::to_string));
-        let opened = File::options().create(true).append(true).open(lock);
+        // Windows does not lock a file that is open only for appending.
+        let opened = File::options().create(true).read(true).append(true).open(lock);
         let Ok(lock) = opened else { continue };
         let free = |port: &u16| UdpSocket::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
         if lock.try_lock().is_ok() && block.iter().all(free) {

@@ -114,6 +114,8 @@ fn with_negative_numbers(arg: clap::Arg) -> clap::Arg {
 /// Parses the arguments and runs the command.
 pub fn main() -> ExitCode {
     log_queue::start();
+    // macOS allows 256, and a role has a socket for each role that it sends to.
+    crate::system::process::allow_files(1024);
     let matches = command().try_get_matches();
     let verdict = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => run(cli).unwrap_or_else(|verdict| verdict),

@@ -18,7 +18,7 @@ use crate::runtime::identity::{Party, shown};
 use crate::runtime::journal::folder::{Directory, Folder, Medium, UNFINISHED};
 use crate::runtime::snapshots::{Fetch, SnapshotError, SnapshotFile, Transfer};
 use crate::runtime::wire::{Kind, OpenedDatagram, WireError, encode_one};
-use crate::system::files::{is_at, private};
+use crate::system::files::{is_at, let_read, private};
 
 /// The time between two requests for a snapshot.
 const AGAIN: Duration = Duration::from_millis(50);
@@ -88,11 +88,12 @@ impl Backup<'_> {
         let unfinished = path.with_file_name(format!("{name}{UNFINISHED}"));
         let file = create(&unfinished).map_err(failed)?;
         // The file stays locked until this handle is closed.
-        let _lock = file.try_clone().map_err(failed)?;
+        let lock = file.try_clone().map_err(failed)?;
         let time = (self.within(), net.now());
         let download = Download::new((&leader.member, *below), (path, Box::new(file)), time);
         let fetched = fetch(download, (&net, &mut inbox, leader), &mut progress);
         let saved = fetched.and_then(|()| {
+            let_read(&lock);
             let file = SnapshotFile::at(&unfinished)?;
             rename_new(&unfinished, path).map_err(|error| match error.kind() {
                 io::ErrorKind::AlreadyExists => BackupError::Exists(path.to_owned()),

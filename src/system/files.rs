@@ -23,6 +23,20 @@ pub fn create_private_folder(path: &Path) -> io::Result<()> {
     builder.create(path)
 }
 
+/// Makes the contents of a file durable. FreeBSD's `fdatasync` does not promise the metadata that leads to them.
+pub fn sync_contents(file: &File) -> io::Result<()> {
+    if cfg!(target_os = "freebsd") { file.sync_all() } else { file.sync_data() }
+}
+
+/// Lets other handles read a file with an exclusive lock, which on Windows stops even those of this process. The lock
+/// becomes a shared one there.
+pub fn let_read(locked: &File) {
+    // Some file systems have no locks.
+    if cfg!(windows) && locked.unlock().is_ok() {
+        let _ = locked.try_lock_shared();
+    }
+}
+
 #[cfg(unix)]
 mod imp {
     use std::os::unix::fs::{FileExt, MetadataExt, fchown};

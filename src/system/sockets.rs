@@ -99,7 +99,9 @@ pub fn allow_large_datagrams(socket: &Socket) -> io::Result<()> {
 
 /// Sends a datagram from a blocking socket, and fails instead of waiting.
 pub fn send_now(socket: &UdpSocket, datagram: &[u8], to: SocketAddr) -> io::Result<()> {
-    SockRef::from(socket).send_to_with_flags(datagram, &to.into(), DONT_WAIT).map(drop)
+    // On macOS, a send of UDP never waits for room, and the flag would make it fail while another thread sends.
+    let flags = if cfg!(target_vendor = "apple") { 0 } else { DONT_WAIT };
+    SockRef::from(socket).send_to_with_flags(datagram, &to.into(), flags).map(drop)
 }
 
 /// True if a datagram is known to wait at a blocking socket.

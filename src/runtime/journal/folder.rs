@@ -268,7 +268,7 @@ impl Medium for File {
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        self.sync_data()
+        files::sync_contents(self)
     }
 }
 
