@@ -445,7 +445,10 @@ impl StateMachine for KvStore {
 
     fn may_grow(&self, command: &[u8]) -> bool {
         match KvCommand::decode(command) {
-            Some(KvCommand::Put { key, value }) => self.needs_room((key, value), true, false),
+            // Programs rely on the refusal of a repeated put to see that the store is full.
+            Some(KvCommand::Put { key, value }) => {
+                self.entries.get(key).is_none_or(|before| value.len() >= before.len())
+            }
             Some(KvCommand::CompareAndSet { key, expected, value }) => {
                 self.needs_room((key, value), expected.is_none(), false)
             }
@@ -514,6 +517,15 @@ mod tests {
             KvReply::Replaced(value("2"))
         );
         assert_eq!(ask(&mut store, &KvCommand::Get { key: key() }), KvReply::Value(None));
+    }
+
+    #[test]
+    fn only_a_put_that_shrinks_its_value_needs_no_room() {
+        let put =
+            |length| KvCommand::Put { key: vec![1], value: vec![7; length] }.encode().unwrap();
+        let mut store = KvStore::default();
+        store.apply(&put(2));
+        assert_eq!([1, 2, 3].map(|length| store.may_grow(&put(length))), [false, true, true]);
     }
 
     #[test]
@@ -659,10 +671,7 @@ mod tests {
                 let condition =
                     [KvCondition::Always, KvCondition::Absent, KvCondition::Present, equal][condition].clone();
                 let expire = expires.then_some(Duration::from_secs(1));
-                let command = match (condition, expire) {
-                    (KvCondition::Always, None) => KvCommand::Put { key, value }.encode(),
-                    (condition, _) => KvOperation::encode(&[KvOperation::Set { key, value, condition, expire }]),
-                };
+                let command = KvOperation::encode(&[KvOperation::Set { key, value, condition, expire }]);
                 let (command, earlier) = (command.unwrap(), store.clone());
                 store.apply(&command);
                 prop_assert!(store == earlier || earlier.may_grow(&command) == (store.footprint() > before));

@@ -280,7 +280,7 @@ fn a_quota_confines_writes_to_its_prefix_and_bounds_their_size() {
         Some(StoreFull { bytes: 1000, limit: 1000, is_quota: true })
     );
     assert_eq!(refusal(5, &put("a/2", 1)), None, "a repeated request gets its answer");
-    assert_eq!(refusal(7, &put("a/2", 1)), None, "it needs no room");
+    assert_eq!(refusal(7, &put("a/2", 0)), None, "it needs no room");
     assert_eq!([refusal(8, &batch(&[delete("a/1")])), refusal(9, &put("a/3", 1))], [None, None]);
 }
 

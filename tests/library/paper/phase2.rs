@@ -284,8 +284,7 @@ fn a_full_store_takes_what_cannot_make_it_larger() {
             refused(n, Refusal::StoreFull(StoreFull { bytes: 228, limit: 200, is_quota: false })),
         )]
     };
-    let longer = KvCommand::Put { key: key(), value: vec![7; 100] };
-    assert_eq!(bench.hear(client(0), Message::Request(ask(2, longer))), full(2));
+    assert_eq!(bench.hear(client(0), Message::Request(put(2))), full(2));
     assert_eq!(bench.hear(client(0), Message::Request(ask(2, set))), full(2));
     assert_eq!(bench.hear(client(0), Message::Request(put(1))), [], "it is proposed already");
     let answered = bench.hear(client(0), Message::Request(put(0)));
