@@ -562,7 +562,7 @@ pub static SNAPSHOTS: [Mutant; 7] = [
         name: "full-hides-done",
         fault: "a primary whose history is full rejects a waiting request, although a snapshot contains it",
         rules: Rules {
-            beyond_history: |_, command, _| Message::Refused {
+            beyond_history: |_, _, command, _| Message::Refused {
                 id: command.id,
                 reason: Refusal::HistoryFull,
             },

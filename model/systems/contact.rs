@@ -1,6 +1,6 @@
 //! Systems whose leaders lead and campaign only while they hear a quorum.
 
-use super::reads::{FRESH, ONE_LEARNS, RIVALS};
+use super::reads::{FRESH, NO_LOGS, ONE_LEARNS, RIVALS};
 use super::{ALONE, BASE, NO_CLIENTS, SYSTEM, campaigner};
 use crate::model::system::{Bounds, LeaderBounds, LeftOut, System};
 use crate::paxos::{Audience, Quorums, Start, Timer};
@@ -32,6 +32,39 @@ const IDLE: &[LeftOut] = &[
     idle("every chosen command is applied"),
     idle("no gap is left"),
     idle("no request is forgotten"),
+    idle("one value a ballot"),
+    idle("nothing is made up"),
+    idle("votes are for proposals"),
+    idle("promises bind"),
+    idle("abstentions are final"),
+    idle("abstentions are true"),
+    idle("reports are true"),
+    idle("lower ballots are over"),
+    idle("what is learned was chosen"),
+    idle("one value is chosen"),
+    idle("agreement"),
+    idle("validity"),
+    idle("proposals are explained"),
+    idle("leaders propose as specified"),
+    idle("acceptors vote as specified"),
+    idle("leaders learn as specified"),
+];
+
+const fn of_ballots(property: &'static str) -> LeftOut {
+    LeftOut { property, why: "only one leader campaigns, under one ballot" }
+}
+
+const ONE_BALLOT: &[LeftOut] = &[
+    NO_CLIENTS[0],
+    NO_CLIENTS[1],
+    NO_CLIENTS[2],
+    NO_CLIENTS[3],
+    NO_CLIENTS[4],
+    NO_LOGS,
+    of_ballots("promises bind"),
+    of_ballots("abstentions are final"),
+    of_ballots("abstentions are true"),
+    of_ballots("lower ballots are over"),
 ];
 
 /// A leader that begins as a follower, like a member.
@@ -54,7 +87,7 @@ pub(super) static CONTACT: [System; 3] = [
         },
         also: &["a primary is elected", "a leader without a quorum steps down"],
         left_out: IDLE,
-        states: 15,
+        states: 27,
         ..SYSTEM
     },
     System {
@@ -62,8 +95,8 @@ pub(super) static CONTACT: [System; 3] = [
         about: "one leader hears two of three acceptors, and the other one only the third",
         bounds: Bounds { leaders: &[follower(&[1, 2], 1), follower(&[3], 0)], ..CHECKED },
         also: &["a command is chosen", "only who hears a quorum campaigns"],
-        left_out: ONE_LEARNS,
-        states: 26_933,
+        left_out: ONE_BALLOT,
+        states: 28_533,
         ..SYSTEM
     },
     System {
@@ -79,7 +112,7 @@ pub(super) static CONTACT: [System; 3] = [
         },
         also: &[FRESH, "a command is chosen"],
         left_out: ONE_LEARNS,
-        states: 3_124,
+        states: 13_392,
         ..SYSTEM
     },
 ];

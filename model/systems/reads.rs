@@ -8,7 +8,7 @@ pub(super) const FRESH: &str = "reads see all that was applied";
 const SEES: &str = "a read sees a command";
 const CHOSEN: &str = "a command is chosen";
 
-const NO_LOGS: LeftOut =
+pub(super) const NO_LOGS: LeftOut =
     LeftOut { property: "equal logs, equal histories", why: "only one leader learns anything" };
 pub(super) const ONE_LEARNS: &[LeftOut] =
     &[NO_CLIENTS[0], NO_CLIENTS[1], NO_CLIENTS[2], NO_CLIENTS[3], NO_CLIENTS[4], NO_LOGS];

@@ -60,7 +60,7 @@ impl Leader {
             *contact = Contact::default();
             return false;
         }
-        if contact.quiet > self.setup.limits.patience.saturating_mul(2) {
+        if contact.quiet / 2 > self.setup.limits.patience {
             return true;
         }
         if contact.quiet > 0 {

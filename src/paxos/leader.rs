@@ -451,7 +451,10 @@ impl Leader {
             self.send_to_acceptors(&Message::Accept(run), step);
         }
         if learner.first_unchosen().0 >= limits.instances {
-            primary.pending.refuse_all(executor, limits, step);
+            for command in std::mem::take(&mut primary.pending.waiting).iter() {
+                let answer = (step.rules.beyond_history)(executor, learner, command, limits);
+                primary.pending.answer(command.id, answer, step);
+            }
         }
         self.serve_reads(state, step);
     }
@@ -795,13 +798,6 @@ impl PendingRequests {
         self.bytes -= bytes;
         if let Some(client) = client {
             step.send(client, answer);
-        }
-    }
-
-    /// Answers the waiting requests, for which the history has no room.
-    fn refuse_all(&mut self, executor: &Executor, limits: &Limits, step: &mut Step) {
-        for command in std::mem::take(&mut self.waiting).iter() {
-            self.answer(command.id, (step.rules.beyond_history)(executor, command, limits), step);
         }
     }
 }

@@ -212,7 +212,7 @@ pub struct Rules {
     pub may_campaign: fn(members: &Members, heard: AcceptorSet) -> bool,
     /// The answer to a waiting request once the history is full. The executor is asked first, because a snapshot that
     /// came while the request waited may contain it (Ongaro 6.3).
-    pub beyond_history: fn(executor: &Executor, CommandRef<'_>, limits: &Limits) -> Message,
+    pub beyond_history: fn(&Executor, &Learner, CommandRef<'_>, &Limits) -> Message,
 }
 
 /// The correct rules of Paxos.
@@ -315,12 +315,20 @@ fn adopt_highest(adopted: &mut Adopted, votes: Vec<Vote>) {
     }
 }
 
-fn beyond_history(executor: &Executor, command: CommandRef<'_>, limits: &Limits) -> Message {
-    let (id, end) = (command.id, Instance(limits.instances));
-    executor.reply(id).unwrap_or_else(|| match executor.admit(command, end, limits, &PAXOS) {
-        Err(reason @ (Refusal::Forgotten | Refusal::Expired)) => Message::Refused { id, reason },
-        _ => Message::Refused { id, reason: Refusal::HistoryFull },
-    })
+fn beyond_history(
+    executor: &Executor,
+    learner: &Learner,
+    command: CommandRef<'_>,
+    limits: &Limits,
+) -> Message {
+    let id = command.id;
+    // A snapshot may have forgotten the request. What a leader has executed itself, it has answered.
+    let has_snapshot = learner.trimmed() > Instance(0);
+    let reason = match executor.admit(command, learner.first_unchosen(), limits, &PAXOS) {
+        Err(reason @ (Refusal::Forgotten | Refusal::Expired)) if has_snapshot => reason,
+        _ => Refusal::HistoryFull,
+    };
+    executor.reply(id).unwrap_or(Message::Refused { id, reason })
 }
 
 fn trim_point(members: &Members, own: Instance, others: &[Instance]) -> Instance {

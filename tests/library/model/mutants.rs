@@ -16,7 +16,8 @@ use crate::paxos::{
 
 /// Faults that show only after many steps in a system with millions of states. Here only the symbolic back end looks
 /// for these faults. The script `.ci/deep systems` also uses the explicit back end.
-const DEEP: [&str; 3] = ["promise-forgotten", "send-before-save", "last-save-lost"];
+const DEEP: [&str; 4] =
+    ["full-hides-done", "promise-forgotten", "send-before-save", "last-save-lost"];
 
 /// Checks that both back ends detect a mutant with a shortest run of this length. The length changes only if the
 /// protocol, the system or the property changes.
