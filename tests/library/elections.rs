@@ -195,7 +195,8 @@ fn leaders_that_are_cut_off_from_one_another_do_not_take_turns() {
             scenario.faults = vec![lasting(Fault::Cut(vec![(0, 1), (1, 0)], 100), calm)];
             let report = run(&scenario);
             assert!(report.primaries.len() <= 3, "{leaders}, {every} ms: {:?}", report.primaries);
-            let asked = (20_000.0 / every) as u64;
+            // After the first command that panics, the primary waits a second for the leader that it cannot reach.
+            let asked = (19_000.0 / every) as u64;
             assert!(report.commands * 10 >= asked * 8, "{} of {asked}", report.commands);
         }
     }

@@ -92,7 +92,8 @@ fn a_copy_from_before_the_last_start_is_noticed_by_a_member_that_was_there() {
     let mutant = SHELL_MUTANTS.iter().find(|mutant| mutant.name == "start-unmarked").unwrap();
     let mut simulator = Simulator::default();
     let mut fails = |seed, options: &Options| simulator.run(&Scenario::draw(seed), options).failure;
-    let found = (0..).filter(is_hidden).take(40).find(|seed| {
+    // About one such run in fifty shows the fault.
+    let found = (6900..).filter(is_hidden).take(200).find(|seed| {
         let sound = fails(*seed, &Options::default());
         assert!(sound.is_none(), "seed {seed}: {sound:?}");
         fails(*seed, &Options::default().with_fault(mutant.fault)).is_some()

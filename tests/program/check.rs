@@ -52,7 +52,8 @@ fn a_table_claims_nothing_of_checks_that_died() {
     assert_eq!(output.status.code(), Some(1), "{}", err(&output));
     let (passed, died): (Vec<Value>, Vec<Value>) =
         entries(&output).into_iter().partition(|entry| entry["passes"] == true);
-    assert_eq!(passed.len() + died.len(), listed_systems().len());
+    let usual = listed_systems().into_iter().filter(|it| it["only_if_named"] != true);
+    assert_eq!(passed.len() + died.len(), usual.count());
     assert!(died.len() > 10, "there was memory enough: {} died", died.len());
 
     assert!(!page.contains("Every reachable state of each system"), "{page}");

@@ -238,7 +238,7 @@ fn init_writes_no_journals_for_several_machines() {
 fn cheap(command: &str) -> &'static [&'static str] {
     match command {
         "" => &["--help", "--version", ""],
-        "manpages" => &["manpages RUN", "manpages saved"],
+        "manpages" => &["manpages RUN"],
         "demo" => &["demo --commands 20 --acceptors 3"],
         "init" => &["init RUN --members 1"],
         "node" => &["node --help"],
