@@ -52,13 +52,13 @@ fn a_table_claims_nothing_of_checks_that_died() {
     assert_eq!(output.status.code(), Some(1), "{}", err(&output));
     let (passed, died): (Vec<Value>, Vec<Value>) =
         entries(&output).into_iter().partition(|entry| entry["passes"] == true);
-    let usual = listed_systems().into_iter().filter(|it| it["only_if_named"] != true);
-    assert_eq!(passed.len() + died.len(), usual.count());
+    let usual = listed_systems().iter().filter(|it| it["only_if_named"] != true).count();
+    assert_eq!(passed.len() + died.len(), usual);
     assert!(died.len() > 10, "there was memory enough: {} died", died.len());
 
     assert!(!page.contains("Every reachable state of each system"), "{page}");
     assert!(!page.contains("in all, and"), "{page}");
-    let head = format!("**Incomplete: {} of {} systems", passed.len(), listed_systems().len());
+    let head = format!("**Incomplete: {} of {usual} systems", passed.len());
     assert!(page.contains(&head), "{page}");
     let listed = page.lines().filter_map(|line| line.strip_prefix("- `")?.split('`').next());
     let listed: BTreeSet<&str> = listed.collect();

@@ -19,7 +19,7 @@ use crate::model::facts::Facts;
 use crate::model::hunt::{catch, explorable, search};
 use crate::model::mutants::{mutant, mutants};
 use crate::model::properties::{Kind, PROPERTIES, property};
-use crate::model::refinement::STATES;
+use crate::model::refinement::{STATES, STEPS};
 use crate::model::report::{Report, Verdict};
 use crate::model::scope::{self, Measured};
 use crate::model::system::{Effort, LeftOut, System};
@@ -305,7 +305,7 @@ fn a_property_that_has_nothing_to_judge_fails_the_check() {
     }
     // A system can leave out only properties that exist.
     for system in systems() {
-        let held = system.properties().chain(&STATES).map(|property| property.name);
+        let held = system.properties().chain(&STATES).chain(&STEPS).map(|property| property.name);
         let held: BTreeSet<_> = held.collect();
         system.left_out.iter().for_each(|out| assert!(held.contains(out.property), "{out:?}"));
     }
