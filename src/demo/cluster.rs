@@ -15,6 +15,7 @@ use stateright::actor::{Actor, Command, Id, Out};
 use thiserror::Error;
 
 use super::adversary::{Adversary, AdversaryCounts};
+use super::spawn::spawn;
 use crate::paxos::leader::Stance;
 use crate::paxos::{
     Acceptor, AcceptorId, AcceptorSet, AnyStateMachine, Client, ClientId, Leader, LeaderId, Limits,
@@ -28,7 +29,6 @@ use crate::runtime::journal::MemoryJournal;
 use crate::runtime::run::{Running, run};
 use crate::runtime::status::{Counters, Counts};
 use crate::runtime::udp::Udp;
-use crate::runtime::wire::{self, Header, WireError};
 use crate::system::sockets::PLAIN_DATAGRAM;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
@@ -180,9 +180,7 @@ impl Cluster {
             };
             handles.push(Handle { name, address, view: member.view, how });
         }
-        if !spawned.is_empty() {
-            spawn(spawned)?;
-        }
+        spawned.into_iter().try_for_each(|(id, probe)| spawn(id, probe))?;
         Ok(Cluster { handles, identity: cluster, impairments, started, finished })
     }
 
@@ -581,26 +579,4 @@ impl HostedActor for Probe {
         }
         self.watch(state, out, |state, out| self.node.on_admitted(state, src, message, out));
     }
-}
-
-/// Runs members over UDP with Stateright's own `spawn`. Each member has the address that its id encodes.
-///
-/// This function is for actors that save nothing. Stateright's `spawn` truncates its files in place, never syncs them,
-/// and treats an unreadable file as a fresh start. This function never reads the files of `spawn`, and it stops an
-/// actor at once if the actor saves something. The threads run until the process ends, because this runtime cannot be
-/// stopped.
-fn spawn<A: HostedActor>(members: Vec<(Id, A)>) -> io::Result<()> {
-    let body = move || {
-        let ended = stateright::actor::spawn(
-            |message| wire::encode_one(Header::NOBODYS, message),
-            |bytes| wire::open(bytes)?.message(),
-            |_| Err(WireError::NoStorage),
-            |_| Err(WireError::NoStorage),
-            members,
-        );
-        if ended.is_err() {
-            tracing::error!("an actor under Stateright's spawn panicked");
-        }
-    };
-    thread::Builder::new().name("synod-spawn".to_owned()).spawn(body).map(drop)
 }

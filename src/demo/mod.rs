@@ -2,6 +2,7 @@
 
 mod adversary;
 mod cluster;
+mod spawn;
 
 use std::collections::HashSet;
 use std::time::Duration;
