@@ -24,7 +24,7 @@ use crate::runtime::environment::Environment;
 use crate::runtime::identity::{ClusterId, ClusterIdentity};
 use crate::runtime::journal::folder::Medium;
 use crate::runtime::snapshots::{
-    Fetch, Keeper, PIECE, SnapshotDir, SnapshotError, Stored, Transfer,
+    Fetch, History, Keeper, MOST_HISTORIES, PIECE, SnapshotDir, SnapshotError, Stored, Transfer,
 };
 use crate::simulation::disk::Disk;
 use crate::simulation::environment::{Disks, Seeded, VirtualClock};
@@ -610,4 +610,28 @@ fn after_a_missing_file_the_next_snapshot_is_a_full_one() {
         leader.apply(2, 5);
         assert!(leader.is_on(&shelf));
     }
+}
+
+/// No snapshot is ever due by its limit, so nothing else deletes these files.
+#[test]
+fn the_histories_of_frequent_changes_are_bounded() {
+    let kept = |room| {
+        let Machine { shelf, environment, .. } = machine();
+        let mut keeper = Keeper::new(shelf);
+        for at in 0..100 {
+            let (mut decrees, Stored { snapshot, chain }) = (Spans::default(), stored(at + 1, 1));
+            decrees.insert(Instance(at), (), &[Decree::Noop].into_iter().collect());
+            keeper.keep(&snapshot, chain, Spans::default());
+            keeper.keep_history(History { decrees, applied: Vec::new(), room });
+            while !keeper.go_on().unwrap() {}
+        }
+        let folder = environment.look_at_folder(Path::new("/data"));
+        let files = folder.names().unwrap().into_iter().filter(|it| it.starts_with("history-"));
+        let bytes: u64 = files.map(|it| folder.length(&it).unwrap()).sum();
+        (100 - keeper.history(Instance(0)).unwrap().unwrap().first.0, bytes)
+    };
+    assert_eq!(kept(u64::MAX).0, MOST_HISTORIES as u64);
+    let (histories, bytes) = kept(1_000);
+    assert!(histories > 1 && bytes <= 1_000, "{histories} histories of {bytes} bytes");
+    assert_eq!(kept(1).0, 1);
 }

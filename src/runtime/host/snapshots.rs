@@ -43,7 +43,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             let of_change = (kept < saving.epoch.begin).then(since);
             if let Some(decrees) = of_change.filter(|it| (it.size() as u64) < interval) {
                 let applied = leader.executor().applied().to_vec();
-                self.keeper.keep_history(History { decrees, applied });
+                self.keeper.keep_history(History { decrees, applied, room: interval });
             }
         }
         let may_write = self.vouches_for(saving.map_or(Instance(0), |saving| saving.until));

@@ -2,7 +2,9 @@
 //!
 //! A change is released by a snapshot, however short the log is, and acceptors then delete their votes. So a leader
 //! first writes the decrees since its last snapshot to a file `history-FIRST-END`. It reads these files for `synod log`
-//! and for new leaders, and deletes them once a snapshot is due by the limit `snapshot`.
+//! and for new leaders, and deletes them once a snapshot is due by the limit `snapshot`. None is ever due if changes come
+//! more often, so it also deletes the oldest files when all together exceed that limit, or number more than
+//! [`MOST_HISTORIES`].
 //!
 //! The format is that of an [increment], whose chunks also list the instances that were applied.
 
@@ -13,14 +15,20 @@ use super::increment;
 use super::snapshot_dir::{Form, Progress, SnapshotDir, SnapshotError};
 use crate::paxos::spans::Spans;
 use crate::paxos::{Block, Instance};
+use crate::runtime::journal::folder::Folder;
 
 const PREFIX: &str = "history-";
+
+/// The maximum number of histories that a leader keeps.
+pub const MOST_HISTORIES: usize = 64;
 
 /// Consecutive decrees, and the instances among them whose commands were applied, in order.
 #[derive(Debug)]
 pub struct History {
     pub decrees: Spans,
     pub applied: Vec<Instance>,
+    /// The bytes that this history and the earlier ones may take.
+    pub room: u64,
 }
 
 /// A part of a [`History`] on disk.
@@ -36,10 +44,23 @@ pub(super) fn instances(name: &str) -> Option<Range<Instance>> {
     increment::instances_after(PREFIX, name)
 }
 
+/// Deletes the oldest histories, until the others have room. The newest one always stays.
+fn trim(folder: &mut dyn Folder, room: u64) -> io::Result<()> {
+    let names = folder.names()?.into_iter().filter(|name| instances(name).is_some());
+    let mut taken = 0;
+    for (newer, name) in names.rev().enumerate() {
+        taken += folder.length(&name)?;
+        if newer >= MOST_HISTORIES || (newer > 0 && taken > room) {
+            folder.remove(&name)?;
+        }
+    }
+    Ok(())
+}
+
 impl SnapshotDir {
     /// The history is durable when the call returns.
     pub(super) fn put_history(&self, history: &History, progress: &Progress) -> io::Result<()> {
-        let History { decrees, applied } = history;
+        let History { decrees, applied, room } = history;
         let (Some(first), Some(end)) = (decrees.first(), decrees.end()) else { return Ok(()) };
         let among = |instances: Range<Instance>| {
             let place = |of: Instance| applied.partition_point(|it| *it < of);
@@ -50,7 +71,8 @@ impl SnapshotDir {
         })?;
         let mut folder = self.folder();
         folder.rename(&Form::Written.name(end), &increment::name_after(PREFIX, &(first..end)))?;
-        folder.sync()
+        folder.sync()?;
+        trim(&mut *folder, *room)
     }
 
     /// If a file cannot be deleted, the next snapshot tries again.

@@ -10,8 +10,8 @@
 //!
 //! **Architecture invariant: the number of files is limited.** A leader keeps its last two snapshots, one older snapshot
 //! while others fetch it, the snapshots that it is writing and fetching, and two snapshots for backups while clients
-//! fetch them. It keeps the increments after the oldest of its snapshots, and a [history] for each change of members
-//! since the last snapshot that was due.
+//! fetch them. It keeps the increments after the oldest of its snapshots, and a [history] for each of the last changes
+//! of members since the last snapshot that was due.
 //!
 //! **Architecture invariant: a turn of the leader never waits for a background thread.** The leader waits only at
 //! shutdown, so that no thread uses the folder after the folder is unlocked.
@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 
 pub use self::beginning::BEGINNING;
-pub use self::history::{Excerpt, History};
+pub use self::history::{Excerpt, History, MOST_HISTORIES};
 use self::snapshot_dir::{Form, Progress};
 pub use self::snapshot_dir::{
     PREFIX, SnapshotDir, SnapshotError, SnapshotFile, Stored, is_snapshot, is_temporary,
