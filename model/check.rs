@@ -14,6 +14,7 @@ use super::engine::symbolic::{Alone, Symbolic};
 use super::engine::symmetry::Symmetry;
 use super::engine::universe::{DiskModel, Universe};
 use super::error::CheckError;
+use super::features::{Matrix, of_core, of_message};
 use super::hunt::hunt;
 #[cfg(test)]
 use super::mutants::Mutant;
@@ -22,11 +23,11 @@ use super::property_observer::{PropertyObserver, watch};
 use super::refinement::{ALONE, STATES, STEPS};
 use super::report::{Outcome, Report, Verdict};
 use super::stock;
-use super::system::System;
+use super::system::{Effort, System};
 #[cfg(test)]
 use super::systems::system;
 use super::trace::Trace;
-use crate::paxos::{Members, Node, Paxos, Role, Rulebook};
+use crate::paxos::{Members, Node, Paxos, Reductions, Role, Rulebook};
 
 struct Plan {
     judged: Vec<&'static Property>,
@@ -207,14 +208,14 @@ fn check_symbolic<R: Rulebook>(
     let states = symbolic.count(reach);
     progress(&states);
     let (nodes, peak_nodes) = (symbolic.diagram().size(reach), symbolic.diagram().peak());
-    let (complete, looks) = symbolic.is_closed(reach, |symbolic| {
+    let (complete, (looks, matrix)) = symbolic.is_closed(reach, |symbolic| {
         let judge = |(property, mut watches): (&'static Property, Vec<_>)| {
             let in_states = property.looks_at() != Scope::Steps && !is_of_runs(property);
             let finds = |watch: &mut _| in_states && symbolic.finds(reach, watch);
             let found: Vec<bool> = watches.iter_mut().map(finds).collect();
             (property, watches, found)
         };
-        looks.into_iter().map(judge).collect::<Vec<_>>()
+        (looks.into_iter().map(judge).collect::<Vec<_>>(), matrix(system, symbolic, reach))
     });
     let (mut outcomes, mut judged) = (Vec::new(), None);
     for (property, mut watches, found) in looks {
@@ -248,12 +249,21 @@ fn check_symbolic<R: Rulebook>(
     }
     Ok(Report {
         judged,
+        matrix,
         nodes: Some(nodes),
         peak_nodes: Some(peak_nodes),
         complete,
         outcomes,
         ..Report::new(system, Backend::Symbolic, states)
     })
+}
+
+/// Only systems with a member's settings count for the matrix, and the largest ones are spared its memory.
+fn matrix<R: Rulebook>(system: &System, symbolic: &Symbolic<'_, Node<R>>, reach: Set) -> Matrix {
+    match (system.bounds.reductions, system.effort) {
+        (Reductions::NONE, Effort::Seconds) => Matrix(symbolic.pairs(reach, of_core, of_message)),
+        _ => Matrix::default(),
+    }
 }
 
 fn is_of_runs(property: &Property) -> bool {

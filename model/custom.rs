@@ -14,9 +14,10 @@ use super::facts::{Fact, Facts, Topic};
 use super::properties::{Find, Judge, Kind, Property};
 use super::report::{Outcome, Report, Verdict};
 use super::system::{Bounds, ClientBounds, Crashes, Effort, LeaderBounds, System};
-use super::systems::{BASE, CLIENT, RETRYING, campaigner};
+use super::systems::{BASIC, CLIENT, REDUCED, RETRYING, campaigner};
+use crate::paxos::Switch::{DistinguishedLearner, Nacks};
 use crate::paxos::{
-    Answer, AnyStateMachine, Audience, Context, Decree, Executor, Instance, LeaderId, StateMachine,
+    Answer, AnyStateMachine, Context, Decree, Executor, Instance, LeaderId, StateMachine,
 };
 
 /// The reason why a check could not be run.
@@ -194,11 +195,10 @@ impl<M: StateMachine> Check<M> {
             machine: Some(leak(newest(self.machine))),
             instances: self.clients.iter().map(Vec::len).sum::<usize>() as u64,
             rounds: 1 + u32::from(self.crashes),
-            audience: Audience::Proposer,
-            nacks: false,
             clients: leak_all((0..).zip(self.clients).map(client)),
             crashes: Crashes { who: shared, total: self.crashes },
-            ..BASE
+            reductions: BASIC.with(&[DistinguishedLearner]).without(&[Nacks]),
+            ..REDUCED
         };
         leak(System {
             name: "own machine",

@@ -12,7 +12,7 @@ use stateright::actor::Id;
 
 use crate::paxos::leader::{self, Stance};
 use crate::paxos::{
-    Acceptor, AcceptorId, Ballot, ClientId, Command, Decree, DiskId, Done, Epoch, Executor,
+    Acceptor, AcceptorId, Ballot, ClientId, Command, Decree, DiskId, Done, Epoch, Executor, Handle,
     Instance, Leader, LeaderId, Members, Message, Outcome, Record, Refusal, RequestId, Role,
     Session, Settled, Snapshot, State, Storage, Vote, client,
 };
@@ -59,6 +59,8 @@ pub enum Topic {
     Settled,
     /// The topic of [`Fact::Queried`] and [`Fact::Read`].
     Reads,
+    /// The topic of [`Fact::WasTold`]. Only systems that name a property with this topic have it.
+    OwnReads,
     /// The topic of [`Fact::Kept`], [`Fact::Resumed`] and [`Fact::Trimmed`].
     Snapshots,
     /// The topic of [`Fact::InPrefix`] and [`Fact::Reached`].
@@ -144,6 +146,8 @@ pub enum Fact {
     Read(RequestId, Instance),
     /// A remembered fact: when the read was sent, a leader had applied everything before this instance.
     MustSee(RequestId, Instance),
+    /// A request of this client was done, and has shown it the log before this instance. The flag is true for a read.
+    WasTold(u128, Handle, bool, Instance),
     /// The leader knows this decree and all before it, so it has applied the decree.
     InPrefix(LeaderId, Instance, Decree),
     /// The leader has applied everything before this instance, and acts in this epoch.
@@ -234,6 +238,12 @@ impl Observed<'_> {
                     && let Some(State::Client(state)) = self.state
                 {
                     observe_outcomes(&client.session, state, facts);
+                }
+                if topics.contains(&Topic::OwnReads)
+                    && let Some(State::Client(state)) = self.state
+                {
+                    let told = state.outcomes().iter().filter_map(|it| told(&client.session, it));
+                    facts.extend(told);
                 }
             }
         }
@@ -491,6 +501,13 @@ fn observe_outcomes(client: &Session, state: &client::State, facts: &mut Facts) 
         Fact::Settled { asker, name, outcome: outcome.clone() }
     });
     facts.extend(settled);
+}
+
+fn told(client: &Session, Settled { handle, id, outcome }: &Settled) -> Option<Fact> {
+    let Outcome::Done(Done { instance, .. }) = outcome else { return None };
+    let is_read = id.is_some_and(|id| id.is_read());
+    let end = if is_read { *instance } else { instance.next() };
+    Some(Fact::WasTold(client.number(), *handle, is_read, end))
 }
 
 /// Returns the instances of all commands that came too late. A command comes too late if the client's session has

@@ -7,7 +7,7 @@ use stateright::semantics::{ConsistencyTester, LinearizabilityTester, Sequential
 
 use super::engine::observe::Judged;
 use super::facts::{Fact, Facts};
-use crate::paxos::{Instance, Members, RequestId};
+use crate::paxos::{ClientId, Instance, Members, RequestId};
 
 /// The sequential specification is a log that appends each command once. The reply to a command is the number of
 /// commands that are before it in the log.
@@ -144,6 +144,28 @@ pub(super) fn read_sees_command(_: &Members, facts: &Facts) -> Judged<String> {
     reads(facts)
         .map(|(id, end)| (end.0 > 0).then(|| format!("{id} sees the log below {end}")))
         .collect()
+}
+
+/// Finds a read that sees less than an earlier request of its client has. A scripted client reads only once its earlier
+/// requests have ended, so this needs no memory of the run, and decision diagrams can judge it.
+pub(super) fn read_goes_back(_: &Members, facts: &Facts) -> Judged<String> {
+    let pairs = facts
+        .iter()
+        .flat_map(|earlier| facts.range(earlier..).skip(1).map(move |it| (earlier, it)));
+    let each = pairs.filter_map(|pair| match pair {
+        (Fact::WasTold(client, .., known), Fact::WasTold(reader, _, true, seen))
+            if client == reader =>
+        {
+            let reader = ClientId::original(*reader);
+            Some((seen < known).then(|| {
+                format!(
+                    "{reader} reads the log below {seen}, and was told of it below {known} before"
+                )
+            }))
+        }
+        _ => None,
+    });
+    each.collect()
 }
 
 #[cfg(test)]

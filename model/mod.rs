@@ -7,6 +7,7 @@
 //! | [`facts`] | the observations on which properties are defined |
 //! | [`properties`] | what must hold or be reachable, with the predicates in [`findings`] and `linearizability` |
 //! | [`property_observer`] | checks states, steps and runs against one property |
+//! | [`features`] | which features meet in the states of a system |
 //! | [`mutants`] | faults that the checks must find |
 //! | [`check`] | checks a system with a [`backend`], and returns a [`report`] or an [`error`] |
 //! | [`hunt`] | searches for one shortest counterexample |
@@ -31,6 +32,7 @@ mod epochs;
 pub mod error;
 pub mod explorer;
 pub mod facts;
+pub mod features;
 pub mod findings;
 pub mod hunt;
 mod linearizability;

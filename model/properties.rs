@@ -5,7 +5,6 @@
 
 use std::fmt;
 
-use super::engine::bridge::MOST_PROPERTIES;
 use super::engine::observe::{Judged, Scope};
 use super::epochs::{
     self, begun_wrongly, has_later, next_epoch_decides, strays_from_the_chain, void_chosen,
@@ -13,7 +12,8 @@ use super::epochs::{
 use super::facts::{Fact, Facts, Topic};
 use super::findings::*;
 use super::linearizability::{
-    no_order_explains, read_sees_command, stale_read, what_came_first, what_reads_must_see,
+    no_order_explains, read_goes_back, read_sees_command, stale_read, what_came_first,
+    what_reads_must_see,
 };
 use crate::paxos::Members;
 
@@ -177,7 +177,7 @@ impl Property {
 
 /// All properties of the protocol. Every system is checked against all properties of kind [`Kind::Always`]. Properties
 /// about snapshots or epochs apply only to systems that have them.
-pub static PROPERTIES: [Property; 50] = [
+pub static PROPERTIES: [Property; 51] = [
     Property::new("one value per instance", Kind::Always, &[Topic::Cast], two_values_chosen),
     Property::new(
         "only what is chosen is learned",
@@ -377,12 +377,15 @@ pub static PROPERTIES: [Property; 50] = [
         &[Topic::Cast, Topic::Voted],
         all_votes_are_right,
     ),
+    Property::new(
+        "a client reads what it was told",
+        Kind::Always,
+        &[Topic::OwnReads],
+        read_goes_back,
+    ),
 ];
 
 const CHAIN: &[Topic] = &[Topic::Epochs, Topic::Cast];
-
-/// A Stateright model supports at most this number of properties.
-const _: () = assert!(PROPERTIES.len() <= MOST_PROPERTIES);
 
 pub fn property(name: &str) -> Option<&'static Property> {
     PROPERTIES.iter().find(|property| property.name == name)

@@ -8,6 +8,7 @@ use num_bigint::BigUint;
 use serde::{Deserialize, Serialize};
 
 use super::backend::Backend;
+use super::features::Matrix;
 use super::properties::Property;
 use super::system::System;
 use super::trace::Trace;
@@ -29,6 +30,8 @@ pub struct Report {
     pub depth: Option<usize>,
     pub nodes: Option<usize>,
     pub peak_nodes: Option<usize>,
+    /// The features that meet. Only checks of quick systems with a member's settings fill it, on decision diagrams.
+    pub matrix: Matrix,
     pub elapsed: Duration,
     /// True if the back end visited every reachable state. A check that did not visit every reachable state proves
     /// nothing.
@@ -121,6 +124,7 @@ impl Report {
             depth: None,
             nodes: None,
             peak_nodes: None,
+            matrix: Matrix::default(),
             elapsed: Duration::ZERO,
             complete: true,
             outcomes: Vec::new(),

@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 use super::system::{Bounds, LeftOut, System};
 use super::systems::{LARGEST, systems};
-use crate::paxos::{Audience, Timer};
+use crate::paxos::Timer;
 use crate::text::grouped;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -31,15 +31,11 @@ impl Bounds {
         let fires = |timer| self.leaders.iter().any(|leader| leader.timers.contains(&timer));
         let out = [
             (!self.leaders.iter().all(|leader| everybody(leader.asks)), "acceptors not asked"),
-            (self.audience == Audience::Proposer, "passive learning"),
-            (!self.nacks, "refusals"),
             (!fires(Timer::Heartbeat), "heartbeats"),
             (!fires(Timer::Handover), "handovers"),
             (!fires(Timer::Resend), "resending"),
             (!self.leaders.iter().any(|leader| leader.joins), "runs"),
             (self.page == usize::MAX, "pages"),
-            (!self.candidacies, "candidacies"),
-            (!self.upkeep, "upkeep"),
             (self.crashes.total == 0, "crashes"),
             (self.clients.is_empty(), "clients"),
         ];
@@ -48,8 +44,8 @@ impl Bounds {
 }
 
 const HEADING: &str = "\
-| system | what it shows | bounds | leaves out | states | outcome | least judged | back end | seconds | MB |
-| --- | --- | --- | --- | ---: | --- | ---: | --- | ---: | ---: |
+| system | what it shows | bounds | reductions | leaves out | states | outcome | least judged | back end | seconds | MB |
+| --- | --- | --- | --- | --- | ---: | --- | ---: | --- | ---: | ---: |
 ";
 
 /// Creates the whole page. The page makes no claim about a system without a measurement. If any system has no
@@ -63,7 +59,7 @@ pub fn page(measured: &[Measured]) -> String {
          Written by `synod check --all --table`; a test holds it to the systems. {} Time and \
          memory are of one run on two shared cores.\n\n\
          Everywhere the network loses, delays, reorders and repeats without bound. Nothing is \
-         claimed beyond the bounds.\n\n{}{HEADING}",
+         claimed beyond the bounds. A system without reductions has the settings of a running member.\n\n{}{HEADING}",
         claim(&each),
         missing(&each)
     );
@@ -78,7 +74,7 @@ fn largest() -> String {
     let mut list = "\n## The largest systems\n\n\
         These take minutes and gigabytes, so they are not part of the run above. `synod check NAME` checks one, and \
         passes only if it finds this number of states. [figures.md](../docs/figures.md#checks) has time and memory.\n\n\
-        | system | what it shows | bounds | leaves out | states |\n| --- | --- | --- | --- | ---: |\n"
+        | system | what it shows | bounds | reductions | leaves out | states |\n| --- | --- | --- | --- | --- | ---: |\n"
         .to_owned();
     for system in &LARGEST {
         let _ = writeln!(list, "{} {} |", row(system), grouped(system.states));
@@ -122,7 +118,10 @@ const NOT_CHECKED: &str = "not checked";
 /// The columns of a table row that do not depend on a measurement.
 pub fn row(system: &System) -> String {
     let System { name, about, bounds, .. } = system;
-    format!("| `{name}` | {about} | {bounds} | {} |", bounds.leaves_out().join(", "))
+    let off: Vec<&str> = bounds.reductions.names().collect();
+    let reductions =
+        if off.is_empty() { "**none**".to_owned() } else { format!("without {}", off.join(", ")) };
+    format!("| `{name}` | {about} | {bounds} | {reductions} | {} |", bounds.leaves_out().join(", "))
 }
 
 /// The columns of a table row that come from a measurement.

@@ -23,7 +23,7 @@ use super::facts::{Facts, Observed, Topic, said};
 use super::properties::{Kind, Property};
 use super::system::{Bounds, Crashes, System};
 use super::trace::{Trace, TraceStep, event_of, finding, in_words, newly_saved};
-use crate::paxos::{Members, Message, Node, Rulebook, Timer};
+use crate::paxos::{Members, Message, Node, Rulebook, Saving, Timer};
 
 pub type Action = ActorModelAction<Message, Timer, ()>;
 
@@ -69,7 +69,7 @@ impl System {
         rulebook: &R,
         properties: impl Iterator<Item = &'static Property>,
     ) -> Result<Stock<R>, CheckError> {
-        let (nodes, members) = self.bounds.nodes(rulebook)?;
+        let (nodes, members) = self.bounds.nodes(rulebook, Saving::Everything)?;
         let expectation = |property: &'static Property| match property.kind {
             Kind::Always => Some((property, Expectation::Always)),
             Kind::Sometimes => Some((property, Expectation::Sometimes)),

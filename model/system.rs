@@ -13,9 +13,9 @@ use super::properties::{Kind, PROPERTIES, Property};
 use crate::machine::Machine;
 use crate::machine::kv::KvCommand;
 use crate::paxos::{
-    Acceptor, AcceptorId, AnyStateMachine, Audience, Ballot, Client, ClientId, Command, DiskId,
-    Instance, Leader, LeaderId, Limits, Members, MembersError, Node, Quorums, RequestId, Role,
-    Roster, Rulebook, Saving, Script, Seat, Session, Setup, Start, Timer, Timing,
+    Acceptor, AcceptorId, AnyStateMachine, Ballot, Client, ClientId, Command, DiskId, Instance,
+    Leader, LeaderId, Limits, Members, MembersError, Node, Quorums, Reductions, RequestId, Role,
+    Roster, Rulebook, Saving, Script, Seat, Session, Setup, Start, Storage, Switch, Timer, Timing,
 };
 use crate::text::counted;
 
@@ -81,20 +81,10 @@ pub struct Bounds {
     /// snapshot after each decree.
     pub snapshot: u64,
     pub rounds: u32,
-    /// The leaders to which acceptors send their votes.
-    pub audience: Audience,
-    /// True if a primary tells the other leaders which decrees were chosen.
-    pub tells: bool,
-    /// True if acceptors answer with a refusal when they reject a message.
-    pub nacks: bool,
-    /// True if leaders learn about the campaigns of other leaders.
-    pub candidacies: bool,
-    /// True if a primary also sends heartbeats to acceptors.
-    pub upkeep: bool,
-    /// True if leaders lead and campaign only while they hear a quorum. They then have the least patience.
-    pub checks_quorum: bool,
-    /// True if acceptors correct their votes for proposals that have lost.
-    pub audits: bool,
+    /// What the system leaves out of a member's settings.
+    pub reductions: Reductions,
+    /// The number of resend timeouts without progress after which a leader steps down.
+    pub patience: u32,
     /// The size at which a page of votes or decrees is complete, in bytes. If the size is 1 byte, each vote or decree
     /// has its own page.
     pub page: usize,
@@ -102,6 +92,8 @@ pub struct Bounds {
     pub pages: u32,
     /// The maximum number of polls for reads under one ballot. Each copy of a read starts one.
     pub polls: u64,
+    /// The maximum number of reads that wait at a primary, copies included.
+    pub waiting_reads: usize,
     pub clients: &'static [ClientBounds],
     pub crashes: Crashes,
     /// `None` if all leaders and acceptors are members for ever.
@@ -187,7 +179,7 @@ impl System {
         let concerns = move |p: &Property| {
             (has_snapshots || !p.topics.contains(&Topic::Snapshots))
                 && (has_epochs || !p.topics.contains(&Topic::Epochs))
-                && !p.topics.contains(&Topic::Campaigns)
+                && !p.topics.iter().any(|it| matches!(it, Topic::Campaigns | Topic::OwnReads))
         };
         let held =
             move |p: &&Property| p.kind == Kind::Always && concerns(p) || also.contains(&p.name);
@@ -201,13 +193,15 @@ impl System {
         rulebook: &R,
         machine: DiskModel,
     ) -> Result<(Universe<Node<R>>, Members), CheckError> {
-        let (nodes, members) = self.bounds.nodes(rulebook)?;
-        let Crashes { who, total } = self.bounds.crashes;
-        let may_crash = |i: usize| who.contains(&self.bounds.name(Id::from(i)).as_str());
-        let crashes = (0..nodes.len()).map(|i| if may_crash(i) { total } else { 0 }).collect();
-        let faults = Faults { crashes, total, machine, at_once: false };
-        Ok((Universe::new(nodes, faults)?, members))
+        let (nodes, members) = self.bounds.nodes(rulebook, Saving::Changes)?;
+        let faults = self.bounds.faults(machine);
+        Ok((Universe::with_journals(nodes, faults, Some(append))?, members))
     }
+}
+
+/// Adds records to a journal, which then deletes all that it may.
+pub(crate) fn append(journal: Option<&Storage>, records: &Storage) -> Storage {
+    journal.unwrap_or(&Storage::default()).compacted(records)
 }
 
 impl ClientBounds {
@@ -241,7 +235,15 @@ impl ClientBounds {
 }
 
 impl Bounds {
-    fn reads(&self) -> usize {
+    pub(crate) fn faults(&self, machine: DiskModel) -> Faults {
+        let Crashes { who, total } = self.crashes;
+        let actors = self.leaders.len() + usize::from(self.acceptors) + self.clients.len();
+        let may_crash = |i: usize| who.contains(&self.name(Id::from(i)).as_str());
+        let crashes = (0..actors).map(|i| if may_crash(i) { total } else { 0 }).collect();
+        Faults { crashes, total, machine, at_once: false }
+    }
+
+    pub(super) fn reads(&self) -> usize {
         self.clients.iter().map(|client| client.reads).sum()
     }
 
@@ -294,8 +296,7 @@ impl Bounds {
         let members = Members::new(leaders, acceptors, self.quorums.clone())?;
         let Bounds { rounds, instances, window, waiting, client_window, .. } = *self;
         let Bounds { lease, reply_bytes, snapshot, page, pages, .. } = *self;
-        let (backoff, missed) = (0, 1);
-        let patience = if self.checks_quorum { 0 } else { Limits::default().patience };
+        let (backoff, missed, patience) = (0, 1, self.patience);
         let limits = Limits {
             rounds,
             instances,
@@ -312,20 +313,11 @@ impl Bounds {
             patience,
             ..Limits::default()
         };
-        let Bounds { audience, tells, nacks, candidacies, upkeep, checks_quorum, .. } = *self;
-        let gathers = self.leaders.iter().any(|leader| leader.timers.contains(&Timer::Propose));
         Ok(Setup {
-            audience,
-            tells,
-            nacks,
-            candidacies,
-            upkeep,
-            gathers,
-            checks_quorum,
-            audits: self.audits,
+            reductions: self.reductions,
             may_be_member: |_| true,
             polls: self.polls,
-            blocks: (gathers && tells).then_some(limits.run),
+            reads: self.waiting_reads,
             ..Setup::new(members, limits)
         })
     }
@@ -333,12 +325,13 @@ impl Bounds {
     pub fn nodes<R: Rulebook>(
         &self,
         rulebook: &R,
+        saving: Saving,
     ) -> Result<(Vec<Node<R>>, Members), MembersError> {
         let setup = Arc::new(self.setup()?);
         let usual = if self.reads() > 0 { Machine::Kv } else { Machine::Ledger };
         let machine = self.machine.cloned().unwrap_or_else(|| usual.start());
         let node = |role, timers: &[Timer]| {
-            Node::with_rulebook(role, Saving::Everything, timing(timers), rulebook.clone())
+            Node::with_rulebook(role, saving, timing(timers), rulebook.clone())
         };
         let leaders = (0..).zip(self.leaders).map(|(i, bounds)| {
             let run = if bounds.joins { usize::MAX } else { 0 };
@@ -351,11 +344,13 @@ impl Bounds {
                 machine: machine.clone(),
                 setup: Arc::new(Setup {
                     limits,
+                    block: setup.block.min(run),
                     disk: self.disk(i.into()),
                     ..Setup::clone(&setup)
                 }),
             };
-            node(Role::Leader(leader), bounds.timers)
+            let gathers = self.reductions.keeps(Switch::Gathering).then_some(Timer::Propose);
+            node(Role::Leader(leader), &[bounds.timers, gathers.as_slice()].concat())
         });
         let acceptors = (0..self.acceptors).map(AcceptorId).map(|me| {
             let disk = self.disk(self.leaders.len() + usize::from(me.0));
@@ -471,12 +466,6 @@ impl fmt::Display for Bounds {
         }
         if self.snapshot < u64::MAX {
             parts.push("snapshots".to_owned());
-        }
-        if self.audits {
-            parts.push("audits".to_owned());
-        }
-        if self.checks_quorum {
-            parts.push("checks of the quorum".to_owned());
         }
         if self.reply_bytes < u64::MAX {
             parts.push(format!("{} of replies", counted(self.reply_bytes, "byte")));

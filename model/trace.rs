@@ -181,7 +181,7 @@ pub(super) fn newly_saved(
 ) -> Vec<String> {
     let records = |of: &[Option<Storage>], actor: usize| {
         let storage = of.get(actor).and_then(Option::as_ref);
-        storage.map_or(Vec::new(), |storage| storage.0.clone())
+        storage.map_or(Vec::new(), |storage| storage.vote_by_vote().0)
     };
     let new = |actor: usize| {
         let (old, name) = (records(before, actor), bounds.name(Id::from(actor)));

@@ -22,7 +22,7 @@ use crate::simulation::trace::TraceLevel;
 
 /// Kill, pause and cut off members of a real cluster under load, and check the answers that its clients get.
 ///
-/// Each role runs in a process of its own. Each round kills some processes with `kill -9`: a minority of the acceptors,
+/// Each member is a process, with both roles as far as their numbers allow. Each round kills some processes with `kill -9`: a minority of the acceptors,
 /// and at most half of the leaders. Some rounds also pause other processes for a while, or make links between members
 /// lose datagrams. In some rounds, an operator makes a mistake with a member that is down. The operator may, for
 /// example, use another configuration file, or an older copy of the data directory. After an operator's mistake, the

@@ -16,7 +16,7 @@ use crate::model::backend::{Backend, Held};
 use crate::model::mutants::{Mutant, mutant, mutants};
 use crate::model::report::Verdict as PropertyVerdict;
 use crate::model::scope::{self, Measured};
-use crate::model::system::{LeftOut, System};
+use crate::model::system::{Effort, LeftOut, System};
 use crate::model::systems::{LARGEST, measured_system, system, systems};
 use crate::proof::spec::faults::FAULTS;
 use crate::text::{counted, unknown};
@@ -315,6 +315,8 @@ struct Listed {
     properties: Vec<&'static str>,
     left_out: &'static [LeftOut],
     only_if_named: bool,
+    /// True if the check takes only seconds. `cargo test` checks these systems.
+    quick: bool,
 }
 
 impl Listed {
@@ -328,6 +330,7 @@ impl Listed {
             properties: system.properties().map(|property| property.name).collect(),
             left_out: system.left_out,
             only_if_named: false,
+            quick: system.effort == Effort::Seconds,
         }
     }
 }

@@ -9,7 +9,7 @@ use stateright::actor::{Actor, Command, Id, Out};
 use thiserror::Error;
 
 use super::run::{Run, RunStep};
-use super::universe::{CheckableActor, DiskModel};
+use super::universe::{Append, CheckableActor, DiskModel};
 use super::universe::{Event, Universe};
 
 /// The reason why the actors could not repeat a run. The cause is always a fault in the checking engine.
@@ -42,6 +42,7 @@ pub type Sent<A> = (usize, usize, <A as Actor>::Msg);
 pub struct Replay<'a, A: Actor> {
     nodes: &'a [A],
     machine: DiskModel,
+    append: Option<Append<A>>,
     pub actors: Vec<Replayed<A>>,
     /// All messages sent so far, in the order of sending. The list contains each message only once.
     pub sent: Vec<Sent<A>>,
@@ -60,7 +61,8 @@ impl<'a, A: CheckableActor> Replay<'a, A> {
         let machine = universe.machine();
         let down = || Replayed { state: None, saves: Vec::new(), old_saves: 0, timers: Vec::new() };
         let actors = nodes.iter().map(|_| down()).collect();
-        let mut replay = Replay { nodes, machine, actors, sent: Vec::new() };
+        let mut replay =
+            Replay { nodes, machine, append: universe.append(), actors, sent: Vec::new() };
         for (actor, cut) in run.starts.iter().enumerate() {
             let done = replay.happen(actor, &Event::Recover, *cut);
             done.map_err(|why| ReplayError { step: 0, why })?;
@@ -134,7 +136,10 @@ impl<'a, A: CheckableActor> Replay<'a, A> {
     fn perform(&mut self, actor: usize, command: Command<A::Msg, A::Timer, A::Random, A::Storage>) {
         let replayed = &mut self.actors[actor];
         match command {
-            Command::Save(storage) => replayed.saves.push(storage),
+            Command::Save(storage) => {
+                let after = self.append.map(|append| append(replayed.saves.last(), &storage));
+                replayed.saves.push(after.unwrap_or(storage));
+            }
             Command::Send(to, text) => {
                 let sent = (actor, usize::from(to), text);
                 if !self.sent.contains(&sent) {

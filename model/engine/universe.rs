@@ -38,6 +38,10 @@ pub const NOTHING: SetId = 0;
 /// True for the local states that are inside a boundary. A step that leads out of it does not happen.
 pub type Within<A> = Arc<dyn Fn(Id, &<A as Actor>::State) -> bool + Send + Sync>;
 
+/// Returns the storage after a save, given the storage before it. Without such a function, a save replaces the storage.
+pub type Append<A> =
+    fn(Option<&<A as Actor>::Storage>, &<A as Actor>::Storage) -> <A as Actor>::Storage;
+
 /// The maximum number of actors. Decision diagrams store the number of an actor in a single byte, which limits the
 /// number of actors.
 pub const MOST_ACTORS: usize = 128;
@@ -95,6 +99,8 @@ struct Table<A: Actor> {
     states: Index<A::State>,
     timers: Index<A::Timer>,
     storages: Index<A::Storage>,
+    /// The storage after a save, indexed by the storage before and by what is saved.
+    appended: FxHashMap<(Option<u32>, u32), u32>,
     cores: Index<LocalState>,
     /// The results of handlers, indexed by stimulus and local state. The result of an actor's start is indexed by the
     /// actor's storage instead of a local state. `None` is a step that leaves the boundary.
@@ -108,6 +114,7 @@ struct Table<A: Actor> {
 pub struct Universe<A: Actor> {
     actors: Vec<A>,
     faults: Faults,
+    append: Option<Append<A>>,
     tables: Vec<Table<A>>,
     messages: Index<(usize, usize, A::Msg)>,
     sets: Index<Box<[MessageId]>>,
@@ -124,6 +131,14 @@ pub struct Universe<A: Actor> {
 
 impl<A: CheckableActor> Universe<A> {
     pub fn new(actors: Vec<A>, faults: Faults) -> Result<Self, UniverseError> {
+        Self::with_journals(actors, faults, None)
+    }
+
+    pub fn with_journals(
+        actors: Vec<A>,
+        faults: Faults,
+        append: Option<Append<A>>,
+    ) -> Result<Self, UniverseError> {
         if actors.len() > MOST_ACTORS {
             let (actor, most) = ("the system".to_owned(), MOST_ACTORS);
             return Err(UniverseError::TooMany { actor, what: "actors", most });
@@ -132,6 +147,7 @@ impl<A: CheckableActor> Universe<A> {
             tables: actors.iter().map(|_| Table::new()).collect(),
             actors,
             faults,
+            append,
             messages: Index::default(),
             sets: [Box::default()].into_iter().collect(),
             unions: FxHashMap::default(),
@@ -205,6 +221,10 @@ impl<A: CheckableActor> Universe<A> {
 
     pub fn inbox(&self, to: usize) -> &[MessageId] {
         &self.tables[to].inbox
+    }
+
+    pub fn append(&self) -> Option<Append<A>> {
+        self.append
     }
 
     pub fn machine(&self) -> DiskModel {
@@ -417,7 +437,7 @@ impl<A: CheckableActor> Universe<A> {
                     if self.faults.machine == DiskModel::LosesLastSave && may_crash {
                         core.replaced = Some(core.storage);
                     }
-                    core.storage = Some(storage);
+                    core.storage = Some(self.saved(actor, core.storage, storage));
                 }
                 Effect::Send(message) => sent.push(message),
                 Effect::Set(timer) => core.timers |= 1 << timer,
@@ -436,6 +456,15 @@ impl<A: CheckableActor> Universe<A> {
         let (whole, sent) = (self.number(actor, core), self.sent(sent));
         after.extend(whole.map(|core| Outcome { core, sent }));
         after
+    }
+
+    fn saved(&mut self, actor: usize, before: Option<u32>, save: u32) -> u32 {
+        let (Some(append), table) = (self.append, &mut self.tables[actor]) else { return save };
+        *table.appended.entry((before, save)).or_insert_with(|| {
+            let before = before.map(|before| &table.storages[before as usize]);
+            let after = append(before, &table.storages[save as usize]);
+            self.scale.number(&mut table.storages, after)
+        })
     }
 
     fn crashed(&self, core: &LocalState) -> LocalState {
@@ -478,6 +507,7 @@ impl<A: Actor> Table<A> {
             states: Index::default(),
             timers: Index::default(),
             storages: Index::default(),
+            appended: FxHashMap::default(),
             cores: Index::default(),
             reactions: FxHashMap::default(),
             alone: FxHashMap::default(),

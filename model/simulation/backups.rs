@@ -11,14 +11,16 @@ use fastrand::Rng;
 
 use super::disk::Disk;
 use super::environment::{Disks, Seeded, VirtualClock};
+use super::keys::Holder;
+use super::ledger::{Claim, Ledger};
 use super::network::{End, Net as Network};
-use super::scenario::Time;
+use super::scenario::{Scenario, Time};
 use crate::cluster::backup::{Download, answer, ask};
 use crate::cluster::census::Census;
 use crate::cluster::config::ClusterConfig;
 use crate::cluster::net::{Inbox, Net};
 use crate::cluster::status_client::StatusError;
-use crate::paxos::Instance;
+use crate::paxos::{AnyStateMachine, Instance};
 use crate::runtime::environment::{Clock, Environment};
 use crate::runtime::identity::Party;
 use crate::runtime::journal::folder::Folder;
@@ -26,8 +28,8 @@ use crate::runtime::snapshots::{SnapshotFile, Transfer};
 
 /// The time without progress after which the client gives up a backup.
 const WITHIN: Duration = Duration::from_secs(5);
-/// The maximum pause between two backups.
-const REST: Duration = Duration::from_secs(2);
+/// The maximum pause between two backups, and the same in a duel.
+const REST: [Duration; 2] = [Duration::from_secs(2), Duration::from_millis(100)];
 /// The maximum time for which a leader may tell the client to wait. A leader may have to wait until it counts two earlier
 /// backups as abandoned.
 const LONGEST: Duration = Duration::from_secs(10);
@@ -38,23 +40,26 @@ const NAME: &str = "backup";
 pub(super) struct BackupClient {
     clock: VirtualClock,
     pub(super) end: End,
-    config: ClusterConfig,
+    /// The client's file, which the administrator keeps up to date.
+    pub(super) config: ClusterConfig,
+    machine: AnyStateMachine,
     net: Net,
     inbox: Inbox,
-    leaders: Vec<Party>,
     random: Rng,
     asking: Option<Asking>,
     current: Option<Current>,
     begins_at: Time,
+    rest: Duration,
     /// The number of complete backups since the faults ended; `None` while there are faults.
     last: Option<u64>,
-    pub(super) wakes_at: Option<Time>,
 }
 
 /// A backup that waits for a confirmed read.
 #[derive(Debug)]
 struct Asking {
     census: Census,
+    /// The epoch of the file with which the client asks.
+    file: u32,
     /// The backup must contain all instances before this one.
     known: Instance,
 }
@@ -71,26 +76,30 @@ struct Current {
 }
 
 impl BackupClient {
-    pub(super) fn new(seed: u64, config: &ClusterConfig, network: &Network) -> Self {
+    pub(super) fn new(
+        seed: u64,
+        config: &ClusterConfig,
+        network: &Network,
+        machine: AnyStateMachine,
+    ) -> Self {
         let clock = VirtualClock::default();
-        let end = End::new(&clock, network);
+        let end = End::new(&clock, network, Holder::Reader);
         let random = Arc::new(Seeded::new(seed));
         let environment =
             Environment::new(Arc::new(clock.clone()), random, Arc::new(Disks::default()));
-        let parties = config.parties().map(|(party, _)| party);
         BackupClient {
             clock,
             net: Net::over(Box::new(end.clone()), config, environment),
             config: config.clone(),
             end,
             inbox: Inbox::default(),
-            leaders: parties.filter(|party| matches!(party, Party::Leader(_))).collect(),
+            machine,
             random: Rng::with_seed(seed),
             asking: None,
             current: None,
             begins_at: Time::ZERO,
+            rest: if Scenario::is_duel(seed) { REST[1] } else { REST[0] },
             last: None,
-            wakes_at: None,
         }
     }
 
@@ -103,14 +112,14 @@ impl BackupClient {
         self.last.is_some_and(|last| last > 0)
     }
 
-    /// Does everything that is due, and returns the time of the next turn. A new backup must contain all instances
-    /// before `known`. Returns an error if a leader or a backup is faulty.
-    pub(super) fn turn(&mut self, now: Time, known: Instance) -> Result<Time, String> {
+    /// Does everything that is due, and returns the time of the next turn. A new backup must contain all of the ledger.
+    /// Returns an error if a leader or a backup is faulty.
+    pub(super) fn turn(&mut self, now: Time, ledger: &mut Ledger) -> Result<Time, String> {
         self.clock.set(now);
         let at = self.clock.now();
         if self.current.is_none()
             && now >= self.begins_at
-            && let Some(next) = self.confirm(known).map_err(|error| error.to_string())?
+            && let Some(next) = self.confirm(ledger.end()).map_err(|error| error.to_string())?
         {
             return Ok(next.max(now + Duration::from_nanos(1)));
         }
@@ -127,7 +136,7 @@ impl BackupClient {
             }
         }
         if let Some(current) = self.current.take_if(|it| it.download.is_whole()) {
-            current.check()?;
+            ledger.claim(current.check(&self.machine)?);
             self.last = self.last.map(|last| last + 1);
             self.rest(now);
         }
@@ -149,12 +158,16 @@ impl BackupClient {
 
     /// Begins the download once a read is confirmed. Until then, returns the time of the next turn.
     fn confirm(&mut self, known: Instance) -> Result<Option<Time>, StatusError> {
-        let Asking { mut census, known } = match self.asking.take() {
+        let Asking { mut census, known, file } = match self
+            .asking
+            .take()
+            .filter(|it| it.file == self.config.epoch())
+        {
             Some(asking) => asking,
             None => {
                 let (end, environment) = (self.end.clone(), self.net.environment().clone());
                 let net = Net::over(Box::new(end), &self.config, environment);
-                Asking { census: Census::new(&self.config, net)?, known }
+                Asking { census: Census::new(&self.config, net)?, known, file: self.config.epoch() }
             }
         };
         census.greet(&[])?;
@@ -163,17 +176,25 @@ impl BackupClient {
         }
         if let Some(confirmed) = census.confirmed() {
             // The census has put its own addresses into the book of the shared socket.
-            self.end.learn(self.config.parties());
-            self.begin(confirmed.until, known)?;
+            let config = self.config.at(&census.membership);
+            self.end.learn(config.parties());
+            self.begin(&config, confirmed.until, known)?;
             return Ok(None);
         }
         let next = self.clock.until(census.greets_at);
-        self.asking = Some(Asking { census, known });
+        self.asking = Some(Asking { census, known, file });
         Ok(Some(next))
     }
 
-    fn begin(&mut self, below: Instance, known: Instance) -> std::io::Result<()> {
-        let Some(leader) = self.random.choice(self.leaders.iter().copied()) else { return Ok(()) };
+    fn begin(
+        &mut self,
+        config: &ClusterConfig,
+        below: Instance,
+        known: Instance,
+    ) -> std::io::Result<()> {
+        let leaders =
+            config.parties().map(|(it, _)| it).filter(|it| matches!(it, Party::Leader(_)));
+        let Some(leader) = self.random.choice(leaders.collect::<Vec<_>>()) else { return Ok(()) };
         let mut disk = Disk::default();
         let file = (Path::new(NAME), disk.make(NAME)?);
         let download = Download::new(("the leader", below), file, (WITHIN, self.clock.now()));
@@ -183,7 +204,7 @@ impl BackupClient {
 
     fn rest(&mut self, now: Time) {
         self.current = None;
-        self.begins_at = now + REST.mul_f64(self.random.f64()) + Duration::from_millis(1);
+        self.begins_at = now + self.rest.mul_f64(self.random.f64()) + Duration::from_millis(1);
     }
 }
 
@@ -202,12 +223,18 @@ impl Current {
         }
     }
 
-    fn check(self) -> Result<(), String> {
+    fn check(self, machine: &AnyStateMachine) -> Result<Claim, String> {
         self.download.finish().map_err(|error| error.to_string())?;
         let file = SnapshotFile::open(Box::new(self.disk), NAME);
         let file = file.map_err(|error| format!("a backup is not sound: {error}"))?;
+        let machine = file.machine(machine).map_err(|error| error.to_string())?;
         match file.until() >= self.known {
-            true => Ok(()),
+            true => Ok(Claim {
+                by: "a backup".to_owned(),
+                until: file.until(),
+                applied: file.applied(),
+                machine,
+            }),
             false => Err(format!("a backup ends at {}, before {}", file.until(), self.known)),
         }
     }

@@ -11,8 +11,9 @@ use fastrand::Rng;
 
 use super::Failure;
 use super::environment::{Disks, Seeded, VirtualClock};
+use super::keys::Holder;
 use super::member::{Member, Standing};
-use super::network::{End, Net as Network, Place, address, alias};
+use super::network::{End, Net as Network, Place, alias};
 use super::scenario::{Time, magnitude};
 use super::world::{Event, World};
 use crate::cluster::census::Census;
@@ -23,7 +24,6 @@ use crate::paxos::{LeaderId, Quorums};
 use crate::runtime::environment::Environment;
 use crate::runtime::identity::{Me, Party};
 use crate::runtime::membership::{Greeting, Membership};
-use crate::runtime::pump::Datagram;
 use crate::runtime::wire::{VERSION, encode_one};
 
 /// The time after which the administrator gives a command up, and says it again.
@@ -35,7 +35,6 @@ const MOST_ACCEPTORS: usize = 9;
 #[derive(Debug)]
 pub(super) struct Administrator {
     pub(super) end: End,
-    pub(super) wakes_at: Option<Time>,
     clock: VirtualClock,
     environment: Environment,
     random: Rng,
@@ -54,8 +53,6 @@ pub(super) struct Administrator {
     is_hasty: bool,
     /// True if the ongoing change was given up, and said again.
     is_repeated: bool,
-    /// True once all founders have taken part.
-    has_begun: bool,
     /// The version that new members speak.
     speaks: u8,
     begins_at: Time,
@@ -70,8 +67,7 @@ impl Administrator {
     ) -> Self {
         let (clock, random) = (VirtualClock::default(), Arc::new(Seeded::new(!seed)));
         Administrator {
-            end: End::new(&clock, &network.with_aliases()),
-            wakes_at: None,
+            end: End::new(&clock, &network.with_aliases(), Holder::Administrator),
             environment: Environment::new(
                 Arc::new(clock.clone()),
                 random,
@@ -87,7 +83,6 @@ impl Administrator {
             waits_for: String::new(),
             is_hasty: false,
             is_repeated: false,
-            has_begun: false,
             speaks: VERSION,
             begins_at: Time::ZERO,
         }
@@ -163,7 +158,6 @@ impl World<'_> {
         admin: &mut Administrator,
     ) -> Result<Option<Time>, Failure> {
         admin.clock.set(self.now);
-        admin.has_begun |= self.all_take_part();
         let rest = Duration::from_millis(magnitude(&mut admin.random, 5, 2_000));
         if admin.ongoing.is_none() && self.now >= admin.begins_at {
             if self.now >= self.scenario.calm {
@@ -172,7 +166,8 @@ impl World<'_> {
                 return Ok(Some(self.now + Duration::from_secs(1)));
             }
             admin.begins_at = self.now + rest;
-            if admin.has_begun
+            if self.has_begun
+                && !self.trial.as_ref().is_some_and(|trial| trial.is_made)
                 && let Some(change) = self.prepare_change(admin)?
             {
                 self.trace(|| format!("the administrator asks for {change}"));
@@ -182,6 +177,7 @@ impl World<'_> {
         if let Some(membership) = admin.go_on()? {
             (admin.file, admin.begins_at) = (admin.file.at(&membership), self.now + rest);
             self.bring_back(&membership);
+            self.backups.iter_mut().for_each(|client| client.config = admin.file.clone());
             self.give_files(admin.last.insert(membership))?;
         }
         let greets_at =
@@ -244,7 +240,7 @@ impl World<'_> {
                 }
             }
             (8.., _) => {
-                self.change_program(admin, old);
+                self.change_program(admin, old)?;
                 return Ok(None);
             }
             _ => return Ok(None),
@@ -283,18 +279,20 @@ impl World<'_> {
         member.joins_with = Some(file.with_member(own.clone()).map_err(Failure::new)?);
         (member.name, member.standing) = (own.name.clone(), Standing::Listed);
         (member.is_made, member.speaks) = (true, admin.speaks);
+        self.trial.iter_mut().filter(|it| it.member == number).for_each(|it| it.is_hidden = true);
         self.empty(number);
         self.plan(self.now, Event::Start(number));
         Ok(())
     }
 
     /// Restarts a member with a program of a made-up next version, or sometimes with the old one again.
-    fn change_program(&mut self, admin: &mut Administrator, number: usize) {
+    fn change_program(&mut self, admin: &mut Administrator, number: usize) -> Result<(), Failure> {
         admin.speaks = VERSION + 1;
-        self.stop(number);
+        self.stop(number)?;
         let speaks = VERSION + u8::from(admin.random.u8(..5) > 0);
         self.members.get_mut(number).into_iter().for_each(|member| member.speaks = speaks);
         self.bring_up(number);
+        Ok(())
     }
 
     /// Starts the disks that are not needed any more.
@@ -322,7 +320,7 @@ impl World<'_> {
         };
         let bytes = encode_one(me.header(Party::Client, 0), &file).map_err(Failure::new)?;
         for client in self.clients.iter().filter(|client| !client.end.knows_any(&leaders)) {
-            client.end.bring(Datagram::new(address(0).into(), bytes.clone()));
+            client.end.bring_frame(0, &bytes);
         }
         Ok(())
     }

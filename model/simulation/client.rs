@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 
 use super::environment::{Disks, Seeded, VirtualClock};
-use super::member::command_that_panics;
+use super::keys::Holder;
+use super::machines::command_that_panics;
 use super::mutants::ShellFault;
 use super::network::{End, Net as Network};
 use super::scenario::{Load, Time};
@@ -17,6 +18,7 @@ use crate::cluster::driver::{ClientError, Driver, Ended, SessionKey};
 use crate::cluster::net::Net;
 use crate::lab::chaos::verdict::{Exchange, Told};
 use crate::lab::chaos::workload::{StoreWorkload, Workload};
+use crate::machine::batch::{KvCondition, KvOperation};
 use crate::paxos::{Asking, Handle, Invariants, Outcome, RequestId, Session};
 use crate::runtime::environment::{Clock, Environment};
 
@@ -25,6 +27,9 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 /// On average, one in this many commands is hostile to the state machine.
 const HOSTILE: u64 = 100;
+
+/// In runs with locks, so many of these commands are about locks.
+const LOCKING: u64 = 40;
 
 /// The beginning of a get command whose length field claims that the key is huge.
 const FALSE_LENGTH: [u8; 10] = [0, 0xfd, 255, 255, 255, 255, 255, 255, 255, 255];
@@ -57,6 +62,8 @@ pub(super) struct Client {
     load: Load,
     open: BTreeMap<(SessionKey, Handle), Request>,
     asked: u64,
+    /// The number of commands that the client may have issued by now, while there are faults.
+    allowed: u64,
     asks_at: Time,
     patience: Duration,
     /// The number of commands that the client has issued since the faults ended; `None` while there are faults.
@@ -64,7 +71,6 @@ pub(super) struct Client {
     /// The number of commands that the client issued after the faults had ended, but that the cluster did not execute.
     pub(super) undone: usize,
     pub(super) exchanges: Vec<Exchange>,
-    pub(super) wakes_at: Option<Time>,
 }
 
 /// A request that has no outcome yet.
@@ -90,15 +96,36 @@ fn begin(
     Ok((driver, session, reads))
 }
 
+/// Takes, prolongs, steals, frees or reads one of a few locks, which are keys that expire.
+fn lock_command(client: u64, draw: &mut impl FnMut(u64) -> u64) -> Vec<u8> {
+    let (key, value) = (format!("lock-{}", draw(3)).into_bytes(), client.to_string().into_bytes());
+    let (expire, own) =
+        (Some(Duration::from_millis(1 << draw(12))), KvCondition::Equal(value.clone()));
+    let operation = match draw(10) {
+        0..3 => KvOperation::Set { key, value, condition: KvCondition::Absent, expire },
+        3 => KvOperation::Set { key, value, condition: own, expire },
+        8 | 9 => KvOperation::Set { key, value, condition: KvCondition::Always, expire },
+        4 => KvOperation::Delete { key, condition: own },
+        5 => KvOperation::Get(key),
+        6 => KvOperation::Expiry(key),
+        _ => KvOperation::List { prefix: b"lock-".to_vec(), after: None, limit: 2, values: true },
+    };
+    KvOperation::encode(&[operation]).unwrap_or_default()
+}
+
+fn is_batch_read(command: &[u8]) -> bool {
+    KvOperation::decode(command).is_some_and(|batch| batch.iter().all(KvOperation::is_read))
+}
+
 impl Client {
     pub(super) fn new(
         (number, seed): (u64, u64),
         config: &ClusterConfig,
         load: Load,
-        (network, rules): (&Network, ActiveRules),
+        (network, holder, rules): (&Network, Holder, ActiveRules),
     ) -> Result<Self, ClientError> {
         let clock = VirtualClock::default();
-        let end = End::new(&clock, network);
+        let end = End::new(&clock, network, holder);
         end.learn(config.parties());
         // With this fault, clients that start at the same time draw the same numbers.
         let is_weak = network.fault == Some(ShellFault::WeakNames);
@@ -126,12 +153,12 @@ impl Client {
             load,
             open: BTreeMap::new(),
             asked: 0,
+            allowed: 0,
             asks_at,
             patience: PATIENCE,
             last: None,
             undone: 0,
             exchanges: Vec::new(),
-            wakes_at: None,
         })
     }
 
@@ -140,6 +167,11 @@ impl Client {
     pub(super) fn conclude(&mut self, now: Time, patience: Duration) {
         (self.last, self.patience) = (Some(0), patience);
         self.asks_at = now;
+    }
+
+    /// Lets the client issue one more of so many parts of its commands.
+    pub(super) fn allow(&mut self, parts: u64) {
+        self.allowed = self.load.commands.min(self.allowed + self.load.commands.div_ceil(parts));
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -186,7 +218,7 @@ impl Client {
         self.open.len() < self.load.at_once
             && match self.last {
                 Some(asked) => asked < LAST,
-                None => self.asked < self.load.commands,
+                None => self.asked < self.allowed,
             }
     }
 
@@ -203,12 +235,13 @@ impl Client {
         let command = match draw(HOSTILE) {
             0 if draw(2) == 0 => FALSE_LENGTH.to_vec(),
             0 => command_that_panics(self.number << 32 | self.asked),
+            1..LOCKING if self.load.locks => lock_command(self.number, &mut draw),
             _ => self.workload.command(self.number, self.asked, &mut draw),
         };
         let (is_named, deadline) = (draw(NAMED) == 0, self.deadline());
         let asked = match is_named {
             true => self.driver.name(deadline)?,
-            false if self.workload.is_read(&command) => (
+            false if self.workload.is_read(&command) || is_batch_read(&command) => (
                 self.reads,
                 self.driver.read(self.clock.now(), self.reads, command.clone().into(), deadline)?,
             ),

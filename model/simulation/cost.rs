@@ -15,6 +15,7 @@ use serde::Serialize;
 use thiserror::Error;
 
 use super::environment::{Seeded, VirtualClock};
+use super::keys::Holder;
 use super::network::{End, Net, Place, Sent, address};
 use crate::cluster::config::{ClusterConfig, ConfigError};
 use crate::cluster::driver::ClientError;
@@ -112,7 +113,7 @@ impl Cluster {
             Ready::together(prepared.iter_mut().map(|role| &mut role.ready));
             for PreparedRole { ready, .. } in prepared {
                 let Some(place) = net.places.get(&ready.me.party()) else { continue };
-                let end = End::new(clock, net);
+                let end = End::new(clock, net, Holder::Member);
                 let host = Host::start(ready, end.clone(), Arc::default(), environment.clone())?;
                 roles.insert(*place, Role { host, end, inbox: Queue::new(QUEUE) });
             }
@@ -221,7 +222,7 @@ pub fn measure(commands: &Commands, folder: &Path) -> Result<Cost, CostError> {
     let clock = VirtualClock::default();
     let net = Net::new(&config, None);
     let cluster = Arc::new(Mutex::new(Cluster::new(&config, folder, (&clock, &net))?));
-    let link = ClientLink(cluster, End::new(&clock, &net));
+    let link = ClientLink(cluster, End::new(&clock, &net, Holder::Writer));
     let net = ClientNet::over(Box::new(link.clone()), &config, environment(&clock, 0));
     let mut clients = LoadGenerator::over(Arc::new(net), &config, clients)?;
     let mut ask = |numbers: Range<u64>| -> Result<Cost, CostError> {

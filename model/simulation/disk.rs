@@ -1,6 +1,6 @@
 //! An in-memory disk that can lose power, fill up or fail, and can end the process between any two system calls.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use super::environment::VirtualClock;
 use super::mutants::ShellFault;
 use crate::runtime::journal::folder::{Filling, Folder, Made, Maker, Medium};
 use crate::runtime::journal::segment::used;
-use crate::runtime::snapshots::{PIECE, PREFIX};
+use crate::runtime::snapshots::{PIECE, PREFIX, is_snapshot};
 
 /// The size of a sector, in bytes. A disk writes each sector completely or not at all.
 pub const SECTOR: usize = 512;
@@ -46,6 +46,12 @@ struct State {
     refuses_snapshots: bool,
     sync_fails: bool,
     lock: Weak<()>,
+    /// The number of removals so far, and of renames that have made a segment or a snapshot.
+    renamed: u64,
+    /// True once a snapshot of another leader has come to this disk.
+    has_fetched: bool,
+    /// A copy of the disk before each rename and after each removal of a file, while somebody wants them.
+    copies: Option<Vec<Disk>>,
     fault: Option<ShellFault>,
 }
 
@@ -108,6 +114,35 @@ impl State {
     fn rename(&mut self, changes: Vec<(String, Option<usize>)>) {
         apply(&mut self.names, &changes);
         self.renames.push(changes);
+    }
+
+    fn keep_a_copy(&mut self) {
+        let copy = self.copies.is_some().then(|| self.after_power_cut(|_| true));
+        self.copies.iter_mut().zip(copy).for_each(|(copies, copy)| copies.push(copy));
+    }
+
+    /// The files that have a name, or may get one back, on a disk without faults.
+    fn copy(&self) -> State {
+        let renamed = self.renames.iter().flatten().filter_map(|(_, file)| file.as_ref());
+        let named: BTreeSet<&usize> =
+            self.names.values().chain(self.durable_names.values()).chain(renamed).collect();
+        let file = |(number, file): (usize, &Contents)| {
+            if named.contains(&number) { file.clone() } else { Contents::default() }
+        };
+        State {
+            files: self.files.iter().enumerate().map(file).collect(),
+            names: self.names.clone(),
+            durable_names: self.durable_names.clone(),
+            renames: self.renames.clone(),
+            has_fetched: self.has_fetched,
+            ..State::default()
+        }
+    }
+
+    fn after_power_cut(&self, mut keeps: impl FnMut(usize) -> bool) -> Disk {
+        let (mut state, mut numbers) = (self.copy(), 0..);
+        state.lose_power(|| numbers.next().is_some_and(&mut keeps));
+        Disk { state: Arc::new(Mutex::new(state)), ..Disk::default() }
     }
 
     fn lose_power(&mut self, mut keeps: impl FnMut() -> bool) {
@@ -254,17 +289,39 @@ impl Disk {
 
     /// Copies the disk, with the contents that processes see now. The copy treats all contents as durable.
     pub fn copy(&self) -> Disk {
-        let mut state = locked(&self.state).clone();
-        state.lose_power(|| true);
-        state.lock = Weak::new();
-        Disk { state: Arc::new(Mutex::new(state)), ..Disk::default() }
+        self.cut_power(|_| true)
+    }
+
+    /// Creates a copy of the disk in the state that a power cut leaves behind. The function `keeps` gets the number of
+    /// each unsynced part, and decides whether the part survives.
+    pub(crate) fn cut_power(&self, keeps: impl FnMut(usize) -> bool) -> Disk {
+        locked(&self.state).after_power_cut(keeps)
+    }
+
+    /// Begins to make a copy at each rename and removal. Returns a mark for [`watched`](Disk::watched).
+    pub(super) fn watch(&self) -> u64 {
+        let mut state = locked(&self.state);
+        state.copies = Some(Vec::new());
+        state.renamed
+    }
+
+    /// The copies since [`watch`](Disk::watch) has returned `since`; `None` if no name has changed.
+    pub(super) fn watched(&self, since: u64) -> Option<Vec<Disk>> {
+        let mut state = locked(&self.state);
+        state.copies.take().filter(|_| state.renamed > since)
+    }
+
+    pub(super) fn has_fetched(&self) -> bool {
+        locked(&self.state).has_fetched
     }
 
     pub fn restore(&self, from: &Disk) {
-        let State { files, names, durable_names, .. } = locked(&from.copy().state).clone();
+        let State { files, names, durable_names, has_fetched, .. } =
+            locked(&from.copy().state).clone();
         let state = &mut *locked(&self.state);
         (state.files, state.names, state.durable_names) = (files, names, durable_names);
         state.renames.clear();
+        state.has_fetched |= has_fetched;
     }
 
     pub fn files(&self) -> BTreeMap<String, Vec<u8>> {
@@ -371,14 +428,14 @@ impl Folder for Disk {
     }
 
     fn read_part(&self, name: &str, from: u64, most: usize) -> io::Result<Vec<u8>> {
+        let state = &mut *locked(&self.state);
         // Only other leaders and clients read files in pieces of this size.
-        let is_fetched = from > 0 && most as u64 == PIECE;
-        if is_fetched && locked(&self.state).fault == Some(ShellFault::FetchedRemoved) {
+        if from > 0 && most as u64 == PIECE && state.fault == Some(ShellFault::FetchedRemoved) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        let all = self.read(name, usize::MAX)?;
+        let all = &state.named(name).and_then(|file| state.contents(file))?.cached;
         let rest = usize::try_from(from).ok().and_then(|from| all.get(from..)).unwrap_or_default();
-        Ok(rest.iter().copied().take(most).collect())
+        Ok(rest.get(..most).unwrap_or(rest).to_vec())
     }
 
     fn make(&mut self, name: &str) -> io::Result<Box<dyn Medium>> {
@@ -386,6 +443,7 @@ impl Folder for Disk {
             if state.refuses_snapshots && name.starts_with(PREFIX) {
                 return Err(io::ErrorKind::StorageFull.into());
             }
+            state.has_fetched |= name.contains(".fetched");
             let file = state.files.len();
             state.files.push(Contents::default());
             state.rename(vec![(name.to_owned(), Some(file))]);
@@ -402,7 +460,9 @@ impl Folder for Disk {
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
         self.call(|state| {
             let file = state.named(from)?;
+            state.keep_a_copy();
             state.rename(vec![(from.to_owned(), None), (to.to_owned(), Some(file))]);
+            state.renamed += u64::from(to.starts_with("journal") || is_snapshot(to));
             Ok(())
         })
     }
@@ -411,6 +471,8 @@ impl Folder for Disk {
         self.call(|state| {
             state.named(name)?;
             state.rename(vec![(name.to_owned(), None)]);
+            state.renamed += 1;
+            state.keep_a_copy();
             Ok(())
         })
     }
@@ -478,15 +540,6 @@ impl Medium for DiskFile {
 impl Disk {
     pub(crate) fn calls(&self) -> usize {
         locked(&self.state).calls
-    }
-
-    /// Creates a copy of the disk in the state that a power cut leaves behind. The function `keeps` gets the number of
-    /// each unsynced part, and decides whether the part survives.
-    pub(crate) fn cut_power(&self, mut keeps: impl FnMut(usize) -> bool) -> Disk {
-        let mut state = locked(&self.state).clone();
-        let mut number = 0..;
-        state.lose_power(|| keeps(number.next().unwrap()));
-        Disk { state: Arc::new(Mutex::new(state)), ..Disk::default() }
     }
 
     pub(crate) fn change(&self, name: &str, change: impl FnOnce(&mut Vec<u8>)) -> Disk {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::disk::Disk;
@@ -15,11 +15,13 @@ use crate::runtime::journal::folder::{FileSystem, Folder};
 pub struct VirtualClock {
     base: Instant,
     nanos: Arc<AtomicU64>,
+    /// How far the wall clock is ahead, in milliseconds.
+    ahead: Arc<AtomicI64>,
 }
 
 impl Default for VirtualClock {
     fn default() -> Self {
-        VirtualClock { base: Instant::now(), nanos: Arc::default() }
+        VirtualClock { base: Instant::now(), nanos: Arc::default(), ahead: Arc::default() }
     }
 }
 
@@ -32,6 +34,11 @@ impl VirtualClock {
         self.nanos.store(elapsed.as_nanos() as u64, Ordering::Relaxed);
     }
 
+    /// Lets the wall clock jump by this many milliseconds.
+    pub fn step(&self, by: i64) {
+        self.ahead.fetch_add(by, Ordering::Relaxed);
+    }
+
     pub fn elapsed(&self) -> Duration {
         Duration::from_nanos(self.nanos.load(Ordering::Relaxed))
     }
@@ -41,13 +48,17 @@ impl VirtualClock {
     }
 }
 
+/// When each run begins, in milliseconds since 1970.
+const BEGINNING: u64 = 1_800_000_000_000;
+
 impl Clock for VirtualClock {
     fn now(&self) -> Instant {
         self.base + self.elapsed()
     }
 
     fn since_1970(&self) -> Duration {
-        self.elapsed()
+        let began = BEGINNING.saturating_add_signed(self.ahead.load(Ordering::Relaxed));
+        Duration::from_millis(began) + self.elapsed()
     }
 }
 
@@ -79,9 +90,16 @@ impl Random for Seeded {
 pub struct Disks(Arc<Mutex<BTreeMap<PathBuf, Disk>>>);
 
 impl Disks {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Disk>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub fn at(&self, path: &Path) -> Disk {
-        let mut disks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        disks.entry(path.to_owned()).or_default().clone()
+        self.all().entry(path.to_owned()).or_default().clone()
+    }
+
+    pub fn mount(&self, path: &Path, disk: &Disk) {
+        self.all().insert(path.to_owned(), disk.clone());
     }
 }
 
@@ -92,12 +110,20 @@ impl FileSystem for Disks {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Folder>> {
-        let disks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let disks = self.all();
         let disk = disks.get(path).ok_or(io::ErrorKind::NotFound)?;
         Ok(Box::new(disk.lock().ok_or(io::ErrorKind::WouldBlock)?))
     }
 
     fn look(&self, path: &Path) -> Box<dyn Folder> {
         Box::new(self.at(path))
+    }
+
+    fn share(&self, path: &Path) -> io::Result<Box<dyn Folder>> {
+        self.lock(path)
+    }
+
+    fn is_folder(&self, path: &Path) -> bool {
+        self.all().keys().any(|known| known.starts_with(path))
     }
 }

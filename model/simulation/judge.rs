@@ -42,7 +42,7 @@ impl Judges {
 
     pub(super) fn see(&mut self, mut step: Step) -> Result<(), Failure> {
         let learned = std::mem::take(&mut step.learned);
-        self.submitted.extend(step.submitted.take());
+        self.submitted.extend(std::mem::take(&mut step.submitted));
         if !step.voted.is_empty() || !step.said.is_empty() {
             self.with(step.epoch as usize, |judge| judge.see(step))?;
         }

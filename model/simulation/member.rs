@@ -2,13 +2,15 @@
 //! start, stop and kill.
 
 use std::io;
-use std::panic::resume_unwind;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use stateright::actor::Id;
+
 use super::disk::Disk;
 use super::environment::{Disks, Seeded, VirtualClock};
+use super::keys::Holder;
 use super::mutants::ShellFault;
 use super::network::{End, Net, Place, Sent};
 use super::scenario::{Machine, Time};
@@ -17,10 +19,10 @@ use super::watched::{ActiveRules, StepLog, Watched};
 use crate::cluster::config::ClusterConfig;
 use crate::cluster::member::{Installation, MemberError, PreparedRole, RoleKind};
 use crate::lab::chaos::verdict::{Exchange, Told};
-use crate::machine::kv::{KvCommand, KvStore};
+use crate::machine::kv::KvCommand;
 use crate::paxos::{
     AcceptorId, AnyStateMachine, Ballot, ClientId, Command, Decree, Instance, Invariants, LeaderId,
-    Node, Record, RequestId, RestoreError, Saving, State, StateMachine, Vote,
+    Node, Record, RequestId, Saving, State, Vote,
 };
 use crate::runtime::environment::Environment;
 use crate::runtime::host::{Host, HostError, Ready};
@@ -28,6 +30,7 @@ use crate::runtime::identity::{ClusterIdentity, Party};
 use crate::runtime::journal::disk::DiskJournal;
 use crate::runtime::journal::{Journal, JournalStats};
 use crate::runtime::pump::Queue;
+use crate::runtime::recording::{MOST, Recorder};
 use crate::runtime::wire::VERSION;
 
 #[derive(Debug)]
@@ -65,7 +68,7 @@ pub(super) enum Standing {
 pub(super) struct Role {
     pub(super) place: Place,
     pub(super) party: Party,
-    kind: RoleKind,
+    pub(super) kind: RoleKind,
     clock: VirtualClock,
     environment: Environment,
     pub(super) disk: Disk,
@@ -81,8 +84,15 @@ pub(super) struct Running {
     /// The time at which the role has finished its last turn.
     pub(super) free_at: Time,
     pub(super) wakes_at: Option<Time>,
-    /// True if the role was the primary leader after its last turn.
-    pub(super) leads: bool,
+}
+
+/// What a role has done while it was stopped.
+#[derive(Debug)]
+pub(super) struct LastWords {
+    pub(super) place: Place,
+    pub(super) by: Id,
+    pub(super) record: StepLog,
+    pub(super) sent: Vec<Sent>,
 }
 
 #[derive(Debug)]
@@ -135,10 +145,16 @@ pub(super) struct Start<'a> {
     pub(super) net: &'a Net,
     /// The log entries that new journals start with.
     pub(super) past: &'a Past,
+    /// The state machine that all members have.
+    pub(super) machine: &'a AnyStateMachine,
+    pub(super) records: bool,
     pub(super) options: StartOptions,
 }
 
-fn base() -> &'static Path {
+/// The folder of recordings, which all machines share, and which no fault reaches.
+pub(super) const RECORDINGS: &str = "/recordings";
+
+pub(super) fn base() -> &'static Path {
     Path::new("/")
 }
 
@@ -147,9 +163,11 @@ impl Member {
         (name, machine, seed): (&str, Machine, u64),
         config: &ClusterConfig,
         Net { places, fault, .. }: &Net,
+        recordings: &Disk,
     ) -> Result<Self, MemberError> {
         let (disks, system) = (Disks::default(), Environment::system());
         let installation = Installation::new(config, base(), name, &system)?;
+        disks.mount(Path::new(RECORDINGS), recordings);
         let mut roles = Vec::new();
         for (kind, _) in installation.roles() {
             let party = installation.party(kind);
@@ -256,7 +274,7 @@ impl Member {
     }
 
     fn prepare(&self, role: &Role, start: &Start<'_>) -> Result<PreparedRole, Refusal> {
-        let machine = start.options.machine.clone().unwrap_or_else(fragile_machine);
+        let machine = start.options.machine.clone().unwrap_or_else(|| start.machine.clone());
         let none = Default::default();
         let prepared = self.installed(role, start)?.prepare(role.kind, &machine, &none);
         prepared.map_err(Refusal::Start)
@@ -270,14 +288,20 @@ impl Member {
 
     /// Shuts the process down cleanly, when the member's clock shows this time. Returns the last datagrams that each
     /// role has sent.
-    pub(super) fn stop(&mut self, local: Duration) -> Vec<(Place, Vec<Sent>)> {
+    pub(super) fn stop(&mut self, local: Duration) -> Vec<LastWords> {
         let mut all = Vec::new();
         for role in &mut self.roles {
             let Some(mut running) = role.running.take() else { continue };
             role.clock.set(local);
             running.host.hand_over();
+            let by = running.host.party().id().unwrap_or_default();
             running.host.into_state();
-            all.push((role.place, running.end.take_sent()));
+            all.push(LastWords {
+                place: role.place,
+                by,
+                record: running.record,
+                sent: running.end.take_sent(),
+            });
         }
         self.end();
         all
@@ -303,7 +327,12 @@ impl Role {
         start: &Start<'_>,
         (config, speaks): (&ClusterConfig, u8),
     ) -> Result<Running, HostError> {
-        let (fault, end) = (start.net.fault, End::new(&self.clock, start.net));
+        let (fault, end) = (start.net.fault, End::new(&self.clock, start.net, Holder::Member));
+        if start.records {
+            let recorder =
+                Recorder::begin(&self.environment, Path::new(RECORDINGS), &ready.me, MOST);
+            ready.recorder = recorder.map_err(HostError::Journal)?;
+        }
         ready.admission.take_if(|_| start.options.is_rash);
         ready.divergence.take_if(|_| fault == Some(ShellFault::PanicsUncompared));
         if let Some(gossip) = &mut ready.gossip {
@@ -323,7 +352,7 @@ impl Role {
         let host = Host::start(ready, end.clone(), Arc::default(), self.environment.clone())?;
         let most = if fault == Some(ShellFault::UnboundedQueue) { usize::MAX } else { start.queue };
         let (inbox, free_at, wakes_at) = (Queue::new(most), Time::ZERO, None);
-        Ok(Running { host, end, record, inbox, free_at, wakes_at, leads: false })
+        Ok(Running { host, end, record, inbox, free_at, wakes_at })
     }
 
     pub(super) fn set_clock(&self, local: Duration) {
@@ -383,90 +412,6 @@ impl Journal for SimulatedJournal {
 
     fn stats(&self) -> Option<JournalStats> {
         self.journal.stats()
-    }
-}
-
-/// The state machine of simulated members: a key-value store that panics after writing the key [`PANICS`], or
-/// after every put if the flag is set.
-#[derive(Clone, Debug, Default)]
-struct Fragile(KvStore, bool);
-
-const PANICS: &[u8] = b"panic";
-
-pub(super) fn fragile_machine() -> AnyStateMachine {
-    AnyStateMachine::new(Fragile::default())
-}
-
-pub(super) fn ailing_machine() -> AnyStateMachine {
-    AnyStateMachine::new(Fragile(KvStore::default(), true))
-}
-
-/// A command that makes the state machine panic. Each value of the argument gives a different command.
-pub(super) fn command_that_panics(number: u64) -> Vec<u8> {
-    let put = KvCommand::Put { key: PANICS.to_vec(), value: number.to_string().into_bytes() };
-    put.encode().unwrap_or_default()
-}
-
-/// A state machine that has the name of another one, but ignores all commands.
-#[derive(Clone, Debug)]
-struct Impostor(KvStore);
-
-pub(super) fn impostor() -> AnyStateMachine {
-    AnyStateMachine::new(Impostor(KvStore::default()))
-}
-
-impl StateMachine for Impostor {
-    fn name() -> Option<&'static str> {
-        Fragile::name()
-    }
-
-    fn apply(&mut self, _: &[u8]) -> Vec<u8> {
-        Vec::new()
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        self.0.snapshot()
-    }
-
-    fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
-        KvStore::restore(snapshot).map(Impostor)
-    }
-}
-
-impl StateMachine for Fragile {
-    fn name() -> Option<&'static str> {
-        Some("fragile")
-    }
-
-    fn apply(&mut self, command: &[u8]) -> Vec<u8> {
-        let reply = self.0.apply(command);
-        if matches!(KvCommand::decode(command), Some(KvCommand::Put { key, .. }) if key == PANICS || self.1)
-        {
-            // This way to panic prints no message.
-            resume_unwind(Box::new("this key cannot be written"));
-        }
-        reply
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        self.0.snapshot()
-    }
-
-    fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
-        KvStore::restore(snapshot).map(|store| Fragile(store, false))
-    }
-
-    /// The stores of simulations are small, so they claim to be larger. Many snapshots are incremental then.
-    fn size(&self) -> u64 {
-        8 * self.0.size()
-    }
-
-    fn snapshot_interval(&self) -> u64 {
-        0
-    }
-
-    fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> bool {
-        self.0.query(command, reply)
     }
 }
 

@@ -8,13 +8,21 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | [`scenario`] | all that a seed decides before a run: cluster, machines, network, load, faults |
-//! | `world` | the event loop, the starts of members, and the checks at the end of a run |
+//! | [`scenario`], `faults` | all that a seed decides before a run: cluster, machines, network, load, faults |
+//! | `duel` | short runs with many elections |
+//! | `staying`, `moments` | faults that stay at a minority, and the moments at which faults aim |
+//! | [`steering`], `reduction` | the choice of seeds, and a smaller run that fails too |
+//! | `world` | the event loop, and the starts of members |
 //! | `operator` | the beginning and the end of each fault, and operators' mistakes |
 //! | `changes` | the administrator who adds, removes, replaces, moves and upgrades members |
-//! | `member`, `client`, `backups` | simulated members and simulated clients |
+//! | `member`, `machines`, [`keys`] | simulated members, their state machines and their keys |
+//! | `visitors`, `client`, `backups`, `watcher` | simulated clients and tools |
 //! | `watched` | the real actor, which also logs its steps |
 //! | `judge` | the judge of steps |
+//! | `carrier` | the judge of hosts: an actor hears only what was sent |
+//! | `recovery` | the judge of disks: restarts from copies, and rescues |
+//! | `ledger` | the judge of backups, rescued states and expiry |
+//! | `ending` | the judge of progress, and of the answers to clients |
 //! | [`trace`] | the trace of a run, in words or as a story for the explorer's page |
 //! | [`environment`], [`disk`], `network` | virtual time, randomness, disks, datagrams |
 //! | [`mutants`] | faults outside the protocol, which the simulator must find |
@@ -23,21 +31,35 @@
 //! | [`replay`] | recordings of real members, judged in the same way |
 
 mod backups;
+mod carrier;
 mod changes;
 mod client;
 pub mod cost;
 pub mod coverage;
 pub mod disk;
+mod duel;
+mod ending;
 pub mod environment;
+mod faults;
 mod judge;
+pub mod keys;
+mod ledger;
+mod machines;
 mod member;
+pub mod moments;
 pub mod mutants;
 mod network;
 mod operator;
+mod recovery;
+mod reduction;
 pub mod replay;
 pub mod scenario;
+mod staying;
+pub mod steering;
 pub mod trace;
+mod visitors;
 mod watched;
+mod watcher;
 mod world;
 
 use std::fmt;

@@ -56,7 +56,7 @@ pub enum ShellFault {
 impl ShellFault {
     /// False if this fault certainly makes no difference in this scenario.
     pub(super) fn may_matter(self, scenario: &Scenario) -> bool {
-        let mut planned = scenario.faults.iter().map(|planned| &planned.fault);
+        let mut planned = scenario.faults.iter().map(|planned| planned.fault.bare());
         match self {
             ShellFault::Unnoticed(mistake) => {
                 planned.any(|fault| matches!(fault, Fault::Mistake(_, made) if *made == mistake))

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -11,19 +12,23 @@ use stateright::actor::Id;
 
 use super::Failure;
 use super::environment::VirtualClock;
+use super::keys::Holder;
 use super::mutants::ShellFault;
 use super::scenario::{self, LATEST, Time, magnitude};
 use crate::cluster::config::{Address, ClusterConfig};
 use crate::cluster::net::Link;
+use crate::paxos::Instance;
 use crate::paxos::limits::MAX_DATAGRAM;
+use crate::runtime::guard::{Guard, room, untagged};
 use crate::runtime::host::Observer;
 use crate::runtime::identity::{Me, Party};
 use crate::runtime::membership::Membership;
-use crate::runtime::parts::{self, Assembly};
+use crate::runtime::parts::Assembly;
 use crate::runtime::pump::{Datagram, Received};
+use crate::runtime::references::Reference;
 use crate::runtime::snapshots::Transfer;
 use crate::runtime::udp::{self, Transport};
-use crate::runtime::wire::{Framed, Kind, open};
+use crate::runtime::wire::{Framed, Kind, encode_one, open};
 
 /// The number of a party in a run. A party is either a role of a member, or a client. The members' roles get the first
 /// numbers, in the order of [`ClusterConfig::parties`], and the clients get the numbers after them.
@@ -35,6 +40,16 @@ const PORT: u16 = 7000;
 pub(super) fn address(place: Place) -> SocketAddrV4 {
     SocketAddrV4::new(Ipv4Addr::from_bits(FIRST + place as u32), PORT)
 }
+
+pub(super) fn place_of(address: SocketAddr) -> Place {
+    match address {
+        SocketAddr::V4(address) => address.ip().to_bits().wrapping_sub(FIRST) as Place,
+        SocketAddr::V6(_) => Place::MAX,
+    }
+}
+
+/// In a link, this stands for all clients.
+pub(super) const CLIENTS: usize = usize::MAX;
 
 /// Another name for an address, which no member can resolve.
 pub(super) fn alias(of: &Address) -> Option<Address> {
@@ -60,6 +75,8 @@ pub(super) struct Net {
     /// The places of roles on machines that are off.
     off: Arc<Mutex<BTreeSet<Place>>>,
     pub(super) fault: Option<ShellFault>,
+    /// The number of sockets so far; `None` if the cluster has no keys.
+    sockets: Option<Arc<AtomicU64>>,
 }
 
 impl Net {
@@ -67,7 +84,11 @@ impl Net {
         let places = config.parties().enumerate().map(|(place, (party, _))| (party, place));
         let (places, off) = (Arc::new(places.collect()), Arc::default());
         let addresses = Arc::new(config.parties().map(|(_, at)| at.clone()).zip(0..).collect());
-        Net { datagram: config.path(), places, addresses, off, fault }
+        Net { datagram: config.path(), places, addresses, off, fault, sockets: None }
+    }
+
+    pub(super) fn with_keys(self, has_keys: bool) -> Self {
+        Net { sockets: has_keys.then(Arc::default), ..self }
     }
 
     /// The same network for a machine that also knows each address by its [`alias`].
@@ -106,6 +127,7 @@ pub(super) struct End(Arc<Inner>);
 struct Inner {
     clock: VirtualClock,
     net: Net,
+    guard: Guard,
     boxes: Mutex<Boxes>,
 }
 
@@ -126,7 +148,11 @@ struct Boxes {
 }
 
 impl End {
-    pub(super) fn new(clock: &VirtualClock, net: &Net) -> Self {
+    pub(super) fn new(clock: &VirtualClock, net: &Net, holder: Holder) -> Self {
+        let guard = match &net.sockets {
+            Some(sockets) => holder.guard(sockets.fetch_add(1, Ordering::Relaxed)),
+            None => Guard::new(Arc::default(), 0, holder == Holder::Member),
+        };
         let (clock, mut net) = (clock.clone(), net.clone());
         if net.fault == Some(ShellFault::FragmentsNeeded) {
             net.datagram = MAX_DATAGRAM;
@@ -137,7 +163,7 @@ impl End {
             cut: clock.elapsed().as_nanos() as u64,
             ..Boxes::default()
         };
-        End(Arc::new(Inner { clock, net, boxes: Mutex::new(boxes) }))
+        End(Arc::new(Inner { clock, net, guard, boxes: Mutex::new(boxes) }))
     }
 
     fn boxes(&self) -> MutexGuard<'_, Boxes> {
@@ -151,6 +177,20 @@ impl End {
 
     pub(super) fn bring(&self, datagram: Datagram) {
         self.boxes().came.push_back(datagram);
+    }
+
+    /// Lets a frame arrive that is sealed with this party's own key.
+    pub(super) fn bring_frame(&self, from: Place, frame: &[u8]) {
+        let sealed = self.0.guard.seal(self.0.guard.key_for(None), frame);
+        self.bring(Datagram::new(address(from).into(), sealed.into_owned()));
+    }
+
+    /// Returns a datagram without its tag, unless it is forged or replayed.
+    pub(super) fn open(&self, datagram: Datagram) -> Option<Datagram> {
+        match self.0.net.sockets {
+            Some(_) => self.0.guard.open(datagram.from, &datagram.bytes).ok(),
+            None => Some(datagram),
+        }
     }
 
     pub(super) fn has_news(&self) -> bool {
@@ -185,16 +225,22 @@ impl End {
         Ok(())
     }
 
-    fn send_to(&self, to: Place, frame: &[u8]) -> io::Result<()> {
-        let mut boxes = self.boxes();
+    /// `asker` is the address of the addressee if the frame is an answer, which gets the key of its question.
+    pub(super) fn send_to(
+        &self,
+        to: Place,
+        asker: Option<SocketAddr>,
+        frame: &[u8],
+    ) -> io::Result<()> {
+        let (mut boxes, Inner { clock, net, guard, .. }) = (self.boxes(), &*self.0);
         self.make_room(&mut boxes, to)?;
-        let at = self.0.clock.elapsed();
-        if frame.len() <= self.0.net.datagram {
-            boxes.sent.push(Sent { at, to, bytes: frame.to_vec() });
+        let (at, key) = (clock.elapsed(), guard.key_for(asker));
+        if frame.len() <= room(key, net.datagram) {
+            boxes.sent.push(Sent { at, to, bytes: guard.seal(key, frame).into_owned() });
             return Ok(());
         }
         boxes.cut += 1;
-        let parts = parts::cut(frame, self.0.net.datagram, boxes.cut).map_err(io::Error::other)?;
+        let parts = guard.seal_parts(key, frame, net.datagram, boxes.cut)?;
         boxes.sent.extend(parts.into_iter().map(|bytes| Sent { at, to, bytes }));
         Ok(())
     }
@@ -239,16 +285,19 @@ impl Transport for End {
         if self.0.net.fault == Some(ShellFault::FailureUntold) && is_failure(frame) {
             return Ok(());
         }
-        let client = || SocketAddrV4::from(to).ip().to_bits().wrapping_sub(FIRST) as Place;
-        let place = match Party::of(to) {
-            Party::Client if self.0.net.fault == Some(ShellFault::WrongClient) => client() + 1,
-            Party::Client => client(),
-            party => self.place(party)?,
+        let asker = (Party::of(to) == Party::Client).then(|| SocketAddrV4::from(to).into());
+        let place = match asker {
+            Some(asker) => {
+                place_of(asker) + usize::from(self.0.net.fault == Some(ShellFault::WrongClient))
+            }
+            None => self.place(Party::of(to))?,
         };
-        match self.0.net.fault {
-            Some(ShellFault::ConstantPatience) => self.send_to(place, &without_sync(frame)),
-            _ => self.send_to(place, frame),
-        }
+        let changed = match self.0.net.fault {
+            Some(ShellFault::ConstantPatience) => Some(without_sync(frame)),
+            Some(ShellFault::VotesForUnseen) => with_votes_from_the_start(frame),
+            _ => None,
+        };
+        self.send_to(place, asker, changed.as_deref().unwrap_or(frame))
     }
 
     fn network(&self) -> udp::Network {
@@ -262,7 +311,11 @@ impl Link for End {
     }
 
     fn send(&self, to: Party, frame: &[u8]) -> io::Result<()> {
-        self.send_to(self.place(to)?, frame)
+        self.send_to(self.place(to)?, None, frame)
+    }
+
+    fn admit(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
+        self.open(Datagram::new(from, bytes.to_vec()))
     }
 
     /// Returns without waiting, because only the simulator advances the time.
@@ -295,13 +348,22 @@ fn without_sync(frame: &[u8]) -> Vec<u8> {
     frame
 }
 
+/// Lets an acceptor's first reference in this frame begin at instance 0.
+fn with_votes_from_the_start(frame: &[u8]) -> Option<Vec<u8>> {
+    let opened = open(frame).ok().filter(|it| matches!(it.header.from, Party::Acceptor(_)))?;
+    let mut votes: Reference = opened.messages().ok()?.into_iter().next()?;
+    votes.instances.start = Instance(0);
+    encode_one(opened.header, &votes).ok()
+}
+
 pub(super) fn messages_in<M: Framed>(sent: &[Sent]) -> Vec<M> {
     let (mut assembly, mut messages) = (Assembly::default(), Vec::new());
     for Sent { bytes, to, .. } in sent {
+        let bytes = untagged(bytes);
         let Ok(opened) = open(bytes) else { continue };
         let whole = match opened.kind {
             Kind::Part => assembly.add(address(*to).into(), &opened, Instant::now()).ok().flatten(),
-            _ => Some(bytes.clone()),
+            _ => Some(bytes.to_vec()),
         };
         let opened = whole.as_deref().and_then(|whole| open(whole).ok());
         messages.extend(opened.and_then(|opened| opened.messages().ok()).unwrap_or_default());
@@ -342,7 +404,6 @@ impl Links {
 
     pub(super) fn calm(&mut self) {
         self.is_calm = true;
-        self.cuts.clear();
     }
 
     /// Flips a bit of a datagram, with the probability that the scenario sets.

@@ -4,7 +4,10 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::disk::Disk;
-use super::member::{StartOptions, ailing_machine, impostor};
+use super::faults::ENOUGH;
+use super::machines::{ailing_machine, impostor};
+use super::member::{LastWords, Standing, StartOptions};
+use super::moments::Glance;
 use super::mutants::ShellFault;
 use super::scenario::{Fault, Planned};
 use super::world::{Event, World};
@@ -27,9 +30,10 @@ pub(super) struct OngoingMistake {
     aside: Vec<Disk>,
     older: Vec<Disk>,
     /// True if another member was stopped before it could hear of the last start. It need not notice an older copy.
-    is_hidden: bool,
+    /// Also true if the machine has got another member since the copy.
+    pub(super) is_hidden: bool,
     /// True once the operator has made the mistake.
-    is_made: bool,
+    pub(super) is_made: bool,
 }
 
 fn is_of_file(fault: &Fault) -> bool {
@@ -39,10 +43,30 @@ fn is_of_file(fault: &Fault) -> bool {
 
 impl World<'_> {
     pub(super) fn begin(&mut self, number: usize) -> Result<(), Failure> {
-        let Some(Planned { fault, lasts, .. }) = self.scenario.faults.get(number).cloned() else {
-            return Ok(());
-        };
+        match self.scenario.faults.get(number).map(|planned| &planned.fault) {
+            Some(Fault::At(moment, _)) => self.ambushes.push((*moment, number)),
+            Some(fault) => self.cause(number, fault.bare().clone())?,
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Lets a fault hit this member, if the member has just had the moment for which the fault waits.
+    pub(super) fn ambush(
+        &mut self,
+        member: usize,
+        before: &Glance,
+        after: &Glance,
+    ) -> Result<(), Failure> {
+        let due = self.ambushes.iter().position(|(moment, _)| moment.lies_between(before, after));
+        let Some((_, number)) = due.map(|at| self.ambushes.remove(at)) else { return Ok(()) };
+        let Some(Planned { fault, .. }) = self.scenario.faults.get(number) else { return Ok(()) };
+        self.cause(number, fault.bare().aimed_at(member, self.members.len()))
+    }
+
+    fn cause(&mut self, number: usize, fault: Fault) -> Result<(), Failure> {
         self.trace(|| format!("fault {number}: {fault:?}"));
+        self.ongoing.insert(number, fault.clone());
         match fault {
             Fault::Kill(member, 0) => self.bring_down(member),
             Fault::Kill(member, calls) => {
@@ -51,7 +75,9 @@ impl World<'_> {
                 let role = calls % member.roles.len().max(1);
                 member.roles.get(role).into_iter().for_each(|role| role.disk.works(Some(calls)));
             }
-            Fault::Stop(member) => self.stop(member),
+            Fault::Stop(member) => self.stop(member)?,
+            Fault::Step(member, by) => self.roles_of(member, |role| role.clock().step(by)),
+            Fault::At(..) | Fault::Stays(_) => {}
             Fault::Power(members) => {
                 let keeps = self.random.f64();
                 for member in members {
@@ -84,16 +110,24 @@ impl World<'_> {
                 let (refused, aside, is_hidden, is_made) = (None, Vec::new(), false, false);
                 self.trial =
                     Some(OngoingMistake { member, refused, aside, older, is_hidden, is_made });
+                let lasts = self.scenario.faults.get(number).map_or(Time::ZERO, |it| it.lasts);
                 self.plan(self.now + lasts / 2, Event::Mistaken(number));
             }
         }
         Ok(())
     }
 
+    /// A first start needs more answers than a core can give, so faults stay only once all members have taken part.
+    pub(super) fn end_as_planned(&mut self, number: usize) -> Result<(), Failure> {
+        self.ambushes.retain(|(_, waiting)| *waiting != number);
+        match self.scenario.faults.get(number) {
+            Some(Planned { fault: Fault::Stays(_), .. }) if self.has_begun => Ok(()),
+            _ => self.end(number),
+        }
+    }
+
     pub(super) fn end(&mut self, number: usize) -> Result<(), Failure> {
-        let Some(Planned { fault, .. }) = self.scenario.faults.get(number).cloned() else {
-            return Ok(());
-        };
+        let Some(fault) = self.ongoing.remove(&number) else { return Ok(()) };
         self.trace(|| format!("fault {number} ends"));
         match fault {
             Fault::Kill(member, 0) | Fault::Stop(member) => self.bring_up(member),
@@ -124,7 +158,12 @@ impl World<'_> {
                 self.calm = busy.fold(self.calm, Time::max);
             }
             Fault::Full(member) => self.roles_of(member, |role| role.disk.fill(false)),
-            Fault::Fail(_) | Fault::Flood(..) | Fault::Twice(_) => {}
+            Fault::Fail(_)
+            | Fault::Flood(..)
+            | Fault::Twice(_)
+            | Fault::At(..)
+            | Fault::Stays(_) => {}
+            Fault::Step(member, by) => self.roles_of(member, |role| role.clock().step(-by)),
             Fault::Flip(_) => return self.put_right(""),
             Fault::Mistake(_, mistake) => return self.put_right(mistake.refusal()),
         }
@@ -164,17 +203,20 @@ impl World<'_> {
         }
     }
 
-    pub(super) fn stop(&mut self, number: usize) {
+    pub(super) fn stop(&mut self, number: usize) -> Result<(), Failure> {
         if let Some(trial) = &mut self.trial {
             let mut roles = self.members.get(trial.member).into_iter().flat_map(|it| &it.roles);
             trial.is_hidden |=
                 !roles.all(|role| role.running.as_ref().is_some_and(|it| it.host.has_told_all()));
         }
-        let Some(member) = self.members.get_mut(number) else { return };
+        let Some(member) = self.members.get_mut(number) else { return Ok(()) };
         member.kept_down += 1;
         let local = member.local(self.now);
-        let sent = member.stop(local);
-        sent.into_iter().for_each(|(place, sent)| self.carry((place, number, local), sent));
+        for LastWords { place, by, record, sent } in member.stop(local) {
+            record.traffic(|traffic| self.carrier.judge(by, traffic))?;
+            self.carry((place, number, local), sent);
+        }
+        Ok(())
     }
 
     pub(super) fn bring_up(&mut self, number: usize) {
@@ -184,6 +226,19 @@ impl World<'_> {
         }
     }
 
+    /// While members change, a mistake is made only between two changes, and once all members know each other's disks.
+    fn would_notice(&self, trial: &OngoingMistake) -> bool {
+        let is_listed =
+            self.members.get(trial.member).is_some_and(|it| it.standing == Standing::Listed);
+        let mut roles = self.listed_roles();
+        self.scenario.spares.is_empty()
+            || is_listed
+                && !trial.is_hidden
+                && self.change().is_none()
+                && self.listed().count() >= ENOUGH
+                && roles.all(|role| role.running.as_ref().is_some_and(|it| it.host.has_told_all()))
+    }
+
     /// Stops a member, makes the operator's mistake, and starts the member again.
     pub(super) fn mistaken(&mut self, number: usize) -> Result<(), Failure> {
         let Some(Planned { fault, .. }) = self.scenario.faults.get(number).cloned() else {
@@ -191,7 +246,12 @@ impl World<'_> {
         };
         let Some(mut trial) = self.trial.take() else { return Ok(()) };
         let member = trial.member;
+        let would_notice = self.would_notice(&trial);
         self.bring_down(member);
+        if !would_notice {
+            self.trial = Some(trial);
+            return Ok(());
+        }
         trial.aside = self.copies(member);
         let older = std::mem::take(&mut trial.older);
         let grown =
@@ -218,12 +278,23 @@ impl World<'_> {
         // The changed quorums may be equal to the old ones.
         let is_same = config.as_ref().is_some_and(|it| it.identity() == self.config.identity());
         trial.is_made &= !(is_of_file(&fault) && is_same);
-        if !trial.is_made {
-            self.trial = Some(trial);
-            return Ok(());
-        }
+        let is_made = trial.is_made;
         self.trial = Some(trial);
-        let is_unnoticed = match fault {
+        if is_made {
+            self.start_mistaken(member, &fault, config, is_new);
+        }
+        Ok(())
+    }
+
+    /// Starts a member after a mistake, and notes whether it refuses.
+    fn start_mistaken(
+        &mut self,
+        member: usize,
+        fault: &Fault,
+        config: Option<ClusterConfig>,
+        is_new: bool,
+    ) {
+        let is_unnoticed = match *fault {
             Fault::Mistake(_, mistake) => self.net.fault == Some(ShellFault::Unnoticed(mistake)),
             _ => false,
         };
@@ -245,7 +316,6 @@ impl World<'_> {
             self.members.get_mut(member).into_iter().for_each(|member| member.end());
             trial.refused = Some(words);
         }
-        Ok(())
     }
 
     /// The configuration file with the operator's mistake, or `None` if the file cannot be parsed.
@@ -314,11 +384,19 @@ impl World<'_> {
     fn put_right(&mut self, refusal: &str) -> Result<(), Failure> {
         let Some(trial) = self.trial.take() else { return Ok(()) };
         let OngoingMistake { member, refused, aside, is_made, .. } = trial;
+        let mut roles = self.members.get(member).into_iter().flat_map(|it| &it.roles);
+        let takes_part =
+            roles.any(|role| role.running.as_ref().is_some_and(|it| it.host.takes_part()));
         self.members.get_mut(member).into_iter().for_each(|member| member.end());
         self.replace(member, &aside);
         self.bring_up(member);
         let said = refused.as_deref();
-        if is_made && !said.is_some_and(|words| words.is_empty() || words.contains(refusal)) {
+        // After a change of members, the words depend on who is left. The member may also wait for an operator.
+        let is_refused = match self.scenario.spares.is_empty() {
+            true => said.is_some_and(|words| words.is_empty() || words.contains(refusal)),
+            false => !takes_part,
+        };
+        if is_made && !is_refused {
             let words = said.unwrap_or("nothing, and takes part");
             return Err(Failure::new(format!("a mistake is not refused by '{refusal}': {words}")));
         }

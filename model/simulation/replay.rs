@@ -21,12 +21,12 @@ use crate::cluster::config::ClusterConfig;
 use crate::model::explorer::story::Story;
 use crate::paxos::epoch::actor_id::id_of;
 use crate::paxos::{
-    Acceptor, Ballot, Instance, Leader, MembersError, Message, Node, Record, Role, Saving, Setup,
-    Standing, State, Storage, Vote,
+    Acceptor, Ballot, Instance, Leader, MembersError, Message, Node, Record, Reductions, Role,
+    Saving, Setup, Standing, State, Storage, Switch, Vote,
 };
+use crate::runtime::environment::Environment;
 use crate::runtime::host::HostedActor;
 use crate::runtime::identity::{ClusterIdentity, Party};
-use crate::runtime::journal::folder::{Directory, Folder};
 use crate::runtime::recording::{Block, Digest, Input, LifeName, MOST, RecordingError};
 
 #[derive(Debug, thiserror::Error)]
@@ -80,6 +80,7 @@ pub struct Replay {
     config: ClusterConfig,
     tapes: BTreeMap<Party, Tape>,
     folders: Vec<PathBuf>,
+    environment: Environment,
     nodes: BTreeMap<Party, Node<ActiveRules>>,
     playing: BTreeMap<Party, Playing>,
     judge: Judge,
@@ -249,6 +250,7 @@ impl Replay {
         Ok(Replay {
             tapes: config.parties().map(tape).collect(),
             folders: folders.to_vec(),
+            environment: Environment::system(),
             nodes: config.parties().map(node).collect::<Result<_, MembersError>>()?,
             playing: BTreeMap::new(),
             judge: Judge::new(config.roster()?, &Past::default()),
@@ -260,6 +262,11 @@ impl Replay {
         })
     }
 
+    /// Reads the folders of this environment.
+    pub(super) fn within(self, environment: Environment) -> Self {
+        Replay { environment, ..self }
+    }
+
     pub fn replayed(&self) -> &Replayed {
         &self.replayed
     }
@@ -269,7 +276,7 @@ impl Replay {
     /// replay so far.
     pub fn go_on(&mut self, until: Option<Duration>) -> Result<&Replayed, ReplayError> {
         for tape in self.tapes.values_mut() {
-            self.folders.iter().try_for_each(|folder| tape.read(folder))?;
+            self.folders.iter().try_for_each(|folder| tape.read(&self.environment, folder))?;
         }
         while self.failure.is_none()
             && let Some(party) = self.next(until)
@@ -360,6 +367,7 @@ impl Replay {
         let Some(playing) = self.playing.get_mut(&party) else { return Ok(()) };
         playing.done.add(effects.iter());
         let record = playing.actor.record.clone();
+        record.traffic(std::mem::take);
         for step in record.take_steps() {
             self.tracer.step(at, || self.config.identity().role_name(party), &step);
             self.judge.see(step)?;
@@ -477,9 +485,13 @@ impl Replay {
 fn as_recorded(node: &Node<ActiveRules>, version: Option<&Input>) -> Node<ActiveRules> {
     let mut role = node.role().clone();
     if let Role::Leader(Leader { setup, .. }) | Role::Acceptor(Acceptor { setup, .. }) = &mut role {
-        let of_0_1_2 = Setup { checks_quorum: false, audits: false, ..Setup::clone(setup) };
+        let reductions = Reductions::NONE.without(&[Switch::QuorumChecks, Switch::Audits]);
+        let of_0_1_2 = Setup { reductions, ..Setup::clone(setup) };
         *setup = match version {
-            None => Arc::new(Setup { blocks: None, trims: 8 * 1024, ..of_0_1_2 }),
+            None => {
+                let reductions = reductions.without(&[Switch::Blocks]);
+                Arc::new(Setup { reductions, trims: 8 * 1024, ..of_0_1_2 })
+            }
             Some(Input::Blocks) => Arc::new(of_0_1_2),
             Some(_) => return node.clone(),
         };
@@ -515,8 +527,8 @@ impl Tape {
     }
 
     /// Reads what a role has recorded in a folder since the last call.
-    fn read(&mut self, path: &Path) -> Result<(), ReplayError> {
-        let folder = Directory::look(path);
+    fn read(&mut self, environment: &Environment, path: &Path) -> Result<(), ReplayError> {
+        let folder = environment.look_at_folder(path);
         let failed = |path: &Path| {
             let path = path.to_owned();
             |source| ReplayError::Read { path, source }
@@ -616,7 +628,7 @@ mod tests {
             recorder.end_turn();
         }
         let mut tape = Tape::new(&cluster, party);
-        tape.read(scratch.path()).unwrap();
+        tape.read(&Environment::system(), scratch.path()).unwrap();
         let mut known = Vec::new();
         while let Some((_, next)) = tape.next() {
             let is_end = matches!(next, Item::End(_));

@@ -2,17 +2,21 @@
 //! its limits, the machines, the network, the load and the faults.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
 use fastrand::Rng;
 
-use super::{Options, Simulator};
+use super::faults::REST;
+pub use super::faults::{Fault, Planned};
+use super::keys::Holder;
+use super::machines::fragile_machine;
+pub use super::reduction::Reduction;
+use super::staying;
 use crate::cluster::config::{ClusterConfig, ConfigError};
 use crate::lab::chaos::plan::{File, FileMember, Mistake};
-use crate::machine::kv::MAX_ENTRY;
-use crate::paxos::Limits;
+use crate::machine::kv::{KvStore, MAX_ENTRY};
+use crate::paxos::{AnyStateMachine, Limits};
 use crate::runtime::identity::ClusterId;
 use crate::runtime::journal::segment::{SEGMENT, SMALLEST_SEGMENT};
 use crate::runtime::run::QUEUE;
@@ -32,9 +36,10 @@ pub struct Scenario {
     pub load: Load,
     /// True if there is also a client that belongs to another cluster, but has the addresses of this cluster.
     pub has_stranger: bool,
-    /// The number of the member whose disk has no room for snapshots while there are faults; `None` if no client makes
+    /// The number of the member whose disk has no room for snapshots while there are faults, if there is such a member; `None` if no client makes
     /// backups in this run.
     pub backups: Option<usize>,
+    pub uses: Uses,
     /// The planned faults.
     pub faults: Vec<Planned>,
     /// The time at which the last fault has ended.
@@ -48,6 +53,35 @@ pub struct Scenario {
     /// A number for each acceptor: the acceptor lacks its votes at all instances that are multiples of this number. An
     /// acceptor with the number 0, or without a number, lacks no votes.
     pub gaps: Vec<u64>,
+}
+
+/// What a cluster uses, beside puts and gets.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Uses {
+    pub keys: bool,
+    /// A client whose key does not let it write.
+    pub intruder: Option<Holder>,
+    pub watcher: bool,
+    /// True if the members run the key-value store itself, and not one that panics at some commands.
+    pub plain_store: bool,
+    /// True if the members record their steps, which are replayed at the end.
+    pub recordings: bool,
+    /// True if clients keep most of their commands for the moments at which faults begin and end.
+    pub bursts: bool,
+}
+
+impl Uses {
+    fn draw(random: &mut Rng) -> Self {
+        let (keys, plain_store) = (random.bool(), random.u8(..4) == 0);
+        Uses {
+            keys,
+            intruder: random.choice(Holder::INTRUDERS).filter(|_| keys && random.u8(..3) == 0),
+            watcher: random.u8(..3) == 0,
+            plain_store,
+            recordings: plain_store && random.bool(),
+            bursts: random.u8(..4) > 0,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -92,6 +126,8 @@ pub struct Load {
     pub keys: u64,
     /// The size of the largest value, in bytes.
     pub value: usize,
+    /// True if some commands are about locks, which expire.
+    pub locks: bool,
 }
 
 /// Chooses a random number from a range, so that each order of magnitude is equally likely.
@@ -108,7 +144,7 @@ fn micros(random: &mut Rng, least: u64, most: u64) -> Duration {
 impl Machine {
     /// Chooses the properties of a machine at random. Each file sync on this machine takes at most `slowest`
     /// microseconds.
-    fn draw(random: &mut Rng, slowest: u64) -> Self {
+    pub(super) fn draw(random: &mut Rng, slowest: u64) -> Self {
         Machine {
             drift: random.i64(-200..=200) * i64::from(random.bool()),
             sync: micros(random, 50, slowest),
@@ -152,10 +188,7 @@ impl Scenario {
         // Each acceptor sends all of its votes to each candidate.
         let leaders = members.iter().filter(|member| member.leader.is_some()).count();
         past /= (leaders * acceptors / 9).max(1) as u64;
-        let quorums = (random.u8(..5) == 0).then(|| {
-            let phase2 = random.usize(1..=acceptors);
-            (acceptors - phase2 + 1, phase2)
-        });
+        let quorums = quorums(random, acceptors);
         let id = ClusterId(random.u128(..));
         let slow = if random.u8(..10) == 0 { 500_000 } else { 5_000 };
         let machines: Vec<Machine> = members.iter().map(|_| Machine::draw(random, slow)).collect();
@@ -187,6 +220,7 @@ impl Scenario {
             load,
             has_stranger,
             backups,
+            uses: Uses::draw(random),
             faults,
             calm,
             segment,
@@ -194,7 +228,11 @@ impl Scenario {
             past,
             gaps,
         };
-        if Self::changes_members(seed) { scenario.with_changes() } else { scenario.with_panics() }
+        match Self::changes_members(seed) {
+            true => scenario.with_changes(),
+            false if Self::is_duel(seed) => scenario.into_duel(),
+            false => scenario.with_panics().with_faults_that_stay(),
+        }
     }
 
     /// In some runs, one member begins with a state machine that panics at every put. The other leaders must be able to
@@ -205,18 +243,58 @@ impl Scenario {
         let is_fast = self.network.late == 0
             && self.network.delay < Duration::from_millis(5)
             && self.machines.iter().all(|machine| machine.sync < SLOW / 5);
-        if leaders > 1 && is_fast && self.past == 0 && random.u8(..3) == 0 {
+        if leaders > 1 && !self.uses.plain_store && is_fast && self.past == 0 && random.u8(..3) == 0
+        {
             let fault = Fault::Panics(random.usize(..leaders));
             self.faults.push(Planned { at: Time::ZERO, lasts: REST * 3 / 4, fault });
         }
         self
     }
 
+    /// In some runs, the faults of one more storm stay at a minority of the members.
+    fn with_faults_that_stay(mut self) -> Self {
+        let random = &mut Rng::with_seed(self.seed ^ 0x0057_a750);
+        if !self.calm.is_zero()
+            && random.bool()
+            && let Some((faults, end)) = staying::draw(random, &self.file, self.calm)
+        {
+            self.faults.extend(faults);
+            self.calm = end + REST;
+        }
+        self
+    }
+
+    /// True if the members record. After a mistake, or with a log from before the run, a replay would rightly object.
+    pub(super) fn is_recorded(&self) -> bool {
+        let is_odd = |it: &Planned| matches!(it.fault, Fault::Mistake(..) | Fault::Flip(_));
+        self.uses.recordings && self.past == 0 && !self.faults.iter().any(is_odd)
+    }
+
+    /// False if a wall clock jumps in a run in which leaders may also miss each other. Keys may then expire at any time.
+    pub(super) fn keeps_time(&self) -> bool {
+        let steps = self.faults.iter().filter(|it| matches!(it.fault, Fault::Step(..))).count();
+        let Network { lost, late, spoiled, .. } = self.network;
+        let is_fast = self.machines.iter().all(|machine| machine.sync < SLOW);
+        steps == 0
+            || steps == self.faults.len()
+                && lost + late + spoiled == 0
+                && is_fast
+                && self.spares.is_empty()
+    }
+
+    pub(super) fn machine(&self) -> AnyStateMachine {
+        if self.uses.plain_store {
+            AnyStateMachine::new(KvStore::default())
+        } else {
+            fragile_machine()
+        }
+    }
+
     pub fn changes_members(seed: u64) -> bool {
         seed % 3 == 2
     }
 
-    /// Adds spare machines, and draws faults for all machines. Mistakes and backups need fixed members, and are left out.
+    /// Adds spare machines, and draws faults for all machines. The only mistakes are with lost and old disks.
     fn with_changes(mut self) -> Self {
         let random = &mut Rng::with_seed(self.seed ^ 0x0c4a_96e5);
         for (number, like) in
@@ -228,10 +306,14 @@ impl Scenario {
             self.machines.push(Machine::draw(random, 5_000));
         }
         (self.faults, self.calm) = Fault::draw_all(random, &self.all_machines());
-        self.faults.retain(|it| {
-            !it.lasts.is_zero() && !matches!(it.fault, Fault::Mistake(..) | Fault::Flip(_))
-        });
-        Scenario { backups: None, past: self.past.min(2_000), ..self }
+        self.faults.retain(|it| !it.lasts.is_zero());
+        for Planned { fault, .. } in &mut self.faults {
+            if let Fault::Mistake(member, _) | Fault::Flip(member) = *fault {
+                let mistake = if random.bool() { Mistake::MadeAnew } else { Mistake::OlderCopy };
+                *fault = Fault::Mistake(member, mistake);
+            }
+        }
+        Scenario { past: self.past.min(2_000), ..self }
     }
 
     /// A file that lists the spare machines too.
@@ -267,6 +349,13 @@ impl Scenario {
             ("values over 1,000 bytes", load.value > 1_000),
             ("a client of another cluster", self.has_stranger),
             ("backups", self.backups.is_some()),
+            ("keys", self.uses.keys),
+            ("a client that must not write", self.uses.intruder.is_some()),
+            ("a watcher", self.uses.watcher),
+            ("locks that expire", load.locks),
+            ("a store that gets full", file.settings.contains("store")),
+            ("recordings", self.is_recorded()),
+            ("duels of primaries", Self::is_duel(self.seed)),
             ("changes of members", !self.spares.is_empty()),
         ];
         let is_so = kinds.into_iter().filter(|(_, is_so)| *is_so).map(|(kind, _)| kind);
@@ -275,11 +364,16 @@ impl Scenario {
 
     /// False if all commands together, and also all replies together, certainly have fewer bytes than this limit.
     pub(super) fn may_exceed(&self, limit: impl Fn(&Limits) -> u64) -> bool {
+        self.config().is_ok_and(|config| self.may_exceed_limit(limit(&config.limits)))
+    }
+
+    pub(super) fn may_exceed_limit(&self, limit: u64) -> bool {
         let Load { clients, commands, value, .. } = self.load;
         // A compare-and-set has two values, and a command may be chosen twice. Clients send a few more commands after
         // the faults.
-        let most = clients as u64 * (commands + 10) * (4 * value as u64 + 200) + 200 * self.past;
-        self.config().is_ok_and(|config| limit(&config.limits) <= most)
+        let most = clients as u64 * (commands + 10) * (4 * value as u64 + 600) + 200 * self.past;
+        // Each change of members has a Close in the log.
+        limit <= most + 100_000 * self.spares.len() as u64
     }
 
     pub fn config(&self) -> Result<ClusterConfig, ConfigError> {
@@ -336,7 +430,7 @@ pub(super) fn network(random: &mut Rng) -> Network {
 }
 
 /// Chooses timeouts that suit the network, and limits between tiny values and the defaults.
-fn settings(random: &mut Rng, network: &Network) -> String {
+pub(super) fn settings(random: &mut Rng, network: &Network) -> String {
     let round_trip = (2 * network.delay + network.jitter).as_millis() as u64;
     let heartbeat = round_trip.clamp(30, 150);
     let (election, resend, retry) =
@@ -363,15 +457,17 @@ fn settings(random: &mut Rng, network: &Network) -> String {
     )
 }
 
-/// Lets leaders make snapshots in some runs. A separate random number generator decides whether leaders make snapshots,
-/// so that the rest of the scenario stays the same for each seed.
-fn with_snapshots(seed: u64, settings: String) -> String {
-    let random = &mut Rng::with_seed(seed ^ 0x0005_a9e0);
-    if random.u8(..3) > 0 {
-        return settings;
+/// Lets leaders make snapshots in some runs, and lets the store get full in a few. A separate random number generator
+/// decides this, so that the rest of the scenario stays the same for each seed.
+pub(super) fn with_snapshots(seed: u64, settings: String) -> String {
+    let (random, mut limits) = (&mut Rng::with_seed(seed ^ 0x0005_a9e0), "[limits]".to_owned());
+    if random.bool() {
+        limits += &format!("\nsnapshot = {}", magnitude(random, 60, 100_000));
     }
-    let bytes = magnitude(random, 60, 100_000);
-    settings.replace("[limits]", &format!("[limits]\nsnapshot = {bytes}"))
+    if random.u8(..12) == 0 {
+        limits += &format!("\nstore = {}", magnitude(random, 100, 10_000));
+    }
+    settings.replace("[limits]", &limits)
 }
 
 /// Replaces some of an operator's mistakes by a program with another state machine. As for snapshots, the rest of the
@@ -408,286 +504,14 @@ fn load(random: &mut Rng) -> Load {
         rest: micros(random, 100, 500_000),
         keys: magnitude(random, 1, 20),
         value,
+        locks: random.u8(..3) == 0,
     }
 }
 
-/// A fault of a simulated run. Members are numbered as in the configuration file.
-#[derive(Clone, Debug)]
-pub enum Fault {
-    /// Kills a member's process after the member's disk has handled this number of further system calls.
-    Kill(usize, usize),
-    /// Shuts a member down cleanly.
-    Stop(usize),
-    /// Cuts the power of these members. The members may lose any part of their unsynced data.
-    Power(Vec<usize>),
-    Pause(usize),
-    /// Makes these links between members lose this percentage of their datagrams.
-    Cut(Vec<(usize, usize)>, u32),
-    /// Sets the time that each sync of a member's disk takes.
-    Slow(usize, Duration),
-    Full(usize),
-    Fail(usize),
-    /// Flips a bit on the disk of a member while the member is down.
-    Flip(usize),
-    /// Sends this number of random datagrams to each role of a member, all at the same time.
-    Flood(usize, usize),
-    /// An operator starts a second process of a running member.
-    Twice(usize),
-    Mistake(usize, Mistake),
-    /// The state machine of a member panics at every put, until an operator restarts the member.
-    Panics(usize),
-}
-
-#[derive(Clone, Debug)]
-pub struct Planned {
-    pub at: Time,
-    /// The duration of the fault. When the fault ends, the simulator undoes its effect, and starts the member if the
-    /// member is down.
-    pub lasts: Duration,
-    pub fault: Fault,
-}
-
-/// An operator makes mistakes only in clusters of at least this number of members. In a smaller cluster, there may be
-/// too few other members to refuse a member after an operator's mistake.
-const ENOUGH: usize = 3;
-
-/// The pause between two storms, which are groups of faults that happen at about the same time. During the pause
-/// between two storms of faults, all members are up and connected.
-const REST: Duration = Duration::from_secs(2);
-
-impl Fault {
-    /// Chooses the faults of a run at random. Most faults come in storms, in which several faults happen at about the
-    /// same time. An operator may make a single mistake between two storms of faults, because then the other members
-    /// are up and can refuse the member. The function also returns the time at which the last fault ends.
-    fn draw_all(random: &mut Rng, file: &File) -> (Vec<Planned>, Time) {
-        let (mut all, mut now) = (Vec::new(), REST);
-        for _ in 0..random.usize(0..=6) {
-            let length = Duration::from_millis(magnitude(random, 200, 10_000));
-            if random.u8(..4) == 0 && file.members.len() >= ENOUGH {
-                let lasts = Duration::from_secs(6);
-                let fault = Fault::of_operator(random, file);
-                // Another member, maybe the primary, may fail at the time when the mistaken member would take part.
-                if let (Fault::Mistake(member, mistake), true) = (&fault, random.bool()) {
-                    let other = (member + random.usize(1..file.members.len())) % file.members.len();
-                    let delay = Duration::from_millis(random.u64(1..1_000));
-                    let failure = match random.bool() {
-                        true => Fault::Pause(other),
-                        false => Fault::Kill(other, 0),
-                    };
-                    match (mistake, file.members.len()) {
-                        (Mistake::OlderCopy, 3) => {
-                            let hidden =
-                                Fault::hide_copy((*member, other), (now, lasts), delay / 20);
-                            all.extend(hidden);
-                        }
-                        _ => {
-                            let at = now + lasts / 2 + delay;
-                            all.push(Planned { at, lasts: lasts / 6, fault: failure });
-                        }
-                    }
-                }
-                all.push(Planned { at: now, lasts, fault });
-                now += lasts + REST;
-                continue;
-            }
-            for _ in 0..random.usize(1..=5) {
-                let at = now + length.mul_f64(random.f64());
-                let lasts = match random.u8(..3) {
-                    // This fault is shorter than an election, as if a supervisor restarted the member quickly.
-                    0 => Duration::from_millis(magnitude(random, 1, 100)),
-                    _ => (now + length - at).mul_f64(random.f64()),
-                };
-                all.push(Planned { at, lasts, fault: Fault::draw(random, file) });
-            }
-            now += length + if random.bool() { REST } else { Duration::ZERO };
-        }
-        all.sort_by_key(|planned| planned.at);
-        (all, now + REST)
-    }
-
-    /// The faults that hide an older copy in a cluster of three. The member is down while its disks are copied, and
-    /// then starts again. The third member is up for this moment, so that it can hear of the start, and is then down
-    /// while the member saves more. When the member starts from the copy, the third member comes back, and the member
-    /// `other`, which knows what is missing, is paused.
-    fn hide_copy(
-        (member, other): (usize, usize),
-        (now, lasts): (Time, Time),
-        moment: Time,
-    ) -> [Planned; 3] {
-        let third = 3 - member - other;
-        let planned = |at, lasts, fault| Planned { at, lasts, fault };
-        [
-            planned(now, Time::ZERO, Fault::Kill(member, 0)),
-            planned(now + moment, lasts / 2 - moment, Fault::Stop(third)),
-            planned(now + lasts / 2, lasts / 2, Fault::Pause(other)),
-        ]
-    }
-
-    pub fn kind(&self) -> &'static str {
-        match self {
-            Fault::Kill(..) | Fault::Stop(_) => "processes killed or stopped",
-            Fault::Power(_) => "power cuts",
-            Fault::Pause(_) => "processes paused",
-            Fault::Cut(..) => "links cut",
-            Fault::Slow(..) => "disks slow for a while",
-            Fault::Full(_) | Fault::Fail(_) => "disks full or failing",
-            Fault::Flood(..) => "floods of noise",
-            Fault::Flip(_) => "bits flipped on disk",
-            Fault::Twice(_) | Fault::Mistake(..) => "operators' mistakes",
-            Fault::Panics(_) => "panics at one member",
-        }
-    }
-
-    fn draw(random: &mut Rng, file: &File) -> Fault {
-        let members = file.members.len();
-        let one = random.usize(..members);
-        match random.u8(..17) {
-            0..3 => Fault::Kill(one, magnitude(random, 1, 100) as usize - 1),
-            // Sometimes there are more datagrams than the largest queue can hold.
-            3 => Fault::Flood(one, magnitude(random, 100, 3 * QUEUE as u64) as usize),
-            4 => Fault::Stop(one),
-            5 => Fault::Power((0..members).collect()),
-            6 | 7 => Fault::Power(vec![one]),
-            8 | 9 => Fault::Pause(one),
-            10..13 => Fault::cut(random, members),
-            13 => Fault::Slow(one, Duration::from_millis(magnitude(random, 5, 5_000))),
-            14 => Fault::Full(one),
-            15 => Fault::Twice(one),
-            _ => Fault::Fail(one),
-        }
-    }
-
-    fn cut(random: &mut Rng, members: usize) -> Fault {
-        let all = (0..members).flat_map(|from| (0..members).map(move |to| (from, to)));
-        let one = random.usize(..members);
-        let side: Vec<bool> = (0..members).map(|_| random.bool()).collect();
-        let on = |member: usize| side.get(member).copied().unwrap_or_default();
-        let kind = random.u8(..5);
-        let is_cut = |(from, to): &(usize, usize)| match kind {
-            // All links lose some datagrams.
-            0 => true,
-            // A member is cut off.
-            1 => *from == one || *to == one,
-            // A member receives nothing, or nobody receives from it.
-            2 => *to == one,
-            3 => *from == one,
-            // The network splits the members into two groups.
-            _ => on(*from) != on(*to),
-        };
-        let links = all.filter(is_cut).collect();
-        Fault::Cut(links, if kind == 0 { random.u32(5..50) } else { 100 })
-    }
-
-    fn of_operator(random: &mut Rng, file: &File) -> Fault {
-        let member = random.usize(..file.members.len());
-        match random.choice(Mistake::ALL) {
-            Some(mistake) if random.u8(..10) > 0 => Fault::Mistake(member, mistake),
-            _ => Fault::Flip(member),
-        }
-    }
-}
-
-impl fmt::Display for Planned {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Planned { at, lasts, fault } = self;
-        write!(f, "{:.3} s, for {:.3} s: {fault:?}", at.as_secs_f64(), lasts.as_secs_f64())
-    }
-}
-
-/// A reduction of a scenario, which keeps the seed, but has fewer faults, clients and commands.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Reduction {
-    /// The numbers of the remaining faults; `None` if all faults remain.
-    pub faults: Option<Vec<usize>>,
-    /// The reduced number of clients, or `None` to keep the original number.
-    pub clients: Option<usize>,
-    /// The reduced maximum number of commands of each client, or `None` to keep the original number.
-    pub commands: Option<u64>,
-    /// The reduced number of instances that were chosen before the run, or `None` to keep the original number.
-    pub past: Option<u64>,
-}
-
-impl Reduction {
-    pub fn of(&self, seed: u64) -> Scenario {
-        let mut scenario = Scenario::draw(seed);
-        if let Some(kept) = &self.faults {
-            let numbered = std::mem::take(&mut scenario.faults).into_iter().enumerate();
-            let left = numbered.filter(|(number, _)| kept.contains(number));
-            scenario.faults = left.map(|(_, planned)| planned).collect();
-        }
-        let load = &mut scenario.load;
-        load.clients = self.clients.unwrap_or(load.clients);
-        load.commands = self.commands.unwrap_or(load.commands);
-        scenario.past = self.past.unwrap_or(scenario.past);
-        scenario
-    }
-
-    /// Finds a small reduction with which this seed still fails. The search stops when `may_go_on` returns false.
-    pub fn find(
-        simulator: &mut Simulator,
-        (seed, options): (u64, &Options),
-        mut may_go_on: impl FnMut() -> bool,
-    ) -> Self {
-        let whole = Scenario::draw(seed);
-        let mut best = Reduction {
-            faults: Some((0..whole.faults.len()).collect()),
-            clients: Some(whole.load.clients),
-            commands: Some(whole.load.commands),
-            past: Some(whole.past),
-        };
-        loop {
-            let smaller = best.smaller().into_iter().find(|smaller| {
-                may_go_on() && simulator.run(&smaller.of(seed), options).failure.is_some()
-            });
-            match smaller {
-                Some(smaller) => best = smaller,
-                None => return best,
-            }
-        }
-    }
-
-    /// Returns all reductions that are one step smaller than this reduction, smallest first.
-    fn smaller(&self) -> Vec<Reduction> {
-        let faults = self.faults.clone().unwrap_or_default();
-        let less = |number: Option<u64>| number.filter(|number| *number > 0);
-        let mut all = Vec::new();
-        if faults.len() > 1 {
-            let (first, last) = faults.split_at(faults.len() / 2);
-            all.extend([first, last].map(|half| self.with_faults(half.to_vec())));
-        }
-        for number in &faults {
-            let others = faults.iter().copied().filter(|other| other != number).collect();
-            all.push(self.with_faults(others));
-        }
-        if let Some(past) = less(self.past) {
-            all.push(Reduction { past: Some(past / 2), ..self.clone() });
-        }
-        if let Some(clients) = self.clients.filter(|clients| *clients > 1) {
-            all.push(Reduction { clients: Some(clients / 2), ..self.clone() });
-        }
-        if let Some(commands) = less(self.commands) {
-            all.push(Reduction { commands: Some(commands / 2), ..self.clone() });
-        }
-        all
-    }
-
-    fn with_faults(&self, faults: Vec<usize>) -> Reduction {
-        Reduction { faults: Some(faults), ..self.clone() }
-    }
-}
-
-impl fmt::Display for Reduction {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(faults) = &self.faults {
-            let numbers: Vec<String> = faults.iter().map(ToString::to_string).collect();
-            let numbers = if numbers.is_empty() { "none".to_owned() } else { numbers.join(",") };
-            write!(f, " --faults {numbers}")?;
-        }
-        let clients = self.clients.map(|clients| clients as u64);
-        let counts = [("clients", clients), ("commands", self.commands), ("past", self.past)];
-        counts.into_iter().try_for_each(|(name, count)| match count {
-            Some(count) => write!(f, " --{name} {count}"),
-            None => Ok(()),
-        })
-    }
+/// In some runs, the sizes of the quorums of phase 1 and of phase 2 are set.
+fn quorums(random: &mut Rng, acceptors: usize) -> Option<(usize, usize)> {
+    (random.u8(..5) == 0).then(|| {
+        let phase2 = random.usize(1..=acceptors);
+        (acceptors - phase2 + 1, phase2)
+    })
 }

@@ -6,12 +6,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use stateright::actor::{Actor, Command as Effect, Id, Out};
 
+use super::carrier::Traffic;
 use super::mutants::ShellFault;
 use super::network::{Sent, messages_in};
 use super::trace::{Cause, TraceLevel, TracedStep};
 use crate::paxos::{
-    Checks, Command, Decree, Instance, Invariants, Message, Node, PAXOS, Record, Rulebook, Rules,
-    Run, Setup, State, Storage, Timer, Vote, leader,
+    Checks, Command, CommandRef, Decree, Instance, Invariants, Message, Node, PAXOS, Record,
+    Rulebook, Rules, Setup, State, Storage, Timer, Vote,
 };
 use crate::runtime::host::HostedActor;
 use crate::runtime::identity::Party;
@@ -42,7 +43,7 @@ pub(super) struct Step {
     pub(super) by: Id,
     /// The epoch of the votes and messages below, which have no envelopes.
     pub(super) epoch: u32,
-    pub(super) submitted: Option<Command>,
+    pub(super) submitted: Vec<Command>,
     /// True for the actor's first step after a start.
     pub(super) is_first: bool,
     /// The votes that the actor saves in this step, or finds on disk when it starts.
@@ -96,6 +97,7 @@ pub(super) struct StepLog(Arc<Mutex<Recorded>>);
 #[derive(Debug, Default)]
 struct Recorded {
     steps: Vec<Step>,
+    traffic: Traffic,
     level: TraceLevel,
     broken: Option<&'static str>,
     checks: Checks,
@@ -121,6 +123,11 @@ impl StepLog {
         self.with(|recorded| std::mem::take(&mut recorded.steps))
     }
 
+    /// Hands over what the actor has heard and sent since the last call.
+    pub(super) fn traffic<T>(&self, take: impl FnOnce(&mut Traffic) -> T) -> T {
+        self.with(|recorded| take(&mut recorded.traffic))
+    }
+
     pub(super) fn invariants(&self) -> Invariants {
         self.with(|recorded| recorded.broken.map_or(Ok(()), Err))
     }
@@ -144,7 +151,7 @@ impl Recorded {
         }
         let Step { submitted, voted, said, learned, told, .. } = &step;
         let is_empty = voted.is_empty() && said.is_empty() && learned.is_empty() && told.is_none();
-        if submitted.is_some() || !is_empty {
+        if !submitted.is_empty() || !is_empty {
             self.steps.push(step);
         }
         self.seen += 1;
@@ -218,7 +225,7 @@ impl Watched {
 
     fn saw(
         &self,
-        (submitted, cause): (Option<Command>, Option<Cause>),
+        (submitted, cause): (Vec<Command>, Option<Cause>),
         state: &State,
         mut effects: Out<Node<ActiveRules>>,
         out: &mut Out<Self>,
@@ -243,6 +250,11 @@ impl Watched {
             }
         }
         self.record.with(|recorded| {
+            for effect in effects.iter() {
+                if let Effect::Send(_, message) = effect {
+                    recorded.traffic.send(message);
+                }
+            }
             let level = recorded.level;
             step.told = cause.map(|cause| TracedStep::new(level, cause, state, &effects));
             recorded.add(step, state);
@@ -278,7 +290,7 @@ impl Actor for Watched {
         if self.fault == Some(ShellFault::TimerLost) {
             effects = Out::new();
         }
-        self.saw((None, self.told(|| Cause::Start)), &state, effects, out);
+        self.saw((Vec::new(), self.told(|| Cause::Start)), &state, effects, out);
         state
     }
 
@@ -286,7 +298,7 @@ impl Actor for Watched {
         let mut effects = Out::new();
         self.node.on_timeout(id, state, timer, &mut effects);
         let cause = self.told(|| Cause::Waited(*timer));
-        self.saw((None, cause), state, effects, out);
+        self.saw((Vec::new(), cause), state, effects, out);
     }
 }
 
@@ -295,12 +307,24 @@ impl HostedActor for Watched {
         self.node.leader_setup()
     }
 
-    fn voted_for(&self, leader: &leader::State, votes: Reference) -> Vec<Run> {
-        let Reference { ballot, mut instances, .. } = votes;
-        if self.fault == Some(ShellFault::VotesForUnseen) {
-            instances.start = Instance(0);
+    /// A trace shows each request with its own effects, so the actor then gets one after the other.
+    fn on_requests(
+        &self,
+        state: &mut Cow<State>,
+        src: Id,
+        commands: &[CommandRef<'_>],
+        out: &mut Out<Self>,
+    ) {
+        let is_traced = self.told(|| Cause::Start).is_some();
+        for commands in commands.chunks(if is_traced { 1 } else { usize::MAX }) {
+            let submitted: Vec<Command> = commands.iter().map(|it| it.to_command()).collect();
+            let heard = |it: &Command| {
+                self.told(|| Cause::Heard(Party::of(src), Message::Request(it.clone())))
+            };
+            let (heard, mut effects) = (submitted.first().and_then(heard), Out::new());
+            self.node.on_requests(state, src, commands, &mut effects);
+            self.saw((submitted, heard), state, effects, out);
         }
-        leader.proposed(ballot, instances)
     }
 
     fn admits(&self, src: Id, message: &Message) -> bool {
@@ -309,9 +333,10 @@ impl HostedActor for Watched {
 
     fn on_admitted(&self, state: &mut Cow<State>, src: Id, message: Message, out: &mut Out<Self>) {
         let submitted = match &message {
-            Message::Request(command) => Some(command.clone()),
-            _ => None,
+            Message::Request(command) => vec![command.clone()],
+            _ => Vec::new(),
         };
+        self.record.traffic(|traffic| traffic.hear(src, &message));
         let heard = self.told(|| Cause::Heard(Party::of(src), message.clone()));
         let mut effects = Out::new();
         self.node.on_admitted(state, src, message, &mut effects);

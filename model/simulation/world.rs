@@ -1,5 +1,4 @@
-//! The event loop of a simulated run, which executes all events in the order of virtual time, in one thread. This
-//! module also judges the end of a run.
+//! The event loop of a simulated run, which executes all events in the order of virtual time, in one thread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
@@ -7,29 +6,30 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use rustc_hash::FxHasher;
+use stateright::actor::Id;
 
 use super::backups::BackupClient;
+use super::carrier::Carrier;
 use super::changes::Administrator;
 use super::client::Client;
+use super::disk::Disk;
 use super::judge::{Cases, Judges};
-use super::member::{
-    Member, Past, Refusal, Role, Running, Standing, Start, StartOptions, fragile_machine,
-};
-use super::network::{Links, Net, Place, Sent, address};
+use super::ledger::Ledger;
+use super::member::{Member, Past, Refusal, Running, Standing, Start, StartOptions};
+use super::moments::{Glance, Moment};
+use super::network::{CLIENTS, Links, Net, Place, Sent, address};
 use super::operator::OngoingMistake;
-use super::scenario::{self, Fault, Scenario, Time};
+use super::recovery::{Home, Rehearsals};
+use super::scenario::{Fault, Scenario, Time, magnitude};
 use super::trace::Tracer;
-use super::watched::{ActiveRules, Learned, Step};
+use super::watched::{ActiveRules, Step};
+use super::watcher::Watcher;
 use super::{Failure, Options};
 use crate::cluster::config::ClusterConfig;
 use crate::cluster::member::MemberError;
-use crate::lab::chaos::verdict::{Exchange, History, Told, judge};
-use crate::lab::chaos::workload::StoreWorkload;
-use crate::paxos::leader::{self, Stance};
-use crate::paxos::{Ballot, Decree, Instance, State};
+use crate::paxos::{AnyStateMachine, Ballot};
 use crate::runtime::host::HostError;
-use crate::runtime::identity::{ClusterId, Party};
-use crate::runtime::pump::{BATCH, Datagram, Turn};
+use crate::runtime::pump::{Datagram, Turn};
 use crate::runtime::wire::VERSION;
 
 #[derive(Debug)]
@@ -45,6 +45,8 @@ pub(super) enum Event {
     End(usize),
     /// A supervisor starts the member with this number, unless a fault keeps the member down.
     Start(usize),
+    /// Clients may issue one more of so many parts of their commands.
+    Burst(u64),
     Calm,
 }
 
@@ -65,26 +67,36 @@ pub(super) struct World<'s> {
     pub(super) random: Rng,
     pub(super) members: Vec<Member>,
     pub(super) clients: Vec<Client>,
-    /// The client that makes backups, whose place follows the places of all other clients.
-    backups: Option<BackupClient>,
-    /// The administrator has that place instead, in runs whose members change.
-    administrator: Option<Administrator>,
+    pub(super) backups: Option<BackupClient>,
+    pub(super) administrator: Option<Administrator>,
+    pub(super) watcher: Option<Watcher>,
+    /// The next turn of each [visitor](super::visitors).
+    pub(super) visits: BTreeMap<Place, Time>,
+    /// The state machine of all members, before the first command.
+    pub(super) machine: AnyStateMachine,
+    pub(super) recordings: Disk,
     pub(super) links: Links,
     /// The rounds in which leaders have campaigned since the faults ended.
-    late_rounds: BTreeSet<u32>,
+    pub(super) late_rounds: BTreeSet<u32>,
     /// The time at which the effects of the last fault have ended.
     pub(super) calm: Time,
     pub(super) trial: Option<OngoingMistake>,
+    /// The faults that have begun and not ended, and those that wait for their moment, each with its number.
+    pub(super) ongoing: BTreeMap<usize, Fault>,
+    pub(super) ambushes: Vec<(Moment, usize)>,
+    /// True once all founders have taken part.
+    pub(super) has_begun: bool,
     events: BTreeMap<(Time, u64), Event>,
     planned: u64,
     /// For each role, indexed by its place in the run: the number of its member, and the index of the role within that
     /// member.
-    roles: Vec<(usize, usize)>,
+    pub(super) roles: Vec<(usize, usize)>,
     pub(super) net: Net,
     pub(super) past: Past,
     pub(super) judge: Judges,
-    /// All decrees that leaders have learned, each with a flag that is true if a leader has applied the decree.
-    learned_log: BTreeMap<Instance, (Decree, bool)>,
+    pub(super) ledger: Ledger,
+    pub(super) carrier: Carrier,
+    pub(super) rehearsals: Rehearsals,
     /// The digest of all arrived datagrams with their arrival times.
     digest: u64,
     pub(super) rules: ActiveRules,
@@ -113,11 +125,11 @@ fn machines(
     scenario: &Scenario,
     all: &ClusterConfig,
     net: &Net,
+    recordings: &Disk,
 ) -> Result<Vec<Member>, MemberError> {
-    let new =
-        all.members.iter().zip(&scenario.machines).map(|(member, machine)| {
-            Member::new((&member.name, *machine, scenario.seed), all, net)
-        });
+    let new = all.members.iter().zip(&scenario.machines).map(|(member, machine)| {
+        Member::new((&member.name, *machine, scenario.seed), all, net, recordings)
+    });
     let mut members = new.collect::<Result<Vec<_>, _>>()?;
     members
         .iter_mut()
@@ -136,47 +148,38 @@ impl<'s> World<'s> {
         let roster = config.roster().map_err(Failure::new)?;
         let all: ClusterConfig =
             scenario.all_machines().to_string().parse().map_err(Failure::new)?;
-        let net = Net::new(&all, options.fault);
-        let members = machines(scenario, &all, &net).map_err(Failure::new)?;
+        let net = Net::new(&all, options.fault).with_keys(scenario.uses.keys);
+        let (recordings, past) = (Disk::default(), Past::new(scenario.past, &scenario.gaps));
+        let members = machines(scenario, &all, &net, &recordings).map_err(Failure::new)?;
         let roles = placed(&members, net.places.len());
-        let client = |number: usize, config: &ClusterConfig| {
-            let who = (number as u64, scenario.seed.wrapping_add(1_000 + number as u64));
-            Client::new(who, config, scenario.load, (&net, options.rules)).map_err(Failure::new)
-        };
-        let numbers = 0..scenario.load.clients;
-        let mut clients: Vec<_> =
-            numbers.map(|number| client(number, &config)).collect::<Result<_, _>>()?;
-        if scenario.has_stranger {
-            let other = ClusterConfig { id: ClusterId(config.id.0 ^ 1), ..config.clone() };
-            clients.push(client(clients.len(), &other)?);
-        }
-        let backups = scenario.backups.map(|full| {
-            let full = members.get(full).into_iter().flat_map(Member::disks);
-            full.for_each(|(_, disk)| disk.refuse_snapshots(true));
-            BackupClient::new(scenario.seed, &config, &net)
-        });
-        let past = Past::new(scenario.past, &scenario.gaps);
-        let administrator = (!scenario.spares.is_empty())
-            .then(|| Administrator::new(scenario.seed, &config, all.members, &net));
         let mut world = World {
             scenario,
             now: Time::ZERO,
             random: Rng::with_seed(scenario.seed ^ 0x5eed),
             members,
-            clients,
-            backups,
-            administrator,
+            clients: Vec::new(),
+            backups: None,
+            administrator: None,
+            watcher: None,
+            visits: BTreeMap::new(),
+            machine: scenario.machine(),
+            recordings,
             links: Links::new(scenario.network, scenario.seed ^ 0x7a11),
             late_rounds: BTreeSet::new(),
             calm: scenario.calm,
             trial: None,
+            ongoing: BTreeMap::new(),
+            ambushes: Vec::new(),
+            has_begun: false,
             events: BTreeMap::new(),
             planned: 0,
             roles,
             net,
             judge: Judges::new(roster, &past, std::mem::take(cases)),
             past,
-            learned_log: BTreeMap::new(),
+            ledger: Ledger::default(),
+            carrier: Carrier::default(),
+            rehearsals: Rehearsals::new(scenario.seed),
             digest: 0,
             rules: options.rules,
             tracer: Tracer::new(options.level, &config).map_err(Failure::new)?,
@@ -186,17 +189,23 @@ impl<'s> World<'s> {
             primaries: Vec::new(),
             config,
         };
+        world.invite(all.members)?;
         world.plan_all();
         Ok(world)
     }
 
     fn plan_all(&mut self) {
         (0..self.members.len()).for_each(|member| self.plan(Time::ZERO, Event::Start(member)));
-        (0..=self.clients.len()).for_each(|client| self.wake_client(client, Time::ZERO));
+        let mut bursts = vec![Time::ZERO];
         for (number, planned) in self.scenario.faults.iter().enumerate() {
-            self.plan(planned.at, Event::Begin(number));
-            self.plan(planned.at + planned.lasts, Event::End(number));
+            let (begins, ends) = (planned.at, planned.at + planned.lasts);
+            self.plan(begins, Event::Begin(number));
+            self.plan(ends, Event::End(number));
+            let before = Duration::from_micros(magnitude(&mut self.random, 10, 300_000));
+            let around = [begins, ends].map(|at| at.saturating_sub(before));
+            bursts.extend(around.into_iter().filter(|_| self.scenario.uses.bursts));
         }
+        bursts.iter().for_each(|at| self.plan(*at, Event::Burst(bursts.len() as u64)));
         self.plan(self.scenario.calm, Event::Calm);
     }
 
@@ -234,6 +243,7 @@ impl<'s> World<'s> {
             let roles = self.members.iter().flat_map(|member| &member.roles);
             let ended = roles.filter(|role| role.running.is_none()).map(|role| role.party);
             self.tracer.ends(at, ended);
+            self.has_begun = self.has_begun || self.all_take_part();
         }
         self.now = until;
         Ok(())
@@ -242,13 +252,15 @@ impl<'s> World<'s> {
     fn happen(&mut self, event: Event) -> Result<(), Failure> {
         match event {
             Event::Arrive(place, datagram) => self.arrive(place, datagram),
-            Event::Wake(place) if place >= self.roles.len() => {
-                self.client_turn(place - self.roles.len())?;
-            }
+            Event::Wake(place) if place >= self.roles.len() => self.visit(place)?,
             Event::Wake(place) => self.turn(place)?,
             Event::Begin(number) => self.begin(number)?,
             Event::Mistaken(number) => self.mistaken(number)?,
-            Event::End(number) => self.end(number)?,
+            Event::End(number) => self.end_as_planned(number)?,
+            Event::Burst(parts) => {
+                self.clients.iter_mut().for_each(|client| client.allow(parts));
+                self.wake_visitors();
+            }
             Event::Start(member) => self.start(member)?,
             Event::Calm if self.now < self.calm => self.plan(self.calm, Event::Calm),
             Event::Calm => {
@@ -259,30 +271,26 @@ impl<'s> World<'s> {
                 self.backups.iter_mut().for_each(BackupClient::conclude);
                 let disks = self.members.iter().flat_map(Member::disks);
                 disks.for_each(|(_, disk)| disk.refuse_snapshots(false));
-                (0..self.clients.len()).for_each(|client| self.wake_client(client, self.now));
+                self.watcher.iter_mut().for_each(|watcher| watcher.conclude(self.now));
+                self.wake_visitors();
             }
         }
         Ok(())
     }
 
     fn arrive(&mut self, place: Place, datagram: Datagram) {
-        let checksum = datagram.bytes.first_chunk().map_or(0, |first| u32::from_le_bytes(*first));
+        // A frame begins with its checksum, and a sealed one ends with its tag.
+        let ends =
+            [datagram.bytes.first_chunk(), datagram.bytes.last_chunk()].into_iter().flatten();
+        let checksum = ends.fold(0, |sum, it| sum ^ u32::from_le_bytes(*it));
         self.note(self.now.as_nanos() as u64, (place as u64) << 32 | u64::from(checksum));
         self.datagrams += 1;
-        if let Some(number) = place.checked_sub(self.roles.len()) {
-            let backups = self
-                .backups
-                .as_ref()
-                .map(|client| &client.end)
-                .or(self.administrator.as_ref().map(|it| &it.end));
-            let end = self.clients.get(number).map(|client| &client.end).or(backups);
-            if let Some(end) = end {
-                end.bring(datagram);
-            }
-            return self.wake_client(number, self.now);
+        if place >= self.roles.len() {
+            return self.arrive_at_visitor(place, datagram);
         }
         let now = self.now;
         let Some((is_paused, running)) = self.running(place) else { return };
+        let Some(datagram) = running.end.open(datagram) else { return };
         // The queue drops the datagram if it is full.
         running.inbox.push(datagram);
         let at = running.free_at.max(now);
@@ -309,13 +317,10 @@ impl<'s> World<'s> {
 
     fn turn(&mut self, place: Place) -> Result<(), Failure> {
         let now = self.now;
-        let Some((member_number, role_number)) = self.roles.get(place).copied() else {
-            return Ok(());
-        };
-        let Some(member) = self.members.get_mut(member_number) else { return Ok(()) };
-        let local = member.local(now);
-        let is_paused = member.is_paused;
-        let Some(role) = member.roles.get_mut(role_number) else { return Ok(()) };
+        let Some((number, index)) = self.roles.get(place).copied() else { return Ok(()) };
+        let Some(member) = self.members.get_mut(number) else { return Ok(()) };
+        let (local, is_paused) = (member.local(now), member.is_paused);
+        let Some(role) = member.roles.get_mut(index) else { return Ok(()) };
         role.set_clock(local);
         let clock = role.clock().clone();
         let Some(running) = role.running.as_mut().filter(|it| it.wakes_at == Some(now)) else {
@@ -331,55 +336,72 @@ impl<'s> World<'s> {
         }
         let mut batch = Vec::new();
         running.inbox.fill(&mut batch);
-        let count = batch.len();
-        let before = round(running.host.state());
+        let (count, before) = (batch.len(), Glance::of(running.host.state()));
+        let mark = self.rehearsals.is_due().then(|| role.disk.watch());
         let turned = running.host.turn(&mut batch);
-        self.late_rounds.extend(round(running.host.state()).filter(|it| Some(*it) != before));
+        let (copies, after) =
+            (mark.and_then(|it| role.disk.watched(it)), Glance::of(running.host.state()));
         let took = clock.elapsed() - local + TURN + DATAGRAM * count as u32;
         running.free_at = now + took;
         let has_more = running.inbox.len() > 0;
         let deadline = running.host.deadline().map(|at| clock.until(at));
         let (sent, record) = (running.end.take_sent(), running.record.clone());
         running.end.has_never_waited()?;
-        let leads = leads_under(running.host.state());
         let by = running.host.party().id().unwrap_or_default();
-        if !std::mem::replace(&mut running.leads, leads.is_some()) {
-            self.primaries.extend(leads.map(|ballot| (now, ballot)));
-        }
         let next = deadline.map(|at| member.global(at)).filter(|_| !has_more);
         let next = next.map_or(now + took, |at| at.max(now + took));
         self.turns += 1;
         let steps = record.take_steps();
-        let steps = if turned.is_ok() { steps } else { Step::cut_off(steps, &sent) };
-        self.carry((place, member_number, local), sent);
-        for step in steps.into_iter().map(|step| Step { by, ..step }) {
-            let member = self.members.get(member_number);
-            let name = || member.map(|member| member.name.clone()).unwrap_or_default();
-            self.tracer.step(now, name, &step);
-            self.record_learned(&step.learned)?;
-            self.judge.see(step)?;
-        }
+        self.judge_steps(
+            (number, by),
+            if turned.is_ok() { steps } else { Step::cut_off(steps, &sent) },
+        )?;
+        record.traffic(|traffic| self.carrier.judge(by, traffic))?;
+        self.late_rounds.extend((before.round != after.round).then_some(after.round));
+        self.primaries
+            .extend(after.leads.filter(|_| before.leads.is_none()).map(|ballot| (now, ballot)));
         if turned.is_ok() {
             record.invariants().map_err(Failure::new)?;
+            self.judge_disk((number, index), (&before, &after), copies)?;
+            self.ambush(number, &before, &after)?;
             if has_more || deadline.is_some() {
                 self.wake(place, next);
             }
         }
-        turned.or_else(|error| self.has_ended(member_number, Refusal::End(error)))
+        self.carry((place, number, local), sent);
+        turned.or_else(|error| self.has_ended(number, Refusal::End(error)))
     }
 
-    /// Records the decrees that a leader has learned. All leaders must apply the same commands.
-    fn record_learned(&mut self, learned: &[Learned]) -> Result<(), Failure> {
-        for (at, decree, applied) in learned {
-            let new = || (decree.clone(), *applied);
-            let known = self.learned_log.entry(*at).or_insert_with(new);
-            if known.1 != *applied {
-                let words =
-                    format!("{decree} at {at} is applied by one leader, and not by another");
-                return Err(Failure::new(words));
-            }
+    fn judge_steps(&mut self, (member, by): (usize, Id), steps: Vec<Step>) -> Result<(), Failure> {
+        for step in steps.into_iter().map(|step| Step { by, ..step }) {
+            let name = || self.members.get(member).map(|it| it.name.clone()).unwrap_or_default();
+            self.tracer.step(self.now, name, &step);
+            self.ledger.learn(&step.learned, self.now)?;
+            self.judge.see(step)?;
         }
         Ok(())
+    }
+
+    /// Judges what a turn has left on a role's disk. `copies` are from within a turn that is rehearsed.
+    fn judge_disk(
+        &mut self,
+        (number, index): (usize, usize),
+        (before, after): (&Glance, &Glance),
+        copies: Option<Vec<Disk>>,
+    ) -> Result<(), Failure> {
+        if copies.is_none() && before.trimmed == after.trimmed {
+            return Ok(());
+        }
+        let is_odd = |it: &Fault| matches!(it, Fault::Mistake(at, _) | Fault::Flip(at) | Fault::Panics(at) if *at == number);
+        let member = self.members.get(number).filter(|_| !self.ongoing.values().any(is_odd));
+        let Some((member, role)) = member.and_then(|it| Some((it, it.roles.get(index)?))) else {
+            return Ok(());
+        };
+        let home = Home::of(member, &self.config, &self.machine);
+        if before.trimmed < after.trimmed {
+            home.judge_trim(before, after)?;
+        }
+        copies.map_or(Ok(()), |copies| self.rehearsals.after_turn((&home, role), before, &copies))
     }
 
     fn trace_member(&mut self, member: usize, words: &str) {
@@ -394,85 +416,22 @@ impl<'s> World<'s> {
         (from, member, local): (Place, usize, Duration),
         sent: Vec<Sent>,
     ) {
-        for Sent { at, to, bytes } in sent {
-            let addressee =
-                self.roles.get(to).map_or(self.members.len() + to, |(member, _)| *member);
+        for Sent { at, to, mut bytes } in sent {
+            let addressee = self.roles.get(to).map_or(CLIENTS, |(member, _)| *member);
             let sent_at = self.now + at.saturating_sub(local);
-            for after in self.links.carry((member, addressee), bytes.len()) {
-                let mut bytes = bytes.clone();
+            let mut delays = self.links.carry((member, addressee), bytes.len()).peekable();
+            while let Some(after) = delays.next() {
+                let mut bytes = if delays.peek().is_some() {
+                    bytes.clone()
+                } else {
+                    std::mem::take(&mut bytes)
+                };
                 self.links.spoil(&mut bytes);
                 let datagram = Datagram::new(address(from).into(), bytes);
                 self.plan(sent_at + after, Event::Arrive(to, datagram));
             }
         }
     }
-
-    fn wake_client(&mut self, number: usize, at: Time) {
-        let backups = self
-            .backups
-            .as_mut()
-            .map(|client| &mut client.wakes_at)
-            .or(self.administrator.as_mut().map(|it| &mut it.wakes_at));
-        let client = self.clients.get_mut(number).map(|client| &mut client.wakes_at);
-        let Some(wakes_at) = client.or(backups) else { return };
-        if wakes_at.is_none_or(|planned| at < planned) {
-            *wakes_at = Some(at);
-            self.plan(at, Event::Wake(self.roles.len() + number));
-        }
-    }
-
-    fn client_turn(&mut self, number: usize) -> Result<(), Failure> {
-        let now = self.now;
-        if number >= self.clients.len() {
-            self.administrator_turn(number)?;
-            return self.backup_turn(number);
-        }
-        let client = self.clients.get_mut(number).filter(|client| client.wakes_at == Some(now));
-        let Some(client) = client else { return Ok(()) };
-        client.wakes_at = None;
-        let next = client.turn(now).map_err(Failure::new)?;
-        client.invariants().map_err(Failure::new)?;
-        let (sent, place) = (client.end.take_sent(), self.roles.len() + number);
-        self.carry((place, self.members.len() + place, now), sent);
-        next.into_iter().for_each(|at| self.wake_client(number, at));
-        Ok(())
-    }
-
-    fn administrator_turn(&mut self, number: usize) -> Result<(), Failure> {
-        let now = self.now;
-        let Some(mut admin) = self.administrator.take_if(|it| it.wakes_at == Some(now)) else {
-            return Ok(());
-        };
-        admin.wakes_at = None;
-        let (next, place) = (self.administer(&mut admin)?, self.roles.len() + number);
-        self.carry((place, self.members.len() + place, now), admin.end.take_sent());
-        self.administrator = Some(admin);
-        next.into_iter().for_each(|at| self.wake_client(number, at));
-        Ok(())
-    }
-
-    fn backup_turn(&mut self, number: usize) -> Result<(), Failure> {
-        let now = self.now;
-        let client = self.backups.as_mut().filter(|client| client.wakes_at == Some(now));
-        let Some(client) = client else { return Ok(()) };
-        client.wakes_at = None;
-        let known = self.learned_log.last_key_value().map_or(Instance(0), |(at, _)| at.next());
-        let next = client.turn(now, known).map_err(Failure::new)?;
-        let (sent, place) = (client.end.take_sent(), self.roles.len() + number);
-        self.carry((place, self.members.len() + place, now), sent);
-        self.wake_client(number, next);
-        Ok(())
-    }
-}
-
-/// The ballot of this leader, if it is the primary; `None` for all other actors.
-fn round(state: &State) -> Option<u32> {
-    state.as_leader().map(leader::State::round)
-}
-
-fn leads_under(state: &State) -> Option<Ballot> {
-    let (stance, ballot) = state.as_leader()?.stance_name();
-    ballot.filter(|_| stance == "primary")
 }
 
 /// The time after which a supervisor restarts a member that ended by itself.
@@ -515,6 +474,8 @@ impl World<'_> {
             level: self.tracer.level(),
             net: &self.net,
             past: &self.past,
+            machine: &self.machine,
+            records: self.scenario.is_recorded(),
             options,
         }
     }
@@ -562,212 +523,5 @@ impl World<'_> {
         }
         self.plan(now + AGAIN, Event::Start(number));
         Ok(())
-    }
-}
-
-/// If leaders remember each client for at least this number of instances, no leader forgets a client that is waiting
-/// for an answer.
-const ROOMY: u64 = 1000;
-
-/// The maximum number of campaigns after the last fault. Several leaders may campaign at the same time, and this may
-/// even happen a few times in a row.
-const MOST_CAMPAIGNS: u32 = 8;
-
-/// The interval between two checks of the cluster's recovery.
-const EVERY: Duration = Duration::from_millis(50);
-
-impl World<'_> {
-    /// Runs until the cluster has recovered, and judges the answers to all clients.
-    pub(super) fn end_well(&mut self) -> Result<(), Failure> {
-        self.go_on(self.calm)?;
-        let patience = self.patience();
-        let limit = self.now + patience;
-        loop {
-            self.go_on(self.now + EVERY)?;
-            if !self.all_take_part() || self.change().is_some() {
-                // If a quorum needs the slowest member, no leader stays primary until that member takes part.
-                self.late_rounds.clear();
-            }
-            let Some(missing) = self.missing() else { break };
-            if self.now > limit {
-                let waited = patience.as_secs();
-                let what = format!("{waited} s after the last fault, {missing}");
-                return Err(Failure::new(what).at(self.now));
-            }
-        }
-        if self.late_rounds() > MOST_CAMPAIGNS {
-            let what = format!("{} campaigns since the last fault", self.late_rounds());
-            return Err(Failure::new(what).at(self.now));
-        }
-        self.verdict().map_err(|failure| failure.at(self.now))
-    }
-
-    pub(super) fn patience(&self) -> Duration {
-        let election = self.config.timing.election.as_ref().map_or(Duration::ZERO, |it| it.end);
-        let slowest = self.scenario.machines.iter().map(|it| it.sync).max().unwrap_or_default();
-        // A new primary proposes the past again, and then the open requests, one window at a time.
-        let asked = self.clients.iter().flat_map(|client| &client.exchanges);
-        let open = asked.clone().filter(|it| it.told == Told::Unknown).count() as u64;
-        let scenario::Network { delay, jitter, .. } = self.scenario.network;
-        let windows = (self.scenario.past + open) / self.config.limits.window.max(1);
-        let again = 3 * (2 * delay + jitter + slowest).mul_f64(windows as f64);
-        // Each acceptor votes for all these proposals, and saves one batch with each sync.
-        let again = again + 2 * slowest * (self.scenario.past / BATCH as u64) as u32;
-        // A member that lacks the whole log fetches a part of it after each heartbeat.
-        let again = again + Duration::from_micros(50) * self.scenario.past as u32;
-        // Votes are sent in pages. A short queue drops some pages, so the time limit allows for a megabyte per second.
-        let told = Duration::from_micros(asked.map(|it| it.command.len() as u64).sum());
-        // Until its next sync, a member still treats its disk as slow.
-        let slow = self.scenario.faults.iter().map(|planned| match planned.fault {
-            Fault::Slow(_, time) => time,
-            _ => Duration::ZERO,
-        });
-        let remembered = 10 * slow.max().unwrap_or_default();
-        Duration::from_secs(10) + 10 * election + 40 * slowest + again + told + remembered
-    }
-
-    /// Splits the clients into the clients of this cluster, and the client of another cluster, if there is such a
-    /// client.
-    fn own_clients(&self) -> (&[Client], &[Client]) {
-        self.clients.split_at(self.scenario.load.clients.min(self.clients.len()))
-    }
-
-    fn listed(&self) -> impl Iterator<Item = &Member> {
-        self.members.iter().filter(|member| member.standing == Standing::Listed)
-    }
-
-    pub(super) fn listed_roles(&self) -> impl Iterator<Item = &Role> {
-        self.listed().flat_map(|member| &member.roles)
-    }
-
-    /// Says what the last change of members or of versions still waits for.
-    fn change(&self) -> Option<String> {
-        if let Some(words) = self.administrator.as_ref()?.waits_for() {
-            return Some(format!("a change waits: {words}"));
-        }
-        let version = self.listed().map(|member| member.speaks).min()?;
-        let mut known =
-            self.listed_roles().filter_map(|role| Some(role.running.as_ref()?.host.membership()));
-        let last = (self.judge.closed() as u32, true);
-        known.find(|it| (it.stage(), it.version) != (last, version)).map(|it| {
-            format!(
-                "a member is at {:?} with version {}, and not at {last:?} with {version}",
-                it.stage(),
-                it.version
-            )
-        })
-    }
-
-    pub(super) fn all_take_part(&self) -> bool {
-        self.listed_roles().all(|role| role.running.as_ref().is_some_and(|it| it.host.takes_part()))
-    }
-
-    /// Returns the number of campaigns since the time at which the faults had ended and all members took part again.
-    pub(super) fn late_rounds(&self) -> u32 {
-        self.late_rounds.len() as u32
-    }
-
-    fn leaders(&self) -> impl Iterator<Item = Option<&leader::State>> {
-        let roles = self.listed_roles();
-        let leads = |role: &&Role| matches!(role.party, Party::Leader(_));
-        roles.filter(leads).map(|role| role.state().and_then(State::as_leader))
-    }
-
-    /// Describes the first unmet condition for the cluster's recovery.
-    fn missing(&self) -> Option<String> {
-        if let Some(member) = self.listed().find(|member| !member.is_up) {
-            return Some(format!("{} is down", member.name));
-        }
-        let primaries =
-            self.leaders().flatten().filter(|it| matches!(it.stance(), Stance::Primary(_)));
-        match primaries.count() {
-            1 => {}
-            count => return Some(format!("{count} leaders are primary")),
-        }
-        if let Some(words) = self.change() {
-            return Some(words);
-        }
-        if let Some(client) = self.own_clients().0.iter().position(|client| !client.is_done()) {
-            return Some(format!("client {client} has requests without an outcome"));
-        }
-        if self.backups.as_ref().is_some_and(|client| !client.is_done()) {
-            return Some("no backup was saved".to_owned());
-        }
-        let known = |leader: &leader::State| leader.learner().first_unchosen();
-        let ends: Vec<Instance> = self.leaders().flatten().map(known).collect();
-        let end = ends.iter().max().copied().unwrap_or_default();
-        if ends.iter().any(|known| *known != end) {
-            return Some(format!("leaders know the histories up to {ends:?}"));
-        }
-        let votes = |role: &Role| match role.state() {
-            Some(State::Acceptor(acceptor)) => {
-                Some(acceptor.trimmed().0 + acceptor.votes_cast() as u64)
-            }
-            _ => None,
-        };
-        let roles = self.listed_roles();
-        let votes: Vec<u64> = roles.filter_map(votes).collect();
-        let is_short = votes.iter().any(|votes| *votes < end.0);
-        is_short
-            .then(|| format!("acceptors have votes at {votes:?} of {end} instances"))
-            .or_else(|| self.lost_vote())
-    }
-
-    /// Finds a vote that would give a rescue from this one disk another log than the leaders have.
-    fn lost_vote(&self) -> Option<String> {
-        let logs = self.leaders().flatten().map(leader::State::learner);
-        let log = logs.max_by_key(|log| log.trimmed())?;
-        self.listed_roles().find_map(|role| {
-            let State::Acceptor(acceptor) = role.state()? else { return None };
-            let mut votes = acceptor.votes_from(log.trimmed());
-            let lost = votes.find(|vote| log.get(vote.instance) != Some(vote.decree.view()))?;
-            Some(format!("{} keeps a vote at {} that has lost", role.party, lost.instance))
-        })
-    }
-
-    /// Returns the log of a leader: all chosen decrees, each with a flag that is true if the leader applied the decree.
-    /// If the leader has deleted log entries, the missing entries come from `learned_log`.
-    fn history(&self, leader: &leader::State) -> History {
-        let (applied, known) = (leader.executor().applied(), leader.learner());
-        let trimmed = self.learned_log.range(..known.trimmed()).map(|(_, learned)| learned.clone());
-        let decrees = known.chosen();
-        let held = decrees
-            .map(|(at, decree)| (Decree::copy_of(decree), applied.binary_search(&at).is_ok()));
-        trimmed.chain(held).collect()
-    }
-
-    fn verdict(&self) -> Result<(), Failure> {
-        let (own, strangers) = self.own_clients();
-        let told = strangers.iter().flat_map(|client| &client.exchanges).map(|it| &it.told);
-        if let Some(told) = told.into_iter().find(|told| matches!(told, Told::Done(_))) {
-            return Err(Failure::new(format!("a client of another cluster was told {told:?}")));
-        }
-        let undone: usize = own.iter().map(|client| client.undone).sum();
-        // If the lease is short, the commands of many clients make each other's sessions expire.
-        if undone > 0 && self.config.limits.lease >= ROOMY {
-            return Err(Failure::new(format!(
-                "{undone} requests after the last fault are not done"
-            )));
-        }
-        let histories: Vec<History> =
-            self.leaders().flatten().map(|leader| self.history(leader)).collect();
-        let exchanges = own.iter().flat_map(|client| client.exchanges.iter().cloned());
-        let exchanges: Vec<Exchange> = exchanges.chain(self.past.requests()).collect();
-        let judged = judge(&StoreWorkload::new(1).on(fragile_machine()), &exchanges, &histories);
-        if !judged.verdict.holds() {
-            let problems: Vec<String> = judged.problems().collect();
-            let what = format!("what clients were told is not true: {}", problems.join("; "));
-            let instance = judged.wrong.map(|(instance, _)| instance);
-            return Err(Failure { instance, ..Failure::new(what) });
-        }
-        let mut remembered = self.leaders().flatten().map(|leader| {
-            let executor = leader.executor();
-            (executor.count(), executor.sessions(), executor.machine())
-        });
-        let first = remembered.next();
-        match remembered.all(|other| Some(other) == first) {
-            true => Ok(()),
-            false => Err(Failure::new("leaders with equal logs remember different things")),
-        }
     }
 }

@@ -1,11 +1,14 @@
 //! Systems whose acceptors correct their votes for proposals that have lost.
 
-use super::{BASE, SYSTEM, campaigner};
+use super::{BASIC, REDUCED, SYSTEM, campaigner};
 use crate::model::system::{Bounds, LeaderBounds, System};
-use crate::paxos::{Audience, Quorums, Timer};
+use crate::paxos::Switch::{Announcements, Audits, DistinguishedLearner, Nacks, Upkeep};
+use crate::paxos::{Quorums, Timer};
 
-const AUDITED: Bounds =
-    Bounds { audience: Audience::Proposer, nacks: false, upkeep: true, audits: true, ..BASE };
+const AUDITED: Bounds = Bounds {
+    reductions: BASIC.with(&[DistinguishedLearner, Upkeep, Audits]).without(&[Nacks]),
+    ..REDUCED
+};
 
 const RIGHT: &str = "all votes can still become right";
 
@@ -33,8 +36,8 @@ pub(super) static AUDIT: [System; 2] = [
         about: "an acceptor's vote loses to a second leader's command, and a third leader finds that chosen",
         bounds: Bounds {
             leaders: &[beating(&[1, 2], 1), campaigner(&[2, 3], 1), beating(&[1, 2, 3], 0)],
-            tells: true,
             page: 1,
+            reductions: AUDITED.reductions.with(&[Announcements]),
             ..AUDITED
         },
         also: &["a command is chosen", RIGHT],

@@ -5,14 +5,16 @@
 
 use super::super::system::{Bounds, ClientBounds, Crashes, LeaderBounds, System};
 use super::{
-    ALONE, BASE, CLIENT, NONE_BIND, NONE_FINAL, NONE_OVER, NONE_REJECTED, NONE_TRUE, NONE_UNKNOWN,
-    RETRYING, SYSTEM, campaigner, elector,
+    ALONE, BASIC, CLIENT, NONE_BIND, NONE_FINAL, NONE_OVER, NONE_REJECTED, NONE_TRUE, NONE_UNKNOWN,
+    REDUCED, RETRYING, SYSTEM, campaigner, elector,
 };
+use crate::paxos::Switch::{DistinguishedLearner, Nacks};
 use crate::paxos::log_time::LEASE_TIME;
-use crate::paxos::{Audience, Quorums, Start, Timer};
+use crate::paxos::{Quorums, Start, Timer};
 
 /// Bounds with a single acceptor, so that one vote is enough to choose a decree.
-const ONE: Bounds = Bounds { acceptors: 1, audience: Audience::Proposer, ..BASE };
+const ONE: Bounds =
+    Bounds { acceptors: 1, reductions: BASIC.with(&[DistinguishedLearner]), ..REDUCED };
 
 /// A leader that campaigns at once, and submits no commands itself.
 const FIRST: LeaderBounds = campaigner(&[1], 0);
@@ -263,7 +265,8 @@ pub(super) static SESSIONS: [System; 13] = [
 ];
 
 /// Bounds with a single acceptor, in which leaders make a snapshot after each decree.
-const ONE_TRIMMED: Bounds = Bounds { acceptors: 1, nacks: false, snapshot: 1, ..BASE };
+const ONE_TRIMMED: Bounds =
+    Bounds { acceptors: 1, snapshot: 1, reductions: BASIC.without(&[Nacks]), ..REDUCED };
 
 /// Like [`ONE_TRIMMED`], but with two acceptors. Both acceptors must promise, but the vote of a single acceptor is
 /// enough to choose a decree.

@@ -1,16 +1,15 @@
 //! Systems whose leaders lead and campaign only while they hear a quorum.
 
 use super::reads::{FRESH, NO_LOGS, ONE_LEARNS, RIVALS};
-use super::{ALONE, BASE, NO_CLIENTS, SYSTEM, campaigner};
+use super::{ALONE, BASIC, NO_CLIENTS, REDUCED, SYSTEM, campaigner};
 use crate::model::system::{Bounds, LeaderBounds, LeftOut, System};
-use crate::paxos::{Audience, Quorums, Start, Timer};
+use crate::paxos::Switch::{Candidacies, DistinguishedLearner, QuorumChecks, Upkeep};
+use crate::paxos::{Quorums, Start, Timer};
 
 const CHECKED: Bounds = Bounds {
-    audience: Audience::Proposer,
-    candidacies: true,
-    upkeep: true,
-    checks_quorum: true,
-    ..BASE
+    patience: 0,
+    reductions: BASIC.with(&[DistinguishedLearner, Candidacies, Upkeep, QuorumChecks]),
+    ..REDUCED
 };
 
 const fn idle(property: &'static str) -> LeftOut {
@@ -107,7 +106,8 @@ pub(super) static CONTACT: [System; 3] = [
                 LeaderBounds { timers: &[Timer::Resend], ..campaigner(&[1], 0) },
                 follower(&[1], 1),
             ],
-            checks_quorum: true,
+            patience: 0,
+            reductions: RIVALS.reductions.with(&[QuorumChecks]),
             ..RIVALS
         },
         also: &[FRESH, "a command is chosen"],

@@ -1,8 +1,11 @@
 //! Systems whose members change.
 
-use super::{ALONE, BASE, NO_CLIENTS, NONE_REJECTED, NONE_UNKNOWN, RETRYING, SYSTEM, campaigner};
+use super::{
+    ALONE, BASIC, NO_CLIENTS, NONE_REJECTED, NONE_UNKNOWN, REDUCED, RETRYING, SYSTEM, campaigner,
+};
 use crate::model::system::{Bounds, Close, Crashes, Epochs, LeaderBounds, LeftOut, System};
-use crate::paxos::{Audience, Start, Timer};
+use crate::paxos::Switch::{DistinguishedLearner, Nacks};
+use crate::paxos::{Start, Timer};
 
 const DECIDES: &str = "the next epoch decides";
 const BEGINS: &str = "the next epoch can begin";
@@ -13,9 +16,8 @@ const ONE: Bounds = Bounds {
     acceptors: 1,
     instances: 2,
     rounds: 2,
-    nacks: false,
-    audience: Audience::Proposer,
-    ..BASE
+    reductions: BASIC.with(&[DistinguishedLearner]).without(&[Nacks]),
+    ..REDUCED
 };
 
 /// The first leader closes epoch 0 before it proposes anything else.
@@ -62,7 +64,7 @@ const SLEPT: Bounds = Bounds {
 const ONE_LEADER: &[LeftOut] =
     &[NO_CLIENTS[0], NO_CLIENTS[1], NO_CLIENTS[2], NO_CLIENTS[3], NO_CLIENTS[4], ALONE];
 
-pub(super) static EPOCHS: [System; 12] = [
+pub(super) static EPOCHS: [System; 13] = [
     System {
         name: "closed",
         about: "a Close is chosen beyond a gap, and a rival gets a command chosen above it, which is void",
@@ -74,6 +76,23 @@ pub(super) static EPOCHS: [System; 12] = [
         },
         also: &[DECIDES, VOID],
         states: 2_493,
+        ..SYSTEM
+    },
+    System {
+        name: "void-and-snapshot",
+        about: "a leader knows a void decree, and goes on from a snapshot of the next epoch",
+        bounds: Bounds {
+            leaders: &[KEEPER, LeaderBounds { timers: &[Timer::Snapshot], ..KEEPER }],
+            acceptors: 1,
+            instances: 3,
+            rounds: 3,
+            snapshot: 1,
+            crashes: Crashes { who: &["L1"], total: 1 },
+            epochs: founded(2, 1, &[Close { after: 1, ..CLOSE }]),
+            ..REDUCED
+        },
+        also: &[DECIDES, VOID, "a leader goes on from a snapshot"],
+        states: 51_587_565_550,
         ..SYSTEM
     },
     System {
@@ -122,9 +141,9 @@ pub(super) static EPOCHS: [System; 12] = [
         bounds: Bounds {
             leaders: &[campaigner(&[1, 2], 1), campaigner(&[1, 2], 1)],
             acceptors: 2,
-            nacks: true,
             crashes: Crashes { who: &["A1", "A2"], total: 1 },
             epochs: founded(2, 1, &[Close { by: &[1, 2], acceptors: &[1, 2], ..CLOSE }]),
+            reductions: ONE.reductions.with(&[Nacks]),
             ..ONE
         },
         also: &[DECIDES, BEGINS],

@@ -3,6 +3,7 @@
 //! | file | what it holds |
 //! | --- | --- |
 //! | this file | shared bounds; systems to measure growth; systems that only random walks explore |
+//! | `members` | systems with a member's settings, in which every pair of features meets |
 //! | `protocol` | leaders and acceptors: campaigns, crashes, quorums, promises in pages, announced campaigns |
 //! | `clients` | clients that retry, give up or are forgotten; leaders that make snapshots |
 //! | `epochs` | members that change |
@@ -14,12 +15,18 @@ mod audit;
 mod clients;
 mod contact;
 mod epochs;
+mod members;
 mod protocol;
 mod reads;
 
 pub use self::protocol::LARGEST;
 use super::system::{Bounds, ClientBounds, Crashes, Effort, LeaderBounds, LeftOut, System};
-use crate::paxos::{Audience, LeaderId, Quorums, Start, Timer};
+use crate::paxos::Switch::{
+    Announcements, Audits, Blocks, Candidacies, DistinguishedLearner, Gathering, Nacks,
+    QuorumChecks, Upkeep,
+};
+use crate::paxos::limits::MOST_READS;
+use crate::paxos::{LeaderId, Quorums, Reductions, Start, Timer};
 
 /// All systems that the checker explores completely, but for [`LARGEST`].
 pub fn systems() -> impl Iterator<Item = &'static System> {
@@ -31,6 +38,7 @@ pub fn systems() -> impl Iterator<Item = &'static System> {
         .chain(&reads::READS)
         .chain(&contact::CONTACT)
         .chain(&audit::AUDIT)
+        .chain(&members::MEMBERS)
 }
 
 pub fn system(name: &str) -> Option<&'static System> {
@@ -55,7 +63,18 @@ pub(super) const fn elector(asks: &'static [u8], commands: u64) -> LeaderBounds 
     LeaderBounds { start: Start::Follow, asks, commands, ticks: &[], timers, joins: false }
 }
 
-pub(super) const BASE: Bounds = Bounds {
+/// A leader that begins as a member does. It proposes in blocks, and has no commands of its own.
+pub(crate) const fn follower(asks: &'static [u8], timers: &'static [Timer]) -> LeaderBounds {
+    LeaderBounds { start: Start::Follow, asks, commands: 0, ticks: &[], timers, joins: true }
+}
+
+/// A leader that proposes in blocks, and campaigns at each start, as after a handover.
+pub(crate) const fn founder(asks: &'static [u8], commands: u64) -> LeaderBounds {
+    LeaderBounds { joins: true, ..campaigner(asks, commands) }
+}
+
+/// The default of a system: three acceptors and one instance, with a member's settings.
+pub(crate) const BASE: Bounds = Bounds {
     leaders: &[],
     acceptors: 3,
     quorums: &Quorums::Majority,
@@ -68,20 +87,32 @@ pub(super) const BASE: Bounds = Bounds {
     reply_bytes: u64::MAX,
     snapshot: u64::MAX,
     rounds: 1,
-    audience: Audience::AllLeaders,
-    tells: false,
-    nacks: true,
-    candidacies: false,
-    upkeep: false,
-    checks_quorum: false,
-    audits: false,
+    reductions: Reductions::NONE,
+    patience: 1,
     page: usize::MAX,
     pages: 1,
     polls: 1,
+    waiting_reads: 1,
     clients: &[],
     crashes: Crashes::NONE,
     epochs: None,
 };
+
+/// Paxos with refusals, in which all leaders learn from the votes.
+pub(crate) const BASIC: Reductions = Reductions::NONE.without(&[
+    DistinguishedLearner,
+    Announcements,
+    Candidacies,
+    Upkeep,
+    Gathering,
+    Blocks,
+    QuorumChecks,
+    Audits,
+]);
+
+/// The default of systems with reductions. They give lessons and short counterexamples, and links name their steps.
+pub(crate) const REDUCED: Bounds =
+    Bounds { reductions: BASIC, patience: 10, waiting_reads: MOST_READS, ..BASE };
 
 /// A system that has no clients, and that can be checked in seconds.
 const SYSTEM: System = System {
@@ -168,7 +199,7 @@ const fn point(dimension: &'static str, value: u32, name: &'static str, bounds: 
 const ALL: &[u8] = &[1, 2, 3];
 const ONE: LeaderBounds = campaigner(ALL, 1);
 const AGAIN: LeaderBounds = LeaderBounds { timers: &[Timer::Election], ..ONE };
-const QUIET: Bounds = Bounds { nacks: false, ..BASE };
+const QUIET: Bounds = Bounds { reductions: BASIC.without(&[Nacks]), ..REDUCED };
 const TWO: Bounds = Bounds { leaders: &[ONE, ONE], ..QUIET };
 const ACCEPTORS: &[&str] = &["A1", "A2", "A3"];
 
@@ -242,7 +273,7 @@ const LOOKED_FOR: [&str; 6] = [
 ];
 
 /// Systems that have too many states to visit them all, so only random walks explore them.
-pub static LARGE: [System; 2] = [
+pub static LARGE: [System; 3] = [
     System {
         name: "everything",
         about: "three leaders, clients that retry, resending, small windows, crashes of everybody",
@@ -258,7 +289,7 @@ pub static LARGE: [System; 2] = [
                 ClientBounds { first: LeaderId(2), ..RETRYING },
             ],
             crashes: Crashes { who: &["L1", "L2", "L3", "A1", "A2", "A3"], total: 4 },
-            ..BASE
+            ..REDUCED
         },
         also: &LOOKED_FOR,
         left_out: &[],
@@ -282,9 +313,27 @@ pub static LARGE: [System; 2] = [
             rounds: 4,
             clients: &[ClientBounds { commands: 2, ..RETRYING }],
             crashes: Crashes { who: &["L1", "L2", "L3", "A1", "A2", "A3", "A4"], total: 4 },
-            ..BASE
+            ..REDUCED
         },
         also: &LOOKED_FOR,
+        left_out: &[],
+        states: 0,
+        effort: Effort::Never,
+        stock: None,
+    },
+    System {
+        name: "member-everything",
+        about: "a member's settings, and all features at once",
+        bounds: members::EVERYTHING,
+        also: &[
+            "a request is answered",
+            "the next epoch decides",
+            "an acceptor trims",
+            "a read sees a command",
+            "what was chosen stays chosen",
+            "clients see one order",
+            "reads see all that was applied",
+        ],
         left_out: &[],
         states: 0,
         effort: Effort::Never,

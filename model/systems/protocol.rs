@@ -2,17 +2,20 @@
 
 use super::super::system::{Bounds, ClientBounds, Crashes, Effort, LeaderBounds, System};
 use super::{
-    ALONE, BASE, CLIENT, NONE_FINAL, NONE_OVER, NONE_REJECTED, NONE_TRUE, NONE_UNKNOWN, RETRYING,
-    SYSTEM, campaigner, elector,
+    ALONE, BASIC, CLIENT, NONE_FINAL, NONE_OVER, NONE_REJECTED, NONE_TRUE, NONE_UNKNOWN, REDUCED,
+    RETRYING, SYSTEM, campaigner, elector,
 };
-use crate::paxos::{Audience, LeaderId, Quorums, Start, Timer};
+use crate::paxos::Switch::{
+    Announcements, Blocks, Candidacies, DistinguishedLearner, Gathering, Nacks, Upkeep,
+};
+use crate::paxos::{LeaderId, Quorums, Start, Timer};
 
 /// Systems that stock Stateright can also explore completely, in seconds.
 pub(super) static SMALL: [System; 12] = [
     System {
         name: "dueling",
         about: "two leaders campaign at once and fight over one instance",
-        bounds: Bounds { leaders: &[campaigner(&[1, 2], 1), campaigner(&[2, 3], 1)], ..BASE },
+        bounds: Bounds { leaders: &[campaigner(&[1, 2], 1), campaigner(&[2, 3], 1)], ..REDUCED },
         also: &["a command is chosen", "two primaries at once"],
         states: 7_861,
         stock: Some(57_749),
@@ -25,8 +28,8 @@ pub(super) static SMALL: [System; 12] = [
             leaders: &[campaigner(&[1], 2), campaigner(&[1], 0)],
             acceptors: 1,
             instances: 2,
-            audience: Audience::Proposer,
-            ..BASE
+            reductions: BASIC.with(&[DistinguishedLearner]),
+            ..REDUCED
         },
         also: &["a command is chosen", "a gap is filled by a no-op"],
         states: 293,
@@ -38,9 +41,9 @@ pub(super) static SMALL: [System; 12] = [
         about: "the acceptor that both quorums share crashes and recovers",
         bounds: Bounds {
             leaders: &[campaigner(&[1, 2], 1), campaigner(&[2, 3], 1)],
-            audience: Audience::Proposer,
             crashes: Crashes { who: &["A2"], total: 2 },
-            ..BASE
+            reductions: BASIC.with(&[DistinguishedLearner]),
+            ..REDUCED
         },
         also: &[
             "a command is chosen",
@@ -60,7 +63,7 @@ pub(super) static SMALL: [System; 12] = [
             rounds: 2,
             clients: &[ClientBounds { commands: 2, at_once: 2, ..CLIENT }],
             crashes: Crashes { who: &["L1"], total: 1 },
-            ..BASE
+            ..REDUCED
         },
         also: &["a command is chosen", "a request is answered", "clients see one order"],
         left_out: &[ALONE, NONE_UNKNOWN],
@@ -74,9 +77,9 @@ pub(super) static SMALL: [System; 12] = [
         bounds: Bounds {
             leaders: &[campaigner(&[1, 2], 0), campaigner(&[2, 3], 0)],
             instances: 2,
-            audience: Audience::Proposer,
             clients: &[RETRYING],
-            ..BASE
+            reductions: BASIC.with(&[DistinguishedLearner]),
+            ..REDUCED
         },
         also: &["a command is chosen", "a request is answered", "clients see one order"],
         left_out: &[NONE_REJECTED, NONE_UNKNOWN],
@@ -89,9 +92,8 @@ pub(super) static SMALL: [System; 12] = [
         about: "two leaders elect a primary by heartbeats; the lower one steps down",
         bounds: Bounds {
             leaders: &[elector(&[1, 2], 1), elector(&[2, 3], 0)],
-            audience: Audience::Proposer,
-            nacks: false,
-            ..BASE
+            reductions: BASIC.with(&[DistinguishedLearner]).without(&[Nacks]),
+            ..REDUCED
         },
         also: &["a command is chosen", "two primaries at once", "a primary steps down"],
         states: 7_661,
@@ -105,9 +107,8 @@ pub(super) static SMALL: [System; 12] = [
             leaders: &[elector(&[1], 1), elector(&[1], 0)],
             acceptors: 1,
             rounds: 2,
-            audience: Audience::Proposer,
-            nacks: false,
-            ..BASE
+            reductions: BASIC.with(&[DistinguishedLearner]).without(&[Nacks]),
+            ..REDUCED
         },
         also: &["a command is chosen", "two primaries at once", "a primary steps down"],
         states: 1_297,
@@ -124,8 +125,8 @@ pub(super) static SMALL: [System; 12] = [
             ],
             acceptors: 1,
             rounds: 2,
-            audience: Audience::Proposer,
-            ..BASE
+            reductions: BASIC.with(&[DistinguishedLearner]),
+            ..REDUCED
         },
         also: &["a command is chosen", "every command can still be chosen"],
         states: 367,
@@ -143,8 +144,8 @@ pub(super) static SMALL: [System; 12] = [
             acceptors: 1,
             instances: 2,
             rounds: 2,
-            audience: Audience::Proposer,
-            ..BASE
+            reductions: BASIC.with(&[DistinguishedLearner]),
+            ..REDUCED
         },
         also: &["a command is chosen", "a stable leader's commands are chosen"],
         states: 1_195,
@@ -156,9 +157,8 @@ pub(super) static SMALL: [System; 12] = [
         about: "a third leader finds two different votes and has to take the one of the higher ballot",
         bounds: Bounds {
             leaders: &[campaigner(&[1, 2], 1), campaigner(&[2, 3], 1), campaigner(&[1, 3], 0)],
-            audience: Audience::Proposer,
-            nacks: false,
-            ..BASE
+            reductions: BASIC.with(&[DistinguishedLearner]).without(&[Nacks]),
+            ..REDUCED
         },
         also: &["a command is chosen"],
         states: 31_881,
@@ -171,10 +171,9 @@ pub(super) static SMALL: [System; 12] = [
         bounds: Bounds {
             leaders: &[campaigner(&[1, 2], 0), campaigner(&[2, 3], 0)],
             instances: 2,
-            audience: Audience::Proposer,
-            nacks: false,
             clients: &[CLIENT, ClientBounds { first: LeaderId(1), ..CLIENT }],
-            ..BASE
+            reductions: BASIC.with(&[DistinguishedLearner]).without(&[Nacks]),
+            ..REDUCED
         },
         also: &["a command is chosen", "a request is answered", "clients see one order"],
         left_out: &[NONE_REJECTED, NONE_UNKNOWN],
@@ -189,13 +188,12 @@ pub(super) static SMALL: [System; 12] = [
             leaders: &[campaigner(&[1], 0), campaigner(&[1], 0)],
             acceptors: 1,
             instances: 3,
-            audience: Audience::Proposer,
-            nacks: false,
             clients: &[
                 ClientBounds { commands: 2, ..CLIENT },
                 ClientBounds { first: LeaderId(1), ..CLIENT },
             ],
-            ..BASE
+            reductions: BASIC.with(&[DistinguishedLearner]).without(&[Nacks]),
+            ..REDUCED
         },
         also: &["a command is chosen", "a request is answered", "clients see one order"],
         left_out: &[NONE_REJECTED, NONE_UNKNOWN],
@@ -212,8 +210,8 @@ pub(super) static FULL: [System; 22] = [
         about: "two leaders ask all acceptors, and all leaders learn from every vote",
         bounds: Bounds {
             leaders: &[campaigner(&[1, 2, 3], 1), campaigner(&[1, 2, 3], 1)],
-            nacks: false,
-            ..BASE
+            reductions: BASIC.without(&[Nacks]),
+            ..REDUCED
         },
         also: &["a command is chosen", "two primaries at once"],
         states: 431_984,
@@ -222,7 +220,7 @@ pub(super) static FULL: [System; 22] = [
     System {
         name: "heartbeats",
         about: "the same, with elections by heartbeats and with refusals",
-        bounds: Bounds { leaders: &[elector(&[1, 2, 3], 1), elector(&[1, 2, 3], 1)], ..BASE },
+        bounds: Bounds { leaders: &[elector(&[1, 2, 3], 1), elector(&[1, 2, 3], 1)], ..REDUCED },
         also: &["a command is chosen", "two primaries at once", "a primary steps down"],
         states: 26_552_045,
         ..SYSTEM
@@ -236,8 +234,8 @@ pub(super) static FULL: [System; 22] = [
                 campaigner(&[1, 2, 3], 1),
                 campaigner(&[1, 2, 3], 0),
             ],
-            nacks: false,
-            ..BASE
+            reductions: BASIC.without(&[Nacks]),
+            ..REDUCED
         },
         also: &["a command is chosen", "two primaries at once"],
         states: 1_341_102_256,
@@ -249,7 +247,7 @@ pub(super) static FULL: [System; 22] = [
         bounds: Bounds {
             leaders: &[campaigner(&[1, 2, 3], 1), campaigner(&[1, 2, 3], 1)],
             crashes: Crashes { who: &["A1", "A2", "A3"], total: 1 },
-            ..BASE
+            ..REDUCED
         },
         also: &["a command is chosen", "a recovered acceptor votes"],
         states: 76_809_623,
@@ -261,7 +259,7 @@ pub(super) static FULL: [System; 22] = [
         bounds: Bounds {
             leaders: &[campaigner(&[1, 2, 3], 1), campaigner(&[1, 2, 3], 1)],
             crashes: Crashes { who: &["A1", "A2", "A3"], total: 2 },
-            ..BASE
+            ..REDUCED
         },
         also: &["a command is chosen", "a recovered acceptor votes"],
         states: 634_319_519,
@@ -273,9 +271,9 @@ pub(super) static FULL: [System; 22] = [
         bounds: Bounds {
             leaders: &[campaigner(&[1, 2, 3], 1), campaigner(&[1, 2, 3], 1)],
             rounds: 2,
-            nacks: false,
             crashes: Crashes { who: &["L1"], total: 1 },
-            ..BASE
+            reductions: BASIC.without(&[Nacks]),
+            ..REDUCED
         },
         also: &["a command is chosen", "two primaries at once"],
         states: 116_587_608,
@@ -287,8 +285,8 @@ pub(super) static FULL: [System; 22] = [
         bounds: Bounds {
             leaders: &[campaigner(&[1, 2, 3, 4, 5], 1), campaigner(&[1, 2, 3, 4, 5], 1)],
             acceptors: 5,
-            nacks: false,
-            ..BASE
+            reductions: BASIC.without(&[Nacks]),
+            ..REDUCED
         },
         also: &["a command is chosen", "two primaries at once"],
         states: 21_030_058_048,
@@ -300,7 +298,7 @@ pub(super) static FULL: [System; 22] = [
         bounds: Bounds {
             leaders: &[elector(&[1, 2, 3, 4, 5], 1), elector(&[1, 2, 3, 4, 5], 1)],
             acceptors: 5,
-            ..BASE
+            ..REDUCED
         },
         also: &["a command is chosen", "two primaries at once", "a primary steps down"],
         states: 3_015_531_837_825,
@@ -316,7 +314,7 @@ pub(super) static FULL: [System; 22] = [
                 campaigner(&[1, 2, 3], 1),
                 campaigner(&[1, 2, 3], 0),
             ],
-            ..BASE
+            ..REDUCED
         },
         also: &["a command is chosen", "two primaries at once"],
         states: 908_685_460_096,
@@ -329,7 +327,7 @@ pub(super) static FULL: [System; 22] = [
         bounds: Bounds {
             leaders: &[elector(&[1, 2, 3], 1), elector(&[1, 2, 3], 1)],
             crashes: Crashes { who: &["A1", "A2", "A3"], total: 2 },
-            ..BASE
+            ..REDUCED
         },
         also: &["a command is chosen", "a primary steps down", "a recovered acceptor votes"],
         states: 4_402_643_930,
@@ -342,7 +340,7 @@ pub(super) static FULL: [System; 22] = [
             leaders: &[campaigner(&[1, 2, 3, 4], 1), campaigner(&[1, 2, 3, 4], 1)],
             acceptors: 4,
             quorums: &Quorums::Sizes { phase1: 3, phase2: 2 },
-            ..BASE
+            ..REDUCED
         },
         also: &["a command is chosen", "two primaries at once"],
         states: 74_593_889,
@@ -354,7 +352,7 @@ pub(super) static FULL: [System; 22] = [
         bounds: Bounds {
             leaders: &[campaigner(&[1, 2, 3], 1), campaigner(&[1, 2, 3], 1)],
             quorums: &Quorums::Sizes { phase1: 1, phase2: 3 },
-            ..BASE
+            ..REDUCED
         },
         also: &["a command is chosen", "two primaries at once"],
         states: 157_080_969,
@@ -367,7 +365,7 @@ pub(super) static FULL: [System; 22] = [
             leaders: &[campaigner(&[1, 2, 3], 0), campaigner(&[1, 2, 3], 0)],
             instances: 2,
             clients: &[RETRYING],
-            ..BASE
+            ..REDUCED
         },
         also: &["a command is chosen", "a request is answered"],
         left_out: &[NONE_REJECTED, NONE_UNKNOWN],
@@ -386,7 +384,7 @@ pub(super) static FULL: [System; 22] = [
             instances: 2,
             rounds: 2,
             clients: &[RETRYING],
-            ..BASE
+            ..REDUCED
         },
         also: &["a command is chosen", "a request is answered", "every request is answered"],
         left_out: &[NONE_REJECTED, NONE_UNKNOWN],
@@ -400,9 +398,9 @@ pub(super) static FULL: [System; 22] = [
             leaders: &[campaigner(&[1], 0), campaigner(&[1], 0)],
             acceptors: 1,
             instances: 2,
-            audience: Audience::Proposer,
             clients: &[ClientBounds { commands: 2, ..RETRYING }],
-            ..BASE
+            reductions: BASIC.with(&[DistinguishedLearner]),
+            ..REDUCED
         },
         also: &["a command is chosen", "a request is answered", "clients see one order"],
         left_out: &[NONE_REJECTED, NONE_UNKNOWN],
@@ -416,9 +414,9 @@ pub(super) static FULL: [System; 22] = [
             leaders: &[campaigner(&[1, 2], 0), campaigner(&[2, 3], 1)],
             instances: 3,
             lease: 1,
-            audience: Audience::Proposer,
             clients: &[RETRYING],
-            ..BASE
+            reductions: BASIC.with(&[DistinguishedLearner]),
+            ..REDUCED
         },
         also: &[
             "a command is chosen",
@@ -440,10 +438,9 @@ pub(super) static FULL: [System; 22] = [
             window: 1,
             lease: 3,
             reply_bytes: 1,
-            nacks: false,
-            audience: Audience::Proposer,
             clients: &[ClientBounds { commands: 4, at_once: 4, ..CLIENT }],
-            ..BASE
+            reductions: BASIC.with(&[DistinguishedLearner]).without(&[Nacks]),
+            ..REDUCED
         },
         also: &[
             "a command is chosen",
@@ -464,8 +461,8 @@ pub(super) static FULL: [System; 22] = [
             leaders: &[campaigner(&[1, 2, 3], 2), campaigner(&[1, 2, 3], 1)],
             instances: 2,
             window: 1,
-            nacks: false,
-            ..BASE
+            reductions: BASIC.without(&[Nacks]),
+            ..REDUCED
         },
         also: &["a command is chosen"],
         states: 231_403_600,
@@ -477,8 +474,8 @@ pub(super) static FULL: [System; 22] = [
         bounds: Bounds {
             leaders: &[campaigner(&[1, 2, 3], 2), campaigner(&[1, 2, 3], 2)],
             instances: 2,
-            nacks: false,
-            ..BASE
+            reductions: BASIC.without(&[Nacks]),
+            ..REDUCED
         },
         also: &["a command is chosen", "a gap is filled by a no-op"],
         states: 21_089_570_624,
@@ -491,9 +488,8 @@ pub(super) static FULL: [System; 22] = [
         bounds: Bounds {
             leaders: &[elector(&[1, 2, 3], 2), elector(&[1, 2, 3], 0)],
             instances: 2,
-            audience: Audience::Proposer,
-            nacks: false,
-            ..BASE
+            reductions: BASIC.with(&[DistinguishedLearner]).without(&[Nacks]),
+            ..REDUCED
         },
         also: &["a command is chosen"],
         states: 31_888_256_289,
@@ -505,8 +501,8 @@ pub(super) static FULL: [System; 22] = [
         bounds: Bounds {
             leaders: &[elector(&[1, 2, 3], 1), elector(&[1, 2, 3], 1)],
             rounds: 2,
-            nacks: false,
-            ..BASE
+            reductions: BASIC.without(&[Nacks]),
+            ..REDUCED
         },
         also: &["a command is chosen", "two primaries at once", "a primary steps down"],
         states: 176_307_747_249,
@@ -516,7 +512,11 @@ pub(super) static FULL: [System; 22] = [
     System {
         name: "two-rounds-refused",
         about: "two rounds each, heartbeats and refusals; each leader asks a majority",
-        bounds: Bounds { leaders: &[elector(&[1, 2], 1), elector(&[2, 3], 1)], rounds: 2, ..BASE },
+        bounds: Bounds {
+            leaders: &[elector(&[1, 2], 1), elector(&[2, 3], 1)],
+            rounds: 2,
+            ..REDUCED
+        },
         also: &["a command is chosen", "two primaries at once", "a primary steps down"],
         states: 4_128_296_714,
         ..SYSTEM
@@ -524,7 +524,8 @@ pub(super) static FULL: [System; 22] = [
 ];
 
 /// The largest systems that were exhausted. They are checked only if they are named.
-pub static LARGEST: [System; 2] = [
+pub static LARGEST: [System; 3] = [
+    super::members::LARGEST,
     System {
         name: "five-acceptors-crashes",
         about: "two leaders ask five acceptors, with heartbeats, refusals, and two crashes of any acceptors",
@@ -532,7 +533,7 @@ pub static LARGEST: [System; 2] = [
             leaders: &[elector(&[1, 2, 3, 4, 5], 1), elector(&[1, 2, 3, 4, 5], 1)],
             acceptors: 5,
             crashes: Crashes { who: &["A1", "A2", "A3", "A4", "A5"], total: 2 },
-            ..BASE
+            ..REDUCED
         },
         also: &["a command is chosen", "a primary steps down", "a recovered acceptor votes"],
         states: 1_466_084_214_058_405,
@@ -545,7 +546,7 @@ pub static LARGEST: [System; 2] = [
         bounds: Bounds {
             leaders: &[elector(&[1, 2, 3], 1), elector(&[1, 2, 3], 1)],
             rounds: 2,
-            ..BASE
+            ..REDUCED
         },
         also: &["a command is chosen", "two primaries at once", "a primary steps down"],
         states: 35_449_226_804_052_537,
@@ -564,11 +565,10 @@ pub(super) static UPKEEP: [System; 14] = [
             leaders: &[campaigner(&[1, 2], 3), campaigner(&[1, 2], 1)],
             acceptors: 2,
             instances: 3,
-            audience: Audience::Proposer,
-            nacks: false,
             page: 1,
             pages: 2,
-            ..BASE
+            reductions: BASIC.with(&[DistinguishedLearner]).without(&[Nacks]),
+            ..REDUCED
         },
         also: &["a command is chosen", "a gap is filled by a no-op"],
         states: 43_299_649,
@@ -584,12 +584,11 @@ pub(super) static UPKEEP: [System; 14] = [
             ],
             acceptors: 2,
             instances: 2,
-            audience: Audience::Proposer,
-            nacks: false,
             page: 1,
             pages: 2,
             crashes: Crashes { who: &["A1", "A2"], total: 1 },
-            ..BASE
+            reductions: BASIC.with(&[DistinguishedLearner]).without(&[Nacks]),
+            ..REDUCED
         },
         also: &["a command is chosen", "a gap is filled by a no-op", "a recovered acceptor votes"],
         states: 2_590_624_587,
@@ -601,9 +600,9 @@ pub(super) static UPKEEP: [System; 14] = [
         bounds: Bounds {
             leaders: &[campaigner(&[1, 2, 3], 2), campaigner(&[1, 2, 3], 1)],
             instances: 2,
-            nacks: false,
             page: 1,
-            ..BASE
+            reductions: BASIC.without(&[Nacks]),
+            ..REDUCED
         },
         also: &["a command is chosen", "a gap is filled by a no-op"],
         states: 11_006_904_704,
@@ -615,8 +614,8 @@ pub(super) static UPKEEP: [System; 14] = [
         about: "leaders hear of one another's campaigns",
         bounds: Bounds {
             leaders: &[elector(&[1, 2, 3], 1), elector(&[1, 2, 3], 1)],
-            candidacies: true,
-            ..BASE
+            reductions: BASIC.with(&[Candidacies]),
+            ..REDUCED
         },
         also: &["a command is chosen", "two primaries at once", "a primary steps down"],
         states: 7_095_477,
@@ -628,9 +627,8 @@ pub(super) static UPKEEP: [System; 14] = [
         bounds: Bounds {
             leaders: &[elector(&[1], 1), elector(&[1], 1), elector(&[1], 0)],
             acceptors: 1,
-            nacks: false,
-            candidacies: true,
-            ..BASE
+            reductions: BASIC.with(&[Candidacies]).without(&[Nacks]),
+            ..REDUCED
         },
         also: &["a command is chosen", "two primaries at once", "a primary steps down"],
         states: 29_653,
@@ -641,9 +639,8 @@ pub(super) static UPKEEP: [System; 14] = [
         about: "acceptors pass heartbeats on, and are asked to vote for what was chosen without them",
         bounds: Bounds {
             leaders: &[elector(&[1, 2, 3], 1), elector(&[1, 2, 3], 1)],
-            audience: Audience::Proposer,
-            upkeep: true,
-            ..BASE
+            reductions: BASIC.with(&[DistinguishedLearner, Upkeep]),
+            ..REDUCED
         },
         also: &["a command is chosen", "an acceptor makes up for a vote"],
         states: 2_191_312_917,
@@ -654,11 +651,9 @@ pub(super) static UPKEEP: [System; 14] = [
         about: "a primary is told that its proposal has lost, and an acceptor has missed that instance",
         bounds: Bounds {
             leaders: &[elector(&[1, 2], 1), campaigner(&[2, 3], 1)],
-            audience: Audience::Proposer,
-            upkeep: true,
-            tells: true,
             page: 1,
-            ..BASE
+            reductions: BASIC.with(&[DistinguishedLearner, Upkeep, Announcements]),
+            ..REDUCED
         },
         also: &["a command is chosen", "two primaries at once"],
         states: 25_466,
@@ -671,9 +666,8 @@ pub(super) static UPKEEP: [System; 14] = [
             leaders: &[elector(&[1, 2], 1), elector(&[1, 2], 0)],
             acceptors: 2,
             quorums: &Quorums::Sizes { phase1: 2, phase2: 1 },
-            nacks: false,
-            upkeep: true,
-            ..BASE
+            reductions: BASIC.with(&[Upkeep]).without(&[Nacks]),
+            ..REDUCED
         },
         also: &["a command is chosen", "an acceptor makes up for a vote"],
         states: 40_696,
@@ -689,8 +683,8 @@ pub(super) static UPKEEP: [System; 14] = [
             ],
             acceptors: 2,
             instances: 3,
-            nacks: false,
-            ..BASE
+            reductions: BASIC.without(&[Nacks]),
+            ..REDUCED
         },
         also: &["a command is chosen"],
         states: 53_312_217,
@@ -701,17 +695,18 @@ pub(super) static UPKEEP: [System; 14] = [
         about: "commands that come together are proposed, voted for and learned together",
         bounds: Bounds {
             leaders: &[
-                LeaderBounds { timers: &[Timer::Propose], joins: true, ..campaigner(&[1], 0) },
+                LeaderBounds { joins: true, ..campaigner(&[1], 0) },
                 LeaderBounds { joins: true, ..campaigner(&[1], 1) },
             ],
             acceptors: 1,
             instances: 3,
             clients: &[ClientBounds { commands: 2, at_once: 2, ..CLIENT }],
-            ..BASE
+            reductions: BASIC.with(&[Gathering]),
+            ..REDUCED
         },
         also: &["a command is chosen", "a request is answered"],
         left_out: &[NONE_UNKNOWN],
-        states: 403_887,
+        states: 938_561,
         ..SYSTEM
     },
     System {
@@ -719,19 +714,18 @@ pub(super) static UPKEEP: [System; 14] = [
         about: "a primary announces chosen blocks of one or two commands, while another leader takes over",
         bounds: Bounds {
             leaders: &[
-                LeaderBounds { timers: &[Timer::Propose], joins: true, ..campaigner(&[1], 0) },
+                LeaderBounds { joins: true, ..campaigner(&[1], 0) },
                 LeaderBounds { joins: true, ..campaigner(&[1], 1) },
             ],
             acceptors: 1,
             instances: 3,
-            audience: Audience::Proposer,
-            tells: true,
             clients: &[ClientBounds { commands: 2, at_once: 2, ..CLIENT }],
-            ..BASE
+            reductions: BASIC.with(&[DistinguishedLearner, Announcements, Gathering, Blocks]),
+            ..REDUCED
         },
         also: &["a command is chosen", "a request is answered"],
         left_out: &[NONE_UNKNOWN],
-        states: 264_637,
+        states: 552_603,
         ..SYSTEM
     },
     System {
@@ -740,11 +734,9 @@ pub(super) static UPKEEP: [System; 14] = [
         bounds: Bounds {
             leaders: &[elector(&[1, 2, 3], 2), elector(&[1, 2, 3], 1)],
             instances: 2,
-            audience: Audience::Proposer,
-            tells: true,
-            nacks: false,
             page: 1,
-            ..BASE
+            reductions: BASIC.with(&[DistinguishedLearner, Announcements]).without(&[Nacks]),
+            ..REDUCED
         },
         also: &["a command is chosen", "two primaries at once", "a primary steps down"],
         states: 16_069_259_849,
@@ -755,11 +747,9 @@ pub(super) static UPKEEP: [System; 14] = [
         about: "two leaders tell a third one what was chosen, which nobody else tells",
         bounds: Bounds {
             leaders: &[campaigner(&[1, 2, 3], 1), campaigner(&[1, 2, 3], 1), campaigner(&[], 0)],
-            audience: Audience::Proposer,
-            tells: true,
-            nacks: false,
             page: 1,
-            ..BASE
+            reductions: BASIC.with(&[DistinguishedLearner, Announcements]).without(&[Nacks]),
+            ..REDUCED
         },
         also: &["a command is chosen"],
         states: 167_472,
@@ -777,7 +767,7 @@ pub(super) static UPKEEP: [System; 14] = [
             acceptors: 1,
             instances: 2,
             rounds: 2,
-            ..BASE
+            ..REDUCED
         },
         also: &["a command is chosen", "a primary steps down"],
         states: 16_551,

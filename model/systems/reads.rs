@@ -1,8 +1,11 @@
 //! Systems with a client that reads without a log entry.
 
-use super::{BASE, CLIENT, NO_CLIENTS, NONE_FINAL, NONE_OVER, NONE_TRUE, SYSTEM, campaigner};
+use super::{
+    BASIC, CLIENT, NO_CLIENTS, NONE_FINAL, NONE_OVER, NONE_TRUE, REDUCED, SYSTEM, campaigner,
+};
 use crate::model::system::{Bounds, ClientBounds, Close, Crashes, Epochs, LeftOut, System};
-use crate::paxos::{Audience, Quorums, Timer};
+use crate::paxos::Switch::{DistinguishedLearner, Gathering, Nacks};
+use crate::paxos::{Quorums, Timer};
 
 pub(super) const FRESH: &str = "reads see all that was applied";
 const SEES: &str = "a read sees a command";
@@ -32,13 +35,12 @@ const READER: ClientBounds =
 pub(super) const RIVALS: Bounds = Bounds {
     leaders: &[campaigner(&[1], 0), campaigner(&[1], 1)],
     acceptors: 1,
-    nacks: false,
-    audience: Audience::Proposer,
     clients: &[READER],
-    ..BASE
+    reductions: BASIC.with(&[DistinguishedLearner]).without(&[Nacks]),
+    ..REDUCED
 };
 
-pub(super) static READS: [System; 6] = [
+pub(super) static READS: [System; 7] = [
     System {
         name: "deposed",
         about: "a client reads from a primary that may be deposed, and does not know it",
@@ -60,7 +62,7 @@ pub(super) static READS: [System; 6] = [
             leaders: &[campaigner(&[1, 2], 1), campaigner(&[2], 0)],
             acceptors: 2,
             quorums: &Quorums::Sizes { phase1: 1, phase2: 2 },
-            audience: Audience::AllLeaders,
+            reductions: RIVALS.reductions.without(&[DistinguishedLearner]),
             ..RIVALS
         },
         also: &[FRESH, SEES],
@@ -72,8 +74,8 @@ pub(super) static READS: [System; 6] = [
         about: "a client reads from either leader, and the new primary must find what the old one has decided",
         bounds: Bounds {
             leaders: &[campaigner(&[1], 1), campaigner(&[1], 0)],
-            nacks: true,
             clients: &[ClientBounds { timers: &[Timer::Idle, Timer::Retry], ..READER }],
+            reductions: RIVALS.reductions.with(&[Nacks]),
             ..RIVALS
         },
         also: &[FRESH, SEES],
@@ -88,6 +90,21 @@ pub(super) static READS: [System; 6] = [
         also: &[FRESH, CHOSEN],
         left_out: ONE_LEARNS,
         states: 511,
+        ..SYSTEM
+    },
+    System {
+        name: "reads-gathered",
+        about: "two clients read, and one read may come while the poll for the other is under way",
+        bounds: Bounds {
+            clients: &[READER, READER],
+            waiting_reads: 2,
+            polls: 2,
+            reductions: RIVALS.reductions.with(&[Gathering]),
+            ..RIVALS
+        },
+        also: &[FRESH, CHOSEN],
+        left_out: ONE_LEARNS,
+        states: 64_988,
         ..SYSTEM
     },
     System {

@@ -13,6 +13,7 @@ use super::config::{ConfigFile, check_leader};
 use super::output::{Ended, Verdict, fail, fail_by, is_lost, json, say, warn};
 use crate::cluster::client::RequestName;
 use crate::cluster::config::ClusterConfig;
+use crate::cluster::cursor::{Cursor, Seen};
 use crate::cluster::status_client::{Endpoint, StatusClient, StatusError};
 use crate::machine::Machine;
 use crate::machine::batch::{KvCondition, KvOperation};
@@ -80,13 +81,13 @@ pub(super) fn run(args: &Args) -> Ended {
         args,
         within: Duration::from_secs_f64(args.timeout),
         config,
-        next: Instance(args.from),
-        has_begun: args.from > 0,
+        cursor: Cursor::at(Instance(args.from)),
         has_gap: false,
     };
     if !args.follow {
         printer.print().map_err(fail_by(Verdict::NotDone))?;
-        if end.is_none_or(|end| printer.next < end) && args.leader.is_none() && !is_lost() {
+        if end.is_none_or(|end| printer.cursor.next() < end) && args.leader.is_none() && !is_lost()
+        {
             warn(
                 "synod: no quorum has confirmed the end of this log, so later commands may be missing",
             );
@@ -106,10 +107,7 @@ struct Printer<'a> {
     args: &'a Args,
     within: Duration,
     config: ClusterConfig,
-    /// The first instance that is not printed yet.
-    next: Instance,
-    /// False as long as the output may begin wherever the log begins.
-    has_begun: bool,
+    cursor: Cursor,
     has_gap: bool,
 }
 
@@ -153,14 +151,14 @@ impl Printer<'_> {
             };
             match at.and_then(|at| self.page(&client, at, turn)) {
                 Ok((at, page)) => {
-                    let (now, from) = (Instant::now(), self.next);
+                    let (now, from) = (Instant::now(), self.cursor.next());
                     (heard, turn) = (now, TURN.min(within));
                     self.show(&page);
-                    if self.next > from || leader.is_none() {
+                    if self.cursor.next() > from || leader.is_none() {
                         news = now;
                     }
                     leader = (news.elapsed() < TURN).then_some(at);
-                    if self.next == from {
+                    if self.cursor.next() == from {
                         thread::sleep(REST);
                     }
                 }
@@ -195,9 +193,9 @@ impl Printer<'_> {
         leader: &'c Endpoint,
         within: Duration,
     ) -> Result<(&'c Endpoint, Page), StatusError> {
-        let page = client.page(leader, self.next, within)?;
-        let other = match page.first > self.next && self.args.leader.is_none() {
-            true => client.earliest_page(self.next, self.within.min(SEARCH))?,
+        let page = client.page(leader, self.cursor.next(), within)?;
+        let other = match self.cursor.is_skipped_by(&page) && self.args.leader.is_none() {
+            true => client.earliest_page(self.cursor.next(), self.within.min(SEARCH))?,
             false => None,
         };
         Ok(other.filter(|(_, other)| other.first < page.first).unwrap_or((leader, page)))
@@ -205,25 +203,27 @@ impl Printer<'_> {
 
     fn show(&mut self, page: &Page) {
         let json_or_text = |line: Line<'_>| if self.args.json { json(&line) } else { say(line) };
-        if self.next < page.first {
-            let (first, last) = (self.next.0, page.first.0 - 1);
-            warn(format_args!(
-                "synod: instances {first} to {last} are in a snapshot, and not kept"
-            ));
-            if self.has_begun {
-                json_or_text(Line::gap(first, last));
-                self.has_gap = true;
+        for seen in self.cursor.pass(page) {
+            match &seen {
+                Seen::Trimmed(instances) | Seen::Gap(instances) => {
+                    let (first, last) = (instances.start.0, instances.end.0 - 1);
+                    warn(format_args!(
+                        "synod: instances {first} to {last} are in a snapshot, and not kept"
+                    ));
+                    if matches!(seen, Seen::Gap(_)) {
+                        json_or_text(Line::gap(first, last));
+                        self.has_gap = true;
+                    }
+                }
+                Seen::Entry(instance, decree, applied) => {
+                    let mut line = Line::new(self.config.machine, instance.0, decree, *applied);
+                    let prefix = self.args.prefix.as_ref();
+                    if prefix.is_none_or(|prefix| line.keep_writes(prefix.as_encoded_bytes())) {
+                        json_or_text(line);
+                    }
+                }
             }
         }
-        // `zip` takes the entry before the instance, so it never counts past the last instance.
-        for ((decree, applied), instance) in page.entries.iter().zip(page.first.0..) {
-            let mut line = Line::new(self.config.machine, instance, decree, *applied);
-            let prefix = self.args.prefix.as_ref();
-            if prefix.is_none_or(|prefix| line.keep_writes(prefix.as_encoded_bytes())) {
-                json_or_text(line);
-            }
-        }
-        (self.next, self.has_begun) = (page.first.plus(page.entries.len() as u64), true);
     }
 }
 

@@ -716,12 +716,12 @@ impl ClusterConfig {
         let asks = AcceptorSet::all(MAX_ACCEPTORS);
         // A run is a message with the decrees of several instances. A run may take several datagrams at first, which
         // share a system call. If it must be sent again, each run fits into one datagram.
-        let blocks = Some(self.path().saturating_mul(BLOCK_DATAGRAMS).min(MAX_COMMAND));
+        let block = self.path().saturating_mul(BLOCK_DATAGRAMS).min(MAX_COMMAND);
         let run = self.path().min(RESENT_FRAME).saturating_sub(HEADER);
         let setup = Setup::new(members, Limits { run, ..self.limits.clone() });
         let setup = Arc::new(Setup {
             store: self.store_limit().unwrap_or(u64::MAX),
-            blocks,
+            block,
             disk,
             may_be_member: |id| Party::of(id) != Party::Client,
             ..setup

@@ -6,6 +6,7 @@ pub mod change;
 pub mod client;
 pub mod config;
 mod confirmation;
+pub(crate) mod cursor;
 pub mod driver;
 pub mod events;
 pub mod health;

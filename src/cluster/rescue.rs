@@ -19,6 +19,7 @@ use super::member::MemberError;
 use super::stopped::{StoppedMember, Votes};
 use crate::paxos::learner::Learner;
 use crate::paxos::{AnyStateMachine, Instance, Record, Retention, Snapshot, Standing, Vote};
+use crate::runtime::environment::Environment;
 use crate::runtime::snapshots::{BEGINNING, Stored};
 
 /// The reason why a member's state cannot be saved.
@@ -89,7 +90,16 @@ impl Rescued {
         machine: &AnyStateMachine,
         partial: bool,
     ) -> Result<Self, RescueError> {
-        let stopped = StoppedMember::open(config, base, name, machine)?;
+        Rescued::read_in(&Environment::system(), (config, base, name), machine, partial)
+    }
+
+    pub(crate) fn read_in(
+        environment: &Environment,
+        (config, base, name): (&ClusterConfig, &Path, &str),
+        machine: &AnyStateMachine,
+        partial: bool,
+    ) -> Result<Self, RescueError> {
+        let stopped = StoppedMember::open(environment, (config, base, name), machine)?;
         let panics = stopped.panics()?;
         let machine = &machine.clone().skipping(panics.finals());
         let snapshot = stopped.snapshot(machine)?;
@@ -174,6 +184,11 @@ impl Rescued {
             },
             hole,
         )
+    }
+
+    #[cfg(all(feature = "check", feature = "lab"))]
+    pub(crate) fn snapshot(&self) -> &Snapshot {
+        &self.snapshot
     }
 
     /// Writes the state to a file, with which `synod init --from` founds a new cluster.

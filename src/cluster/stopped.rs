@@ -11,7 +11,7 @@ use crate::runtime::environment::Environment;
 use crate::runtime::host::Divergence;
 use crate::runtime::identity::ClusterIdentity;
 use crate::runtime::journal::disk::{JournalError, records};
-use crate::runtime::journal::folder::Directory;
+use crate::runtime::journal::folder::Folder;
 use crate::runtime::journal::identity::{Identity, PANICS};
 use crate::runtime::journal::peers::check_machine;
 use crate::runtime::membership::Membership;
@@ -25,7 +25,8 @@ pub(super) struct StoppedMember {
     data: PathBuf,
     /// The file with the state that the cluster has begun with.
     begins: PathBuf,
-    _folders: Vec<Directory>,
+    environment: Environment,
+    _folders: Vec<Box<dyn Folder>>,
 }
 
 /// The records of a member's acceptor.
@@ -41,28 +42,34 @@ pub(super) enum Votes {
 impl StoppedMember {
     /// Returns an error if the member is running, or has run another state machine.
     pub(super) fn open(
-        config: &ClusterConfig,
-        base: &Path,
-        name: &str,
+        environment: &Environment,
+        (config, base, name): (&ClusterConfig, &Path, &str),
         machine: &AnyStateMachine,
     ) -> Result<Self, MemberError> {
         let (data, cluster) = (base.join(&config.member(name)?.data), Arc::new(config.identity()));
-        if !data.is_dir() {
+        if !environment.is_folder(&data) {
             return Err(MemberError::Folder { path: data, source: io::ErrorKind::NotFound.into() });
         }
         let share = |kind: RoleKind| {
             let path = data.join(kind.name());
-            let folder = Directory::share(&path).map_err(|source| match source.kind() {
+            let folder = environment.share_folder(&path).map_err(|source| match source.kind() {
                 io::ErrorKind::WouldBlock => MemberError::InUse { path: path.clone() },
                 _ => MemberError::Folder { path: path.clone(), source },
             })?;
-            check_machine(&folder, machine.name().unwrap_or(&cluster.machine))
+            check_machine(&*folder, machine.name().unwrap_or(&cluster.machine))
                 .map_err(|source| MemberError::Peers { path, source })?;
             Ok(folder)
         };
         let _folders = ROLE_KINDS.into_iter().map(share).collect::<Result<_, MemberError>>()?;
         let (name, begins) = (name.to_owned(), base.join(BEGINS));
-        Ok(StoppedMember { cluster, name, data, begins, _folders })
+        Ok(StoppedMember {
+            cluster,
+            name,
+            data,
+            begins,
+            environment: environment.clone(),
+            _folders,
+        })
     }
 
     /// The leader's last snapshot, or else the state that the cluster has begun with.
@@ -71,8 +78,8 @@ impl StoppedMember {
         machine: &AnyStateMachine,
     ) -> Result<Option<Arc<Snapshot>>, MemberError> {
         let path = self.data.join(RoleKind::Leader.name());
-        let snapshots = SnapshotDir::new(&Environment::system(), &path, &self.cluster, machine);
-        let last = if path.is_dir() { snapshots.last() } else { Ok(None) };
+        let snapshots = SnapshotDir::new(&self.environment, &path, &self.cluster, machine);
+        let last = if self.environment.is_folder(&path) { snapshots.last() } else { Ok(None) };
         let last = last.map_err(|(file, source)| match source {
             SnapshotError::Outdated(outdated) => MemberError::Unknown(outdated.to_string()),
             SnapshotError::Damaged => MemberError::Unknown(format!(
@@ -95,18 +102,19 @@ impl StoppedMember {
     /// What the leader knows about the panics of its state machine.
     pub(super) fn panics(&self) -> Result<Divergence, MemberError> {
         let path = self.data.join(RoleKind::Leader.name());
-        Divergence::open(Box::new(Directory::look(&path)))
+        Divergence::open(self.environment.look_at_folder(&path))
             .map_err(|source| MemberError::Folder { path: path.join(PANICS), source })
     }
 
     pub(super) fn votes(&self) -> Result<Votes, MemberError> {
         let path = self.data.join(RoleKind::Acceptor.name());
-        if !path.is_dir() {
+        if !self.environment.is_folder(&path) {
             return Ok(Votes::Lacking(format!("has no folder {}", path.display())));
         }
-        let (folder, member) = (Directory::look(&path), format!("{}/acceptor", self.name));
+        let (folder, member) =
+            (self.environment.look_at_folder(&path), format!("{}/acceptor", self.name));
         let identity = Identity { cluster: ClusterIdentity::clone(&self.cluster), member };
-        let (records, disk) = match records(&folder, &identity) {
+        let (records, disk) = match records(&*folder, &identity) {
             Ok(read) => read,
             Err(JournalError::Missing | JournalError::HalfMade) => {
                 return Ok(Votes::Lacking(format!("has no journal in {}", path.display())));
@@ -117,8 +125,9 @@ impl StoppedMember {
             Err(source) => return Err(MemberError::Journal { path, source }),
         };
         // Whichever role has heard of the removal first has stopped the other one.
-        let memberships = ROLE_KINDS.map(|kind| Directory::look(&self.data.join(kind.name())));
-        let memberships = memberships.iter().filter_map(|folder| Membership::load(folder));
+        let memberships =
+            ROLE_KINDS.map(|kind| self.environment.look_at_folder(&self.data.join(kind.name())));
+        let memberships = memberships.iter().filter_map(|folder| Membership::load(&**folder));
         let last = memberships.max_by_key(Membership::stage);
         Ok(match last {
             _ if records.is_empty() => Votes::Lacking("has never taken part".to_owned()),

@@ -18,9 +18,9 @@ use super::adversary::{Adversary, AdversaryCounts};
 use super::spawn::spawn;
 use crate::paxos::leader::Stance;
 use crate::paxos::{
-    Acceptor, AcceptorId, AcceptorSet, AnyStateMachine, Client, ClientId, Leader, LeaderId, Limits,
-    Members, MembersError, Message, Node, Quorums, Role, Saving, Setup, Start, State, Storage,
-    Timer, Timing,
+    Acceptor, AcceptorId, AcceptorSet, AnyStateMachine, Client, ClientId, CommandRef, Leader,
+    LeaderId, Limits, Members, MembersError, Message, Node, Quorums, Role, Saving, Setup, Start,
+    State, Storage, Timer, Timing,
 };
 use crate::runtime::environment::Environment;
 use crate::runtime::host::{HostedActor, Ready};
@@ -578,5 +578,15 @@ impl HostedActor for Probe {
             client.see_received(&message);
         }
         self.watch(state, out, |state, out| self.node.on_admitted(state, src, message, out));
+    }
+
+    fn on_requests(
+        &self,
+        state: &mut Cow<State>,
+        src: Id,
+        commands: &[CommandRef<'_>],
+        out: &mut Out<Self>,
+    ) {
+        self.watch(state, out, |state, out| self.node.on_requests(state, src, commands, out));
     }
 }

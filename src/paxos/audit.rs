@@ -17,6 +17,7 @@ use super::leader::{Leader, Stance, State};
 use super::message::{Ballot, Instance, Run};
 use super::node::Step;
 use super::rules::Rules;
+use super::setup::Switch;
 use super::spans::{ALL, Spans, span};
 
 /// The maximum number of decided instances that an acceptor asks for at a heartbeat.
@@ -99,7 +100,7 @@ impl Leader {
     pub(super) fn vouched(&self, state: &State, rules: &Rules) -> Instance {
         let chosen = state.learner.first_unchosen();
         match &state.stance {
-            Stance::Primary(primary) if self.setup.audits => {
+            Stance::Primary(primary) if self.setup.has(Switch::Audits) => {
                 (rules.vouches)(chosen, primary.is_outvoted)
             }
             _ => chosen,
@@ -109,7 +110,7 @@ impl Leader {
     /// An acceptor asks for the instances up to this one. The primary proposes no-ops in those that are still free.
     pub(super) fn fill_up_to(&self, state: &mut State, until: Instance, step: &mut Step) {
         let Stance::Primary(primary) = &mut state.stance else { return };
-        if self.setup.audits && until > primary.next {
+        if self.setup.has(Switch::Audits) && until > primary.next {
             let until = until.min(primary.next.plus(self.setup.limits.window));
             primary.gaps.end = (step.rules.fills)(primary.gaps.end, until);
             self.propose(state, step);

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use stateright::actor::Id;
 
 use super::message::{ClientId, LeaderId, Message, RequestId};
-use super::node::{Setup, Step, Timer};
+use super::node::{Step, Timer};
 use super::session::{Asking, Outcome, Session, Settled};
+use super::setup::Setup;
 
 /// The fixed configuration of a client.
 #[derive(Clone, Debug)]

@@ -15,6 +15,7 @@ use super::leader::{Leader, Primary, Stance, State};
 use super::message::{Ballot, Message};
 use super::node::{Step, Timer};
 use super::quorum::{AcceptorId, AcceptorSet};
+use super::setup::Switch;
 
 /// What a primary has heard since it has last heard a quorum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -44,7 +45,9 @@ impl Leader {
         step: &mut Step,
     ) {
         match &mut state.stance {
-            Stance::Primary(own) if self.setup.checks_quorum && own.ballot == ballot => {
+            Stance::Primary(own)
+                if self.setup.has(Switch::QuorumChecks) && own.ballot == ballot =>
+            {
                 own.contact.heard.insert(acceptor);
             }
             Stance::Follower(_) => self.count_pre_vote(state, acceptor, ballot, step),
@@ -56,7 +59,9 @@ impl Leader {
     /// down. No request waits for these answers, so it has twice its usual patience.
     pub(super) fn has_lost_quorum(&self, primary: &mut Primary, step: &mut Step) -> bool {
         let Primary { ballot, contact, reads, .. } = primary;
-        if !self.setup.checks_quorum || (step.rules.may_lead)(&self.setup.members, contact.heard) {
+        if !self.setup.has(Switch::QuorumChecks)
+            || (step.rules.may_lead)(&self.setup.members, contact.heard)
+        {
             *contact = Contact::default();
             return false;
         }

@@ -156,7 +156,7 @@ pub struct Checks {
 }
 
 /// The maximum number of elements to check per step, on average.
-const PER_STEP: usize = 64;
+const PER_STEP: usize = 4;
 
 impl Checks {
     /// Checks a state after a step, if a check is due.
@@ -212,7 +212,8 @@ mod tests {
     fn setup() -> Arc<Setup> {
         let acceptors = vec![Id::from(1), Id::from(2)];
         let members = Members::new(vec![Id::from(0)], acceptors, Quorums::Majority).unwrap();
-        Arc::new(Setup { gathers: false, ..Setup::new(members, Limits::default()) })
+        let reductions = crate::paxos::Reductions::NONE.without(&[crate::paxos::Switch::Gathering]);
+        Arc::new(Setup { reductions, ..Setup::new(members, Limits::default()) })
     }
 
     /// Returns two states of a leader: one as a candidate without promises, and one as primary. The

@@ -21,11 +21,12 @@ use super::message::{
     Ballot, ClientId, Command, CommandRef, Decree, DecreeRef, Instance, LeaderId, Message, Refusal,
     RequestId, Run, RunsBuilder, runs,
 };
-use super::node::{Setup, Step, Timer};
+use super::node::{Step, Timer};
 use super::promise_pages::PromisePages;
 use super::quorum::{AcceptorId, AcceptorSet};
 use super::reads::Reads;
 use super::rules::Adopted;
+use super::setup::{Setup, Switch};
 use super::snapshot::Snapshots;
 use super::spans::{ALL, Spans, places, span};
 use super::storage::{Record, Storage};
@@ -121,7 +122,7 @@ pub struct Primary {
     pub(super) contact: Contact,
     pub(super) unannounced: Unannounced,
     /// Whether a higher ballot has chosen another decree than this primary has proposed. Only
-    /// [upkeep](Setup::upkeep) depends on it, so it stays false without upkeep.
+    /// [upkeep](Switch::Upkeep) depends on it, so it stays false without upkeep.
     pub(super) is_outvoted: bool,
     /// The instance of the last Close that this primary has proposed. Later proposals would be
     /// void, so new commands wait for the next epoch.
@@ -354,14 +355,29 @@ impl Leader {
         state
     }
 
+    /// Only the leader itself may tell the time, activate a version, or close the epoch.
     #[inline]
-    pub(super) fn on_request(
+    pub(super) fn may_request(&self, src: Id, command: CommandRef<'_>) -> bool {
+        !command.is_reserved() || self.setup.members.leader_at(src) == Some(self.me)
+    }
+
+    /// The only way for requests into a leader.
+    pub(super) fn on_requests(
         &self,
         state: &mut State,
         src: Id,
-        command: CommandRef<'_>,
+        commands: &[CommandRef<'_>],
         step: &mut Step,
     ) {
+        self.act(state, step, |leader, state, step| {
+            for command in commands.iter().filter(|it| leader.may_request(src, **it)) {
+                leader.on_request(state, src, *command, step);
+            }
+        });
+    }
+
+    #[inline]
+    fn on_request(&self, state: &mut State, src: Id, command: CommandRef<'_>, step: &mut Step) {
         let id = command.id;
         if id.is_read() {
             return self.on_read(state, src, command, step);
@@ -388,7 +404,7 @@ impl Leader {
             }
         };
         match taken {
-            Ok(()) if !self.setup.gathers => self.propose(state, step),
+            Ok(()) if !self.setup.has(Switch::Gathering) => self.propose(state, step),
             Ok(()) if matches!(state.stance, Stance::Primary(_)) => step.set(Timer::Propose),
             Ok(()) => {}
             Err(reason) => step.send(src, Message::Refused { id, reason }),
@@ -418,9 +434,9 @@ impl Leader {
         };
         let limits = &self.setup.limits;
         let reach = learner.first_unchosen().plus(limits.window).min(Instance(limits.instances));
-        let (bytes, mut room) = match self.setup.blocks {
-            Some(bytes) => (bytes, WINDOW_BYTES.saturating_sub(primary.open.size())),
-            None => (limits.run, usize::MAX),
+        let (bytes, mut room) = match self.setup.has(Switch::Blocks) {
+            true => (self.setup.block, WINDOW_BYTES.saturating_sub(primary.open.size())),
+            false => (limits.run, usize::MAX),
         };
         let mut runs =
             RunsBuilder::new(bytes, step.rules.continues, primary.pending.builder(bytes));
@@ -500,7 +516,7 @@ impl Leader {
             for (from, (), proposed) in primary.open.spans(span(first, &chosen)) {
                 let chosen = chosen.slice(places(first, &span(from, &proposed)));
                 if chosen != proposed {
-                    primary.is_outvoted = self.setup.upkeep;
+                    primary.is_outvoted = self.setup.has(Switch::Upkeep);
                     let lost =
                         proposed.iter().zip(chosen.iter()).filter(|(own, other)| own != other);
                     for command in lost.filter_map(|(own, _)| own) {
@@ -585,10 +601,10 @@ impl Leader {
     fn announce_chosen(&self, state: &mut State, before: Instance, step: &mut Step) {
         let learner = &state.learner;
         let Stance::Primary(Primary { unannounced, .. }) = &mut state.stance else { return };
-        if !self.setup.tells {
+        if !self.setup.has(Switch::Announcements) {
             return;
         }
-        if self.setup.blocks.is_some() {
+        if self.setup.has(Switch::Blocks) {
             for (first, decrees) in learner.blocks(before..learner.first_unchosen()) {
                 let until = span(first, &decrees).end;
                 step.broadcast(self.others(), &Message::Chosen { first, decrees, until });

@@ -54,12 +54,13 @@ pub mod quorum;
 mod reads;
 mod rules;
 mod session;
+mod setup;
 pub mod snapshot;
 pub mod spans;
 mod storage;
 pub mod succession;
 
-pub use acceptor::{Acceptor, Audience};
+pub use acceptor::Acceptor;
 pub use block::Block;
 pub use client::{Client, Script};
 pub use epoch::{DiskId, Epoch, Roster, Seat};
@@ -72,9 +73,10 @@ pub use message::{
     Ballot, ClientId, Command, CommandRef, Decree, DecreeRef, Instance, LeaderId, Message, Refusal,
     RequestId, Run, StoreFull, Vote,
 };
-pub use node::{Node, Role, Setup, State, Timer, Timing};
+pub use node::{Node, Role, State, Timer, Timing};
 pub use quorum::{AcceptorId, AcceptorSet, MAX_ACCEPTORS, Members, MembersError, Quorums};
 pub use rules::{Adopted, PAXOS, Paxos, Rulebook, Rules};
 pub use session::{Asking, Handle, Outcome, Rejected, Session, Settled, Unknown, Verdict};
+pub use setup::{Reductions, Setup, Switch};
 pub use snapshot::Snapshot;
 pub use storage::{Record, Saving, Standing, Storage};

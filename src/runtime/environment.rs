@@ -134,6 +134,14 @@ impl Environment {
         self.files.lock(path)
     }
 
+    pub fn share_folder(&self, path: &Path) -> io::Result<Box<dyn Folder>> {
+        self.files.share(path)
+    }
+
+    pub fn is_folder(&self, path: &Path) -> bool {
+        self.files.is_folder(path)
+    }
+
     /// Opens a folder without locking it, as described at [`FileSystem::look`].
     pub fn look_at_folder(&self, path: &Path) -> Box<dyn Folder> {
         self.files.look(path)

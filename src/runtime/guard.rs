@@ -14,6 +14,7 @@
 
 use std::borrow::Cow;
 use std::hash::Hash;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,6 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ahash::AHashMap;
 
 use super::keys::{Access, Key, KeyId, Keyring};
+use super::parts;
 use super::pump::Datagram;
 
 const MARK: [u8; 2] = *b"sk";
@@ -98,6 +100,21 @@ impl Guard {
         bytes.into()
     }
 
+    /// Cuts a frame into sealed datagrams of at most `path` bytes. No other frame of this socket may have the same name.
+    pub fn seal_parts(
+        &self,
+        key: Option<Key>,
+        frame: &[u8],
+        path: usize,
+        name: u64,
+    ) -> io::Result<Vec<Vec<u8>>> {
+        let parts = parts::cut(frame, room(key, path), name).map_err(io::Error::other)?;
+        Ok(match key {
+            None => parts,
+            Some(_) => parts.iter().map(|part| self.seal(key, part).into()).collect(),
+        })
+    }
+
     /// Returns a datagram without its tag, with what its sender may do.
     pub fn open(&self, from: SocketAddr, datagram: &[u8]) -> Result<Datagram, Denied> {
         let keys = self.keyring.read();
@@ -136,6 +153,17 @@ impl Guard {
             quota: keys.quotas.get(&id).cloned(),
         })
     }
+}
+
+/// The maximum size of a frame in one datagram of `path` bytes.
+pub fn room(key: Option<Key>, path: usize) -> usize {
+    path.saturating_sub(key.map_or(0, |_| OVERHEAD))
+}
+
+/// The frame in a datagram, whether its tag is right or not.
+#[cfg(all(feature = "check", feature = "lab"))]
+pub fn untagged(datagram: &[u8]) -> &[u8] {
+    Tagged::read(datagram).map_or(datagram, |tagged| tagged.frame)
 }
 
 struct Tagged<'d> {

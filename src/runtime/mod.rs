@@ -36,6 +36,7 @@ pub mod recording;
 pub mod references;
 mod requests;
 pub mod run;
+pub mod shared;
 pub mod shares;
 pub mod snapshots;
 pub mod status;

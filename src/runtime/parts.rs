@@ -23,6 +23,7 @@ use super::disk_latency::SLOWEST;
 use super::guard::OVERHEAD;
 use super::wire::{HEADER, Kind, Opened, WireError, is_part, open, seal};
 use crate::paxos::limits::MAX_DATAGRAM;
+use crate::paxos::{Invariants, holds};
 
 /// The number of bytes in a part before the bytes of the original frame.
 const PREFIX: usize = HEADER + 10;
@@ -133,6 +134,11 @@ impl Assembly {
         let whole = frame.parts.into_values().collect::<Vec<_>>().concat();
         // Parts of parts are not allowed.
         if is_part(&whole) { Err(WireError::Part) } else { Ok(Some(whole)) }
+    }
+
+    pub(super) fn invariants(&self) -> Invariants {
+        let bytes: usize = self.frames.iter().map(|frame| frame.bytes).sum();
+        holds(bytes == self.bytes, "the parts of frames have another size than is counted")
     }
 
     /// The number of frames that were given up because parts were missing.

@@ -22,7 +22,7 @@ use super::identity::{Me, Party};
 use super::journal::folder::Medium;
 use crate::codec::{self, DecodeError};
 use crate::paxos::epoch::actor_id::number_of;
-use crate::paxos::{Message, Record, Storage, Timer};
+use crate::paxos::{CommandRef, Message, Record, Storage, Timer};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Input {
@@ -311,6 +311,12 @@ impl Recorder {
     /// Adds the messages of a received frame to the recording, in their encoded form.
     pub fn hear(&mut self, from: Id, messages: &[u8]) {
         self.with(|writer| writer.write(&Entry::Frame(number_of(from), messages.into())));
+    }
+
+    pub fn hear_request(&mut self, from: Id, request: CommandRef<'_>) {
+        if self.is_on() {
+            self.hear_one(from, &Message::Request(request.to_command()));
+        }
     }
 
     pub fn hear_one(&mut self, from: Id, message: &Message) {

@@ -14,11 +14,11 @@ use stateright::actor::Id;
 
 use super::environment::{Clock, Random, SystemClock, SystemRandom};
 use super::floods::Floods;
-use super::guard::{Denied, Guard, OVERHEAD, REFUSAL};
+use super::guard::{Denied, Guard, REFUSAL, room};
 use super::identity::Party;
 use super::keys::{Access, Key, Keyring};
 use super::notice::RateLimit;
-use super::parts::{self, LEAST_PATH};
+use super::parts::LEAST_PATH;
 use super::pump::{Datagram, Received, Source};
 use super::status::Counter;
 use super::wire::sender;
@@ -277,7 +277,7 @@ impl Udp {
     pub fn send(&self, to: Id, frame: &[u8]) -> io::Result<()> {
         let (is_answer, to) = (Party::of(to) == Party::Client, self.destination(to)?);
         let key = self.guard.key_for(is_answer.then(|| canonical(to)));
-        if frame.len() <= self.room(key) {
+        if frame.len() <= room(key, self.path) {
             return self.explained(self.send_now(&self.guard.seal(key, frame), to));
         }
         let mut parts = self.parts(key, frame)?.into_iter();
@@ -298,19 +298,8 @@ impl Udp {
         Ok(self.mapped(self.addresses.address(to).ok_or_else(nowhere)?))
     }
 
-    /// The maximum size of a frame in one datagram.
-    fn room(&self, key: Option<Key>) -> usize {
-        self.path.saturating_sub(key.map_or(0, |_| OVERHEAD))
-    }
-
     fn parts(&self, key: Option<Key>, frame: &[u8]) -> io::Result<Vec<Vec<u8>>> {
-        let name = self.name.fetch_add(1, Ordering::Relaxed);
-        let parts = parts::cut(frame, self.room(key), name).map_err(io::Error::other)?;
-        Ok(if key.is_none() {
-            parts
-        } else {
-            parts.iter().map(|part| self.guard.seal(key, part).into()).collect()
-        })
+        self.guard.seal_parts(key, frame, self.path, self.name.fetch_add(1, Ordering::Relaxed))
     }
 
     /// Tells the operators of both sides, now and then, that their keys do not match.
@@ -387,7 +376,7 @@ impl Udp {
         frame: &[u8],
     ) -> io::Result<()> {
         let key = self.guard.key_for(None);
-        if frame.len() <= self.room(key) {
+        if frame.len() <= room(key, self.path) {
             return self
                 .explained(socket.send_to(&self.guard.seal(key, frame), destination).map(drop));
         }
@@ -728,7 +717,7 @@ mod tests {
             let frame = seal(Kind::Protocol, Header::NOBODYS, [vec![0; HEADER], body].concat());
             let (frame, mut buffer) = (frame.unwrap(), vec![0; MAX_DATAGRAM + 1]);
             Transport::send(&one, to, &frame).unwrap();
-            let expected = parts::cut(&frame, 1400, 0).unwrap();
+            let expected = crate::runtime::parts::cut(&frame, 1400, 0).unwrap();
             let mut came = Vec::new();
             while came.len() < expected.len() {
                 came.extend(

@@ -374,6 +374,16 @@ fn pass_on(from: Out<Node>, to: &mut Out<SavesRequests>) {
 }
 
 impl HostedActor for SavesRequests {
+    fn on_requests(
+        &self,
+        _: &mut Cow<'_, State>,
+        _: Id,
+        commands: &[crate::paxos::CommandRef<'_>],
+        out: &mut Out<Self>,
+    ) {
+        commands.iter().for_each(|_| out.save(Storage(vec![Record::Promised(ballot(0))])));
+    }
+
     fn admits(&self, src: Id, message: &Message) -> bool {
         self.0.admits(src, message)
     }

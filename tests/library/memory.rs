@@ -31,7 +31,10 @@ impl Learning {
             asks: AcceptorSet::all(3),
             backlog: Vec::new(),
             machine: AnyStateMachine::new(KvStore::default()),
-            setup: Arc::new(Setup { gathers: false, ..Setup::new(members, Limits::default()) }),
+            setup: Arc::new(Setup {
+                reductions: Reductions::NONE.without(&[Switch::Gathering]),
+                ..Setup::new(members, Limits::default())
+            }),
         };
         let node = Node::new(Role::Leader(leader), Saving::Nothing, Timing::NEVER);
         let state = node.on_start(Id::from(0), &None, &mut Out::new());

@@ -13,6 +13,7 @@ mod engine;
 mod explorer;
 mod fuzz;
 mod host;
+pub(crate) mod hosted;
 mod journal;
 mod lessons;
 mod linear;

@@ -91,7 +91,7 @@ impl Primary {
             asks: AcceptorSet::all(1),
             backlog: Vec::new(),
             machine: AnyStateMachine::new(KvStore::default()),
-            setup: Arc::new(Setup { gathers: true, ..Setup::new(members, limits) }),
+            setup: Arc::new(Setup::new(members, limits)),
         });
         let timing = Timing { propose: Some(Duration::ZERO..Duration::ZERO), ..Timing::NEVER };
         let ready = Ready::new(

@@ -67,8 +67,8 @@ fn a_table_claims_nothing_of_checks_that_died() {
     assert_eq!(listed, names.iter().map(String::as_str).collect());
     for entry in &died {
         let columns = row(&page, &name(entry));
-        assert_eq!(columns[4], "-", "no states are claimed: {columns:?}");
-        assert_eq!(columns[5], "not finished", "{columns:?}");
+        assert_eq!(columns[5], "-", "no states are claimed: {columns:?}");
+        assert_eq!(columns[6], "not finished", "{columns:?}");
         let why = entry["error"].as_str().unwrap();
         // Several threads may have written to the error output at the same time, so line breaks can be anywhere.
         let in_a_line = why.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -79,9 +79,9 @@ fn a_table_claims_nothing_of_checks_that_died() {
     }
     for entry in &passed {
         let columns = row(&page, &name(entry));
-        let states = columns[4].replace(',', "").parse::<u64>().unwrap();
+        let states = columns[5].replace(',', "").parse::<u64>().unwrap();
         assert_eq!(entry["unique_states"], states, "{columns:?}");
-        assert!(columns[5].starts_with("all "), "{columns:?}");
+        assert!(columns[6].starts_with("all "), "{columns:?}");
     }
     assert_eq!(files(&folder), 1, "nothing is left beside the page");
 }
@@ -209,7 +209,7 @@ fn both_lists_of_systems_have_the_same_names() {
     let systems = listed_systems();
     assert!(systems.len() >= 40, "{} systems", systems.len());
     let largest = systems.iter().filter(|it| it["only_if_named"] == true).map(|it| &it["name"]);
-    assert!(largest.eq(&["five-acceptors-crashes", "two-rounds-refused-all"]));
+    assert!(largest.eq(&["member-crashes", "five-acceptors-crashes", "two-rounds-refused-all"]));
     for system in systems {
         assert!(shown.contains(system["name"].as_str().unwrap()), "{system}");
         assert!(system["left_out"].is_array(), "{system}");

@@ -135,7 +135,7 @@ fn the_processes_of_a_check_end_with_it() {
 #[test]
 fn after_a_kill_all_processes_end_and_the_next_run_removes_the_files() {
     let mut running = Running::start("killed", &CHAOS);
-    let children = running.children(6);
+    let children = running.children(3);
     // A member that is paused before it watches its parent would not end.
     wait_until("a member waits for its parent's end", || children[0].listens().then_some(()));
     kill(children[0].id, "-STOP");

@@ -20,10 +20,12 @@
 //! | `closure` | the check that no step leads out of a set |
 //! | `moves` | one step, forwards and backwards, and the messages sent in the states of a set |
 //! | `judge` | the states and steps in which an observer finds something, and shortest runs to them |
+//! | `pairs` | the marks that some state has together |
 
 mod closure;
 mod judge;
 mod moves;
+mod pairs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hash;
@@ -38,6 +40,7 @@ use stateright::actor::Actor;
 use self::closure::{Closure, Shared};
 pub use self::judge::Alone;
 use self::moves::Offers;
+pub use self::pairs::Marks;
 use super::diagram::{Cache, Diagram, EMPTY, END, Node, Value, Variable};
 use super::universe::{
     CheckableActor, MessageId, NOTHING, Outcome, SetId, Universe, UniverseError,

@@ -188,7 +188,7 @@ impl Chaos {
         let mut random = Rng::with_seed(self.seed);
         let mut problem = None;
         for number in 0..self.rounds {
-            problem = experiment.round(&Round::next(&mut random, &roster))?;
+            problem = experiment.round(&Round::next(&mut random, &roster), &roster)?;
             problem = judge(Some(number + 1), experiment.cluster.config()).or(problem);
             if let Some(problem) = &mut problem {
                 *problem = format!("in round {}: {problem}", number + 1);
@@ -206,22 +206,21 @@ impl Chaos {
     }
 }
 
-/// Creates names for the members, one for each role, and the configuration file of the cluster.
+/// Creates names for the members, and the configuration file of the cluster.
 fn cluster(chaos: &Chaos) -> Result<(Roster, File), ProcessError> {
-    let name = |letter: &str, count: u16| (1..=count).map(|n| format!("{letter}{n}")).collect();
-    let roster =
-        Roster { leaders: name("l", chaos.leaders), acceptors: name("a", chaos.acceptors) };
-    let ports = free_ports(roster.leaders.len() + roster.acceptors.len())?;
+    let roster = Roster::new(chaos.leaders, chaos.acceptors);
+    let mut ports = free_ports(roster.leaders.len() + roster.acceptors.len())?.into_iter();
     let id = ClusterId::draw().map_err(system("draw an id"))?;
-    let leaders = roster.leaders.iter().map(|name| (name, true));
-    let members = leaders.chain(roster.acceptors.iter().map(|name| (name, false))).zip(ports);
-    let member = |((name, leads), port): ((&String, bool), u16)| FileMember {
-        name: name.clone(),
-        leader: leads.then_some(port),
-        acceptor: (!leads).then_some(port),
+    let member = |name: &String| {
+        let mut port = |all: &[String]| all.contains(name).then(|| ports.next()).flatten();
+        FileMember {
+            name: name.clone(),
+            leader: port(&roster.leaders),
+            acceptor: port(&roster.acceptors),
+        }
     };
     let settings = format!("{SETTINGS}snapshot = {}\n", chaos.snapshot);
-    let members = members.map(member).collect();
+    let members = roster.members().into_iter().map(member).collect();
     Ok((roster, File { id, members, quorums: None, settings }))
 }
 
@@ -268,7 +267,7 @@ struct Experiment {
 impl Experiment {
     /// Runs one round, which starts the planned faults and ends them again. Returns a description of the problem if
     /// something goes wrong in the round.
-    fn round(&mut self, round: &Round) -> Result<Option<String>, ExperimentError> {
+    fn round(&mut self, round: &Round, roster: &Roster) -> Result<Option<String>, ExperimentError> {
         if !self.answers(BETWEEN, |_| true) {
             return Ok(Some(format!("no {BETWEEN} answers within {PATIENCE:?}")));
         }
@@ -279,6 +278,7 @@ impl Experiment {
         {
             first.clone_from(name);
         }
+        let kills = roster.spare(kills);
         for (hearer, speaker, percent) in &round.losses {
             self.cluster.lose(hearer, speaker, *percent)?;
         }
@@ -334,7 +334,9 @@ impl Experiment {
             Mistake::OlderCopy => replace(&older, &data).and_then(|()| fs::remove_dir_all(&older)),
             Mistake::Emptied | Mistake::MadeAnew => empty(&data),
             Mistake::Exchanged => {
-                let alike = |name: &&str| *name != victim && name.get(..1) == victim.get(..1);
+                let has_roles =
+                    |name: &str| name.starts_with('n') || name.get(..1) == victim.get(..1);
+                let alike = |name: &&str| *name != victim && has_roles(name);
                 let names = self.file.members.iter().map(|member| member.name.as_str());
                 let other = names.into_iter().find(alike).unwrap_or_default();
                 replace(&self.cluster.data(other), &data)

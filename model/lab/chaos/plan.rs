@@ -12,10 +12,46 @@ use crate::runtime::identity::ClusterId;
 use crate::runtime::journal::disk::inspect;
 use crate::runtime::journal::folder::Folder;
 
+/// The members with each role. A member with both roles is in both lists.
 #[derive(Clone, Debug)]
 pub struct Roster {
     pub leaders: Vec<String>,
     pub acceptors: Vec<String>,
+}
+
+impl Roster {
+    /// As many members as possible have both roles, as `synod init` makes them. With fewer than three acceptors none of
+    /// those could be killed, so the roles are then apart.
+    pub fn new(leaders: u16, acceptors: u16) -> Self {
+        let both = if acceptors < 3 { 0 } else { leaders.min(acceptors) };
+        let name =
+            |letter, number| format!("{}{number}", if number <= both { 'n' } else { letter });
+        Roster {
+            leaders: (1..=leaders).map(|number| name('l', number)).collect(),
+            acceptors: (1..=acceptors).map(|number| name('a', number)).collect(),
+        }
+    }
+
+    pub fn members(&self) -> Vec<&String> {
+        let only_vote = self.acceptors.iter().filter(|name| !self.leaders.contains(name));
+        self.leaders.iter().chain(only_vote).collect()
+    }
+
+    /// Keeps as many of these members as may be down together. Leaders delete a log entry only after more than half of
+    /// them know it, so at least one leader that knows the entry survives.
+    pub fn spare(&self, mut members: Vec<String>) -> Vec<String> {
+        let mut left = (self.leaders.len() / 2, (self.acceptors.len() - 1) / 2);
+        members.retain(|name| {
+            let [leads, votes] =
+                [&self.leaders, &self.acceptors].map(|all| usize::from(all.contains(name)));
+            left.0
+                .checked_sub(leads)
+                .zip(left.1.checked_sub(votes))
+                .map(|rest| left = rest)
+                .is_some()
+        });
+        members
+    }
 }
 
 /// The faults of one round. At the end of the round, killed members are started again, and all other faults end.
@@ -38,18 +74,17 @@ pub struct Round {
 impl Round {
     pub fn next(random: &mut Rng, roster: &Roster) -> Self {
         let Roster { leaders, acceptors } = roster;
-        // Leaders delete a log entry only after more than half of them know it, so at least one leader that knows the
-        // entry survives.
-        let (minority, half) = ((acceptors.len() - 1) / 2, leaders.len() / 2);
         let mut round = Round { millis: random.u64(50..250), ..Round::default() };
         while round.kills.is_empty() {
-            round.kills = some_of(random, leaders, half);
-            round.primary = !round.kills.is_empty() && random.bool();
-            round.kills.extend(some_of(random, acceptors, minority));
+            let mut kills = some_of(random, leaders, leaders.len() / 2);
+            round.primary = !kills.is_empty() && random.bool();
+            let voters = some_of(random, acceptors, acceptors.len() / 2);
+            kills.extend(voters.into_iter().filter(|it| !kills.contains(it)).collect::<Vec<_>>());
+            round.kills = roster.spare(kills);
         }
         if random.u8(..4) == 0 {
             let up = |name: &&String| !round.kills.contains(name);
-            let alive: Vec<&String> = leaders.iter().chain(acceptors).filter(up).collect();
+            let alive: Vec<&String> = roster.members().into_iter().filter(up).collect();
             round.pause = random.choice(alive).cloned();
         }
         if random.u8(..3) == 0 {
@@ -79,8 +114,8 @@ fn mistake(random: &mut Rng, kills: &[String], acceptors: &[String]) -> Option<(
     random.choice(victims).map(|victim| (mistake, victim.clone()))
 }
 
-fn losses(random: &mut Rng, Roster { leaders, acceptors }: &Roster) -> Vec<(String, String, u8)> {
-    let all: Vec<&String> = leaders.iter().chain(acceptors).collect();
+fn losses(random: &mut Rng, roster: &Roster) -> Vec<(String, String, u8)> {
+    let (Roster { leaders, acceptors }, all) = (roster, roster.members());
     let pairs = || all.iter().flat_map(|one| all.iter().map(move |two| (*one, *two)));
     let pairs = || pairs().filter(|(one, two)| one != two);
     let lose =
@@ -93,10 +128,10 @@ fn losses(random: &mut Rng, Roster { leaders, acceptors }: &Roster) -> Vec<(Stri
         1 => pairs().filter(|(a, b)| a == alone || b == alone).map(|p| lose(p, 100)).collect(),
         // A member receives nothing, but can send.
         2 => pairs().filter(|(hearer, _)| hearer == alone).map(|p| lose(p, 100)).collect(),
-        // A leader reaches the other leaders, but no acceptor.
+        // A leader reaches no acceptor of another member.
         _ => {
             let Some(leader) = random.choice(leaders) else { return Vec::new() };
-            acceptors.iter().map(|acceptor| lose((acceptor, leader), 100)).collect()
+            acceptors.iter().filter(|it| *it != leader).map(|it| lose((it, leader), 100)).collect()
         }
     }
 }

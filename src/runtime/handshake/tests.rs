@@ -37,7 +37,7 @@ struct Up {
 }
 
 /// A journal of which only the number of entries is kept.
-struct Entries<'a>(&'a mut u64);
+pub(super) struct Entries<'a>(pub(super) &'a mut u64);
 
 impl Journal for Entries<'_> {
     fn append(&mut self, _: Vec<crate::paxos::Record>) -> io::Result<()> {

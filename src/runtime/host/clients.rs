@@ -15,7 +15,7 @@ use super::{Effects, Host, HostedActor};
 use crate::machine::kv::KvStore;
 use crate::paxos::limits::{MOST_READS, WINDOW_BYTES};
 use crate::paxos::log_time::LEASE_TIME;
-use crate::paxos::{Command, CommandRef, Message, Refusal, StoreFull, leader};
+use crate::paxos::{CommandRef, Message, Refusal, StoreFull, leader};
 use crate::runtime::identity::Party;
 use crate::runtime::journal::Journal;
 use crate::runtime::keys::Quota;
@@ -196,16 +196,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let mut room = self.room(is_read, passed);
         let fitting = requests.iter().take_while(|it| is_first && room.take(it.payload)).count();
         let (at_once, later) = requests.split_at(fitting);
-        // A recording needs the effects of each single request.
-        if quota.is_some() || self.recorder.is_on() {
-            at_once
-                .iter()
-                .for_each(|it| self.pass(src, it.to_command(), quota.as_deref(), effects));
-        } else {
-            let mut out = Out::new();
-            self.actor.on_requests(&mut self.state, src, at_once, &mut out);
-            effects.add(out);
-        }
+        self.pass(src, at_once, quota.as_deref(), effects);
         let (now, leader) = (self.clients.now, self.state.as_leader());
         let line = self.clients.line(is_read);
         line.passed += fitting;
@@ -228,7 +219,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 && let Some((src, (request, quota))) = self.clients.line(is_read).waiting.pop(now)
             {
                 room.take(&request.payload);
-                self.pass(src, request, quota.as_deref(), effects);
+                self.pass(src, &[request.view()], quota.as_deref(), effects);
             }
         }
         if let Some(leader) = self.state.as_leader() {
@@ -248,15 +239,29 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             .then_some(self.clients.now)
     }
 
-    /// A refusal is safe here, because it leaves the outcome unknown.
-    fn pass(&mut self, src: Id, request: Command, quota: Option<&Quota>, effects: &mut Effects) {
-        let limited = quota.zip(self.state.as_leader());
-        match limited
-            .and_then(|(quota, leader)| quota.refuses(request.view(), leader))
-            .map(Refusal::StoreFull)
-        {
-            Some(reason) => effects.send(src, Message::Refused { id: request.id, reason }),
-            None => self.tell(src, Message::Request(request), effects),
+    /// Passes requests to the leader: all at once, unless a quota or a recording needs the effects of each.
+    fn pass(
+        &mut self,
+        src: Id,
+        requests: &[CommandRef<'_>],
+        quota: Option<&Quota>,
+        effects: &mut Effects,
+    ) {
+        let together = if quota.is_some() || self.recorder.is_on() { 1 } else { usize::MAX };
+        for requests in requests.chunks(together) {
+            let Some(first) = requests.first() else { continue };
+            let limited = quota.zip(self.state.as_leader());
+            // A refusal is safe here, because it leaves the outcome unknown.
+            if let Some(full) = limited.and_then(|(quota, leader)| quota.refuses(*first, leader)) {
+                let reason = Refusal::StoreFull(full);
+                effects.send(src, Message::Refused { id: first.id, reason });
+                continue;
+            }
+            let mut out = Out::new();
+            self.recorder.hear_request(src, *first);
+            self.actor.on_requests(&mut self.state, src, requests, &mut out);
+            self.recorder.note(out.iter());
+            effects.add(out);
         }
     }
 

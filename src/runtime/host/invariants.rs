@@ -59,6 +59,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let waits = self.held.is_some();
         holds(!waits || self.timers.earliest().is_none(), "a timer is set before it takes part")?;
         self.journal.invariants()?;
+        self.assemblies.values().try_for_each(|it| it.invariants())?;
         match self.state.as_leader() {
             Some(leader) => self.chain.invariants(leader.learner().first_unchosen()),
             None => Ok(()),

@@ -3,7 +3,6 @@
 
 use std::fmt::Display;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use stateright::actor::{Id, Out};
 
@@ -23,9 +22,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let Some(leader) = self.state.as_leader() else { return Ok(()) };
         let (history, saving) = (leader.learner(), leader.snapshots().saving());
         let known = history.first_unchosen();
-        if let Some(kept) = &self.kept {
-            kept.store(leader.snapshots().kept_until().0, Ordering::Relaxed);
-        }
+        self.shared.lock().on_kept(leader.snapshots().kept_until());
         if let Some(saving) = saving.filter(|saving| !self.keeper.has(saving.until)) {
             self.chain.follow(history, saving.until);
             let (machine, kept) = (&saving.machine, leader.snapshots().kept_until());

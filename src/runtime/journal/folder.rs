@@ -96,6 +96,11 @@ pub trait FileSystem: Debug + Send + Sync {
     /// Opens a folder without locking it. Callers may only read from the folder, unless they hold the folder's lock
     /// themselves.
     fn look(&self, path: &Path) -> Box<dyn Folder>;
+
+    /// Opens a folder only for reading, and keeps others from locking it.
+    fn share(&self, path: &Path) -> io::Result<Box<dyn Folder>>;
+
+    fn is_folder(&self, path: &Path) -> bool;
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -112,6 +117,14 @@ impl FileSystem for SystemFiles {
 
     fn look(&self, path: &Path) -> Box<dyn Folder> {
         Box::new(Directory::look(path))
+    }
+
+    fn share(&self, path: &Path) -> io::Result<Box<dyn Folder>> {
+        Ok(Box::new(Directory::share(path)?))
+    }
+
+    fn is_folder(&self, path: &Path) -> bool {
+        path.is_dir()
     }
 }
 

@@ -16,6 +16,7 @@ use crate::model::engine::swarm::Walks;
 use crate::model::engine::universe::DiskModel;
 use crate::model::error::CheckError;
 use crate::model::facts::Facts;
+use crate::model::features::{Feature, Matrix};
 use crate::model::hunt::{catch, explorable, search};
 use crate::model::mutants::{mutant, mutants};
 use crate::model::properties::{Kind, PROPERTIES, property};
@@ -23,9 +24,13 @@ use crate::model::refinement::{STATES, STEPS};
 use crate::model::report::{Report, Verdict};
 use crate::model::scope::{self, Measured};
 use crate::model::system::{Effort, LeftOut, System};
-use crate::model::systems::{LARGE, system, systems};
+use crate::model::systems::{LARGE, LARGEST, system, systems};
 use crate::model::walk::{Swarm, walk};
-use crate::paxos::{PAXOS, Paxos};
+use crate::paxos::{
+    AnyStateMachine, DiskId, Leader, LeaderId, PAXOS, Paxos, Reductions, Role, Saving, Setup,
+};
+use crate::runtime::identity::Party;
+use crate::{ClusterConfig, KvStore};
 use stateright::{Checker, Model};
 
 /// The maximum number of states of a system for which the tests also use the explicit back end.
@@ -66,7 +71,7 @@ fn passes(system: &'static System, backend: Backend) -> Report {
 
 /// Checks a system with both back ends of the engine, which must find the same number of states. Stock Stateright
 /// counts states differently, but must reach the same verdicts.
-fn exhaust(name: &str) {
+fn exhaust(name: &str) -> Report {
     let system = system(name).unwrap();
     let symbolic = passes(system, Backend::Symbolic);
     if system.states <= VISITED {
@@ -75,6 +80,7 @@ fn exhaust(name: &str) {
     if system.stock.is_some_and(|states| states <= VISITED_BY_STOCK) {
         passes(system, Backend::Stock);
     }
+    symbolic
 }
 
 macro_rules! systems {
@@ -86,6 +92,7 @@ macro_rules! systems {
         fn every_system_is_exhausted() {
             let tested = BTreeSet::from([$($name),*]);
             let quick = systems().filter(|system| system.effort == Effort::Seconds);
+            let quick = quick.filter(|system| !with_a_members_settings(system));
             assert_eq!(tested, quick.map(|system| system.name).collect());
         }
     };
@@ -152,6 +159,7 @@ systems! {
     taken_on: "taken-on";
     remembered: "remembered";
     closed: "closed";
+    void_and_snapshot: "void-and-snapshot";
     replaced: "replaced";
     replaced_and_crash: "replaced-and-crash";
     two_closes: "two-closes";
@@ -167,6 +175,7 @@ systems! {
     deposed_flexible: "deposed-flexible";
     read_redirected: "read-redirected";
     read_twice: "read-twice";
+    reads_gathered: "reads-gathered";
     read_and_crash: "read-and-crash";
     read_across: "read-across";
     full_and_taken_on: "full-and-taken-on";
@@ -175,6 +184,54 @@ systems! {
     deaf_primary: "deaf-primary";
     deaf_follower: "deaf-follower";
     checked_and_read: "checked-and-read";
+}
+
+/// A member runs with no reduction, so these are the systems whose claims are about it.
+fn with_a_members_settings(system: &System) -> bool {
+    system.bounds.reductions == Reductions::NONE
+}
+
+/// The pattern names every field, so a new setting cannot pass this test unseen.
+#[test]
+fn systems_differ_from_a_member_only_in_bounds_and_in_the_reductions_that_they_name() {
+    let config: ClusterConfig = ClusterConfig::sample("local", 3, 7101).unwrap().parse().unwrap();
+    let store = AnyStateMachine::new(KvStore::default());
+    let role = config.role((Party::Leader(LeaderId(0)), DiskId::FOUNDER), store).unwrap();
+    let Role::Leader(Leader { setup: member, .. }) = role else { panic!("no leader") };
+    assert_eq!(member.reductions, Reductions::NONE);
+    for system in systems().chain(&LARGE).chain(&LARGEST) {
+        let (nodes, _) = system.bounds.nodes(&Paxos, Saving::Changes).unwrap();
+        let setup = nodes.iter().find_map(|node| node.leader_setup()).unwrap();
+        // Who the members are, and how much of each thing there may be, are the bounds of a system.
+        let Setup {
+            members: _,
+            may_be_member: _,
+            limits: _,
+            reads: _,
+            polls: _,
+            disk,
+            store,
+            trims,
+            block: _,
+            reductions,
+        } = *setup;
+        assert_eq!((disk, trims), (member.disk, member.trims), "{}", system.name);
+        assert!(store >= member.store, "the store of a system is never full");
+        assert_eq!(reductions, system.bounds.reductions);
+        assert_eq!(reductions == member.reductions, system.name.starts_with("member"));
+    }
+}
+
+#[test]
+fn every_pair_of_features_meets_in_a_system_with_a_members_settings() {
+    let each = systems().filter(|system| with_a_members_settings(system));
+    let each: Vec<Matrix> = each.map(|system| exhaust(system.name).matrix).collect();
+    let all = each.iter().copied().fold(Matrix::default(), Matrix::union);
+    assert_eq!(all.empty_cells(), []);
+    // A feature that a system only switches on does not count: `member` has blocks, but only one instance.
+    let first = each.first().unwrap();
+    assert!(first.meet(Feature::Reads, Feature::Crashes));
+    assert!(!first.meet(Feature::Reads, Feature::Blocks));
 }
 
 /// Stateright's explorer can also show the runs in which mutants violate their properties.

@@ -7,11 +7,12 @@ use crate::model::engine::universe::DiskModel;
 use crate::model::hunt::{Hunt, catch, hunt};
 use crate::model::mutants::{Mutant, SOUND, mutant, mutants};
 use crate::model::properties::{Kind, PROPERTIES, property};
-use crate::model::system::{Bounds, ClientBounds, Crashes, Effort, LeaderBounds, System};
+use crate::model::system::{Bounds, ClientBounds, Effort, LeaderBounds, System};
 use crate::model::systems::system;
+use crate::model::systems::{BASIC, REDUCED};
 use crate::paxos::{
-    Audience, Ballot, ClientId, Command, Decree, Instance, LeaderId, PAXOS, Quorums, RequestId,
-    Rules, Start, Timer,
+    Ballot, ClientId, Command, Decree, Instance, LeaderId, PAXOS, Quorums, RequestId, Rules, Start,
+    Switch, Timer,
 };
 
 /// Faults that show only after many steps in a system with millions of states. Here only the symbolic back end looks
@@ -192,6 +193,11 @@ fn no_property_is_trivial() {
         ("one snapshot per instance", rules_of("sessions-left-out"), "taken-on"),
         ("what was chosen stays chosen", rules_of("amnesia"), "acceptor-crash"),
         ("reads see all that was applied", rules_of("old-poll-counts"), "checked-and-read"),
+        (
+            "a client reads what it was told",
+            Rules { read_index: |_, _| Instance(0), ..PAXOS },
+            "member",
+        ),
         ("clients see one order", rules_of("double-decide"), "retry"),
         ("a stable leader's commands are chosen", rules_of("silent-reject"), "comeback"),
         ("every request is answered", Rules { is_chosen: |_, _| false, ..PAXOS }, "retry"),
@@ -214,31 +220,13 @@ const RETRY: System = System {
     name: "retry with two acceptors",
     about: "a client that gets no answer asks the other leader",
     bounds: Bounds {
-        polls: 1,
         leaders: &[RETRY_LEADER, RETRY_LEADER],
         acceptors: 2,
         instances: 2,
-        rounds: 1,
-        audience: Audience::Proposer,
-        tells: false,
-        nacks: true,
-        candidacies: false,
-        upkeep: false,
-        checks_quorum: false,
-        audits: false,
-        page: usize::MAX,
-        pages: 1,
+        reductions: BASIC.with(&[Switch::DistinguishedLearner]),
         clients: &[RETRYING],
-        crashes: Crashes::NONE,
-        epochs: None,
         quorums: &Quorums::Sizes { phase1: 1, phase2: 2 },
-        machine: None,
-        window: u64::MAX,
-        waiting: usize::MAX,
-        client_window: u64::MAX,
-        lease: u64::MAX,
-        reply_bytes: u64::MAX,
-        snapshot: u64::MAX,
+        ..REDUCED
     },
     also: &[],
     left_out: &[],

@@ -77,7 +77,7 @@ fn every_refusal_is_answered() {
 /// House rule: a model may leave out refusals, because safety does not depend on them.
 #[test]
 fn refusals_can_be_silent() {
-    let setup = Setup { nacks: false, ..(*three(Limits::default())).clone() };
+    let setup = switched(three(Limits::default()), Switch::Nacks, false);
     let role = Role::Acceptor(Acceptor { me: AcceptorId(0), setup: setup.into() });
     let mut bench = Bench::start(role, Saving::Changes, None);
     assert_ne!(bench.hear(leader(1), prepare(ballot(2, 1), 0)), []);
@@ -129,8 +129,9 @@ fn a_promise_reports_from_the_instance_asked_for() {
 #[test]
 fn votes_are_told_to_the_whole_audience() {
     let (b, telling) = (ballot(1, 1), accepted(ballot(1, 1), 0, decree(0)));
-    for (audience, told) in [(Audience::AllLeaders, 0..3), (Audience::Proposer, 1..2)] {
-        let setup = Setup { audience, ..(*three(Limits::default())).clone() };
+    for (is_distinguished, told) in [(false, 0..3), (true, 1..2)] {
+        let setup =
+            switched(three(Limits::default()), Switch::DistinguishedLearner, is_distinguished);
         let role = Role::Acceptor(Acceptor { me: AcceptorId(0), setup: setup.into() });
         let mut bench = Bench::start(role, Saving::Changes, None);
         let sent = bench.hear(leader(1), accept(b, 0, decree(0)));

@@ -188,7 +188,8 @@ pub(crate) fn setup(acceptors: usize, quorums: Quorums, limits: Limits) -> Arc<S
     // `phase2.rs`, and tests of announcements use `announcing`.
     let limits = Limits { run: 0, ..limits };
     let setup = Setup::new(members, limits);
-    Arc::new(Setup { gathers: false, candidacies: false, checks_quorum: false, ..setup })
+    let off = [Switch::Gathering, Switch::Blocks, Switch::Candidacies, Switch::QuorumChecks];
+    Arc::new(Setup { reductions: Reductions::NONE.without(&off), ..setup })
 }
 
 /// Creates a cluster with three acceptors, where any two acceptors are a quorum.
@@ -198,7 +199,12 @@ pub(crate) fn three(limits: Limits) -> Arc<Setup> {
 
 /// Creates the same cluster as `three`, but leaders announce their campaigns, and announce when they become primary.
 pub(crate) fn announcing(limits: Limits) -> Arc<Setup> {
-    Arc::new(Setup { candidacies: true, ..(*three(limits)).clone() })
+    Arc::new(switched(three(limits), Switch::Candidacies, true))
+}
+
+pub(crate) fn switched(setup: Arc<Setup>, switch: Switch, is_on: bool) -> Setup {
+    let turn = if is_on { Reductions::with } else { Reductions::without };
+    Setup { reductions: turn(setup.reductions, &[switch]), ..Setup::clone(&setup) }
 }
 
 pub(crate) fn a_leader(me: u16, start: Start, setup: Arc<Setup>) -> Leader {

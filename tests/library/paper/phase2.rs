@@ -474,7 +474,7 @@ fn run(first: u64, sequences: &[u64]) -> Run {
 /// Creates a primary that collects commands into runs of up to this number of bytes.
 fn gathering(run: usize) -> Bench {
     let limits = Limits { run, ..Limits::default() };
-    let setup = Setup { gathers: true, limits, ..Setup::clone(&three(Limits::default())) };
+    let setup = Setup { limits, ..switched(three(Limits::default()), Switch::Gathering, true) };
     let mut bench = Bench::leader(0, Start::Campaign, Arc::new(setup));
     (0..2).for_each(|n| drop(bench.hear(acceptor(n), promise(FIRST, &[]))));
     bench

@@ -35,7 +35,8 @@ impl StateMachine for Rows {
 fn a_state_gets_snapshots_however_fast_it_grows() {
     let snapshots = |percent| {
         let limits = Limits { snapshot: 2000, ..Limits::default() };
-        let setup = Arc::new(Setup { blocks: Some(1000), ..Setup::clone(&three(limits)) });
+        let setup =
+            Arc::new(Setup { block: 1000, ..switched(three(limits), Switch::Blocks, true) });
         let machine = AnyStateMachine::new(Rows { bytes: 0, percent });
         let role = Role::Leader(Leader { machine, ..a_leader(0, Start::Follow, setup) });
         let (mut bench, mut ends) = (Bench::start(role, Saving::Changes, None), Vec::new());

@@ -45,7 +45,7 @@ const NOT_RUN: [(&str, &str); 19] = [
     ("cargo install --path . --locked", "it writes into the user's folder"),
     ("cargo test --locked", "that is what runs this test"),
     ("synod check", "minutes; tests/library/model checks the systems that take seconds"),
-    ("synod check five-acceptors-crashes", "minutes; .ci/deep runs it"),
+    ("synod check member-crashes", "minutes; .ci/deep runs it"),
     ("synod mutants", "seconds to minutes; tests/library/model hunts for all faults"),
     ("synod mutants --refinement", "minutes; tests/library/refinement.rs"),
     ("synod prove --sensitivity", "half a minute; tests/library/proof"),
@@ -65,7 +65,7 @@ const NOT_RUN: [(&str, &str); 19] = [
         "minutes, and writes into the repository; tests/program/check.rs",
     ),
     ("synod check --compare-stock dueling", "ten seconds; tests/program/check.rs"),
-    ("synod check swarm everything", "a minute; tests/library/model"),
+    ("synod check swarm member-everything", "a minute; tests/library/model"),
     ("synod bench engine --plot engine.svg", "minutes; tests/program/cli.rs runs it with a limit"),
 ];
 

@@ -1,0 +1,139 @@
+//! The log as the leaders have learned it, with a state machine that applies it apart from all members. The ledger judges
+//! the states that leave the cluster, and the times at which keys expire.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::Failure;
+use super::scenario::Time;
+use super::watched::Learned;
+use crate::lab::chaos::verdict::History;
+use crate::machine::batch::{KvOperation, KvResult};
+use crate::paxos::{Answer, AnyStateMachine, Context, Decree, Instance};
+
+/// How much earlier than asked a key may expire. Clocks drift, and a new primary's time may be a round trip ahead.
+const EARLY: Duration = Duration::from_millis(20);
+
+#[derive(Debug, Default)]
+pub(super) struct Ledger {
+    entries: BTreeMap<Instance, Entry>,
+    claims: Vec<Claim>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    decree: Decree,
+    is_applied: bool,
+    /// When the first leader has learned the decree.
+    at: Time,
+}
+
+/// Somebody takes this for the state before the instance `until`.
+#[derive(Debug)]
+pub(super) struct Claim {
+    pub(super) by: String,
+    pub(super) until: Instance,
+    pub(super) applied: u64,
+    pub(super) machine: AnyStateMachine,
+}
+
+impl Ledger {
+    /// All leaders must apply the same commands.
+    pub(super) fn learn(&mut self, learned: &[Learned], now: Time) -> Result<(), Failure> {
+        for (at, decree, is_applied) in learned {
+            let new = || Entry { decree: decree.clone(), is_applied: *is_applied, at: now };
+            if self.entries.entry(*at).or_insert_with(new).is_applied != *is_applied {
+                let words =
+                    format!("{decree} at {at} is applied by one leader, and not by another");
+                return Err(Failure::new(words));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn end(&self) -> Instance {
+        self.entries.last_key_value().map_or(Instance(0), |(at, _)| at.next())
+    }
+
+    /// The decree of an instance, and whether it was applied.
+    pub(super) fn get(&self, at: Instance) -> Option<(&Decree, bool)> {
+        self.entries.get(&at).map(|entry| (&entry.decree, entry.is_applied))
+    }
+
+    pub(super) fn before(&self, end: Instance) -> History {
+        self.entries.range(..end).map(|(_, it)| (it.decree.clone(), it.is_applied)).collect()
+    }
+
+    pub(super) fn claim(&mut self, claim: Claim) {
+        self.claims.push(claim);
+    }
+
+    /// Applies the log to this machine, and judges all claims. `slack` is the longest round trip, or `None` if a wrong
+    /// clock may let keys expire early.
+    pub(super) fn audit(
+        &mut self,
+        mut machine: AnyStateMachine,
+        slack: Option<Duration>,
+    ) -> Result<(), Failure> {
+        self.claims.sort_by_key(|claim| claim.until);
+        let (mut claims, mut applied) = (self.claims.iter().peekable(), 0);
+        let mut deadlines = Deadlines::default();
+        for (instance, entry) in &self.entries {
+            while let Some(claim) = claims.next_if(|claim| claim.until <= *instance) {
+                claim.judge(&machine, applied)?;
+            }
+            let Some(command) = entry.decree.view().filter(|_| entry.is_applied) else { continue };
+            let (before, context) = (machine.clone(), Context::new(*instance, Duration::ZERO));
+            applied += 1;
+            match (machine.execute(context, command), slack) {
+                (Ok(Answer::Reply(reply)), Some(slack)) => {
+                    deadlines.judge(command.payload, &reply, entry.at, EARLY + slack)?;
+                }
+                (Ok(_), _) => {}
+                (Err(_), _) => machine = before,
+            }
+        }
+        claims.try_for_each(|claim| claim.judge(&machine, applied))
+    }
+}
+
+impl Claim {
+    fn judge(&self, machine: &AnyStateMachine, applied: u64) -> Result<(), Failure> {
+        let Claim { by, until, .. } = self;
+        let wrong =
+            || Failure::new(format!("{by} has another state than the log gives before {until}"));
+        (self.applied == applied && self.machine == *machine).then_some(()).ok_or_else(wrong)
+    }
+}
+
+/// The time until which each key with a timer must stay.
+#[derive(Debug, Default)]
+struct Deadlines(BTreeMap<Vec<u8>, Time>);
+
+impl Deadlines {
+    fn judge(
+        &mut self,
+        command: &[u8],
+        reply: &[u8],
+        at: Time,
+        slack: Duration,
+    ) -> Result<(), Failure> {
+        let Some(batch) = KvOperation::decode(command) else { return Ok(()) };
+        for done in batch.into_iter().zip(KvResult::decode(reply).unwrap_or_default()) {
+            match done {
+                (KvOperation::Set { key, expire, .. }, KvResult::Changed(true)) => {
+                    self.0.insert(key, expire.map_or(Time::MAX, |lasts| at + lasts));
+                }
+                (KvOperation::Expire { key, .. }, KvResult::Changed(true)) => {
+                    let early = self.0.get(&key).unwrap_or(&Time::MAX).saturating_sub(at);
+                    if early > slack {
+                        let key = key.escape_ascii();
+                        return Err(Failure::new(format!("the key {key} expires {early:?} early")));
+                    }
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
