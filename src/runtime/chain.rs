@@ -139,6 +139,12 @@ impl Chain {
         if instance.0 == self.end {
             return Some(self.digest());
         }
+        // Within a turn, the history may be ahead of the chain, and marks may be due in between.
+        if instance.0 > self.end {
+            let mut ahead = self.end();
+            ahead.follow(history, instance);
+            return (ahead.end == instance.0).then(|| ahead.digest());
+        }
         let after = self.marks.partition_point(|mark| mark.at <= instance.0);
         let mark = after.checked_sub(1).and_then(|last| self.marks.get(last));
         let mark = mark.copied().unwrap_or_default();
@@ -207,6 +213,7 @@ mod tests {
             assert_eq!(one_by_one.digest(), digest, "{at}");
         }
         assert_eq!(fast.at(Instance(5000), &whole), Some(Chain::of(&whole)));
+        assert_eq!(slow.at(Instance(5000), &whole), Some(Chain::of(&whole)), "it is behind");
         assert_eq!(fast.at(Instance(5001), &whole), None);
         assert_eq!(fast.at(Instance(u64::MAX), &whole), None);
     }
