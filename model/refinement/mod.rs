@@ -76,7 +76,8 @@ pub static STATES: [Property; 14] = [
     always("lower ballots are over", &[Proposed, Pledged, Told], InStates(violated::<7>)),
     always("what is learned was chosen", &[Told, Learned], InStates(violated::<8>)),
     always("one value is chosen", &[Told], InStates(violated::<9>)),
-    always("agreement", &[Learned], InStates(violated::<10>)),
+    // With votes, each epoch is judged by itself. A leader may know a void decree, whose instance the next epoch decides.
+    always("agreement", &[Told, Learned], InStates(violated::<10>)),
     always("validity", &[Submitted, Learned], InStates(violated::<11>)),
     always("what is assumed is true", &[Proposed], InStates(assumed_wrongly)),
     always(

@@ -3,8 +3,8 @@
 //! The states multiply with each acceptor that is asked, so most of these systems ask one or two.
 
 use super::{
-    ALONE, BASE, CLIENT, NO_CLIENTS, NONE_REJECTED, NONE_UNKNOWN, RETRYING, SYSTEM, campaigner,
-    follower, founder,
+    ALONE, BASE, CLIENT, NO_CLIENTS, NONE_BIND, NONE_FINAL, NONE_OVER, NONE_REJECTED, NONE_TRUE,
+    NONE_UNKNOWN, RETRYING, SYSTEM, campaigner, follower, founder,
 };
 use crate::model::system::{
     Bounds, ClientBounds, Close, Crashes, Effort, Epochs, LeaderBounds, LeftOut, System,
@@ -96,7 +96,15 @@ pub(super) static MEMBERS: [System; 13] = [
             ..ONE
         },
         also: &[ANSWERED],
-        left_out: &[NONE_REJECTED, NONE_UNKNOWN, ALONE],
+        left_out: &[
+            NONE_REJECTED,
+            NONE_UNKNOWN,
+            ALONE,
+            NONE_BIND,
+            NONE_FINAL,
+            NONE_TRUE,
+            NONE_OVER,
+        ],
         states: 350_364,
         ..SYSTEM
     },
@@ -111,6 +119,15 @@ pub(super) static MEMBERS: [System; 13] = [
             ..TICKING
         },
         also: &[CHOSEN],
+        left_out: &[
+            NO_CLIENTS[0],
+            NO_CLIENTS[1],
+            NO_CLIENTS[2],
+            NO_CLIENTS[3],
+            NO_CLIENTS[4],
+            NONE_FINAL,
+            NONE_TRUE,
+        ],
         states: 13_794_088,
         ..SYSTEM
     },
@@ -147,6 +164,17 @@ pub(super) static MEMBERS: [System; 13] = [
             ..BASE
         },
         also: &[TRIMS],
+        left_out: &[
+            NO_CLIENTS[0],
+            NO_CLIENTS[1],
+            NO_CLIENTS[2],
+            NO_CLIENTS[3],
+            NO_CLIENTS[4],
+            NONE_BIND,
+            NONE_FINAL,
+            NONE_TRUE,
+            NONE_OVER,
+        ],
         states: 209_230_681_340_964,
         ..SYSTEM
     },
