@@ -73,6 +73,8 @@ pub struct Divergence {
     differs: Option<Instance>,
     /// The instance at which it differed before the restart, until the replay has passed it.
     differed: Option<Instance>,
+    /// False once a restart has found no difference in the snapshot. Later snapshots are free of it.
+    doubts_snapshot: bool,
     panics: BTreeMap<Instance, Panic>,
     heard: BTreeMap<Party, Panics>,
     /// The leaders for which nobody waits until they speak again.
@@ -90,17 +92,20 @@ pub struct Divergence {
 }
 
 impl Divergence {
-    /// Reads the file in the folder of the leader's journal. Each line is `final` or `differs`, and an instance.
+    /// Reads the file in the folder of the leader's journal. Each line is a word and an instance: `final`, `differs`,
+    /// or `differed` if the snapshot does not contain the difference.
     pub fn open(folder: Box<dyn Folder>) -> io::Result<Self> {
         let bytes = match folder.read(PANICS, 64 * MOST_SKIPPED) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             bytes => bytes?,
         };
-        let (mut finals, mut differed) = (BTreeSet::new(), None);
+        let (mut finals, mut differed, mut doubts_snapshot) = (BTreeSet::new(), None, false);
         for line in String::from_utf8_lossy(&bytes).lines() {
             match line.split_once(' ').map(|(word, number)| (word, number.parse().map(Instance))) {
                 Some(("final", Ok(instance))) => drop(finals.insert(instance)),
-                Some(("differs", Ok(instance))) => differed = Some(instance),
+                Some((word @ ("differs" | "differed"), Ok(instance))) => {
+                    (differed, doubts_snapshot) = (Some(instance), word == "differs");
+                }
                 _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "it is damaged")),
             }
         }
@@ -110,6 +115,7 @@ impl Divergence {
             finals,
             differs: None,
             differed,
+            doubts_snapshot,
             panics: BTreeMap::new(),
             heard: BTreeMap::new(),
             overdue: BTreeSet::new(),
@@ -129,7 +135,8 @@ impl Divergence {
     /// The instance at which the leader has differed, if a state that was just read from its disk may do so too. A
     /// snapshot from after that instance contains the difference.
     pub fn taints(&self, skipped: &Skipped) -> Option<Instance> {
-        self.differed.filter(|at| skipped.since() > *at || self.lacks(skipped, *at))
+        self.differed
+            .filter(|at| self.doubts_snapshot && skipped.since() > *at || self.lacks(skipped, *at))
     }
 
     /// Whether a state lacks the command of this instance, although its panic is not final.
@@ -191,9 +198,9 @@ impl Divergence {
         for at in &own.skipped.instances {
             self.panics.entry(*at).or_insert(new);
         }
-        let marked = self.differs.or(self.differed);
+        let marked = self.mark();
         self.differs = self.differs.or_else(|| self.recall(own)).or_else(|| self.compare(own));
-        self.is_saved &= marked == self.differs.or(self.differed);
+        self.is_saved &= marked == self.mark();
         self.settle(own, now);
         self.next_final = self.finals.range(own.end..).next().copied();
         let doubt = self.first_doubt();
@@ -207,15 +214,21 @@ impl Divergence {
         own.peers.iter().copied().filter(|peer| asks && self.must_ask(peer)).collect()
     }
 
-    /// Whether the difference from before the restart is still there. A snapshot that is fetched later is free of it.
+    /// Whether the difference from before the restart is still there.
     fn recall(&mut self, own: &Own<'_>) -> Option<Instance> {
-        let at = self.differed?;
-        let is_from_disk = self.asked_at.is_none();
-        if is_from_disk && self.taints(own.skipped).is_some() || self.lacks(own.skipped, at) {
-            return Some(at);
+        let tainted = self.taints(own.skipped);
+        if tainted.is_none() {
+            self.doubts_snapshot = false;
+            self.differed.take_if(|at| own.end > *at);
         }
-        self.differed.take_if(|_| own.end > at);
-        None
+        tainted
+    }
+
+    /// What the file says about this leader's own state.
+    fn mark(&self) -> Option<(&'static str, Instance)> {
+        let word =
+            if self.differs.is_some() || self.doubts_snapshot { "differs" } else { "differed" };
+        self.differs.or(self.differed).map(|at| (word, at))
     }
 
     fn compare(&self, Own { skipped, end, .. }: &Own<'_>) -> Option<Instance> {
@@ -267,7 +280,7 @@ impl Divergence {
     pub(super) fn save(&mut self) -> io::Result<()> {
         if !self.is_saved {
             let finals = self.finals.iter().map(|at| format!("final {}\n", at.0));
-            let differs = self.differs.or(self.differed).map(|at| format!("differs {}\n", at.0));
+            let differs = self.mark().map(|(word, at)| format!("{word} {}\n", at.0));
             self.folder.replace(PANICS, finals.chain(differs).collect::<String>().as_bytes())?;
             self.is_saved = true;
         }
