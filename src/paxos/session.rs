@@ -464,6 +464,10 @@ impl Session {
         if reason == Refusal::Expired && self.leave(id.client) {
             self.floor = id.client.lease_start.next();
         }
+        // The log never sees this sequence number, so under the same lease it would count against the window.
+        if matches!(reason, Refusal::StoreFull(_)) {
+            self.leave(id.client);
+        }
         match (asking.rules.refused)(reason) {
             Verdict::Settled(outcome) => self.settle(id, outcome, asking),
             Verdict::Later => {}

@@ -64,6 +64,7 @@ struct World {
     to_client: Vec<(LeaderId, Message)>,
     primary: LeaderId,
     overloaded: bool,
+    is_full: bool,
     next: Instance,
     executor: Executor,
 }
@@ -86,6 +87,7 @@ impl World {
             to_client: Vec::new(),
             primary: LeaderId(0),
             overloaded: false,
+            is_full: false,
             next: Instance(0),
             executor: Executor::default(),
         }
@@ -198,6 +200,10 @@ impl World {
         }
         if self.overloaded {
             return Message::Refused { id, reason: Refusal::Overloaded };
+        }
+        if self.is_full {
+            let full = StoreFull { bytes: 9, limit: 8, is_quota: false };
+            return Message::Refused { id, reason: Refusal::StoreFull(full) };
         }
         self.execute(Some(command));
         self.executor.verdict(id)
@@ -337,7 +343,23 @@ fn a_refusal_ends_a_request_unless_it_is_for_now() {
         let ((mut session, id), mut asking) = (asked(), Asking::default());
         session.on_message(LeaderId(0), Message::Refused { id, reason }, &mut asking);
         assert_eq!(outcome(asking), expected(reason), "{reason}");
-        assert_eq!(session.client().is_none(), reason == Refusal::Expired);
+        assert_eq!(
+            session.client().is_none(),
+            matches!(reason, Refusal::Expired | Refusal::StoreFull(_))
+        );
+    }
+}
+
+#[test]
+fn a_client_goes_on_however_often_a_full_store_has_refused_it() {
+    for refusals in 0..4 * LIMITS().client_window {
+        let mut world = World::new();
+        for number in 0..=refusals + 1 {
+            world.is_full = (1..=refusals).contains(&number);
+            world.happen(Event::Propose);
+            world.be_kind(3);
+        }
+        assert_eq!((world.applied.len(), world.open.len()), (2, 0), "{refusals}");
     }
 }
 
