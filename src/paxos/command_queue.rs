@@ -65,6 +65,10 @@ impl CommandQueue {
         Some(self.read(&entry))
     }
 
+    pub fn back(&self) -> Option<CommandRef<'_>> {
+        self.entries.back().map(|entry| self.read(entry))
+    }
+
     pub fn retain(&mut self, keeps: impl FnMut(&CommandRef<'_>) -> bool) {
         std::mem::take(self).iter().filter(keeps).for_each(|command| self.push_back(command));
     }

@@ -743,7 +743,9 @@ impl PendingRequests {
         // The host submits only few commands, and ticks matter most when clients must wait.
         if !command.is_reserved() {
             executor.has_memory(command.payload, must_wait, *store)?;
-            if self.waiting.len() >= limits.waiting || bytes > PENDING_BYTES {
+            // A tick goes before the command that has caused it, and must not take its place.
+            let follows_tick = || self.waiting.back().is_some_and(|last| last.time().is_some());
+            if self.waiting.len() >= limits.waiting && !follows_tick() || bytes > PENDING_BYTES {
                 return Err(Refusal::Overloaded);
             }
         }
