@@ -128,8 +128,10 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 let Some(leader) = self.state.as_leader() else { return };
                 let known = leader.learner().first_unchosen();
                 let make = || {
-                    self.chain.follow(leader.learner(), known);
-                    Stored { snapshot: Arc::new(leader.back_up()), chain: self.chain.end() }
+                    // A snapshot of this turn may still need the chain as it is.
+                    let mut chain = self.chain.end();
+                    chain.follow(leader.learner(), known);
+                    Stored { snapshot: Arc::new(leader.back_up()), chain: chain.end() }
                 };
                 let answer = match known < below {
                     true => Some(Transfer::Behind(known)),
