@@ -66,12 +66,17 @@ pub fn swarm<A: CheckableActor, O: Remember<A>>(
 /// were as likely as other steps, all crashes would come in the first few steps of a walk.
 pub const CRASH_ONE_IN: u32 = 32;
 
+/// The rarest timer is among the possible steps once in two to this power.
+const RAREST: u32 = 8;
+
+fn is_crash((step, _): &(RunStep, SituationId)) -> bool {
+    step.cut.is_some() || step.stimulus == Stimulus::Crash
+}
+
 pub fn any_step(
     random: &mut fastrand::Rng,
     steps: Vec<(RunStep, SituationId)>,
 ) -> Option<(RunStep, SituationId)> {
-    let is_crash =
-        |(step, _): &(RunStep, SituationId)| step.cut.is_some() || step.stimulus == Stimulus::Crash;
     let (crashes, others): (Vec<_>, Vec<_>) = steps.into_iter().partition(is_crash);
     let crash = others.is_empty() || random.u32(..CRASH_ONE_IN) == 0;
     random.choice(if crash && !crashes.is_empty() { crashes } else { others })
@@ -109,6 +114,9 @@ impl<A: CheckableActor, O: Remember<A>> Walker<'_, A, O> {
             next.sort_by_cached_key(|(RunStep { actor, stimulus, cut }, _)| {
                 (*actor, self.universe.fingerprint(*actor, *stimulus), *cut)
             });
+            if number % 2 == 1 {
+                next = self.with_fewer_timeouts(next, (seed, number), &mut random);
+            }
             let Some((step, after)) = any_step(&mut random, next) else {
                 self.swarmed.ended += 1;
                 break;
@@ -118,6 +126,23 @@ impl<A: CheckableActor, O: Remember<A>> Walker<'_, A, O> {
             walk.run.steps.push(step);
             self.look(&mut walk);
         }
+    }
+
+    /// Where timers fire as often as messages arrive, leaders hardly ever finish anything. So in every second walk,
+    /// each timer of each actor has a pace of its own, as in swarm testing (Groce et al., 2012).
+    fn with_fewer_timeouts(
+        &self,
+        all: Vec<(RunStep, SituationId)>,
+        walk: (u64, u64),
+        random: &mut fastrand::Rng,
+    ) -> Vec<(RunStep, SituationId)> {
+        let mut fewer = all.clone();
+        fewer.retain(|(RunStep { actor, stimulus, .. }, _)| {
+            let timer = (walk, actor, self.universe.fingerprint(*actor, *stimulus));
+            let pace = fastrand::Rng::with_seed(FxBuildHasher.hash_one(timer)).u32(..=RAREST);
+            !matches!(stimulus, Stimulus::Fire(_)) || random.u32(..1 << pace) == 0
+        });
+        if fewer.iter().all(is_crash) { all } else { fewer }
     }
 
     /// Chooses an initial state. At least half of the walks begin in a state in which no actor has crashed during its
