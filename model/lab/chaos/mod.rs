@@ -184,11 +184,12 @@ impl Chaos {
         let log_reader = LogReader::begin(cluster.config())?;
         let load = Load::start(cluster.config(), self.clients, workload, self.seed)?;
         let tally = Tally::default();
-        let mut experiment = Experiment { cluster, file, status_client, log_reader, load, tally };
+        let mut experiment =
+            Experiment { cluster, roster, file, status_client, log_reader, load, tally };
         let mut random = Rng::with_seed(self.seed);
         let mut problem = None;
         for number in 0..self.rounds {
-            problem = experiment.round(&Round::next(&mut random, &roster), &roster)?;
+            problem = experiment.round(&Round::next(&mut random, &experiment.roster))?;
             problem = judge(Some(number + 1), experiment.cluster.config()).or(problem);
             if let Some(problem) = &mut problem {
                 *problem = format!("in round {}: {problem}", number + 1);
@@ -257,6 +258,7 @@ struct Tally {
 
 struct Experiment {
     cluster: Processes,
+    roster: Roster,
     file: File,
     status_client: StatusClient,
     log_reader: LogReader,
@@ -267,7 +269,7 @@ struct Experiment {
 impl Experiment {
     /// Runs one round, which starts the planned faults and ends them again. Returns a description of the problem if
     /// something goes wrong in the round.
-    fn round(&mut self, round: &Round, roster: &Roster) -> Result<Option<String>, ExperimentError> {
+    fn round(&mut self, round: &Round) -> Result<Option<String>, ExperimentError> {
         if !self.answers(BETWEEN, |_| true) {
             return Ok(Some(format!("no {BETWEEN} answers within {PATIENCE:?}")));
         }
@@ -278,7 +280,7 @@ impl Experiment {
         {
             first.clone_from(name);
         }
-        let kills = roster.spare(kills);
+        let kills = self.roster.spare(kills);
         for (hearer, speaker, percent) in &round.losses {
             self.cluster.lose(hearer, speaker, *percent)?;
         }
@@ -334,11 +336,7 @@ impl Experiment {
             Mistake::OlderCopy => replace(&older, &data).and_then(|()| fs::remove_dir_all(&older)),
             Mistake::Emptied | Mistake::MadeAnew => empty(&data),
             Mistake::Exchanged => {
-                let has_roles =
-                    |name: &str| name.starts_with('n') || name.get(..1) == victim.get(..1);
-                let alike = |name: &&str| *name != victim && has_roles(name);
-                let names = self.file.members.iter().map(|member| member.name.as_str());
-                let other = names.into_iter().find(alike).unwrap_or_default();
+                let other = self.roster.with_the_roles_of(victim).unwrap_or_default();
                 replace(&self.cluster.data(other), &data)
             }
             _ => Ok(()),
@@ -363,7 +361,7 @@ impl Experiment {
 
     /// The number of entries in a member's journal that can be read.
     fn entries(&self, name: &str) -> u64 {
-        let role = if name.starts_with('l') { RoleKind::Leader } else { RoleKind::Acceptor };
+        let role = if self.roster.votes(name) { RoleKind::Acceptor } else { RoleKind::Leader };
         entries(&Directory::look(&self.cluster.data(name).join(role.name())))
     }
 

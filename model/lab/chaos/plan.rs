@@ -37,13 +37,26 @@ impl Roster {
         self.leaders.iter().chain(only_vote).collect()
     }
 
+    fn leads(&self, name: &str) -> bool {
+        self.leaders.iter().any(|it| it == name)
+    }
+
+    pub fn votes(&self, name: &str) -> bool {
+        self.acceptors.iter().any(|it| it == name)
+    }
+
+    /// Another member that has at least the roles of this one.
+    pub fn with_the_roles_of(&self, name: &str) -> Option<&str> {
+        let mut others = self.members().into_iter().map(String::as_str).filter(|it| *it != name);
+        others.find(|it| self.leads(it) >= self.leads(name) && self.votes(it) >= self.votes(name))
+    }
+
     /// Keeps as many of these members as may be down together. Leaders delete a log entry only after more than half of
     /// them know it, so at least one leader that knows the entry survives.
     pub fn spare(&self, mut members: Vec<String>) -> Vec<String> {
         let mut left = (self.leaders.len() / 2, (self.acceptors.len() - 1) / 2);
         members.retain(|name| {
-            let [leads, votes] =
-                [&self.leaders, &self.acceptors].map(|all| usize::from(all.contains(name)));
+            let [leads, votes] = [self.leads(name), self.votes(name)].map(usize::from);
             left.0
                 .checked_sub(leads)
                 .zip(left.1.checked_sub(votes))
