@@ -1,6 +1,6 @@
 //! Admission together with a change of members, as a system whose states are all visited.
 //!
-//! Three founders have met, and run the real [`Admission`] on a network that loses, repeats and reorders. Each learns of
+//! Three founders, which may have met before, run the real [`Admission`] on a network that loses, repeats and reorders. Each learns of
 //! the next epoch at any time, or never. The third founder restarts: from its disk, with new journals, or from an older
 //! copy. Only the links of this founder carry handshakes.
 
@@ -282,7 +282,7 @@ impl Observer<Role> for Sign {
 }
 
 /// The next epoch keeps all disks, or replaces that of the second founder.
-fn universe(replaces: bool, forgets: bool) -> Universe<Role> {
+fn roles(replaces: bool, forgets: bool) -> Vec<Role> {
     let cluster =
         Arc::new(identity_of(&[("n1", false, true), ("n2", false, true), ("n3", false, true)]));
     let mut next = Membership::from(&*cluster);
@@ -300,7 +300,12 @@ fn universe(replaces: bool, forgets: bool) -> Universe<Role> {
         forgets,
         past: Vec::new(),
     };
-    let mut roles: Vec<Role> = (0..parties.len()).map(role).collect();
+    (0..parties.len()).map(role).collect()
+}
+
+/// The system in which the founders have met.
+fn universe(replaces: bool, forgets: bool) -> Universe<Role> {
+    let mut roles = roles(replaces, forgets);
     meet(&mut roles[..JOINS]);
     Universe::new(roles, Faults::NONE).unwrap()
 }
@@ -319,8 +324,8 @@ fn meet(founders: &mut [Role]) {
     }
 }
 
-fn check(replaces: bool, examples: &[Sign]) -> String {
-    exhaust(universe(replaces, false), |all| {
+fn check(universe: Universe<Role>, examples: &[Sign]) -> String {
+    exhaust(universe, |all| {
         all.never("a lost disk or an older copy never takes part", Sign::WrongDiskTakesPart);
         all.never("a sound disk is never refused", Sign::RightDiskIsRefused);
         examples.iter().for_each(|sign| assert!(all.finds(*sign), "{sign:?} is not reached"));
@@ -329,14 +334,26 @@ fn check(replaces: bool, examples: &[Sign]) -> String {
 }
 
 #[test]
+fn only_one_journal_of_a_founder_takes_part_however_few_it_has_met() {
+    let strangers = Universe::new(roles(false, false), Faults::NONE).unwrap();
+    assert_eq!(check(strangers, &[Sign::WrongDiskIsRefused]), "86803111");
+}
+
+#[test]
 fn only_sound_disks_take_part_while_a_member_moves() {
-    assert_eq!(check(false, &[Sign::WrongDiskIsRefused, Sign::RestartedInNextEpoch]), "3792");
+    assert_eq!(
+        check(universe(false, false), &[Sign::WrongDiskIsRefused, Sign::RestartedInNextEpoch]),
+        "3792"
+    );
 }
 
 #[test]
 fn only_sound_disks_take_part_while_a_member_is_replaced() {
     assert_eq!(
-        check(true, &[Sign::WrongDiskIsRefused, Sign::RestartedInNextEpoch, Sign::Joined]),
+        check(
+            universe(true, false),
+            &[Sign::WrongDiskIsRefused, Sign::RestartedInNextEpoch, Sign::Joined]
+        ),
         "2676088"
     );
 }
