@@ -167,7 +167,7 @@ impl World<'_> {
             }
             admin.begins_at = self.now + rest;
             if self.has_begun
-                && !self.trial.as_ref().is_some_and(|trial| trial.is_made)
+                && self.trial.as_ref().is_none_or(|trial| trial.aside.is_empty())
                 && let Some(change) = self.prepare_change(admin)?
             {
                 self.trace(|| format!("the administrator asks for {change}"));
@@ -278,7 +278,7 @@ impl World<'_> {
             .for_each(|other| other.data = format!("elsewhere/{}", other.name).into());
         member.joins_with = Some(file.with_member(own.clone()).map_err(Failure::new)?);
         (member.name, member.standing) = (own.name.clone(), Standing::Listed);
-        (member.is_made, member.speaks) = (true, admin.speaks);
+        (member.is_made, member.speaks, member.upgrade) = (true, admin.speaks, Time::ZERO);
         self.trial.iter_mut().filter(|it| it.member == number).for_each(|it| it.is_hidden = true);
         self.empty(number);
         self.plan(self.now, Event::Start(number));

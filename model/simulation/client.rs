@@ -19,6 +19,7 @@ use crate::cluster::net::Net;
 use crate::lab::chaos::verdict::{Exchange, Told};
 use crate::lab::chaos::workload::{StoreWorkload, Workload};
 use crate::machine::batch::{KvCondition, KvOperation};
+use crate::machine::kv::{Bytes, KvCommand};
 use crate::paxos::{Asking, Handle, Invariants, Outcome, RequestId, Session};
 use crate::runtime::environment::{Clock, Environment};
 
@@ -99,18 +100,33 @@ fn begin(
 /// Takes, prolongs, steals, frees or reads one of a few locks, which are keys that expire.
 fn lock_command(client: u64, draw: &mut impl FnMut(u64) -> u64) -> Vec<u8> {
     let (key, value) = (format!("lock-{}", draw(3)).into_bytes(), client.to_string().into_bytes());
-    let (expire, own) =
-        (Some(Duration::from_millis(1 << draw(12))), KvCondition::Equal(value.clone()));
-    let operation = match draw(10) {
+    match draw(16) {
+        0 => KvCommand::Put { key, value }.encode(),
+        1 => KvCommand::Delete { key }.encode(),
+        2 => {
+            KvOperation::encode(&[(); 3].map(|()| lock_operation(key.clone(), value.clone(), draw)))
+        }
+        _ => KvOperation::encode(&[lock_operation(key, value, draw)]),
+    }
+    .unwrap_or_default()
+}
+
+fn lock_operation(key: Bytes, value: Bytes, draw: &mut impl FnMut(u64) -> u64) -> KvOperation {
+    let expire = (draw(8) > 0).then(|| Duration::from_millis(1 << draw(12)));
+    let (own, prefix) = (KvCondition::Equal(value.clone()), b"lock-".to_vec());
+    match draw(11) {
         0..3 => KvOperation::Set { key, value, condition: KvCondition::Absent, expire },
         3 => KvOperation::Set { key, value, condition: own, expire },
-        8 | 9 => KvOperation::Set { key, value, condition: KvCondition::Always, expire },
-        4 => KvOperation::Delete { key, condition: own },
-        5 => KvOperation::Get(key),
-        6 => KvOperation::Expiry(key),
-        _ => KvOperation::List { prefix: b"lock-".to_vec(), after: None, limit: 2, values: true },
-    };
-    KvOperation::encode(&[operation]).unwrap_or_default()
+        4 => KvOperation::Set { key, value, condition: KvCondition::Present, expire },
+        5 | 6 => KvOperation::Set { key, value, condition: KvCondition::Always, expire },
+        7 => KvOperation::Delete { key, condition: own },
+        8 => KvOperation::Get(key),
+        9 => KvOperation::Expiry(key),
+        _ => {
+            let after = (draw(2) == 0).then(|| b"0".to_vec());
+            KvOperation::List { prefix, after, limit: 2, values: draw(2) == 0 }
+        }
+    }
 }
 
 fn is_batch_read(command: &[u8]) -> bool {

@@ -46,13 +46,34 @@ struct State {
     refuses_snapshots: bool,
     sync_fails: bool,
     lock: Weak<()>,
-    /// The number of removals so far, and of renames that have made a segment or a snapshot.
-    renamed: u64,
     /// True once a snapshot of another leader has come to this disk.
     has_fetched: bool,
-    /// A copy of the disk before each rename and after each removal of a file, while somebody wants them.
-    copies: Option<Vec<Disk>>,
+    watch: Watch,
+    copies: Copies,
     fault: Option<ShellFault>,
+}
+
+/// The moments of a turn at which a disk copies itself.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Watch {
+    /// Before each rename, and after each removal.
+    pub(super) names: bool,
+    /// During the sync of a journal's batch of several sectors. Each bit says whether one of them is written.
+    pub(super) tears: Option<u64>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Copies {
+    pub(super) at_names: Vec<Disk>,
+    /// True if a watched turn has removed a file, or has made a segment or a snapshot.
+    pub(super) has_renamed: bool,
+    pub(super) torn: Option<Disk>,
+}
+
+impl Copies {
+    pub(super) fn is_empty(&self) -> bool {
+        !self.has_renamed && self.torn.is_none()
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -116,9 +137,24 @@ impl State {
         self.renames.push(changes);
     }
 
-    fn keep_a_copy(&mut self) {
-        let copy = self.copies.is_some().then(|| self.after_power_cut(|_| true));
-        self.copies.iter_mut().zip(copy).for_each(|(copies, copy)| copies.push(copy));
+    fn keep_a_copy(&mut self, matters: bool) {
+        if self.watch.names {
+            let copy = self.after_power_cut(|_| true);
+            self.copies.at_names.push(copy);
+            self.copies.has_renamed |= matters;
+        }
+    }
+
+    /// This file is about to be synced.
+    fn keep_a_torn_copy(&mut self, file: usize) {
+        let is_long = |it: &Contents| it.dirty.iter().any(|(_, bytes)| bytes.len() > SECTOR);
+        if let Some(bits) = self.watch.tears
+            && self.files.get(file).is_some_and(is_long)
+            && self.names.iter().any(|(name, it)| *it == file && name.starts_with("journal-"))
+        {
+            self.copies.torn = Some(self.after_power_cut(|part| bits >> (part % 64) & 1 == 1));
+            self.watch.tears = None;
+        }
     }
 
     /// The files that have a name, or may get one back, on a disk without faults.
@@ -298,17 +334,15 @@ impl Disk {
         locked(&self.state).after_power_cut(keeps)
     }
 
-    /// Begins to make a copy at each rename and removal. Returns a mark for [`watched`](Disk::watched).
-    pub(super) fn watch(&self) -> u64 {
-        let mut state = locked(&self.state);
-        state.copies = Some(Vec::new());
-        state.renamed
+    pub(super) fn watch(&self, watch: Watch) {
+        locked(&self.state).watch = watch;
     }
 
-    /// The copies since [`watch`](Disk::watch) has returned `since`; `None` if no name has changed.
-    pub(super) fn watched(&self, since: u64) -> Option<Vec<Disk>> {
+    /// Ends the [`watch`](Disk::watch).
+    pub(super) fn watched(&self) -> Copies {
         let mut state = locked(&self.state);
-        state.copies.take().filter(|_| state.renamed > since)
+        state.watch = Watch::default();
+        std::mem::take(&mut state.copies)
     }
 
     pub(super) fn has_fetched(&self) -> bool {
@@ -460,9 +494,8 @@ impl Folder for Disk {
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
         self.call(|state| {
             let file = state.named(from)?;
-            state.keep_a_copy();
+            state.keep_a_copy(to.starts_with("journal") || is_snapshot(to));
             state.rename(vec![(from.to_owned(), None), (to.to_owned(), Some(file))]);
-            state.renamed += u64::from(to.starts_with("journal") || is_snapshot(to));
             Ok(())
         })
     }
@@ -471,8 +504,7 @@ impl Folder for Disk {
         self.call(|state| {
             state.named(name)?;
             state.rename(vec![(name.to_owned(), None)]);
-            state.renamed += 1;
-            state.keep_a_copy();
+            state.keep_a_copy(true);
             Ok(())
         })
     }
@@ -519,6 +551,7 @@ impl Medium for DiskFile {
     fn sync(&mut self) -> io::Result<()> {
         self.disk.help();
         let state = &mut *locked(&self.disk.state);
+        state.keep_a_torn_copy(self.file);
         let failed = std::mem::take(&mut state.sync_fails);
         let result =
             if failed { Err(io::Error::other("the disk has failed")) } else { state.call() };

@@ -9,20 +9,22 @@ use super::client::Client;
 use super::environment::{Disks, Seeded, VirtualClock};
 use super::faults::REST;
 use super::keys::Holder;
+use super::ledger::Claim;
 use super::member::{Member, RECORDINGS, Role, Standing};
 use super::recovery::Home;
 use super::replay::{Replay, Replayed};
 use super::scenario::{self, Fault};
+use super::store::may_write;
 use super::trace::TraceLevel;
 use super::world::World;
 use crate::lab::chaos::verdict::{Exchange, History, Told, judge};
 use crate::lab::chaos::workload::StoreWorkload;
-use crate::machine::kv::KvStore;
 use crate::paxos::leader::{self, Stance};
 use crate::paxos::{Decree, Instance, State};
 use crate::runtime::environment::Environment;
 use crate::runtime::identity::Party;
 use crate::runtime::pump::BATCH;
+use crate::runtime::recording::{LIVES, LifeName};
 
 /// If leaders remember each client for at least this number of instances, no leader forgets a client that is waiting
 /// for an answer.
@@ -109,6 +111,13 @@ impl World<'_> {
             member.roles.iter().try_for_each(|role| self.rehearsals.cut_power(&home, role))?;
             home.rescue(end)?.into_iter().for_each(|claim| self.ledger.claim(claim));
         }
+        let claim = |leader: &leader::State| {
+            let (applied, machine) =
+                (leader.executor().count(), leader.executor().machine().clone());
+            Claim { by: "a leader".to_owned(), until: end, applied, machine }
+        };
+        let claims: Vec<Claim> = self.leaders().flatten().map(claim).collect();
+        claims.into_iter().for_each(|claim| self.ledger.claim(claim));
         let scenario::Network { delay, jitter, .. } = self.scenario.network;
         let slack = 2 * (delay + jitter);
         self.ledger.audit(self.machine.clone(), self.scenario.keeps_time().then_some(slack))
@@ -125,11 +134,17 @@ impl World<'_> {
         let replay =
             Replay::new(&self.config, &[folder], TraceLevel::Nothing).map_err(Failure::new)?;
         let mut replay = replay.within(Environment::new(clock, random, Arc::new(disks)));
+        // A life that begins with a snapshot is not recorded, and pushes out an earlier one.
+        let files = self.recordings.files();
+        let has_first_lives =
+            files.keys().filter_map(|it| LifeName::parse(it)).all(|it| it.life <= LIVES);
         match replay.go_on(None).map_err(Failure::new)? {
             Replayed { failure: Some(words), .. } => {
                 Err(Failure::new(format!("in a replay, {words}")))
             }
-            Replayed { lives: 0, .. } => Err(Failure::new("nothing was recorded")),
+            Replayed { lives: 0, .. } if has_first_lives => {
+                Err(Failure::new("nothing was recorded"))
+            }
             _ => Ok(()),
         }
     }
@@ -230,6 +245,9 @@ impl World<'_> {
         if ends.iter().any(|known| *known != end) {
             return Some(format!("leaders know the histories up to {ends:?}"));
         }
+        if let Some(words) = self.undone_chore() {
+            return Some(words.to_owned());
+        }
         if self.watcher.as_ref().is_some_and(|watcher| watcher.seen() < end) {
             return Some("a watcher has not come to the end of the log".to_owned());
         }
@@ -250,6 +268,27 @@ impl World<'_> {
         is_short
             .then(|| format!("acceptors have votes at {votes:?} of {end} instances"))
             .or_else(|| self.lost_vote())
+    }
+
+    /// Finds something that no client waits for, and that must happen all the same.
+    fn undone_chore(&self) -> Option<&'static str> {
+        let leaders = || self.leaders().flatten();
+        let is_saved = |it: &leader::State| {
+            it.snapshots().saving().is_none() && it.snapshots().kept_until() >= it.epoch().begin
+        };
+        if !leaders().all(is_saved) {
+            return Some("a leader has not saved the snapshot that is due");
+        }
+        let kept = leaders().map(|it| it.snapshots().kept_until()).min()?;
+        let lags = |state: &State| matches!(state, State::Acceptor(it) if it.trimmed() < kept);
+        if self.listed_roles().filter_map(Role::state).any(lags) {
+            return Some("an acceptor keeps votes that all leaders have in their snapshots");
+        }
+        let machines = || leaders().map(|it| it.executor().machine());
+        let common = machines().map(|it| it.version()).min()?;
+        machines()
+            .any(|it| it.active() < common)
+            .then_some("a version that all leaders have is not active")
     }
 
     /// Finds a vote that would give a rescue from this one disk another log than the leaders have.
@@ -283,8 +322,7 @@ impl World<'_> {
         };
         // A tenant's commands that write nothing may be in the log.
         let is_tenant = |it: &Exchange| {
-            self.scenario.uses.intruder == Some(Holder::Tenant)
-                && KvStore::writes_only(b"tenant/", &it.command)
+            self.scenario.uses.intruder == Some(Holder::Tenant) && !may_write(&it.command)
         };
         let (intruder, strangers) = match self.scenario.uses.intruder {
             Some(_) => {

@@ -24,9 +24,9 @@ fn key(number: u8, access: Access) -> Key {
 }
 
 impl Holder {
-    /// Those who must not change the store.
-    pub(super) const INTRUDERS: [Holder; 4] =
-        [Holder::Tenant, Holder::Reader, Holder::Forger, Holder::Nobody];
+    /// Those who must not change the store. A tenant gets furthest, so it counts twice.
+    pub(super) const INTRUDERS: [Holder; 5] =
+        [Holder::Tenant, Holder::Tenant, Holder::Reader, Holder::Forger, Holder::Nobody];
 
     pub(super) fn may_read(self) -> bool {
         !matches!(self, Holder::Forger | Holder::Nobody)
@@ -43,17 +43,26 @@ impl Holder {
         }
     }
 
+    pub(super) fn quota(self) -> Option<Arc<Quota>> {
+        (self == Holder::Tenant)
+            .then(|| Arc::new(Quota { prefix: "tenant/".to_owned(), bytes: u64::MAX }))
+    }
+
     /// The guard of a socket with this name. The holder has the keys that its key file would have.
     pub(super) fn guard(self, name: u64) -> Guard {
         let known = match self {
             Holder::Member => &[self, Holder::Writer, Holder::Tenant, Holder::Reader][..],
             _ => &[self],
         };
-        let quota = Arc::new(Quota { prefix: "tenant/".to_owned(), bytes: u64::MAX });
         let keyring = Keyring::default();
         keyring.set(Keys {
             valid: known.iter().filter_map(|it| it.key()).collect(),
-            quotas: Holder::Tenant.key().map(|key| (key.id, quota)).into_iter().collect(),
+            quotas: Holder::Tenant
+                .key()
+                .map(|key| key.id)
+                .zip(Holder::Tenant.quota())
+                .into_iter()
+                .collect(),
             own: self.key(),
             is_required: self != Holder::Nobody,
             ..Keys::default()

@@ -1,18 +1,15 @@
 //! The log as the leaders have learned it, with a state machine that applies it apart from all members. The ledger judges
-//! the states that leave the cluster, and the times at which keys expire.
+//! the states of the leaders, and those that leave the cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Failure;
 use super::scenario::Time;
+use super::store::PlainStore;
 use super::watched::Learned;
 use crate::lab::chaos::verdict::History;
-use crate::machine::batch::{KvOperation, KvResult};
 use crate::paxos::{Answer, AnyStateMachine, Context, Decree, Instance};
-
-/// How much earlier than asked a key may expire. Clocks drift, and a new primary's time may be a round trip ahead.
-const EARLY: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
@@ -77,20 +74,25 @@ impl Ledger {
     ) -> Result<(), Failure> {
         self.claims.sort_by_key(|claim| claim.until);
         let (mut claims, mut applied) = (self.claims.iter().peekable(), 0);
-        let mut deadlines = Deadlines::default();
+        let (mut store, mut time) = (PlainStore::new(slack), 0);
         for (instance, entry) in &self.entries {
             while let Some(claim) = claims.next_if(|claim| claim.until <= *instance) {
                 claim.judge(&machine, applied)?;
             }
+            time = time.max(entry.decree.view().and_then(|it| it.time()).unwrap_or_default());
             let Some(command) = entry.decree.view().filter(|_| entry.is_applied) else { continue };
-            let (before, context) = (machine.clone(), Context::new(*instance, Duration::ZERO));
+            let (before, context) =
+                (machine.clone(), Context::new(*instance, Duration::from_millis(time)));
             applied += 1;
-            match (machine.execute(context, command), slack) {
-                (Ok(Answer::Reply(reply)), Some(slack)) => {
-                    deadlines.judge(command.payload, &reply, entry.at, EARLY + slack)?;
+            match machine.execute(context, command) {
+                Ok(Answer::Reply(reply)) if command.activates().is_none() => {
+                    let judged = store.judge(command.payload, &reply, entry.at);
+                    judged.map_err(|words| {
+                        Failure::new(format!("at instance {instance}, {words}"))
+                    })?;
                 }
-                (Ok(_), _) => {}
-                (Err(_), _) => machine = before,
+                Ok(_) => {}
+                Err(_) => machine = before,
             }
         }
         claims.try_for_each(|claim| claim.judge(&machine, applied))
@@ -103,37 +105,5 @@ impl Claim {
         let wrong =
             || Failure::new(format!("{by} has another state than the log gives before {until}"));
         (self.applied == applied && self.machine == *machine).then_some(()).ok_or_else(wrong)
-    }
-}
-
-/// The time until which each key with a timer must stay.
-#[derive(Debug, Default)]
-struct Deadlines(BTreeMap<Vec<u8>, Time>);
-
-impl Deadlines {
-    fn judge(
-        &mut self,
-        command: &[u8],
-        reply: &[u8],
-        at: Time,
-        slack: Duration,
-    ) -> Result<(), Failure> {
-        let Some(batch) = KvOperation::decode(command) else { return Ok(()) };
-        for done in batch.into_iter().zip(KvResult::decode(reply).unwrap_or_default()) {
-            match done {
-                (KvOperation::Set { key, expire, .. }, KvResult::Changed(true)) => {
-                    self.0.insert(key, expire.map_or(Time::MAX, |lasts| at + lasts));
-                }
-                (KvOperation::Expire { key, .. }, KvResult::Changed(true)) => {
-                    let early = self.0.get(&key).unwrap_or(&Time::MAX).saturating_sub(at);
-                    if early > slack {
-                        let key = key.escape_ascii();
-                        return Err(Failure::new(format!("the key {key} expires {early:?} early")));
-                    }
-                }
-                _ => {}
-            }
-        }
-        Ok(())
     }
 }

@@ -48,6 +48,8 @@ pub(super) struct Member {
     pub(super) joins_with: Option<ClusterConfig>,
     /// The newest version of the protocol that the member's program speaks.
     pub(super) speaks: u8,
+    /// The time from which it starts with the newest state machine.
+    pub(super) upgrade: Time,
 }
 
 /// What a machine is to the administrator. The cluster needs nothing from the first two kinds.
@@ -148,6 +150,7 @@ pub(super) struct Start<'a> {
     /// The state machine that all members have.
     pub(super) machine: &'a AnyStateMachine,
     pub(super) records: bool,
+    pub(super) is_narrow: bool,
     pub(super) options: StartOptions,
 }
 
@@ -196,6 +199,7 @@ impl Member {
             standing: Standing::Listed,
             joins_with: None,
             speaks: VERSION,
+            upgrade: Time::ZERO,
         })
     }
 
@@ -349,7 +353,10 @@ impl Role {
                 SimulatedJournal::new(journal, fault),
             )
         });
-        let host = Host::start(ready, end.clone(), Arc::default(), self.environment.clone())?;
+        let mut host = Host::start(ready, end.clone(), Arc::default(), self.environment.clone())?;
+        if start.is_narrow {
+            host.keep_to_the_window();
+        }
         let most = if fault == Some(ShellFault::UnboundedQueue) { usize::MAX } else { start.queue };
         let (inbox, free_at, wakes_at) = (Queue::new(most), Time::ZERO, None);
         Ok(Running { host, end, record, inbox, free_at, wakes_at })
@@ -376,7 +383,7 @@ impl Role {
 /// batch too late, or let it start without growing.
 #[derive(Debug)]
 pub(super) struct SimulatedJournal {
-    journal: DiskJournal,
+    pub(super) journal: DiskJournal,
     /// With the fault, the last batch, which is saved only together with the next batch; `None` without the fault.
     late: Option<Vec<Record>>,
     marks_starts: bool,

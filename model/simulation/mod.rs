@@ -21,7 +21,7 @@
 //! | `judge` | the judge of steps |
 //! | `carrier` | the judge of hosts: an actor hears only what was sent |
 //! | `recovery` | the judge of disks: restarts from copies, and rescues |
-//! | `ledger` | the judge of backups, rescued states and expiry |
+//! | `ledger`, `store` | the judge of states, backups and rescues; the judge of the store's replies and of expiry |
 //! | `ending` | the judge of progress, and of the answers to clients |
 //! | [`trace`] | the trace of a run, in words or as a story for the explorer's page |
 //! | [`environment`], [`disk`], `network` | virtual time, randomness, disks, datagrams |
@@ -56,6 +56,7 @@ pub mod replay;
 pub mod scenario;
 mod staying;
 pub mod steering;
+mod store;
 pub mod trace;
 mod visitors;
 mod watched;

@@ -22,6 +22,7 @@ use crate::paxos::limits::MAX_DATAGRAM;
 use crate::runtime::guard::{Guard, room, untagged};
 use crate::runtime::host::Observer;
 use crate::runtime::identity::{Me, Party};
+use crate::runtime::keys::Quota;
 use crate::runtime::membership::Membership;
 use crate::runtime::parts::Assembly;
 use crate::runtime::pump::{Datagram, Received};
@@ -128,6 +129,7 @@ struct Inner {
     clock: VirtualClock,
     net: Net,
     guard: Guard,
+    quota: Option<Arc<Quota>>,
     boxes: Mutex<Boxes>,
 }
 
@@ -163,7 +165,7 @@ impl End {
             cut: clock.elapsed().as_nanos() as u64,
             ..Boxes::default()
         };
-        End(Arc::new(Inner { clock, net, guard, boxes: Mutex::new(boxes) }))
+        End(Arc::new(Inner { clock, net, guard, quota: holder.quota(), boxes: Mutex::new(boxes) }))
     }
 
     fn boxes(&self) -> MutexGuard<'_, Boxes> {
@@ -316,6 +318,10 @@ impl Link for End {
 
     fn admit(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
         self.open(Datagram::new(from, bytes.to_vec()))
+    }
+
+    fn quota(&self) -> Option<Arc<Quota>> {
+        self.0.quota.clone()
     }
 
     /// Returns without waiting, because only the simulator advances the time.

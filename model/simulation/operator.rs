@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::disk::Disk;
 use super::faults::ENOUGH;
-use super::machines::{ailing_machine, impostor};
+use super::machines::{Program, impostor};
 use super::member::{LastWords, Standing, StartOptions};
 use super::moments::Glance;
 use super::mutants::ShellFault;
@@ -26,14 +26,14 @@ pub(super) struct OngoingMistake {
     pub(super) member: usize,
     /// The error with which the member refused to start, or with which the member ended.
     pub(super) refused: Option<String>,
-    /// The member's disks as they were before the mistake.
-    aside: Vec<Disk>,
+    /// The member's disks as they were before the mistake; empty until then.
+    pub(super) aside: Vec<Disk>,
     older: Vec<Disk>,
     /// True if another member was stopped before it could hear of the last start. It need not notice an older copy.
     /// Also true if the machine has got another member since the copy.
     pub(super) is_hidden: bool,
     /// True once the operator has made the mistake.
-    pub(super) is_made: bool,
+    is_made: bool,
 }
 
 fn is_of_file(fault: &Fault) -> bool {
@@ -100,8 +100,9 @@ impl World<'_> {
             Fault::Twice(member) => return self.start_again(member),
             Fault::Panics(member) => {
                 self.members.get_mut(member).into_iter().for_each(|member| member.end());
+                let ailing = self.program_of(member).map(|it| Program { is_ailing: true, ..it });
                 let options =
-                    StartOptions { machine: Some(ailing_machine()), ..Default::default() };
+                    StartOptions { machine: ailing.map(Program::machine), ..Default::default() };
                 let started = self.start_with(member, &self.config.clone(), options);
                 return started.or_else(|refusal| self.has_ended(member, refusal));
             }

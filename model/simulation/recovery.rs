@@ -7,44 +7,61 @@ use fastrand::Rng;
 use stateright::actor::{Actor, Out};
 
 use super::Failure;
-use super::disk::Disk;
+use super::disk::{Copies, Disk, Watch};
 use super::environment::{Disks, Seeded, VirtualClock};
 use super::ledger::Claim;
-use super::member::{Member, Role, base};
+use super::member::{Member, Role, Running, base};
 use super::moments::Glance;
 use crate::cluster::config::ClusterConfig;
-use crate::cluster::member::{Installation, RoleKind};
+use crate::cluster::member::{Installation, PreparedRole, RoleKind};
 use crate::cluster::rescue::{RescueError, Rescued};
 use crate::paxos::{AnyStateMachine, Instance, Snapshot, State};
 use crate::runtime::environment::Environment;
+use crate::runtime::journal::disk::DiskJournal;
 
 /// Decides when a role is started from a copy: ever more rarely, because copies are expensive.
 #[derive(Debug)]
 pub(super) struct Rehearsals {
     random: Rng,
-    done: u32,
+    /// Of leaders and of acceptors apart, or the many snapshots would leave none for the few segments.
+    done: [u32; 2],
+    torn: u32,
 }
 
 impl Rehearsals {
     pub(super) fn new(seed: u64) -> Self {
-        Rehearsals { random: Rng::with_seed(seed ^ 0x4e4e_a45a), done: 0 }
+        Rehearsals { random: Rng::with_seed(seed ^ 0x4e4e_a45a), done: [0; 2], torn: 0 }
     }
 
-    /// Whether the next turn is rehearsed, if it changes the names of files.
-    pub(super) fn is_due(&mut self) -> bool {
-        self.random.u32(..=self.done / 4) == 0
+    /// What is rehearsed if it happens in the next turn of such a role.
+    pub(super) fn next_turn(&mut self, kind: RoleKind) -> Watch {
+        let done = *self.done(kind);
+        let tears = (self.random.u32(..=self.torn.pow(3)) == 0).then(|| self.random.u64(..));
+        Watch { names: self.random.u32(..=done / 4) == 0, tears }
     }
 
-    /// Judges a turn that has changed the names of files. `meanwhile` are copies from within the turn.
+    fn done(&mut self, kind: RoleKind) -> &mut u32 {
+        let [leaders, acceptors] = &mut self.done;
+        if kind == RoleKind::Leader { leaders } else { acceptors }
+    }
+
+    /// Judges the copies from within a turn, and then the disk itself if the turn has changed the names of files.
     pub(super) fn after_turn(
         &mut self,
         (home, role): (&Home<'_>, &Role),
         before: &Glance,
-        meanwhile: &[Disk],
+        copies: Copies,
     ) -> Result<(), Failure> {
-        self.done += 1;
-        for copy in meanwhile {
-            let kept = Glance::of(&home.restart(role, copy)?).kept;
+        if let Some(torn) = &copies.torn {
+            self.torn += 1;
+            home.restart_twice(role, torn, before)?;
+        }
+        if !copies.has_renamed {
+            return Ok(());
+        }
+        *self.done(role.kind) += 1;
+        for copy in &copies.at_names {
+            let kept = Glance::of(&home.restart(role, copy)?.state).kept;
             if kept < before.kept {
                 let words = format!("its snapshot of all below {} ends at {kept}", before.kept);
                 return Err(home.failure(role, &words));
@@ -55,10 +72,11 @@ impl Rehearsals {
 
     /// Judges a running role between two turns.
     pub(super) fn cut_power(&mut self, home: &Home<'_>, role: &Role) -> Result<(), Failure> {
-        let Some(live) = role.state() else { return Ok(()) };
+        let Some(Running { host, .. }) = &role.running else { return Ok(()) };
         let keeps = self.random.choice([0.0, 0.0, 0.5]).unwrap_or_default();
-        let found = home.restart(role, &role.disk.cut_power(|_| self.random.f64() < keeps))?;
-        let lost = match (live, &found) {
+        let Restarted { state: found, journal, .. } =
+            home.restart(role, &role.disk.cut_power(|_| self.random.f64() < keeps))?;
+        let lost = match (host.state(), &found) {
             (State::Leader(live), State::Leader(found)) => {
                 let (then, now) = (live.snapshots(), found.snapshots());
                 // A snapshot may be durable a moment before the leader hears of it.
@@ -69,15 +87,25 @@ impl Rehearsals {
                     .then_some("it has another round")
                     .or((!is_later && !is_same).then_some("it has another snapshot"))
             }
-            _ => (live.durable() != found.durable()).then_some("it has other promises or votes"),
+            (live, _) => {
+                (live.durable() != found.durable()).then_some("it has other promises or votes")
+            }
         };
+        let agrees = host.journal().journal.agrees_with(&journal);
+        let lost = lost.or((!agrees).then_some("its journal is not what it has taken it for"));
         lost.map_or(Ok(()), |words| Err(home.failure(role, words)))
     }
 }
 
 fn contents(snapshot: &Snapshot) -> impl PartialEq {
     let Snapshot { until, applied, sessions, machine, epoch } = snapshot;
-    (*until, *applied, sessions, machine.snapshot(), epoch)
+    (*until, *applied, sessions, machine, epoch)
+}
+
+struct Restarted {
+    state: State,
+    journal: DiskJournal,
+    is_torn: bool,
 }
 
 /// A member, with what it needs to start.
@@ -109,13 +137,28 @@ impl<'a> Home<'a> {
         Ok(Environment::new(Arc::new(clock), Arc::new(Seeded::new(0)), Arc::new(disks)))
     }
 
-    fn restart(&self, role: &Role, copy: &Disk) -> Result<State, Failure> {
+    fn restart(&self, role: &Role, copy: &Disk) -> Result<Restarted, Failure> {
         let environment = self.elsewhere([(role.kind, copy)])?;
         let prepared = Installation::new(self.config, base(), &self.member.name, &environment)
             .and_then(|it| it.prepare(role.kind, self.machine, &Default::default()))
             .map_err(|error| self.failure(role, &format!("it cannot start: {error}")))?;
-        let ready = prepared.ready;
-        Ok(ready.actor.on_start(Default::default(), &ready.storage, &mut Out::new()))
+        let PreparedRole { ready, recovered } = prepared;
+        let state = ready.actor.on_start(Default::default(), &ready.storage, &mut Out::new());
+        Ok(Restarted { state, journal: ready.journal, is_torn: recovered.torn > 0 })
+    }
+
+    /// A start after a torn batch must find all earlier batches, and must leave a sound journal for the next start.
+    fn restart_twice(&self, role: &Role, torn: &Disk, before: &Glance) -> Result<(), Failure> {
+        let Restarted { state, journal, .. } = self.restart(role, torn)?;
+        drop(journal);
+        let (found, again) = (Glance::of(&state), self.restart(role, &torn.cut_power(|_| false))?);
+        if (found.epoch, found.voted) < (before.epoch, before.voted) {
+            return Err(self.failure(role, "it lacks votes from before its last batch"));
+        }
+        match again.is_torn || again.state != state {
+            true => Err(self.failure(role, "its next start does not mend the journal")),
+            false => Ok(()),
+        }
     }
 
     fn failure(&self, role: &Role, words: &str) -> Failure {

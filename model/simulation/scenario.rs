@@ -10,7 +10,7 @@ use fastrand::Rng;
 use super::faults::REST;
 pub use super::faults::{Fault, Planned};
 use super::keys::Holder;
-use super::machines::fragile_machine;
+use super::machines::Program;
 pub use super::reduction::Reduction;
 use super::staying;
 use crate::cluster::config::{ClusterConfig, ConfigError};
@@ -68,6 +68,12 @@ pub struct Uses {
     pub recordings: bool,
     /// True if clients keep most of their commands for the moments at which faults begin and end.
     pub bursts: bool,
+    /// True if the state machine reads the time.
+    pub time: bool,
+    /// True if members get a program with a new version of the state machine, each at a time of its own.
+    pub versions: bool,
+    /// True if hosts let requests wait as soon as the leader's window is full, however short it is.
+    pub narrow_hosts: bool,
 }
 
 impl Uses {
@@ -75,11 +81,14 @@ impl Uses {
         let (keys, plain_store) = (random.bool(), random.u8(..4) == 0);
         Uses {
             keys,
-            intruder: random.choice(Holder::INTRUDERS).filter(|_| keys && random.u8(..3) == 0),
+            intruder: random.choice(Holder::INTRUDERS).filter(|_| keys && random.u8(..3) > 0),
             watcher: random.u8(..3) == 0,
             plain_store,
             recordings: plain_store && random.bool(),
             bursts: random.u8(..4) > 0,
+            time: !plain_store && random.u8(..4) == 0,
+            versions: !plain_store && random.u8(..3) == 0,
+            narrow_hosts: random.bool(),
         }
     }
 }
@@ -282,12 +291,24 @@ impl Scenario {
                 && self.spares.is_empty()
     }
 
+    /// The newest program of this run; `None` if the members run the plain store.
+    pub(super) fn program(&self) -> Option<Program> {
+        let Uses { time, versions, plain_store, .. } = self.uses;
+        (!plain_store).then_some(Program {
+            reads_time: time,
+            is_upgraded: versions,
+            is_ailing: false,
+        })
+    }
+
     pub(super) fn machine(&self) -> AnyStateMachine {
-        if self.uses.plain_store {
-            AnyStateMachine::new(KvStore::default())
-        } else {
-            fragile_machine()
-        }
+        self.program().map_or_else(|| AnyStateMachine::new(KvStore::default()), Program::machine)
+    }
+
+    /// The time from which the machine with this number starts the newest program.
+    pub(super) fn upgrade_of(&self, machine: usize) -> Time {
+        let random = &mut Rng::with_seed(self.seed ^ (machine as u64 + 1) << 40);
+        if random.u8(..3) == 0 { self.calm.mul_f64(random.f64()) } else { Time::ZERO }
     }
 
     pub fn changes_members(seed: u64) -> bool {
@@ -351,6 +372,8 @@ impl Scenario {
             ("backups", self.backups.is_some()),
             ("keys", self.uses.keys),
             ("a client that must not write", self.uses.intruder.is_some()),
+            ("a state machine that reads the time", self.uses.time),
+            ("a new version of the state machine", self.uses.versions),
             ("a watcher", self.uses.watcher),
             ("locks that expire", load.locks),
             ("a store that gets full", file.settings.contains("store")),
@@ -372,8 +395,8 @@ impl Scenario {
         // A compare-and-set has two values, and a command may be chosen twice. Clients send a few more commands after
         // the faults.
         let most = clients as u64 * (commands + 10) * (4 * value as u64 + 600) + 200 * self.past;
-        // Each change of members has a Close in the log.
-        limit <= most + 100_000 * self.spares.len() as u64
+        // Each change of members has a Close in the log, and each retry may add a tick.
+        self.uses.time || limit <= most + 100_000 * self.spares.len() as u64
     }
 
     pub fn config(&self) -> Result<ClusterConfig, ConfigError> {

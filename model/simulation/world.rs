@@ -12,9 +12,10 @@ use super::backups::BackupClient;
 use super::carrier::Carrier;
 use super::changes::Administrator;
 use super::client::Client;
-use super::disk::Disk;
+use super::disk::{Copies, Disk};
 use super::judge::{Cases, Judges};
 use super::ledger::Ledger;
+use super::machines::Program;
 use super::member::{Member, Past, Refusal, Running, Standing, Start, StartOptions};
 use super::moments::{Glance, Moment};
 use super::network::{CLIENTS, Links, Net, Place, Sent, address};
@@ -135,6 +136,7 @@ fn machines(
         .iter_mut()
         .skip(scenario.file.members.len())
         .for_each(|spare| spare.standing = Standing::Spare);
+    (0..).zip(&mut members).for_each(|(number, it)| it.upgrade = scenario.upgrade_of(number));
     Ok(members)
 }
 
@@ -337,10 +339,9 @@ impl<'s> World<'s> {
         let mut batch = Vec::new();
         running.inbox.fill(&mut batch);
         let (count, before) = (batch.len(), Glance::of(running.host.state()));
-        let mark = self.rehearsals.is_due().then(|| role.disk.watch());
+        role.disk.watch(self.rehearsals.next_turn(role.kind));
         let turned = running.host.turn(&mut batch);
-        let (copies, after) =
-            (mark.and_then(|it| role.disk.watched(it)), Glance::of(running.host.state()));
+        let (copies, after) = (role.disk.watched(), Glance::of(running.host.state()));
         let took = clock.elapsed() - local + TURN + DATAGRAM * count as u32;
         running.free_at = now + took;
         let has_more = running.inbox.len() > 0;
@@ -387,9 +388,9 @@ impl<'s> World<'s> {
         &mut self,
         (number, index): (usize, usize),
         (before, after): (&Glance, &Glance),
-        copies: Option<Vec<Disk>>,
+        copies: Copies,
     ) -> Result<(), Failure> {
-        if copies.is_none() && before.trimmed == after.trimmed {
+        if copies.is_empty() && before.trimmed == after.trimmed {
             return Ok(());
         }
         let is_odd = |it: &Fault| matches!(it, Fault::Mistake(at, _) | Fault::Flip(at) | Fault::Panics(at) if *at == number);
@@ -401,7 +402,7 @@ impl<'s> World<'s> {
         if before.trimmed < after.trimmed {
             home.judge_trim(before, after)?;
         }
-        copies.map_or(Ok(()), |copies| self.rehearsals.after_turn((&home, role), before, &copies))
+        self.rehearsals.after_turn((&home, role), before, copies)
     }
 
     fn trace_member(&mut self, member: usize, words: &str) {
@@ -476,8 +477,15 @@ impl World<'_> {
             past: &self.past,
             machine: &self.machine,
             records: self.scenario.is_recorded(),
+            is_narrow: self.scenario.uses.narrow_hosts,
             options,
         }
+    }
+
+    /// The program that the machine with this number would start now.
+    pub(super) fn program_of(&self, number: usize) -> Option<Program> {
+        let (newest, member) = (self.scenario.program()?, self.members.get(number)?);
+        Some(Program { is_upgraded: newest.is_upgraded && self.now >= member.upgrade, ..newest })
     }
 
     pub(super) fn start_with(
@@ -486,6 +494,8 @@ impl World<'_> {
         config: &ClusterConfig,
         options: StartOptions,
     ) -> Result<(), Refusal> {
+        let machine = options.machine.or_else(|| self.program_of(number).map(Program::machine));
+        let options = StartOptions { machine, ..options };
         let mut members = std::mem::take(&mut self.members);
         let started = members
             .get_mut(number)
@@ -509,13 +519,14 @@ impl World<'_> {
             trial.refused = Some(refusal.to_string());
             return Ok(());
         }
-        if member.standing != Standing::Listed
-            && matches!(refusal, Refusal::End(HostError::Lost { .. }))
-        {
+        let words = refusal.to_string();
+        // Nobody waits for a former member when the state machine gets a new version.
+        let is_left_behind = matches!(refusal, Refusal::End(HostError::Lost { .. }))
+            || words.contains("the cluster runs version");
+        if member.standing != Standing::Listed && is_left_behind {
             return Ok(());
         }
-        let is_outdated =
-            member.speaks == VERSION && refusal.to_string().contains("start the newer program");
+        let is_outdated = member.speaks == VERSION && words.contains("the cluster speaks version");
         member.speaks += u8::from(is_outdated);
         if !was_killed && !is_outdated && !refusal.is_of_disk() {
             let name = &member.name;

@@ -66,7 +66,7 @@ struct Computer {
     hosts: Vec<Host<Node, Wire, DiskJournal>>,
 }
 
-struct Lab {
+pub(super) struct Lab {
     config: ClusterConfig,
     clock: VirtualClock,
     wire: Wire,
@@ -78,7 +78,7 @@ struct Lab {
 
 impl Lab {
     /// Three members, which do not run yet. The first of them have leaders.
-    fn new(leaders: usize, snapshot: u64) -> Self {
+    pub(super) fn new(leaders: usize, snapshot: u64) -> Self {
         let mut config: ClusterConfig =
             ClusterConfig::sample("lab", 3, 7000).unwrap().parse().unwrap();
         config.members.iter_mut().skip(leaders).for_each(|member| member.leader = None);
@@ -97,7 +97,7 @@ impl Lab {
         Lab { config, clock, wire: Wire::default(), computers, inbox: Vec::new(), requests: 0 }
     }
 
-    fn start(&mut self, member: usize, machine: impl StateMachine) {
+    pub(super) fn start(&mut self, member: usize, machine: impl StateMachine) {
         let Computer { environment, hosts, .. } = &mut self.computers[member];
         hosts.clear();
         let (name, machine) = (&self.config.members[member].name, AnyStateMachine::new(machine));
@@ -134,6 +134,10 @@ impl Lab {
         }
     }
 
+    pub(super) fn actors(&self, member: usize) -> impl Iterator<Item = &Node> {
+        self.computers[member].hosts.iter().map(Host::actor)
+    }
+
     fn leader(&self, member: usize) -> Option<&leader::State> {
         self.computers[member].hosts.first()?.state().as_leader()
     }
@@ -143,7 +147,7 @@ impl Lab {
     }
 
     /// Lets the primary hand over until this member is primary.
-    fn elect(&mut self, member: usize) {
+    pub(super) fn elect(&mut self, member: usize) {
         for _ in 0..50 {
             self.pass(300);
             match self.primary() {
@@ -325,6 +329,19 @@ fn a_snapshot_with_a_difference_keeps_its_leader_out_until_it_is_removed() {
     lab.start(1, WELL);
     lab.elect(1);
     assert_eq!((lab.ask(b"small"), lab.differing()), (count(4), vec![]));
+}
+
+#[test]
+fn a_snapshot_from_after_the_mending_restart_is_not_doubted() {
+    let mut lab = counting(2, 1, &[1], 0);
+    assert_eq!((lab.ask(b"large"), lab.differing()), (count(2), vec![1]));
+    let kept = |lab: &Lab| lab.leader(1).unwrap().snapshots().kept_until();
+    let before = kept(&lab);
+    lab.start(1, WELL);
+    lab.pass(300);
+    assert!(kept(&lab) > before);
+    lab.start(1, WELL);
+    assert_eq!((lab.ask(b"small"), lab.differing()), (count(3), vec![]));
 }
 
 #[test]

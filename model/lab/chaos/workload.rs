@@ -12,6 +12,7 @@ use super::verdict::{Exchange, Told};
 use crate::cluster::client::Client;
 use crate::cluster::config::ClusterConfig;
 use crate::cluster::driver::ClientError;
+use crate::machine::batch::KvOperation;
 use crate::machine::kv::{Bytes, KvCommand, KvReply, KvStore};
 use crate::paxos::{Answer, AnyStateMachine, Done, LeaderId, Outcome};
 
@@ -131,6 +132,13 @@ impl Workload for StoreWorkload {
                 written.insert((key, value));
             }
             replies.extend(reply.map(|reply| (exchange, command, reply)));
+        }
+        let batches: Vec<_> =
+            exchanges.iter().filter_map(|it| KvOperation::decode(&it.command)).collect();
+        for operation in batches.iter().flatten() {
+            if let KvOperation::Set { key, value, .. } = operation {
+                written.insert((key, value));
+            }
         }
         replies.iter().find_map(|(exchange, command, reply)| {
             let why = match found(command, reply) {

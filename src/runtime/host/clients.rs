@@ -43,6 +43,7 @@ pub(super) struct Clients {
     commands: Line,
     reads: Line,
     window: Window,
+    least_window: usize,
     /// The start of this turn.
     now: Instant,
     /// What each sender has spent of [`QUESTIONS`] in this turn.
@@ -64,7 +65,16 @@ struct Line {
 impl Clients {
     pub(super) fn new(now: Instant) -> Self {
         let (commands, reads, window, spent) = Default::default();
-        Clients { commands, reads, window, now, spent, opened: (now, AHashMap::new()), dropped: 0 }
+        Clients {
+            commands,
+            reads,
+            window,
+            least_window: LEAST_WINDOW,
+            now,
+            spent,
+            opened: (now, AHashMap::new()),
+            dropped: 0,
+        }
     }
 
     pub(super) fn begin_turn(&mut self, now: Instant) {
@@ -139,12 +149,18 @@ impl Quota {
 }
 
 impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
+    /// Lets commands wait here as soon as the leader's window is full, which a simulated load rarely achieves otherwise.
+    #[cfg(all(feature = "check", feature = "lab"))]
+    pub(crate) fn keep_to_the_window(&mut self) {
+        self.clients.least_window = 1;
+    }
+
     /// The room for reads or for commands, after so many of them in this turn.
     fn room(&self, is_read: bool, passed: usize) -> Room {
         let window = self.actor.leader_setup().map_or(0, |setup| setup.limits.window as usize);
         let (most, most_bytes) = match is_read {
             true => (MOST_READS, WINDOW_BYTES),
-            false => (window.max(LEAST_WINDOW), self.clients.window.bytes),
+            false => (window.max(self.clients.least_window), self.clients.window.bytes),
         };
         let (open, bytes) =
             self.state.as_leader().map(|it| it.unanswered(is_read)).unwrap_or_default();

@@ -167,6 +167,16 @@ impl DiskJournal {
         disk_id(self.id, self.joins)
     }
 
+    /// True if this journal knows about its files what `opened` has just read from them. A power cut may have brought
+    /// deleted segments back.
+    #[cfg(all(feature = "check", feature = "lab"))]
+    pub(crate) fn agrees_with(&self, opened: &DiskJournal) -> bool {
+        let end = |it: &DiskJournal| (it.next, it.open.number, it.open.end, it.open.last);
+        end(self) == end(opened)
+            && self.standing == opened.standing
+            && self.sealed.iter().all(|segment| opened.sealed.contains(segment))
+    }
+
     /// The space that a segment has for the entries of one batch, in bytes.
     fn room(&self) -> usize {
         self.size.saturating_sub(segment::START + STANDING + SEAL)

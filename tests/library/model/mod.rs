@@ -6,9 +6,12 @@ mod mutants;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
 
 pub(super) use self::mutants::mutant_with;
 use self::mutants::{IN_TURN, TWO_INSTANCES, look_for};
+use super::unlike::Lab;
+use crate::KvStore;
 use crate::model::backend::{Backend, Held};
 use crate::model::check::check;
 use crate::model::engine::observe::Judged;
@@ -27,10 +30,8 @@ use crate::model::system::{Effort, LeftOut, System};
 use crate::model::systems::{LARGE, LARGEST, system, systems};
 use crate::model::walk::{Swarm, walk};
 use crate::paxos::{
-    AnyStateMachine, DiskId, Leader, LeaderId, PAXOS, Paxos, Reductions, Role, Saving, Setup,
+    Acceptor, Leader, Node, PAXOS, Paxos, Reductions, Role, Rulebook, Saving, Setup,
 };
-use crate::runtime::identity::Party;
-use crate::{ClusterConfig, KvStore};
 use stateright::{Checker, Model};
 
 /// The maximum number of states of a system for which the tests also use the explicit back end.
@@ -191,17 +192,35 @@ fn with_a_members_settings(system: &System) -> bool {
     system.bounds.reductions == Reductions::NONE
 }
 
+/// The settings of the leader and of the acceptor of a member, as they run in their hosts.
+fn setups_of_a_running_member() -> Vec<Arc<Setup>> {
+    let mut lab = Lab::new(3, 1 << 20);
+    (0..3).for_each(|member| lab.start(member, KvStore::default()));
+    lab.elect(0);
+    lab.actors(0).filter_map(setup_of).collect()
+}
+
+fn setup_of<R: Rulebook>(node: &Node<R>) -> Option<Arc<Setup>> {
+    match node.role() {
+        Role::Leader(Leader { setup, .. }) | Role::Acceptor(Acceptor { setup, .. }) => {
+            Some(Arc::clone(setup))
+        }
+        Role::Client(_) => None,
+    }
+}
+
 /// The pattern names every field, so a new setting cannot pass this test unseen.
 #[test]
 fn systems_differ_from_a_member_only_in_bounds_and_in_the_reductions_that_they_name() {
-    let config: ClusterConfig = ClusterConfig::sample("local", 3, 7101).unwrap().parse().unwrap();
-    let store = AnyStateMachine::new(KvStore::default());
-    let role = config.role((Party::Leader(LeaderId(0)), DiskId::FOUNDER), store).unwrap();
-    let Role::Leader(Leader { setup: member, .. }) = role else { panic!("no leader") };
+    let members = setups_of_a_running_member();
+    let [member, acceptor] = &members[..] else { panic!("{members:?}") };
+    assert_eq!(format!("{member:?}"), format!("{acceptor:?}"));
     assert_eq!(member.reductions, Reductions::NONE);
-    for system in systems().chain(&LARGE).chain(&LARGEST) {
+    let setups = |system: &'static System| {
         let (nodes, _) = system.bounds.nodes(&Paxos, Saving::Changes).unwrap();
-        let setup = nodes.iter().find_map(|node| node.leader_setup()).unwrap();
+        nodes.into_iter().filter_map(move |node| Some((system, setup_of(&node)?)))
+    };
+    for (system, setup) in systems().chain(&LARGE).chain(&LARGEST).flat_map(setups) {
         // Who the members are, and how much of each thing there may be, are the bounds of a system.
         let Setup {
             members: _,
@@ -209,13 +228,13 @@ fn systems_differ_from_a_member_only_in_bounds_and_in_the_reductions_that_they_n
             limits: _,
             reads: _,
             polls: _,
-            disk,
+            disk: _,
             store,
             trims,
             block: _,
             reductions,
         } = *setup;
-        assert_eq!((disk, trims), (member.disk, member.trims), "{}", system.name);
+        assert_eq!(trims, member.trims, "{}", system.name);
         assert!(store >= member.store, "the store of a system is never full");
         assert_eq!(reductions, system.bounds.reductions);
         assert_eq!(reductions == member.reductions, system.name.starts_with("member"));
@@ -293,6 +312,16 @@ fn random_walks_find_faults_in_what_cannot_be_exhausted() {
             broken(faulty).contains(mutant.property)
         });
         assert!(found, "{name}");
+    }
+}
+
+#[test]
+fn the_walks_with_all_features_reach_all_of_them() {
+    let walks = Walks { seed: 1, walks: 20, steps: 500, part: (1, 2) };
+    let system = LARGE.iter().find(|it| it.name == "member-everything").unwrap();
+    let swarm = walk(system, &Paxos, DiskModel::Sound, walks, &|_| {}).unwrap();
+    for (property, found) in swarm.found {
+        assert_eq!(found.is_some(), property.kind == Kind::Sometimes, "{}", property.name);
     }
 }
 
