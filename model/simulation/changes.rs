@@ -278,7 +278,7 @@ impl World<'_> {
             .for_each(|other| other.data = format!("elsewhere/{}", other.name).into());
         member.joins_with = Some(file.with_member(own.clone()).map_err(Failure::new)?);
         (member.name, member.standing) = (own.name.clone(), Standing::Listed);
-        (member.is_made, member.speaks, member.upgrade) = (true, admin.speaks, Time::ZERO);
+        (member.is_made, member.speaks, member.runs_old) = (true, admin.speaks, Default::default());
         self.trial.iter_mut().filter(|it| it.member == number).for_each(|it| it.is_hidden = true);
         self.empty(number);
         self.plan(self.now, Event::Start(number));

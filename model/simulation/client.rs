@@ -20,7 +20,7 @@ use crate::lab::chaos::verdict::{Exchange, Told};
 use crate::lab::chaos::workload::{StoreWorkload, Workload};
 use crate::machine::batch::{KvCondition, KvOperation};
 use crate::machine::kv::{Bytes, KvCommand};
-use crate::paxos::{Asking, Handle, Invariants, Outcome, RequestId, Session};
+use crate::paxos::{Asking, ClientId, Handle, Invariants, Outcome, RequestId, Session};
 use crate::runtime::environment::{Clock, Environment};
 
 /// The time that a client waits for an answer while there are faults.
@@ -50,6 +50,8 @@ pub(super) struct Client {
     number: u64,
     config: ClusterConfig,
     rules: ActiveRules,
+    /// True if the client's key gets no lease, so that it names its requests itself.
+    is_rude: bool,
     clock: VirtualClock,
     pub(super) end: End,
     net: Arc<Net>,
@@ -152,11 +154,14 @@ impl Client {
         let (driver, session, reads) = begin(&net, config, rules)?;
         let mut random = Rng::with_seed(seed.wrapping_add(1));
         let asks_at = load.rest.mul_f64(random.f64());
-        let workload = StoreWorkload::new(load.keys).with_values_of(load.value);
+        // An intruder also tries requests that take several datagrams.
+        let value = if holder == Holder::Writer { load.value } else { load.value.max(4_000) };
+        let workload = StoreWorkload::new(load.keys).with_values_of(value);
         Ok(Client {
             number,
             config: config.clone(),
             rules,
+            is_rude: matches!(holder, Holder::Reader | Holder::Forger | Holder::Nobody),
             clock,
             end,
             net,
@@ -261,6 +266,11 @@ impl Client {
                 self.reads,
                 self.driver.read(self.clock.now(), self.reads, command.clone().into(), deadline)?,
             ),
+            false if self.is_rude => {
+                let client = ClientId::original(self.random.u64(..).into());
+                let request = (RequestId { client, sequence: 0 }, command.clone().into());
+                (self.session, self.driver.resume(self.session, request, deadline)?)
+            }
             false => {
                 let payload = command.clone().into();
                 (self.session, self.driver.propose(self.session, payload, deadline)?)

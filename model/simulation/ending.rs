@@ -284,6 +284,9 @@ impl World<'_> {
         if self.listed_roles().filter_map(Role::state).any(lags) {
             return Some("an acceptor keeps votes that all leaders have in their snapshots");
         }
+        if leaders().any(|it| it.learner().trimmed() < it.snapshots().first_needed()) {
+            return Some("a leader keeps decrees that nobody needs");
+        }
         let machines = || leaders().map(|it| it.executor().machine());
         let common = machines().map(|it| it.version()).min()?;
         machines()

@@ -9,12 +9,16 @@ use super::scenario::Time;
 use super::store::PlainStore;
 use super::watched::Learned;
 use crate::lab::chaos::verdict::History;
-use crate::paxos::{Answer, AnyStateMachine, Context, Decree, Instance};
+use crate::paxos::{
+    Answer, AnyStateMachine, ClientId, Command, Context, Decree, Instance, Limits, PAXOS, leader,
+};
 
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     entries: BTreeMap<Instance, Entry>,
     claims: Vec<Claim>,
+    /// The last applied command of each client, until its lease has ended.
+    last: BTreeMap<ClientId, Command>,
 }
 
 #[derive(Debug)]
@@ -38,6 +42,9 @@ impl Ledger {
     /// All leaders must apply the same commands.
     pub(super) fn learn(&mut self, learned: &[Learned], now: Time) -> Result<(), Failure> {
         for (at, decree, is_applied) in learned {
+            if let Some(command) = decree.command().filter(|_| *is_applied && *at >= self.end()) {
+                self.last.insert(command.id.client, command.clone());
+            }
             let new = || Entry { decree: decree.clone(), is_applied: *is_applied, at: now };
             if self.entries.entry(*at).or_insert_with(new).is_applied != *is_applied {
                 let words =
@@ -46,6 +53,24 @@ impl Ledger {
             }
         }
         Ok(())
+    }
+
+    /// A leader may forget a client only if it would refuse that client's commands, whenever they came again.
+    pub(super) fn judge_memory(
+        &mut self,
+        leader: &leader::State,
+        limits: &Limits,
+    ) -> Result<(), Failure> {
+        let (executor, end) = (leader.executor(), self.end());
+        if leader.learner().first_unchosen() < end {
+            return Ok(());
+        }
+        let mut forgotten =
+            self.last.extract_if(.., |client, _| !executor.sessions().remembers(*client));
+        match forgotten.find(|(_, last)| executor.admit(last.view(), end, limits, &PAXOS).is_ok()) {
+            Some((_, last)) => Err(Failure::new(format!("{last} would be applied again at {end}"))),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn end(&self) -> Instance {

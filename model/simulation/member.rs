@@ -2,12 +2,14 @@
 //! start, stop and kill.
 
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use stateright::actor::Id;
 
+use super::Failure;
 use super::disk::Disk;
 use super::environment::{Disks, Seeded, VirtualClock};
 use super::keys::Holder;
@@ -48,8 +50,8 @@ pub(super) struct Member {
     pub(super) joins_with: Option<ClusterConfig>,
     /// The newest version of the protocol that the member's program speaks.
     pub(super) speaks: u8,
-    /// The time from which it starts with the newest state machine.
-    pub(super) upgrade: Time,
+    /// The times at which it starts without the newest version of the state machine.
+    pub(super) runs_old: Range<Time>,
 }
 
 /// What a machine is to the administrator. The cluster needs nothing from the first two kinds.
@@ -86,7 +88,21 @@ pub(super) struct Running {
     /// The time at which the role has finished its last turn.
     pub(super) free_at: Time,
     pub(super) wakes_at: Option<Time>,
+    /// The number of turns in a row that had no datagram, and have left something due.
+    pub(super) spins: u32,
 }
+
+impl Running {
+    pub(super) fn count_spins(&mut self, has_spun: bool) -> Result<(), Failure> {
+        self.spins = if has_spun { self.spins + 1 } else { 0 };
+        let spins = || {
+            Failure::new(format!("{} takes turn after turn, and never rests", self.host.party()))
+        };
+        (self.spins < MOST_SPINS).then_some(()).ok_or_else(spins)
+    }
+}
+
+const MOST_SPINS: u32 = 1000;
 
 /// What a role has done while it was stopped.
 #[derive(Debug)]
@@ -199,7 +215,7 @@ impl Member {
             standing: Standing::Listed,
             joins_with: None,
             speaks: VERSION,
-            upgrade: Time::ZERO,
+            runs_old: Range::default(),
         })
     }
 
@@ -355,11 +371,11 @@ impl Role {
         });
         let mut host = Host::start(ready, end.clone(), Arc::default(), self.environment.clone())?;
         if start.is_narrow {
-            host.keep_to_the_window();
+            host.narrow();
         }
         let most = if fault == Some(ShellFault::UnboundedQueue) { usize::MAX } else { start.queue };
         let (inbox, free_at, wakes_at) = (Queue::new(most), Time::ZERO, None);
-        Ok(Running { host, end, record, inbox, free_at, wakes_at })
+        Ok(Running { host, end, record, inbox, free_at, wakes_at, spins: 0 })
     }
 
     pub(super) fn set_clock(&self, local: Duration) {

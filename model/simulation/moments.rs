@@ -60,6 +60,18 @@ pub(super) struct Glance {
 }
 
 impl Glance {
+    /// True if a role that has restarted like this lacks something that was durable `before`.
+    pub(super) fn lacks(&self, before: &Glance) -> bool {
+        // A leader finds its epoch again in the log.
+        let is_acceptor = before.promised > Ballot::default() || before.voted > Instance(0);
+        let is_behind = self.promised < before.promised
+            || self.trimmed < before.trimmed
+            || self.voted < before.voted;
+        self.round < before.round
+            || self.kept < before.kept
+            || is_acceptor && (self.epoch < before.epoch || self.epoch == before.epoch && is_behind)
+    }
+
     pub(super) fn of(state: &State) -> Self {
         match state {
             State::Leader(leader) => Glance {

@@ -61,11 +61,7 @@ impl Rehearsals {
         }
         *self.done(role.kind) += 1;
         for copy in &copies.at_names {
-            let kept = Glance::of(&home.restart(role, copy)?.state).kept;
-            if kept < before.kept {
-                let words = format!("its snapshot of all below {} ends at {kept}", before.kept);
-                return Err(home.failure(role, &words));
-            }
+            home.restart_within_turn(role, copy, before)?;
         }
         self.cut_power(home, role)
     }
@@ -147,14 +143,25 @@ impl<'a> Home<'a> {
         Ok(Restarted { state, journal: ready.journal, is_torn: recovered.torn > 0 })
     }
 
-    /// A start after a torn batch must find all earlier batches, and must leave a sound journal for the next start.
-    fn restart_twice(&self, role: &Role, torn: &Disk, before: &Glance) -> Result<(), Failure> {
-        let Restarted { state, journal, .. } = self.restart(role, torn)?;
-        drop(journal);
-        let (found, again) = (Glance::of(&state), self.restart(role, &torn.cut_power(|_| false))?);
-        if (found.epoch, found.voted) < (before.epoch, before.voted) {
-            return Err(self.failure(role, "it lacks votes from before its last batch"));
+    /// Restarts from a copy that was made during a turn. All from before that turn must be there.
+    fn restart_within_turn(
+        &self,
+        role: &Role,
+        copy: &Disk,
+        before: &Glance,
+    ) -> Result<State, Failure> {
+        let state = self.restart(role, copy)?.state;
+        let found = Glance::of(&state);
+        match found.lacks(before) {
+            true => Err(self.failure(role, &format!("it goes back from {before:?} to {found:?}"))),
+            false => Ok(state),
         }
+    }
+
+    /// A start after a torn batch must leave a sound journal for the next start.
+    fn restart_twice(&self, role: &Role, torn: &Disk, before: &Glance) -> Result<(), Failure> {
+        let state = self.restart_within_turn(role, torn, before)?;
+        let again = self.restart(role, &torn.cut_power(|_| false))?;
         match again.is_torn || again.state != state {
             true => Err(self.failure(role, "its next start does not mend the journal")),
             false => Ok(()),

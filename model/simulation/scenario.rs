@@ -72,7 +72,7 @@ pub struct Uses {
     pub time: bool,
     /// True if members get a program with a new version of the state machine, each at a time of its own.
     pub versions: bool,
-    /// True if hosts let requests wait as soon as the leader's window is full, however short it is.
+    /// True if the hosts are [narrow](crate::runtime::host::Host::narrow).
     pub narrow_hosts: bool,
 }
 
@@ -275,8 +275,7 @@ impl Scenario {
 
     /// True if the members record. After a mistake, or with a log from before the run, a replay would rightly object.
     pub(super) fn is_recorded(&self) -> bool {
-        let is_odd = |it: &Planned| matches!(it.fault, Fault::Mistake(..) | Fault::Flip(_));
-        self.uses.recordings && self.past == 0 && !self.faults.iter().any(is_odd)
+        self.uses.recordings && self.past == 0 && !self.has_mistakes()
     }
 
     /// False if a wall clock jumps in a run in which leaders may also miss each other. Keys may then expire at any time.
@@ -305,10 +304,20 @@ impl Scenario {
         self.program().map_or_else(|| AnyStateMachine::new(KvStore::default()), Program::machine)
     }
 
-    /// The time from which the machine with this number starts the newest program.
-    pub(super) fn upgrade_of(&self, machine: usize) -> Time {
+    /// The times at which the machine with this number starts the old program: before its upgrade, or after an operator
+    /// has gone back. The member may then end, so the second is not mixed with mistakes, which need all others.
+    pub(super) fn old_program_of(&self, machine: usize) -> Range<Time> {
         let random = &mut Rng::with_seed(self.seed ^ (machine as u64 + 1) << 40);
-        if random.u8(..3) == 0 { self.calm.mul_f64(random.f64()) } else { Time::ZERO }
+        let (kind, at) = (random.u8(..6), self.calm.mul_f64(random.f64()));
+        match kind {
+            0 | 1 => Time::ZERO..at,
+            2 if !self.has_mistakes() => at / 2..self.calm,
+            _ => Range::default(),
+        }
+    }
+
+    fn has_mistakes(&self) -> bool {
+        self.faults.iter().any(|it| matches!(it.fault, Fault::Mistake(..) | Fault::Flip(_)))
     }
 
     pub fn changes_members(seed: u64) -> bool {

@@ -136,7 +136,7 @@ fn machines(
         .iter_mut()
         .skip(scenario.file.members.len())
         .for_each(|spare| spare.standing = Standing::Spare);
-    (0..).zip(&mut members).for_each(|(number, it)| it.upgrade = scenario.upgrade_of(number));
+    (0..).zip(&mut members).for_each(|(number, it)| it.runs_old = scenario.old_program_of(number));
     Ok(members)
 }
 
@@ -346,6 +346,7 @@ impl<'s> World<'s> {
         running.free_at = now + took;
         let has_more = running.inbox.len() > 0;
         let deadline = running.host.deadline().map(|at| clock.until(at));
+        running.count_spins(count == 0 && deadline.is_some_and(|at| at <= local))?;
         let (sent, record) = (running.end.take_sent(), running.record.clone());
         running.end.has_never_waited()?;
         let by = running.host.party().id().unwrap_or_default();
@@ -363,6 +364,9 @@ impl<'s> World<'s> {
             .extend(after.leads.filter(|_| before.leads.is_none()).map(|ballot| (now, ballot)));
         if turned.is_ok() {
             record.invariants().map_err(Failure::new)?;
+            if Moment::Choice.lies_between(&before, &after) {
+                self.judge_memory((number, index))?;
+            }
             self.judge_disk((number, index), (&before, &after), copies)?;
             self.ambush(number, &before, &after)?;
             if has_more || deadline.is_some() {
@@ -381,6 +385,12 @@ impl<'s> World<'s> {
             self.judge.see(step)?;
         }
         Ok(())
+    }
+
+    fn judge_memory(&mut self, (number, index): (usize, usize)) -> Result<(), Failure> {
+        let leader =
+            self.members.get(number).and_then(|it| it.roles.get(index)?.state()?.as_leader());
+        leader.map_or(Ok(()), |leader| self.ledger.judge_memory(leader, &self.config.limits))
     }
 
     /// Judges what a turn has left on a role's disk. `copies` are from within a turn that is rehearsed.
@@ -485,7 +495,10 @@ impl World<'_> {
     /// The program that the machine with this number would start now.
     pub(super) fn program_of(&self, number: usize) -> Option<Program> {
         let (newest, member) = (self.scenario.program()?, self.members.get(number)?);
-        Some(Program { is_upgraded: newest.is_upgraded && self.now >= member.upgrade, ..newest })
+        Some(Program {
+            is_upgraded: newest.is_upgraded && !member.runs_old.contains(&self.now),
+            ..newest
+        })
     }
 
     pub(super) fn start_with(
@@ -520,15 +533,20 @@ impl World<'_> {
             return Ok(());
         }
         let words = refusal.to_string();
+        let lacks_version = words.contains("the cluster runs version");
         // Nobody waits for a former member when the state machine gets a new version.
-        let is_left_behind = matches!(refusal, Refusal::End(HostError::Lost { .. }))
-            || words.contains("the cluster runs version");
-        if member.standing != Standing::Listed && is_left_behind {
+        if member.standing != Standing::Listed
+            && (lacks_version || matches!(refusal, Refusal::End(HostError::Lost { .. })))
+        {
             return Ok(());
+        }
+        let was_rolled_back = lacks_version && !member.runs_old.start.is_zero();
+        if was_rolled_back {
+            member.runs_old.end = member.runs_old.start;
         }
         let is_outdated = member.speaks == VERSION && words.contains("the cluster speaks version");
         member.speaks += u8::from(is_outdated);
-        if !was_killed && !is_outdated && !refusal.is_of_disk() {
+        if !was_killed && !is_outdated && !was_rolled_back && !refusal.is_of_disk() {
             let name = &member.name;
             return Err(Failure::new(format!("{name} has ended, and should not have: {refusal}")));
         }

@@ -77,6 +77,11 @@ impl Clients {
         }
     }
 
+    #[cfg(all(feature = "check", feature = "lab"))]
+    pub(super) fn narrow(&mut self) {
+        (self.least_window, self.commands.waiting) = (1, Waiting::short(8));
+    }
+
     pub(super) fn begin_turn(&mut self, now: Instant) {
         (self.now, self.commands.passed, self.reads.passed) = (now, 0, 0);
         self.spent.clear();
@@ -149,12 +154,6 @@ impl Quota {
 }
 
 impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
-    /// Lets commands wait here as soon as the leader's window is full, which a simulated load rarely achieves otherwise.
-    #[cfg(all(feature = "check", feature = "lab"))]
-    pub(crate) fn keep_to_the_window(&mut self) {
-        self.clients.least_window = 1;
-    }
-
     /// The room for reads or for commands, after so many of them in this turn.
     fn room(&self, is_read: bool, passed: usize) -> Room {
         let window = self.actor.leader_setup().map_or(0, |setup| setup.limits.window as usize);

@@ -37,6 +37,12 @@ impl Default for Waiting {
 }
 
 impl Waiting {
+    /// A queue for only this many requests.
+    #[cfg(all(feature = "check", feature = "lab"))]
+    pub(super) fn short(items: usize) -> Self {
+        Waiting { queue: FairQueue::new(Amount { items, ..ROOM }), arrived: AHashMap::new() }
+    }
+
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.arrived.is_empty()

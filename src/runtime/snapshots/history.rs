@@ -67,7 +67,7 @@ impl SnapshotDir {
             applied.get(place(instances.start)..place(instances.end)).unwrap_or_default()
         };
         self.write_file((Form::Written, end), Some(progress), 0, |out| {
-            increment::write(self.cluster.digest(), decrees, among, out)
+            increment::write(self, decrees, among, out)
         })?;
         let mut folder = self.folder();
         folder.rename(&Form::Written.name(end), &increment::name_after(PREFIX, &(first..end)))?;

@@ -19,7 +19,7 @@ use std::ops::Range;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::snapshot_dir::{SnapshotError, VERSION, read};
+use super::snapshot_dir::{SnapshotDir, SnapshotError, VERSION, read};
 use crate::codec;
 use crate::paxos::spans::{ALL, Spans, places, span};
 use crate::paxos::{Block, Instance};
@@ -31,7 +31,7 @@ const PREFIX: &str = "increment-";
 const MAGIC: &[u8; 4] = b"syni";
 /// The number of bytes before the first chunk.
 const HEAD: u64 = 8;
-/// A chunk ends once its decrees have this many bytes.
+/// A chunk ends once its decrees have this many bytes, at the latest.
 const CHUNK: usize = 256 << 10;
 /// The maximum number of chunks in a file that is read. They would have 256 GiB.
 const MOST_CHUNKS: u32 = 1 << 20;
@@ -59,15 +59,16 @@ pub(super) fn instances_after(prefix: &str, name: &str) -> Option<Range<Instance
 /// Encodes consecutive decrees as an increment, and passes its bytes to `write` part by part. Each chunk ends with the
 /// `note` about its instances.
 pub(super) fn write<N: Serialize>(
-    cluster: ClusterDigest,
+    dir: &SnapshotDir,
     decrees: &Spans,
     note: impl Fn(Range<Instance>) -> N,
     write: &mut dyn FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
+    let (cluster, most) = (dir.cluster.digest(), CHUNK.min(decrees.size() / dir.least_chunks));
     let (mut first, mut table) = (decrees.first().unwrap_or_default(), Vec::new());
     write([*MAGIC, VERSION.to_le_bytes()].as_flattened())?;
     while Some(first) < decrees.end() {
-        let block = decrees.page(first..ALL.end, CHUNK);
+        let block = decrees.page(first..ALL.end, most);
         let chunk = codec::to_vec(&(first, &block, note(span(first, &block))), usize::MAX);
         let chunk = chunk.map_err(io::Error::other)?;
         write(&crc(&[&cluster.0, &chunk]).to_le_bytes())?;

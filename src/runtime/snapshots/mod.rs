@@ -178,6 +178,11 @@ impl Keeper {
         self
     }
 
+    #[cfg(all(feature = "check", feature = "lab"))]
+    pub(super) fn narrow(&mut self) {
+        self.dir.iter_mut().for_each(|dir| dir.least_chunks = 3);
+    }
+
     /// True if the leader is writing the snapshot of the history before this instance.
     pub fn has(&self, until: Instance) -> bool {
         self.next.as_ref().is_some_and(|(next, _)| next.snapshot.until == until)
