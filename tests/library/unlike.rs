@@ -159,13 +159,16 @@ impl Lab {
         panic!("{member} is not elected");
     }
 
+    /// Sends a client's message to the leader of this member.
+    fn send(&self, member: usize, message: &impl Framed) {
+        let client = Me::new(Party::Client, Arc::new(self.config.identity()));
+        let header = client.header(RoleKind::Leader.party(member), 0);
+        self.wire.send(Id::from(1), &encode_one(header, message).unwrap()).unwrap();
+    }
+
     /// Sends a message to the leaders of these members, and returns the answers of the next milliseconds.
     fn exchange<T: Framed>(&mut self, to: &[usize], message: &impl Framed, millis: u64) -> Vec<T> {
-        let client = Me::new(Party::Client, Arc::new(self.config.identity()));
-        for member in to {
-            let header = client.header(RoleKind::Leader.party(*member), 0);
-            self.wire.send(Id::from(1), &encode_one(header, message).unwrap()).unwrap();
-        }
+        to.iter().for_each(|member| self.send(*member, message));
         self.pass(millis);
         self.inbox
             .drain(..)
@@ -359,6 +362,24 @@ fn a_state_that_differs_is_not_rescued() {
     assert_eq!(read(AnyStateMachine::new(WELL)).unwrap().commands, 1);
 }
 
+/// A host checks at each turn that its chain ends where its log ends.
+#[test]
+fn a_backup_in_the_turn_of_a_snapshot_leaves_it_the_right_chain() {
+    let mut lab = counting(3, 1, &[], 0);
+    let end = lab.leader(0).unwrap().learner().first_unchosen();
+    for number in [2, 3] {
+        let id = RequestId { client: ClientId::original(number), sequence: 0 };
+        lab.send(0, &Message::Request(Command { id, acknowledged: 0, payload: [][..].into() }));
+    }
+    for _ in 0..20 {
+        lab.exchange::<Transfer>(&[0], &Transfer::Want(end.plus(2)), 1);
+    }
+    assert_eq!(lab.leader(0).unwrap().snapshots().kept_until(), end.next());
+    lab.start(0, WELL);
+    lab.elect(0);
+    assert_eq!(lab.ask(b"small"), count(4));
+}
+
 /// A cluster whose first member is primary, and that has just given out a lock for four seconds.
 fn locked(ahead: [i64; 3]) -> Lab {
     let mut lab = Lab::new(3, 1 << 20);
@@ -454,6 +475,15 @@ impl StateMachine for Watch {
     fn restore(_: &[u8]) -> Result<Self, RestoreError> {
         Ok(Watch)
     }
+}
+
+#[test]
+fn a_tick_leaves_the_only_waiting_place_to_its_command() {
+    let mut lab = Lab::new(3, 1 << 20);
+    lab.config.limits.waiting = 1;
+    (0..3).for_each(|member| lab.start(member, Watch));
+    lab.elect(0);
+    assert!(lab.ask(b"").is_some());
 }
 
 #[test]
