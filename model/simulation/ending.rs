@@ -123,9 +123,10 @@ impl World<'_> {
         self.ledger.audit(self.machine.clone(), self.scenario.keeps_time().then_some(slack))
     }
 
-    /// Replays what the members have recorded.
+    /// Replays what the members have recorded. A replay has the sound rules, so it would find any mutant that takes
+    /// another step, however harmless.
     fn replay(&self) -> Result<(), Failure> {
-        if !self.scenario.is_recorded() {
+        if !self.scenario.is_recorded() || self.rules.are_a_mutants() {
             return Ok(());
         }
         let (disks, folder) = (Disks::default(), PathBuf::from(RECORDINGS));

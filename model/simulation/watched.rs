@@ -30,7 +30,16 @@ impl Rulebook for ActiveRules {
 
 impl Default for ActiveRules {
     fn default() -> Self {
-        ActiveRules(&PAXOS)
+        ActiveRules(&SOUND)
+    }
+}
+
+/// Unlike the constant, this has one address.
+static SOUND: Rules = PAXOS;
+
+impl ActiveRules {
+    pub(super) fn are_a_mutants(self) -> bool {
+        !std::ptr::eq(self.0, &SOUND)
     }
 }
 
