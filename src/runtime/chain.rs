@@ -125,6 +125,13 @@ impl Chain {
         Chain { marks: self.marks.last().copied().into_iter().collect(), ..self.clone() }
     }
 
+    /// The [`end`](Self::end) that the chain would have after following this history up to an instance.
+    pub fn ahead(&self, history: &Learner, until: Instance) -> Chain {
+        let mut ahead = self.end();
+        ahead.follow(history, until);
+        ahead.end()
+    }
+
     /// Checks that the chain covers a history up to the instance `end`, and that its marks are at the right positions.
     pub fn invariants(&self, end: Instance) -> Invariants {
         holds(self.end == end.0, "the digests do not cover the history that is known")?;
@@ -141,8 +148,7 @@ impl Chain {
         }
         // Within a turn, the history may be ahead of the chain, and marks may be due in between.
         if instance.0 > self.end {
-            let mut ahead = self.end();
-            ahead.follow(history, instance);
+            let ahead = self.ahead(history, instance);
             return (ahead.end == instance.0).then(|| ahead.digest());
         }
         let after = self.marks.partition_point(|mark| mark.at <= instance.0);

@@ -129,9 +129,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 let known = leader.learner().first_unchosen();
                 let make = || {
                     // A snapshot of this turn may still need the chain as it is.
-                    let mut chain = self.chain.end();
-                    chain.follow(leader.learner(), known);
-                    Stored { snapshot: Arc::new(leader.back_up()), chain: chain.end() }
+                    let chain = self.chain.ahead(leader.learner(), known);
+                    Stored { snapshot: Arc::new(leader.back_up()), chain }
                 };
                 let answer = match known < below {
                     true => Some(Transfer::Behind(known)),
