@@ -65,6 +65,12 @@ impl CommandQueue {
         Some(self.read(&entry))
     }
 
+    pub fn pop_back(&mut self) -> Option<CommandRef<'_>> {
+        let entry = self.entries.pop_back()?;
+        self.waste += entry.payload.len();
+        Some(self.read(&entry))
+    }
+
     pub fn back(&self) -> Option<CommandRef<'_>> {
         self.entries.back().map(|entry| self.read(entry))
     }

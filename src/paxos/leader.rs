@@ -740,17 +740,25 @@ impl PendingRequests {
             }
         };
         let bytes = self.bytes + command.payload.len();
+        let follows_tick = || self.waiting.back().is_some_and(|last| last.time().is_some());
         // The host submits only few commands, and ticks matter most when clients must wait.
         if !command.is_reserved() {
             executor.has_memory(command.payload, must_wait, *store)?;
             // A tick goes before the command that has caused it, and must not take its place.
-            let follows_tick = || self.waiting.back().is_some_and(|last| last.time().is_some());
             if self.waiting.len() >= limits.waiting && !follows_tick() || bytes > PENDING_BYTES {
                 return Err(Refusal::Overloaded);
             }
         }
         new.insert((Some(client), command.payload.len()));
         self.bytes = bytes;
+        // No command would see the earlier tick. Otherwise each repeated request would make the queue longer.
+        if command.time().is_some()
+            && follows_tick()
+            && let Some(earlier) = self.waiting.pop_back()
+            && let Some((_, bytes)) = self.in_flight.remove(&earlier.id)
+        {
+            self.bytes -= bytes;
+        }
         self.waiting.push_back(command);
         Ok(())
     }

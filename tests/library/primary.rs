@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::common::environment;
 use super::host::{Sent, received};
+use super::unlike::Watch;
 use crate::cluster::config::ClusterConfig;
 use crate::paxos::*;
 use crate::runtime::host::{Host, Ready};
@@ -31,10 +32,14 @@ struct Primary {
 
 impl Primary {
     fn new(limits: Limits) -> Self {
+        Self::with(limits, AnyStateMachine::default())
+    }
+
+    fn with(limits: Limits, machine: AnyStateMachine) -> Self {
         let mut config: ClusterConfig =
             ClusterConfig::sample("one", 1, 7101).unwrap().parse().unwrap();
         config.limits = limits;
-        let role = config.role((LEADER, Default::default()), AnyStateMachine::default()).unwrap();
+        let role = config.role((LEADER, Default::default()), machine).unwrap();
         let actor = Node::new(role, Saving::Changes, config.timing.clone());
         let ready = Ready::new(
             Me::new(LEADER, Arc::new(config.identity())),
@@ -143,6 +148,19 @@ fn only_a_busy_primary_adds_ticks_and_users_see_them_as_no_ops() {
     primary.hear(Party::Client, &StatusRequest::Log(Instance(5)));
     let Some(Report::Log(page)) = primary.said().next() else { panic!("no page") };
     assert_eq!(page.entries[0], (Decree::Noop, false));
+}
+
+#[test]
+fn repeated_requests_do_not_fill_the_queue_with_ticks() {
+    let mut primary =
+        Primary::with(Limits { window: 1, ..Limits::default() }, AnyStateMachine::new(Watch));
+    for _ in 0..20 {
+        primary.request(0..1);
+        primary.wait(Duration::from_millis(log_time::RESOLUTION));
+    }
+    primary.request(1..2);
+    let (pending, _) = primary.host.state().as_leader().unwrap().unanswered(false);
+    assert_eq!(pending, 4, "two commands, each after a tick");
 }
 
 #[test]

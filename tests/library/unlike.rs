@@ -453,7 +453,7 @@ fn a_lock_lasts_its_time_under_a_primary_with_another_clock_and_that_is_reported
 
 /// Replies with the time of the log.
 #[derive(Clone)]
-struct Watch;
+pub(super) struct Watch;
 
 impl StateMachine for Watch {
     fn apply(&mut self, _: &[u8]) -> Vec<u8> {

@@ -176,7 +176,6 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         opened: &Opened<'_>,
         effects: &mut Effects,
     ) -> Result<(), WireError> {
-        self.tick_for_machine(effects);
         if let Some(requests) = requests::commands(opened.body()) {
             let runs = requests.chunk_by(|one, next| one.id.is_read() == next.id.is_read());
             runs.for_each(|run| self.on_requests((src, datagram), run, effects));
@@ -271,6 +270,9 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 let reason = Refusal::StoreFull(full);
                 effects.send(src, Message::Refused { id: first.id, reason });
                 continue;
+            }
+            if !first.id.is_read() {
+                self.tick_for_machine(effects);
             }
             let mut out = Out::new();
             self.recorder.hear_request(src, *first);

@@ -128,6 +128,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     }
 
     /// Submits a tick before the commands of a client, if the state machine reads the time and the last tick is old.
+    /// Requests that wait for room get none yet, because it would take that room.
     pub(super) fn tick_for_machine(&mut self, effects: &mut Effects) {
         if let Some(leader) = self.state.as_leader()
             && leader.stance().ballot().is_some()
