@@ -78,8 +78,8 @@ pub enum Switch {
     Blocks,
     /// A leader leads and campaigns only while it [hears a quorum](super::contact).
     QuorumChecks,
-    /// Acceptors [correct](super::audit) their votes for proposals that have lost. This needs
-    /// [`Upkeep`](Switch::Upkeep).
+    /// Acceptors [correct](super::audit) their votes for proposals that have lost, and followers
+    /// repeat which snapshots they have. This needs [`Upkeep`](Switch::Upkeep).
     Audits,
 }
 

@@ -51,3 +51,14 @@ fn a_primary_decides_no_ops_up_to_a_vote_beyond_the_log_within_its_window() {
     let sent = bench.hear(client(0), request(0));
     assert_eq!(sent, to_acceptors(&[0, 1, 2], &accept(ballot(1, 0), 2, decree(0))));
 }
+
+#[test]
+fn a_primary_that_has_restarted_hears_of_snapshots_below_the_trim_point() {
+    let mut bench = Bench::follower(1, Limits { snapshot: 1, ..Limits::default() });
+    let until = Instance(1);
+    bench.hear(leader(0), chosen(0, &[decree(0)], 1));
+    bench.fire(Timer::Snapshot);
+    bench.hear(leader(0), Message::Trimmed { until });
+    let sent = bench.hear(leader(0), heartbeat(ballot(2, 0), 1));
+    assert_eq!(sent, [(leader(0), Message::Kept { until })]);
+}
