@@ -105,11 +105,11 @@ impl World<'_> {
 
     /// Each disk must give what its role has, and the disks of one member the whole state.
     fn judge_disks(&mut self) -> Result<(), Failure> {
-        let end = self.ledger.end();
+        let (end, first) = (self.ledger.end(), self.first_at_primary());
         for member in self.members.iter().filter(|member| member.standing == Standing::Listed) {
             let home = Home::of(member, &self.config, &self.machine);
             member.roles.iter().try_for_each(|role| self.rehearsals.cut_power(&home, role))?;
-            home.rescue(end)?.into_iter().for_each(|claim| self.ledger.claim(claim));
+            home.rescue(first..end)?.into_iter().for_each(|claim| self.ledger.claim(claim));
         }
         let claim = |leader: &leader::State| {
             let (applied, machine) =
@@ -257,18 +257,22 @@ impl World<'_> {
         if self.scenario.keeps_time() && self.leaders().flatten().any(has_timers) {
             return Some("a lock has not expired".to_owned());
         }
-        let votes = |role: &Role| match role.state() {
-            Some(State::Acceptor(acceptor)) => {
-                Some(acceptor.trimmed().0 + acceptor.votes_cast() as u64)
-            }
-            _ => None,
-        };
-        let roles = self.listed_roles();
-        let votes: Vec<u64> = roles.filter_map(votes).collect();
-        let is_short = votes.iter().any(|votes| *votes < end.0);
-        is_short
-            .then(|| format!("acceptors have votes at {votes:?} of {end} instances"))
-            .or_else(|| self.lost_vote())
+        let from = self.first_at_primary();
+        let missed = self.listed_roles().find_map(|role| {
+            let State::Acceptor(acceptor) = role.state()? else { return None };
+            let from = from.max(acceptor.trimmed());
+            let votes = acceptor.votes_from(from).count() as u64;
+            (from.plus(votes) < end)
+                .then(|| format!("{} has {votes} votes in the instances {from}..{end}", role.party))
+        });
+        missed.or_else(|| self.lost_vote())
+    }
+
+    /// The first instance whose decree the primary can still give to an acceptor. After a restart, it has none from before
+    /// its snapshot. Leaders that have skipped this snapshot keep the trim point lower, until the next one is due.
+    fn first_at_primary(&self) -> Instance {
+        let primary = self.leaders().flatten().find(|it| it.is_current());
+        primary.map(|it| it.learner().trimmed()).unwrap_or_default()
     }
 
     /// Finds something that no client waits for, and that must happen all the same.

@@ -1,6 +1,7 @@
 //! Judges disks without waiting for the crash that would need them. A role is started from a copy of its disk, and must
 //! find all that it relies on. At the end of a run, each member's disk is also read as `synod recover` reads it.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use fastrand::Rng;
@@ -173,11 +174,12 @@ impl<'a> Home<'a> {
         Failure::new(format!("if the power of {name}/{kind} fails now, {words}"))
     }
 
-    /// What `synod recover` makes of a member that has caught up with a log that ends at `end`. Returns `None` if it
-    /// may refuse or doubt this disk.
-    pub(super) fn rescue(&self, end: Instance) -> Result<Option<Claim>, Failure> {
+    /// What `synod recover` makes of a member that has caught up with this part of the log, which the primary has.
+    /// Returns `None` if it may refuse or doubt this disk.
+    pub(super) fn rescue(&self, log: Range<Instance>) -> Result<Option<Claim>, Failure> {
+        let Range { start, end } = log;
         let copies: Vec<_> = self.member.disks().map(|(kind, disk)| (kind, disk.copy())).collect();
-        if copies.len() < 2 || end == Instance(0) {
+        if copies.len() < 2 || end == Instance(0) || self.lacks_votes_below(start) {
             return Ok(None);
         }
         let environment = self.elsewhere(copies.iter().map(|(kind, disk)| (*kind, disk)))?;
@@ -193,6 +195,13 @@ impl<'a> Home<'a> {
             Err(RescueError::Trimmed(..)) if self.has_hole() => Ok(None),
             Err(error) => Err(Failure::new(format!("a rescue from {name} fails: {error}"))),
         }
+    }
+
+    /// True if the member has no snapshot up to this instance, and its acceptor still asks for votes.
+    fn lacks_votes_below(&self, first: Instance) -> bool {
+        let states = || self.member.roles.iter().filter_map(Role::state);
+        let asks = |state: &State| matches!(state, State::Acceptor(it) if it.first_missing() < first || it.has_doubts());
+        states().all(|it| Glance::of(it).kept < first) && states().any(asks)
     }
 
     /// True if the member's acceptor has trimmed beyond the snapshot of its leader.
