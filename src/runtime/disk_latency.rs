@@ -80,14 +80,14 @@ impl DiskLatency {
     }
 
     /// The time that the fastest quorum of acceptors needs to save a record. Until a quorum of acceptors has reported its
-    /// latencies, this is the member's own latency.
+    /// latencies, this is the highest that is known. A leader that catches up with an earlier epoch asks only some of them.
     pub fn quorum(&self) -> Duration {
         // An acceptor that has saved nothing yet reports zero.
         let known = self.peers.values().map(|(took, _)| *took).filter(|took| !took.is_zero());
         let mut all: Vec<Duration> = known.collect();
         all.sort_unstable();
         let last = self.quorum_size.checked_sub(1).and_then(|last| all.get(last)).copied();
-        last.unwrap_or_else(|| self.own())
+        last.unwrap_or_else(|| all.into_iter().fold(self.own(), Duration::max))
     }
 
     /// The duration of a timer, extended by the disk latency if the timer covers a disk sync.
@@ -131,8 +131,15 @@ mod tests {
         let mut latency = DiskLatency::new((2, 2));
         let now = Instant::now();
         latency.add_own(millis(7));
-        let cases =
-            [(0, 300, 7), (1, 0, 7), (1, 2, 300), (2, 4, 4), (1, 200, 200), (0, 70_000, 200)];
+        let cases = [
+            (0, 3, 7),
+            (0, 300, 300),
+            (1, 0, 300),
+            (1, 2, 300),
+            (2, 4, 4),
+            (1, 200, 200),
+            (0, 70_000, 200),
+        ];
         for (acceptor, took, expected) in cases {
             latency.add_peer(Party::Acceptor(AcceptorId(acceptor)), millis(took), now);
             assert_eq!(latency.quorum(), millis(expected), "{acceptor} {took}");
