@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
-use std::hash::{BuildHasher, Hash};
+use std::hash::BuildHasher;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -160,6 +160,13 @@ struct Sent {
     old: FxHashSet<u64>,
 }
 
+/// Without the variant, a vote and a message may consist of the same numbers, and have the same hash.
+#[derive(Hash)]
+enum Said<'a> {
+    Message(&'a Message),
+    Vote(&'a Vote),
+}
+
 /// The number of sent messages to remember, which is far higher than the number of messages in flight.
 const LATELY: usize = 1 << 20;
 /// The maximum number of lines that describe the steps before a failure.
@@ -169,24 +176,24 @@ impl Sent {
     fn add(&mut self, who: (Party, Party), message: &Message) {
         match message {
             Message::Accepted(run) => run.votes().for_each(|vote| self.add_vote(who, &vote)),
-            _ => self.insert(FxBuildHasher.hash_one((who, message))),
+            _ => self.insert((who, Said::Message(message))),
         }
     }
 
     /// Remembers that a role may have sent this vote. The replay remembers votes one by one, because a killed process
     /// leaves no trace of which votes it sent together.
     fn add_vote(&mut self, who: (Party, Party), vote: &Vote) {
-        self.insert(FxBuildHasher.hash_one((who, vote)));
+        self.insert((who, Said::Vote(vote)));
     }
 
-    fn insert(&mut self, hash: u64) {
+    fn insert(&mut self, what: ((Party, Party), Said<'_>)) {
         if self.new.len() >= LATELY {
             self.old = std::mem::take(&mut self.new);
         }
-        self.new.insert(hash);
+        self.new.insert(FxBuildHasher.hash_one(what));
     }
 
-    fn has(&self, what: impl Hash) -> bool {
+    fn has(&self, what: ((Party, Party), Said<'_>)) -> bool {
         let hash = FxBuildHasher.hash_one(what);
         self.new.contains(&hash) || self.old.contains(&hash)
     }
@@ -332,12 +339,13 @@ impl Replay {
             return Some(Vec::new());
         }
         let Message::Accepted(run) = message else {
-            return self.sent.has((who, message)).then(Vec::new);
+            return self.sent.has((who, Said::Message(message))).then(Vec::new);
         };
         let tape = self.tapes.get(&who.0);
         let is_left =
             |vote: &Vote| tape.is_some_and(|tape| tape.has_left(vote)) && self.judge.knows(vote);
-        let votes: Vec<Vote> = run.votes().filter(|vote| !self.sent.has((who, vote))).collect();
+        let votes: Vec<Vote> =
+            run.votes().filter(|vote| !self.sent.has((who, Said::Vote(vote)))).collect();
         votes.iter().all(is_left).then_some(votes)
     }
 
@@ -607,6 +615,16 @@ mod tests {
     use crate::runtime::identity::Me;
     use crate::runtime::recording::Recorder;
     use crate::tests::common::identity_of;
+
+    #[test]
+    fn no_other_message_explains_a_vote() {
+        let (who, ballot) = ((Party::Acceptor(AcceptorId(0)), Party::Client), Ballot::default());
+        let mut sent = Sent::default();
+        sent.add(who, &Message::Confirmed { ballot, poll: 0 });
+        for instance in (0..100).map(Instance) {
+            assert!(!sent.has((who, Said::Vote(&Vote { instance, ballot, decree: Decree::Noop }))));
+        }
+    }
 
     /// The replay must know the last votes of a life before the next life starts, because other roles may have received
     /// these votes.
