@@ -30,25 +30,36 @@ pub mod cli;
 pub mod check {
     /// The types around [`ActorCheck`].
     pub mod actors {
-        pub use crate::model::actors::{
-            Checkable, End, Error, History, Outcome, Part, Replayed, Report, Run, Verdict,
+        pub use crate::{
+            model::actors::Checkable, model::actors::End, model::actors::Error,
+            model::actors::History, model::actors::Outcome, model::actors::Part,
+            model::actors::Replayed, model::actors::Report, model::actors::Run,
+            model::actors::Verdict,
         };
     }
     pub use crate::model::actors::ActorCheck;
-    pub use crate::model::custom::{
-        Applied, Check, CheckFailed, CheckReport, CheckVerdict, Checked,
+    pub use crate::{
+        model::custom::Applied, model::custom::Check, model::custom::CheckFailed,
+        model::custom::CheckReport, model::custom::CheckVerdict, model::custom::Checked,
     };
-    pub use crate::model::explorer::{
-        ExploreError, ReplayedRun, ReplayedRunError, Violation, replay_run,
+    pub use crate::{
+        model::explorer::ExploreError, model::explorer::ReplayedRun,
+        model::explorer::ReplayedRunError, model::explorer::Violation, model::explorer::replay_run,
     };
 }
 #[cfg(not(target_family = "wasm"))]
-mod cluster;
+mod client;
 mod codec;
+#[cfg(not(target_family = "wasm"))]
+mod config;
 #[cfg(feature = "operator")]
 mod demo;
+#[cfg(not(target_family = "wasm"))]
+mod env;
 #[cfg(feature = "operator")]
 mod gateway;
+#[cfg(not(target_family = "wasm"))]
+mod host;
 #[cfg(feature = "full")]
 #[doc(hidden)]
 pub mod internals;
@@ -58,9 +69,21 @@ pub mod lab;
 #[cfg(any(feature = "operator", feature = "lab"))]
 mod load;
 mod machine;
+#[cfg(not(target_family = "wasm"))]
+mod member;
+#[cfg(not(target_family = "wasm"))]
+mod membership;
 #[cfg(feature = "check")]
 #[path = "../model/mod.rs"]
 mod model;
+#[cfg(not(target_family = "wasm"))]
+mod net;
+#[cfg(not(target_family = "wasm"))]
+mod status;
+#[cfg(not(target_family = "wasm"))]
+mod storage;
+#[cfg(not(target_family = "wasm"))]
+mod wire;
 /// The answers that the explorer gives to its web page, in JSON.
 #[cfg(feature = "page")]
 #[doc(hidden)]
@@ -72,8 +95,6 @@ mod paxos;
 #[path = "../proofs/mod.rs"]
 mod proof;
 mod queue_map;
-#[cfg(not(target_family = "wasm"))]
-mod runtime;
 #[cfg(all(feature = "check", feature = "lab"))]
 #[path = "../model/simulation/mod.rs"]
 mod simulation;
@@ -88,20 +109,28 @@ mod tests;
 mod text;
 
 #[cfg(not(target_family = "wasm"))]
-pub use cluster::{
-    backup::{Backup, BackupError},
-    census::{ListedMember, ListedRole, MemberList, RoleState},
-    change::{Change, ChangeError},
+pub use self::{
+    client::backup::{Backup, BackupError},
+    client::census::{ListedMember, ListedRole, MemberList, RoleState},
+    client::change::{Change, ChangeError},
+    client::driver::ClientError,
+    client::health::{Finding, Health, State as HealthState, judge},
+    client::status_client::{Checkup, Endpoint, Found, StatusClient, StatusError, VersionError},
     client::{
         Client, MOST_BYTES, MOST_REQUESTS, NoRequestName, Pending, RequestName, SharedClient,
     },
     config::{Address, ClusterConfig, ConfigError, MemberConfig},
-    driver::ClientError,
-    events::Event,
-    health::{Finding, Health, State as HealthState, judge},
-    member::{Conditions, FailedRole, Member, MemberError, RoleKind, RunningRole},
-    rescue::{RescueError, Rescued},
-    status_client::{Checkup, Endpoint, Found, StatusClient, StatusError, VersionError},
+    env::counters::{Counters, Counts},
+    host::HostError,
+    member::events::Event,
+    member::rescue::{RescueError, Rescued},
+    member::run::{Ended, Running},
+    member::{Conditions, FailedRole, Member, MemberError, RunningRole},
+    membership::identity::ClusterId,
+    membership::party::RoleKind,
+    net::pump::End,
+    status::{AcceptorStatus, LeaderStatus, Noticed, RoleStatus, SlowDisk, Status, StoreStatus},
+    storage::journal::disk::Recovered,
 };
 pub use machine::Machine;
 pub use machine::batch::{KvCondition, KvExpiry, KvOperation, KvResult, MAX_BATCH};
@@ -110,16 +139,4 @@ pub use paxos::{
     AcceptorId, Answer, AnyStateMachine, Ballot, ClientId, Context, Decree, Done, Instance,
     LeaderId, Limits, Outcome, Quorums, Rejected, RequestId, RestoreError, StateMachine, StoreFull,
     Timing, Unknown,
-};
-#[cfg(not(target_family = "wasm"))]
-pub use runtime::{
-    host::HostError,
-    identity::ClusterId,
-    journal::disk::Recovered,
-    pump::End,
-    run::{Ended, Running},
-    status::{
-        AcceptorStatus, Counters, Counts, LeaderStatus, Noticed, RoleStatus, SlowDisk, Status,
-        StoreStatus,
-    },
 };

@@ -10,14 +10,14 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 use thiserror::Error;
 
-use crate::cluster::config::ClusterConfig;
-use crate::cluster::driver::{ClientError, Driver, Ended, SessionKey};
-use crate::cluster::net::Net;
+use crate::client::driver::{ClientError, Driver, Ended, SessionKey};
+use crate::client::net::Net;
 use crate::codec::fields::Writer;
+use crate::config::ClusterConfig;
 use crate::machine::kv::{GET, MAX_ENTRY, PUT, TooLong};
 use crate::paxos::limits::MAX_COMMAND;
 use crate::paxos::{Outcome, Rejected, RequestId, StoreFull, Unknown};
-use crate::runtime::keys::Access;
+use crate::wire::keys::Access;
 
 /// The prefix of all keys.
 const PREFIX: &str = "synod-load/";

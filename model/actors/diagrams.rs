@@ -11,15 +11,15 @@ use num_bigint::BigUint;
 use stateright::Expectation;
 use stateright::actor::{Id, LossyNetwork, Network};
 
-use super::super::engine::observe::{Monitor, Observer};
-use super::super::engine::run::Run;
-use super::super::engine::symbolic::{Symbolic, deep_thread};
-use super::super::engine::universe::{Event, Faults, MOST_ACTORS, Universe, UniverseError};
-use super::super::engine::weight::MOST_ALIKE;
 use super::report::{End, Error, Finding, Report};
 use super::run::{confirm, leaves_boundary, name, not_repeated};
 use super::tables::Action;
 use super::{ActorCheck, Checkable};
+use crate::model::engine::observe::{Monitor, Observer};
+use crate::model::engine::run::Run;
+use crate::model::engine::symbolic::{Symbolic, deep_thread};
+use crate::model::engine::universe::{Event, Faults, MOST_ACTORS, Universe, UniverseError};
+use crate::model::engine::weight::MOST_ALIKE;
 use crate::text::grouped;
 
 const CLOSURE: &str = "diagrams cannot judge a closure over the whole state: state it by facts, or leave out on_diagrams";

@@ -7,10 +7,10 @@ use std::sync::{Mutex, PoisonError};
 use stateright::Expectation;
 use stateright::actor::{Actor, ActorModel, ActorModelState, Envelope, Id};
 
-use super::super::engine::observe::{Judged, Observer};
-use super::super::engine::weight::Index;
 use super::tables::envelopes;
 use super::{Checkable, History};
+use crate::model::engine::observe::{Judged, Observer};
+use crate::model::engine::weight::Index;
 
 /// A part of a state, of which a property may state facts.
 #[non_exhaustive]

@@ -7,10 +7,10 @@ use std::time::Duration;
 use stateright::Expectation;
 use thiserror::Error;
 
-use super::super::engine::weight::MOST_ALIKE;
 use super::property::Condition;
 use super::run::Run;
 use super::{ActorCheck, Checkable, History};
+use crate::model::engine::weight::MOST_ALIKE;
 use crate::text::counted;
 
 /// The reason why a model has no verdicts.

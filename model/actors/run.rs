@@ -7,12 +7,12 @@ use std::sync::Arc;
 use stateright::actor::{ActorModel, ActorModelState, Envelope, Id, Network};
 use stateright::{Expectation, Model};
 
-use super::super::explorer::page::page_with_stories;
-use super::super::explorer::picture::Picture;
-use super::super::explorer::story::{Frame, Held, Message, Story, Verdict};
 use super::report::{Error, kind};
 use super::tables::{Action, envelopes};
 use super::{ActorCheck, Checkable, History};
+use crate::model::explorer::page::page_with_stories;
+use crate::model::explorer::picture::Picture;
+use crate::model::explorer::story::{Frame, Held, Message, Story, Verdict};
 
 /// A run that violates a property, or that is an example of a `Sometimes` property. It prints as numbered steps.
 #[derive(Clone)]

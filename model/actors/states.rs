@@ -16,12 +16,12 @@ use rustc_hash::FxBuildHasher;
 use stateright::Expectation;
 use stateright::actor::ActorModelState;
 
-use super::super::engine::observe::{FactsId, Monitor};
 use super::property::{Condition, FactObserver};
 use super::report::{End, Error, Finding, Report};
 use super::run::{self, name, words};
 use super::tables::{Action, Event, Stop, Tables};
 use super::{ActorCheck, Checkable, History};
+use crate::model::engine::observe::{FactsId, Monitor};
 use crate::text::grouped;
 
 /// The number of new states after which they are judged.

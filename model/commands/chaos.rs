@@ -9,14 +9,14 @@ use serde::Serialize;
 use super::output_file::HistoryFile;
 use crate::cli::bytes::for_shell;
 use crate::cli::output::{Bars, Ended, Verdict, fail, fail_by, grouped, json, say, table};
-use crate::cluster::config::ClusterConfig;
+use crate::config::ClusterConfig;
+use crate::env::Environment;
 use crate::lab::chaos::workload::StoreWorkload;
 use crate::lab::chaos::{Chaos, Report};
 use crate::lab::cleanup::Scratch;
 use crate::lab::member::Program;
 use crate::lab::processes::ExperimentError;
 use crate::paxos::Limits;
-use crate::runtime::environment::Environment;
 use crate::simulation::replay::Replay;
 use crate::simulation::trace::TraceLevel;
 

@@ -9,8 +9,7 @@ use stateright::actor::{Actor, Command, Id, Out};
 use thiserror::Error;
 
 use super::run::{Run, RunStep};
-use super::universe::{Append, CheckableActor, DiskModel};
-use super::universe::{Event, Universe};
+use super::universe::{Append, CheckableActor, DiskModel, Event, Universe};
 
 /// The reason why the actors could not repeat a run. The cause is always a fault in the checking engine.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

@@ -9,8 +9,7 @@ use stateright::actor::Actor;
 
 use super::observe::{FactsId, Monitor, Remember};
 use super::run::{Run, RunStep};
-use super::situations::Steps;
-use super::situations::{SituationId, Start, State};
+use super::situations::{SituationId, Start, State, Steps};
 use super::universe::{CheckableActor, Stimulus, Universe, UniverseError};
 
 /// Which random walks to take. Each walk depends only on the seed and on the walk's own number, so several machines can

@@ -7,7 +7,7 @@
 use serde::Serialize;
 use stateright::actor::Actor;
 
-use super::super::engine::universe::Event;
+use crate::model::engine::universe::Event;
 use crate::paxos::{
     Answer, Ballot, ClientId, Command, Decree, Done, LeaderId, Message, Refusal, RequestId, Run,
 };
@@ -205,8 +205,8 @@ fn words(message: &Message) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Place;
-    use super::super::position::Position;
+    use crate::model::explorer::Place;
+    use crate::model::explorer::position::Position;
 
     /// The links cover each system of their release, and each form of message that random walks have met in them.
     #[test]

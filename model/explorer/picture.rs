@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use serde::Serialize;
 
-use super::super::engine::replay::Replayed;
-use super::super::findings::Choice;
+use crate::model::engine::replay::Replayed;
+use crate::model::findings::Choice;
 use crate::paxos::{
     Ballot, Decree, Instance, Node, Outcome, Record, Role, Rulebook, Settled, State, Storage, Vote,
     leader,

@@ -7,18 +7,18 @@
 use num_bigint::BigUint;
 use serde::{Deserialize, Serialize};
 
-use super::super::backend::Backend;
-use super::super::engine::run::{LocalConfiguration, Run, RunStep, cut, starts, stimuli};
-use super::super::engine::symbolic::Symbolic;
-use super::super::engine::universe::{Event, Outcome, Universe};
-use super::super::error::CheckError;
-use super::super::hunt::{Sought, Strayed, search_in, stray};
-use super::super::mutants::Mutant;
-use super::super::properties::{Kind, Property};
-use super::super::property_observer::watch;
-use super::super::system::{Effort, System};
 use super::code::Spelling;
 use super::{ExploreError, Place};
+use crate::model::backend::Backend;
+use crate::model::engine::run::{LocalConfiguration, Run, RunStep, cut, starts, stimuli};
+use crate::model::engine::symbolic::Symbolic;
+use crate::model::engine::universe::{Event, Outcome, Universe};
+use crate::model::error::CheckError;
+use crate::model::hunt::{Sought, Strayed, search_in, stray};
+use crate::model::mutants::Mutant;
+use crate::model::properties::{Kind, Property};
+use crate::model::property_observer::watch;
+use crate::model::system::{Effort, System};
 use crate::paxos::{Members, Node};
 
 pub(super) struct Position {

@@ -12,13 +12,13 @@ use serde::Serialize;
 use super::cleanup::Scratch;
 use super::member::Program;
 use super::processes::{ExperimentError, Processes, free_ports, system};
-use crate::cluster::config::ClusterConfig;
-use crate::cluster::driver::ClientError;
-use crate::cluster::member::RoleKind;
-use crate::cluster::status_client::{Endpoint, Found, StatusClient, StatusError};
+use crate::client::driver::ClientError;
+use crate::client::status_client::{Endpoint, Found, StatusClient, StatusError};
+use crate::config::ClusterConfig;
 use crate::load::{self, KEYS, Load, LoadError, LoadGenerator, Settled, put};
+use crate::membership::party::RoleKind;
 use crate::paxos::{Decree, Instance, Outcome, RequestId};
-use crate::runtime::status::{RoleStatus, Status};
+use crate::status::{RoleStatus, Status};
 
 #[derive(Clone, Debug)]
 pub struct Bench {

@@ -15,13 +15,14 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 use socket2::SockRef;
 
+use crate::env::counters::Counters;
+use crate::env::threads::Native;
+use crate::member::run::QUEUE;
+use crate::net::pump::{End, Pump, Received, Source, Turn};
+use crate::net::udp::Udp;
 use crate::paxos::limits::MAX_DATAGRAM;
-use crate::runtime::pump::{Datagram, End, Pump, Received, Source, Turn};
-use crate::runtime::run::QUEUE;
-use crate::runtime::status::Counters;
-use crate::runtime::threads::Native;
-use crate::runtime::udp::Udp;
 use crate::system::sockets::{allow_large_datagrams, is_passing};
+use crate::wire::datagram::Datagram;
 
 /// If no message arrives for this long, all missing messages of a burst count as lost.
 const QUIET: Duration = Duration::from_millis(100);

@@ -11,11 +11,12 @@ use crossbeam_channel::never;
 use thiserror::Error;
 
 use super::cleanup::obey_parent;
-use crate::cluster::config::{Address, ClusterConfig, ConfigError};
-use crate::cluster::member::{Conditions, FailedRole, Member, MemberError, ROLE_KINDS};
+use crate::config::{Address, ClusterConfig, ConfigError};
+use crate::env::SystemRandom;
+use crate::member::{Conditions, FailedRole, Member, MemberError};
+use crate::membership::party::ROLE_KINDS;
+use crate::net::lossy::Losses;
 use crate::paxos::AnyStateMachine;
-use crate::runtime::environment::SystemRandom;
-use crate::runtime::lossy::Losses;
 
 /// A program that can run a member, together with the program's first arguments.
 #[derive(Clone, Debug)]

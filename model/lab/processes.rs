@@ -14,12 +14,12 @@ use thiserror::Error;
 
 use super::cleanup::ChildProcess;
 use super::member::Program;
-use crate::cluster::config::{ClusterConfig, ConfigError};
-use crate::cluster::driver::ClientError;
-use crate::cluster::member::{Member, MemberError};
-use crate::cluster::status_client::StatusError;
+use crate::client::driver::ClientError;
+use crate::client::status_client::StatusError;
+use crate::config::{ClusterConfig, ConfigError};
 use crate::load::LoadError;
 use crate::machine::kv::TooLong;
+use crate::member::{Member, MemberError};
 use crate::system::process::processor_time;
 use crate::system::require_unix;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::super::facts::{Fact, Facts};
+use crate::model::facts::{Fact, Facts};
 use crate::paxos::{
     AcceptorId, AcceptorSet, Ballot, Decree, Instance, MAX_ACCEPTORS, Members, Vote,
 };

@@ -15,16 +15,16 @@ use super::keys::Holder;
 use super::ledger::{Claim, Ledger};
 use super::network::{End, Net as Network};
 use super::scenario::{Scenario, Time};
-use crate::cluster::backup::{Download, answer, ask};
-use crate::cluster::census::Census;
-use crate::cluster::config::ClusterConfig;
-use crate::cluster::net::{Inbox, Net};
-use crate::cluster::status_client::StatusError;
+use crate::client::backup::{Download, answer, ask};
+use crate::client::census::Census;
+use crate::client::net::{Inbox, Net};
+use crate::client::status_client::StatusError;
+use crate::config::ClusterConfig;
+use crate::env::folder::Folder;
+use crate::env::{Clock, Environment};
+use crate::membership::party::Party;
 use crate::paxos::{AnyStateMachine, Instance};
-use crate::runtime::environment::{Clock, Environment};
-use crate::runtime::identity::Party;
-use crate::runtime::journal::folder::Folder;
-use crate::runtime::snapshots::{SnapshotFile, Transfer};
+use crate::storage::snapshots::{SnapshotFile, Transfer};
 
 /// The time without progress after which the client gives up a backup.
 const WITHIN: Duration = Duration::from_secs(5);

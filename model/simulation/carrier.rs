@@ -1,7 +1,7 @@
 //! Judges the hosts as a network: an actor may hear only what another actor has sent.
 //!
 //! A run means the same as one message for each decree, so it may arrive in parts. A trim point may arrive
-//! [lowered](crate::runtime::shared). Chosen decrees and snapshots may come from the sender's disk; the judge of steps
+//! [lowered](crate::host::shared). Chosen decrees and snapshots may come from the sender's disk; the judge of steps
 //! compares them with the votes.
 
 use std::hash::BuildHasher;
@@ -10,8 +10,8 @@ use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 use stateright::actor::Id;
 
 use super::Failure;
+use crate::membership::party::Party;
 use crate::paxos::{Instance, Message};
-use crate::runtime::identity::Party;
 
 /// The messages of some steps of one actor.
 #[derive(Debug, Default)]

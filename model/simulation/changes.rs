@@ -16,15 +16,17 @@ use super::member::{Member, Standing};
 use super::network::{End, Net as Network, Place, alias};
 use super::scenario::{Time, magnitude};
 use super::world::{Event, World};
-use crate::cluster::census::Census;
-use crate::cluster::change::{Change, ChangeError, Changing};
-use crate::cluster::config::{ClusterConfig, MemberConfig};
-use crate::cluster::net::Net;
+use crate::client::census::Census;
+use crate::client::change::{Change, ChangeError, Changing};
+use crate::client::net::Net;
+use crate::config::{ClusterConfig, MemberConfig};
+use crate::env::Environment;
+use crate::membership::party::Party;
+use crate::membership::{Membership, VERSION};
 use crate::paxos::{LeaderId, Quorums};
-use crate::runtime::environment::Environment;
-use crate::runtime::identity::{Me, Party};
-use crate::runtime::membership::{Greeting, Membership};
-use crate::runtime::wire::{VERSION, encode_one};
+use crate::wire::encode_one;
+use crate::wire::greeting::Greeting;
+use crate::wire::me::Me;
 
 /// The time after which the administrator gives a command up, and says it again.
 const WITHIN: Duration = Duration::from_secs(8);

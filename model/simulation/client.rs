@@ -13,15 +13,15 @@ use super::mutants::ShellFault;
 use super::network::{End, Net as Network};
 use super::scenario::{Load, Time};
 use super::watched::ActiveRules;
-use crate::cluster::config::ClusterConfig;
-use crate::cluster::driver::{ClientError, Driver, Ended, SessionKey};
-use crate::cluster::net::Net;
+use crate::client::driver::{ClientError, Driver, Ended, SessionKey};
+use crate::client::net::Net;
+use crate::config::ClusterConfig;
+use crate::env::{Clock, Environment};
 use crate::lab::chaos::verdict::{Exchange, Told};
 use crate::lab::chaos::workload::{StoreWorkload, Workload};
 use crate::machine::batch::{KvCondition, KvOperation};
 use crate::machine::kv::{Bytes, KvCommand};
 use crate::paxos::{Asking, ClientId, Handle, Invariants, Outcome, RequestId, Session};
-use crate::runtime::environment::{Clock, Environment};
 
 /// The time that a client waits for an answer while there are faults.
 const PATIENCE: Duration = Duration::from_secs(10);

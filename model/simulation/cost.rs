@@ -17,20 +17,21 @@ use thiserror::Error;
 use super::environment::{Seeded, VirtualClock};
 use super::keys::Holder;
 use super::network::{End, Net, Place, Sent, address};
-use crate::cluster::config::{ClusterConfig, ConfigError};
-use crate::cluster::driver::ClientError;
-use crate::cluster::member::{Installation, MemberError, PreparedRole};
-use crate::cluster::net::{Link, Net as ClientNet};
+use crate::client::driver::ClientError;
+use crate::client::net::{Link, Net as ClientNet};
+use crate::config::{ClusterConfig, ConfigError};
+use crate::env::folder::SystemFiles;
+use crate::env::{Clock, Environment};
+use crate::host::{Host, HostError, Ready};
 use crate::load::{KEYS, LoadGenerator, put};
 use crate::machine::Machine;
 use crate::machine::kv::TooLong;
+use crate::member::{Installation, MemberError, PreparedRole};
+use crate::membership::party::Party;
+use crate::net::pump::{Queue, Received, Turn};
 use crate::paxos::Node;
-use crate::runtime::environment::{Clock, Environment};
-use crate::runtime::host::{Host, HostError, Ready};
-use crate::runtime::identity::Party;
-use crate::runtime::journal::disk::DiskJournal;
-use crate::runtime::journal::folder::SystemFiles;
-use crate::runtime::pump::{Datagram, Queue, Received, Turn};
+use crate::storage::journal::disk::DiskJournal;
+use crate::wire::datagram::Datagram;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Commands {

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use super::environment::VirtualClock;
 use super::mutants::ShellFault;
-use crate::runtime::journal::folder::{Filling, Folder, Made, Maker, Medium};
-use crate::runtime::journal::segment::used;
-use crate::runtime::snapshots::{PIECE, PREFIX, is_snapshot};
+use crate::env::folder::{Filling, Folder, Made, Maker, Medium};
+use crate::storage::journal::segment::used;
+use crate::storage::snapshots::{PIECE, PREFIX, is_snapshot};
 
 /// The size of a sector, in bytes. A disk writes each sector completely or not at all.
 pub const SECTOR: usize = 512;

@@ -17,14 +17,14 @@ use super::scenario::{self, Fault};
 use super::store::may_write;
 use super::trace::TraceLevel;
 use super::world::World;
+use crate::env::Environment;
 use crate::lab::chaos::verdict::{Exchange, History, Told, judge};
 use crate::lab::chaos::workload::StoreWorkload;
+use crate::membership::party::Party;
+use crate::net::pump::BATCH;
 use crate::paxos::leader::{self, Stance};
 use crate::paxos::{Decree, Instance, State};
-use crate::runtime::environment::Environment;
-use crate::runtime::identity::Party;
-use crate::runtime::pump::BATCH;
-use crate::runtime::recording::{LIVES, LifeName};
+use crate::storage::recording::{LIVES, LifeName};
 
 /// If leaders remember each client for at least this number of instances, no leader forgets a client that is waiting
 /// for an answer.

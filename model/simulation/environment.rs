@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::disk::Disk;
-use crate::runtime::environment::{Clock, Random};
-use crate::runtime::journal::folder::{FileSystem, Folder};
+use crate::env::folder::{FileSystem, Folder};
+use crate::env::{Clock, Random};
 
 #[derive(Clone, Debug)]
 pub struct VirtualClock {

@@ -9,7 +9,7 @@ use super::moments::Moment;
 use super::network::CLIENTS;
 use super::scenario::{Time, magnitude};
 use crate::lab::chaos::plan::{File, Mistake};
-use crate::runtime::run::QUEUE;
+use crate::member::run::QUEUE;
 
 /// A fault of a simulated run. Members are numbered as in the configuration file.
 #[derive(Clone, Debug)]

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::runtime::guard::Guard;
-use crate::runtime::keys::{Access, Key, Keyring, Keys, Quota};
+use crate::wire::authenticator::Guard;
+use crate::wire::keys::{Access, Key, Keyring, Keys, Quota};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holder {

@@ -18,22 +18,23 @@ use super::network::{End, Net, Place, Sent};
 use super::scenario::{Machine, Time};
 use super::trace::TraceLevel;
 use super::watched::{ActiveRules, StepLog, Watched};
-use crate::cluster::config::ClusterConfig;
-use crate::cluster::member::{Installation, MemberError, PreparedRole, RoleKind};
+use crate::config::ClusterConfig;
+use crate::env::Environment;
+use crate::host::{Host, HostError, Ready};
 use crate::lab::chaos::verdict::{Exchange, Told};
 use crate::machine::kv::KvCommand;
+use crate::member::{Installation, MemberError, PreparedRole};
+use crate::membership::VERSION;
+use crate::membership::identity::ClusterIdentity;
+use crate::membership::party::{Party, RoleKind};
+use crate::net::pump::Queue;
 use crate::paxos::{
     AcceptorId, AnyStateMachine, Ballot, ClientId, Command, Decree, Instance, Invariants, LeaderId,
     Node, Record, RequestId, Saving, State, Vote,
 };
-use crate::runtime::environment::Environment;
-use crate::runtime::host::{Host, HostError, Ready};
-use crate::runtime::identity::{ClusterIdentity, Party};
-use crate::runtime::journal::disk::DiskJournal;
-use crate::runtime::journal::{Journal, JournalStats};
-use crate::runtime::pump::Queue;
-use crate::runtime::recording::{MOST, Recorder};
-use crate::runtime::wire::VERSION;
+use crate::storage::journal::disk::DiskJournal;
+use crate::storage::journal::{Journal, JournalStats};
+use crate::storage::recording::{MOST, Recorder};
 
 #[derive(Debug)]
 pub(super) struct Member {

@@ -15,21 +15,23 @@ use super::environment::VirtualClock;
 use super::keys::Holder;
 use super::mutants::ShellFault;
 use super::scenario::{self, LATEST, Time, magnitude};
-use crate::cluster::config::{Address, ClusterConfig};
-use crate::cluster::net::Link;
+use crate::client::net::Link;
+use crate::config::{Address, ClusterConfig};
+use crate::host::Observer;
+use crate::host::references::Reference;
+use crate::membership::Membership;
+use crate::membership::party::Party;
+use crate::net::pump::Received;
+use crate::net::udp::{self, Transport};
 use crate::paxos::Instance;
 use crate::paxos::limits::MAX_DATAGRAM;
-use crate::runtime::guard::{Guard, room, untagged};
-use crate::runtime::host::Observer;
-use crate::runtime::identity::{Me, Party};
-use crate::runtime::keys::Quota;
-use crate::runtime::membership::Membership;
-use crate::runtime::parts::Assembly;
-use crate::runtime::pump::{Datagram, Received};
-use crate::runtime::references::Reference;
-use crate::runtime::snapshots::Transfer;
-use crate::runtime::udp::{self, Transport};
-use crate::runtime::wire::{Framed, Kind, encode_one, open};
+use crate::storage::snapshots::Transfer;
+use crate::wire::authenticator::{Guard, room, untagged};
+use crate::wire::datagram::Datagram;
+use crate::wire::fragments::Assembly;
+use crate::wire::keys::Quota;
+use crate::wire::me::Me;
+use crate::wire::{Framed, Kind, encode_one, open};
 
 /// The number of a party in a run. A party is either a role of a member, or a client. The members' roles get the first
 /// numbers, in the order of [`ClusterConfig::parties`], and the clients get the numbers after them.

@@ -12,11 +12,11 @@ use super::mutants::ShellFault;
 use super::scenario::{Fault, Planned};
 use super::world::{Event, World};
 use super::{Failure, Time};
-use crate::cluster::config::ClusterConfig;
+use crate::config::ClusterConfig;
 use crate::lab::chaos::plan::{Mistake, OLDER, entries};
 use crate::paxos::AnyStateMachine;
-use crate::runtime::journal::segment::used;
-use crate::runtime::pump::Datagram;
+use crate::storage::journal::segment::used;
+use crate::wire::datagram::Datagram;
 
 /// An address that no party of the cluster has.
 const NOBODY: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 9);

@@ -13,12 +13,13 @@ use super::environment::{Disks, Seeded, VirtualClock};
 use super::ledger::Claim;
 use super::member::{Member, Role, Running, base};
 use super::moments::Glance;
-use crate::cluster::config::ClusterConfig;
-use crate::cluster::member::{Installation, PreparedRole, RoleKind};
-use crate::cluster::rescue::{RescueError, Rescued};
+use crate::config::ClusterConfig;
+use crate::env::Environment;
+use crate::member::rescue::{RescueError, Rescued};
+use crate::member::{Installation, PreparedRole};
+use crate::membership::party::RoleKind;
 use crate::paxos::{AnyStateMachine, Instance, Snapshot, State};
-use crate::runtime::environment::Environment;
-use crate::runtime::journal::disk::DiskJournal;
+use crate::storage::journal::disk::DiskJournal;
 
 /// Decides when a role is started from a copy: ever more rarely, because copies are expensive.
 #[derive(Debug)]

@@ -17,17 +17,18 @@ use super::judge::Judge;
 use super::member::Past;
 use super::trace::{TraceLevel, Tracer};
 use super::watched::{ActiveRules, Step, StepLog, Watched, votes_in};
-use crate::cluster::config::ClusterConfig;
+use crate::config::ClusterConfig;
+use crate::env::Environment;
+use crate::host::HostedActor;
+use crate::membership::identity::ClusterIdentity;
+use crate::membership::party::Party;
 use crate::model::explorer::story::Story;
 use crate::paxos::epoch::actor_id::id_of;
 use crate::paxos::{
     Acceptor, Ballot, Instance, Leader, MembersError, Message, Node, Record, Reductions, Role,
     Saving, Setup, Standing, State, Storage, Switch, Vote,
 };
-use crate::runtime::environment::Environment;
-use crate::runtime::host::HostedActor;
-use crate::runtime::identity::{ClusterIdentity, Party};
-use crate::runtime::recording::{Block, Digest, Input, LifeName, MOST, RecordingError};
+use crate::storage::recording::{Block, Digest, Input, LifeName, MOST, RecordingError};
 
 #[derive(Debug, thiserror::Error)]
 pub enum ReplayError {
@@ -609,12 +610,12 @@ mod tests {
     use stateright::actor::Command;
 
     use super::*;
+    use crate::env::Environment;
     use crate::lab::cleanup::Scratch;
     use crate::paxos::{AcceptorId, Ballot, Decree, Instance, LeaderId, Message, Storage};
-    use crate::runtime::environment::Environment;
-    use crate::runtime::identity::Me;
-    use crate::runtime::recording::Recorder;
+    use crate::storage::recording::Recorder;
     use crate::tests::common::identity_of;
+    use crate::wire::me::Me;
 
     #[test]
     fn no_other_message_explains_a_vote() {

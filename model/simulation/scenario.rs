@@ -13,13 +13,13 @@ use super::keys::Holder;
 use super::machines::Program;
 pub use super::reduction::Reduction;
 use super::staying;
-use crate::cluster::config::{ClusterConfig, ConfigError};
+use crate::config::{ClusterConfig, ConfigError};
 use crate::lab::chaos::plan::{File, FileMember, Mistake};
 use crate::machine::kv::{KvStore, MAX_ENTRY};
+use crate::member::run::QUEUE;
+use crate::membership::identity::ClusterId;
 use crate::paxos::{AnyStateMachine, Limits};
-use crate::runtime::identity::ClusterId;
-use crate::runtime::journal::segment::{SEGMENT, SMALLEST_SEGMENT};
-use crate::runtime::run::QUEUE;
+use crate::storage::journal::segment::{SEGMENT, SMALLEST_SEGMENT};
 
 /// The virtual time since the run began.
 pub type Time = Duration;
@@ -72,7 +72,7 @@ pub struct Uses {
     pub time: bool,
     /// True if members get a program with a new version of the state machine, each at a time of its own.
     pub versions: bool,
-    /// True if the hosts are [narrow](crate::runtime::host::Host::narrow).
+    /// True if the hosts are [narrow](crate::host::Host::narrow).
     pub narrow_hosts: bool,
 }
 

@@ -15,13 +15,13 @@ use stateright::actor::{Command as Effect, Out};
 use super::Failure;
 use super::judge::judged;
 use super::watched::{ActiveRules, Step};
-use crate::cluster::config::ClusterConfig;
+use crate::config::ClusterConfig;
+use crate::membership::party::Party;
 use crate::model::explorer::picture::{Cell, Picture};
 use crate::model::explorer::story::{self, Frame, Held, Story, Verdict};
 use crate::model::facts::{Fact, Facts};
 use crate::model::findings::chosen;
 use crate::paxos::{Instance, Members, MembersError, Message, Node, Record, State, Timer, Vote};
-use crate::runtime::identity::Party;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TraceLevel {
@@ -445,10 +445,10 @@ fn bearing(message: &Message, at: Instance) -> Bearing {
 
 #[cfg(test)]
 mod tests {
-    use super::super::network::Sent;
     use super::*;
     use crate::paxos::{AcceptorId, Ballot};
-    use crate::runtime::wire::{Header, encode_one};
+    use crate::simulation::network::Sent;
+    use crate::wire::{Header, encode_one};
 
     /// After a failed turn, the trace must show only those messages that were really sent.
     #[test]

@@ -11,10 +11,10 @@ use super::network::{CLIENTS, End, Place};
 use super::scenario::Time;
 use super::watcher::{Source, Watcher};
 use super::world::{Event, World};
-use crate::cluster::config::{ClusterConfig, MemberConfig};
-use crate::runtime::identity::ClusterId;
-use crate::runtime::pump::Datagram;
-use crate::runtime::snapshots::MOST_HISTORIES;
+use crate::config::{ClusterConfig, MemberConfig};
+use crate::membership::identity::ClusterId;
+use crate::storage::snapshots::MOST_HISTORIES;
+use crate::wire::datagram::Datagram;
 
 #[derive(Clone, Copy, Debug)]
 enum Visitor {

@@ -14,15 +14,15 @@ use super::keys::Holder;
 use super::ledger::Ledger;
 use super::network::{End, Net as Network, Place, place_of};
 use super::scenario::{Time, magnitude};
-use crate::cluster::config::ClusterConfig;
-use crate::cluster::cursor::{Cursor, Seen};
-use crate::cluster::net::{Inbox, Net};
+use crate::client::cursor::{Cursor, Seen};
+use crate::client::net::{Inbox, Net};
+use crate::config::ClusterConfig;
+use crate::env::{Clock, Environment};
+use crate::membership::party::Party;
 use crate::paxos::{Decree, Instance};
-use crate::runtime::chain::HistoryDigest;
-use crate::runtime::environment::{Clock, Environment};
-use crate::runtime::identity::Party;
-use crate::runtime::status::{Page, Report, StatusRequest};
-use crate::runtime::wire::encode_one;
+use crate::status::{Page, Report, StatusRequest};
+use crate::storage::history_hash::HistoryDigest;
+use crate::wire::encode_one;
 
 /// A role that the watcher can ask.
 #[derive(Clone, Copy, Debug)]

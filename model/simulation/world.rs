@@ -26,12 +26,13 @@ use super::trace::Tracer;
 use super::watched::{ActiveRules, Step};
 use super::watcher::Watcher;
 use super::{Failure, Options};
-use crate::cluster::config::ClusterConfig;
-use crate::cluster::member::MemberError;
+use crate::config::ClusterConfig;
+use crate::host::HostError;
+use crate::member::MemberError;
+use crate::membership::VERSION;
+use crate::net::pump::Turn;
 use crate::paxos::{AnyStateMachine, Ballot};
-use crate::runtime::host::HostError;
-use crate::runtime::pump::{Datagram, Turn};
-use crate::runtime::wire::VERSION;
+use crate::wire::datagram::Datagram;
 
 #[derive(Debug)]
 pub(super) enum Event {

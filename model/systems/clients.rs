@@ -3,11 +3,11 @@
 //! The network may repeat any message at any time, so the cluster may execute a request long after the client has given
 //! it up.
 
-use super::super::system::{Bounds, ClientBounds, Crashes, LeaderBounds, System};
 use super::{
     ALONE, BASIC, CLIENT, NONE_BIND, NONE_FINAL, NONE_OVER, NONE_REJECTED, NONE_TRUE, NONE_UNKNOWN,
     REDUCED, RETRYING, SYSTEM, campaigner, elector,
 };
+use crate::model::system::{Bounds, ClientBounds, Crashes, LeaderBounds, System};
 use crate::paxos::Switch::{DistinguishedLearner, Nacks};
 use crate::paxos::log_time::LEASE_TIME;
 use crate::paxos::{Quorums, Start, Timer};

@@ -1,10 +1,10 @@
 //! Systems that focus on leaders and acceptors. Some of these systems also have clients.
 
-use super::super::system::{Bounds, ClientBounds, Crashes, Effort, LeaderBounds, System};
 use super::{
     ALONE, BASIC, CLIENT, NONE_FINAL, NONE_OVER, NONE_REJECTED, NONE_TRUE, NONE_UNKNOWN, REDUCED,
     RETRYING, SYSTEM, campaigner, elector,
 };
+use crate::model::system::{Bounds, ClientBounds, Crashes, Effort, LeaderBounds, System};
 use crate::paxos::Switch::{
     Announcements, Blocks, Candidacies, DistinguishedLearner, Gathering, Nacks, Upkeep,
 };

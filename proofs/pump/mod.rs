@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 use loom::sync::{Mutex, Notify};
 
 use self::scenarios::World;
-use crate::runtime::pump::{End, Pump};
-use crate::runtime::threads::{Fault, Lock, Native, Sleeper, Threads};
+use crate::env::threads::{Fault, Lock, Native, Sleeper, Threads};
+use crate::net::pump::{End, Pump};
 
 /// The number of runs of each scenario on the operating system's threads.
 const REPEATS: usize = 300;

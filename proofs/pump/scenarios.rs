@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::FAR;
-use crate::runtime::pump::{Datagram, End, Pump, Source, Turn};
-use crate::runtime::status::{Counters, Counts};
-use crate::runtime::threads::Threads;
+use crate::env::counters::{Counters, Counts};
+use crate::env::threads::Threads;
+use crate::net::pump::{End, Pump, Source, Turn};
+use crate::wire::datagram::Datagram;
 
 /// The environment of a scenario: its threads, and a socket that follows a script.
 pub(crate) trait World: Threads + Sized {
@@ -29,7 +30,7 @@ pub(crate) trait Scripted: Source {
 /// Defines the socket that follows a script. The definition uses the `Mutex` and the `Condvar` that are in scope.
 macro_rules! script {
     () => {
-        use crate::runtime::pump::{Received, Source};
+        use crate::net::pump::{Received, Source};
         use std::io;
 
         #[derive(Debug)]

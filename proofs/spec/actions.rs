@@ -5,10 +5,10 @@
 //! and a ballot needs no known owner. In the same way, each action has only the guards without which the proof would
 //! fail.
 
-use super::super::logic::{Formula, Relation, Var, equal, forall};
 use super::invariant::all_voted;
 use super::vocabulary::*;
 use super::{Action, Change, Effect, Guard, Named};
+use crate::proof::logic::{Formula, Relation, Var, equal, forall};
 
 type Upheld = &'static [(&'static str, &'static str)];
 

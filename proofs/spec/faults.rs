@@ -2,9 +2,9 @@
 //! invariant must fail. The mutants in `model/mutants.rs` show that the same faults in the code lead to two different
 //! chosen values.
 
-use super::super::logic::{Formula, equal, exists, forall};
 use super::vocabulary::*;
 use super::{Action, Change, Effect, Specification, paxos};
+use crate::proof::logic::{Formula, equal, exists, forall};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Fault {
@@ -37,7 +37,7 @@ fn weaken(specification: &mut Specification, action: &str, guard: &str, to: Form
 
 /// Adds an action by which an acceptor that recovers from a crash forgets its promises.
 fn forget_promises(specification: &mut Specification) {
-    let vars = [N, X].map(|var| super::super::logic::Var { index: 1, ..var });
+    let vars = [N, X].map(|var| crate::proof::logic::Var { index: 1, ..var });
     let of = equal(vars[0], N);
     specification.actions.push(Action {
         name: "come back",

@@ -1,8 +1,8 @@
 //! The axioms, the invariant, and the safety properties that follow from it.
 
-use super::super::logic::{Formula, Var, equal, exists, forall};
 use super::Named;
 use super::vocabulary::*;
+use crate::proof::logic::{Formula, Var, equal, exists, forall};
 
 pub fn named(name: &'static str, words: &'static str, formula: Formula) -> Named {
     Named { name, words, formula }

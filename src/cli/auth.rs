@@ -10,10 +10,10 @@ use serde_json::json;
 
 use super::config::{ConfigFile, duration};
 use super::output::{self, Ended, Verdict, fail, fail_by, grouped, say, table};
-use crate::cluster::config::check_name;
-use crate::cluster::key_file::{KeyEntry, KeyFile};
-use crate::runtime::keys::{Access, Quota};
+use crate::config::check_name;
+use crate::config::key_file::{KeyEntry, KeyFile};
 use crate::text::unknown;
+use crate::wire::keys::{Access, Quota};
 
 /// Manage the secret keys that say who may read, write, or be a member.
 ///

@@ -13,8 +13,8 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 
 use super::bytes::for_shell;
 use super::init::{PORT, address};
-use crate::cluster::config::{Address, ClusterConfig, MAX_FILE, MemberConfig, check_name};
-use crate::runtime::keys::Keyring;
+use crate::config::{Address, ClusterConfig, MAX_FILE, MemberConfig, check_name};
+use crate::wire::keys::Keyring;
 
 const USUAL: &str = "cluster.toml";
 

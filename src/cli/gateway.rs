@@ -11,8 +11,8 @@ use clap::Parser;
 use super::config::{ConfigFile, listen_at, seconds};
 use super::node::listen;
 use super::output::{Ended, Verdict, announce, fail, fail_by};
-use crate::cluster::client::SharedClient;
-use crate::cluster::config::{MAX_FILE, decode};
+use crate::client::SharedClient;
+use crate::config::{MAX_FILE, decode};
 use crate::gateway::{MAX_PASSWORD, serve};
 use crate::machine::Machine;
 

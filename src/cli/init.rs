@@ -12,14 +12,14 @@ use clap::Parser;
 use super::bytes::for_shell;
 use super::output::{Ended, Verdict, fail, fail_by, grouped, say, warn};
 use super::snapshot::open;
-use crate::cluster::config::{
+use crate::config::key_file::{KEY_FILE, KeyFile};
+use crate::config::sample::{begin_with, with_key_file};
+use crate::config::{
     Address, BEGINS, ClusterConfig, ConfigError, MemberConfig, check_name, unclear_number,
 };
-use crate::cluster::key_file::{KEY_FILE, KeyFile};
-use crate::cluster::member::Member;
-use crate::cluster::sample::{begin_with, with_key_file};
-use crate::runtime::environment::Environment;
-use crate::runtime::journal::segment::SEGMENT;
+use crate::env::Environment;
+use crate::member::Member;
+use crate::storage::journal::segment::SEGMENT;
 
 /// Create a new cluster.
 ///

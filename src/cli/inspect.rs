@@ -9,12 +9,13 @@ use clap::Parser;
 use serde::Serialize;
 
 use super::output::{Ended, Verdict, fail_by, grouped, json, say, table, warn, with_options};
-use crate::cluster::member::ROLE_KINDS;
+use crate::env::folder::Directory;
+use crate::membership::Membership;
+use crate::membership::names::{NamedBallot, NamedRecord, Names};
+use crate::membership::party::ROLE_KINDS;
 use crate::paxos::{Ballot, Decree, Instance, Record, Vote};
-use crate::runtime::identity::{NamedBallot, NamedRecord, Names};
-use crate::runtime::journal::disk::{Inspected, JournalError, inspect};
-use crate::runtime::journal::folder::Directory;
-use crate::runtime::membership::Membership;
+use crate::storage::epoch;
+use crate::storage::journal::disk::{Inspected, JournalError, inspect};
 use crate::text::counted;
 
 /// Show the contents of a journal, and check every byte of it. This command does not change the journals.
@@ -154,11 +155,8 @@ fn belongs_to_a_journal(name: &str) -> bool {
 fn look(directory: PathBuf, records: bool) -> Report {
     match verify(&directory) {
         Ok(inspected) => {
-            let contents = Some(Contents::new(
-                inspected,
-                Membership::load(&Directory::look(&directory)),
-                records,
-            ));
+            let contents =
+                Some(Contents::new(inspected, epoch::load(&Directory::look(&directory)), records));
             Report { directory, sound: true, error: None, damage: None, contents }
         }
         Err(Unsound { error, damage }) => {

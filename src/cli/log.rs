@@ -11,15 +11,15 @@ use serde_json::{Map, Value};
 use super::bytes::{JsonBytes, word};
 use super::config::{ConfigFile, check_leader};
 use super::output::{Ended, Verdict, fail, fail_by, is_lost, json, say, warn};
-use crate::cluster::client::RequestName;
-use crate::cluster::config::ClusterConfig;
-use crate::cluster::cursor::{Cursor, Seen};
-use crate::cluster::status_client::{Endpoint, StatusClient, StatusError};
+use crate::client::RequestName;
+use crate::client::cursor::{Cursor, Seen};
+use crate::client::status_client::{Endpoint, StatusClient, StatusError};
+use crate::config::ClusterConfig;
 use crate::machine::Machine;
 use crate::machine::batch::{KvCondition, KvOperation};
 use crate::machine::kv::KvCommand;
 use crate::paxos::{Decree, Instance};
-use crate::runtime::status::Page;
+use crate::status::Page;
 
 /// Print the history of a running cluster: the chosen commands, instance by instance.
 ///

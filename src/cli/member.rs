@@ -6,9 +6,9 @@ use clap::{Parser, Subcommand};
 
 use super::config::{Addresses, ConfigFile, seconds};
 use super::output::{Bars, Ended, Verdict, fail, fail_by, grouped, json, say, table, warn};
-use crate::cluster::census::{ListedMember, ListedRole, MemberList, RoleState};
-use crate::cluster::change::{Change, ChangeError};
-use crate::cluster::config::{ClusterConfig, MemberConfig};
+use crate::client::census::{ListedMember, ListedRole, MemberList, RoleState};
+use crate::client::change::{Change, ChangeError};
+use crate::config::{ClusterConfig, MemberConfig};
 use crate::paxos::Quorums;
 
 /// List, add, remove, replace or move the members of a running cluster.

@@ -13,10 +13,10 @@ use prometheus_client::registry::Registry;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use crate::cluster::member::Member;
-use crate::runtime::host::{Histogram, Reading};
-use crate::runtime::run::Probe;
-use crate::runtime::status::{LeaderStatus, RoleStatus};
+use crate::host::{Histogram, Reading};
+use crate::member::Member;
+use crate::member::run::Probe;
+use crate::status::{LeaderStatus, RoleStatus};
 use crate::system::files::free_bytes;
 use crate::system::process::resident_bytes;
 use crate::tcp::{self, Seat};

@@ -10,10 +10,10 @@ use crossbeam_channel::{Receiver, unbounded};
 use super::config::{Addresses, ConfigFile, listen_at};
 use super::output::{Ended, Verdict, announce, fail, fail_by, warn};
 use super::{logging, metrics};
-use crate::cluster::config::ClusterConfig;
-use crate::cluster::member::{Conditions, FailedRole, Member, MemberError, RunningRole};
-use crate::runtime::lossy::Losses;
-use crate::runtime::wire::VERSION;
+use crate::config::ClusterConfig;
+use crate::member::{Conditions, FailedRole, Member, MemberError, RunningRole};
+use crate::membership::VERSION;
+use crate::net::lossy::Losses;
 use crate::system::process::{Request, on_signals};
 
 /// Run one member of a cluster until it gets SIGTERM or SIGINT.

@@ -9,12 +9,12 @@ use clap::Parser;
 use super::config::ConfigFile;
 use super::init::{Layout, found};
 use super::output::{Ended, Verdict, fail, fail_by, grouped, say};
-use crate::cluster::census::{MemberList, RoleState};
-use crate::cluster::config::{ClusterConfig, MemberConfig};
-use crate::cluster::member::ROLE_KINDS;
-use crate::cluster::rescue::{RescueError, Rescued};
-use crate::runtime::journal::disk::inspect;
-use crate::runtime::journal::folder::Directory;
+use crate::client::census::{MemberList, RoleState};
+use crate::config::{ClusterConfig, MemberConfig};
+use crate::env::folder::Directory;
+use crate::member::rescue::{RescueError, Rescued};
+use crate::membership::party::ROLE_KINDS;
+use crate::storage::journal::disk::inspect;
 
 /// Create a new cluster from the disk of one stopped member, after most disks are lost for good.
 ///

@@ -9,11 +9,11 @@ use serde::Serialize;
 use super::config::{ConfigFile, check_leader};
 use super::output::{Bars, Ended, Verdict, fail, fail_by, grouped, json, say, table, warn};
 use super::recover::{doubts, with_advice};
-use crate::cluster::backup::{Backup, BackupError};
-use crate::cluster::rescue::Rescued;
+use crate::client::backup::{Backup, BackupError};
 use crate::machine::Machine;
 use crate::machine::kv::KvStore;
-use crate::runtime::snapshots::{SnapshotError, SnapshotFile};
+use crate::member::rescue::Rescued;
+use crate::storage::snapshots::{SnapshotError, SnapshotFile};
 
 /// Save the state of a running cluster to a file, or show what is in such a file.
 ///

@@ -10,14 +10,14 @@ use serde_json::Value;
 use super::config::ConfigFile;
 use super::output::{Ended, Verdict, fail, fail_by, grouped, is_lost, json, say, table, warn};
 use super::table::{columns, wrap};
-use crate::cluster::census::MemberList;
-use crate::cluster::config::ClusterConfig;
-use crate::cluster::health::{Health, State};
-use crate::cluster::member::RoleKind;
-use crate::cluster::status_client::{Endpoint, Found, Place, StatusClient, StatusError};
-use crate::runtime::identity::Names;
-use crate::runtime::journal::JournalStats;
-use crate::runtime::status::{Noticed, RoleStatus, SlowDisk, Status};
+use crate::client::census::MemberList;
+use crate::client::health::{Health, State};
+use crate::client::status_client::{Endpoint, Found, Place, StatusClient, StatusError};
+use crate::config::ClusterConfig;
+use crate::membership::names::Names;
+use crate::membership::party::RoleKind;
+use crate::status::{Noticed, RoleStatus, SlowDisk, Status};
+use crate::storage::journal::JournalStats;
 
 /// Show the health of a running cluster, and the state of each member.
 ///

@@ -4,9 +4,10 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::runtime::pump::{Datagram, Received, Source};
-use crate::runtime::status::Counter;
-use crate::runtime::udp::{PATIENCE, Udp};
+use crate::env::counters::Counter;
+use crate::net::pump::{Received, Source};
+use crate::net::udp::{PATIENCE, Udp};
+use crate::wire::datagram::Datagram;
 
 /// On average, one datagram out of this many is lost, and one is repeated.
 const ODDS: u32 = 10;

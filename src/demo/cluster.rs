@@ -16,20 +16,22 @@ use thiserror::Error;
 
 use super::adversary::{Adversary, AdversaryCounts};
 use super::spawn::spawn;
+use crate::env::Environment;
+use crate::env::counters::{Counters, Counts};
+use crate::host::{HostedActor, Ready};
+use crate::member::run::{Running, run};
+use crate::membership::identity::{ClusterId, ClusterIdentity, MemberRoles};
+use crate::membership::party::Party;
+use crate::net::udp::Udp;
 use crate::paxos::leader::Stance;
 use crate::paxos::{
     Acceptor, AcceptorId, AcceptorSet, AnyStateMachine, Client, ClientId, CommandRef, Leader,
     LeaderId, Limits, Members, MembersError, Message, Node, Quorums, Role, Saving, Setup, Start,
     State, Storage, Timer, Timing,
 };
-use crate::runtime::environment::Environment;
-use crate::runtime::host::{HostedActor, Ready};
-use crate::runtime::identity::{ClusterId, ClusterIdentity, Me, MemberRoles, Party};
-use crate::runtime::journal::MemoryJournal;
-use crate::runtime::run::{Running, run};
-use crate::runtime::status::{Counters, Counts};
-use crate::runtime::udp::Udp;
+use crate::storage::journal::MemoryJournal;
 use crate::system::sockets::PLAIN_DATAGRAM;
+use crate::wire::me::Me;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "lowercase")]

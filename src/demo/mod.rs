@@ -11,10 +11,10 @@ use serde::Serialize;
 
 pub use cluster::{Cluster, ClusterError, Config, Handle, Runtime};
 
+use crate::env::counters::Counts;
 use crate::load::Latency;
 use crate::paxos::{AcceptorSet, Quorums, RequestId, leader};
-use crate::runtime::chain::Chain;
-use crate::runtime::status::Counts;
+use crate::storage::history_hash::Chain;
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {

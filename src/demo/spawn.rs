@@ -13,9 +13,9 @@ use std::{io, thread};
 
 use stateright::actor::{Actor, Command, Id, Out};
 
+use crate::host::HostedActor;
 use crate::paxos::{Message, State, Storage, Timer};
-use crate::runtime::host::HostedActor;
-use crate::runtime::wire::{self, Header, WireError};
+use crate::wire::{self, Header, WireError};
 
 /// An actor that outlives its runtime. A panic of the actor itself poisons the lock, and so ends it for good.
 struct Lasting<A>(Arc<Mutex<Kept<A>>>);
@@ -112,9 +112,9 @@ pub(super) fn spawn<A: HostedActor>(id: Id, actor: A) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::config::ClusterConfig;
+    use crate::config::ClusterConfig;
+    use crate::membership::party::Party;
     use crate::paxos::{LeaderId, Node, Saving};
-    use crate::runtime::identity::Party;
 
     #[test]
     fn an_actor_goes_on_with_its_state_and_its_timers() {

@@ -14,7 +14,7 @@ use super::Gateway;
 use super::pipeline::{Failure, Pipeline, Question};
 use super::resp::{Parsed, Parser, Reply, TOO_LONG};
 use super::session::{Action, Session};
-use crate::cluster::client::{Pending, SharedClient};
+use crate::client::{Pending, SharedClient};
 use crate::machine::batch::KvResult;
 use crate::machine::kv::Bytes;
 use crate::paxos::{Answer, Done, Outcome};

@@ -20,10 +20,10 @@ use self::commands::Cursors;
 use self::connection::Connection;
 use self::pipeline::Shared;
 pub use self::resp::STRANGERS_WORD as MAX_PASSWORD;
-use crate::cluster::client::SharedClient;
-use crate::cluster::config::ClusterConfig;
+use crate::client::SharedClient;
+use crate::config::ClusterConfig;
+use crate::env::Environment;
 use crate::machine::batch::BatchBuilder;
-use crate::runtime::environment::Environment;
 use crate::system::process::allow_files;
 use crate::tcp::{self, Server};
 

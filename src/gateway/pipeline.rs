@@ -274,8 +274,8 @@ impl Pipeline {
 
 #[cfg(test)]
 mod tests {
-    use super::super::output::SHARED;
     use super::*;
+    use crate::gateway::output::SHARED;
 
     const TIMEOUT: Duration = Duration::from_secs(3);
 

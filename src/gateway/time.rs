@@ -4,9 +4,9 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime};
 use std::{io, thread};
 
-use crate::cluster::config::ClusterConfig;
-use crate::cluster::member::RoleKind;
-use crate::cluster::status_client::StatusClient;
+use crate::client::status_client::StatusClient;
+use crate::config::ClusterConfig;
+use crate::membership::party::RoleKind;
 
 /// The time between two questions, and the longest wait for an answer.
 const POLL: Duration = Duration::from_secs(1);

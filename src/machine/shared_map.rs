@@ -240,8 +240,8 @@ impl<'de> Deserialize<'de> for SharedMap {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::{encode, restore};
     use super::*;
+    use crate::machine::{encode, restore};
 
     /// Keys that are prefixes of each other, end in zeros, or differ only after a long common part.
     fn keys() -> impl Strategy<Value = Vec<u8>> {

@@ -323,9 +323,9 @@ pub(super) mod tests {
     use proptest::prelude::*;
     use rustc_hash::FxBuildHasher;
 
-    use super::super::message::Command;
     use super::*;
     use crate::codec;
+    use crate::paxos::message::Command;
 
     pub(in super::super) fn decrees() -> impl Strategy<Value = Vec<Decree>> {
         let fields = (any::<(u128, u64, u64, u64)>(), prop::collection::vec(any::<u8>(), 0..9));

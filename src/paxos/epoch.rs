@@ -142,7 +142,7 @@ pub struct Epoch {
     /// The instance after the Close.
     pub begin: Instance,
     /// The payload of the Close; empty in epoch 0.
-    #[serde(with = "super::encoding::bytes")]
+    #[serde(with = "crate::paxos::encoding::bytes")]
     pub close: Arc<[u8]>,
 }
 

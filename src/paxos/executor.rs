@@ -462,11 +462,11 @@ const _: () = assert!(
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::super::limits::MAX_REPLY;
-    use super::super::machine::{RestoreError, StateMachine};
-    use super::super::rules::PAXOS;
     use super::*;
     use crate::paxos::Command;
+    use crate::paxos::limits::MAX_REPLY;
+    use crate::paxos::machine::{RestoreError, StateMachine};
+    use crate::paxos::rules::PAXOS;
     use proptest::prelude::*;
 
     const CLIENT: ClientId = ClientId::original(1);

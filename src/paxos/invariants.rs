@@ -172,16 +172,16 @@ impl Checks {
 
 #[cfg(test)]
 mod tests {
-    use super::super::client::Client;
-    use super::super::leader::{Candidate, Leader, Primary, Stance, Start};
-    use super::super::message::{ClientId, Command, Decree, Instance, RequestId};
-    use super::super::promise_pages::PromisePages;
-    use super::super::quorum::{AcceptorId, AcceptorSet};
-    use super::super::{AnyStateMachine, Ballot, LeaderId, Limits, Members, Node, Quorums};
-    use super::super::{
-        Message, RestoreError, Role, Run, Saving, Setup, StateMachine, Timing, Vote,
-    };
     use super::*;
+    use crate::paxos::client::Client;
+    use crate::paxos::leader::{Candidate, Leader, Primary, Stance, Start};
+    use crate::paxos::message::{ClientId, Command, Decree, Instance, RequestId};
+    use crate::paxos::promise_pages::PromisePages;
+    use crate::paxos::quorum::{AcceptorId, AcceptorSet};
+    use crate::paxos::{
+        AnyStateMachine, Ballot, LeaderId, Limits, Members, Message, Node, Quorums, RestoreError,
+        Role, Run, Saving, Setup, StateMachine, Timing, Vote,
+    };
     use stateright::actor::{Actor, Id, Out};
     use std::borrow::Cow;
     use std::sync::Arc;
@@ -347,7 +347,7 @@ mod tests {
 
     #[test]
     fn checks_take_a_constant_time_per_step() {
-        let mut large = super::super::acceptor::State::default();
+        let mut large = crate::paxos::acceptor::State::default();
         assert_eq!(State::Acceptor(large.clone()).size(), 0);
         let (_, mut broken) = states();
         broken.round += 1;

@@ -253,11 +253,11 @@ impl Learner {
 
 #[cfg(test)]
 mod tests {
-    use super::super::block::tests::decrees;
-    use super::super::message::{LeaderId, Vote};
-    use super::super::quorum::Quorums;
-    use super::super::rules::PAXOS;
     use super::*;
+    use crate::paxos::block::tests::decrees;
+    use crate::paxos::message::{LeaderId, Vote};
+    use crate::paxos::quorum::Quorums;
+    use crate::paxos::rules::PAXOS;
     use stateright::actor::Id;
 
     fn vote(instance: u64, round: u32) -> Vote {

@@ -90,8 +90,8 @@ mod tests {
 
     use proptest::prelude::*;
 
-    use super::super::{ClientId, Command, Executor, Limits, PAXOS, Refusal, RequestId, Retention};
     use super::*;
+    use crate::paxos::{ClientId, Command, Executor, Limits, PAXOS, Refusal, RequestId, Retention};
 
     struct Log {
         executor: Executor,

@@ -262,7 +262,7 @@ impl RestoreError {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Answer {
     /// The reply of the state machine.
-    Reply(#[serde(with = "super::encoding::bytes")] Arc<[u8]>),
+    Reply(#[serde(with = "crate::paxos::encoding::bytes")] Arc<[u8]>),
     /// The command was applied, but its reply was longer than 32 KiB, which is too long to send.
     /// The field is the length of the reply in bytes.
     TooLong(u64),
@@ -924,9 +924,8 @@ impl fmt::Debug for Checkpointed {
 
 #[cfg(test)]
 mod tests {
-    use super::super::message::Command;
-    use super::super::message::{ClientId, RequestId};
     use super::*;
+    use crate::paxos::message::{ClientId, Command, RequestId};
     use proptest::prelude::*;
     use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 

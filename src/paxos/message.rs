@@ -200,7 +200,7 @@ pub struct Command {
     /// leaders can forget these answers.
     pub acknowledged: u64,
     /// The input of the state machine, at most 32 KiB.
-    #[serde(with = "super::encoding::bytes")]
+    #[serde(with = "crate::paxos::encoding::bytes")]
     pub payload: Arc<[u8]>,
 }
 
@@ -686,9 +686,9 @@ pub enum Message {
     Trimmed { until: Instance },
     /// Leader to leader: a snapshot that replaces decrees that the sender has deleted. The runtime
     /// does not send the snapshot in a datagram: the receiver fetches it in pieces.
-    Snapshot(#[serde(with = "super::encoding::never")] Arc<Snapshot>),
+    Snapshot(#[serde(with = "crate::paxos::encoding::never")] Arc<Snapshot>),
     /// A message between the members of this epoch. Messages of epoch 0 have no such envelope.
-    In(u32, #[serde(deserialize_with = "super::encoding::inner")] Box<Message>),
+    In(u32, #[serde(deserialize_with = "crate::paxos::encoding::inner")] Box<Message>),
     /// Leader to member: the sender has applied the Close with which this epoch begins.
     Begin(Epoch),
     /// Member to leader: asks for `Begin`.
@@ -785,8 +785,8 @@ fn write_votes(f: &mut fmt::Formatter<'_>, votes: &[Vote]) -> fmt::Result {
 
 #[cfg(test)]
 mod tests {
-    use super::super::rules::PAXOS;
     use super::*;
+    use crate::paxos::rules::PAXOS;
     use proptest::prelude::*;
 
     fn ballot(round: u32, leader: u16) -> Ballot {

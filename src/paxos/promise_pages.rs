@@ -171,8 +171,8 @@ fn later(one: Option<Instance>, other: Option<Instance>) -> Option<Instance> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::message::Decree;
     use super::*;
+    use crate::paxos::message::Decree;
     use proptest::prelude::*;
     use std::collections::BTreeSet;
 

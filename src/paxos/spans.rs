@@ -212,8 +212,8 @@ mod tests {
     use proptest::prelude::*;
     use rustc_hash::FxBuildHasher;
 
-    use super::super::block::tests::decrees;
     use super::*;
+    use crate::paxos::block::tests::decrees;
 
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]

@@ -6,19 +6,21 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::cluster::backup::{Backup, BackupError};
-use crate::cluster::client::Client;
-use crate::cluster::member::Member;
-use crate::cluster::status_client::StatusClient;
+use super::common::{Cluster as Members, Temporary};
+use crate::client::Client;
+use crate::client::backup::{Backup, BackupError};
+use crate::client::status_client::StatusClient;
 use crate::demo::{Cluster, Config, Handle, Report, Runtime, run};
 use crate::machine::kv::{KvCommand, KvReply, KvStore};
+use crate::member::Member;
+use crate::membership::identity::ClusterIdentity;
+use crate::membership::party::Party;
 use crate::paxos::{
     Answer, Ballot, ClientId, Command, Decree, Done, Instance, LeaderId, Message, Outcome, Quorums,
     RequestId, Run, Vote,
 };
-use crate::runtime::identity::{ClusterIdentity, Me, Party};
-use crate::runtime::wire::{Header, encode_one};
-use crate::tests::common::{Cluster as Members, Temporary};
+use crate::wire::me::Me;
+use crate::wire::{Header, encode_one};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 

@@ -7,20 +7,20 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
-use crate::cluster::config::ClusterConfig;
-use crate::cluster::member::Member;
+use crate::config::ClusterConfig;
+use crate::env::Environment;
+use crate::env::folder::SystemFiles;
 use crate::lab::processes::free_ports;
+use crate::member::Member;
+use crate::membership::identity::{ClusterId, ClusterIdentity, MemberRoles};
 use crate::paxos::{
     AnyStateMachine, Ballot, ClientId, Decree, Instance, LeaderId, Message, Record, RequestId,
     RestoreError, StateMachine, Vote,
 };
-use crate::runtime::environment::Environment;
-use crate::runtime::identity::{ClusterId, ClusterIdentity, MemberRoles};
-use crate::runtime::journal::disk::{DiskJournal, JournalError, create};
-use crate::runtime::journal::folder::SystemFiles;
-use crate::runtime::journal::identity::{Identity, JournalId};
 use crate::simulation::disk::Disk;
 use crate::simulation::environment::{Seeded, VirtualClock};
+use crate::storage::journal::disk::{DiskJournal, JournalError, create};
+use crate::storage::journal::identity::{Identity, JournalId};
 
 /// An empty temporary folder, which is removed when this value is dropped.
 #[derive(Debug)]

@@ -1,12 +1,10 @@
 //! Tests of the configuration file: its settings, its errors, and the identity of the cluster.
 
-use crate::cluster::config::{
-    Address, ClusterConfig, ConfigError, MAX_FILE, MAX_MEMBERS, MemberConfig,
-};
+use crate::config::{Address, ClusterConfig, ConfigError, MAX_FILE, MAX_MEMBERS, MemberConfig};
+use crate::net::udp::{PATH, loopback_path};
 use crate::paxos::limits::MAX_DATAGRAM;
 use crate::paxos::{Limits, Quorums, Timing};
-use crate::runtime::parts::LEAST_PATH;
-use crate::runtime::udp::{PATH, loopback_path};
+use crate::wire::fragments::LEAST_PATH;
 use proptest::prelude::*;
 
 fn parse(text: &str) -> Result<ClusterConfig, ConfigError> {

@@ -7,21 +7,23 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::cluster::client::Client;
-use crate::cluster::config::ClusterConfig;
-use crate::cluster::driver::{ClientError, Driver, SessionKey};
-use crate::cluster::net::{Link, Net};
+use super::common::environment;
+use crate::client::Client;
+use crate::client::driver::{ClientError, Driver, SessionKey};
+use crate::client::net::{Link, Net};
+use crate::config::ClusterConfig;
+use crate::env::Clock;
+use crate::membership::identity::ClusterId;
+use crate::membership::party::Party;
+use crate::net::pump::Received;
 use crate::paxos::{
     Answer, ClientId, Command, Done, Instance, LeaderId, Message, Outcome, Refusal, Rejected,
     RequestId, Session, Settled, Unknown,
 };
-use crate::runtime::environment::Clock;
-use crate::runtime::identity::{ClusterId, Me, Party};
-use crate::runtime::notice::Notice;
-use crate::runtime::pump::Received;
-use crate::runtime::wire::{Framed, encode_one, open};
 use crate::simulation::environment::VirtualClock;
-use crate::tests::common::environment;
+use crate::wire::me::Me;
+use crate::wire::notice::Notice;
+use crate::wire::{Framed, encode_one, open};
 
 fn config() -> ClusterConfig {
     let config = ClusterConfig::sample("hand-made", 3, 7101).unwrap().parse().unwrap();

@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
+use crate::host::disk_latency::ELECTION_SYNCS;
 use crate::lab::chaos::plan::{File, FileMember};
+use crate::member::run::QUEUE;
+use crate::membership::identity::ClusterId;
 use crate::paxos::*;
-use crate::runtime::disk_latency::ELECTION_SYNCS;
-use crate::runtime::identity::ClusterId;
-use crate::runtime::journal::segment::SMALLEST_SEGMENT;
-use crate::runtime::run::QUEUE;
 use crate::simulation::scenario::{Fault, Load, Machine, Network, Planned, Scenario, Time};
 use crate::simulation::{Options, Report, Simulator};
+use crate::storage::journal::segment::SMALLEST_SEGMENT;
 
 fn millis(millis: f64) -> Duration {
     Duration::from_secs_f64(millis / 1000.0)

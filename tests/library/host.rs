@@ -10,34 +10,35 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
+use super::common::{Temporary, environment, identity_of, new_journal, open as open_journal};
+use super::snapshots::{Gate, Incremental, numbered_put, stored};
+use crate::env::Environment;
+use crate::env::counters::Counters;
+use crate::env::folder::Directory;
+use crate::host::admission::{Admission, Handshake, Opened};
+use crate::host::{Host, HostError, HostedActor, Ready};
 use crate::machine::kv::KvStore;
+use crate::membership::party::Party;
+use crate::net::pump::Turn;
+use crate::net::udp::Transport;
 use crate::paxos::limits::{MAX_COMMAND, MAX_DATAGRAM};
 use crate::paxos::{
     Acceptor, AcceptorId, AcceptorSet, AnyStateMachine, Ballot, ClientId, Command, Decree,
     Instance, Leader, LeaderId, Limits, Members, Message, Node, Quorums, Record, RequestId, Role,
     Run, Saving, Setup, Start, State, Storage, Timer, Timing, Vote,
 };
-use crate::runtime::environment::Environment;
-use crate::runtime::handshake::{Admission, Handshake, Opened};
-use crate::runtime::host::{Host, HostError, HostedActor, Ready};
-use crate::runtime::identity::{Me, Party};
-use crate::runtime::journal::folder::Directory;
-use crate::runtime::journal::identity::{Identity, JournalId};
-use crate::runtime::journal::peers::{Peers, Remembered};
-use crate::runtime::journal::segment::SEGMENT;
-use crate::runtime::journal::{Journal, MemoryJournal};
-use crate::runtime::keys::Access;
-use crate::runtime::notice::Notice;
-use crate::runtime::pump::{BATCH_BYTES, Datagram, Turn};
-use crate::runtime::snapshots::{Keeper, SnapshotDir, Transfer};
-use crate::runtime::status::{Counters, Report, StatusRequest};
-use crate::runtime::udp::Transport;
-use crate::runtime::wire::{BUNDLE, Frame, Framed, Header, Kind, encode_one, open};
 use crate::simulation::environment::{Disks, Seeded, VirtualClock};
-use crate::tests::common::{
-    Temporary, environment, identity_of, new_journal, open as open_journal,
-};
-use crate::tests::snapshots::{Gate, Incremental, numbered_put, stored};
+use crate::status::{Report, StatusRequest};
+use crate::storage::journal::identity::{Identity, JournalId};
+use crate::storage::journal::peers::{Peers, Remembered};
+use crate::storage::journal::segment::SEGMENT;
+use crate::storage::journal::{Journal, MemoryJournal};
+use crate::storage::snapshots::{Keeper, SnapshotDir, Transfer};
+use crate::wire::datagram::{BATCH_BYTES, Datagram};
+use crate::wire::keys::Access;
+use crate::wire::me::Me;
+use crate::wire::notice::Notice;
+use crate::wire::{BUNDLE, Frame, Framed, Header, Kind, encode_one, open};
 use stateright::actor::{self, Actor, Id, Out};
 
 /// A log of all saved records and sent messages, in order.
@@ -951,7 +952,7 @@ fn the_key_of_a_client_does_not_speak_for_a_member_even_in_parts() {
     let log = Log::default();
     let mut host = start(None, MemoryJournal::default(), &log, Arc::default()).unwrap();
     let whole = datagram(0, &vec![prepare(0); 200]);
-    let parts = crate::runtime::parts::cut(&whole.bytes, 512, 1).unwrap();
+    let parts = crate::wire::fragments::cut(&whole.bytes, 512, 1).unwrap();
     let disguised = parts.iter().map(|part| {
         let mut part = part.clone();
         part[6..26].copy_from_slice(

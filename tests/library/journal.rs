@@ -6,18 +6,17 @@ use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
+use super::common::{Temporary, identity, new_journal, open, vote};
+use crate::env::folder::{Directory, Folder};
+use crate::host::HostError;
 use crate::paxos::limits::{MAX_COMMAND, MAX_DATAGRAM};
 use crate::paxos::{Ballot, Decree, Instance, LeaderId, Record, Standing, Vote};
-use crate::runtime::host::HostError;
-use crate::runtime::journal::Journal;
-use crate::runtime::journal::disk::{DiskJournal, JournalError, create, inspect};
-use crate::runtime::journal::folder::{Directory, Folder};
-use crate::runtime::journal::identity::{Identity, JournalId};
-use crate::runtime::journal::segment::SEGMENT;
-use crate::runtime::journal::segment::SMALLEST_SEGMENT;
-use crate::runtime::pump::BATCH_BYTES;
 use crate::simulation::disk::{Disk, SECTOR};
-use crate::tests::common::{Temporary, identity, new_journal, open, vote};
+use crate::storage::journal::Journal;
+use crate::storage::journal::disk::{DiskJournal, JournalError, create, inspect};
+use crate::storage::journal::identity::{Identity, JournalId};
+use crate::storage::journal::segment::{SEGMENT, SMALLEST_SEGMENT};
+use crate::wire::datagram::BATCH_BYTES;
 use proptest::prelude::*;
 
 /// Creates a journal with these batches, in segments of the minimum size.

@@ -8,21 +8,21 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::cluster::change::Change;
-use crate::cluster::client::{Client, MOST_BYTES, MOST_REQUESTS, Pending, SharedClient};
-use crate::cluster::driver::ClientError;
-use crate::cluster::health::judge;
-use crate::cluster::member::Member;
-use crate::cluster::status_client::StatusClient;
+use super::common::{Cluster, Temporary, Touchy, alone, three_members};
+use crate::client::change::Change;
+use crate::client::driver::ClientError;
+use crate::client::health::judge;
+use crate::client::status_client::StatusClient;
+use crate::client::{Client, MOST_BYTES, MOST_REQUESTS, Pending, SharedClient};
+use crate::host::HostError;
 use crate::machine::Ledger;
 use crate::machine::kv::{KvCommand, KvStore};
+use crate::member::Member;
+use crate::net::pump::End;
 use crate::paxos::{
     Answer, AnyStateMachine, Outcome, Rejected, RequestId, RestoreError, State, StateMachine,
     Unknown,
 };
-use crate::runtime::host::HostError;
-use crate::runtime::pump::End;
-use crate::tests::common::{Cluster, Temporary, Touchy, alone, three_members};
 
 /// A member saves some data when it stops. Dropping the member waits for this, so the member can start again at once.
 #[test]

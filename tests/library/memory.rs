@@ -5,10 +5,10 @@ use std::borrow::Cow;
 use std::fs;
 use std::sync::Arc;
 
+use super::common::alone;
 use crate::machine::kv::{KvCommand, KvStore};
 use crate::paxos::limits::REMEMBERED;
 use crate::paxos::*;
-use crate::tests::common::alone;
 use stateright::actor::{Actor, Id, Out};
 
 /// The memory that each instance takes in the log, in bytes. This test does not trim the log.
@@ -154,10 +154,10 @@ huge!(
 #[cfg(target_os = "linux")]
 fn only_a_machine_that_was_written_for_a_limit_gets_one_unasked() {
     fn is_served(machine: impl StateMachine, limit: Option<u64>) -> bool {
-        let mut config = crate::tests::common::three_members("huge");
+        let mut config = super::common::three_members("huge");
         config.members.truncate(1);
         limit.into_iter().for_each(|limit| config.set_store_limit(limit));
-        let cluster = crate::tests::common::Cluster::start_with(config, machine);
+        let cluster = super::common::Cluster::start_with(config, machine);
         let mut client = crate::Client::new(&cluster.config).unwrap();
         let outcome = client.propose(b"read", std::time::Duration::from_secs(60)).unwrap();
         assert_eq!(matches!(outcome, Outcome::Done(_)), client.store_full().is_none());

@@ -6,17 +6,18 @@ use std::sync::Arc;
 
 use stateright::actor::{Actor, Out};
 
-use crate::cluster::config::ClusterConfig;
+use super::common::Temporary;
 use crate::codec::to_vec;
+use crate::config::ClusterConfig;
+use crate::env::Environment;
+use crate::membership::party::Party;
 use crate::paxos::{
     AcceptorId, Ballot, ClientId, Command, Decree, Instance, LeaderId, Message, Node, Record,
     RequestId, Run, Saving, State, Storage, Timer, Vote,
 };
-use crate::runtime::environment::Environment;
-use crate::runtime::identity::{Me, Party};
-use crate::runtime::recording::{Block, Input, LIVES, LifeName, MOST, Recorder, RecordingError};
 use crate::simulation::replay::{ReplayError, Replayed, replay};
-use crate::tests::common::Temporary;
+use crate::storage::recording::{Block, Input, LIVES, LifeName, MOST, Recorder, RecordingError};
+use crate::wire::me::Me;
 
 const ACCEPTOR: Party = Party::Acceptor(AcceptorId(0));
 const LEADER: Party = Party::Leader(LeaderId(0));

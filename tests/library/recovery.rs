@@ -6,16 +6,16 @@ use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use super::common::{Temporary, identity, open, vote};
+use crate::env::folder::{Directory, Folder};
 use crate::paxos::{
     Ballot, ClientId, Command, Decree, Instance, LeaderId, Record, RequestId, Vote,
 };
-use crate::runtime::journal::Journal;
-use crate::runtime::journal::disk::{DiskJournal, JournalError, create, inspect, is_made};
-use crate::runtime::journal::folder::{Directory, Folder};
-use crate::runtime::journal::identity::{Identity, JournalId};
-use crate::runtime::journal::segment::SMALLEST_SEGMENT;
 use crate::simulation::disk::Disk;
-use crate::tests::common::{Temporary, identity, open, vote};
+use crate::storage::journal::Journal;
+use crate::storage::journal::disk::{DiskJournal, JournalError, create, inspect, is_made};
+use crate::storage::journal::identity::{Identity, JournalId};
+use crate::storage::journal::segment::SMALLEST_SEGMENT;
 
 const SECTOR: usize = 512;
 /// The free space in the first segment, in bytes, for a journal that should end in the second segment.

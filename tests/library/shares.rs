@@ -9,23 +9,25 @@ use std::time::Duration;
 
 use stateright::actor::Id;
 
+use super::common::{environment, identity_of};
+use crate::host::{Host, Ready};
 use crate::machine::batch::{KvCondition, KvOperation};
 use crate::machine::kv::{KvCommand, KvStore};
+use crate::membership::party::Party;
+use crate::net::pump::Turn;
+use crate::net::udp::Transport;
 use crate::paxos::{
     AcceptorId, AcceptorSet, AnyStateMachine, ClientId, Command, Instance, Leader, LeaderId,
     Limits, Members, Message, Node, Quorums, Refusal, RequestId, Role, Saving, Setup, Start,
     StoreFull, Timing,
 };
-use crate::runtime::host::{Host, Ready};
-use crate::runtime::identity::{Me, Party};
-use crate::runtime::journal::MemoryJournal;
-use crate::runtime::keys::Quota;
-use crate::runtime::pump::{Datagram, Turn};
-use crate::runtime::status::StatusRequest;
-use crate::runtime::udp::Transport;
-use crate::runtime::wire::{BUNDLE, Frame, Framed, Kind, open};
 use crate::simulation::environment::VirtualClock;
-use crate::tests::common::{environment, identity_of};
+use crate::status::StatusRequest;
+use crate::storage::journal::MemoryJournal;
+use crate::wire::datagram::Datagram;
+use crate::wire::keys::Quota;
+use crate::wire::me::Me;
+use crate::wire::{BUNDLE, Frame, Framed, Kind, open};
 
 const LEADER: Party = Party::Leader(LeaderId(0));
 const ACCEPTOR: Party = Party::Acceptor(AcceptorId(0));

@@ -10,25 +10,25 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 use proptest::prelude::*;
 use stateright::actor::Id;
 
-use crate::cluster::backup::{BackupError, Download};
+use super::common::identity_of;
+use crate::client::backup::{BackupError, Download};
+use crate::env::Environment;
+use crate::env::folder::Medium;
 use crate::lab::cleanup::Scratch;
 use crate::machine::kv::{KvCommand, KvStore};
+use crate::membership::identity::{ClusterId, ClusterIdentity};
 use crate::paxos::executor::Sessions;
 use crate::paxos::learner::Learner;
 use crate::paxos::spans::Spans;
 use crate::paxos::{
     AnyStateMachine, Command, Decree, Instance, RestoreError, Retention, Snapshot, StateMachine,
 };
-use crate::runtime::chain::Chain;
-use crate::runtime::environment::Environment;
-use crate::runtime::identity::{ClusterId, ClusterIdentity};
-use crate::runtime::journal::folder::Medium;
-use crate::runtime::snapshots::{
-    Fetch, History, Keeper, MOST_HISTORIES, PIECE, SnapshotDir, SnapshotError, Stored, Transfer,
-};
 use crate::simulation::disk::Disk;
 use crate::simulation::environment::{Disks, Seeded, VirtualClock};
-use crate::tests::common::identity_of;
+use crate::storage::history_hash::Chain;
+use crate::storage::snapshots::{
+    Fetch, History, Keeper, MOST_HISTORIES, PIECE, SnapshotDir, SnapshotError, Stored, Transfer,
+};
 
 fn cluster(id: u128) -> Arc<ClusterIdentity> {
     Arc::new(ClusterIdentity { id: ClusterId(id), ..identity_of(&[("n1", true, true)]) })

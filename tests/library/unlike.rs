@@ -11,20 +11,22 @@ use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
 
-use crate::cluster::member::Installation;
+use super::common::{Cluster, three_members};
+use crate::env::folder::Folder;
+use crate::env::{Clock, Environment};
+use crate::host::{Host, Ready};
+use crate::member::Installation;
+use crate::membership::party::Party;
+use crate::net::pump::Turn;
+use crate::net::udp::Transport;
 use crate::paxos::{Command, Message, Node, leader};
-use crate::runtime::environment::{Clock, Environment};
-use crate::runtime::host::{Host, Ready};
-use crate::runtime::identity::{Me, Party};
-use crate::runtime::journal::disk::DiskJournal;
-use crate::runtime::journal::folder::Folder;
-use crate::runtime::pump::{Datagram, Turn};
-use crate::runtime::snapshots::{Transfer, is_snapshot};
-use crate::runtime::status::{Concerns, Report, StatusRequest};
-use crate::runtime::udp::Transport;
-use crate::runtime::wire::{Framed, encode_one, open};
 use crate::simulation::environment::{Disks, Seeded, VirtualClock};
-use crate::tests::common::{Cluster, three_members};
+use crate::status::{Concerns, Report, StatusRequest};
+use crate::storage::journal::disk::DiskJournal;
+use crate::storage::snapshots::{Transfer, is_snapshot};
+use crate::wire::datagram::Datagram;
+use crate::wire::me::Me;
+use crate::wire::{Framed, encode_one, open};
 use crate::*;
 
 const DAY: i64 = 86_400_000;

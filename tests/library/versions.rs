@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::RecvTimeoutError;
 
-use crate::cluster::client::Client;
-use crate::cluster::config::ClusterConfig;
-use crate::cluster::member::Member;
-use crate::cluster::status_client::StatusClient;
+use super::common::{Cluster, Temporary, three_members};
+use crate::client::Client;
+use crate::client::status_client::StatusClient;
+use crate::config::ClusterConfig;
+use crate::member::Member;
+use crate::net::pump::End;
 use crate::paxos::{Answer, AnyStateMachine, Done, Outcome, RestoreError, StateMachine};
-use crate::runtime::pump::End;
-use crate::runtime::status::{RoleStatus, Status};
-use crate::tests::common::{Cluster, Temporary, three_members};
+use crate::status::{RoleStatus, Status};
 
 const WITHIN: Duration = Duration::from_secs(60);
 

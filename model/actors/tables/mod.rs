@@ -19,9 +19,9 @@ use stateright::actor::{
 };
 
 pub(super) use self::rows::envelopes;
-use super::super::engine::universe::Within;
-use super::super::engine::weight::{ENTRY, Index, Scale};
 use super::{Checkable, History};
+use crate::model::engine::universe::Within;
+use crate::model::engine::weight::{ENTRY, Index, Scale};
 
 pub(super) type Action<A> =
     ActorModelAction<<A as Actor>::Msg, <A as Actor>::Timer, <A as Actor>::Random>;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use stateright::actor::{ActorModelState, Envelope, Network, RandomChoices, Timers};
 
-use super::super::super::engine::observe::{FactsId, Monitor, NO_FACTS, Observer};
-use super::super::property::{FactObserver, Part};
-use super::super::{Checkable, History};
 use super::{Kind, Local, NO_MESSAGE, Same, Tables};
+use crate::model::actors::property::{FactObserver, Part};
+use crate::model::actors::{Checkable, History};
+use crate::model::engine::observe::{FactsId, Monitor, NO_FACTS, Observer};
 
 impl<A: Checkable, C, H: History> Tables<'_, A, C, H> {
     /// Returns the row of a state.

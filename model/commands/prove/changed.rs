@@ -15,8 +15,7 @@ use crate::proof::sensitivity::{Row, Without, changes};
 use crate::proof::spec::faults::FAULTS;
 use crate::proof::spec::vocabulary::{BALLOT, INSTANCE, NODE, VALUE};
 use crate::proof::spec::{Named, specifications};
-use crate::text::counted;
-use crate::text::unknown;
+use crate::text::{counted, unknown};
 
 #[derive(Serialize)]
 struct Json {

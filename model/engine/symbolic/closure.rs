@@ -13,13 +13,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use rustc_hash::FxHashMap;
 use stateright::actor::Actor;
 
-use super::super::diagram::{Cache, Diagram, EMPTY, END, Node, Value, Variable};
-use super::super::universe::{
-    CheckableActor, CoreId, MessageId, NOTHING, Outcome, SetId, Universe,
-};
-use super::super::weight::Index;
 use super::Symbolic;
 use super::moves::{Offered, Offers};
+use crate::model::engine::diagram::{Cache, Diagram, EMPTY, END, Node, Value, Variable};
+use crate::model::engine::universe::{
+    CheckableActor, CoreId, MessageId, NOTHING, Outcome, SetId, Universe,
+};
+use crate::model::engine::weight::Index;
 
 /// A step as the variables below the actor's core see it. A field that no longer matters has the value that it has in
 /// [`Step::NONE`].

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::super::diagram::{Diagram, EMPTY, END, Edge, Node, Value, Variable};
-use super::super::observe::{FactsId, Judged, Monitor, NO_FACTS, Observer, Scope};
-use super::super::run::{LocalConfiguration, Run, RunStep, cuts_of_start, step_between};
-use super::super::universe::{
+use super::{Progress, Symbolic};
+use crate::model::engine::diagram::{Diagram, EMPTY, END, Edge, Node, Value, Variable};
+use crate::model::engine::observe::{FactsId, Judged, Monitor, NO_FACTS, Observer, Scope};
+use crate::model::engine::run::{LocalConfiguration, Run, RunStep, cuts_of_start, step_between};
+use crate::model::engine::universe::{
     CheckableActor, CoreId, MessageId, NOTHING, Outcome, Stimulus, UniverseError,
 };
-use super::{Progress, Symbolic};
 
 impl<A: CheckableActor> Symbolic<'_, A> {
     /// Judges all states of the set, and returns true if the observer finds something in any of them. Values with the

@@ -9,10 +9,10 @@
 use indexmap::IndexSet;
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
-use super::super::diagram::{EMPTY, END, Live, Node, Variable};
-use super::super::universe::{CheckableActor, CoreId, MessageId, Outcome, SetId};
-use super::super::weight::ENTRY;
 use super::{EnvironmentId, Symbolic};
+use crate::model::engine::diagram::{EMPTY, END, Live, Node, Variable};
+use crate::model::engine::universe::{CheckableActor, CoreId, MessageId, Outcome, SetId};
+use crate::model::engine::weight::ENTRY;
 
 /// Sets of messages, each with its outbox, in the order of the outboxes from the top down.
 type Notes = Vec<(Variable, SetId)>;

@@ -2,9 +2,9 @@
 
 use rustc_hash::FxHashMap;
 
-use super::super::diagram::{EMPTY, END, Node};
-use super::super::universe::{CheckableActor, CoreId, MessageId, Universe};
 use super::Symbolic;
+use crate::model::engine::diagram::{EMPTY, END, Node};
+use crate::model::engine::universe::{CheckableActor, CoreId, MessageId, Universe};
 
 /// A set of marks, with one bit for each. A state has the marks of its cores and of its sent messages.
 pub type Marks = u32;

@@ -8,9 +8,9 @@ use std::{fs, io};
 
 use fastrand::Rng;
 
-use crate::runtime::identity::ClusterId;
-use crate::runtime::journal::disk::inspect;
-use crate::runtime::journal::folder::Folder;
+use crate::env::folder::Folder;
+use crate::membership::identity::ClusterId;
+use crate::storage::journal::disk::inspect;
 
 /// The members with each role. A member with both roles is in both lists.
 #[derive(Clone, Debug)]

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use super::verdict::{Exchange, Told};
-use crate::cluster::client::Client;
-use crate::cluster::config::ClusterConfig;
-use crate::cluster::driver::ClientError;
+use crate::client::Client;
+use crate::client::driver::ClientError;
+use crate::config::ClusterConfig;
 use crate::machine::batch::KvOperation;
 use crate::machine::kv::{Bytes, KvCommand, KvReply, KvStore};
 use crate::paxos::{Answer, AnyStateMachine, Done, LeaderId, Outcome};

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
-use super::super::executor::Executor;
-use super::super::limits::Limits;
-use super::super::message::StoreFull;
-use super::super::session::Unknown;
+use super::Unknown;
 use super::*;
+use crate::paxos::executor::Executor;
+use crate::paxos::limits::Limits;
+use crate::paxos::message::StoreFull;
 
 const LEADERS: u16 = 3;
 const LIMITS: fn() -> Limits = || Limits { lease: 4, client_window: 3, ..Limits::default() };
@@ -220,7 +220,7 @@ impl World {
             payload: [][..].into(),
         });
         let before = self.executor.applied().len();
-        let retention = (PAXOS.retention)(&LIMITS(), &super::super::leader::Stance::Follower(None));
+        let retention = (PAXOS.retention)(&LIMITS(), &crate::paxos::leader::Stance::Follower(None));
         self.executor.execute((instance, command.view()), |_| None, retention, &PAXOS);
         if self.executor.applied().len() > before && command.id.client != stranger {
             assert!(self.applied.insert(name(command.id)), "{command} is applied twice");

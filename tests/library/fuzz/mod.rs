@@ -12,23 +12,24 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use crate::cluster::config::ClusterConfig;
+use crate::config::ClusterConfig;
+use crate::env::folder::{Folder, Helper, Maker, Medium};
+use crate::host::admission::Handshake;
+use crate::host::references::Reference;
 use crate::machine::Ledger;
 use crate::machine::kv::{KvCommand, KvReply, KvStore};
+use crate::membership::Membership;
+use crate::membership::identity::ClusterIdentity;
 use crate::paxos::{Message, Record, StateMachine};
-use crate::runtime::handshake::Handshake;
-use crate::runtime::identity::ClusterIdentity;
-use crate::runtime::journal::disk::{JournalError, create, inspect};
-use crate::runtime::journal::folder::{Folder, Helper, Maker, Medium};
-use crate::runtime::journal::identity::{Identity, JournalId};
-use crate::runtime::journal::segment::SMALLEST_SEGMENT;
-use crate::runtime::membership::{Greeting, Membership};
-use crate::runtime::notice::Notice;
-use crate::runtime::parts::{Assembly, LEAST_PATH, cut};
-use crate::runtime::references::Reference;
-use crate::runtime::status::{Report, StatusRequest};
-use crate::runtime::wire::{Framed, HEADER, Header, WireError, encode_one, open};
 use crate::simulation::disk::Disk;
+use crate::status::{Report, StatusRequest};
+use crate::storage::journal::disk::{JournalError, create, inspect};
+use crate::storage::journal::identity::{Identity, JournalId};
+use crate::storage::journal::segment::SMALLEST_SEGMENT;
+use crate::wire::fragments::{Assembly, LEAST_PATH, cut};
+use crate::wire::greeting::Greeting;
+use crate::wire::notice::Notice;
+use crate::wire::{Framed, HEADER, Header, WireError, encode_one, open};
 use fastrand::Rng;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -306,7 +307,7 @@ fn targets(samples: &Samples) -> Vec<Target> {
         framed::<Reference>("votes", 40, &votes(&samples.messages)),
         framed::<Notice>("notice", 40, &samples.notices),
         bare("greeting", 40, &greetings(), |mut bytes| {
-            let known = Membership::from(&crate::tests::common::identity().cluster);
+            let known = Membership::from(&super::common::identity().cluster);
             Read::of(Greeting::take(&mut bytes).ok().and_then(|it| it.news(&known)))
         }),
         part(&samples.messages),
@@ -451,7 +452,7 @@ fn votes(messages: &[Message]) -> Vec<Reference> {
 /// Greetings that tell of the next epoch.
 fn greetings() -> [Greeting; 2] {
     let members = [("n1", true, true), ("n2", true, false), ("n3", false, true)];
-    let founding = Membership::from(&crate::tests::common::identity_of(&members));
+    let founding = Membership::from(&super::common::identity_of(&members));
     let epoch = founding.after(&founding.close().unwrap()).map(|next| next.epoch);
     [false, true].map(|is_released| Greeting {
         stage: (1, is_released),

@@ -1,24 +1,25 @@
 //! Random valid values of all types that the decoders read.
 
+use crate::env::counters::Counts;
+use crate::host::admission::Handshake;
 use crate::machine::kv::{KvCommand, KvReply};
+use crate::membership::identity::{ClusterId, ClusterIdentity, MemberRoles};
+use crate::net::udp::Network;
 use crate::paxos::limits::{MAX_COMMAND, MAX_DATAGRAM, PAGE};
 use crate::paxos::{
     AcceptorId, Answer, Ballot, ClientId, Command, Decree, Done, Epoch, Instance, LeaderId,
     Message, Record, Refusal, RequestId, Run, Vote,
 };
-use crate::runtime::chain::HistoryDigest;
-use crate::runtime::handshake::Handshake;
-use crate::runtime::identity::{ClusterId, ClusterIdentity, MemberRoles};
-use crate::runtime::journal::JournalStats;
-use crate::runtime::journal::identity::JournalId;
-use crate::runtime::journal::peers::Remembered;
-use crate::runtime::notice::Notice;
-use crate::runtime::status::{
-    AcceptorStatus, Counts, LeaderStatus, Noticed, Page, Report, RoleStatus, SlowDisk, Status,
+use crate::status::{
+    AcceptorStatus, LeaderStatus, Noticed, Page, Report, RoleStatus, SlowDisk, Status,
     StatusRequest, StoreStatus, Versions,
 };
-use crate::runtime::udp::Network;
+use crate::storage::history_hash::HistoryDigest;
+use crate::storage::journal::JournalStats;
+use crate::storage::journal::identity::JournalId;
+use crate::storage::journal::peers::Remembered;
 use crate::tests::common::{KINDS, kind_of};
+use crate::wire::notice::Notice;
 use fastrand::Rng;
 use serde::Serialize;
 use serde_bytes::ByteBuf;

@@ -12,12 +12,12 @@ use stateright::actor::{Actor, Id, Out, model_timeout};
 
 use super::tests::Entries;
 use super::*;
+use crate::membership::identity::ClusterIdentity;
 use crate::model::engine::observe::{Judged, Observer};
 use crate::model::engine::universe::{Faults, Universe};
 use crate::paxos::AcceptorId;
-use crate::runtime::identity::ClusterIdentity;
-use crate::runtime::journal::identity::Identity;
 use crate::simulation::disk::Disk;
+use crate::storage::journal::identity::Identity;
 use crate::tests::common::identity_of;
 use crate::tests::hosted::exhaust;
 

@@ -11,6 +11,9 @@ use std::sync::Arc;
 use stateright::actor::{Actor, Command, Id, Out, model_timeout};
 
 use super::{Exhausted, exhaust};
+use crate::host::references::{Reference, References, Route};
+use crate::host::shared::{Common, Shared};
+use crate::membership::party::Party;
 use crate::model::engine::observe::{Judged, Observer, Scope};
 use crate::model::engine::universe::{DiskModel, Universe};
 use crate::model::facts::{Fact, Facts};
@@ -19,10 +22,8 @@ use crate::model::property_observer::PropertyObserver;
 use crate::model::system::{Bounds, Crashes, LeaderBounds, append};
 use crate::model::systems::{BASE, follower, founder};
 use crate::paxos::{Instance, Message, Node, Paxos, Quorums, Saving, State, Storage, Timer};
-use crate::runtime::identity::{Me, Party};
-use crate::runtime::references::{Reference, References, Route};
-use crate::runtime::shared::{Common, Shared};
 use crate::tests::common::identity_of;
+use crate::wire::me::Me;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mutant {

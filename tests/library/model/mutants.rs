@@ -8,8 +8,7 @@ use crate::model::hunt::{Hunt, catch, hunt};
 use crate::model::mutants::{Mutant, SOUND, mutant, mutants};
 use crate::model::properties::{Kind, PROPERTIES, property};
 use crate::model::system::{Bounds, ClientBounds, Effort, LeaderBounds, System};
-use crate::model::systems::system;
-use crate::model::systems::{BASIC, REDUCED};
+use crate::model::systems::{BASIC, REDUCED, system};
 use crate::paxos::{
     Ballot, ClientId, Command, Decree, Instance, LeaderId, PAXOS, Quorums, RequestId, Rules, Start,
     Switch, Timer,

@@ -1,0 +1,396 @@
+//! Asks a cluster who its members are, and who answers at each address.
+//!
+//! Members may be behind, and may be cut off. What they say is current only once it is [confirmed](super::confirmation).
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+
+use super::confirmation::{Confirmation, Confirmed};
+use super::net::{Inbox, Net};
+use super::status_client::StatusError;
+use crate::config::later::stand_in;
+use crate::config::{Address, ClusterConfig};
+use crate::env::LONGEST;
+use crate::membership::party::Party;
+use crate::membership::{Membership, Post};
+use crate::paxos::{DiskId, Instance};
+use crate::wire::greeting::Greeting;
+use crate::wire::notice::Notice;
+use crate::wire::trial::Trial;
+use crate::wire::{Kind, WireError, encode_one};
+
+/// The time between two rounds of greetings.
+const ROUND: Duration = Duration::from_millis(50);
+
+/// An answer counts for this long. It covers a member that waits for a slow disk.
+const FRESH: Duration = Duration::from_secs(2);
+
+/// Greets addresses again and again, and keeps their last answers.
+#[derive(Debug)]
+pub(crate) struct Census {
+    pub(super) config: ClusterConfig,
+    /// The latest membership that anybody has told of.
+    pub(crate) membership: Membership,
+    /// Describes a process of another cluster that has answered.
+    pub(super) stranger: Option<String>,
+    net: Net,
+    inbox: Inbox,
+    answers: Vec<(Address, Option<(Instant, Greeting)>)>,
+    /// The token for the first address. Each further address has the next number.
+    pub(super) token: u64,
+    /// What a change asks of all roles with each greeting.
+    pub(super) trial: Option<Trial>,
+    confirmation: Confirmation,
+    pub(crate) greets_at: Instant,
+}
+
+impl Census {
+    pub(crate) fn new(config: &ClusterConfig, net: Net) -> io::Result<Self> {
+        let random = net.environment().unique()?;
+        let mut census = Census {
+            config: config.clone(),
+            membership: config.founding(),
+            stranger: None,
+            inbox: Inbox::default(),
+            answers: Vec::new(),
+            token: random as u64,
+            confirmation: Confirmation::new((random >> 64) as u64),
+            trial: None,
+            greets_at: net.now(),
+            net,
+        };
+        census.include(config.parties().map(|(_, address)| address.clone()).collect());
+        Ok(census)
+    }
+
+    pub(super) fn now(&self) -> Instant {
+        self.net.now()
+    }
+
+    /// Greets these addresses too.
+    pub(super) fn include(&mut self, mut addresses: Vec<Address>) {
+        addresses.retain(|new| self.answers.iter().all(|(known, _)| known != new));
+        if !addresses.is_empty() {
+            self.answers.extend(addresses.into_iter().map(|address| (address, None)));
+            let book = self
+                .answers
+                .iter()
+                .enumerate()
+                .map(|(index, (at, _))| (stand_in(index), at.clone()));
+            self.net.place(book.collect());
+            self.greets_at = self.now();
+        }
+    }
+
+    /// Greets all addresses if a round is due. Primaries also get this Close, unless it is empty. Returns true if a
+    /// Close was sent.
+    pub(crate) fn greet(&mut self, close: &[u8]) -> Result<bool, StatusError> {
+        if self.now() < self.greets_at {
+            return Ok(false);
+        }
+        self.greets_at = self.now() + ROUND;
+        let mut is_sent = false;
+        for (index, (_, answer)) in self.answers.iter().enumerate() {
+            let is_primary = answer.as_ref().is_some_and(|(_, answer)| answer.is_primary);
+            let close = if is_primary { close.to_vec() } else { Vec::new() };
+            is_sent |= !close.is_empty();
+            let (stage, token) = (self.membership.stage(), self.token.wrapping_add(index as u64));
+            let trial = self.trial.clone();
+            let greeting =
+                Greeting { stage, token, close, trial, asks: true, ..Greeting::default() };
+            self.net.send(
+                stand_in(index),
+                &encode_one(self.net.me().header(Party::Client, 0), &greeting)?,
+            );
+        }
+        if self.primary().is_none() {
+            for post in self.membership.active().filter(|post| self.claim(post).is_some()) {
+                self.send(post.party, &self.confirmation.read(self.net.me(), post.party)?);
+            }
+            self.follow_up()?;
+        }
+        Ok(is_sent)
+    }
+
+    fn follow_up(&self) -> Result<(), WireError> {
+        let question = self.confirmation.follow_up(self.net.me(), self.membership.stage())?;
+        question.iter().for_each(|(leader, frame)| self.send(*leader, frame));
+        Ok(())
+    }
+
+    fn post(&self, party: Party) -> Option<&Post> {
+        self.membership.active().find(|post| post.party == party)
+    }
+
+    fn send(&self, to: Party, frame: &[u8]) {
+        let address = self.post(to).and_then(|post| self.config.address(post));
+        if let Some(index) = self.answers.iter().position(|(at, _)| Some(at) == address.as_ref()) {
+            self.net.send(stand_in(index), frame);
+        }
+    }
+
+    /// Waits for one datagram, but not beyond the next round.
+    pub(crate) fn listen(&mut self) -> io::Result<()> {
+        let Some(datagram) = self.net.receive_once(&mut self.inbox, self.greets_at)? else {
+            return Ok(());
+        };
+        let (opened, now) = (datagram.opened(), self.now());
+        if opened.kind == Kind::Notice {
+            let notice = opened.message::<Notice>().ok();
+            self.stranger = notice.map(|it| it.in_words("a member", self.net.me().cluster()));
+        }
+        if !self.net.me().is_meant(&opened.header) {
+            return Ok(());
+        }
+        if let Ok(greeting) = opened.message() {
+            self.on_greeting(greeting, now);
+        }
+        if self.confirmation.hear(&opened) {
+            self.follow_up().map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
+    fn on_greeting(&mut self, greeting: Greeting, now: Instant) {
+        if let Some(membership) = greeting.news(&self.membership) {
+            self.include(
+                membership.needed().filter_map(|post| self.config.address(post)).collect(),
+            );
+            self.membership = membership;
+        }
+        if let Some((_, answer)) =
+            self.answers.get_mut(greeting.token.wrapping_sub(self.token) as usize)
+        {
+            *answer = Some((now, greeting));
+        }
+    }
+
+    /// The recent answer from this address.
+    pub(super) fn at(&self, address: &Address) -> Option<&Greeting> {
+        let (then, answer) = self.answers.iter().find(|(at, _)| at == address)?.1.as_ref()?;
+        (self.now() < *then + FRESH).then_some(answer)
+    }
+
+    /// The recent answer from the address of a role, whoever has given it.
+    pub(super) fn near(&self, post: &Post) -> Option<&Greeting> {
+        self.at(&self.config.address(post)?)
+    }
+
+    /// The recent answer of a role with the right disk.
+    pub(super) fn of(&self, post: &Post) -> Option<&Greeting> {
+        self.near(post).filter(|answer| answer.disk == post.disk && answer.role == post.name())
+    }
+
+    /// Tells of a role that runs at its address in the file, while the members look for it at that of a later epoch.
+    pub(super) fn misplaced(&self) -> Option<String> {
+        self.membership.active().filter(|post| self.of(post).is_none()).find_map(|post| {
+            let (written, words) = self.config.overruled(post)?;
+            self.at(written).filter(|it| it.disk == post.disk && it.role == post.name())?;
+            Some(words)
+        })
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.membership.active().all(|post| self.near(post).is_some())
+    }
+
+    /// The recent answer of a role that calls itself the primary of the last epoch.
+    fn claim(&self, post: &Post) -> Option<&Greeting> {
+        self.of(post).filter(|it| it.is_primary && it.reached == Some(self.membership.epoch.number))
+    }
+
+    /// `Some` once this census knows all changes of the members that were chosen before it began.
+    pub(crate) fn confirmed(&self) -> Option<Confirmed> {
+        self.confirmation.confirmed()
+    }
+
+    /// The recent answer of the primary, if a quorum has confirmed it since this census began.
+    pub(super) fn primary(&self) -> Option<&Greeting> {
+        self.claim(self.post(self.confirmed()?.leader)?)
+    }
+
+    /// True if somebody calls itself primary, and no quorum has confirmed that yet.
+    pub(super) fn is_confirming(&self) -> bool {
+        self.primary().is_none() && self.membership.active().any(|it| self.claim(it).is_some())
+    }
+
+    /// Returns an error unless somebody has answered who knows at least the epoch of the file.
+    pub(super) fn has_answers(&self) -> Result<(), StatusError> {
+        let is_answered = self.answers.iter().any(|(_, answer)| answer.is_some());
+        match &self.stranger {
+            _ if is_answered && self.membership.epoch.number >= self.config.epoch() => Ok(()),
+            Some(words) => Err(StatusError::Stranger(words.clone())),
+            None => Err(StatusError::Silence("any member in the file".to_owned())),
+        }
+    }
+
+    /// Asks until the answers are enough, or until the time is over.
+    pub(super) fn take(
+        config: &ClusterConfig,
+        within: Duration,
+        is_enough: fn(&Census) -> bool,
+    ) -> Result<Self, StatusError> {
+        let mut census = Census::new(config, Net::new(config)?)?;
+        let deadline = census.now() + within.min(LONGEST);
+        while !is_enough(&census) && census.now() < deadline {
+            census.greet(&[])?;
+            census.listen()?;
+        }
+        census.has_answers().map(|()| census)
+    }
+
+    pub(super) fn list(&self) -> MemberList {
+        let Membership { epoch, is_released, version, .. } = &self.membership;
+        let mut members: Vec<ListedMember> = Vec::new();
+        for post in self.membership.needed() {
+            let state = match (self.of(post), self.near(post)) {
+                (None, Some(other)) if other.role == post.name() => RoleState::OtherDisk,
+                (None, _) => RoleState::Silent,
+                (Some(_), _) if post.is_leaving => RoleState::Leaving,
+                (Some(Greeting { reached: None, .. }), _) => RoleState::Starting,
+                (Some(own), _) if own.reached < Some(epoch.number) => RoleState::CatchingUp,
+                (Some(own), _) if self.primary() == Some(own) => RoleState::Primary,
+                (Some(_), _) => RoleState::Up,
+            };
+            let role = ListedRole {
+                address: self.config.address(post).map(|it| it.to_string()).unwrap_or_default(),
+                disk: (post.disk != DiskId::FOUNDER).then(|| format!("{:032x}", post.disk.0)),
+                since: post.since,
+                speaks: self.of(post).map(|answer| answer.speaks),
+                state,
+            };
+            if members.iter().all(|member| member.name != post.member) {
+                members.push(ListedMember {
+                    name: post.member.clone(),
+                    leader: None,
+                    acceptor: None,
+                });
+            }
+            if let Some(member) = members.iter_mut().find(|member| member.name == post.member) {
+                *if post.is_leader() { &mut member.leader } else { &mut member.acceptor } =
+                    Some(role);
+            }
+        }
+        let config =
+            if epoch.number > 0 { self.config.at(&self.membership) } else { self.config.clone() };
+        MemberList {
+            epoch: epoch.number,
+            begin: epoch.begin,
+            released: *is_released,
+            version: *version,
+            confirmed: self.confirmed().is_some(),
+            members,
+            config,
+            misplaced: self.misplaced(),
+        }
+    }
+}
+
+/// The members of a running cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct MemberList {
+    /// The number of changes since the cluster was founded.
+    pub epoch: u32,
+    /// The first instance that these members decide.
+    pub begin: Instance,
+    /// False while the cluster still needs the members of an earlier epoch.
+    pub released: bool,
+    /// The version of the protocol that the members speak with each other.
+    pub version: u8,
+    /// True if a quorum has confirmed that the list has all changes from before it was asked for. Otherwise the list is
+    /// only what the members that answer remember.
+    pub confirmed: bool,
+    /// The members, including removed ones that are still needed.
+    pub members: Vec<ListedMember>,
+    /// The configuration with these members. [`ClusterConfig::to_toml`] gives its file.
+    #[serde(skip)]
+    pub config: ClusterConfig,
+    /// See [`Census::misplaced`].
+    #[serde(skip)]
+    pub(crate) misplaced: Option<String>,
+}
+
+/// A member in a [`MemberList`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct ListedMember {
+    /// The name of the member.
+    pub name: String,
+    /// The member's leader, if it has one.
+    pub leader: Option<ListedRole>,
+    /// The member's acceptor, if it has one.
+    pub acceptor: Option<ListedRole>,
+}
+
+/// A role of a [`ListedMember`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct ListedRole {
+    /// The host and the port.
+    pub address: String,
+    /// The id of the role's journal; `None` for the first journal of a founder.
+    pub disk: Option<String>,
+    /// The first epoch with this journal.
+    pub since: u32,
+    /// The newest version of the protocol that the role speaks; `None` if it does not answer.
+    pub speaks: Option<u8>,
+    /// What the role is doing.
+    pub state: RoleState,
+}
+
+/// What a role is doing. Later variants deserve more attention.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum RoleState {
+    /// The role takes part.
+    Up,
+    /// The role is the primary leader, as a quorum has confirmed.
+    Primary,
+    /// The role is removed, and must keep running until the change is released.
+    Leaving,
+    /// The role has not reached the cluster's epoch yet.
+    CatchingUp,
+    /// The role waits for the handshakes of other members.
+    Starting,
+    /// The role answers with a disk that the cluster has not named.
+    OtherDisk,
+    /// The role does not answer.
+    Silent,
+}
+
+impl MemberList {
+    /// Asks the cluster. One address of the configuration must answer. Waits at most `within` for silent members, and
+    /// for the list to be [confirmed](MemberList::confirmed).
+    pub fn ask(config: &ClusterConfig, within: Duration) -> Result<Self, StatusError> {
+        let is_enough = |it: &Census| it.is_complete() && it.primary().is_some();
+        Census::take(config, within, is_enough).map(|census| census.list())
+    }
+}
+
+/// The longest time for which [`ClusterConfig::current`] waits.
+const BRIEFLY: Duration = Duration::from_millis(500);
+
+impl ClusterConfig {
+    /// Like [`current`](Self::current), with an instance above all writes so far, if a quorum confirms one.
+    #[cfg(feature = "operator")]
+    pub(crate) fn current_with_end(&self) -> (Self, Option<crate::paxos::Instance>) {
+        let within = Duration::from_secs(1);
+        match Census::take(self, within, |it| it.confirmed().is_some()) {
+            Ok(census) => (census.list().config, census.confirmed().map(|it| it.until)),
+            Err(_) => (self.clone(), None),
+        }
+    }
+
+    /// This configuration with the latest members that anybody tells of, for a [`StatusClient`](crate::StatusClient).
+    /// Returns an unchanged copy if nobody answers within half a second. Other clients follow changes by themselves.
+    /// [`MemberList::ask`] tells whether the members are certainly current.
+    pub fn current(&self) -> Self {
+        let is_enough = |it: &Census| it.primary().is_some() || it.is_complete();
+        Census::take(self, BRIEFLY, is_enough)
+            .map_or_else(|_| self.clone(), |census| census.list().config)
+    }
+}

@@ -1,0 +1,229 @@
+//! Configurations of later epochs: how a file and the members that the cluster has decided on fit together.
+//!
+//! The identity of a cluster always names its founders. A file that lists other members has a section `[founders]`.
+
+use std::sync::Arc;
+
+use super::{Address, ClusterConfig, ConfigError, Founders, MAX_MEMBERS, MemberConfig};
+use crate::membership::identity::MemberRoles;
+use crate::membership::party::{Party, ROLE_KINDS, RoleKind};
+use crate::membership::{Membership, Post};
+use crate::paxos::{LeaderId, Quorums};
+
+/// The party under which a socket knows the address with this index, if the address belongs to no known role.
+pub(crate) fn stand_in(index: usize) -> Party {
+    Party::Leader(LeaderId(u16::MAX.saturating_sub(index as u16)))
+}
+
+impl MemberConfig {
+    /// A member with these addresses, whose data directory is `data/NAME`. If its host is a name, it listens on all
+    /// addresses of its machine.
+    pub fn new(name: &str, leader: Option<Address>, acceptor: Option<Address>) -> Self {
+        let is_named =
+            leader.iter().chain(&acceptor).any(|it| it.ip().is_none() && !it.is_loopback());
+        let bind = is_named.then_some(std::net::Ipv6Addr::UNSPECIFIED.into());
+        MemberConfig {
+            name: name.to_owned(),
+            data: format!("data/{name}").into(),
+            leader,
+            acceptor,
+            bind,
+        }
+    }
+
+    pub(super) fn addresses_mut(&mut self) -> impl Iterator<Item = &mut Address> {
+        [&mut self.leader, &mut self.acceptor].into_iter().flatten()
+    }
+}
+
+impl ClusterConfig {
+    /// The same cluster for a member that this configuration lacks, or has at other addresses. Start the member with
+    /// the result. It becomes a member only through a [`Change`](crate::Change).
+    pub fn with_member(&self, mut member: MemberConfig) -> Result<Self, ConfigError> {
+        let listed = self.listed();
+        for (kind, address) in
+            ROLE_KINDS.into_iter().zip([&mut member.leader, &mut member.acceptor])
+        {
+            let own =
+                listed.active().find(|it| it.member == member.name && RoleKind::of(it) == kind);
+            let party = own.map_or(kind.free_place(&listed), |post| post.party);
+            if let Some(address) = address {
+                (address.later.place, address.later.is_given) = (Some(party.place()), true);
+            }
+        }
+        // An earlier member may have had the same addresses.
+        let mut members = self.placed(&listed);
+        members.retain(|it| {
+            it.name != member.name
+                && !it.addresses().any(|at| member.addresses().any(|own| own == at))
+        });
+        members.push(member);
+        let config = self.with_members(members, self.epoch());
+        config.check_addresses().map(|()| config)
+    }
+
+    /// The same cluster with only this member in it, for reading the member's files.
+    pub(crate) fn with_only(&self, member: MemberConfig) -> Self {
+        self.with_members(vec![member], self.epoch())
+    }
+
+    pub(crate) fn check_addresses(&self) -> Result<(), ConfigError> {
+        let (timing, limits) = Default::default();
+        ClusterConfig { quorums: Quorums::Majority, timing, limits, ..self.clone() }
+            .to_toml()
+            .parse::<ClusterConfig>()
+            .map(drop)
+    }
+
+    /// The epoch whose members this configuration lists.
+    pub fn epoch(&self) -> u32 {
+        self.parties().map(|(_, address)| address.later.epoch).max().unwrap_or_default()
+    }
+
+    pub(crate) fn founders(&self) -> Arc<Founders> {
+        self.parties().find_map(|(_, address)| address.later.founders.clone()).unwrap_or_else(
+            || {
+                let roles = |member: &MemberConfig| MemberRoles {
+                    name: member.name.clone(),
+                    leader: member.leader.is_some(),
+                    acceptor: member.acceptor.is_some(),
+                };
+                Arc::new(Founders {
+                    members: self.members.iter().map(roles).collect(),
+                    quorums: self.quorums.clone(),
+                })
+            },
+        )
+    }
+
+    /// The members of epoch 0, with the addresses that this configuration has of them.
+    pub(crate) fn founding(&self) -> Membership {
+        let mut founding =
+            Membership { quorums: self.founders().quorums.clone(), ..(&self.identity()).into() };
+        for post in &mut founding.posts {
+            post.address = self.address(post).map(|it| it.to_string()).unwrap_or_default();
+        }
+        founding
+    }
+
+    /// The roles that this configuration lists, for clients. A configuration knows no disks.
+    pub(crate) fn listed(&self) -> Membership {
+        let names = ROLE_KINDS
+            .iter()
+            .flat_map(|kind| self.members.iter().filter(|it| kind.address(it).is_some()));
+        let posts = self.parties().zip(names).map(|((party, address), member)| {
+            Post::founder(&member.name, party, address.to_string())
+        });
+        let mut listed =
+            Membership { posts: posts.collect(), quorums: self.quorums.clone(), ..self.founding() };
+        listed.epoch.number = self.epoch();
+        listed
+    }
+
+    /// The address of a role. This configuration decides, unless a later epoch has set another address.
+    pub(crate) fn address(&self, post: &Post) -> Option<Address> {
+        let own = self.written(post);
+        let own = own.filter(|address| address.later.is_given || address.later.epoch >= post.moved);
+        own.cloned().or_else(|| post.address.parse().ok())
+    }
+
+    fn written(&self, post: &Post) -> Option<&Address> {
+        RoleKind::of(post).address(self.member(&post.member).ok()?)
+    }
+
+    /// The address that this configuration has for a role, if a later epoch has set another, with advice for the case
+    /// that the role runs there.
+    pub(crate) fn overruled(&self, post: &Post) -> Option<(&Address, String)> {
+        let written = self.written(post).filter(|it| self.address(post).as_ref() != Some(it))?;
+        let Post { member, address, moved, .. } = post;
+        let words = format!(
+            "the file and the epoch differ: {} runs at {written}, as the file of epoch {} says, but epoch {moved} has \
+             set {address}, and the members look for it there. If the others have a quorum, say `synod member move \
+             {member}` with its addresses. If not, write the new addresses into the file that `synod member list \
+             --file` prints, and restart all members with that file",
+            post.name(),
+            self.epoch()
+        );
+        Some((written, words))
+    }
+
+    /// The addresses that a member needs. If this configuration is newer than the membership, all its addresses follow
+    /// under [stand-ins](stand_in), which are also the second result.
+    pub(crate) fn address_book(
+        &self,
+        membership: &Membership,
+    ) -> (Vec<(Party, Address)>, Vec<Party>) {
+        let known =
+            membership.posts.iter().filter_map(|post| Some((post.party, self.address(post)?)));
+        let newer = self.parties().filter(|_| self.epoch() > membership.epoch.number);
+        let seeds: Vec<_> =
+            newer.enumerate().map(|(index, (_, at))| (stand_in(index), at.clone())).collect();
+        let parties = seeds.iter().map(|(party, _)| *party).collect();
+        (known.chain(seeds).collect(), parties)
+    }
+
+    /// The [address book](Self::address_book) with these addresses [on trial](crate::wire::trial). Their
+    /// stand-ins are the second result.
+    pub(crate) fn trial_book(
+        &self,
+        membership: &Membership,
+        addresses: &[String],
+    ) -> (Vec<(Party, Address)>, Vec<Party>) {
+        let parties = (ROLE_KINDS.len() * MAX_MEMBERS..).map(stand_in);
+        let tried = parties.zip(addresses.iter().filter_map(|address| address.parse().ok()));
+        let book = self.address_book(membership).0.into_iter().chain(tried.clone()).collect();
+        (book, tried.map(|(party, _)| party).collect())
+    }
+
+    /// This configuration with the members of another epoch.
+    pub(crate) fn at(&self, membership: &Membership) -> Self {
+        let config = self.with_members(self.placed(membership), membership.epoch.number);
+        ClusterConfig { quorums: membership.quorums.clone(), ..config }
+    }
+
+    fn placed(&self, membership: &Membership) -> Vec<MemberConfig> {
+        let member = |name: &str| {
+            let [leader, acceptor] = ROLE_KINDS.map(|kind| {
+                let post =
+                    membership.active().find(|it| it.member == name && RoleKind::of(it) == kind)?;
+                let mut address = self.address(post)?;
+                address.later.place = Some(post.party.place());
+                Some(address)
+            });
+            let new = MemberConfig::new(name, leader, acceptor);
+            let Ok(known) = self.member(name) else { return new };
+            let stays = known.addresses().eq(new.addresses())
+                || known.bind.is_some_and(|ip| ip.is_unspecified());
+            MemberConfig {
+                data: known.data.clone(),
+                bind: if stays { known.bind } else { new.bind },
+                ..new
+            }
+        };
+        membership.members().into_iter().map(member).collect()
+    }
+
+    fn with_members(&self, mut members: Vec<MemberConfig>, epoch: u32) -> Self {
+        let (founders, store) = (self.founders(), self.store_limit());
+        for Address { later, .. } in members.iter_mut().flat_map(MemberConfig::addresses_mut) {
+            (later.founders, later.store, later.epoch) =
+                (Some(Arc::clone(&founders)), store, epoch);
+            later.keys = self.key_source().cloned();
+        }
+        ClusterConfig { members, ..self.clone() }
+    }
+}
+
+impl RoleKind {
+    pub(crate) fn of(post: &Post) -> Self {
+        if post.is_leader() { RoleKind::Leader } else { RoleKind::Acceptor }
+    }
+
+    /// The first place of this kind that no role has.
+    pub(crate) fn free_place(self, membership: &Membership) -> Party {
+        let mut parties = (0..=membership.posts.len()).map(|place| self.party(place));
+        parties
+            .find(|party| membership.posts.iter().all(|post| post.party != *party))
+            .unwrap_or(Party::Client)
+    }
+}

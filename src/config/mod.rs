@@ -1,0 +1,831 @@
+//! The configuration file of a cluster, `cluster.toml`. All members and clients read the same configuration file.
+
+pub mod key_file;
+pub mod key_watch;
+pub mod later;
+mod numeric_host;
+mod remembered;
+pub mod resolver;
+pub mod sample;
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::ops::{Range, RangeInclusive};
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Deserialize;
+use thiserror::Error;
+use toml::Spanned;
+
+use self::key_watch::KeySource;
+use self::numeric_host::ipv4;
+pub use self::numeric_host::unclear_number;
+use crate::machine::Machine;
+use crate::membership::identity::{
+    ClusterId, ClusterIdError, ClusterIdentity, MemberRoles, StateDigest,
+};
+use crate::membership::party::{Party, ROLE_KINDS, RoleKind};
+use crate::net::udp::{PATH, loopback_path, reaches};
+use crate::paxos::limits::{MAX_DATAGRAM, MAX_REPLY};
+use crate::paxos::{Limits, MAX_ACCEPTORS, Quorums, Timing};
+use crate::wire::fragments::LEAST_PATH;
+
+/// The configuration of a cluster, as read from its file and checked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterConfig {
+    /// The id of the cluster: 128 random bits, drawn by `synod init`.
+    pub id: ClusterId,
+    /// The name of the cluster, for display.
+    pub cluster: String,
+    /// The replicated state machine, unless an embedding program provides its own.
+    pub machine: Machine,
+    /// The members of the cluster. The order of the members in the file determines the indexes of leaders and
+    /// acceptors. Once the members have changed, give a member other addresses with
+    /// [`with_member`](ClusterConfig::with_member), which keeps the places of its roles.
+    pub members: Vec<MemberConfig>,
+    /// The number of acceptors that form a quorum in each phase.
+    pub quorums: Quorums,
+    /// The durations of the protocol's timers.
+    pub timing: Timing,
+    /// The limits on sizes and counts.
+    pub limits: Limits,
+    /// The maximum size of a datagram in bytes; `None` for the default of the network path.
+    pub datagram: Option<usize>,
+    /// The digest of the state with which the cluster begins; `None` if the cluster begins empty. The initial state is
+    /// in the file `begins.snapshot` beside the configuration file.
+    pub begins: Option<StateDigest>,
+}
+
+/// The name of the file that contains the initial state of a cluster.
+pub const BEGINS: &str = "begins.snapshot";
+
+/// The configuration of one member: a process with a leader, an acceptor or both.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberConfig {
+    /// The name of the member.
+    pub name: String,
+    /// The folder with the member's journals. A relative path starts at the folder of the configuration file.
+    pub data: PathBuf,
+    /// The address of the member's leader, if it has one.
+    pub leader: Option<Address>,
+    /// The address of the member's acceptor, if it has one.
+    pub acceptor: Option<Address>,
+    /// The IP address on which the member listens; `None` to listen on the addresses of its roles. With or without this
+    /// setting, the member listens on the ports of its roles.
+    pub bind: Option<IpAddr>,
+}
+
+impl MemberConfig {
+    /// The addresses of the member's roles.
+    pub fn addresses(&self) -> impl Iterator<Item = &Address> {
+        [&self.leader, &self.acceptor].into_iter().flatten()
+    }
+}
+
+impl ClusterConfig {
+    /// Reads a configuration from the bytes of its file, which may be in UTF-8, or in UTF-16 with a byte-order mark.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, ConfigError> {
+        decode(bytes)?.parse()
+    }
+
+    /// The identity of the cluster, which contains all settings that affect safety or the results of commands. The
+    /// identity must be the same at every member, and must never change. Each journal contains a copy of the identity,
+    /// and each datagram contains the digest of the identity.
+    pub fn identity(&self) -> ClusterIdentity {
+        let ClusterConfig { id, cluster, machine, limits, .. } = self;
+        let Founders { members, quorums } = &*self.founders();
+        let acceptors = members.iter().filter(|member| member.acceptor).count();
+        ClusterIdentity {
+            id: *id,
+            name: cluster.clone(),
+            machine: machine.to_string(),
+            lease: limits.lease,
+            reply_bytes: limits.reply_bytes,
+            quorums: quorums.sizes(acceptors),
+            members: members.clone(),
+            begins: self.begins,
+        }
+    }
+
+    /// The [size of the state machine](crate::StateMachine::footprint) at which a primary refuses commands that may
+    /// make it larger, in bytes. Without this setting, each member derives a limit from the memory that it may use.
+    pub fn store_limit(&self) -> Option<u64> {
+        let carried = self.parties().find_map(|(_, address)| address.later.store);
+        carried.or_else(|| self.remembered().store)
+    }
+
+    /// Sets the [limit of the store](ClusterConfig::store_limit).
+    pub fn set_store_limit(&mut self, bytes: u64) {
+        self.remember(|it| it.store = Some(bytes));
+        self.carry_store_limit(bytes);
+    }
+
+    /// Sets the limit for this value and its copies only.
+    pub(crate) fn carry_store_limit(&mut self, bytes: u64) {
+        let addresses = self.members.iter_mut().flat_map(|it| [&mut it.leader, &mut it.acceptor]);
+        addresses.flatten().for_each(|address| address.later.store = Some(bytes));
+    }
+
+    /// The maximum size of a datagram to or from a member, in bytes. Larger messages are sent in parts.
+    pub fn path(&self) -> usize {
+        let all = || self.members.iter().flat_map(MemberConfig::addresses);
+        match self.datagram {
+            Some(bytes) => bytes,
+            None if all().all(Address::is_loopback) => loopback_path(),
+            None => PATH,
+        }
+    }
+}
+
+/// The maximum size of a configuration file: 1 MiB.
+pub const MAX_FILE: usize = 1 << 20;
+
+pub const MAX_MEMBERS: usize = 128;
+
+/// An error in a configuration file.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("line {line}: {what}")]
+pub struct ConfigError {
+    /// The line with the error, counted from 1.
+    pub line: usize,
+    /// A text that says what is wrong and how to correct the file.
+    pub what: String,
+}
+
+/// The configuration file after parsing, before its values are checked.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Written {
+    cluster: Spanned<String>,
+    id: Option<Spanned<String>>,
+    #[serde(default)]
+    machine: Machine,
+    begins: Option<Spanned<String>>,
+    key_file: Option<PathBuf>,
+    #[serde(default)]
+    epoch: u32,
+    founders: Option<Spanned<WrittenFounders>>,
+    #[serde(default)]
+    member: Vec<Spanned<WrittenMember>>,
+    quorums: Option<Spanned<Sizes>>,
+    #[serde(default)]
+    timing: Option<Spanned<Millis>>,
+    #[serde(default)]
+    limits: WrittenLimits,
+    #[serde(default)]
+    network: WrittenNetwork,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WrittenMember {
+    name: Spanned<String>,
+    data: Spanned<PathBuf>,
+    leader: Option<Spanned<String>>,
+    acceptor: Option<Spanned<String>>,
+    bind: Option<Spanned<String>>,
+    leader_place: Option<u8>,
+    acceptor_place: Option<u8>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WrittenFounders {
+    members: Vec<String>,
+    quorums: Option<Sizes>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WrittenNetwork {
+    datagram: Option<Spanned<usize>>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Sizes {
+    phase1: usize,
+    phase2: usize,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct Millis {
+    heartbeat: u64,
+    election: u64,
+    resend: u64,
+    retry: u64,
+}
+
+impl Default for Millis {
+    fn default() -> Self {
+        Millis { heartbeat: 30, election: 120, resend: 20, retry: 50 }
+    }
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct WrittenLimits {
+    window: Spanned<u64>,
+    waiting: Spanned<usize>,
+    client_window: Spanned<u64>,
+    lease: Spanned<u64>,
+    reply_bytes: Spanned<u64>,
+    snapshot: Spanned<u64>,
+    store: Option<Spanned<u64>>,
+}
+
+impl Default for WrittenLimits {
+    fn default() -> Self {
+        let limits = Limits::default();
+        let Limits { window, waiting, client_window, lease, reply_bytes, snapshot, .. } = limits;
+        WrittenLimits {
+            window: Spanned::new(0..0, window),
+            waiting: Spanned::new(0..0, waiting),
+            client_window: Spanned::new(0..0, client_window),
+            lease: Spanned::new(0..0, lease),
+            reply_bytes: Spanned::new(0..0, reply_bytes),
+            snapshot: Spanned::new(0..0, snapshot),
+            store: None,
+        }
+    }
+}
+
+/// The text of the configuration file, used to find the line of an error.
+pub(super) struct File<'t>(pub(super) &'t str);
+
+impl File<'_> {
+    pub(super) fn error<T>(
+        &self,
+        span: Range<usize>,
+        what: impl Into<String>,
+    ) -> Result<T, ConfigError> {
+        let before = self.0.get(..span.start).unwrap_or(self.0);
+        Err(ConfigError { line: before.matches('\n').count() + 1, what: what.into() })
+    }
+}
+
+/// Returns an error if the file is too large.
+fn check_size(bytes: usize) -> Result<(), ConfigError> {
+    let what = || format!("a file may have up to {MAX_FILE} bytes, and this has more");
+    if bytes > MAX_FILE { File("").error(0..0, what()) } else { Ok(()) }
+}
+
+pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, ConfigError> {
+    check_size(bytes.len())?;
+    let wide = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        let letters = char::decode_utf16(rest.as_chunks().0.iter().map(|pair| unit(*pair)));
+        Ok(letters.map(|letter| letter.unwrap_or(char::REPLACEMENT_CHARACTER)).collect())
+    };
+    let (text, wrong) = match bytes {
+        [0xff, 0xfe, rest @ ..] => return wide(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => return wide(rest, u16::from_be_bytes),
+        _ => match bytes.utf8_chunks().next() {
+            None => ("", None),
+            Some(chunk) => (chunk.valid(), chunk.invalid().first().copied()),
+        },
+    };
+    // UTF-16 without a byte-order mark has a zero in each Latin letter.
+    let (at, wrong) = match (text.find('\0'), wrong) {
+        (Some(at), _) => (at, 0),
+        (None, Some(wrong)) => (text.len(), wrong),
+        (None, None) => return Ok(text.into()),
+    };
+    let what =
+        format!("the byte {wrong:02x} is not UTF-8 here: save the file in the encoding UTF-8");
+    File(text).error(at..at, what)
+}
+
+impl FromStr for ClusterConfig {
+    type Err = ConfigError;
+
+    fn from_str(text: &str) -> Result<Self, ConfigError> {
+        check_size(text.len())?;
+        let file = File(text);
+        let written: Written = match toml::from_str(text) {
+            Ok(written) => written,
+            Err(error) => return file.error(error.span().unwrap_or(0..0), error.message()),
+        };
+        let cluster = file.name(&written.cluster, "a cluster")?;
+        let id = file.id(written.id.as_ref(), written.cluster.span())?;
+        let members = file.members(&written.member)?;
+        let quorums = file.quorums(written.quorums.as_ref(), &members)?;
+        let timing = file.timing(written.timing)?;
+        let limits = file.limits(&written.limits)?;
+        let datagram = written.network.datagram.as_ref();
+        let datagram =
+            datagram.map(|bytes| file.within(bytes, LEAST_PATH..=MAX_DATAGRAM)).transpose()?;
+        let begins = written.begins.as_ref().map(|begins| file.begins(begins)).transpose()?;
+        let machine = written.machine;
+        let mut config = ClusterConfig {
+            id,
+            cluster,
+            machine,
+            members,
+            quorums,
+            timing,
+            limits,
+            datagram,
+            begins,
+        };
+        if let Some(store) = &written.limits.store {
+            config.set_store_limit(file.within(store, 1..=u64::MAX)?);
+        }
+        written.key_file.iter().for_each(|path| config.name_key_file(path));
+        let addresses = config.members.iter_mut().flat_map(MemberConfig::addresses_mut);
+        addresses.for_each(|address| address.later.file_of = Some(Arc::new(id)));
+        file.founders(&mut config, written.founders.as_ref(), written.epoch)?;
+        Ok(config)
+    }
+}
+
+impl File<'_> {
+    fn id(
+        &self,
+        id: Option<&Spanned<String>>,
+        cluster: Range<usize>,
+    ) -> Result<ClusterId, ConfigError> {
+        let Some(id) = id else {
+            let id = ClusterId::draw()
+                .map_or_else(|_| "32 hexadecimal digits".to_owned(), |id| id.to_string());
+            let what = format!(
+                "the cluster has no id, by which it is told apart from others: add this line to the \
+                 file, the same for every member and client: id = \"{id}\""
+            );
+            return self.error(cluster, what);
+        };
+        id.get_ref()
+            .parse()
+            .or_else(|error: ClusterIdError| self.error(id.span(), error.to_string()))
+    }
+
+    fn founders(
+        &self,
+        config: &mut ClusterConfig,
+        written: Option<&Spanned<WrittenFounders>>,
+        epoch: u32,
+    ) -> Result<(), ConfigError> {
+        let advice = "take the file that `synod member list --file` prints";
+        let Some(written) = written else {
+            let is_later =
+                epoch > 0 || config.parties().any(|(_, address)| address.later.place.is_some());
+            return if is_later {
+                self.error(0..0, format!("[founders] is missing: {advice}"))
+            } else {
+                Ok(())
+            };
+        };
+        let WrittenFounders { members, quorums } = written.get_ref();
+        let members: Option<Vec<MemberRoles>> = members
+            .iter()
+            .map(|it| MemberRoles::parse(it).filter(|it| check_name(&it.name, "").is_ok()))
+            .collect();
+        let places: BTreeMap<_, _> = config.parties().collect();
+        let Some(members) = members
+            .filter(|it| it.len() <= MAX_MEMBERS && places.len() == config.parties().count())
+        else {
+            return self
+                .error(written.span(), format!("the founders or the places are wrong: {advice}"));
+        };
+        let quorums = quorums.as_ref().map_or(Quorums::Majority, |&Sizes { phase1, phase2 }| {
+            Quorums::Sizes { phase1, phase2 }
+        });
+        let founders = Arc::new(Founders { members, quorums });
+        for Address { later, .. } in config.members.iter_mut().flat_map(MemberConfig::addresses_mut)
+        {
+            (later.founders, later.epoch) = (Some(Arc::clone(&founders)), epoch);
+        }
+        Ok(())
+    }
+
+    fn begins(&self, digest: &Spanned<String>) -> Result<StateDigest, ConfigError> {
+        let parsed = digest.get_ref().parse();
+        parsed.or_else(|_| self.error(digest.span(), "a state's digest has 32 hexadecimal digits"))
+    }
+
+    fn name(&self, name: &Spanned<String>, whose: &str) -> Result<String, ConfigError> {
+        let text = name.get_ref();
+        let checked = check_name(text, whose);
+        checked.map(|()| text.clone()).or_else(|what| self.error(name.span(), what))
+    }
+
+    fn quorums(
+        &self,
+        written: Option<&Spanned<Sizes>>,
+        members: &[MemberConfig],
+    ) -> Result<Quorums, ConfigError> {
+        let acceptors = members.iter().filter(|member| member.acceptor.is_some()).count();
+        let (quorums, span) = match written {
+            None => (Quorums::Majority, self.0.len()..self.0.len()),
+            Some(sizes) => {
+                let Sizes { phase1, phase2 } = *sizes.get_ref();
+                (Quorums::Sizes { phase1, phase2 }, sizes.span())
+            }
+        };
+        match quorums.check(acceptors) {
+            Ok(()) => Ok(quorums),
+            Err(error) => self.error(span, error.to_string()),
+        }
+    }
+
+    fn timing(&self, written: Option<Spanned<Millis>>) -> Result<Timing, ConfigError> {
+        let span = written.as_ref().map_or(0..0, Spanned::span);
+        let millis = written.map(Spanned::into_inner).unwrap_or_default();
+        let Millis { heartbeat, election, resend, retry } = millis;
+        for (name, value) in
+            [("heartbeat", heartbeat), ("election", election), ("resend", resend), ("retry", retry)]
+        {
+            if !(1..=3_600_000).contains(&value) {
+                let what = format!("{name} = {value}: take 1 to 3600000 milliseconds");
+                return self.error(span, what);
+            }
+        }
+        if election < 2 * heartbeat {
+            let what = format!(
+                "with election = {election} and heartbeat = {heartbeat}, one late heartbeat ends a \
+                 primary's time: take an election of at least {}",
+                2 * heartbeat
+            );
+            return self.error(span, what);
+        }
+        let range =
+            |from: u64, to: u64| Some(Duration::from_millis(from)..Duration::from_millis(to));
+        Ok(Timing {
+            election: range(election, election + election.div_ceil(2)),
+            heartbeat: range(heartbeat, heartbeat + heartbeat.div_ceil(4)),
+            propose: range(0, 0),
+            resend: range(resend, resend + resend.div_ceil(4)),
+            retry: range(retry, retry + retry.div_ceil(5)),
+            ..Timing::NEVER
+        })
+    }
+
+    fn limits(&self, written: &WrittenLimits) -> Result<Limits, ConfigError> {
+        let (least, most) = (MAX_REPLY as u64, (MAX_REPLY as u64) << 20);
+        let limits = Limits {
+            window: self.within(&written.window, 1..=1 << 20)?,
+            waiting: self.within(&written.waiting, 1..=1 << 20)?,
+            client_window: self.within(&written.client_window, 1..=1 << 20)?,
+            lease: self.within(&written.lease, 1..=1 << 20)?,
+            // The upper limit is enough for a reply of the maximum size at each instance of the longest lease.
+            reply_bytes: self.within(&written.reply_bytes, least..=most)?,
+            snapshot: self.within(&written.snapshot, 1..=1 << 40)?,
+            ..Limits::default()
+        };
+        let lease = limits.lease;
+        for (name, other) in [("window", limits.window), ("client_window", limits.client_window)] {
+            if lease < other {
+                let what = format!(
+                    "with lease = {lease} and {name} = {other}, a client may be forgotten while it \
+                     waits: take a lease of at least {other}, or a {name} of at most {lease}"
+                );
+                return self.error(written.lease.span(), what);
+            }
+        }
+        Ok(limits)
+    }
+
+    fn within<N: Copy + PartialOrd + fmt::Display>(
+        &self,
+        written: &Spanned<N>,
+        bounds: RangeInclusive<N>,
+    ) -> Result<N, ConfigError> {
+        let (value, least, most) = (*written.get_ref(), bounds.start(), bounds.end());
+        let what = || format!("{value}: take {least} to {most}");
+        if bounds.contains(&value) { Ok(value) } else { self.error(written.span(), what()) }
+    }
+}
+
+impl File<'_> {
+    fn members(
+        &self,
+        written: &[Spanned<WrittenMember>],
+    ) -> Result<Vec<MemberConfig>, ConfigError> {
+        let mut members = Vec::new();
+        let (mut names, mut folders) = (BTreeMap::new(), BTreeMap::new());
+        let mut addresses = BTreeMap::new();
+        for member in written {
+            let WrittenMember { name, data, leader, acceptor, bind, leader_place, acceptor_place } =
+                member.get_ref();
+            let name_ = self.name(name, "a member")?;
+            self.once(&mut names, name_.clone(), name.span(), "a name")?;
+            self.once(&mut folders, data.get_ref().clone(), data.span(), "a data directory")?;
+            let mut address = |at: &Option<Spanned<String>>, place: &Option<u8>| {
+                let Some(at) = at else { return Ok(None) };
+                let mut address = self.address(at)?;
+                address.later.place = place.map(u16::from);
+                self.once(&mut addresses, address.clone(), at.span(), "an address")?;
+                Ok(Some(address))
+            };
+            let (leader, acceptor) =
+                (address(leader, leader_place)?, address(acceptor, acceptor_place)?);
+            if leader.is_none() && acceptor.is_none() {
+                let what = format!(
+                    "member '{name_}' has no role: say where it is a leader or an acceptor, as in \
+                     acceptor = \"127.0.0.1:7201\""
+                );
+                return self.error(name.span(), what);
+            }
+            members.push(MemberConfig {
+                name: name_,
+                data: data.get_ref().clone(),
+                leader,
+                acceptor,
+                bind: bind.as_ref().map(|bind| self.bind(bind)).transpose()?,
+            });
+        }
+        for (member, written) in members.iter().zip(written) {
+            if let Some(what) = unconnected(member, &members) {
+                return self.error(written.get_ref().name.span(), what);
+            }
+        }
+        self.count(members)
+    }
+
+    fn count(&self, members: Vec<MemberConfig>) -> Result<Vec<MemberConfig>, ConfigError> {
+        if members.len() > MAX_MEMBERS {
+            let what = format!("{} members are too many: take up to {MAX_MEMBERS}", members.len());
+            return self.error(self.0.len()..self.0.len(), what);
+        }
+        let leaders = members.iter().filter(|member| member.leader.is_some()).count();
+        let acceptors = members.iter().filter(|member| member.acceptor.is_some()).count();
+        if acceptors > MAX_ACCEPTORS {
+            let what = format!("{acceptors} acceptors are too many: take up to {MAX_ACCEPTORS}");
+            return self.error(self.0.len()..self.0.len(), what);
+        }
+        for (role, count) in [("leader", leaders), ("acceptor", acceptors)] {
+            if count == 0 {
+                let what = format!(
+                    "no member is {role}: give at least one an address, as in {role} = \
+                     \"127.0.0.1:7101\""
+                );
+                return self.error(self.0.len()..self.0.len(), what);
+            }
+        }
+        Ok(members)
+    }
+
+    /// Returns an error if another member already has the same value.
+    fn once<K: Ord + fmt::Debug>(
+        &self,
+        seen: &mut BTreeMap<K, usize>,
+        key: K,
+        span: Range<usize>,
+        what: &str,
+    ) -> Result<(), ConfigError> {
+        let shown = format!("{key:?}");
+        let shown = self.0.get(span.clone()).unwrap_or(&shown).to_owned();
+        let line = self.0.get(..span.start).unwrap_or_default().matches('\n').count() + 1;
+        match seen.insert(key, line) {
+            None => Ok(()),
+            Some(first) => self.error(
+                span,
+                format!("{shown} stands in line {first} already: give each {what} of its own"),
+            ),
+        }
+    }
+
+    fn address(&self, written: &Spanned<String>) -> Result<Address, ConfigError> {
+        let text = written.get_ref();
+        match text.parse() {
+            Ok(address) => match unreachable(&address) {
+                Some(what) => self.error(written.span(), what),
+                None => Ok(address),
+            },
+            Err(()) => {
+                let host = text.rsplit_once(':').map(|(host, _)| host);
+                let what = host.and_then(unclear_number).unwrap_or_else(|| {
+                    format!(
+                        "'{}' is no address: say host:port, as in 127.0.0.1:7101, [::1]:7101 or \
+                         node1.example.org:7101",
+                        text.escape_default()
+                    )
+                });
+                self.error(written.span(), what)
+            }
+        }
+    }
+
+    fn bind(&self, written: &Spanned<String>) -> Result<IpAddr, ConfigError> {
+        let text = written.get_ref();
+        text.parse().or_else(|_| {
+            let what = format!(
+                "'{}' is no address to listen at: say one of this machine without a port, \"0.0.0.0\" for \
+                 all of IPv4, or \"::\" for all",
+                text.escape_default()
+            );
+            self.error(written.span(), what)
+        })
+    }
+}
+
+/// Checks the name of a cluster or a member. Names appear in paths, logs and commands, so few characters are allowed.
+pub fn check_name(name: &str, whose: &str) -> Result<(), String> {
+    let plain = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
+    // The command line would parse a name with a leading dash as an option.
+    if (1..=32).contains(&name.len()) && name.chars().all(plain) && !name.starts_with('-') {
+        return Ok(());
+    }
+    Err(format!(
+        "'{}' cannot be the name of {whose}: take up to 32 letters, digits, '_' and, but \
+         at the start, '-'",
+        name.escape_debug()
+    ))
+}
+
+/// A host and a port, such as `node1.example.org:7101`, `127.0.0.1:7101` or `[::1]:7101`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Address {
+    host: String,
+    port: u16,
+    pub(crate) later: LaterSettings,
+}
+
+/// The settings of a cluster that are newer than its first releases.
+///
+/// Programs may build [`ClusterConfig`] and [`Limits`] field by field, so a new field would break those programs. An
+/// address is the only part of a configuration that has private fields, so each address carries these settings.
+/// Comparisons of addresses ignore the settings. If a program replaces all addresses, the first two settings are
+/// [`remembered`]. Errors contain addresses, so large settings are behind pointers.
+#[derive(Clone, Debug, Default, Eq)]
+pub(crate) struct LaterSettings {
+    pub(super) store: Option<u64>,
+    pub(super) keys: Option<Arc<KeySource>>,
+    /// The cluster from whose file the address was read; `None` if a program has made it.
+    pub(super) file_of: Option<Arc<ClusterId>>,
+    /// The epoch whose members the configuration lists.
+    pub(super) epoch: u32,
+    /// `None` if the configuration lists the founders themselves.
+    pub(crate) founders: Option<Arc<Founders>>,
+    /// The place of the role at this address; `None` for its index.
+    pub(crate) place: Option<u16>,
+    /// True if a member was told to run at this address, whatever any epoch says.
+    pub(super) is_given: bool,
+}
+
+/// The members and the quorums of epoch 0.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Founders {
+    pub(super) members: Vec<MemberRoles>,
+    pub(crate) quorums: Quorums,
+}
+
+impl PartialEq for LaterSettings {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Ord for LaterSettings {
+    fn cmp(&self, _: &Self) -> Ordering {
+        Ordering::Equal
+    }
+}
+
+impl PartialOrd for LaterSettings {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Address {
+    /// Resolves the host name. Returns the addresses in the order of the operating system, which puts addresses that this
+    /// machine cannot reach last (RFC 6724). The lookup blocks until the system's resolver answers.
+    pub fn look_up(&self) -> io::Result<Vec<SocketAddr>> {
+        Ok((self.host(), self.port).to_socket_addrs()?.collect())
+    }
+
+    /// Resolves the host name, and returns its first address.
+    pub fn resolve(&self) -> io::Result<SocketAddr> {
+        let nowhere = || io::Error::other("it has no address");
+        self.look_up()?.first().copied().ok_or_else(nowhere)
+    }
+
+    /// The host as an IP address. Returns `None` if the host is a name.
+    pub fn ip(&self) -> Option<IpAddr> {
+        self.host().parse().ok()
+    }
+
+    /// The host: a name, or an IP address without brackets.
+    pub fn host(&self) -> &str {
+        self.host.trim_matches(['[', ']'])
+    }
+
+    /// The port number.
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+
+    /// True for `localhost` and for loopback addresses, which other machines cannot reach.
+    pub fn is_loopback(&self) -> bool {
+        self.ip().map_or(self.host == "localhost", |ip| ip.is_loopback())
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.host, self.port)
+    }
+}
+
+impl FromStr for Address {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let (host, port) = text.rsplit_once(':').ok_or(())?;
+        let port = port.parse().ok().filter(|port| *port > 0).ok_or(())?;
+        let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+        let is_address = bracketed.is_some_and(|host| host.parse::<Ipv6Addr>().is_ok());
+        let in_name = |c: char| c.is_ascii_alphanumeric() || ".-_".contains(c);
+        let is_name =
+            !host.is_empty() && host.chars().all(in_name) && unclear_number(host).is_none();
+        // Others get the address as text, so it has the form that all of them read.
+        let host = ipv4(host).map_or_else(|| host.to_owned(), |ip| ip.to_string());
+        let later = LaterSettings::default();
+        (is_address || is_name).then_some(Address { host, port, later }).ok_or(())
+    }
+}
+
+/// Explains why other machines cannot reach this address. Returns `None` if other machines may be able to reach the
+/// address.
+fn unreachable(address: &Address) -> Option<String> {
+    let ip = address.ip()?;
+    let is_broadcast = ip == IpAddr::V4(Ipv4Addr::BROADCAST);
+    if ip.is_unspecified() {
+        return Some(format!(
+            "{address} says where to listen, and not where others reach it: write the address that they \
+             reach, and beside it bind = \"{ip}\""
+        ));
+    }
+    if matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local()) {
+        return Some(format!(
+            "{address} is another machine on each link: write an address that is the same for all"
+        ));
+    }
+    (ip.is_multicast() || is_broadcast)
+        .then(|| format!("{address} is not the address of one machine"))
+}
+
+/// Explains why these members cannot reach each other. Returns `None` if the IP addresses of the members show no
+/// problem.
+fn unconnected(member: &MemberConfig, others: &[MemberConfig]) -> Option<String> {
+    let ips =
+        |member: &MemberConfig| member.addresses().filter_map(Address::ip).collect::<Vec<_>>();
+    let name = &member.name;
+    for own in ips(member) {
+        let socket = member.bind.unwrap_or(own);
+        if !reaches(socket, own) {
+            return Some(format!(
+                "{name} listens at {socket}, and is not reached at {own} there: take a bind of the same \
+                 kind, such as \"{}\"",
+                if own.is_ipv6() { "::" } else { "0.0.0.0" }
+            ));
+        }
+        for other in others {
+            let alone = |ip: IpAddr| own.is_loopback() && !ip.is_loopback();
+            let cannot = |ip: &IpAddr| !reaches(socket, *ip) || alone(*ip);
+            let Some(ip) = ips(other).into_iter().find(cannot) else { continue };
+            let to = &other.name;
+            return Some(match alone(ip) && socket.is_ipv6() == ip.is_ipv6() {
+                true => format!(
+                    "{name} is at {own}, where only its machine reaches it, and {to} is at {ip}: give \
+                     {name} the address that {to} reaches"
+                ),
+                false => format!(
+                    "a socket at {socket} ({name}) does not reach {ip} ({to}), which is of the other \
+                     version of IP: write bind = \"::\" into {name}, so that it listens at both"
+                ),
+            });
+        }
+    }
+    None
+}
+
+impl RoleKind {
+    /// The address of a member's role; `None` if the member does not have this role.
+    pub fn address(self, member: &MemberConfig) -> Option<&Address> {
+        match self {
+            RoleKind::Leader => member.leader.as_ref(),
+            RoleKind::Acceptor => member.acceptor.as_ref(),
+        }
+    }
+}
+
+impl ClusterConfig {
+    /// All roles of all members with their addresses, leaders first.
+    pub fn parties(&self) -> impl Iterator<Item = (Party, &Address)> {
+        ROLE_KINDS.into_iter().flat_map(|kind| {
+            let there = self.members.iter().filter_map(move |member| kind.address(member));
+            there.enumerate().map(move |(place, address)| {
+                (kind.party(address.later.place.map_or(place, usize::from)), address)
+            })
+        })
+    }
+}

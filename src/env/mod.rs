@@ -1,0 +1,177 @@
+//! The environment of a member provides time, randomness, files and background threads.
+//!
+//! By default, the operating system provides time, randomness, files and threads. A simulator provides its own
+//! environment. In a simulated environment, the same code runs in one thread and in virtual time, and a seed reproduces
+//! each run.
+
+pub mod counters;
+pub mod folder;
+pub mod panics;
+pub mod rate_limit;
+pub mod threads;
+
+use std::fmt::Debug;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant, SystemTime};
+
+use crossbeam_channel::{Receiver, bounded};
+
+use self::folder::{FileSystem, Folder, SystemFiles};
+
+/// The maximum time to wait for an outcome: a year.
+pub const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// The maximum pause of a background thread. Whoever stops the thread may have to wait for this long.
+const LONGEST_REST: Duration = Duration::from_millis(200);
+
+/// A monotonic clock.
+pub trait Clock: Debug + Send + Sync {
+    fn now(&self) -> Instant;
+
+    /// The time since 1970, by the machine's wall clock. The wall clock may be wrong, and may jump. Use the wall clock
+    /// only for display, and to merge the recordings of several machines.
+    fn since_1970(&self) -> Duration {
+        SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
+    }
+}
+
+pub trait Random: Debug + Send + Sync {
+    /// A random number of 128 bits, which serves as a unique name. The number must not depend on the time, because
+    /// several machines may start at the same moment.
+    fn unique(&self) -> io::Result<u128>;
+
+    /// A random number in `0.0..1.0`. Only the timing of a program may depend on this number.
+    fn fraction(&self) -> f64;
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct SystemClock;
+
+impl Clock for SystemClock {
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct SystemRandom;
+
+impl Random for SystemRandom {
+    fn unique(&self) -> io::Result<u128> {
+        let mut bytes = [0; 16];
+        getrandom::fill(&mut bytes).map_err(|error| io::Error::other(error.to_string()))?;
+        Ok(u128::from_le_bytes(bytes))
+    }
+
+    fn fraction(&self) -> f64 {
+        // If the operating system provides no random number, the result is one half, which is the middle of a timer's
+        // range.
+        let bits = getrandom::u64().unwrap_or(1 << 63);
+        (bits >> 11) as f64 / (1_u64 << 53) as f64
+    }
+}
+
+/// The clock, randomness and files of one member.
+#[derive(Clone, Debug)]
+pub struct Environment {
+    clock: Arc<dyn Clock>,
+    random: Arc<dyn Random>,
+    files: Arc<dyn FileSystem>,
+    /// False in a simulation, where everything runs in one thread.
+    has_threads: bool,
+}
+
+impl Environment {
+    /// Creates an environment from these parts. Everything in this environment runs in one thread.
+    pub fn new(clock: Arc<dyn Clock>, random: Arc<dyn Random>, files: Arc<dyn FileSystem>) -> Self {
+        Environment { clock, random, files, has_threads: false }
+    }
+
+    pub fn system() -> Self {
+        let (clock, random) = (Arc::new(SystemClock), Arc::new(SystemRandom));
+        Environment { has_threads: true, ..Environment::new(clock, random, Arc::new(SystemFiles)) }
+    }
+
+    /// Runs `work` in the background, on a thread with this name. The returned channel delivers the result. In a
+    /// simulation, `work` runs immediately in the calling thread.
+    pub fn in_background<T: Send + 'static>(
+        &self,
+        name: &str,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<Receiver<T>> {
+        let (tell, told) = bounded(1);
+        let work = move || drop(tell.send(work()));
+        match self.has_threads {
+            true => drop(thread::Builder::new().name(name.to_owned()).spawn(work)?),
+            false => work(),
+        }
+        Ok(told)
+    }
+
+    /// Pauses a background thread, so that others can use the processors and the disk. The pause is `times` times as
+    /// long as the time since `since`, but at most [`LONGEST_REST`]. In a simulation there is no pause.
+    pub fn rest(&self, since: Instant, times: u32) {
+        if self.has_threads {
+            thread::sleep(self.now().duration_since(since).saturating_mul(times).min(LONGEST_REST));
+        }
+    }
+
+    pub fn now(&self) -> Instant {
+        self.clock.now()
+    }
+
+    pub fn since_1970(&self) -> Duration {
+        self.clock.since_1970()
+    }
+
+    pub fn unique(&self) -> io::Result<u128> {
+        self.random.unique()
+    }
+
+    pub fn fraction(&self) -> f64 {
+        self.random.fraction()
+    }
+
+    pub fn create_folder(&self, path: &Path) -> io::Result<()> {
+        self.files.create(path)
+    }
+
+    pub fn lock_folder(&self, path: &Path) -> io::Result<Box<dyn Folder>> {
+        self.files.lock(path)
+    }
+
+    pub fn share_folder(&self, path: &Path) -> io::Result<Box<dyn Folder>> {
+        self.files.share(path)
+    }
+
+    pub fn is_folder(&self, path: &Path) -> bool {
+        self.files.is_folder(path)
+    }
+
+    /// Opens a folder without locking it, as described at [`FileSystem::look`].
+    pub fn look_at_folder(&self, path: &Path) -> Box<dyn Folder> {
+        self.files.look(path)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unique_numbers_use_all_bits() {
+        let drawn: Vec<u128> = (0..64).map(|_| SystemRandom.unique().unwrap()).collect();
+        let (some, all) = drawn.iter().fold((0, u128::MAX), |(or, and), it| (or | it, and & it));
+        assert_eq!((some, all), (u128::MAX, 0), "each bit is drawn as 0 and as 1");
+    }
+
+    #[test]
+    fn fractions_spread_over_the_whole_range_and_stay_in_it() {
+        let drawn: Vec<f64> = (0..1000).map(|_| SystemRandom.fraction()).collect();
+        assert!(drawn.iter().all(|it| (0.0..1.0).contains(it)));
+        assert!(drawn.iter().any(|it| *it < 0.1) && drawn.iter().any(|it| *it > 0.9));
+    }
+}

@@ -1,0 +1,624 @@
+//! The handshake between the roles of members. The handshake detects a member that has lost its disk, or that runs from
+//! an older copy of its disk, before this member breaks a promise.
+//!
+//! A member cannot detect by itself that its disk was lost or replaced by an older copy. After the loss of its disk,
+//! the member looks like a new member. An older copy of a journal looks like an intact journal. Each role remembers the
+//! journals of all other roles and the ages of these journals ([`Peers`]), and reports them in handshakes. A role stops
+//! before it sends any protocol message if a peer remembers a different journal for this role, or more entries than the
+//! journal has.
+//!
+//! Each start of a role begins a new **life**, which has a name of 128 random bits. A handshake contains the number of
+//! entries that the sender's journal had when its life began. If a peer remembers a larger number of entries from an
+//! earlier life, then entries are missing, even if the journal has since grown past that number.
+//!
+//! # When a role may take part
+//!
+//! A role takes part in the protocol only after enough roles of other members have confirmed its journal. **Without
+//! enough confirmations, the role does not take part, however long it waits.** A confirmation counts only if it names the
+//! role's current life.
+//!
+//! - **At the first start of a role**, more than half of the roles of other members must have saved the id of its
+//!   journal, and must not remember a different journal for the new role. Any two majorities have a role in common, so
+//!   if the member has run before with another journal, at least one of the answering roles remembers that journal and
+//!   objects. The old journal goes unnoticed only if each answering role that remembered it has lost its disk as well.
+//! - **At later starts**, the role needs answers from some of the other members, and from all roles of each of these
+//!   members. The answering members and the role's own member must together include a leader, and as many acceptors as
+//!   the smaller quorum needs. Waiting for so many members costs nothing, because the cluster could not make progress
+//!   without them anyway. A role does not wait for other members if its own member forms a quorum by itself.
+//!
+//! The roles of one member are likely to share a disk, so a role does not count confirmations from its own member. One
+//! objection is enough to stop a role, even an objection from the other role of its own member. With the option
+//! `--without`, an operator can exclude members that will never answer. Excluded members do not count, so two
+//! majorities may no longer have a role in common.
+//!
+//! # Each start makes a journal older
+//!
+//! Once a role that has run before is admitted, it adds an entry to its journal, and sends handshakes until each peer
+//! remembers this entry. These peers then notice any copy from before the start, even if the role saves nothing else.
+//!
+//! If the role has started from a copy, the peers refuse the original from then on. A copy of a member's disk may be
+//! out of date for only one of its roles. So the roles of a member are admitted together or not at all, and a refused
+//! start leaves the original disk valid.
+//!
+//! # Changes of members
+//!
+//! Roles shake hands only if they know the same epoch, and forget the journals that it has replaced. A role that joins
+//! is named by the id of its journal, so it follows the rule for later starts. A founder's first start is only confirmed
+//! by founders, because later members may never have met its lost journal.
+//!
+//! # Limits
+//!
+//! - Every datagram contains the age of the sender's journal. A role remembers the highest journal age that it has
+//!   received from another role, but only if the sender has sent a handshake in the same life. The role saves this age
+//!   within [`LAG`](crate::storage::journal::peers::LAG), or at an orderly stop.
+//! - A copy that was made after the last start lacks only the entries since then. Peers that were away when these
+//!   entries were written cannot tell that they are missing. The role can take part if no peer that remembers the
+//!   missing entries answers in time. Such a peer objects when it comes back, but the messages that the role has sent
+//!   until then cannot be undone.
+//! - If a role has sent a handshake with one journal, its peers refuse any other journal for this role, even if the
+//!   role has promised nothing with the first journal. A peer forgets all journals if its file `peers` is deleted while
+//!   the peer is down.
+//! - Each member trusts the others to tell the truth.
+//!
+//! The handshake is not part of the protocol, and the actors do not notice it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+
+use super::HostError;
+use crate::env::rate_limit::RateLimit;
+use crate::membership::party::Party;
+use crate::membership::{Membership, Post};
+use crate::paxos::DiskId;
+use crate::storage::journal::Journal;
+use crate::storage::journal::identity::JournalId;
+use crate::storage::journal::peers::{Peers, Remembered};
+use crate::wire::notice::Notice;
+use crate::wire::{Framed, Kind};
+
+/// The interval at which a waiting role sends handshakes.
+const WAITING_INTERVAL: Duration = Duration::from_millis(50);
+/// The interval at which a role sends handshakes after it has started to take part. These handshakes go only to the
+/// roles that have not confirmed its journal.
+const RUNNING_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval at which a role polls the other role of its member, if it waits for nobody else.
+const GLANCE: Duration = Duration::from_millis(5);
+/// The interval at which a waiting role logs what it is waiting for.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A handshake from one role to another. The header of a handshake's datagram contains the age of the sender's journal.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Handshake {
+    /// The last epoch that the sender knows.
+    pub epoch: u32,
+    pub journal: JournalId,
+    /// The name of the sender's current life.
+    pub life: u128,
+    /// The number of entries that the sender's journal had when this life began.
+    pub began: u64,
+    /// What the sender remembers about the addressee's journal, if anything.
+    pub remembers: Option<Remembered>,
+    /// True if the sender expects an answer.
+    pub asks: bool,
+}
+
+impl Framed for Handshake {
+    const KIND: Kind = Kind::Handshake;
+}
+
+/// The journal of a role, as it was when the role started.
+#[derive(Clone, Copy, Debug)]
+pub struct Opened {
+    pub journal: JournalId,
+    /// The name of the role's new life: 128 random bits.
+    pub life: u128,
+    /// The number of entries that the journal had at the start.
+    pub began: u64,
+}
+
+/// Decides when a role may take part in the protocol, and whether it must stop.
+#[derive(Debug)]
+pub struct Admission {
+    own: Opened,
+    peers: Peers,
+    others: BTreeMap<Party, Other>,
+    /// The last epoch that the role knows.
+    epoch: u32,
+    /// The rule that must be met before the role takes part.
+    rule: Rule,
+    /// True once enough peers have confirmed the journal. The other role of the member reads it, too.
+    is_confirmed: Arc<AtomicBool>,
+    /// The other role of the member, if both are admitted together: its name, and its `is_confirmed`.
+    sibling: Option<(String, Arc<AtomicBool>)>,
+    /// The time at which the role next checks whether the journal of its sibling is confirmed.
+    glances_at: Option<Instant>,
+    /// The age that a peer must remember to confirm the journal; 0 until the start has made the journal older.
+    announced: u64,
+    /// True once the role takes part. Other threads read it, too.
+    takes_part: Arc<AtomicBool>,
+    /// True once the role has learned that a member of this cluster has a different configuration file.
+    disputed: bool,
+    /// The time of the next handshakes to roles that have not confirmed the journal.
+    asks_at: Instant,
+    /// The time of the next log line about what the role is waiting for.
+    logs_at: Instant,
+    warnings: RateLimit,
+}
+
+#[derive(Debug)]
+struct Other {
+    name: String,
+    disk: DiskId,
+    /// True if the other role has confirmed this role's journal in this life, and the other role's journal is intact.
+    confirmed: bool,
+    heard: Heard,
+    /// The name of the other role's state machine, if it is not the state machine of this role's member.
+    machine: Option<String>,
+}
+
+/// What is known about another role's journal from that role's handshakes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Heard {
+    /// The other role has not sent a handshake yet.
+    Nothing,
+    /// The other role has the remembered journal, and no entry is missing.
+    Sound {
+        /// The current life of the other role.
+        life: u128,
+        /// The number of entries that its journal had when this life began.
+        began: u64,
+    },
+    /// The other role's journal is not the remembered one, or is an older copy of it.
+    Unsound,
+}
+
+impl Other {
+    fn new(post: &Post) -> Self {
+        Other {
+            name: post.name(),
+            disk: post.disk,
+            confirmed: false,
+            heard: Heard::Nothing,
+            machine: None,
+        }
+    }
+}
+
+impl Admission {
+    /// Creates the admission for the role `me`. The members in `without` will never answer.
+    pub fn new(
+        (me, own): (Party, Opened),
+        peers: Peers,
+        without: &BTreeSet<String>,
+        now: Instant,
+    ) -> Self {
+        let founding = Membership::from(peers.cluster());
+        let others = founding
+            .active()
+            .filter(|post| post.party != me)
+            .map(|post| (post.party, Other::new(post)))
+            .collect();
+        let first = own.began == 0 && !peers.joined();
+        let rule = Rule::new(first, me, founding, without);
+        Admission {
+            own,
+            peers,
+            others,
+            rule,
+            epoch: 0,
+            is_confirmed: Arc::default(),
+            sibling: None,
+            glances_at: None,
+            announced: 0,
+            takes_part: Arc::default(),
+            disputed: false,
+            asks_at: now,
+            logs_at: now + LOG_INTERVAL / 10,
+            warnings: RateLimit::of_warnings(),
+        }
+    }
+
+    /// The admission of a role whose journal was made to join the cluster.
+    pub fn joining(mut self) -> Self {
+        self.rule.first_time = false;
+        self
+    }
+
+    /// Continues with these members, among which this role has the place `me`.
+    pub(super) fn follow(&mut self, me: Party, membership: &Membership, now: Instant) {
+        let mut before = std::mem::take(&mut self.others);
+        for post in membership.needed().filter(|post| post.party != me) {
+            let same = before
+                .remove(&post.party)
+                .filter(|it| (&it.name, it.disk) == (&post.name(), post.disk));
+            self.others.insert(post.party, same.unwrap_or_else(|| Other::new(post)));
+        }
+        if membership.epoch.number != self.epoch && !self.takes_part() {
+            // The peers that know most have ignored the handshakes so far, and must get their chance to object.
+            self.others.values_mut().for_each(|other| other.confirmed = false);
+            self.is_confirmed.store(false, Ordering::Relaxed);
+        }
+        if membership.epoch.number > 0 {
+            self.peers.retain(|role, journal| {
+                [DiskId::FOUNDER, DiskId(journal.0)]
+                    .iter()
+                    .any(|disk| membership.post(role, *disk).is_some())
+            });
+        }
+        if !self.rule.first_time {
+            self.rule = Rule::new(false, me, membership.clone(), &self.rule.excused);
+        }
+        (self.epoch, self.asks_at) = (membership.epoch.number, now);
+    }
+
+    /// False if this founder starts for the first time, and the other role has joined later.
+    fn counts(&self, other: &Other) -> bool {
+        !self.rule.first_time || other.disk == DiskId::FOUNDER
+    }
+
+    /// Admits the roles of one member only together. A role that has never run needs more answers, so the other role
+    /// does not wait for it.
+    pub fn together<'a>(roles: impl Iterator<Item = &'a mut Admission>) {
+        let mut roles = roles.filter(|role| !role.rule.first_time);
+        let (Some(one), Some(other)) = (roles.next(), roles.next()) else { return };
+        let of =
+            |role: &Admission| (role.peers.member().to_owned(), Arc::clone(&role.is_confirmed));
+        (one.sibling, other.sibling) = (Some(of(other)), Some(of(one)));
+    }
+
+    /// A flag that becomes true once the role takes part.
+    pub(crate) fn taking_part(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.takes_part)
+    }
+
+    fn takes_part(&self) -> bool {
+        self.takes_part.load(Ordering::Relaxed)
+    }
+
+    /// The names of the roles that must still answer before this role takes part; empty if it may take part. If a role
+    /// takes part, but too many others have restarted with another state machine, they must answer again.
+    pub(super) fn waits_for(&self) -> Vec<String> {
+        if self.disputed {
+            return vec!["an operator, as other members have another file".to_owned()];
+        }
+        if self.rule.first_time && self.epoch > 0 && !self.unconfirmed().is_empty() {
+            return vec!["an operator, as the members have changed: empty its data directory, and start it with --join".to_owned()];
+        }
+        if let Some(words) = self.other_machine() {
+            return vec![format!("an operator, as {words}")];
+        }
+        let silent: Vec<String> = self.silent().map(|other| other.name.clone()).collect();
+        let sibling =
+            self.sibling.iter().filter(|(_, is_confirmed)| !is_confirmed.load(Ordering::Relaxed));
+        if silent.is_empty() { sibling.map(|(name, _)| name.clone()).collect() } else { silent }
+    }
+
+    /// The roles whose journal is not the remembered one, or is an older copy of it.
+    pub(super) fn refused(&self) -> Vec<String> {
+        let refused = self.others.values().filter(|other| other.heard == Heard::Unsound);
+        refused.map(|other| other.name.clone()).collect()
+    }
+
+    /// The roles that must still answer.
+    fn silent(&self) -> impl Iterator<Item = &Other> {
+        self.unconfirmed().into_iter().filter_map(|role| self.others.get(&role))
+    }
+
+    fn unconfirmed(&self) -> Vec<Party> {
+        let answers = |other: &Other| match self.takes_part() {
+            true => other.machine.is_none(),
+            false => other.confirmed,
+        };
+        self.rule.missing(|role| self.others.get(&role).is_some_and(answers))
+    }
+
+    /// Names a member that must answer, and runs another state machine than this member.
+    fn other_machine(&self) -> Option<String> {
+        let (name, machine) =
+            self.silent().find_map(|other| Some((&other.name, other.machine.as_ref()?)))?;
+        Some(format!("{name} runs the state machine {machine}, and not {}", self.peers.machine()))
+    }
+
+    /// Lets the role take part if enough peers have confirmed its journal. Returns true if the role takes part. The
+    /// decision to take part is saved before the call returns.
+    pub(super) fn may_take_part(
+        &mut self,
+        journal: &mut impl Journal,
+        now: Instant,
+    ) -> Result<bool, HostError> {
+        if self.takes_part() {
+            return Ok(true);
+        }
+        let is_confirmed = self.silent().next().is_none();
+        self.is_confirmed.fetch_or(is_confirmed, Ordering::Relaxed);
+        self.glances_at = None;
+        if !self.waits_for().is_empty() {
+            self.glances_at = (is_confirmed && self.sibling.is_some()).then_some(now + GLANCE);
+            self.log_waiting(now);
+            return Ok(false);
+        }
+        self.peers.join().map_err(HostError::Journal)?;
+        // A copy from before the first start must pass the stricter rule for first starts.
+        if !self.rule.first_time {
+            journal.mark_start().map_err(HostError::Journal)?;
+            (self.announced, self.asks_at) = (journal.age(), now);
+            self.others.values_mut().for_each(|other| other.confirmed = false);
+        }
+        self.takes_part.store(true, Ordering::Relaxed);
+        self.rule.first_time = false;
+        Ok(true)
+    }
+
+    /// Logs at regular intervals what the role is waiting for.
+    fn log_waiting(&mut self, now: Instant) {
+        if now < self.logs_at {
+            return;
+        }
+        self.logs_at = now + LOG_INTERVAL;
+        tracing::warn!("{}", self.waiting_in_words());
+    }
+
+    /// Says what the role is waiting for, and what an operator can do.
+    fn waiting_in_words(&self) -> String {
+        let member = self.peers.member();
+        if self.disputed {
+            return format!(
+                "{member} does not take part: members that are up have another file. Copy their cluster.toml to this \
+                 machine. Do not copy this one to them: they would not start with it. If their file does not have \
+                 {member}, add it with `synod member add`"
+            );
+        }
+        if let Some(words) = self.other_machine() {
+            return format!(
+                "{member} does not take part: {words}. Start the same program on all members"
+            );
+        }
+        if self.rule.first_time && self.epoch > 0 {
+            return format!(
+                "{member} does not take part: it waits for {}",
+                self.waits_for().join(", ")
+            );
+        }
+        if let (Some((sibling, _)), None) = (&self.sibling, self.silent().next()) {
+            return format!(
+                "{member} does not take part yet: it waits for {sibling}, whose lines in this log say why"
+            );
+        }
+        let why = self.rule.words();
+        format!(
+            "{member} does not take part yet: {why}. No answer from {}. Start those that are down. Those that are up \
+             may be slow, or may not reach {member}: if it has moved, restart them with the file that has its new \
+             address, which after a change of members must come from `synod member list --file`. A member that \
+             will never answer can be named in `without`; read docs/recovery.md first",
+            self.waits_for().join(", ")
+        )
+    }
+
+    /// The time at which the admission must run even if no datagram arrives.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let asks = self.missing().next().map(|_| self.asks_at);
+        asks.into_iter().chain(self.peers.save_at()).chain(self.glances_at).min()
+    }
+
+    /// Saves the ages of the peers' journals if a save is due. Returns true if they were saved.
+    pub(super) fn save(&mut self, now: Instant) -> io::Result<bool> {
+        self.peers.save(now)
+    }
+
+    pub(super) fn save_now(&mut self) -> io::Result<()> {
+        self.peers.save_now()
+    }
+
+    /// The handshakes that the role must send now, with their addressees.
+    pub(super) fn due(&mut self, now: Instant) -> Vec<(Party, Handshake)> {
+        if now < self.asks_at {
+            return Vec::new();
+        }
+        self.asks_at = now + if self.takes_part() { RUNNING_INTERVAL } else { WAITING_INTERVAL };
+        self.missing().map(|(role, other)| (*role, self.handshake(&other.name, true))).collect()
+    }
+
+    /// Returns false if another role's journal is not the remembered one, or is an older copy of it. A role ignores all
+    /// messages from a role whose journal is wrong or too old.
+    pub(super) fn trusts(&self, from: Party) -> bool {
+        self.others.get(&from).is_none_or(|other| other.heard != Heard::Unsound)
+    }
+
+    /// The tag of this role's current life, which is in the header of each datagram that the role sends.
+    pub(super) fn life(&self) -> u32 {
+        tag(self.own.life)
+    }
+
+    /// Stores the age of another role's journal; each datagram from that role contains this age in its header. If the
+    /// sender has not sent a handshake in its current life, the age is ignored, and the next handshakes also go to the
+    /// sender.
+    pub(super) fn note(&mut self, from: Party, (life, age): (u32, u64), now: Instant) {
+        let Some(other) = self.others.get_mut(&from) else { return };
+        match other.heard {
+            Heard::Sound { life: greeted, began } if tag(greeted) == life => {
+                self.peers.note(&other.name, (greeted, began), age, now);
+            }
+            Heard::Sound { .. } => other.confirmed = false,
+            Heard::Nothing | Heard::Unsound => {}
+        }
+    }
+
+    /// Handles a notice. If the notice shows that a member of this cluster has a different configuration file, a role
+    /// that has never run does not take part. An operator may have added the new role to the configuration file by
+    /// hand.
+    pub(super) fn on_notice(&mut self, Notice { here, cluster }: &Notice) {
+        let own = self.peers.cluster().with_machine(self.peers.machine());
+        if let Some(machine) = cluster.other_machine(&own) {
+            let named = self.others.values_mut().find(|other| other.name == *here);
+            return named.into_iter().for_each(|other| other.machine = Some(machine.clone()));
+        }
+        self.disputed |= self.rule.first_time && cluster.is_of(&own) && *cluster != own.brief();
+    }
+
+    /// Another role has sent a handshake with another identity. The other role may have restarted with another state
+    /// machine, so the next handshakes also go to this role, which answers with a notice.
+    pub(super) fn on_foreign(&mut self, from: Party) {
+        let takes_part = self.takes_part();
+        let other = self.others.get_mut(&from).filter(|_| takes_part);
+        other.into_iter().for_each(|other| other.confirmed = false);
+    }
+
+    /// Handles a handshake from another role, whose journal has this age. Returns the answer, if any. An error means
+    /// that this role must stop.
+    pub(super) fn hear(
+        &mut self,
+        (from, age): (Party, u64),
+        handshake: &Handshake,
+        now: Instant,
+    ) -> Result<Answer, HostError> {
+        if handshake.epoch != self.epoch {
+            return Ok(Answer::Nothing);
+        }
+        let counts = self.others.get(&from).is_some_and(|other| self.counts(other));
+        let Some(other) = self.others.get_mut(&from) else { return Ok(Answer::Rejected) };
+        let peer = other.name.clone();
+        if let Some(known) = handshake.remembers {
+            let member = self.peers.member().to_owned();
+            if known.journal != self.own.journal {
+                return Err(HostError::Lost { member, peer });
+            }
+            if known.life != self.own.life && known.age > self.own.began {
+                let (remembered, found) = (known.age, self.own.began);
+                return Err(HostError::WentBack { member, peer, remembered, found });
+            }
+        }
+        if !counts {
+            return Ok(Answer::Nothing);
+        }
+        let Handshake { journal, life, began, .. } = *handshake;
+        let known = self.peers.remember(&peer, Remembered { journal, life, age });
+        let known = known.map_err(HostError::Journal)?;
+        let sound = known.journal == journal && (known.life == life || began >= known.age);
+        if sound {
+            self.peers.note(&peer, (life, began), age, now);
+        } else if self.warnings.allows(now) {
+            tracing::warn!(
+                "{peer} has journal {journal}, of {began} entries when it started, and is known to have \
+                 {} of {}: its disk is lost or is an older copy; nothing that it says is believed",
+                known.journal,
+                known.age,
+            );
+        }
+        other.machine = None;
+        other.heard = if sound { Heard::Sound { life, began } } else { Heard::Unsound };
+        // A handshake that names an earlier life may be late, and the peer may know more by now.
+        let is_fresh = |known: &Remembered| known.life == self.own.life;
+        let knows = handshake.remembers.filter(is_fresh).is_some_and(|it| it.age >= self.announced);
+        other.confirmed = sound && (other.confirmed || knows);
+        let confirmed = other.confirmed;
+        // A role must learn that its journal is refused, even if the role expects no answer.
+        Ok(match handshake.asks || !sound {
+            true => Answer::Handshake(self.handshake(&peer, !confirmed)),
+            false => Answer::Nothing,
+        })
+    }
+
+    pub(super) fn is_confirmed_by_all(&self) -> bool {
+        self.missing().next().is_none()
+    }
+
+    /// The roles that have not confirmed this role's journal.
+    fn missing(&self) -> impl Iterator<Item = (&Party, &Other)> {
+        self.others.iter().filter(|(_, other)| !other.confirmed && self.counts(other))
+    }
+
+    fn handshake(&self, to: &str, asks: bool) -> Handshake {
+        let Opened { journal, life, began } = self.own;
+        Handshake { epoch: self.epoch, journal, life, began, remembers: self.peers.of(to), asks }
+    }
+}
+
+/// The bits of a life's name that every header contains, which are enough to distinguish two lives of a role.
+fn tag(life: u128) -> u32 {
+    life as u32
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Answer {
+    /// The role sends this handshake as its answer.
+    Handshake(Handshake),
+    /// The role sends no answer.
+    Nothing,
+    /// The role sends no answer, because the sender is not allowed to send handshakes.
+    Rejected,
+}
+
+/// The rule that decides which answers a role needs before it takes part, as described at the top of this file.
+#[derive(Clone, Debug)]
+struct Rule {
+    /// True if the role has never taken part.
+    first_time: bool,
+    membership: Membership,
+    /// The name of the role's member.
+    own: Option<String>,
+    /// The members that will never answer.
+    excused: BTreeSet<String>,
+}
+
+impl Rule {
+    /// Creates the rule for the role `me`, either for its first start or for a later one.
+    fn new(
+        first_time: bool,
+        me: Party,
+        membership: Membership,
+        without: &BTreeSet<String>,
+    ) -> Self {
+        let own = membership.needed().find(|post| post.party == me).map(|post| post.member.clone());
+        Rule { first_time, membership, own, excused: without.clone() }
+    }
+
+    fn words(&self) -> &'static str {
+        match self.first_time {
+            true => {
+                "its journal is empty, and more than half of the roles of other members must say that \
+                 they have not known another"
+            }
+            false => "enough others must say that its journal is not older than they remember",
+        }
+    }
+
+    /// The roles that have not confirmed the journal; empty if enough roles have confirmed.
+    fn missing(&self, confirmed: impl Fn(Party) -> bool) -> Vec<Party> {
+        let (own, mut others): (Vec<&Post>, Vec<&Post>) =
+            self.membership.active().partition(|post| Some(&post.member) == self.own.as_ref());
+        others.retain(|post| !self.excused.contains(&post.member));
+        let silent: Vec<&Post> =
+            others.iter().copied().filter(|post| !confirmed(post.party)).collect();
+        let enough = match self.first_time {
+            true => 2 * silent.len() < others.len(),
+            false => self.is_enough_again(&own, &others, &silent),
+        };
+        silent.iter().filter(|_| !enough).map(|post| post.party).collect()
+    }
+
+    /// Decides whether a role that has run before has enough answers.
+    fn is_enough_again(&self, own: &[&Post], others: &[&Post], silent: &[&Post]) -> bool {
+        let is_whole = |post: &&Post| silent.iter().all(|it| it.member != post.member);
+        let answered: Vec<&Post> = others.iter().copied().filter(is_whole).collect();
+        let leaders = |posts: &[&Post]| posts.iter().filter(|post| post.is_leader()).count();
+        let acceptors = |posts: &[&Post]| posts.len() - leaders(posts);
+        let (phase1, phase2) = self.membership.sizes();
+        let beside = phase1.min(phase2).saturating_sub(acceptors(own));
+        let alone = phase1.max(phase2) <= 1 && leaders(own) > 0 && acceptors(own) > 0;
+        let needs_leader = leaders(own) == 0 && leaders(others) > 0;
+        acceptors(&answered) >= beside.min(acceptors(others))
+            && (leaders(&answered) > 0 || !needs_leader)
+            && (!answered.is_empty() || alone)
+    }
+}
+
+#[cfg(all(test, feature = "full"))]
+#[path = "../../../tests/library/hosted/admission.rs"]
+mod system;
+#[cfg(test)]
+mod tests;

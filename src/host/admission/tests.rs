@@ -1,0 +1,679 @@
+//! Tests the admission of roles on real folders, but without a network.
+
+use super::*;
+use crate::env::folder::Directory;
+use crate::env::{Random, SystemRandom};
+use crate::membership::identity::{ClusterId, ClusterIdentity, MemberRoles};
+use crate::paxos::{AcceptorId, LeaderId};
+use crate::storage::journal::identity::Identity;
+use crate::wire::{Header, encode_one, open};
+use proptest::prelude::*;
+use std::path::PathBuf;
+
+/// A cluster with this many members, each with a leader and an acceptor.
+fn cluster(members: usize) -> ClusterIdentity {
+    let member = |n| MemberRoles { name: format!("n{n}"), leader: true, acceptor: true };
+    ClusterIdentity {
+        id: ClusterId(1),
+        name: "test".to_owned(),
+        machine: "kv".to_owned(),
+        lease: 7,
+        reply_bytes: 1,
+        quorums: (members / 2 + 1, members / 2 + 1),
+        begins: None,
+        members: (1..=members).map(member).collect(),
+    }
+}
+
+/// The data directories of all roles in a cluster.
+struct Disks {
+    folder: PathBuf,
+    cluster: ClusterIdentity,
+}
+
+struct Up {
+    admission: Admission,
+    age: u64,
+}
+
+/// A journal of which only the number of entries is kept.
+pub(super) struct Entries<'a>(pub(super) &'a mut u64);
+
+impl Journal for Entries<'_> {
+    fn append(&mut self, _: Vec<crate::paxos::Record>) -> io::Result<()> {
+        *self.0 += 1;
+        Ok(())
+    }
+
+    fn mark_start(&mut self) -> io::Result<()> {
+        self.append(Vec::new())
+    }
+
+    fn age(&self) -> u64 {
+        *self.0
+    }
+}
+
+impl Disks {
+    fn new(name: &str, members: usize) -> Self {
+        let name = format!("synod-handshake-{name}-{}", std::process::id());
+        let disks = Disks { folder: std::env::temp_dir().join(name), cluster: cluster(members) };
+        disks.cluster.roles().for_each(|(role, ..)| disks.lose(role));
+        disks
+    }
+
+    fn path(&self, role: Party) -> PathBuf {
+        self.folder.join(self.cluster.role_name(role))
+    }
+
+    /// Replaces the disk of a role with an empty one.
+    fn lose(&self, role: Party) {
+        let _ = std::fs::remove_dir_all(self.path(role));
+        std::fs::create_dir_all(self.path(role)).unwrap();
+    }
+
+    /// A copy of the role's file `peers`.
+    fn backup(&self, role: Party) -> Vec<u8> {
+        std::fs::read(self.path(role).join("peers")).unwrap()
+    }
+
+    /// Starts a role with a journal of this age.
+    fn start(&self, role: Party, journal: u128, age: u64, without: &[&str]) -> Up {
+        let (cluster, member) = (self.cluster.clone(), self.cluster.role_name(role));
+        let folder = Directory::look(&self.path(role));
+        let peers = Peers::open(Box::new(folder), &Identity { cluster, member }).unwrap();
+        let without = without.iter().map(|name| (*name).to_owned()).collect();
+        let life = SystemRandom.unique().unwrap();
+        let opened = Opened { journal: JournalId(journal), life, began: age };
+        Up { admission: Admission::new((role, opened), peers, &without, Instant::now()), age }
+    }
+}
+
+impl Drop for Disks {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir_all(&self.folder);
+    }
+}
+
+/// The tag of the last life in which the role `other` has sent a handshake; 0 if there is none.
+fn life_of(hearer: &Up, other: Party) -> u32 {
+    match hearer.admission.others[&other].heard {
+        Heard::Sound { life, .. } => tag(life),
+        _ => 0,
+    }
+}
+
+type Roles = BTreeMap<Party, Up>;
+
+fn leader(n: u16) -> Party {
+    Party::Leader(LeaderId(n - 1))
+}
+
+fn acceptor(n: u8) -> Party {
+    Party::Acceptor(AcceptorId(n - 1))
+}
+
+/// A time at which all roles must send their next handshakes, even on a slow machine.
+fn later() -> Instant {
+    Instant::now() + Duration::from_secs(3600)
+}
+
+/// Lets one role send its handshakes, and delivers all answers between the running roles.
+fn meet(from: Party, up: &mut Roles) -> Result<(), HostError> {
+    let now = later();
+    let due = up.get_mut(&from).unwrap().admission.due(now);
+    let mut said: Vec<_> = due.into_iter().map(|(to, it)| (from, to, it)).collect();
+    while let Some((from, to, handshake)) = said.pop() {
+        let age = up[&from].age;
+        let Some(hearer) = up.get_mut(&to) else { continue };
+        match hearer.admission.hear((from, age), &handshake, now)? {
+            Answer::Handshake(answer) => said.push((to, from, answer)),
+            Answer::Nothing => {}
+            Answer::Rejected => panic!("{handshake:?} was rejected"),
+        }
+    }
+    Ok(())
+}
+
+fn takes_part(up: &mut Roles, role: Party) -> bool {
+    let Up { admission, age } = up.get_mut(&role).unwrap();
+    admission.may_take_part(&mut Entries(age), later()).unwrap()
+}
+
+/// Starts all roles of these members with empty journals, and exchanges their handshakes.
+fn first_start(disks: &Disks, members: &[&str], without: &[&str]) -> Roles {
+    let named = |name: &str| members.iter().any(|m| name.starts_with(&format!("{m}/")));
+    let here = disks.cluster.roles().filter(|(_, name, _)| named(name));
+    let here = here.zip(1..).map(|((role, ..), n)| (role, disks.start(role, n, 0, without)));
+    let mut up: Roles = here.collect();
+    let roles: Vec<Party> = up.keys().copied().collect();
+    roles.iter().for_each(|role| meet(*role, &mut up).unwrap());
+    up
+}
+
+/// At its first start, a role takes part exactly if a majority of the other members' roles answer.
+#[test]
+fn a_first_start_takes_more_than_half_of_the_roles_of_others() {
+    for members in 1..=5 {
+        for there in 1..=members {
+            let disks = Disks::new(&format!("first-{members}-{there}"), members);
+            let names: Vec<String> = (1..=there).map(|n| format!("n{n}")).collect();
+            let names: Vec<&str> = names.iter().map(String::as_str).collect();
+            let mut up = first_start(&disks, &names, &[]);
+            let (answered, others) = (2 * (there - 1), 2 * (members - 1));
+            let enough = 2 * answered > others || others == 0;
+            for role in up.keys().copied().collect::<Vec<_>>() {
+                assert_eq!(takes_part(&mut up, role), enough, "{there} of {members}");
+                let waits = up[&role].admission.waits_for();
+                assert_eq!(waits.is_empty(), enough, "{waits:?}");
+            }
+        }
+    }
+}
+
+/// The peer that confirms may have slept through the epoch in which the journal has grown.
+#[test]
+fn a_role_that_hears_of_a_later_epoch_is_confirmed_again() {
+    let disks = Disks::new("later-epoch", 3);
+    let roles = [acceptor(2), leader(3), acceptor(3)];
+    let mut up: Roles =
+        roles.into_iter().zip(1..).map(|(role, n)| (role, disks.start(role, n, 5, &[]))).collect();
+    meet(acceptor(2), &mut up).unwrap();
+    assert!(up[&acceptor(2)].admission.waits_for().is_empty());
+    let founding = Membership::from(&disks.cluster);
+    let next = founding.after(&founding.close().unwrap()).unwrap();
+    up.iter_mut().for_each(|(role, it)| it.admission.follow(*role, &next, Instant::now()));
+    assert!(!takes_part(&mut up, acceptor(2)));
+    meet(acceptor(2), &mut up).unwrap();
+    assert!(takes_part(&mut up, acceptor(2)));
+}
+
+#[test]
+fn no_delay_replaces_an_answer() {
+    let disks = Disks::new("delay", 3);
+    let mut up = first_start(&disks, &["n1", "n2"], &[]);
+    let alone = &mut up.get_mut(&acceptor(1)).unwrap().admission;
+    let now = later() + WAITING_INTERVAL;
+    for asked in 0..1000 {
+        let now = now + WAITING_INTERVAL * asked;
+        assert!(!alone.may_take_part(&mut Entries(&mut 0), now).unwrap());
+        alone.due(now);
+        assert!(alone.due(now).is_empty());
+        assert_eq!(alone.deadline(), Some(now + WAITING_INTERVAL));
+    }
+    let waits = alone.waits_for();
+    assert_eq!(waits, ["n3/leader", "n3/acceptor"]);
+    let words = alone.waiting_in_words();
+    assert!(
+        words.contains("No answer from n3/leader, n3/acceptor. Start those that are down"),
+        "{words}"
+    );
+    assert!(words.contains("restart them with the file that has its new address"), "{words}");
+    up.insert(acceptor(3), disks.start(acceptor(3), 9, 0, &[]));
+    meet(acceptor(3), &mut up).unwrap();
+    assert!(takes_part(&mut up, acceptor(1)), "three of four roles of others have answered");
+}
+
+#[test]
+fn members_that_will_never_answer_are_not_waited_for() {
+    let disks = Disks::new("without", 3);
+    let mut up = first_start(&disks, &["n1", "n2"], &["n3"]);
+    let roles: Vec<Party> = up.keys().copied().collect();
+    assert!(roles.into_iter().all(|role| takes_part(&mut up, role)));
+    let disks = Disks::new("without-other", 3);
+    let mut up = first_start(&disks, &["n1"], &["n3"]);
+    assert!(!takes_part(&mut up, acceptor(1)));
+}
+
+/// A cluster of three members after an orderly stop. The journal of n1's acceptor has 100 entries.
+fn has_run(name: &str) -> Disks {
+    let disks = Disks::new(name, 3);
+    let mut up = first_start(&disks, &["n1", "n2", "n3"], &[]);
+    for role in up.keys().copied().collect::<Vec<_>>() {
+        assert!(takes_part(&mut up, role));
+    }
+    for (role, other) in &mut up {
+        if *role != acceptor(1) {
+            let life = life_of(other, acceptor(1));
+            other.admission.note(acceptor(1), (life, 100), later());
+            other.admission.save_now().unwrap();
+        }
+    }
+    disks
+}
+
+/// The id of the journal that n1's acceptor has after the first start of three members.
+const FIRST: u128 = 4;
+
+#[test]
+fn a_later_start_needs_a_quorum() {
+    let disks = has_run("again");
+    let start = |role, journal| (role, disks.start(role, journal, 100, &[]));
+    let mut up = Roles::from([start(acceptor(1), FIRST)]);
+    assert!(!takes_part(&mut up, acceptor(1)), "nobody has answered");
+    up.extend([start(leader(1), 1), start(leader(2), 2)]);
+    meet(acceptor(1), &mut up).unwrap();
+    assert!(!takes_part(&mut up, acceptor(1)), "its own leader, and one role of another");
+    up.extend([start(acceptor(2), 5)]);
+    meet(acceptor(2), &mut up).unwrap();
+    assert!(takes_part(&mut up, acceptor(1)));
+}
+
+/// Starts both roles of n1 with journals of these ages. Returns how their handshakes end.
+fn restart_n1(disks: &Disks, up: &mut Roles, ages: [u64; 2]) -> [Result<bool, HostError>; 2] {
+    let roles = [leader(1), acceptor(1)];
+    // The roles of a copy agree with each other, so only other members can object.
+    let mut both =
+        [disks.start(roles[0], 1, ages[0], &[]), disks.start(roles[1], FIRST, ages[1], &[])];
+    Admission::together(both.iter_mut().map(|role| &mut role.admission));
+    let mut both: Roles = roles.into_iter().zip(both).collect();
+    let mut turn = |role| {
+        up.extend(both.remove_entry(&role));
+        let ended = meet(role, up).map(|()| takes_part(up, role));
+        let ended = ended.and_then(|admitted| meet(role, up).map(|()| admitted));
+        both.extend(up.remove_entry(&role));
+        ended
+    };
+    let (_, of_acceptor) = (turn(roles[0]), turn(roles[1]));
+    [turn(roles[0]), of_acceptor]
+}
+
+fn only_n2(disks: &Disks) -> Roles {
+    [(leader(2), 2), (acceptor(2), 5)]
+        .map(|(role, id)| (role, disks.start(role, id, 0, &[])))
+        .into()
+}
+
+#[test]
+fn a_copy_from_before_a_start_is_refused_although_nothing_was_saved_since() {
+    let disks = has_run("marked");
+    let mut up = only_n2(&disks);
+    assert!(matches!(restart_n1(&disks, &mut up, [0, 100]), [Ok(true), Ok(true)]));
+    let again = restart_n1(&disks, &mut up, [0, 100]);
+    assert!(
+        matches!(again, [Ok(false) | Err(_), Err(HostError::WentBack { remembered: 101, .. })]),
+        "{again:?}"
+    );
+    assert_eq!(
+        up[&leader(2)].admission.refused().len() + up[&acceptor(2)].admission.refused().len(),
+        2
+    );
+}
+
+/// The leader's journal is the same on both disks.
+#[test]
+fn the_right_disk_is_admitted_after_a_copy_was_refused() {
+    let disks = has_run("put-back");
+    let mut up = only_n2(&disks);
+    assert!(matches!(restart_n1(&disks, &mut up, [0, 99]), [Ok(false), Err(_)]));
+    assert!(matches!(restart_n1(&disks, &mut up, [0, 100]), [Ok(true), Ok(true)]));
+    assert!(up.values().all(|role| role.admission.refused().is_empty()));
+}
+
+/// The role stops regardless of who sends the first handshake, whether the peer already takes part, and how old the
+/// journal is.
+#[test]
+fn a_role_remembered_with_another_journal_stops() {
+    for (first, age) in [(leader(2), 0), (leader(2), 7), (acceptor(1), 0), (acceptor(1), 7)] {
+        let disks = has_run(&format!("lost-{first}-{age}"));
+        disks.lose(acceptor(1));
+        let mut up = Roles::from([
+            (leader(2), disks.start(leader(2), 2, 0, &[])),
+            (acceptor(1), disks.start(acceptor(1), 77, age, &[])),
+        ]);
+        let error = meet(first, &mut up).unwrap_err().to_string();
+        let wanted = "n1/acceptor has run before with another journal (n2/leader remembers it)";
+        assert!(error.starts_with(wanted), "{error}");
+        let told = first == acceptor(1);
+        assert_eq!(up[&leader(2)].admission.trusts(acceptor(1)), !told, "what it says counts not");
+    }
+}
+
+#[test]
+fn a_role_whose_journal_lacks_one_entry_stops() {
+    for (age, sound) in [(1, false), (99, false), (100, true), (101, true)] {
+        let disks = has_run(&format!("back-{age}"));
+        let mut up = Roles::from([
+            (leader(2), disks.start(leader(2), 2, 5, &[])),
+            (acceptor(1), disks.start(acceptor(1), FIRST, age, &[])),
+        ]);
+        let met = meet(leader(2), &mut up);
+        match met {
+            Ok(()) => assert!(sound, "{age}"),
+            Err(error) => {
+                let error = error.to_string();
+                let wanted =
+                    format!("a journal of {age} entries, and n2/leader remembers that it had 100");
+                assert!(!sound && error.contains(&wanted), "{error}");
+                assert!(error.contains("an older copy, such as a backup"), "{error}");
+            }
+        }
+    }
+}
+
+#[test]
+fn an_older_copy_is_detected_even_if_it_has_grown() {
+    let disks = has_run("grown");
+    let mut up = Roles::from([
+        (leader(2), disks.start(leader(2), 2, 5, &[])),
+        (acceptor(1), disks.start(acceptor(1), FIRST, 99, &[])),
+    ]);
+    up.get_mut(&acceptor(1)).unwrap().age = 500;
+    let error = meet(leader(2), &mut up).unwrap_err().to_string();
+    assert!(error.contains("began with a journal of 99 entries"), "{error}");
+}
+
+/// A peer that restarts accepts a journal that has grown in the meantime, in the same life or in a later life.
+#[test]
+fn a_journal_that_has_grown_is_sound() {
+    let disks = has_run("sound");
+    let one = |age| (acceptor(1), disks.start(acceptor(1), FIRST, age, &[]));
+    let two = || (leader(2), disks.start(leader(2), 2, 5, &[]));
+    let mut up = Roles::from([one(100), two()]);
+    meet(leader(2), &mut up).unwrap();
+    for age in [150, 200] {
+        up.get_mut(&acceptor(1)).unwrap().age = age;
+        let hearer = up.get_mut(&leader(2)).unwrap();
+        let life = life_of(hearer, acceptor(1));
+        hearer.admission.note(acceptor(1), (life, age), later());
+        up.get_mut(&leader(2)).unwrap().admission.save_now().unwrap();
+        up.extend([two()]);
+        meet(leader(2), &mut up).unwrap();
+        assert!(up[&leader(2)].admission.trusts(acceptor(1)));
+    }
+    up.extend([one(200)]);
+    meet(acceptor(1), &mut up).unwrap();
+    assert!(up[&leader(2)].admission.trusts(acceptor(1)));
+    up.extend([one(199)]);
+    assert!(meet(acceptor(1), &mut up).is_err());
+}
+
+#[test]
+fn an_unsound_peer_confirms_nothing() {
+    let disks = has_run("witness");
+    let mut up = Roles::from([(acceptor(1), disks.start(acceptor(1), FIRST, 100, &[]))]);
+    for (role, journal) in [(leader(2), 2), (acceptor(2), 5)] {
+        let remembers = Some(Remembered { journal: JournalId(FIRST), life: 9, age: 7 });
+        let one = |journal| Handshake {
+            epoch: 0,
+            journal: JournalId(journal),
+            life: 8,
+            began: 0,
+            remembers,
+            asks: false,
+        };
+        let admission = &mut up.get_mut(&acceptor(1)).unwrap().admission;
+        admission.hear((role, 0), &one(journal), later()).unwrap();
+        admission.hear((role, 0), &one(77), later()).unwrap();
+    }
+    assert!(!takes_part(&mut up, acceptor(1)));
+}
+
+/// A role that has never run does not take part if another member has a different configuration file for the same
+/// cluster.
+#[test]
+fn a_role_added_to_the_file_by_hand_does_not_take_part() {
+    let disks = Disks::new("added", 4);
+    let mut up = first_start(&disks, &["n2", "n3", "n4"], &[]);
+    let (old, strange) = (cluster(1), ClusterIdentity { id: ClusterId(7 << 96), ..cluster(1) });
+    let on_notice = |up: &mut Roles, cluster: &ClusterIdentity| {
+        let notice = Notice { here: "n1/leader".to_owned(), cluster: cluster.brief() };
+        up.get_mut(&leader(2)).unwrap().admission.on_notice(&notice);
+    };
+    on_notice(&mut up, &strange);
+    on_notice(&mut up, &cluster(4));
+    assert!(up[&leader(2)].admission.waits_for().is_empty(), "strangers decide nothing");
+    on_notice(&mut up, &old);
+    assert!(!takes_part(&mut up, leader(2)) && takes_part(&mut up, leader(3)));
+    on_notice(&mut up, &old);
+    let waits = up[&leader(2)].admission.waits_for();
+    assert_eq!(waits, ["an operator, as other members have another file"]);
+    let words = |role| up[&role].admission.waiting_in_words();
+    let refused = "n2/leader does not take part: members that are up have another file";
+    assert!(words(leader(2)).starts_with(refused), "{}", words(leader(2)));
+}
+
+/// The other members have restarted with another state machine, one after the other.
+#[test]
+fn a_role_says_who_runs_another_state_machine() {
+    let disks = Disks::new("machine", 3);
+    let mut up = first_start(&disks, &["n1", "n2", "n3"], &[]);
+    assert!(takes_part(&mut up, leader(1)));
+    let admission = &mut up.get_mut(&leader(1)).unwrap().admission;
+    let mut notice = |here: &str, machine| {
+        let cluster = cluster(3).with_machine(machine).brief();
+        admission.on_notice(&Notice { here: here.to_owned(), cluster });
+        admission.waits_for()
+    };
+    assert!(notice("n2/leader", "bank").is_empty(), "n1 and n3 are enough");
+    let waits = ["an operator, as n2/leader runs the state machine bank, and not kv"];
+    assert_eq!(notice("n3/acceptor", "bank"), waits);
+    up.insert(leader(2), disks.start(leader(2), 2, 0, &[]));
+    meet(leader(2), &mut up).unwrap();
+    assert!(up[&leader(1)].admission.waits_for().is_empty(), "n2 runs the same again");
+}
+
+/// If no peer remembers the journal, nobody detects its loss.
+#[test]
+fn where_nobody_remembers_nobody_notices() {
+    let disks = has_run("forgotten");
+    disks.cluster.roles().for_each(|(role, ..)| {
+        assert!(!disks.backup(role).is_empty());
+        disks.lose(role);
+    });
+    let mut up = first_start(&disks, &["n1", "n2", "n3"], &[]);
+    assert!(takes_part(&mut up, acceptor(1)));
+}
+
+fn handshakes() -> impl Strategy<Value = Handshake> {
+    let journals = || (0..3u128).prop_map(JournalId);
+    let remembers = (journals(), 0..3u128, 0..4u64).prop_map(|(journal, life, age)| Remembered {
+        journal,
+        life,
+        age,
+    });
+    let rest = (0..3u128, 0..5u64, proptest::option::of(remembers), any::<bool>());
+    (journals(), rest).prop_map(|(journal, (life, began, remembers, asks))| Handshake {
+        epoch: 0,
+        journal,
+        life,
+        began,
+        remembers,
+        asks,
+    })
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
+
+    #[test]
+    fn frames_round_trip(
+        handshake in handshakes(),
+        (journal, life, age) in any::<(u128, u128, u64)>(),
+    ) {
+        let journal = JournalId(journal);
+        let remembers = Some(Remembered { journal, life, age });
+        let handshake = Handshake { journal, life, began: age, remembers, ..handshake };
+        let bytes = encode_one(Header::NOBODYS, &handshake).unwrap();
+        let opened = open(&bytes).unwrap();
+        prop_assert_eq!(opened.message::<Handshake>().unwrap(), handshake);
+        prop_assert!(opened.messages::<crate::paxos::Message>().is_err());
+    }
+}
+
+/// A role can handle random handshakes from any sender: it rejects strangers, keeps the remembered journal, and never
+/// lowers the remembered age.
+#[test]
+fn any_handshake_is_handled() {
+    let disks = Disks::new("any", 1);
+    let me = disks.start(leader(1), 1, 2, &[]);
+    let config = ProptestConfig { failure_persistence: None, ..Default::default() };
+    let mut runner = proptest::test_runner::TestRunner::new(config);
+    let me = std::cell::RefCell::new(me.admission);
+    let journal = JournalId(2);
+    let known = Remembered { journal, life: 1, age: 1 };
+    me.borrow_mut().peers.remember("n1/acceptor", known).unwrap();
+    let others =
+        prop_oneof![Just(acceptor(1)), Just(acceptor(2)), Just(leader(1)), Just(Party::Client)];
+    let law = |(from, age, handshake): (Party, u64, Handshake)| {
+        let mut me = me.borrow_mut();
+        let before = me.peers.of("n1/acceptor").unwrap();
+        let heard = me.hear((from, age), &handshake, later());
+        let may = from == acceptor(1);
+        // No peer remembers this role's current life.
+        let refused =
+            handshake.remembers.is_some_and(|it| it.journal != JournalId(1) || it.age > 2);
+        match heard {
+            Ok(Answer::Rejected) => prop_assert!(!may),
+            Ok(_) => prop_assert!(may && !refused),
+            Err(_) => prop_assert!(may && refused),
+        }
+        let after = me.peers.of("n1/acceptor").unwrap();
+        prop_assert!(after.journal == journal && after.age >= before.age);
+        let sound = handshake.journal == journal
+            && (handshake.life == before.life || handshake.began >= before.age);
+        if may && !refused {
+            prop_assert_eq!(me.trusts(acceptor(1)), sound);
+        }
+        Ok(())
+    };
+    runner.run(&(others, 0..5u64, handshakes()), law).unwrap();
+}
+
+/// A role stores the age of a peer's journal only if the peer has sent a handshake in its current life, and only for
+/// the remembered journal.
+#[test]
+fn ages_are_noted_only_for_the_remembered_journal() {
+    let disks = has_run("noted");
+    let mut up = Roles::from([
+        (leader(2), disks.start(leader(2), 2, 0, &[])),
+        (acceptor(1), disks.start(acceptor(1), FIRST, 100, &[])),
+    ]);
+    let known = |up: &Roles| up[&leader(2)].admission.peers.of("n1/acceptor").unwrap().age;
+    let life = up[&acceptor(1)].admission.life();
+    let note = |up: &mut Roles, life, age| {
+        up.get_mut(&leader(2)).unwrap().admission.note(acceptor(1), (life, age), later());
+    };
+    note(&mut up, life, 500);
+    assert_eq!(known(&up), 100, "nothing was heard of its journal yet");
+    meet(leader(2), &mut up).unwrap();
+    note(&mut up, life, 500);
+    assert_eq!(known(&up), 500);
+
+    // The acceptor starts again. Its votes arrive, but the network has lost its handshake.
+    up.insert(acceptor(1), disks.start(acceptor(1), FIRST, 510, &[]));
+    let life = up[&acceptor(1)].admission.life();
+    note(&mut up, life, 517);
+    assert_eq!(known(&up), 500, "that life has not greeted");
+    assert!(!up[&leader(2)].admission.others[&acceptor(1)].confirmed, "it is asked again");
+    meet(acceptor(1), &mut up).unwrap();
+    assert!(up[&leader(2)].admission.trusts(acceptor(1)), "it is no older copy");
+    note(&mut up, life, 520);
+    assert_eq!(known(&up), 520);
+}
+
+/// All clusters with this many members and with all possible quorum sizes. Each member has a leader, an acceptor or
+/// both.
+fn clusters(members: usize) -> Vec<ClusterIdentity> {
+    let mut all = Vec::new();
+    for layout in 0..3usize.pow(members as u32) {
+        let roles = |n: usize| layout / 3usize.pow(n as u32) % 3;
+        let member = |n| MemberRoles {
+            name: format!("n{n}"),
+            leader: roles(n) != 1,
+            acceptor: roles(n) != 0,
+        };
+        let members: Vec<MemberRoles> = (0..members).map(member).collect();
+        let acceptors = members.iter().filter(|member| member.acceptor).count();
+        for phase1 in 1..=acceptors {
+            for phase2 in acceptors + 1 - phase1..=acceptors {
+                all.push(ClusterIdentity {
+                    id: ClusterId(1),
+                    name: "test".to_owned(),
+                    machine: "kv".to_owned(),
+                    lease: 1,
+                    reply_bytes: 1,
+                    quorums: (phase1, phase2),
+                    begins: None,
+                    members: members.clone(),
+                });
+            }
+        }
+    }
+    all
+}
+
+fn rule(first_time: bool, me: Party, cluster: &ClusterIdentity) -> Rule {
+    Rule::new(first_time, me, cluster.into(), &BTreeSet::new())
+}
+
+/// If the running members could make progress, then all roles that have run before take part.
+#[test]
+fn a_later_start_waits_for_no_more_than_the_cluster_needs() {
+    let (mut able, mut waits) = (0, 0);
+    for cluster in (1..=4).flat_map(clusters) {
+        for up in 1..1u32 << cluster.members.len() {
+            let is_up = |at: usize| up >> at & 1 == 1;
+            let there = || cluster.members.iter().enumerate().filter(|(at, _)| is_up(*at));
+            let acceptors = there().filter(|(_, member)| member.acceptor).count();
+            let leads = there().any(|(_, member)| member.leader);
+            let able_now = acceptors >= cluster.quorums.0.max(cluster.quorums.1) && leads;
+            for (me, _, at) in cluster.roles().filter(|(.., at)| is_up(*at)) {
+                let confirmed = |role| cluster.roles().any(|(it, _, at)| it == role && is_up(at));
+                let missing = rule(false, me, &cluster).missing(confirmed);
+                assert!(!able_now || missing.is_empty(), "{me} of {at} of {up:b}: {cluster}");
+                able += u32::from(able_now);
+                waits += u32::from(!missing.is_empty());
+            }
+        }
+    }
+    assert!(able > 1000 && waits > 1000, "{able} and {waits}");
+}
+
+#[test]
+fn leaders_do_not_count_as_acceptors() {
+    let member =
+        |name: &str, leader, acceptor| MemberRoles { name: name.to_owned(), leader, acceptor };
+    let leaders = (0..3).map(|n| member(&format!("l{n}"), true, false));
+    let acceptors = (0..3).map(|n| member(&format!("a{n}"), false, true));
+    let members = leaders.chain(acceptors).collect();
+    let cluster = ClusterIdentity { members, quorums: (2, 2), ..clusters(1).remove(0) };
+    let of = |letter: char| cluster.roles().filter(move |(_, name, _)| name.starts_with(letter));
+    let ask = |me: Party, answered: &[Party]| {
+        rule(false, me, &cluster).missing(|role| answered.contains(&role)).is_empty()
+    };
+    let leaders: Vec<Party> = of('l').map(|(role, ..)| role).collect();
+    let acceptors: Vec<Party> = of('a').map(|(role, ..)| role).collect();
+    assert!(!ask(leaders[0], &leaders[1..]) && !ask(acceptors[0], &leaders));
+    assert!(!ask(acceptors[0], &acceptors[1..]), "votes are told to leaders");
+    assert!(ask(leaders[0], &acceptors[..2]));
+    assert!(ask(acceptors[0], &[acceptors[1], leaders[2]]));
+}
+
+/// Half of the other roles are never enough for the first start of a role.
+#[test]
+fn any_two_majorities_that_admit_a_new_role_share_a_role() {
+    for cluster in (2..=3).flat_map(clusters).filter(|it| it.quorums.0 == it.quorums.1) {
+        let roles: Vec<Party> = cluster.roles().map(|(role, ..)| role).collect();
+        for me in &roles {
+            let rule = rule(true, *me, &cluster);
+            let counted = rule.missing(|_| false);
+            let set = |bits: u32| {
+                let confirmed = |role| roles.iter().position(|it| *it == role).unwrap();
+                rule.missing(|role| bits >> confirmed(role) & 1 == 1).is_empty()
+            };
+            let sets: Vec<u32> = (0..1 << roles.len()).filter(|bits| set(*bits)).collect();
+            let others: u32 = counted
+                .iter()
+                .map(|role| 1 << roles.iter().position(|it| it == role).unwrap())
+                .sum();
+            assert!(!sets.is_empty() && !sets.contains(&0));
+            for (one, two) in sets.iter().flat_map(|a| sets.iter().map(move |b| (a, b))) {
+                assert!(one & two & others != 0, "{me} of {cluster}: {one:b} and {two:b}");
+            }
+            let half = counted.len() / 2;
+            let halves = (0..1u32 << roles.len()).filter(|bits| bits & !others == 0);
+            assert!(!halves.into_iter().any(|it| it.count_ones() as usize <= half && set(it)));
+        }
+    }
+}

@@ -1,0 +1,306 @@
+//! Compares the panics of a leader's state machine with those of the other leaders.
+//!
+//! A panic should depend only on the state and the command. If it comes from a full disk instead, one leader lacks a
+//! command that the others have. So a leader whose state machine has panicked is **in doubt**: it delays its replies and
+//! its snapshots until the other leaders have said what they did with the command, or for [`PATIENCE`].
+//!
+//! The first command that two leaders have treated differently decides which of them **differs**:
+//!
+//! - The one that has panicked, because the other may have told a client that the command is done.
+//! - But the one that has applied the command, if the panic is **final**: most leaders have panicked, and nobody
+//!   objected in time. A client may have been told so. Leaders keep the final panics on disk, and skip these commands
+//!   after a restart, even if they would not panic again.
+//!
+//! A leader that differs serves nobody until it is restarted, and has replayed the log as the others did. To the
+//! protocol, all this is a network that delays and loses messages.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
+use std::time::{Duration, Instant};
+
+use stateright::actor::Id;
+
+use crate::env::folder::Folder;
+use crate::membership::party::Party;
+use crate::paxos::machine::{MOST_SKIPPED, Skipped};
+use crate::paxos::{Instance, Message};
+use crate::status::Panics;
+use crate::storage::journal::identity::PANICS;
+
+/// The time for which a leader in doubt waits for the others. A silent leader must not stop the cluster.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The times between two questions, in doubt and otherwise.
+const SOON: Duration = Duration::from_millis(20);
+const RARELY: Duration = Duration::from_secs(1);
+
+/// Further replies are dropped, and their clients ask again. The delayed ones have at most 32 MiB.
+const MOST_DELAYED: usize = 1024;
+
+#[derive(Clone, Copy, Debug)]
+struct Panic {
+    /// The end of the patience; `None` once the doubt is over.
+    doubted_until: Option<Instant>,
+    /// False during a replay. The command may have been done before the restart, so such a panic must not become final.
+    is_new: bool,
+}
+
+/// A leader's state, as far as it matters here.
+pub(super) struct Own<'a> {
+    pub(super) skipped: &'a Skipped,
+    pub(super) end: Instance,
+    pub(super) replays: bool,
+    /// The other leaders.
+    pub(super) peers: &'a [Party],
+}
+
+#[derive(Debug)]
+pub struct Divergence {
+    folder: Box<dyn Folder>,
+    is_saved: bool,
+    finals: BTreeSet<Instance>,
+    /// The instance at which this leader differs.
+    differs: Option<Instance>,
+    /// The instance at which it differed before the restart, until the replay has passed it.
+    differed: Option<Instance>,
+    /// False once a restart has found no difference in the snapshot. Later snapshots are free of it.
+    doubts_snapshot: bool,
+    panics: BTreeMap<Instance, Panic>,
+    heard: BTreeMap<Party, Panics>,
+    /// The leaders for which nobody waits until they speak again.
+    overdue: BTreeSet<Party>,
+    /// The time of the last questions; `None` before the first look.
+    asked_at: Option<Instant>,
+    /// The time of the next look; `None` if there is news.
+    looks_at: Option<Instant>,
+    /// The first final panic that lay ahead at the last look.
+    next_final: Option<Instance>,
+    /// The number of panics at the last look.
+    count: u64,
+    /// Each reply with the end of the history from which it comes.
+    delayed: VecDeque<(Instance, Id, Message)>,
+}
+
+impl Divergence {
+    /// Reads the file in the folder of the leader's journal. Each line is a word and an instance: `final`, `differs`,
+    /// or `differed` if the snapshot does not contain the difference.
+    pub fn open(folder: Box<dyn Folder>) -> io::Result<Self> {
+        let bytes = match folder.read(PANICS, 64 * MOST_SKIPPED) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            bytes => bytes?,
+        };
+        let (mut finals, mut differed, mut doubts_snapshot) = (BTreeSet::new(), None, false);
+        for line in String::from_utf8_lossy(&bytes).lines() {
+            match line.split_once(' ').map(|(word, number)| (word, number.parse().map(Instance))) {
+                Some(("final", Ok(instance))) => drop(finals.insert(instance)),
+                Some((word @ ("differs" | "differed"), Ok(instance))) => {
+                    (differed, doubts_snapshot) = (Some(instance), word == "differs");
+                }
+                _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "it is damaged")),
+            }
+        }
+        Ok(Divergence {
+            folder,
+            is_saved: true,
+            finals,
+            differs: None,
+            differed,
+            doubts_snapshot,
+            panics: BTreeMap::new(),
+            heard: BTreeMap::new(),
+            overdue: BTreeSet::new(),
+            asked_at: None,
+            looks_at: None,
+            next_final: None,
+            count: 0,
+            delayed: VecDeque::new(),
+        })
+    }
+
+    /// The instances whose commands a replay must skip.
+    pub fn finals(&self) -> &BTreeSet<Instance> {
+        &self.finals
+    }
+
+    /// The instance at which the leader has differed, if a state that was just read from its disk may do so too. A
+    /// snapshot from after that instance contains the difference.
+    pub fn taints(&self, skipped: &Skipped) -> Option<Instance> {
+        self.differed
+            .filter(|at| self.doubts_snapshot && skipped.since() > *at || self.lacks(skipped, *at))
+    }
+
+    /// Whether a state lacks the command of this instance, although its panic is not final.
+    fn lacks(&self, skipped: &Skipped, at: Instance) -> bool {
+        skipped.instances.contains(&at) && !self.finals.contains(&at)
+    }
+
+    pub(super) fn differs(&self) -> Option<Instance> {
+        self.differs
+    }
+
+    fn first_doubt(&self) -> Option<Instance> {
+        self.panics.iter().find(|(_, it)| it.doubted_until.is_some()).map(|(at, _)| *at)
+    }
+
+    /// Whether the state after the history before `end` may leave this leader.
+    pub(super) fn vouches_for(&self, end: Instance) -> bool {
+        self.differs.is_none() && self.first_doubt().is_none_or(|doubt| end <= doubt)
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.first_doubt().and(self.looks_at)
+    }
+
+    pub(super) fn report(&self, skipped: &Skipped, end: Instance) -> Panics {
+        let (skipped, finals) = (skipped.clone(), self.finals.clone());
+        Panics { skipped, end, finals, differs: self.differs.is_some() }
+    }
+
+    pub(super) fn hear(&mut self, from: Party, panics: Panics) {
+        self.add_finals(panics.finals.iter().copied());
+        self.overdue.remove(&from);
+        self.heard.insert(from, panics);
+        self.looks_at = None;
+    }
+
+    fn add_finals(&mut self, more: impl Iterator<Item = Instance>) {
+        let before = self.finals.clone();
+        self.finals.extend(more);
+        while self.finals.len() > MOST_SKIPPED {
+            self.finals.pop_first();
+        }
+        self.is_saved &= self.finals == before;
+    }
+
+    /// Whether [`look`](Self::look) is due, given the number of panics so far and the end of the history.
+    pub(super) fn must_look(&mut self, count: u64, end: Instance, now: Instant) -> bool {
+        std::mem::replace(&mut self.count, count) != count
+            || self.looks_at <= Some(now)
+            || self.next_final.is_some_and(|next| next < end)
+    }
+
+    /// Judges all that is known. Returns the leaders that must be asked.
+    pub(super) fn look(&mut self, own: &Own<'_>, now: Instant) -> Vec<Party> {
+        let doubted = self.first_doubt();
+        self.heard.retain(|peer, _| own.peers.contains(peer));
+        self.panics.retain(|at, _| own.skipped.instances.contains(at));
+        let new = Panic { doubted_until: Some(now + PATIENCE), is_new: !own.replays };
+        for at in &own.skipped.instances {
+            self.panics.entry(*at).or_insert(new);
+        }
+        let marked = self.mark();
+        self.differs = self.differs.or_else(|| self.recall(own)).or_else(|| self.compare(own));
+        self.is_saved &= marked == self.mark();
+        self.settle(own, now);
+        self.next_final = self.finals.range(own.end..).next().copied();
+        let doubt = self.first_doubt();
+        let interval = if doubt.is_some() { SOON } else { RARELY };
+        let is_due = self.asked_at.is_none_or(|at| now >= at + interval);
+        let asks = is_due || doubt.is_some() && doubt != doubted;
+        if asks {
+            self.asked_at = Some(now);
+        }
+        self.looks_at = self.asked_at.map(|at| at + interval);
+        own.peers.iter().copied().filter(|peer| asks && self.must_ask(peer)).collect()
+    }
+
+    /// Whether the difference from before the restart is still there.
+    fn recall(&mut self, own: &Own<'_>) -> Option<Instance> {
+        let tainted = self.taints(own.skipped);
+        if tainted.is_none() {
+            self.doubts_snapshot = false;
+            self.differed.take_if(|at| own.end > *at);
+        }
+        tainted
+    }
+
+    /// What the file says about this leader's own state.
+    fn mark(&self) -> Option<(&'static str, Instance)> {
+        let word =
+            if self.differs.is_some() || self.doubts_snapshot { "differs" } else { "differed" };
+        self.differs.or(self.differed).map(|at| (word, at))
+    }
+
+    fn compare(&self, Own { skipped, end, .. }: &Own<'_>) -> Option<Instance> {
+        let has_applied = |at: &&Instance| {
+            (skipped.since()..*end).contains(*at) && !skipped.instances.contains(*at)
+        };
+        let lacks = self.heard.values().filter(|peer| !peer.differs).filter_map(|peer| {
+            let both = skipped.since().max(peer.skipped.since())..peer.end.min(*end);
+            // Later differences may only follow from the first.
+            let mut differences = skipped.instances.symmetric_difference(&peer.skipped.instances);
+            let first = differences.find(|at| both.contains(*at))?;
+            self.lacks(skipped, *first).then_some(first)
+        });
+        lacks.chain(self.finals.iter().find(has_applied)).min().copied()
+    }
+
+    /// Ends the doubts that are over, and finds the panics that are final.
+    fn settle(&mut self, own: &Own<'_>, now: Instant) {
+        let mut finals = Vec::new();
+        for (at, panic) in &mut self.panics {
+            let Some(until) = panic.doubted_until else { continue };
+            let has_told = |peer| self.heard.get(peer).is_some_and(|it| it.differs || it.end > *at);
+            let awaited =
+                own.peers.iter().filter(|it| !has_told(*it) && !self.overdue.contains(it));
+            let awaited: Vec<Party> = awaited.copied().collect();
+            if self.differs.is_some() || self.finals.contains(at) {
+                panic.doubted_until = None;
+            } else if awaited.is_empty() || now >= until {
+                panic.doubted_until = None;
+                self.overdue.extend(awaited);
+                let agrees = |it: &&Panics| !it.differs && it.skipped.instances.contains(at);
+                let agreeing = 1 + self.heard.values().filter(agrees).count();
+                finals.extend((panic.is_new && 2 * agreeing > 1 + own.peers.len()).then_some(*at));
+            }
+        }
+        self.add_finals(finals.into_iter());
+    }
+
+    /// Whether this leader has not been heard yet, has not come to the last panic, or does not know that it is final.
+    fn must_ask(&self, peer: &Party) -> bool {
+        let lags = |it: &Panics| {
+            self.panics.last_key_value().is_some_and(|(last, _)| it.end <= *last)
+                || it.finals.last() < self.finals.last()
+        };
+        self.differs.is_none() && self.heard.get(peer).is_none_or(|it| !it.differs && lags(it))
+    }
+
+    /// Writes the file if it is out of date. After an error, the next call tries again.
+    pub(super) fn save(&mut self) -> io::Result<()> {
+        if !self.is_saved {
+            let finals = self.finals.iter().map(|at| format!("final {}\n", at.0));
+            let differs = self.mark().map(|(word, at)| format!("{word} {}\n", at.0));
+            self.folder.replace(PANICS, finals.chain(differs).collect::<String>().as_bytes())?;
+            self.is_saved = true;
+        }
+        Ok(())
+    }
+
+    /// Takes out the messages that must not be sent now, and adds those whose delay is over. `is_full` says whether a
+    /// leader that differs must stop learning: it makes no snapshots, so its log only grows.
+    pub(super) fn filter(&mut self, sends: &mut Vec<(Id, Message)>, end: Instance, is_full: bool) {
+        if self.differs.is_some() {
+            self.delayed.clear();
+            return sends.retain(|(_, message)| match message.parts().1 {
+                Message::Reply { .. }
+                | Message::Snapshot(_)
+                | Message::Prepare { .. }
+                | Message::Candidacy { .. } => false,
+                Message::CatchUp { .. } => !is_full,
+                _ => true,
+            });
+        }
+        let doubt = self.first_doubt();
+        if doubt.is_some() {
+            let replies = sends.extract_if(.., |(_, it)| matches!(it, Message::Reply { .. }));
+            self.delayed.extend(replies.map(|(to, reply)| (end, to, reply)));
+            self.delayed.truncate(MOST_DELAYED);
+        }
+        while let Some((_, to, reply)) =
+            self.delayed.pop_front_if(|(end, ..)| doubt.is_none_or(|doubt| *end <= doubt))
+        {
+            sends.push((to, reply));
+        }
+    }
+}

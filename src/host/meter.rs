@@ -1,0 +1,142 @@
+//! Measures a role, and leaves the readings where another thread can fetch them. That thread never waits for a turn, so
+//! a role that hangs can be seen.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use super::{Host, HostedActor};
+use crate::membership::Post;
+use crate::net::udp::Transport;
+use crate::paxos::{Ballot, Instance, Message};
+use crate::status::{Noticed, RoleStatus};
+use crate::storage::journal::Journal;
+
+/// The shortest time between two readings. A role has a turn at least once a second.
+const EVERY: Duration = Duration::from_millis(100);
+
+pub type LastReading = Arc<Mutex<Option<Reading>>>;
+
+#[derive(Clone, Debug)]
+pub struct Reading {
+    pub at: Instant,
+    pub takes_part: bool,
+    pub role: RoleStatus,
+    pub noticed: Noticed,
+    /// The acceptors, each with true unless this leader finds it silent.
+    pub peers: Vec<(String, bool)>,
+    pub epoch: u32,
+    /// The version of the epoch, and the newest that this program speaks.
+    pub versions: (u8, u8),
+    pub lag: u64,
+    pub has_quorum: bool,
+    pub journal_bytes: u64,
+    /// The number of times that something was dropped because their sender had used up its share.
+    pub beyond_share: u64,
+    pub totals: Totals,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Totals {
+    pub campaigns: u64,
+    pub reads: u64,
+    pub syncs: Histogram,
+    /// The times from the proposal of a command until it is applied.
+    pub commits: Histogram,
+}
+
+/// Durations in buckets whose bounds double, from 125 microseconds to 8 seconds.
+#[derive(Clone, Debug, Default)]
+pub struct Histogram {
+    counts: [u64; 18],
+    pub seconds: f64,
+}
+
+impl Histogram {
+    pub(super) fn add(&mut self, took: Duration, times: u64) {
+        let bucket = took.as_micros().div_ceil(125).next_power_of_two().ilog2().min(17);
+        self.counts.get_mut(bucket as usize).into_iter().for_each(|count| *count += times);
+        self.seconds += took.as_secs_f64() * times as f64;
+    }
+
+    /// Each bucket with its upper bound in seconds, which is infinite for the last.
+    pub fn buckets(&self) -> Vec<(f64, u64)> {
+        (0..17)
+            .map(|bucket| f64::from(125 << bucket) / 1e6)
+            .chain([f64::INFINITY])
+            .zip(self.counts)
+            .collect()
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Meter {
+    /// `None` if nobody looks.
+    last: Option<LastReading>,
+    reads_at: Option<Instant>,
+    pub(super) totals: Totals,
+    ballot: Ballot,
+    /// The open runs under that ballot: the end and the length of each, and when it was proposed.
+    open: VecDeque<(Instance, u64, Instant)>,
+    proposed: Instance,
+}
+
+impl Meter {
+    #[inline]
+    pub(super) fn send(&mut self, message: &Message, now: Instant) {
+        match message {
+            Message::Reply { id, .. } => self.totals.reads += u64::from(id.is_read()),
+            Message::Prepare { ballot, from, .. } if *ballot != self.ballot => {
+                (self.ballot, self.proposed) = (*ballot, *from);
+                self.totals.campaigns += 1;
+                self.open.clear();
+            }
+            Message::Accept(run) if run.first >= self.proposed => {
+                self.proposed = run.end();
+                self.open.push_back((run.end(), run.decrees.len() as u64, now));
+            }
+            _ => {}
+        }
+    }
+}
+
+impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
+    pub fn with_readings(mut self, last: LastReading) -> Self {
+        self.meter.last = Some(last);
+        self
+    }
+
+    pub(super) fn measure(&mut self, now: Instant) {
+        let applied =
+            self.state.as_leader().map(|it| it.learner().first_unchosen()).unwrap_or_default();
+        while let Some((_, commands, since)) =
+            self.meter.open.pop_front_if(|(end, ..)| *end <= applied)
+        {
+            self.meter.totals.commits.add(now.saturating_duration_since(since), commands);
+        }
+        let last = self.meter.last.as_ref().filter(|_| self.meter.reads_at <= Some(now));
+        let Some(Ok(mut last)) = last.map(|last| last.try_lock()) else { return };
+        let (membership, noticed) = (self.membership(), self.noticed(now));
+        let answers = |post: &Post| {
+            noticed.silent.iter().all(|(it, _)| u16::from(it.0) != post.party.place())
+        };
+        *last = Some(Reading {
+            at: now,
+            takes_part: self.takes_part(),
+            role: RoleStatus::of(&self.state),
+            peers: membership
+                .acceptors()
+                .map(|post| (post.member.clone(), answers(post)))
+                .collect(),
+            noticed,
+            epoch: membership.epoch.number,
+            versions: (membership.version, self.speaks()),
+            lag: self.monitor.lag(applied),
+            has_quorum: !self.monitor.quorum_lost,
+            journal_bytes: self.journal.stats().map_or(0, |stats| stats.bytes),
+            beyond_share: self.clients.dropped,
+            totals: self.meter.totals.clone(),
+        });
+        self.meter.reads_at = Some(now + EVERY);
+    }
+}

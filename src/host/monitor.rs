@@ -1,0 +1,754 @@
+//! The monitor logs what a host notices about its cluster: elections, silent peers, lost quorums, catching up, and
+//! dropped datagrams. While nothing unusual happens, the monitor logs nothing.
+//!
+//! The monitor does not send any messages itself, but observes the messages of the protocol. A primary's heartbeats
+//! arrive directly and through each acceptor, and acceptors answer every request of a leader. An acceptor counts as
+//! silent if it has owed several messages for a while, and has not sent any. An acceptor that owes no message may stay
+//! quiet for any length of time.
+
+use std::time::{Duration, Instant};
+
+use super::disk_latency::DiskLatency;
+use crate::env::rate_limit::RateLimit;
+use crate::membership::names::Names;
+use crate::membership::party::Party;
+use crate::membership::{Membership, Post};
+use crate::net::udp::{Network, Transport};
+use crate::paxos::leader::State;
+use crate::paxos::{AcceptorId, Ballot, Instance, LeaderId, Message, Stance};
+use crate::status::SlowDisk;
+use crate::wire::me::Me;
+
+/// The minimum time for which a peer must have owed an answer before the peer counts as silent.
+const SILENCE: Duration = Duration::from_secs(2);
+/// The minimum number of messages that a peer must owe before the peer counts as silent.
+const REASONS: u32 = 10;
+/// The time for which a leader must have lacked a snapshot, and received none, before the monitor logs it.
+const NO_SNAPSHOT: Duration = Duration::from_secs(5);
+/// The number of missing instances above which a leader counts as catching up.
+const MOST_BEHIND: u64 = 1000;
+/// The number of resend periods after which a new primary logs which acceptors have not answered its campaign.
+const PERIODS: u32 = 2;
+/// Once a follower has caught up with the primary, it gets this much longer to learn all commands from before its own
+/// start. The first heartbeat of a new primary may not cover all of these commands yet.
+const SETTLING: Duration = Duration::from_secs(1);
+
+/// Logs changes that a leader notices in its cluster.
+#[derive(Debug)]
+pub(super) struct Monitor {
+    /// The name of the leader's role, such as "n2/leader".
+    me: String,
+    names: Names,
+    acceptors: Vec<Peer>,
+    /// The number of acceptors that the larger quorum needs.
+    needed: usize,
+    pub(super) quorum_lost: bool,
+    /// True from the beginning of an epoch until it has a primary.
+    is_new_epoch: bool,
+    /// The stance of the leader that was logged last; `None` if no stance was logged yet.
+    stance: Option<Seen>,
+    /// The time at which the leader's last campaign began.
+    campaign: Option<Instant>,
+    /// The number of resend periods until a new primary logs which acceptors have not answered; 0 if it has done so.
+    periods: u32,
+    /// The former primary, if it has asked the other leaders to take over.
+    handed_over: Option<LeaderId>,
+    /// The time at which the leader has applied all commands from before its start; `None` if this time is not known
+    /// yet.
+    replays_until: Option<Instant>,
+    /// The time of the primary's last heartbeat, which came directly or through an acceptor.
+    primary_heard: Option<Instant>,
+    /// The first instance whose chosen decree the primary did not know when it sent its last heartbeat.
+    primary_knows: Instance,
+    catching_up: bool,
+    /// The time since which the leader has lacked a snapshot that nobody sends; `None` if it lacks no snapshot.
+    no_snapshot_since: Option<Instant>,
+    /// True if the monitor has logged that the leader lacks a snapshot.
+    no_snapshot_told: bool,
+    rate: RateLimit,
+    /// The number of events that the rate limit has suppressed since the last log line.
+    left_out: u64,
+}
+
+#[derive(Debug)]
+struct Peer {
+    party: Party,
+    name: String,
+    /// The time at which the peer began to owe a message; `None` if the peer owes no message.
+    owes_since: Option<Instant>,
+    /// The number of messages that the peer has owed since its last message.
+    reasons: u32,
+    silent: bool,
+}
+
+/// The stance of a leader. The monitor logs each change of the stance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Seen {
+    Follower(Option<LeaderId>),
+    Candidate(Ballot),
+    Primary(Ballot),
+}
+
+impl Seen {
+    fn of(state: &State) -> Self {
+        match state.stance() {
+            Stance::Follower(primary) => Seen::Follower(*primary),
+            Stance::Candidate(_) => Seen::Candidate(state.stance_name().1.unwrap_or_default()),
+            Stance::Primary(_) => Seen::Primary(state.stance_name().1.unwrap_or_default()),
+        }
+    }
+}
+
+impl Monitor {
+    pub(super) fn new(me: &Me) -> Self {
+        let mut monitor = Monitor {
+            me: me.name(),
+            names: Names::default(),
+            acceptors: Vec::new(),
+            needed: 0,
+            is_new_epoch: false,
+            quorum_lost: false,
+            stance: None,
+            campaign: None,
+            periods: 0,
+            handed_over: None,
+            replays_until: None,
+            primary_heard: None,
+            primary_knows: Instance(0),
+            catching_up: false,
+            no_snapshot_since: None,
+            no_snapshot_told: false,
+            rate: RateLimit::of_events(),
+            left_out: 0,
+        };
+        monitor.follow(me.membership());
+        monitor
+    }
+
+    /// Continues with the members of another epoch.
+    pub(super) fn follow(&mut self, membership: &Membership) {
+        let peer = |post: &Post| Peer {
+            party: post.party,
+            name: post.name(),
+            owes_since: None,
+            reasons: 0,
+            silent: false,
+        };
+        let (phase1, phase2) = membership.sizes();
+        self.acceptors = membership.acceptors().map(peer).collect();
+        (self.names, self.needed, self.quorum_lost) =
+            (Names::of(membership), phase1.max(phase2), false);
+        self.is_new_epoch = membership.epoch.number > 0;
+    }
+
+    /// Records that a role has sent something, so that it owes no message.
+    pub(super) fn on_answer(&mut self, from: Party) {
+        if let Some(peer) = self.acceptors.iter_mut().find(|peer| peer.party == from) {
+            (peer.owes_since, peer.reasons) = (None, 0);
+        }
+    }
+
+    pub(super) fn hear(&mut self, from: Party, message: &Message, now: Instant) {
+        self.on_answer(from);
+        if let (Party::Leader(former), Message::Handover { .. }) = (from, message) {
+            self.handed_over = Some(former);
+        }
+        if let Message::Heartbeat { chosen, .. } = message {
+            (self.primary_heard, self.primary_knows) = (Some(now), *chosen);
+            (self.handed_over, self.is_new_epoch) = (None, false);
+            // If a heartbeat comes directly from the primary, the primary has also sent it to the acceptors. Each
+            // acceptor passes the heartbeat on, so each acceptor now owes a message.
+            if matches!(from, Party::Leader(_)) {
+                self.acceptors.iter_mut().for_each(|peer| peer.has_reason(now));
+            }
+        }
+    }
+
+    pub(super) fn send(&mut self, to: Party, message: &Message, now: Instant) {
+        if let Message::Prepare { .. } | Message::Accept(_) | Message::Confirm { .. } = message
+            && let Some(peer) = self.acceptors.iter_mut().find(|peer| peer.party == to)
+        {
+            peer.has_reason(now);
+        }
+    }
+
+    /// Counts a resend period. After a few periods, a new primary logs which acceptors have not answered its campaign.
+    pub(super) fn on_resend(&mut self, now: Instant) {
+        let missing = self.unanswered(now);
+        if !missing.is_empty() {
+            self.tell(now, &format!("elected without {}", missing.join(", ")), "election");
+        }
+    }
+
+    /// The acceptors that have not answered the campaign of a new primary; empty except after the last of [`PERIODS`]
+    /// calls.
+    fn unanswered(&mut self, now: Instant) -> Vec<String> {
+        if self.periods == 0 || !matches!(self.stance, Some(Seen::Primary(_))) {
+            return Vec::new();
+        }
+        self.periods -= 1;
+        let is_missing = |peer: &&Peer| peer.owes_since.is_some_and(|it| Some(it) <= self.campaign);
+        let missing = self.acceptors.iter().filter(|peer| self.periods == 0 && is_missing(peer));
+        let in_words = |peer: &Peer| {
+            format!("{} (no answer for {:.1} s)", peer.name, peer.silence(now).as_secs_f64())
+        };
+        missing.map(in_words).collect()
+    }
+
+    /// True if the leader may still apply commands that it has already applied before its start.
+    pub(super) fn replays(&self, now: Instant) -> bool {
+        self.replays_until.is_none_or(|until| now < until)
+    }
+
+    pub(super) fn lag(&self, first_unchosen: Instance) -> u64 {
+        self.primary_knows.0.saturating_sub(first_unchosen.0)
+    }
+
+    /// The silent acceptors, each with the time since its last answer, in seconds.
+    pub(super) fn silent(&self, now: Instant) -> Vec<(AcceptorId, u64)> {
+        let numbered =
+            self.acceptors.iter().map(|peer| (AcceptorId(peer.party.place() as u8), peer));
+        let silent = numbered.filter(|(_, peer)| peer.silent);
+        silent.map(|(acceptor, peer)| (acceptor, peer.silence(now).as_secs())).collect()
+    }
+
+    /// Logs everything that has changed since the last call. The argument `is_fetching` is true if a snapshot is
+    /// arriving from another leader.
+    pub(super) fn look(&mut self, state: &State, is_fetching: bool, now: Instant) {
+        self.look_at_stance(state, now);
+        self.look_at_acceptors(now);
+        self.look_at_history(state, now);
+        let first = state.learner().first_unchosen();
+        let trimmed = Some(state.snapshots().trimmed()).filter(|trimmed| *trimmed > first);
+        self.look_at_snapshots(trimmed.filter(|_| !is_fetching), now);
+    }
+
+    fn look_at_stance(&mut self, state: &State, now: Instant) {
+        let seen = Seen::of(state);
+        let before = self.stance.replace(seen);
+        if before == Some(seen) || before.is_none() && seen == Seen::Follower(None) {
+            return;
+        }
+        self.note_election(seen, now);
+        let ballot = |ballot: Ballot| self.names.ballot_in_words(ballot);
+        let before = match before {
+            Some(Seen::Primary(_)) => "not primary any more: ",
+            _ => "",
+        };
+        let words = match seen {
+            Seen::Primary(own) => format!("primary from now on, under {}", ballot(own)),
+            Seen::Candidate(own) => {
+                let why = self.why_candidate(now);
+                format!("{before}candidate from now on, under {}: {why}", ballot(own))
+            }
+            Seen::Follower(None) => {
+                format!("{before}follower from now on: no primary is known{}", self.owing())
+            }
+            Seen::Follower(Some(leader)) if state.seen() == Ballot::NONE => {
+                format!(
+                    "{before}follower from now on: {} is to lead the new epoch",
+                    self.names.leader(leader)
+                )
+            }
+            // The highest ballot is still that of this leader, which has handed over.
+            Seen::Follower(Some(leader)) if state.seen().leader != leader => {
+                format!(
+                    "{before}has handed over, and sends clients to {}",
+                    self.names.leader(leader)
+                )
+            }
+            Seen::Follower(Some(leader)) => format!(
+                "{before}follower from now on: {} leads or campaigns, under {}",
+                self.names.leader(leader),
+                ballot(state.seen())
+            ),
+        };
+        self.tell(now, &words, "election");
+    }
+
+    /// Names the acceptors that owe many answers, which is why a leader gives up or does not campaign.
+    fn owing(&self) -> String {
+        let owing = self.acceptors.iter().filter(|peer| peer.reasons >= REASONS / 2);
+        match owing.map(|peer| peer.name.as_str()).collect::<Vec<_>>().join(", ") {
+            names if names.is_empty() => names,
+            names => format!(", and this leader hears nothing from {names}"),
+        }
+    }
+
+    fn note_election(&mut self, seen: Seen, now: Instant) {
+        match seen {
+            Seen::Candidate(_) => self.campaign = Some(now),
+            Seen::Primary(_) => (self.periods, self.is_new_epoch) = (PERIODS, false),
+            Seen::Follower(_) => {}
+        }
+    }
+
+    fn why_candidate(&self, now: Instant) -> String {
+        match (self.handed_over, self.primary_heard) {
+            (Some(former), _) => format!("{} has handed over", self.names.leader(former)),
+            _ if self.is_new_epoch => "the epoch has no primary yet".to_owned(),
+            (None, None) => "no primary has been heard".to_owned(),
+            (None, Some(heard)) => {
+                let silence = now.saturating_duration_since(heard).as_secs_f64();
+                format!("no primary has been heard for {silence:.1} s")
+            }
+        }
+    }
+
+    fn look_at_acceptors(&mut self, now: Instant) {
+        let mut changed = Vec::new();
+        for peer in &mut self.acceptors {
+            let silence = peer.silence(now);
+            let silent = peer.reasons >= REASONS && silence >= SILENCE;
+            // A silent peer stays silent until it owes no message any more.
+            if silent != peer.silent && (silent || peer.reasons == 0) {
+                peer.silent = silent;
+                changed.push(match silent {
+                    true => {
+                        let seconds = silence.as_secs_f64();
+                        format!("{} is silent: no answer for {seconds:.1} s", peer.name)
+                    }
+                    false => format!("{} answers again", peer.name),
+                });
+            }
+        }
+        if changed.is_empty() {
+            return;
+        }
+        changed.iter().for_each(|words| self.tell(now, words, "peer"));
+        let (all, needed) = (self.acceptors.len(), self.needed);
+        let up = self.acceptors.iter().filter(|peer| !peer.silent).count();
+        let lost = up < needed;
+        if lost != self.quorum_lost {
+            self.quorum_lost = lost;
+            let what = if lost { "the quorum is lost" } else { "there is a quorum again" };
+            self.tell(
+                now,
+                &format!(
+                    "{what}: {up} of {all} acceptors answer, {needed} needed to serve clients"
+                ),
+                "quorum",
+            );
+        }
+    }
+
+    fn look_at_history(&mut self, state: &State, now: Instant) {
+        let first = state.learner().first_unchosen();
+        let lag = self.lag(first);
+        let settles = match state.stance() {
+            Stance::Primary(_) if state.is_current() => Some(now),
+            Stance::Follower(Some(_)) if lag == 0 => Some(now + SETTLING),
+            _ => None,
+        };
+        self.replays_until = self.replays_until.into_iter().chain(settles).min();
+        if !self.catching_up && lag > MOST_BEHIND {
+            self.catching_up = true;
+            self.tell(now, &format!("catches up: {lag} instances behind the primary"), "catch-up");
+        } else if self.catching_up && lag <= MOST_BEHIND / 10 {
+            self.catching_up = false;
+            self.tell(now, &format!("has caught up, at instance {first}"), "catch-up");
+        }
+    }
+
+    /// The argument `lacks` is the end of the deleted part of the log. It is set only if the leader lacks that part and
+    /// no snapshot of it is arriving.
+    fn look_at_snapshots(&mut self, lacks: Option<Instance>, now: Instant) {
+        let Some(trimmed) = lacks else {
+            (self.no_snapshot_since, self.no_snapshot_told) = (None, false);
+            return;
+        };
+        let since = *self.no_snapshot_since.get_or_insert(now);
+        if !self.no_snapshot_told && now.saturating_duration_since(since) >= NO_SNAPSHOT {
+            self.no_snapshot_told = true;
+            let words = format!(
+                "lacks the state below instance {trimmed}, and no leader sends a snapshot of it. Start the members \
+                 that are down. If all leaders have lost their snapshots, bring a snapshot back. If there is none, keep \
+                 all data directories: a new cluster from a backup would lack all later writes. See docs/recovery.md"
+            );
+            // Without a snapshot, leaders elect for ever, and the messages about elections use up the rate limit.
+            tracing::warn!("{}: {words}", self.me);
+        }
+    }
+
+    fn tell(&mut self, now: Instant, words: &str, event: &str) {
+        if !self.rate.allows(now) {
+            self.left_out += 1;
+            return;
+        }
+        let left_out = match std::mem::take(&mut self.left_out) {
+            0 => String::new(),
+            left_out => format!(" ({left_out} more events before this one)"),
+        };
+        let me = &self.me;
+        match event {
+            "peer" | "quorum" => tracing::warn!(event, role = me, "{me}: {words}{left_out}"),
+            _ => tracing::info!(event, role = me, "{me}: {words}{left_out}"),
+        }
+    }
+}
+
+impl Peer {
+    fn has_reason(&mut self, now: Instant) {
+        self.owes_since.get_or_insert(now);
+        self.reasons = self.reasons.saturating_add(1);
+    }
+
+    /// The time for which the peer has owed a message.
+    fn silence(&self, now: Instant) -> Duration {
+        self.owes_since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
+    }
+}
+
+/// Notices when the syncs of this member's disk take longer than a leader waits for the primary.
+///
+/// While a member syncs, it neither sends nor receives. On a faster disk, the election timeout covers the syncs of a
+/// healthy primary. On a slower disk, a healthy primary stays in place only because the leaders
+/// [extend their timeouts](DiskLatency::extend).
+#[derive(Debug)]
+pub(super) struct DiskWatch {
+    /// The shortest election timeout.
+    limit: Option<Duration>,
+    /// The time at which the disk became slow; `None` if it is fast enough.
+    slow_since: Option<Instant>,
+    rate: RateLimit,
+}
+
+impl DiskWatch {
+    pub(super) fn new(limit: Option<Duration>) -> Self {
+        DiskWatch { limit, slow_since: None, rate: RateLimit::of_warnings() }
+    }
+
+    /// Returns a log line if the disk has become slow, or fast enough again. A single slow or fast sync changes
+    /// nothing.
+    pub(super) fn look(&mut self, latency: &DiskLatency, now: Instant) -> Option<String> {
+        let (limit, fastest) = (self.limit?, latency.fastest());
+        let words = match self.slow_since {
+            None if fastest >= limit => {
+                self.slow_since = Some(now);
+                Some(format!(
+                    "the disk is slow: each of the last syncs took {} ms or more, and leaders expect less than {} \
+                     ms. Writes may be slow, and so may the change to another primary. See whether other programs \
+                     use the disk, and whether the system's log reports errors of the disk",
+                    fastest.as_millis(),
+                    limit.as_millis()
+                ))
+            }
+            Some(_) if latency.own() < limit => {
+                self.slow_since = None;
+                Some("the disk is fast enough again".to_owned())
+            }
+            _ => None,
+        };
+        words.filter(|_| self.rate.allows(now))
+    }
+
+    pub(super) fn slow_disk(&self, latency: &DiskLatency, now: Instant) -> Option<SlowDisk> {
+        let seconds = now.saturating_duration_since(self.slow_since?).as_secs();
+        Some(SlowDisk { sync_ms: latency.own().as_millis() as u64, seconds })
+    }
+}
+
+/// The interval between two reports about dropped datagrams.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// The time for which the operating system's counts are cached. On a machine with many sockets, reading the operating
+/// system's counts takes milliseconds.
+const CACHED_FOR: Duration = Duration::from_secs(1);
+/// The minimum number of incomplete frames for a report, since any network loses a few datagrams.
+const LEAST_INCOMPLETE: u64 = 10;
+
+/// Reports how many datagrams the operating system dropped, and how many frames arrived incomplete.
+#[derive(Debug)]
+pub(super) struct Drops {
+    looks_at: Instant,
+    /// The operating system's last counts, and the time at which the monitor read them.
+    said: (Network, Instant),
+    dropped: u64,
+    incomplete: u64,
+}
+
+impl Drops {
+    /// Starts to count, beginning with the datagrams dropped so far.
+    pub(super) fn new(network: Network, now: Instant) -> Self {
+        let dropped = network.dropped.unwrap_or_default();
+        Drops { looks_at: now + REPORT_INTERVAL, said: (network, now), dropped, incomplete: 0 }
+    }
+
+    /// The operating system's data about the network, which are at most [`CACHED_FOR`] old.
+    pub(super) fn network(&mut self, transport: &impl Transport, now: Instant) -> Network {
+        if now >= self.said.1 + CACHED_FOR {
+            self.said = (transport.network(), now);
+        }
+        self.said.0
+    }
+
+    /// Once in every [`REPORT_INTERVAL`], returns log lines about the datagrams dropped and the incomplete frames since
+    /// the last report. The argument `incomplete` is the number of all incomplete frames so far.
+    pub(super) fn look(
+        &mut self,
+        transport: &impl Transport,
+        incomplete: u64,
+        now: Instant,
+    ) -> impl Iterator<Item = String> {
+        let due = now >= self.looks_at;
+        let words = if due {
+            [self.dropped(transport, now), self.incomplete(incomplete)]
+        } else {
+            [None, None]
+        };
+        if due {
+            self.looks_at = now + REPORT_INTERVAL;
+        }
+        words.into_iter().flatten()
+    }
+
+    fn dropped(&mut self, transport: &impl Transport, now: Instant) -> Option<String> {
+        let Network { buffer, buffer_wanted, dropped, .. } = self.network(transport, now);
+        let more = dropped?.checked_sub(self.dropped).filter(|more| *more > 0)?;
+        self.dropped += more;
+        let (kib, wanted) = (buffer >> 10, buffer_wanted);
+        let advice = match buffer < wanted {
+            true => format!(
+                "allow a larger one with sysctl -w net.core.rmem_max={wanted}, and start the node again"
+            ),
+            false => "more comes than this machine can take".to_owned(),
+        };
+        Some(format!(
+            "the system dropped {more} datagrams in {} s, most likely as the receive buffer of {kib} KiB was \
+             full: {advice}",
+            REPORT_INTERVAL.as_secs()
+        ))
+    }
+
+    fn incomplete(&mut self, incomplete: u64) -> Option<String> {
+        let more = incomplete.saturating_sub(std::mem::replace(&mut self.incomplete, incomplete));
+        (more >= LEAST_INCOMPLETE).then(|| {
+            format!(
+                "{more} messages came without all of their parts in {} s: the network loses some. If it \
+                 loses all that are large, write less than {} as datagram into [network] of the file, at \
+                 every member and client",
+                REPORT_INTERVAL.as_secs(),
+                self.said.0.datagram
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::io;
+    use std::net::SocketAddr;
+
+    use stateright::actor::Id;
+
+    use super::*;
+    use crate::membership::identity::{ClusterId, MemberRoles};
+
+    fn monitor() -> Monitor {
+        let member =
+            |name: &str| MemberRoles { name: name.to_owned(), leader: true, acceptor: true };
+        let cluster = crate::membership::identity::ClusterIdentity {
+            id: ClusterId(1),
+            name: "test".to_owned(),
+            machine: "kv".to_owned(),
+            lease: 1,
+            reply_bytes: 1,
+            quorums: (2, 2),
+            begins: None,
+            members: ["n1", "n2", "n3"].map(member).to_vec(),
+        };
+        Monitor::new(&Me::new(Party::Leader(LeaderId(1)), cluster.into()))
+    }
+
+    fn acceptor(place: u8) -> Party {
+        Party::Acceptor(AcceptorId(place))
+    }
+
+    const ASKED: Message = Message::Prepare { ballot: Ballot::NONE, from: Instance(0), pages: 1 };
+
+    #[test]
+    fn an_acceptor_is_silent_only_if_it_owes_several_messages() {
+        let start = Instant::now();
+        let silent = |effects: u32, seconds: u64| {
+            let mut monitor = monitor();
+            (0..effects).for_each(|_| monitor.send(acceptor(2), &ASKED, start));
+            monitor.look_at_acceptors(start + Duration::from_secs(seconds));
+            monitor.acceptors.iter().filter(|peer| peer.silent).count()
+        };
+        assert_eq!((silent(9, 60), silent(10, 1), silent(10, 2)), (0, 0, 1));
+    }
+
+    #[test]
+    fn a_snapshot_that_nobody_sends_is_missed_once() {
+        let (mut monitor, start) = (monitor(), Instant::now());
+        let mut told = |lacks: Option<u64>, seconds: u64| {
+            let before = monitor.no_snapshot_told;
+            monitor.look_at_snapshots(lacks.map(Instance), start + Duration::from_secs(seconds));
+            monitor.no_snapshot_told && !before
+        };
+        assert!(!told(Some(9), 0) && !told(Some(9), 4) && told(Some(9), 5) && !told(Some(9), 6));
+        assert!(!told(None, 7) && !told(Some(9), 8) && told(Some(9), 13), "it is lost again");
+    }
+
+    /// An acceptor must not count as silent if, after a quiet time, it gets many messages at once and its answers are
+    /// still on their way.
+    #[test]
+    fn a_burst_after_a_calm_silences_nobody() {
+        let start = Instant::now();
+        let mut monitor = monitor();
+        (0..3).for_each(|place| monitor.hear(acceptor(place), &ASKED, start));
+        let burst = start + Duration::from_secs(60);
+        for place in 0..3 {
+            (0..100).for_each(|_| monitor.send(acceptor(place), &ASKED, burst));
+        }
+        monitor.look_at_acceptors(burst + Duration::from_millis(1));
+        assert!(!monitor.quorum_lost && monitor.acceptors.iter().all(|peer| !peer.silent));
+        monitor.look_at_acceptors(burst + SILENCE);
+        assert!(monitor.quorum_lost && monitor.acceptors.iter().all(|peer| peer.silent));
+    }
+
+    #[test]
+    fn a_quorum_is_lost_and_comes_back_with_one_answer() {
+        let start = Instant::now();
+        let mut monitor = monitor();
+        let heartbeat = Message::Heartbeat { ballot: Ballot::NONE, chosen: Instance(0) };
+        (0..REASONS).for_each(|_| monitor.hear(Party::Leader(LeaderId(0)), &heartbeat, start));
+        let later = start + SILENCE;
+        monitor.hear(acceptor(0), &heartbeat, later);
+        monitor.look_at_acceptors(later);
+        assert!(monitor.quorum_lost, "two of three are silent");
+        monitor.hear(acceptor(2), &heartbeat, later);
+        monitor.look_at_acceptors(later);
+        assert!(!monitor.quorum_lost);
+    }
+
+    #[test]
+    fn the_log_is_rate_limited() {
+        let start = Instant::now();
+        let mut monitor = monitor();
+        (0..1000).for_each(|_| monitor.tell(start, "something happens", "election"));
+        assert_eq!(monitor.left_out, 980);
+        monitor.tell(start + Duration::from_secs(10), "something happens", "election");
+        assert_eq!(monitor.left_out, 0);
+    }
+
+    #[test]
+    fn a_new_primary_names_those_who_have_not_answered_its_campaign() {
+        let start = Instant::now();
+        let mut monitor = monitor();
+        let ballot = Ballot { round: 1, leader: LeaderId(1) };
+        (0..3).for_each(|place| monitor.send(acceptor(place), &ASKED, start));
+        monitor.note_election(Seen::Candidate(ballot), start);
+        let later = start + Duration::from_millis(300);
+        (0..2).for_each(|place| monitor.hear(acceptor(place), &ASKED, later));
+        monitor.stance = Some(Seen::Primary(ballot));
+        monitor.note_election(Seen::Primary(ballot), later);
+        // Others may owe an answer to a later message.
+        monitor.send(acceptor(0), &ASKED, later);
+        let named: Vec<Vec<String>> = (0..4).map(|_| monitor.unanswered(later)).collect();
+        let expected = vec!["n3/acceptor (no answer for 0.3 s)".to_owned()];
+        assert_eq!(named, [vec![], expected, vec![], vec![]]);
+    }
+
+    #[test]
+    fn a_candidate_says_whether_the_primary_is_silent_or_has_handed_over() {
+        let start = Instant::now();
+        let mut monitor = monitor();
+        let from = Party::Leader(LeaderId(0));
+        assert_eq!(monitor.why_candidate(start), "no primary has been heard");
+        let heartbeat = Message::Heartbeat { ballot: Ballot::NONE, chosen: Instance(0) };
+        monitor.hear(from, &heartbeat, start);
+        let later = start + Duration::from_millis(200);
+        assert_eq!(monitor.why_candidate(later), "no primary has been heard for 0.2 s");
+        monitor.hear(from, &Message::Handover { ballot: Ballot::NONE }, later);
+        assert_eq!(monitor.why_candidate(later), "n1 has handed over");
+        monitor.hear(from, &heartbeat, later);
+        assert_eq!(monitor.why_candidate(later), "no primary has been heard for 0.0 s");
+    }
+
+    /// The election timeout is the limit. One slow sync among fast ones, or one fast sync among slow ones, is no reason
+    /// for a log line.
+    #[test]
+    fn a_disk_is_slow_if_all_recent_syncs_are() {
+        let (start, limit) = (Instant::now(), Duration::from_millis(120));
+        let mut latency = DiskLatency::new((2, 2));
+        let mut watch = DiskWatch::new(Some(limit));
+        let mut logged = |syncs: &[u64], watch: &mut DiskWatch| {
+            let lines = syncs.iter().filter_map(|sync| {
+                latency.add_own(Duration::from_millis(*sync));
+                watch.look(&latency, start)
+            });
+            let lines: Vec<String> = lines.collect();
+            (lines.len(), lines.concat(), watch.slow_disk(&latency, start + 2 * limit).is_some())
+        };
+        let (lines, words, is_slow) = logged(&[400; 30], &mut watch);
+        assert!(lines == 1 && is_slow && words.contains("took 400 ms or more"), "{words}");
+        assert_eq!(logged(&[5, 400, 5, 5, 5, 5, 5, 5, 5], &mut watch), (0, String::new(), true));
+        assert_eq!(logged(&[5], &mut watch).0, 1);
+        assert_eq!(logged(&[5, 5, 5, 400, 5, 5], &mut watch), (0, String::new(), false));
+        let mut unlimited = DiskWatch::new(None);
+        assert_eq!(logged(&[400; 30], &mut unlimited), (0, String::new(), false));
+    }
+
+    struct Dropping(Cell<Option<u64>>, usize);
+
+    impl Transport for Dropping {
+        fn id(&self, _: SocketAddr) -> Id {
+            Id::from(0)
+        }
+
+        fn send(&self, _: Id, _: &[u8]) -> io::Result<()> {
+            Ok(())
+        }
+
+        fn network(&self) -> Network {
+            Network {
+                datagram: 1400,
+                together: 1,
+                buffer_wanted: 4 << 20,
+                buffer: self.1,
+                dropped: self.0.get(),
+            }
+        }
+    }
+
+    #[test]
+    fn drops_are_reported_once_with_advice() {
+        let (transport, start) = (Dropping(Cell::new(Some(7)), 208 << 10), Instant::now());
+        let mut drops = Drops::new(transport.network(), start);
+        let mut look = |at: u64, incomplete: u64| -> String {
+            drops.look(&transport, incomplete, start + Duration::from_secs(at)).collect()
+        };
+        assert_eq!(look(11, 0), "");
+        transport.0.set(Some(10));
+        assert_eq!(look(12, 0), "", "too early");
+        let words = look(22, 0);
+        assert!(
+            words.contains("dropped 3 datagrams") && words.contains("rmem_max=4194304"),
+            "{words}"
+        );
+        assert_eq!(look(33, LEAST_INCOMPLETE - 1), "", "so many are lost anywhere");
+        let words = look(44, 2 * LEAST_INCOMPLETE - 1);
+        assert!(words.starts_with("10 messages") && words.contains("less than 1400"), "{words}");
+        for (at, dropped) in [(60, None), (80, Some(2))] {
+            transport.0.set(dropped);
+            assert_eq!(look(at, 2 * LEAST_INCOMPLETE - 1), "");
+        }
+        let wide = Dropping(Cell::new(Some(1)), 4 << 20);
+        let mut drops =
+            Drops { looks_at: start, said: (wide.network(), start), dropped: 0, incomplete: 0 };
+        let words: String = drops.look(&wide, 0, start).collect();
+        assert!(words.contains("more comes"), "{words}");
+    }
+
+    /// Frequent status requests must not cause frequent system calls.
+    #[test]
+    fn the_figures_of_the_system_are_cached() {
+        let (transport, start) = (Dropping(Cell::new(Some(7)), 1), Instant::now());
+        let mut drops = Drops::new(transport.network(), start);
+        transport.0.set(Some(8));
+        let mut dropped = |after| drops.network(&transport, start + after).dropped;
+        assert_eq!(dropped(CACHED_FOR / 2), Some(7));
+        assert_eq!(dropped(CACHED_FOR * 2), Some(8));
+    }
+}

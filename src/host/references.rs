@@ -1,0 +1,354 @@
+//! Sends a run without its decrees if the addressee's member has them already.
+//!
+//! A ballot proposes only one decree in each instance, so an epoch, a ballot and a range of instances identify the
+//! decrees. The
+//! receiving host restores the very message that the sending actor has made. If it lacks the decrees, the message counts
+//! as lost. So the actors see only a network that delays and loses messages, as in their models.
+//!
+//! | message | from, to | where the receiving host finds the decrees |
+//! | --- | --- | --- |
+//! | `Accept` | the primary, the acceptor of its own member | the member's [`Proposals`] |
+//! | `Accepted` | an acceptor, the primary | the primary's open proposals |
+//! | `Chosen` | the primary, a leader whose acceptor has voted | the member's [`Proposals`] |
+//!
+//! A repeated `Accept` or `Chosen` always has its decrees, so progress does not depend on what a member remembers.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+use stateright::actor::Id;
+
+use super::shared::Shared;
+use crate::membership::Post;
+use crate::membership::party::Party;
+use crate::paxos::limits::{MAX_DATAGRAM, WINDOW_BYTES};
+use crate::paxos::spans::{Spans, span};
+use crate::paxos::{Ballot, Block, Instance, Message, Run, leader};
+use crate::wire::me::Me;
+use crate::wire::{Framed, Kind};
+
+/// A [`Run`] without its decrees.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Reference {
+    pub epoch: u32,
+    pub ballot: Ballot,
+    pub instances: Range<Instance>,
+}
+
+impl Reference {
+    pub fn of(epoch: u32, run: &Run) -> Self {
+        Reference { epoch, ballot: run.ballot, instances: run.instances() }
+    }
+}
+
+impl Framed for Reference {
+    const KIND: Kind = Kind::References;
+}
+
+/// A primary announces chosen blocks once they have this many bytes, so that followers wake rarely.
+const ANNOUNCED_BYTES: usize = 128 << 10;
+/// The maximum size of the chosen blocks that wait for the vote of a follower's acceptor, in bytes.
+const WAITING_BYTES: usize = 2 << 20;
+/// The maximum size of a member's [`Proposals`], in bytes. They share their memory with the log.
+const PROPOSED_BYTES: usize = WINDOW_BYTES + 2 * WAITING_BYTES;
+/// The number of separate ranges of votes that a primary remembers for each acceptor.
+const RANGES: usize = 32;
+
+/// The latest proposals under the highest ballot that a member has seen. Its leader and its acceptor share them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Proposals((u32, Ballot), Spans);
+
+impl Proposals {
+    pub fn add(&mut self, epoch: u32, run: &Run) {
+        let Proposals(ballot, spans) = self;
+        if (epoch, run.ballot) > *ballot {
+            (*ballot, *spans) = ((epoch, run.ballot), Spans::default());
+        }
+        if (epoch, run.ballot) == *ballot {
+            spans.insert(run.first, (), &run.decrees);
+        }
+        while spans.size() > PROPOSED_BYTES {
+            spans.pop_first();
+        }
+    }
+
+    /// The run to which this reference refers; `None` unless all its decrees are here.
+    fn get(&self, Reference { epoch, ballot, instances }: Reference) -> Option<Run> {
+        let Proposals(highest, spans) = self;
+        let blocks = || spans.spans(instances.clone()).map(|(.., block)| block);
+        let is_whole = |block: &Block| span(instances.start, block) == instances;
+        let mut decrees = blocks().next().filter(|_| (epoch, ballot) == *highest)?;
+        if !is_whole(&decrees) {
+            decrees = spans.page(instances.clone(), MAX_DATAGRAM);
+        }
+        is_whole(&decrees).then_some(Run { ballot, first: instances.start, decrees })
+    }
+}
+
+/// The form in which a message is sent.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Route {
+    Whole,
+    Reference(Reference),
+    /// The message waits, and [`References::due`] returns it later.
+    Later,
+}
+
+/// Decides for one role which messages go without their decrees.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct References {
+    /// The messages of all other epochs go whole.
+    epoch: u32,
+    /// The acceptor of this leader's member.
+    own_acceptor: Option<Party>,
+    /// The highest ballot under which this leader has proposed, and the end of these proposals.
+    proposed: (Ballot, Instance),
+    followers: Vec<Follower>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Follower {
+    id: Id,
+    /// The acceptor of the follower's member.
+    acceptor: Option<Party>,
+    /// The latest votes of that acceptor, in order of arrival.
+    votes: VecDeque<Reference>,
+    /// The chosen blocks that are not announced yet, in order, and their total size in bytes.
+    waiting: VecDeque<Run>,
+    bytes: usize,
+    /// The end of all blocks that have ever waited.
+    end: Instance,
+}
+
+impl References {
+    pub fn new(me: &Me) -> Self {
+        let membership = me.membership();
+        let beside = |leader: &Post| {
+            membership.acceptors().find(|it| it.member == leader.member).map(|it| it.party)
+        };
+        let mut references = References { epoch: membership.epoch.number, ..References::default() };
+        for post in membership.active().filter(|post| post.is_leader()) {
+            match post.party.id().filter(|_| post.party != me.party()) {
+                Some(id) => references.followers.push(Follower {
+                    id,
+                    acceptor: beside(post),
+                    ..Follower::default()
+                }),
+                None => references.own_acceptor = beside(post),
+            }
+        }
+        references
+    }
+
+    /// Remembers that an acceptor has voted, so that its member has these decrees.
+    fn on_votes(&mut self, from: Party, votes: &Reference) {
+        let Some(follower) = self
+            .followers
+            .iter_mut()
+            .find(|it| it.acceptor == Some(from) && votes.epoch == self.epoch)
+        else {
+            return;
+        };
+        if has_voted(&follower.votes, votes) {
+            return;
+        }
+        match follower.votes.back_mut() {
+            Some(last)
+                if (last.ballot, last.instances.end) == (votes.ballot, votes.instances.start) =>
+            {
+                last.instances.end = votes.instances.end;
+            }
+            _ => follower.votes.push_back(votes.clone()),
+        }
+        if follower.votes.len() > RANGES {
+            follower.votes.pop_front();
+        }
+    }
+
+    /// Restores the messages that a reference stands for, as far as the member has their decrees. `leader` is the state
+    /// of the addressee if that is a leader. Returns `None` if the sender must not send this reference.
+    pub fn restore(
+        &mut self,
+        from: Party,
+        reference: Reference,
+        leader: Option<&leader::State>,
+        shared: &Shared,
+    ) -> Option<Vec<Message>> {
+        let epoch = reference.epoch;
+        let (runs, message): (Vec<Run>, fn(Run) -> Message) = match (from, leader) {
+            (Party::Acceptor(_), Some(leader)) => {
+                self.on_votes(from, &reference);
+                if epoch != leader.epoch().number {
+                    return Some(Vec::new());
+                }
+                (leader.proposed(reference.ballot, reference.instances), Message::Accepted)
+            }
+            (Party::Leader(sender), _) if sender == reference.ballot.leader => {
+                let run = shared.lock().proposals.get(reference);
+                (Vec::from_iter(run), if leader.is_some() { chosen } else { Message::Accept })
+            }
+            _ => return None,
+        };
+        Some(runs.into_iter().map(|run| message(run).in_epoch(epoch)).collect())
+    }
+
+    #[inline]
+    pub fn route(&mut self, to: Id, message: &Message, shared: &Shared) -> Route {
+        let (epoch, message) = message.parts();
+        match message {
+            _ if epoch != self.epoch => Route::Whole,
+            Message::Accepted(run) if Party::of(to) == Party::Leader(run.ballot.leader) => {
+                Route::Reference(Reference::of(self.epoch, run))
+            }
+            Message::Accept(run) => self.route_proposal(Party::of(to), run, shared),
+            Message::Chosen { first, decrees, until } if span(*first, decrees).end == *until => {
+                self.route_chosen(
+                    to,
+                    Run { ballot: self.proposed.0, first: *first, decrees: decrees.clone() },
+                    shared,
+                )
+            }
+            _ => Route::Whole,
+        }
+    }
+
+    fn route_proposal(&mut self, to: Party, run: &Run, shared: &Shared) -> Route {
+        if (run.ballot, run.first) < self.proposed || self.own_acceptor.is_some_and(|own| own != to)
+        {
+            return Route::Whole;
+        }
+        self.proposed = (run.ballot, run.end());
+        shared.lock().proposals.add(self.epoch, run);
+        self.own_acceptor.map_or(Route::Whole, |_| Route::Reference(Reference::of(self.epoch, run)))
+    }
+
+    fn route_chosen(&mut self, to: Id, run: Run, shared: &Shared) -> Route {
+        let follower = self.followers.iter_mut().find(|it| it.id == to && run.first >= it.end);
+        // Other decrees than this leader's may have been chosen, under a higher ballot.
+        let is_own =
+            || shared.lock().proposals.get(Reference::of(self.epoch, &run)).as_ref() == Some(&run);
+        let Some(follower) = follower.filter(|_| is_own()) else { return Route::Whole };
+        (follower.end, follower.bytes) = (run.end(), follower.bytes + run.decrees.size());
+        follower.waiting.push_back(run);
+        Route::Later
+    }
+
+    /// Removes the announcements that are due, or all of them. Each comes with its reference if that is enough.
+    pub fn due(&mut self, all: bool) -> Vec<(Id, Message, Option<Reference>)> {
+        let mut due = Vec::new();
+        for follower in self.followers.iter_mut().filter(|it| all || it.bytes >= ANNOUNCED_BYTES) {
+            let Follower { id, acceptor, votes, waiting, bytes, .. } = follower;
+            let last = votes.back().map(|last| (last.ballot, last.instances.end));
+            let may_vote = |run: &Run| acceptor.is_some() && last < Some((run.ballot, run.end()));
+            while let Some(run) =
+                waiting.pop_front_if(|run| all || *bytes > WAITING_BYTES || !may_vote(run))
+            {
+                *bytes -= run.decrees.size();
+                let reference = Some(Reference::of(self.epoch, &run));
+                let reference = reference.filter(|it| has_voted(votes, it));
+                due.push((*id, chosen(run).in_epoch(self.epoch), reference));
+            }
+        }
+        due
+    }
+}
+
+fn has_voted(votes: &VecDeque<Reference>, of: &Reference) -> bool {
+    let Range { start, end } = of.instances;
+    let covers = |it: &Reference| it.instances.start <= start && end <= it.instances.end;
+    votes.iter().rev().any(|it| it.ballot == of.ballot && covers(it))
+}
+
+fn chosen(run: Run) -> Message {
+    Message::Chosen { first: run.first, until: run.end(), decrees: run.decrees }
+}
+
+#[cfg(all(test, feature = "full"))]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::paxos::{AcceptorId, Command, Decree, LeaderId};
+    use crate::tests::common::identity_of;
+
+    const LEADERS: [Party; 2] = [Party::Leader(LeaderId(0)), Party::Leader(LeaderId(1))];
+    const ACCEPTORS: [Party; 2] = [Party::Acceptor(AcceptorId(0)), Party::Acceptor(AcceptorId(1))];
+
+    /// The decrees of a run have 16 KiB each, and differ from round to round.
+    fn run(round: u8, instances: Range<u64>) -> Run {
+        let command = |acknowledged| Command {
+            id: Default::default(),
+            acknowledged,
+            payload: vec![round; 16 << 10].into(),
+        };
+        let ballot = Ballot { round: round.into(), leader: LeaderId(0) };
+        Run {
+            ballot,
+            first: Instance(instances.start),
+            decrees: instances.map(command).map(Decree::Command).collect(),
+        }
+    }
+
+    fn primary() -> (References, Shared) {
+        let cluster = identity_of(&[("n1", true, true), ("n2", true, true)]);
+        (References::new(&Me::new(LEADERS[0], Arc::new(cluster))), Shared::default())
+    }
+
+    fn propose((primary, shared): &mut (References, Shared), run: &Run) -> [Route; 2] {
+        ACCEPTORS.map(|to| primary.route(to.id().unwrap(), &Message::Accept(run.clone()), shared))
+    }
+
+    fn announce((primary, shared): &mut (References, Shared), run: Run) -> Route {
+        primary.route(LEADERS[1].id().unwrap(), &chosen(run), shared)
+    }
+
+    #[test]
+    fn a_reference_gives_all_decrees_of_its_own_ballot_or_nothing() {
+        let mut proposals = Proposals::default();
+        for seen in [run(1, 0..4), run(2, 0..2), run(2, 2..3), run(1, 3..4), run(2, 4..5)] {
+            proposals.add(0, &seen);
+        }
+        for known in [run(2, 0..2), run(2, 1..2), run(2, 1..3)] {
+            assert_eq!(proposals.get(Reference::of(0, &known)), Some(known));
+        }
+        for unknown in
+            [run(1, 0..2), run(3, 0..2), run(2, 3..4), run(2, 2..5), run(2, 3..5), run(2, 1..1)]
+        {
+            assert_eq!(proposals.get(Reference::of(0, &unknown)), None, "{unknown}");
+        }
+    }
+
+    #[test]
+    fn repeated_messages_and_the_decrees_of_other_ballots_go_whole() {
+        let (mut primary, own) = (primary(), run(1, 0..1));
+        assert_eq!(
+            propose(&mut primary, &own),
+            [Route::Reference(Reference::of(0, &own)), Route::Whole]
+        );
+        assert_eq!(propose(&mut primary, &own), [Route::Whole, Route::Whole]);
+        assert_eq!(announce(&mut primary, run(2, 0..1)), Route::Whole);
+        assert_eq!(announce(&mut primary, own.clone()), Route::Later);
+        assert_eq!(announce(&mut primary, own), Route::Whole);
+    }
+
+    #[test]
+    fn a_follower_gets_the_decrees_only_where_its_acceptor_has_not_voted() {
+        let mut primary = primary();
+        let mut are_references = Vec::new();
+        for at in 0..1_000 {
+            propose(&mut primary, &run(1, at..at + 1));
+            announce(&mut primary, run(1, at..at + 1));
+            are_references.extend(primary.0.due(false).iter().map(|it| it.2.is_some()));
+            if at < 20 && at != 3 {
+                primary.0.on_votes(ACCEPTORS[1], &Reference::of(0, &run(1, at..at + 1)));
+            }
+        }
+        assert!(
+            primary.0.followers[0].bytes <= WAITING_BYTES
+                && primary.1.lock().proposals.1.size() <= PROPOSED_BYTES
+        );
+        are_references.extend(primary.0.due(true).iter().map(|it| it.2.is_some()));
+        assert!(are_references.into_iter().eq((0..1_000).map(|at| at < 20 && at != 3)));
+    }
+}

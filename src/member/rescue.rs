@@ -1,0 +1,216 @@
+//! Saves what a stopped member knows, after a majority of the cluster's disks is lost.
+//!
+//! Without a majority, nobody can tell which votes belong to chosen decrees. So the saved state is the member's last
+//! snapshot, followed by the member's last vote in each later instance. If the member has voted under the ballot that
+//! chose a decree, its last vote in this instance is for this decree, because all higher ballots have the same decree.
+//! A running acceptor also corrects the votes that have lost. So the disk of a member that has
+//! caught up gives the chosen log. Any other disk may contain writes that were never chosen, and lacks writes that were
+//! chosen without this member's vote.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use serde::Serialize;
+use thiserror::Error;
+
+use super::MemberError;
+use super::stopped::{StoppedMember, Votes};
+use crate::config::ClusterConfig;
+use crate::env::Environment;
+use crate::paxos::learner::Learner;
+use crate::paxos::{AnyStateMachine, Instance, Record, Retention, Snapshot, Standing, Vote};
+use crate::storage::snapshots::{BEGINNING, Stored};
+
+/// The reason why a member's state cannot be saved.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum RescueError {
+    /// The member is running, or its files cannot be used.
+    #[error(transparent)]
+    Member(#[from] MemberError),
+    /// The member with this name lacks the votes below this instance, and its last snapshot does not cover them.
+    #[error(
+        "{0} has deleted its votes below log entry {1}, and has no snapshot that reaches this entry. Try \
+         another member. An older snapshot or a backup lacks all later writes. See docs/recovery.md"
+    )]
+    Trimmed(String, Instance),
+    /// The votes of the member with this name are missing, for this reason.
+    #[error(
+        "the acceptor of {0} {1}, so this disk lacks all writes after its last snapshot. Try another member"
+    )]
+    NoVotes(String, String),
+    /// The cluster has gone on without this disk of the member with this name.
+    #[error(
+        "this disk of {0} was removed or replaced, so it lacks all later writes. Try another member"
+    )]
+    Removed(String),
+    /// The disk of the member with this name has no part of the state.
+    #[error(
+        "this disk of {0} has neither a snapshot nor the votes from the beginning of the log, so it has no state. Try \
+         another member, or a backup"
+    )]
+    Empty(String),
+    /// The member with this name has treated the command of this instance differently from the other leaders.
+    #[error(
+        "the state of {0} differs from that of the other leaders since log entry {1}. Try another member"
+    )]
+    Differs(String, Instance),
+}
+
+/// The state on the disk of a stopped member, for a cluster that has lost most of its disks for good.
+///
+/// The state is the member's last snapshot, followed by its votes. It lacks what was decided without this member, and
+/// may contain commands that were never decided.
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct Rescued {
+    /// The number of commands in the state.
+    pub commands: u64,
+    /// The number of these commands that come from votes, and not from the snapshot.
+    pub from_votes: u64,
+    /// The number of log entries before the last vote that the state lacks.
+    pub missing: u64,
+    /// The number of log entries that come from votes for a primary that was replaced later. If the member had not caught
+    /// up with the next primary, other commands may have been decided in their place.
+    pub uncertain: u64,
+    /// Why the state is only a part, if `partial` was needed.
+    pub partial: Option<String>,
+    #[serde(skip)]
+    snapshot: Arc<Snapshot>,
+}
+
+impl Rescued {
+    /// Reads the disk of a stopped member, which may be read-only. If the disk cannot have all writes, for example because
+    /// its votes are lost, the result is an error, or with `partial` the part that it has.
+    pub fn read(
+        config: &ClusterConfig,
+        base: &Path,
+        name: &str,
+        machine: &AnyStateMachine,
+        partial: bool,
+    ) -> Result<Self, RescueError> {
+        Rescued::read_in(&Environment::system(), (config, base, name), machine, partial)
+    }
+
+    pub(crate) fn read_in(
+        environment: &Environment,
+        (config, base, name): (&ClusterConfig, &Path, &str),
+        machine: &AnyStateMachine,
+        partial: bool,
+    ) -> Result<Self, RescueError> {
+        let stopped = StoppedMember::open(environment, (config, base, name), machine)?;
+        let panics = stopped.panics()?;
+        let machine = &machine.clone().skipping(panics.finals());
+        let snapshot = stopped.snapshot(machine)?;
+        let (votes, flaw) = match stopped.votes()? {
+            Votes::Kept(votes) => (votes, None),
+            Votes::Outdated(votes) => (votes, Some(RescueError::Removed(name.to_owned()))),
+            Votes::Lacking(why) => (Vec::new(), Some(RescueError::NoVotes(name.to_owned(), why))),
+        };
+        let beginning = config.begins.map(|_| Record::Trimmed(BEGINNING));
+        let records: Vec<Record> =
+            snapshot.map(Record::Snapshot).into_iter().chain(beginning).chain(votes).collect();
+        let retention =
+            Retention { lease: config.limits.lease, reply_bytes: config.limits.reply_bytes };
+        let (rescued, hole) = Rescued::of(&records, machine, retention);
+        let differs = panics.taints(rescued.snapshot.machine.skipped());
+        let flaw = flaw.or(differs.map(|at| RescueError::Differs(name.to_owned(), at)));
+        match flaw.or(hole.map(|trimmed| RescueError::Trimmed(name.to_owned(), trimmed))) {
+            Some(flaw @ RescueError::Trimmed(..)) if !partial => Err(flaw),
+            _ if rescued.snapshot.until == Instance(0) => Err(RescueError::Empty(name.to_owned())),
+            Some(flaw) if !partial => Err(flaw),
+            flaw => Ok(Rescued { partial: flaw.map(|flaw| flaw.to_string()), ..rescued }),
+        }
+    }
+
+    /// Also returns the end of the deleted part, if the state ends before it.
+    fn of(
+        records: &[Record],
+        machine: &AnyStateMachine,
+        retention: Retention,
+    ) -> (Self, Option<Instance>) {
+        let (sessions, epoch) = Default::default();
+        let mut last = Arc::new(Snapshot {
+            until: Instance(0),
+            applied: 0,
+            sessions,
+            machine: Arc::new(machine.clone()),
+            epoch,
+        });
+        let (mut begins, mut trimmed) = (BTreeMap::new(), Instance(0));
+        let mut standing = Standing::default();
+        for record in records {
+            standing.add(record);
+            match record.parts().1 {
+                Record::Snapshot(snapshot) => last = Arc::clone(snapshot),
+                Record::Began(epoch) => drop(begins.insert(epoch.number, epoch.begin)),
+                Record::Released(epoch) => {
+                    trimmed = trimmed.max(begins.get(epoch).copied().unwrap_or_default())
+                }
+                Record::Trimmed(until) => trimmed = trimmed.max(*until),
+                _ => {}
+            }
+        }
+        begins.insert(last.epoch.number, last.epoch.begin);
+        let votes = last_votes(records, last.until, &begins);
+        // A member that has joined has no votes from before its first epoch.
+        let first = votes.keys().next().copied();
+        let begun = begins.into_values().filter(|begin| first.is_none_or(|first| *begin <= first));
+        let trimmed = begun.fold(trimmed, Instance::max);
+        let mut later = Learner::after(last.until);
+        let mut overtaken = Vec::new();
+        for (at, (epoch, vote)) in votes {
+            overtaken.extend((Some(vote.ballot) != standing.promised(epoch)).then_some(at));
+            later.learn(at, &[vote.decree].into_iter().collect());
+        }
+        let (end, hole) = (
+            later.known_until().max(trimmed),
+            Some(trimmed).filter(|it| *it > later.first_unchosen()),
+        );
+        if hole.is_some() {
+            later.end_at(later.first_unchosen());
+        }
+        let snapshot = Arc::new(last.followed_by(&later, retention));
+        let missing = (end.0 - last.until.0).saturating_sub(later.stored() as u64);
+        (
+            Rescued {
+                commands: snapshot.applied,
+                from_votes: snapshot.applied - last.applied,
+                missing,
+                uncertain: overtaken.partition_point(|at| *at < snapshot.until) as u64,
+                partial: None,
+                snapshot,
+            },
+            hole,
+        )
+    }
+
+    #[cfg(all(feature = "check", feature = "lab"))]
+    pub(crate) fn snapshot(&self) -> &Snapshot {
+        &self.snapshot
+    }
+
+    /// Writes the state to a file, with which `synod init --from` founds a new cluster.
+    pub fn save(&self, config: &ClusterConfig, to: &Path) -> std::io::Result<()> {
+        Stored { snapshot: Arc::clone(&self.snapshot), chain: Default::default() }
+            .save_as(to, &config.identity())
+    }
+}
+
+/// The last vote in each instance from `from` on, with its epoch. `begins` has the first instance of each epoch.
+fn last_votes(
+    records: &[Record],
+    from: Instance,
+    begins: &BTreeMap<u32, Instance>,
+) -> BTreeMap<Instance, (u32, Vote)> {
+    let mut votes = BTreeMap::new();
+    for (epoch, record) in records.iter().map(Record::parts) {
+        // Votes beyond the end of their epoch are void.
+        let end = begins.range(epoch.saturating_add(1)..).next().map(|(_, begin)| *begin);
+        let counts =
+            |vote: &Vote| from <= vote.instance && end.is_none_or(|end| vote.instance < end);
+        votes.extend(record.votes().filter(counts).map(|vote| (vote.instance, (epoch, vote))));
+    }
+    votes
+}

@@ -1,0 +1,185 @@
+//! Runs one role of a member, or a client, on its own threads and over a real socket.
+
+use std::fmt;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, bounded};
+
+use crate::env::Environment;
+use crate::env::counters::Counters;
+use crate::env::threads::Native;
+use crate::host::admission::Admission;
+use crate::host::{Host, HostError, HostedActor, LastReading, Ready};
+use crate::membership::party::Party;
+use crate::net::pump::{End, Pump, Source, Turn};
+use crate::net::udp::{Network, Udp};
+use crate::paxos::State;
+use crate::paxos::limits::MAX_DATAGRAM;
+use crate::storage::journal::Journal;
+use crate::wire::datagram::Datagram;
+
+/// The maximum number of datagrams that wait between the socket and the actor.
+pub const QUEUE: usize = 4 * 1024;
+
+/// A running role, which stops when this value is dropped; the drop waits until the role has ended.
+pub struct Running {
+    address: SocketAddr,
+    probe: Probe,
+    takes_part: Arc<AtomicBool>,
+    stop: Box<dyn Fn() + Send>,
+    /// The handle of the role's thread; `None` once the thread was joined.
+    thread: Option<JoinHandle<Ended>>,
+    ended: Receiver<()>,
+}
+
+/// What another thread can see of a role. It does not keep the socket open.
+#[derive(Clone, Debug)]
+pub struct Probe {
+    pub counters: Arc<Counters>,
+    pub reading: LastReading,
+    pub socket: Weak<Udp>,
+}
+
+/// The reason why a role ended, and its last state.
+#[derive(Debug)]
+pub struct Ended {
+    /// The reason why the role ended.
+    pub end: End<HostError>,
+    /// The last state of the actor; `None` if the actor could not start or has panicked.
+    pub state: Option<State>,
+}
+
+/// Starts a role of a member, or a client, on this socket. Datagrams come from `source`, which is either the socket
+/// itself or a layer in front of it, such as a lossy network.
+pub fn run<A: HostedActor, S: Source>(
+    ready: Ready<A, impl Journal + 'static>,
+    (socket, source): (Arc<Udp>, Arc<S>),
+    environment: Environment,
+) -> io::Result<Running> {
+    let (address, counters) = (socket.address(), Arc::new(Counters::default()));
+    let takes_part = ready.admission.as_ref().map(Admission::taking_part);
+    let takes_part = takes_part.unwrap_or_else(|| Arc::new(AtomicBool::new(true)));
+    let name = format!("synod-{}", ready.actor.name());
+    let counted = Arc::clone(&counters);
+    let (alive, ended) = bounded(0);
+    let (clock, ear) = (environment.clone(), Arc::clone(&socket));
+    // An acceptor waits for its disk in most turns, and the socket's buffer could overflow in that time.
+    let Network { buffer, buffer_wanted, .. } = socket.network();
+    let needs_one_reader = matches!(ready.me.party(), Party::Leader(_)) && buffer >= buffer_wanted;
+    let reading = LastReading::default();
+    let probe = Probe {
+        counters: Arc::clone(&counters),
+        reading: Arc::clone(&reading),
+        socket: Arc::downgrade(&socket),
+    };
+    let start =
+        move || Ok(Host::start(ready, socket, counted, environment)?.with_readings(reading));
+    let pump: Pump<Native, S> = Pump::new(source, QUEUE, Arc::clone(&counters));
+    let pump = if needs_one_reader { pump.with_one_reader() } else { pump };
+    let stopper = pump.stopper();
+    let body = move || {
+        let ended = live(pump, start, |host| redirect_clients(host, &ear, &clock));
+        drop(alive);
+        ended
+    };
+    let thread = Some(thread::Builder::new().name(name).spawn(body)?);
+    let stop = Box::new(move || stopper.stop());
+    Ok(Running { address, probe, takes_part, stop, thread, ended })
+}
+
+fn live<A: HostedActor, S: Source, J: Journal + 'static>(
+    pump: Pump<Native, S>,
+    start: impl FnOnce() -> Result<Host<A, Arc<Udp>, J>, HostError>,
+    redirect_clients: impl FnOnce(&mut Host<A, Arc<Udp>, J>),
+) -> Ended {
+    match start() {
+        Err(error) => Ended { end: End::Turn(error), state: None },
+        Ok(host) => {
+            let (end, mut host) = pump.run(host);
+            if let (End::Stopped, Some(host)) = (&end, &mut host)
+                && host.hand_over()
+            {
+                redirect_clients(host);
+            }
+            Ended { end, state: host.map(Host::into_state) }
+        }
+    }
+}
+
+/// The time for which a leader still answers clients after it has handed over to another leader.
+const REDIRECT_TIME: Duration = Duration::from_millis(30);
+
+/// Tells clients to contact another leader after a handover. Without a redirect, a client might send its next request
+/// to the stopped leader, and would have to wait for the timeout.
+fn redirect_clients<A: HostedActor, J: Journal>(
+    host: &mut Host<A, Arc<Udp>, J>,
+    socket: &Udp,
+    clock: &Environment,
+) {
+    let (until, mut buffer) = (clock.now() + REDIRECT_TIME, vec![0; MAX_DATAGRAM + 1]);
+    while clock.now() < until
+        && let Ok(received) = socket.receive_by(&mut buffer, until)
+    {
+        let mut batch: Vec<Datagram> =
+            received.datagrams(&buffer).filter_map(|(from, it)| socket.admit(from, it)).collect();
+        if !batch.is_empty() && host.turn(&mut batch).is_err() {
+            return;
+        }
+    }
+}
+
+impl Running {
+    /// The local address of the role's socket.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// The counters of the role.
+    pub fn counters(&self) -> Arc<Counters> {
+        Arc::clone(&self.probe.counters)
+    }
+
+    pub(crate) fn probe(&self) -> Probe {
+        self.probe.clone()
+    }
+
+    /// True once the role takes part in the cluster. Until then, it waits for answers from other members.
+    pub fn takes_part(&self) -> bool {
+        self.takes_part.load(Ordering::Relaxed)
+    }
+
+    /// A channel that closes when the role has ended, for any reason.
+    pub fn ended(&self) -> &Receiver<()> {
+        &self.ended
+    }
+
+    /// Stops the role after it has handled all datagrams in its queue. Returns `None` if the role panicked.
+    pub fn stop(mut self) -> Option<Ended> {
+        self.wait()
+    }
+
+    fn wait(&mut self) -> Option<Ended> {
+        (self.stop)();
+        self.thread.take()?.join().ok()
+    }
+}
+
+/// Stops the role and waits until it has ended, as [`Running::stop`] does. The drop also waits for the end of a disk sync,
+/// and until a snapshot that the role has fetched is read. Once the role has stopped, the socket and the data directory
+/// are free again.
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.wait();
+    }
+}
+
+impl fmt::Debug for Running {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Running({})", self.address)
+    }
+}

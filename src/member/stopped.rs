@@ -1,0 +1,140 @@
+//! Reads the files of a stopped member. It changes nothing, so the disk may be read-only.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::MemberError;
+use crate::config::{BEGINS, ClusterConfig};
+use crate::env::Environment;
+use crate::env::folder::Folder;
+use crate::host::Divergence;
+use crate::membership::Membership;
+use crate::membership::identity::ClusterIdentity;
+use crate::membership::party::{ROLE_KINDS, RoleKind};
+use crate::paxos::{AnyStateMachine, Record, Snapshot};
+use crate::storage::epoch;
+use crate::storage::journal::disk::{JournalError, records};
+use crate::storage::journal::identity::{Identity, PANICS};
+use crate::storage::journal::peers::check_machine;
+use crate::storage::snapshots::{SnapshotDir, SnapshotError, SnapshotFile};
+
+/// The data directory of a member, which cannot start while this value lives.
+#[derive(Debug)]
+pub(super) struct StoppedMember {
+    cluster: Arc<ClusterIdentity>,
+    name: String,
+    data: PathBuf,
+    /// The file with the state that the cluster has begun with.
+    begins: PathBuf,
+    environment: Environment,
+    _folders: Vec<Box<dyn Folder>>,
+}
+
+/// The records of a member's acceptor.
+#[derive(Debug)]
+pub(super) enum Votes {
+    Kept(Vec<Record>),
+    /// The cluster has gone on without this disk.
+    Outdated(Vec<Record>),
+    /// There are none. The text says why, and continues "the acceptor".
+    Lacking(String),
+}
+
+impl StoppedMember {
+    /// Returns an error if the member is running, or has run another state machine.
+    pub(super) fn open(
+        environment: &Environment,
+        (config, base, name): (&ClusterConfig, &Path, &str),
+        machine: &AnyStateMachine,
+    ) -> Result<Self, MemberError> {
+        let (data, cluster) = (base.join(&config.member(name)?.data), Arc::new(config.identity()));
+        if !environment.is_folder(&data) {
+            return Err(MemberError::Folder { path: data, source: io::ErrorKind::NotFound.into() });
+        }
+        let share = |kind: RoleKind| {
+            let path = data.join(kind.name());
+            let folder = environment.share_folder(&path).map_err(|source| match source.kind() {
+                io::ErrorKind::WouldBlock => MemberError::InUse { path: path.clone() },
+                _ => MemberError::Folder { path: path.clone(), source },
+            })?;
+            check_machine(&*folder, machine.name().unwrap_or(&cluster.machine))
+                .map_err(|source| MemberError::Peers { path, source })?;
+            Ok(folder)
+        };
+        let _folders = ROLE_KINDS.into_iter().map(share).collect::<Result<_, MemberError>>()?;
+        let (name, begins) = (name.to_owned(), base.join(BEGINS));
+        Ok(StoppedMember {
+            cluster,
+            name,
+            data,
+            begins,
+            environment: environment.clone(),
+            _folders,
+        })
+    }
+
+    /// The leader's last snapshot, or else the state that the cluster has begun with.
+    pub(super) fn snapshot(
+        &self,
+        machine: &AnyStateMachine,
+    ) -> Result<Option<Arc<Snapshot>>, MemberError> {
+        let path = self.data.join(RoleKind::Leader.name());
+        let snapshots = SnapshotDir::new(&self.environment, &path, &self.cluster, machine);
+        let last = if self.environment.is_folder(&path) { snapshots.last() } else { Ok(None) };
+        let last = last.map_err(|(file, source)| match source {
+            SnapshotError::Outdated(outdated) => MemberError::Unknown(outdated.to_string()),
+            SnapshotError::Damaged => MemberError::Unknown(format!(
+                "{} is damaged. Move it away, or leave it out of a copy of the disk, and try again: an \
+                 earlier snapshot and the votes may have the whole state",
+                path.join(file).display()
+            )),
+            source => MemberError::Snapshot { path: path.join(file), source },
+        })?;
+        let last = match (last, self.cluster.begins) {
+            (None, Some(begins)) if self.begins.exists() => SnapshotFile::at(&self.begins)
+                .and_then(|file| snapshots.first(&file, begins))
+                .map(Some)
+                .map_err(|source| MemberError::Snapshot { path: self.begins.clone(), source })?,
+            (last, _) => last,
+        };
+        Ok(last.map(|stored| stored.snapshot))
+    }
+
+    /// What the leader knows about the panics of its state machine.
+    pub(super) fn panics(&self) -> Result<Divergence, MemberError> {
+        let path = self.data.join(RoleKind::Leader.name());
+        Divergence::open(self.environment.look_at_folder(&path))
+            .map_err(|source| MemberError::Folder { path: path.join(PANICS), source })
+    }
+
+    pub(super) fn votes(&self) -> Result<Votes, MemberError> {
+        let path = self.data.join(RoleKind::Acceptor.name());
+        if !self.environment.is_folder(&path) {
+            return Ok(Votes::Lacking(format!("has no folder {}", path.display())));
+        }
+        let (folder, member) =
+            (self.environment.look_at_folder(&path), format!("{}/acceptor", self.name));
+        let identity = Identity { cluster: ClusterIdentity::clone(&self.cluster), member };
+        let (records, disk) = match records(&*folder, &identity) {
+            Ok(read) => read,
+            Err(JournalError::Missing | JournalError::HalfMade) => {
+                return Ok(Votes::Lacking(format!("has no journal in {}", path.display())));
+            }
+            Err(JournalError::Damaged { file, at, why, .. }) => {
+                return Ok(Votes::Lacking(format!("has damage at byte {at} of {file} ({why})")));
+            }
+            Err(source) => return Err(MemberError::Journal { path, source }),
+        };
+        // Whichever role has heard of the removal first has stopped the other one.
+        let memberships =
+            ROLE_KINDS.map(|kind| self.environment.look_at_folder(&self.data.join(kind.name())));
+        let memberships = memberships.iter().filter_map(|folder| epoch::load(&**folder));
+        let last = memberships.max_by_key(Membership::stage);
+        Ok(match last {
+            _ if records.is_empty() => Votes::Lacking("has never taken part".to_owned()),
+            Some(last) if last.post(&identity.member, disk).is_none() => Votes::Outdated(records),
+            _ => Votes::Kept(records),
+        })
+    }
+}

@@ -1,0 +1,16 @@
+//! Moves datagrams between sockets and a host.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | [`udp`] | sockets, and the addresses of actors |
+//! | [`pump`] | moves datagrams from the socket to the host, through a bounded queue |
+//! | [`shares`], `floods` | queues and buffers that no single sender can fill |
+//! | [`waiter`] | a client's wait for a datagram |
+//! | [`lossy`] | a bad network, for experiments |
+
+mod floods;
+pub mod lossy;
+pub mod pump;
+pub mod shares;
+pub mod udp;
+pub mod waiter;

@@ -1,0 +1,7 @@
+//! The files of a role.
+
+pub mod epoch;
+pub mod history_hash;
+pub mod journal;
+pub mod recording;
+pub mod snapshots;

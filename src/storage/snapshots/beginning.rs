@@ -1,0 +1,151 @@
+//! How a new cluster continues the saved state of an old one.
+//!
+//! Users fence with instances, and the name of a request contains an instance. So the new cluster numbers its log above
+//! all that the old one can have used, even after the state was saved. Every old name then has a lease that has ended,
+//! and is answered with "forgotten". The count of commands and the time of the log go on too.
+//!
+//! All leaders must begin alike, so the value `begins` of the cluster's identity determines all this:
+//!
+//! ```text
+//! begins = first instance (64 bits), checksum of this instance and of what is taken from the file (64 bits)
+//! ```
+//!
+//! Clusters that were founded before 0.1.3 have the digest of the state there, and begin at [`BEGINNING`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::snapshot_dir::{SnapshotError, SnapshotFile, Stored};
+use crate::membership::identity::StateDigest;
+use crate::paxos::learner::Learner;
+use crate::paxos::{AnyStateMachine, Command, Decree, Instance, Retention, Snapshot};
+use crate::storage::history_hash::Chain;
+
+/// No cluster that begins with a given state decides an instance below this one.
+pub const BEGINNING: Instance = Instance(1);
+
+/// The least distance between the end of a saved state and the first instance of a new cluster, whatever the clock says.
+/// It may put a cluster ahead of the clock by as many microseconds, so it is no larger.
+const MARGIN: u64 = 1_000_000_000;
+
+impl SnapshotFile {
+    /// The value of `begins` for a cluster that is founded with this state, at this time since 1970.
+    pub fn begins(&self, now: Duration) -> StateDigest {
+        self.begins_at(self.first_instance(now))
+    }
+
+    /// The clock keeps apart clusters that are founded with the same file one after the other, and covers a file of any
+    /// age, because no cluster decides an instance every microsecond for long.
+    pub(crate) fn first_instance(&self, now: Duration) -> Instance {
+        let clock = u64::try_from(now.as_micros()).unwrap_or_default();
+        self.until().plus(MARGIN).max(Instance(clock))
+    }
+
+    fn begins_at(&self, first: Instance) -> StateDigest {
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(&self.digest().0.to_le_bytes());
+        for number in [first.0, self.applied(), self.time(), self.active().into()] {
+            hasher.update(&number.to_le_bytes());
+        }
+        StateDigest(u128::from(first.0) << 64 | StateDigest::of(&hasher).0 >> 64)
+    }
+
+    /// The first snapshot of the cluster with this value of `begins`, which must have been made for this file.
+    pub(crate) fn first_snapshot(
+        &self,
+        begins: StateDigest,
+        machine: &AnyStateMachine,
+        retention: Retention,
+    ) -> Result<Stored, SnapshotError> {
+        let first = Instance((begins.0 >> 64) as u64);
+        let (first, applied, time) = match begins {
+            _ if begins == self.digest() => (BEGINNING, 0, 0),
+            _ if begins == self.begins_at(first) => (first, self.applied(), self.time()),
+            _ => {
+                let found = self.digest();
+                let words = format!("it has state {found}, and the cluster begins with another");
+                return Err(SnapshotError::Foreign(words));
+            }
+        };
+        // The last instance before the first one stands for the state, and brings the time into the log.
+        let until = Instance(first.0.saturating_sub(1));
+        let decree =
+            if time > 0 { Decree::Command(Command::tick(time, until)) } else { Decree::Noop };
+        let (mut log, mut chain) = (Learner::after(until), Chain::after(until));
+        log.learn(until, &[decree].into_iter().collect());
+        chain.follow(&log, first);
+        let (machine, (sessions, epoch)) = (Arc::new(self.machine(machine)?), Default::default());
+        let before = Snapshot { until, applied, sessions, machine, epoch };
+        Ok(Stored { snapshot: Arc::new(before.followed_by(&log, retention)), chain: chain.end() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::{Path, PathBuf};
+
+    use super::*;
+    use crate::membership::identity::{ClusterId, ClusterIdentity};
+    use crate::paxos::executor::Sessions;
+
+    const RETENTION: Retention = Retention { lease: 8, reply_bytes: 0 };
+
+    fn temporary(name: &str) -> PathBuf {
+        std::env::temp_dir().join(format!("synod-{name}-{}", std::process::id()))
+    }
+
+    /// A saved state of three commands whose log ends at 500, and has the time 77.
+    fn saved(path: &Path) -> SnapshotFile {
+        let (at, machine) = (Instance(499), Arc::default());
+        let (sessions, epoch) = Default::default();
+        let mut log = Learner::after(at);
+        log.learn(at, &[Decree::Command(Command::tick(77, at))].into_iter().collect());
+        let before = Snapshot { until: at, applied: 3, sessions, machine, epoch };
+        let snapshot = Arc::new(before.followed_by(&log, RETENTION));
+        let cluster = ClusterIdentity {
+            id: ClusterId(1),
+            name: "old".to_owned(),
+            machine: "kv".to_owned(),
+            lease: 8,
+            reply_bytes: 0,
+            quorums: (1, 1),
+            members: Vec::new(),
+            begins: None,
+        };
+        Stored { snapshot, chain: Chain::default() }.save_as(path, &cluster).unwrap();
+        SnapshotFile::at(path).unwrap()
+    }
+
+    fn begin(file: &SnapshotFile, begins: StateDigest) -> Result<Stored, SnapshotError> {
+        file.first_snapshot(begins, &AnyStateMachine::default(), RETENTION)
+    }
+
+    #[test]
+    fn instances_commands_and_time_go_on_whatever_the_clock_says() {
+        let path = temporary("goes-on");
+        let file = saved(&path);
+        for (seconds, first) in [(0, 500 + MARGIN), (2_000, 2 * MARGIN)] {
+            let begins = file.begins(Duration::from_secs(seconds));
+            let Stored { snapshot, chain } = begin(&file, begins).unwrap();
+            let found = (snapshot.until.0, snapshot.applied, snapshot.sessions.time.now());
+            assert_eq!(found, (first, 3, 77));
+            assert_eq!(chain.invariants(snapshot.until), Ok(()));
+            assert!(begin(&file, StateDigest(begins.0 + (1 << 64))).is_err(), "a typing error");
+        }
+        std::fs::remove_file(path).unwrap();
+    }
+
+    #[test]
+    fn a_cluster_that_an_earlier_release_has_founded_begins_as_it_did() {
+        let path = temporary("earlier");
+        let file = saved(&path);
+        let Stored { snapshot, chain } = begin(&file, file.digest()).unwrap();
+        assert_eq!((snapshot.until, snapshot.applied), (Instance(1), 0));
+        assert_eq!(snapshot.sessions, Sessions::default());
+        let (mut history, mut earlier) = (Learner::default(), Chain::default());
+        history.learn(Instance(0), &[Decree::Noop].into_iter().collect());
+        earlier.follow(&history, Instance(1));
+        assert_eq!(chain, earlier);
+        std::fs::remove_file(path).unwrap();
+    }
+}

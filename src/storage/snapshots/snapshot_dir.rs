@@ -1,0 +1,735 @@
+//! The snapshot files in a leader's folder, and their format.
+//!
+//! ```text
+//! file    = "syns", version (u32), size of the state in bytes (u64), state, machine, digest
+//! state   = identity of the cluster as text, first instance after the snapshot, number of commands applied,
+//!           hash chain of the history, sessions, from version 2 on the active version of the state machine, and in
+//!           version 3 the time of the log, which version 4 follows by the epoch; all encoded by the codec
+//! machine = the pieces of the state machine's snapshot; each piece has its size in bytes (u64), and its bytes
+//! digest  = BLAKE3 hash of all bytes before the digest
+//! ```
+//!
+//! All numbers are little-endian. A file has the lowest version that can hold its state.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::{LONGEST_WAIT, history, increment};
+use crate::codec::{self, DecodeError};
+use crate::env::Environment;
+use crate::env::folder::{Directory, Folder, Medium, UNFINISHED};
+use crate::env::panics::holding_panics;
+use crate::membership::identity::{ClusterIdentity, NoIdentity, StateDigest};
+use crate::paxos::executor::Sessions;
+use crate::paxos::learner::Learner;
+use crate::paxos::spans::Spans;
+use crate::paxos::{
+    AnyStateMachine, Block, Epoch, Instance, Outdated, RestoreError, Retention, Snapshot,
+};
+use crate::storage::history_hash::Chain;
+
+/// The prefix in the file names of snapshots.
+pub const PREFIX: &str = "snapshot-";
+
+/// The number of bytes written between two disk syncs; a larger number would delay the disk syncs of the journal.
+const SYNCED_BYTES: usize = 256 << 10;
+
+/// The pause of the background thread after each piece, as a multiple of the time that the piece took. The pauses help
+/// the journals on the same disk, but the old state stays in memory for longer.
+const REST_FACTOR: u32 = 1;
+
+/// The number of snapshots to keep: the last snapshot and the previous snapshot. One older snapshot stays for as long as
+/// another leader fetches it.
+const SNAPSHOTS_KEPT: usize = 2;
+
+/// A file counts as being fetched for this time after the last request for a piece. The time is longer than the longest
+/// pause between two requests.
+pub(super) const FETCHED_FOR: Duration = LONGEST_WAIT.saturating_mul(2);
+
+/// A client that makes progress asks for pieces more often than this.
+const IDLE: Duration = Duration::from_secs(1);
+
+/// The kinds of files that contain a snapshot. A starting member loads the last [`Complete`](Form::Complete) file, and
+/// deletes all other kinds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Form {
+    /// A durable snapshot of this leader.
+    Complete,
+    /// A snapshot that this leader is writing.
+    Written,
+    /// A snapshot that this leader is fetching from another leader.
+    Fetched,
+    /// A snapshot that exists only because clients fetch it as a backup.
+    Backup,
+}
+
+impl Form {
+    const TEMPORARY: [Form; 3] = [Form::Written, Form::Fetched, Form::Backup];
+
+    fn suffix(self) -> &'static str {
+        match self {
+            Form::Complete => "",
+            Form::Written => UNFINISHED,
+            Form::Fetched => ".fetched.unfinished",
+            Form::Backup => ".backup.unfinished",
+        }
+    }
+
+    /// The name of the file with the snapshot of the history before this instance.
+    pub(super) fn name(self, until: Instance) -> String {
+        format!("{}{}", name(until), self.suffix())
+    }
+}
+
+/// The file name of the durable snapshot of the history before this instance.
+fn name(until: Instance) -> String {
+    format!("{PREFIX}{:020}", until.0)
+}
+
+/// The first instance after the snapshot with this file name; `None` if the file is not a snapshot.
+fn end(name: &str) -> Option<Instance> {
+    let until = name.strip_prefix(PREFIX)?.parse().ok().map(Instance)?;
+    (self::name(until) == name).then_some(until)
+}
+
+/// True for full snapshots, increments and histories.
+pub fn is_snapshot(name: &str) -> bool {
+    end(name).is_some() || increment::instances(name).or(history::instances(name)).is_some()
+}
+
+/// True for the files that a starting member deletes.
+pub fn is_temporary(name: &str) -> bool {
+    Form::TEMPORARY.iter().any(|form| name.strip_suffix(form.suffix()).is_some_and(is_snapshot))
+}
+
+/// The progress of a background thread, which the thread shares with its leader.
+#[derive(Debug, Default)]
+pub struct Progress {
+    is_stopped: AtomicBool,
+    /// The number of bytes written so far.
+    written: AtomicU64,
+}
+
+impl Progress {
+    /// Tells the thread to stop.
+    pub(super) fn stop(&self) {
+        self.is_stopped.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn written(&self) -> u64 {
+        self.written.load(Ordering::Relaxed)
+    }
+
+    /// Counts written bytes. Returns an error if the thread must stop.
+    fn add(&self, bytes: usize) -> io::Result<()> {
+        self.written.fetch_add(bytes as u64, Ordering::Relaxed);
+        match self.is_stopped.load(Ordering::Relaxed) {
+            true => Err(io::ErrorKind::Interrupted.into()),
+            false => Ok(()),
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct SnapshotDir {
+    environment: Environment,
+    path: PathBuf,
+    pub(super) cluster: Arc<ClusterIdentity>,
+    /// A state machine of the same type as the state machines in the snapshots.
+    machine: Arc<AnyStateMachine>,
+    /// The time of the last request for each file that was fetched lately. All clones share these times.
+    requests: Arc<Mutex<BTreeMap<String, Instant>>>,
+    /// The number of chunks into which even a short increment is divided.
+    pub(super) least_chunks: usize,
+}
+
+impl SnapshotDir {
+    /// Opens the snapshots in the folder `path`. The snapshots must belong to this cluster, and to a state machine of
+    /// the same type as `machine`.
+    pub fn new(
+        environment: &Environment,
+        path: &Path,
+        cluster: &Arc<ClusterIdentity>,
+        machine: &AnyStateMachine,
+    ) -> Self {
+        let (environment, machine) = (environment.clone(), Arc::new(machine.clone()));
+        let (path, cluster) = (path.to_owned(), Arc::clone(cluster));
+        SnapshotDir {
+            environment,
+            path,
+            cluster,
+            machine,
+            requests: Arc::default(),
+            least_chunks: 1,
+        }
+    }
+
+    pub(super) fn environment(&self) -> &Environment {
+        &self.environment
+    }
+
+    pub(super) fn folder(&self) -> Box<dyn Folder> {
+        self.environment.look_at_folder(&self.path)
+    }
+
+    /// The files that were requested within the last [`FETCHED_FOR`], each with the time of its last request.
+    fn requests(&self) -> MutexGuard<'_, BTreeMap<String, Instant>> {
+        let mut requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = self.environment.now();
+        requests.retain(|_, at| now < *at + FETCHED_FOR);
+        requests
+    }
+
+    /// Remembers that somebody needs this file now.
+    pub(super) fn request(&self, form: Form, until: Instance) {
+        self.requests().insert(form.name(until), self.environment.now());
+    }
+
+    /// True if somebody has needed this file within the last [`FETCHED_FOR`].
+    pub(super) fn is_requested(&self, form: Form, until: Instance) -> bool {
+        self.requests().contains_key(&form.name(until))
+    }
+
+    /// True if nobody has needed this file within the last [`IDLE`].
+    pub(super) fn is_idle(&self, form: Form, until: Instance) -> bool {
+        self.requests().get(&form.name(until)).is_none_or(|at| *at + IDLE <= self.environment.now())
+    }
+
+    /// The first instance after each snapshot, starting with the last snapshot.
+    fn ends(folder: &dyn Folder) -> io::Result<Vec<Instance>> {
+        let mut all: Vec<Instance> = folder.names()?.iter().filter_map(|name| end(name)).collect();
+        all.sort_unstable_by(|one, other| other.cmp(one));
+        Ok(all)
+    }
+
+    /// Reads the last full snapshot, if there is one, and applies the increments after it. An error is returned
+    /// together with the name of its file.
+    pub fn last(&self) -> Result<Option<Stored>, (String, SnapshotError)> {
+        let folder = self.folder();
+        let ends = Self::ends(&*folder).map_err(|error| (PREFIX.to_owned(), error.into()))?;
+        let Some(name) = ends.first().copied().map(name) else { return Ok(None) };
+        let mut last = self.read(&name).map_err(|error| (name, error))?;
+        let later = Self::increments_from(&*folder, last.snapshot.until);
+        for instances in later.map_err(|error| (PREFIX.to_owned(), error.into()))? {
+            last = self
+                .follow(last, &instances)
+                .map_err(|error| (increment::name(&instances), error))?;
+        }
+        Ok(Some(last))
+    }
+
+    /// Applies the increment with these instances to a snapshot.
+    fn follow(&self, before: Stored, instances: &Range<Instance>) -> Result<Stored, SnapshotError> {
+        let Stored { snapshot, mut chain } = before;
+        let (mut log, file) =
+            (Learner::after(snapshot.until), (&*self.folder(), &*increment::name(instances)));
+        while log.first_unchosen() < instances.end {
+            let from = log.first_unchosen();
+            let (decrees, ()) = increment::read_from(file, self.cluster.digest(), from)?;
+            log.learn(from, &decrees);
+        }
+        chain.follow(&log, log.first_unchosen());
+        let snapshot = Arc::new(holding_panics(|| snapshot.followed_by(&log, self.retention())));
+        snapshot.machine.knows(snapshot.machine.active())?;
+        Ok(Stored { snapshot, chain: chain.end() })
+    }
+
+    /// The instances of the increments that continue the history from this instance on without a gap, in order.
+    fn increments_from(
+        folder: &dyn Folder,
+        mut from: Instance,
+    ) -> io::Result<Vec<Range<Instance>>> {
+        let mut chain = Vec::new();
+        for instances in folder.names()?.iter().filter_map(|name| increment::instances(name)) {
+            if instances.contains(&from) {
+                from = instances.end;
+                chain.push(instances);
+            }
+        }
+        Ok(chain)
+    }
+
+    /// Some decrees from this instance on; `None` if no increment has this instance.
+    pub(super) fn decrees(&self, from: Instance) -> Result<Option<Block>, SnapshotError> {
+        let folder = self.folder();
+        let name = Self::increments_from(&*folder, from)?.first().map(increment::name);
+        let Some(name) = name else { return Ok(None) };
+        let (decrees, ()) = increment::read_from((&*folder, &name), self.cluster.digest(), from)?;
+        Ok(Some(decrees))
+    }
+
+    /// The end of the last full snapshot that does not reach beyond this instance.
+    pub(super) fn last_full(&self, within: Instance) -> Option<Instance> {
+        Self::ends(&*self.folder()).ok()?.into_iter().find(|until| *until <= within)
+    }
+
+    /// Makes a snapshot durable, given the last decrees before its end. Writes only these decrees if the folder has all
+    /// earlier history. Returns true if a full snapshot is due, because the increments are as large as the state.
+    pub(super) fn put_after(
+        &self,
+        stored: &Stored,
+        decrees: &Spans,
+        progress: &Progress,
+    ) -> io::Result<bool> {
+        let (mut folder, until) = (self.folder(), stored.snapshot.until);
+        let (full, first) = (self.last_full(until), decrees.first().unwrap_or(until));
+        let before = Self::increments_from(&*folder, full.unwrap_or(until))?;
+        let reach = full.map(|full| before.last().map_or(full, |last| last.end));
+        if first == until || reach < Some(first) {
+            return self.put(stored, Some(progress)).map(|()| false);
+        }
+        // The log grows in memory until the increment is durable, so there are no pauses.
+        self.write_file((Form::Written, until), Some(progress), 0, |out| {
+            increment::write(self, decrees, |_| (), out)
+        })?;
+        folder.rename(&Form::Written.name(until), &increment::name(&(first..until)))?;
+        folder.sync()?;
+        let bytes: u64 =
+            before.iter().filter_map(|it| folder.length(&increment::name(it)).ok()).sum();
+        Ok(bytes + decrees.size() as u64 >= stored.snapshot.machine.size())
+    }
+
+    fn read(&self, name: &str) -> Result<Stored, SnapshotError> {
+        SnapshotFile::open(self.folder(), name)?.stored(&self.cluster, &self.machine)
+    }
+
+    /// The first snapshot of a cluster that [begins](super::beginning) with the state in this file.
+    pub fn first(&self, file: &SnapshotFile, begins: StateDigest) -> Result<Stored, SnapshotError> {
+        file.first_snapshot(begins, &self.machine, self.retention())
+    }
+
+    fn retention(&self) -> Retention {
+        Retention { lease: self.cluster.lease, reply_bytes: self.cluster.reply_bytes }
+    }
+
+    /// The size of a snapshot file, in bytes.
+    pub(super) fn length(&self, form: Form, until: Instance) -> io::Result<u64> {
+        self.folder().length(&form.name(until))
+    }
+
+    /// Reads a piece of a snapshot file for somebody who fetches the file.
+    pub(super) fn read_part(
+        &self,
+        form: Form,
+        until: Instance,
+        (from, most): (u64, u64),
+    ) -> io::Result<Vec<u8>> {
+        let most = usize::try_from(most).unwrap_or(usize::MAX);
+        let bytes = self.folder().read_part(&form.name(until), from, most)?;
+        self.request(form, until);
+        Ok(bytes)
+    }
+
+    /// Creates the file for a snapshot from another leader.
+    pub(super) fn begin(&self, until: Instance) -> io::Result<Box<dyn Medium>> {
+        self.folder().make(&Form::Fetched.name(until))
+    }
+
+    /// Deletes a file, if it exists.
+    pub(super) fn remove(&self, form: Form, until: Instance) {
+        let _ = self.folder().remove(&form.name(until));
+    }
+
+    /// Checks a snapshot that was fetched, and renames its file to the final name. The snapshot is durable when the
+    /// call returns. If the snapshot cannot be used, the call deletes its file.
+    pub(super) fn take_on(&self, until: Instance) -> Result<Stored, SnapshotError> {
+        let name = Form::Fetched.name(until);
+        let taken = self.read(&name).and_then(|stored| {
+            if stored.snapshot.until != until {
+                return Err(SnapshotError::Damaged);
+            }
+            self.folder().open(&name)?.sync()?;
+            self.finish(Form::Fetched, until)?;
+            Ok(stored)
+        });
+        taken.inspect_err(|_| self.remove(Form::Fetched, until))
+    }
+
+    /// Renames a complete snapshot file to its final name, and deletes older snapshots.
+    fn finish(&self, form: Form, until: Instance) -> io::Result<()> {
+        self.folder().rename(&form.name(until), &name(until))?;
+        self.prune(SNAPSHOTS_KEPT)
+    }
+
+    /// Writes a full snapshot of a state that is already durable. Deletes older files first, to make room.
+    pub(super) fn compact(&self, stored: &Stored, progress: &Progress) -> io::Result<()> {
+        self.prune(1)?;
+        self.put(stored, Some(progress))
+    }
+
+    /// Syncs the folder. Then deletes all full snapshots but this many, and the increments before the remaining ones.
+    fn prune(&self, kept: usize) -> io::Result<()> {
+        let mut folder = self.folder();
+        // Another thread may have renamed a file a moment ago. Only names from before the sync are durable.
+        let mut durable = Self::ends(&*folder)?;
+        folder.sync()?;
+        let mut old = durable.split_off(kept.min(durable.len()));
+        // If several old snapshots are being fetched, the oldest one stays, because it was requested first.
+        let is_fetched = |old: &Instance| self.is_requested(Form::Complete, *old);
+        if let Some(fetched) = old.iter().rposition(is_fetched) {
+            durable.push(old.remove(fetched));
+        }
+        // Another thread may have deleted some of them. If a file cannot be deleted, the next snapshot tries again.
+        old.into_iter().for_each(|old| self.remove(Form::Complete, old));
+        // Whoever fetches a snapshot needs the increments after it next.
+        let oldest = durable.pop().unwrap_or_default();
+        for name in folder.names()? {
+            if increment::instances(&name).is_some_and(|instances| instances.end <= oldest) {
+                let _ = folder.remove(&name);
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes a snapshot, and deletes older snapshots. The snapshot is durable when the call returns.
+    ///
+    /// With `progress`, the snapshot is written in the background: the write pauses most of the time, and returns an
+    /// error once it is told to stop.
+    pub fn put(&self, stored: &Stored, progress: Option<&Progress>) -> io::Result<()> {
+        self.write(stored, Form::Written, progress)?;
+        let until = stored.snapshot.until;
+        self.finish(Form::Written, until).inspect_err(|_| self.remove(Form::Written, until))
+    }
+
+    /// Writes a snapshot to a temporary file of this form. After an error, the call deletes the incomplete file, which
+    /// may have filled the disk.
+    pub(super) fn write(
+        &self,
+        stored: &Stored,
+        form: Form,
+        progress: Option<&Progress>,
+    ) -> io::Result<()> {
+        let rest = if progress.is_some() { REST_FACTOR } else { 0 };
+        self.write_file((form, stored.snapshot.until), progress, rest, |out| {
+            write(&self.cluster, stored, out)
+        })
+    }
+
+    /// Writes what `encode` produces. After each piece, the call pauses `rest` times as long as the piece took.
+    pub(super) fn write_file(
+        &self,
+        (form, until): (Form, Instance),
+        progress: Option<&Progress>,
+        rest: u32,
+        encode: impl FnOnce(&mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let (mut file, mut at) = (self.folder().make(&form.name(until))?, 0);
+        let (mut unsynced, mut since) = (0, self.environment.now());
+        let written = encode(&mut |part| {
+            for piece in part.chunks(SYNCED_BYTES) {
+                file.write_at(at, piece)?;
+                (at, unsynced) = (at + piece.len(), unsynced + piece.len());
+                progress.map_or(Ok(()), |progress| progress.add(piece.len()))?;
+                if unsynced >= SYNCED_BYTES {
+                    file.sync()?;
+                    self.environment.rest(since, rest);
+                    (unsynced, since) = (0, self.environment.now());
+                }
+            }
+            Ok(())
+        });
+        let written = written.and_then(|()| file.sync());
+        written.inspect_err(|_| self.remove(form, until))
+    }
+}
+
+const MAGIC: &[u8; 4] = b"syns";
+pub(crate) const VERSION: u32 = 4;
+/// The number of bytes in a snapshot file before the state.
+const HEAD: usize = 16;
+const DIGEST: usize = 32;
+/// The number of bytes to read at a time.
+const READ_BYTES: usize = 1 << 20;
+
+/// A snapshot, together with the hash chain of the history before it.
+#[derive(Clone, Debug)]
+pub struct Stored {
+    pub snapshot: Arc<Snapshot>,
+    /// The hash chain at the end of the snapshot.
+    pub chain: Chain,
+}
+
+impl Stored {
+    /// Saves the snapshot of this cluster's state to a file outside the leaders' folders. The file is durable when the
+    /// call returns.
+    pub fn save_as(&self, path: &Path, cluster: &ClusterIdentity) -> io::Result<()> {
+        let ((mut folder, name), mut bytes) = (Directory::of(path)?, Vec::new());
+        write(cluster, self, &mut |part| {
+            bytes.extend_from_slice(part);
+            Ok(())
+        })?;
+        folder.replace(&name, &bytes)
+    }
+}
+
+/// The reason why a file cannot be used as a snapshot.
+#[derive(Debug, Error)]
+pub enum SnapshotError {
+    #[error(transparent)]
+    File(#[from] io::Error),
+    /// The file was written by a newer version of this program.
+    #[error("it is of version {0}, and this program reads up to version {VERSION}")]
+    Newer(u32),
+    /// The file is not a snapshot, or its bytes have changed.
+    #[error("it is no snapshot, or it is damaged")]
+    Damaged,
+    /// The snapshot belongs to another cluster, and the text describes the differences.
+    #[error("{0}")]
+    Foreign(String),
+    /// The file is undamaged, but this version of the program cannot decode it.
+    #[error("it cannot be decoded: {0}")]
+    Undecodable(#[from] DecodeError),
+    /// The identity of the snapshot's cluster cannot be read.
+    #[error(transparent)]
+    Nobodys(#[from] NoIdentity),
+    /// The clients' sessions in the snapshot contradict each other.
+    #[error("its sessions are not sound: {0}")]
+    Unsound(&'static str),
+    #[error(transparent)]
+    Machine(#[from] RestoreError),
+    #[error(transparent)]
+    Outdated(#[from] Outdated),
+}
+
+/// The part of a snapshot file before the state machine.
+#[derive(Debug, Serialize, Deserialize)]
+struct State<'a> {
+    cluster: Cow<'a, str>,
+    until: Instance,
+    applied: u64,
+    chain: Cow<'a, Chain>,
+    sessions: Cow<'a, Sessions>,
+}
+
+/// Encodes a snapshot file, and passes its bytes to the function `write` part by part.
+fn write(
+    cluster: &ClusterIdentity,
+    Stored { snapshot, chain }: &Stored,
+    write: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    let Snapshot { until, applied, ref sessions, ref machine, ref epoch } = **snapshot;
+    let (chain, sessions) = (Cow::Borrowed(chain), Cow::Borrowed(sessions));
+    let state = State { cluster: cluster.to_string().into(), until, applied, chain, sessions };
+    let time = &snapshot.sessions.time;
+    let (version, state) = match machine.active() {
+        active if epoch.number > 0 => {
+            (VERSION, codec::to_vec(&(state, active, time, epoch), usize::MAX))
+        }
+        active if time.last_tick().is_some() => {
+            (3, codec::to_vec(&(state, active, time), usize::MAX))
+        }
+        0 => (1, codec::to_vec(&state, usize::MAX)),
+        active => (2, codec::to_vec(&(state, active), usize::MAX)),
+    };
+    let state = state.map_err(io::Error::other)?;
+    let mut hasher = blake3::Hasher::new();
+    let mut add = |bytes: &[u8]| {
+        hasher.update(bytes);
+        write(bytes)
+    };
+    add(MAGIC)?;
+    add(&version.to_le_bytes())?;
+    add(&(state.len() as u64).to_le_bytes())?;
+    add(&state)?;
+    for piece in machine.pieces() {
+        add(&(piece.len() as u64).to_le_bytes())?;
+        add(&piece)?;
+    }
+    write(hasher.finalize().as_bytes())
+}
+
+/// A snapshot file whose digest is correct.
+#[derive(Debug)]
+pub struct SnapshotFile {
+    folder: Box<dyn Folder>,
+    name: String,
+    cluster: ClusterIdentity,
+    state: State<'static>,
+    /// The active version of the state machine.
+    active: u32,
+    epoch: Epoch,
+    /// The offsets in the file at which the state machine begins and ends.
+    machine: (u64, u64),
+    digest: StateDigest,
+}
+
+impl SnapshotFile {
+    pub fn at(path: &Path) -> Result<Self, SnapshotError> {
+        let (folder, name) = Directory::of(path)?;
+        SnapshotFile::open(Box::new(folder), &name)
+    }
+
+    /// Opens a snapshot file, and reads the whole file to check the digest.
+    pub fn open(folder: Box<dyn Folder>, name: &str) -> Result<Self, SnapshotError> {
+        let head = folder.read_part(name, 0, HEAD)?;
+        let head: [u8; HEAD] = head.try_into().map_err(|_| SnapshotError::Damaged)?;
+        let (version, length) = head.strip_prefix(MAGIC).ok_or(SnapshotError::Damaged)?.split_at(4);
+        let version = version.try_into().map_or(0, u32::from_le_bytes);
+        if version > VERSION {
+            return Err(SnapshotError::Newer(version));
+        }
+        let length = length.try_into().map_or(0, u64::from_le_bytes);
+        let end = folder.length(name)?.checked_sub(DIGEST as u64);
+        let begins = length.checked_add(HEAD as u64);
+        let (Some(begins), Some(end)) = (begins.filter(|begins| Some(*begins) <= end), end) else {
+            return Err(SnapshotError::Damaged);
+        };
+        let mut of_all = blake3::Hasher::new();
+        let state = read(&*folder, name, (0, begins))?;
+        of_all.update(&state);
+        let (mut of_machine, mut at) = (blake3::Hasher::new(), begins);
+        while at < end {
+            let part = read(&*folder, name, (at, end.min(at + READ_BYTES as u64)))?;
+            of_all.update(&part);
+            of_machine.update(&part);
+            at += part.len() as u64;
+        }
+        if read(&*folder, name, (end, end + DIGEST as u64))? != of_all.finalize().as_bytes() {
+            return Err(SnapshotError::Damaged);
+        }
+        let rest = &mut state.get(HEAD..).unwrap_or_default();
+        let mut state: State<'static> = codec::take(rest)?;
+        let active = if version >= 2 { codec::take(rest)? } else { 0 };
+        if version >= 3 {
+            state.sessions.to_mut().time = codec::take(rest)?;
+        }
+        let epoch = if version >= 4 { codec::take(rest)? } else { Epoch::default() };
+        codec::decode::<()>(rest, 0)?;
+        state.sessions.invariants().map_err(SnapshotError::Unsound)?;
+        let cluster = state.cluster.parse()?;
+        let (name, digest) = (name.to_owned(), StateDigest::of(&of_machine));
+        Ok(SnapshotFile {
+            folder,
+            name,
+            cluster,
+            state,
+            active,
+            epoch,
+            machine: (begins, end),
+            digest,
+        })
+    }
+
+    /// The same snapshot file after it was renamed within its folder.
+    pub fn renamed(self, name: &str) -> Self {
+        SnapshotFile { name: name.to_owned(), ..self }
+    }
+
+    pub fn cluster(&self) -> &ClusterIdentity {
+        &self.cluster
+    }
+
+    pub fn until(&self) -> Instance {
+        self.state.until
+    }
+
+    /// The number of commands that the state machine had applied.
+    pub fn applied(&self) -> u64 {
+        self.state.applied
+    }
+
+    /// The time of the log, in milliseconds since 1970; 0 if it has none.
+    pub(super) fn time(&self) -> u64 {
+        self.state.sessions.time.now()
+    }
+
+    pub(super) fn active(&self) -> u32 {
+        self.active
+    }
+
+    /// The number of clients with a session in the snapshot.
+    pub fn sessions(&self) -> usize {
+        self.state.sessions.clients()
+    }
+
+    /// The size of the state machine in the snapshot, in bytes.
+    pub fn bytes(&self) -> u64 {
+        self.machine.1 - self.machine.0
+    }
+
+    pub fn digest(&self) -> StateDigest {
+        self.digest
+    }
+
+    /// Restores the state machine, which must have the same type as `machine`.
+    pub fn machine(&self, machine: &AnyStateMachine) -> Result<AnyStateMachine, SnapshotError> {
+        machine.knows(self.active)?;
+        let mut pieces = Pieces { file: self, at: self.machine.0, failed: None };
+        let assembled = machine.assembled(&mut pieces);
+        match pieces.failed {
+            Some(error) => Err(error),
+            None => Ok(assembled?.with_active(self.active)),
+        }
+    }
+
+    /// Reads the whole snapshot, which must belong to this cluster and to a state machine of `machine`'s type.
+    fn stored(
+        self,
+        cluster: &ClusterIdentity,
+        machine: &AnyStateMachine,
+    ) -> Result<Stored, SnapshotError> {
+        let differences = ClusterIdentity::differences(&self.cluster, cluster);
+        if !differences.is_empty() {
+            return Err(SnapshotError::Foreign(differences.join("; ")));
+        }
+        let machine = Arc::new(self.machine(machine)?);
+        let State { until, applied, chain, sessions, .. } = self.state;
+        let (sessions, chain) = (sessions.into_owned(), chain.into_owned());
+        let snapshot = Arc::new(Snapshot { until, applied, sessions, machine, epoch: self.epoch });
+        Ok(Stored { snapshot, chain })
+    }
+}
+
+/// Reads all bytes of a file between two offsets. If the file ends before the second offset, it is damaged.
+pub(super) fn read(
+    folder: &dyn Folder,
+    name: &str,
+    (from, to): (u64, u64),
+) -> Result<Vec<u8>, SnapshotError> {
+    let length = usize::try_from(to - from).map_err(io::Error::other)?;
+    let bytes = folder.read_part(name, from, length)?;
+    if bytes.len() == length { Ok(bytes) } else { Err(SnapshotError::Damaged) }
+}
+
+/// The pieces of the state machine in a snapshot file, up to the first piece that cannot be read.
+struct Pieces<'a> {
+    file: &'a SnapshotFile,
+    at: u64,
+    failed: Option<SnapshotError>,
+}
+
+impl Pieces<'_> {
+    /// Reads the next `length` bytes of the state machine.
+    fn take(&mut self, length: u64) -> Result<Vec<u8>, SnapshotError> {
+        let (from, end) = (self.at, self.file.machine.1);
+        let to = from.checked_add(length).filter(|to| *to <= end).ok_or(SnapshotError::Damaged)?;
+        self.at = to;
+        read(&*self.file.folder, &self.file.name, (from, to))
+    }
+
+    fn piece(&mut self) -> Result<Vec<u8>, SnapshotError> {
+        let length = self.take(8)?.try_into().map_or(u64::MAX, u64::from_le_bytes);
+        self.take(length)
+    }
+}
+
+impl Iterator for Pieces<'_> {
+    type Item = Vec<u8>;
+
+    fn next(&mut self) -> Option<Vec<u8>> {
+        if self.failed.is_some() || self.at >= self.file.machine.1 {
+            return None;
+        }
+        let piece = self.piece();
+        piece.map_err(|error| self.failed = Some(error)).ok()
+    }
+}

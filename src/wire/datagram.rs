@@ -1,0 +1,28 @@
+//! A received datagram, with what its sender may do.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use super::keys::{Access, Quota};
+use crate::paxos::limits::MAX_DATAGRAM;
+
+/// The maximum size of all datagrams in a turn, in bytes. If the datagrams of a turn have at most this many bytes, the
+/// records of the turn fit into one segment of the journal.
+pub const BATCH_BYTES: usize = 128 * MAX_DATAGRAM;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Datagram {
+    /// The source address of the datagram, which may be forged.
+    pub from: SocketAddr,
+    pub bytes: Vec<u8>,
+    /// What the sender may do.
+    pub access: Access,
+    pub quota: Option<Arc<Quota>>,
+}
+
+impl Datagram {
+    /// A datagram of a cluster without keys.
+    pub fn new(from: SocketAddr, bytes: Vec<u8>) -> Self {
+        Datagram { from, bytes, access: Access::Member, quota: None }
+    }
+}

@@ -1,0 +1,68 @@
+//! Greetings spread the members of an epoch.
+
+use serde::{Deserialize, Serialize};
+
+use super::trial::Trial;
+use super::{BODY, Framed, Kind};
+use crate::codec::{self, DecodeError, EncodeError};
+use crate::membership::{Membership, Stage};
+use crate::paxos::{DiskId, Epoch};
+
+/// What a role or an operator's tool says about itself, and about the cluster's members.
+///
+/// A greeting is addressed to whoever listens at an address, so its header names no role. Its format is the same in all
+/// versions, except that later versions may append fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Greeting {
+    /// The name of the sender's role; empty for a tool.
+    pub role: String,
+    pub disk: DiskId,
+    /// The name of the sender's state machine.
+    pub machine: String,
+    /// The newest version of the protocol that the sender speaks.
+    pub speaks: u8,
+    pub stage: Stage,
+    /// The epoch of that stage, if the addressee has named an earlier one.
+    pub epoch: Option<Epoch>,
+    /// True if the sender expects an answer.
+    pub asks: bool,
+    /// An answer repeats this number.
+    pub token: u64,
+    /// The epoch in which the sender's actor acts; `None` until the role takes part.
+    pub reached: Option<u32>,
+    pub is_primary: bool,
+    /// For tools: the roles that have greeted the sender, as long as it does not take part.
+    pub hears: Vec<String>,
+    /// From tools: a Close that a primary is to propose, or nothing.
+    #[serde(with = "serde_bytes")]
+    pub close: Vec<u8>,
+    /// Appended in 0.1.3, and only if there is one.
+    #[serde(skip)]
+    pub trial: Option<Trial>,
+}
+
+impl Greeting {
+    /// The membership that this greeting tells of, if it is later than the known one.
+    pub fn news(&self, known: &Membership) -> Option<Membership> {
+        let (number, is_released) = Some(self.stage).filter(|stage| *stage > known.stage())?;
+        let epoch = [&known.epoch].into_iter().chain(&self.epoch).find(|it| it.number == number)?;
+        Membership::of(epoch, is_released)
+    }
+}
+
+impl Framed for Greeting {
+    const KIND: Kind = Kind::Greeting;
+
+    fn write(&self, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        match self.trial {
+            Some(_) => codec::encode(&(self, &self.trial), BODY, out),
+            None => codec::encode(self, BODY, out),
+        }
+    }
+
+    fn take(bytes: &mut &[u8]) -> Result<Self, DecodeError> {
+        let bytes = &mut std::mem::take(bytes);
+        let greeting = codec::take(bytes)?;
+        Ok(Greeting { trial: codec::take(bytes).unwrap_or_default(), ..greeting })
+    }
+}

@@ -1,0 +1,94 @@
+//! What a role knows about itself and its cluster, from which it makes and checks headers.
+
+use std::sync::Arc;
+
+use super::Header;
+use crate::membership::Membership;
+use crate::membership::identity::{ClusterDigest, ClusterIdentity};
+use crate::membership::party::Party;
+
+#[derive(Clone, Debug)]
+pub struct Me {
+    party: Party,
+    name: String,
+    membership: Arc<Membership>,
+    cluster: Arc<ClusterIdentity>,
+    digest: ClusterDigest,
+    /// The identity for other members, which has the name of the state machine that this member runs.
+    running: Arc<ClusterIdentity>,
+    running_digest: ClusterDigest,
+}
+
+impl Me {
+    pub fn new(party: Party, cluster: Arc<ClusterIdentity>) -> Self {
+        let (digest, running) = (cluster.digest(), Arc::clone(&cluster));
+        let (name, membership) = (cluster.role_name(party), Arc::new(Membership::from(&*cluster)));
+        Me { party, name, membership, cluster, digest, running, running_digest: digest }
+    }
+
+    /// Sets the name of a role that need not be a founder.
+    pub fn with_name(self, name: String) -> Self {
+        Me { name, ..self }
+    }
+
+    pub fn with_members(self, party: Party, membership: Membership) -> Self {
+        Me { party, membership: Arc::new(membership), ..self }
+    }
+
+    pub fn membership(&self) -> &Membership {
+        &self.membership
+    }
+
+    /// True if a header has the digest of clients and greetings, whoever it is addressed to.
+    pub fn is_of_cluster(&self, header: &Header) -> bool {
+        header.cluster == self.digest
+    }
+
+    /// Sets the name of the state machine that this member runs.
+    pub fn with_machine(self, machine: &str) -> Self {
+        let running = Arc::new(self.cluster.with_machine(machine));
+        Me { running_digest: running.digest(), running, ..self }
+    }
+
+    pub fn party(&self) -> Party {
+        self.party
+    }
+
+    /// The name of the role, such as "n2/acceptor".
+    pub fn name(&self) -> String {
+        self.name.clone()
+    }
+
+    /// The identity of the cluster in the configuration file.
+    pub fn cluster(&self) -> &ClusterIdentity {
+        &self.cluster
+    }
+
+    /// The identity of the cluster for other members, with the name of the state machine that this member runs.
+    pub fn running(&self) -> &ClusterIdentity {
+        &self.running
+    }
+
+    /// The digest in all datagrams between this role and the other party.
+    fn digest(&self, other: Party) -> ClusterDigest {
+        if other == Party::Client { self.digest } else { self.running_digest }
+    }
+
+    /// Creates the header of a datagram to the party `to`. The argument `age` is the age of this role's journal.
+    pub fn header(&self, to: Party, age: u64) -> Header {
+        Header {
+            cluster: self.digest(to),
+            from: self.party,
+            to,
+            life: 0,
+            age,
+            sync: 0,
+            version: self.membership.version,
+        }
+    }
+
+    /// True if a datagram with this header comes from the same cluster and is addressed to this role.
+    pub fn is_meant(&self, header: &Header) -> bool {
+        header.cluster == self.digest(header.from) && header.to == self.party
+    }
+}

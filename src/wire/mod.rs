@@ -1,0 +1,743 @@
+//! Frames: the format of messages in datagrams.
+//!
+//! ```text
+//! 0..4    CRC-32 of all bytes that follow
+//! 4..6    the kind of the contents: "sy" protocol messages, "si" status request, "sr" report,
+//!         "sh" handshake, "sn" notice, "sp" part of a larger frame, "st" transfer of a snapshot,
+//!         "sv" references to runs, "sg" greeting
+//! 6       version of the format
+//! 7..23   digest of the cluster's identity
+//! 23..26  the sender: its role, and its index among the members with that role (u16)
+//! 26..29  the addressee, in the same form
+//! 29..33  the low bits of the sender's life (u32); 0 for a client
+//! 33..41  the age of the sender's journal (u64); for a client, 1 more than the last epoch that it
+//!         knows, or 0 if it cannot follow changes of members
+//! 41..43  the duration of the sender's slowest recent disk sync, in milliseconds (u16)
+//! 43..    one or more messages, each written by the codec; or a [part](crate::wire::fragments)
+//! ```
+//!
+//! All numbers are little-endian. Decoding malformed bytes results in an error, but never in a panic. All kinds of
+//! frames have the same header, so a receiver knows the sender, the addressee, the cluster and the kind before it
+//! decodes the contents.
+
+pub mod authenticator;
+pub mod datagram;
+pub mod fragments;
+pub mod greeting;
+pub mod keys;
+pub mod me;
+pub mod notice;
+pub mod requests;
+pub mod trial;
+
+use std::marker::PhantomData;
+use std::net::SocketAddr;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use thiserror::Error;
+
+use self::authenticator::OVERHEAD;
+use self::datagram::Datagram;
+use crate::codec::{self, DecodeError, EncodeError};
+use crate::membership::VERSION;
+use crate::membership::identity::{ClusterDigest, DIGEST};
+use crate::membership::party::{PARTY, Party};
+use crate::paxos::Message;
+use crate::paxos::limits::MAX_DATAGRAM;
+
+/// A type of message that is sent in frames.
+pub trait Framed: Serialize + DeserializeOwned {
+    const KIND: Kind;
+
+    /// Appends the encoded message to a frame.
+    fn write(&self, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        codec::encode(self, BODY, out)
+    }
+
+    /// Decodes a message, and removes it from the front of `bytes`.
+    fn take(bytes: &mut &[u8]) -> Result<Self, DecodeError> {
+        codec::take(bytes)
+    }
+}
+
+impl Framed for Message {
+    const KIND: Kind = Kind::Protocol;
+
+    #[inline]
+    fn write(&self, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        if requests::write(self, out) { Ok(()) } else { codec::encode(self, BODY, out) }
+    }
+
+    #[inline]
+    fn take(bytes: &mut &[u8]) -> Result<Self, DecodeError> {
+        requests::take_reply(bytes).map_or_else(|| codec::take(bytes), Ok)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Protocol,
+    StatusRequest,
+    Report,
+    Handshake,
+    /// The frame contains a notice, which is the answer to a stranger.
+    Notice,
+    /// The frame contains a part of a larger frame.
+    Part,
+    /// The frame contains a message about a snapshot file.
+    Transfer,
+    References,
+    Greeting,
+}
+
+impl Kind {
+    pub const ALL: [Kind; 9] = [
+        Kind::Protocol,
+        Kind::StatusRequest,
+        Kind::Report,
+        Kind::Handshake,
+        Kind::Notice,
+        Kind::Part,
+        Kind::Transfer,
+        Kind::References,
+        Kind::Greeting,
+    ];
+
+    const fn name(self) -> [u8; 2] {
+        match self {
+            Kind::Protocol => *b"sy",
+            Kind::StatusRequest => *b"si",
+            Kind::Report => *b"sr",
+            Kind::Handshake => *b"sh",
+            Kind::Notice => *b"sn",
+            Kind::Part => *b"sp",
+            Kind::Transfer => *b"st",
+            Kind::References => *b"sv",
+            Kind::Greeting => *b"sg",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Header {
+    pub cluster: ClusterDigest,
+    pub from: Party,
+    pub to: Party,
+    /// The low bits of the name of the sender's life; see [`handshake`](crate::host::admission).
+    pub life: u32,
+    /// The age of the sender's journal, which is the number of entries ever written to it. Records become durable
+    /// before messages are sent, so a journal of this age contains all records on which the messages in the frame
+    /// depend.
+    pub age: u64,
+    /// The duration of the sender's slowest recent disk sync, in milliseconds.
+    pub sync: u16,
+    /// The version of a frame between members. The header is the same in all versions.
+    pub version: u8,
+}
+
+impl Header {
+    /// The header of frames without a cluster. Notices have this header, and so do the messages that Stateright's
+    /// runtime exchanges between plain addresses.
+    pub const NOBODYS: Header = Header {
+        cluster: ClusterDigest([0; DIGEST]),
+        from: Party::Client,
+        to: Party::Client,
+        life: 0,
+        age: 0,
+        sync: 0,
+        version: VERSION,
+    };
+
+    fn version(&self) -> u8 {
+        if [self.from, self.to].contains(&Party::Client) { CLIENT_VERSION } else { self.version }
+    }
+}
+
+/// The version of frames from or to a client, which need not be upgraded together with the members.
+const CLIENT_VERSION: u8 = 6;
+/// The number of bytes before the digest, which contain the checksum, the kind and the version.
+const PREFIX: usize = 7;
+/// The number of bytes before the first message of a frame.
+pub const HEADER: usize = PREFIX + DIGEST + 2 * PARTY + 4 + 8 + 2;
+
+/// The maximum size of a frame with several messages, in bytes. The network path may require a smaller size. The limit
+/// is large enough to spread the cost of a datagram over many messages, and small enough for a burst to fit into the
+/// kernel's receive buffer.
+pub const BUNDLE: usize = 32 * 1024;
+
+/// The maximum size of a frame with several messages that fits into such a datagram with its tag.
+pub fn bundle(datagram: usize) -> usize {
+    datagram.saturating_sub(OVERHEAD).min(BUNDLE)
+}
+
+/// The reason why bytes are not a valid frame, or why a message does not fit into a frame.
+#[derive(Debug, Error)]
+pub enum WireError {
+    /// There are fewer bytes than a header has.
+    #[error("{0} bytes are too few for a frame")]
+    Short(usize),
+    /// The bytes have another format, or have changed on the way.
+    #[error("not a frame: the checksum is wrong")]
+    Checksum,
+    /// The frame has an unsupported version of the format.
+    #[error("a frame of version {0}, and this program speaks version {VERSION}")]
+    Version(u8),
+    #[error("the header cannot be read")]
+    Header,
+    #[error("a frame of kind {0:?}, which is not expected here")]
+    Kind(Kind),
+    #[error("the frame cannot be decoded: {0}")]
+    Decode(#[from] DecodeError),
+    /// The frame contains several messages where only one is expected.
+    #[error("{0} messages in a frame that should hold one")]
+    Count(usize),
+    /// The message cannot be encoded, or is larger than any datagram.
+    #[error("the message cannot be encoded: {0}")]
+    Encode(#[from] EncodeError),
+    /// An actor tried to save a record under Stateright's runtime, which cannot save records safely.
+    #[error("nothing may be saved here: memory only")]
+    NoStorage,
+    /// The number or the length of a part is impossible.
+    #[error("a part that cannot be of any frame")]
+    Part,
+    #[error("{0} bytes are more than the {MAX_DATAGRAM} of a datagram")]
+    TooLarge(usize),
+}
+
+/// The maximum size of all messages in a frame, in bytes.
+pub(super) const BODY: usize = MAX_DATAGRAM - HEADER;
+
+/// A frame that is being filled with messages to one destination.
+#[derive(Debug)]
+pub struct Frame<T = Message> {
+    header: Header,
+    /// The maximum size of a frame with several messages, in bytes.
+    bundle: usize,
+    /// The reserved space for the header, followed by the messages. The frame's buffer is empty before the first
+    /// message.
+    bytes: Vec<u8>,
+    holds: PhantomData<T>,
+}
+
+impl<T: Framed> Frame<T> {
+    /// Creates an empty frame. Several messages can share the frame up to a size of `bundle` bytes, but a single
+    /// message may be larger.
+    pub fn new(header: Header, bundle: usize) -> Self {
+        Frame { header, bundle, bytes: Vec::new(), holds: PhantomData }
+    }
+
+    /// Adds a message to the frame. If the message does not fit, the message starts the next frame, and the bytes of
+    /// the full frame are returned.
+    #[inline]
+    pub fn push(&mut self, message: &T) -> Result<Option<Vec<u8>>, WireError> {
+        let end = self.end();
+        message.write(&mut self.bytes)?;
+        let is_full = end > HEADER && self.bytes.len() > self.bundle;
+        Ok(if is_full { self.close_at(end) } else { None })
+    }
+
+    /// The offset at which the next message begins.
+    #[inline]
+    fn end(&mut self) -> usize {
+        if self.bytes.is_empty() {
+            self.bytes.reserve(codec::USUAL);
+            self.bytes.resize(HEADER, 0);
+        } else if self.bytes.capacity() < self.bundle.min(BUNDLE / 4) {
+            self.bytes.reserve_exact(self.bundle.min(BUNDLE / 4));
+        }
+        self.bytes.len()
+    }
+
+    /// Moves the last message, which begins at `end`, to the next frame. Returns the bytes of the full frame.
+    fn close_at(&mut self, end: usize) -> Option<Vec<u8>> {
+        let mut next = Vec::with_capacity(self.bytes.len());
+        next.resize(HEADER, 0);
+        next.extend_from_slice(self.bytes.get(end..)?);
+        self.bytes.truncate(end);
+        seal(T::KIND, self.header, std::mem::replace(&mut self.bytes, next))
+    }
+
+    /// Returns the bytes of the frame, and empties it. Returns `None` if the frame contains no message.
+    pub fn finish(&mut self) -> Option<Vec<u8>> {
+        seal(T::KIND, self.header, std::mem::take(&mut self.bytes))
+    }
+}
+
+/// Writes the header into the reserved space at the start of `bytes`. Returns `None` if no message follows the header.
+pub(super) fn seal(kind: Kind, header: Header, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
+    if bytes.len() <= HEADER {
+        return None;
+    }
+    let Header { cluster: ClusterDigest(digest), from, to, life, age, sync, .. } = header;
+    let [one, two] = kind.name();
+    let (life, age, sync) = (life.to_le_bytes(), age.to_le_bytes(), sync.to_le_bytes());
+    let (from, to) = (from.encode(), to.encode());
+    let fields = [&[one, two, header.version()][..], &digest, &from, &to, &life, &age, &sync];
+    bytes.get_mut(4..HEADER)?.copy_from_slice(&fields.concat());
+    let crc = crc(bytes.get(4..)?).to_le_bytes();
+    bytes.get_mut(..4)?.copy_from_slice(&crc);
+    Some(bytes)
+}
+
+fn crc(bytes: &[u8]) -> u32 {
+    crc32fast::hash(bytes)
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Opened<'a> {
+    pub kind: Kind,
+    pub header: Header,
+    /// The bytes after the header, of which there is at least one.
+    pub(super) body: &'a [u8],
+}
+
+/// A datagram that owns its bytes, with a decoded header.
+#[derive(Clone, Debug)]
+pub struct OpenedDatagram {
+    /// The source address of the datagram, which may be forged.
+    pub from: SocketAddr,
+    kind: Kind,
+    header: Header,
+    bytes: Vec<u8>,
+}
+
+impl OpenedDatagram {
+    pub fn new(datagram: Datagram) -> Result<Self, WireError> {
+        let Datagram { from, bytes, .. } = datagram;
+        let Opened { kind, header, .. } = open(&bytes)?;
+        Ok(OpenedDatagram { from, kind, header, bytes })
+    }
+
+    pub fn opened(&self) -> Opened<'_> {
+        let body = self.bytes.get(HEADER..).unwrap_or_default();
+        Opened { kind: self.kind, header: self.header, body }
+    }
+}
+
+/// The sender that a frame claims to have. Nothing is checked.
+pub(super) fn sender(bytes: &[u8]) -> Option<Party> {
+    Party::decode(*bytes.get(PREFIX + DIGEST..)?.first_chunk()?)
+}
+
+/// Checks the checksum of a frame, and decodes the header. The messages in the frame are decoded later.
+pub fn open(bytes: &[u8]) -> Result<Opened<'_>, WireError> {
+    if bytes.len() > MAX_DATAGRAM {
+        return Err(WireError::TooLarge(bytes.len()));
+    }
+    let short = WireError::Short(bytes.len());
+    let Some((checksum, checked)) = bytes.split_first_chunk::<4>() else { return Err(short) };
+    if bytes.len() <= HEADER {
+        return Err(short);
+    }
+    if *checksum != crc(checked).to_le_bytes() {
+        return Err(WireError::Checksum);
+    }
+    let header = || {
+        let (name, rest) = checked.split_first_chunk::<2>()?;
+        let ([version], rest) = rest.split_first_chunk::<1>()?;
+        let (digest, rest) = rest.split_first_chunk::<DIGEST>()?;
+        let (from, rest) = rest.split_first_chunk::<PARTY>()?;
+        let (to, rest) = rest.split_first_chunk::<PARTY>()?;
+        let (life, rest) = rest.split_first_chunk::<4>()?;
+        let (age, rest) = rest.split_first_chunk::<8>()?;
+        let (sync, body) = rest.split_first_chunk::<2>()?;
+        let kind = Kind::ALL.into_iter().find(|kind| kind.name() == *name)?;
+        let (from, to) = (Party::decode(*from)?, Party::decode(*to)?);
+        let (life, age) = (u32::from_le_bytes(*life), u64::from_le_bytes(*age));
+        let (cluster, sync) = (ClusterDigest(*digest), u16::from_le_bytes(*sync));
+        let header = Header { cluster, from, to, life, age, sync, version: VERSION.max(*version) };
+        Some(Opened { kind, header, body })
+    };
+    match (checked.get(2).copied().unwrap_or_default(), header()) {
+        (version, Some(opened)) if version == opened.header.version() => Ok(opened),
+        (VERSION, _) | (CLIENT_VERSION, None) => Err(WireError::Header),
+        (version, _) => Err(WireError::Version(version)),
+    }
+}
+
+pub(super) fn is_part(bytes: &[u8]) -> bool {
+    bytes.get(4..6) == Some(&Kind::Part.name())
+}
+
+impl Opened<'_> {
+    pub fn body(&self) -> &[u8] {
+        self.body
+    }
+
+    pub fn messages<T: Framed>(&self) -> Result<Vec<T>, WireError> {
+        if self.kind != T::KIND {
+            return Err(WireError::Kind(self.kind));
+        }
+        let mut messages = Vec::with_capacity(self.body.len() / size_of::<T>().max(1));
+        let mut body = self.body;
+        while !body.is_empty() {
+            messages.push(T::take(&mut body)?);
+        }
+        Ok(messages)
+    }
+
+    /// Decodes the only message of the frame. Returns an error if the frame contains several messages.
+    pub fn message<T: Framed>(&self) -> Result<T, WireError> {
+        let mut messages = self.messages()?;
+        match (messages.pop(), messages.len()) {
+            (Some(message), 0) => Ok(message),
+            (_, more) => Err(WireError::Count(more + 1)),
+        }
+    }
+}
+
+pub fn encode_one<T: Framed>(header: Header, message: &T) -> Result<Vec<u8>, WireError> {
+    let mut frame = Frame::new(header, BUNDLE);
+    frame.push(message)?;
+    frame.finish().ok_or(WireError::Short(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::tests::taken_by_bincode;
+    use crate::paxos::limits::{MAX_COMMAND, MAX_REPLY, PAGE};
+    use crate::paxos::{
+        AcceptorId, Answer, Ballot, ClientId, Command, Decree, Done, Instance, LeaderId, Refusal,
+        RequestId, Run, Vote,
+    };
+    use crate::status::StatusRequest;
+    use crate::tests::common::{KINDS, kind_of};
+    use proptest::prelude::*;
+    use proptest::strategy::ValueTree;
+    use proptest::test_runner::TestRunner;
+
+    fn ballots() -> impl Strategy<Value = Ballot> + Clone {
+        (any::<u32>(), any::<u16>())
+            .prop_map(|(round, leader)| Ballot { round, leader: LeaderId(leader) })
+    }
+
+    fn commands() -> impl Strategy<Value = Command> + Clone {
+        let clients = (any::<u64>(), any::<u128>())
+            .prop_map(|(born, number)| ClientId { lease_start: Instance(born), number });
+        (clients, any::<u64>(), any::<u64>(), bytes(MAX_COMMAND)).prop_map(
+            |(client, sequence, acknowledged, payload)| Command {
+                id: RequestId { client, sequence },
+                acknowledged,
+                payload: payload.into(),
+            },
+        )
+    }
+
+    /// Random payloads of up to `most` bytes. Most of these payloads are short.
+    fn bytes(most: usize) -> impl Strategy<Value = Vec<u8>> + Clone {
+        prop_oneof![
+            12 => proptest::collection::vec(any::<u8>(), 0..64),
+            1 => proptest::sample::select(vec![0, 250, 251, most - 1, most]).prop_map(|n| vec![7; n]),
+            1 => (0..=most).prop_map(|length| vec![0; length]),
+        ]
+    }
+
+    /// Random items of a page. The page ends with the item that fills the page. Few of the generated pages are full.
+    fn page<T: Clone + std::fmt::Debug>(
+        items: impl Strategy<Value = T> + Clone,
+        size: impl Fn(&T) -> usize,
+    ) -> impl Strategy<Value = Vec<T>> {
+        let some = proptest::collection::vec(items.clone(), 0..4);
+        let many = proptest::collection::vec(items, 0..500);
+        prop_oneof![12 => some, 1 => many].prop_map(move |mut items| {
+            let mut left = PAGE;
+            items.retain(|item| {
+                let fits = left > 0;
+                left = left.saturating_sub(size(item));
+                fits
+            });
+            items
+        })
+    }
+
+    fn decrees() -> impl Strategy<Value = Decree> + Clone {
+        prop_oneof![Just(Decree::Noop), commands().prop_map(Decree::Command)]
+    }
+
+    fn instances() -> impl Strategy<Value = Instance> + Clone {
+        any::<u64>().prop_map(Instance)
+    }
+
+    fn votes() -> impl Strategy<Value = Vote> + Clone {
+        (instances(), ballots(), decrees()).prop_map(|(instance, ballot, decree)| Vote {
+            instance,
+            ballot,
+            decree,
+        })
+    }
+
+    fn answers() -> impl Strategy<Value = Answer> {
+        prop_oneof![
+            bytes(MAX_REPLY).prop_map(|bytes| Answer::Reply(bytes.into())),
+            any::<u64>().prop_map(Answer::TooLong),
+            Just(Answer::Panicked),
+        ]
+    }
+
+    fn runs() -> impl Strategy<Value = Run> {
+        (ballots(), instances(), page(decrees(), Decree::size)).prop_map(
+            |(ballot, first, decrees)| Run {
+                ballot,
+                first,
+                decrees: decrees.into_iter().collect(),
+            },
+        )
+    }
+
+    fn messages() -> impl Strategy<Value = Message> {
+        let some_votes = page(votes(), |vote| vote.decree.size());
+        let some_decrees = page(decrees(), Decree::size);
+        let next = proptest::option::of(instances());
+        prop_oneof![
+            commands().prop_map(Message::Request),
+            runs().prop_map(Message::Accepted),
+            (ballots(), instances(), any::<u32>())
+                .prop_map(|(ballot, from, pages)| Message::Prepare { ballot, from, pages }),
+            (ballots(), instances(), some_votes, next.clone(), next).prop_map(
+                |(ballot, from, votes, next, end)| Message::Promise {
+                    ballot,
+                    from,
+                    votes,
+                    next,
+                    end
+                }
+            ),
+            runs().prop_map(Message::Accept),
+            (runs(), 1_u32..).prop_map(|(run, epoch)| Message::Accept(run).in_epoch(epoch)),
+            (any::<u32>(), instances(), commands()).prop_map(|(number, begin, it)| {
+                Message::Begin(crate::paxos::Epoch { number, begin, close: it.payload[..].into() })
+            }),
+            Just(Message::NotBegun),
+            (ballots(), any::<u64>()).prop_map(|(ballot, poll)| Message::Confirm { ballot, poll }),
+            (ballots(), any::<u64>())
+                .prop_map(|(ballot, poll)| Message::Confirmed { ballot, poll }),
+            (ballots(), ballots())
+                .prop_map(|(ballot, promised)| Message::Nack { ballot, promised }),
+            ballots().prop_map(|ballot| Message::Candidacy { ballot }),
+            ballots().prop_map(|ballot| Message::Handover { ballot }),
+            (ballots(), instances())
+                .prop_map(|(ballot, chosen)| Message::Heartbeat { ballot, chosen }),
+            (instances(), instances()).prop_map(|(from, until)| Message::CatchUp { from, until }),
+            instances().prop_map(|until| Message::Kept { until }),
+            instances().prop_map(|until| Message::Trimmed { until }),
+            (instances(), some_decrees, instances()).prop_map(|(first, decrees, until)| {
+                Message::Chosen { first, decrees: decrees.into_iter().collect(), until }
+            }),
+            commands().prop_map(|c| Message::Redirect { id: c.id, primary: Some(LeaderId(1)) }),
+            commands().prop_map(|c| Message::Refused { id: c.id, reason: Refusal::Overloaded }),
+            any::<u128>().prop_map(|number| Message::Open { number }),
+            commands().prop_map(|c| Message::Opened(c.id.client)),
+            any::<u128>()
+                .prop_map(|number| Message::NotOpened { number, primary: Some(LeaderId(1)) }),
+            (commands(), instances(), any::<u64>(), answers()).prop_map(
+                |(c, instance, position, answer)| {
+                    Message::Reply { id: c.id, done: Done { instance, position, answer } }
+                }
+            ),
+        ]
+    }
+
+    #[test]
+    fn every_message_is_tried() {
+        let (mut runner, messages) = (TestRunner::deterministic(), messages());
+        let tried = (0..1000).map(|_| kind_of(&messages.new_tree(&mut runner).unwrap().current()));
+        assert_eq!(tried.collect::<std::collections::BTreeSet<_>>().len(), KINDS);
+    }
+
+    const HEADERS: Header = Header {
+        version: VERSION,
+        cluster: ClusterDigest(*b"identity of test"),
+        from: Party::Leader(LeaderId(2)),
+        to: Party::Acceptor(AcceptorId(1)),
+        life: 1 << 31,
+        age: 1 << 40,
+        sync: 300,
+    };
+
+    fn decode<T: Framed>(bytes: &[u8]) -> Result<Vec<T>, WireError> {
+        open(bytes)?.messages()
+    }
+
+    /// A header and some bytes, with a correct checksum.
+    fn sealed(header: &[u8], body: &[u8]) -> Vec<u8> {
+        let checked = [header, body].concat();
+        [&crc(&checked).to_le_bytes(), &checked[..]].concat()
+    }
+
+    fn frames(messages: &[Message]) -> Vec<Vec<u8>> {
+        let mut frame = Frame::new(HEADERS, BUNDLE);
+        let mut full: Vec<_> =
+            messages.iter().filter_map(|message| frame.push(message).unwrap()).collect();
+        full.extend(frame.finish());
+        full
+    }
+
+    proptest! {
+        #[test]
+        fn frames_round_trip(
+            messages in proptest::collection::vec(messages(), 0..200),
+        ) {
+            let frames = frames(&messages);
+            prop_assert!(frames.iter().all(|frame| frame.len() <= MAX_DATAGRAM));
+            let decoded: Vec<_> = frames.iter().flat_map(|f| decode::<Message>(f).unwrap()).collect();
+            prop_assert_eq!(decoded, messages);
+        }
+
+        /// Messages must be encoded to the same bytes as in the previous version of the program.
+        #[test]
+        fn the_bytes_are_those_of_bincode(
+            message in messages(),
+            at in any::<prop::sample::Index>(),
+            byte in any::<u8>(),
+        ) {
+            let standard = bincode::config::standard();
+            let mut bytes = bincode::serde::encode_to_vec(&message, standard).unwrap();
+            prop_assert_eq!(&codec::to_vec(&message, BODY).unwrap(), &bytes);
+            let at = at.index(bytes.len().min(60));
+            bytes[at] = byte;
+            let theirs = taken_by_bincode::<Message>(&bytes);
+            let mut rest = &*bytes;
+            let ours = codec::take::<Message>(&mut rest).ok();
+            prop_assert_eq!(ours.map(|ours| (ours, bytes.len() - rest.len())), theirs);
+        }
+
+        #[test]
+        fn a_flipped_bit_is_noticed(message in messages(), bit in any::<prop::sample::Index>()) {
+            let mut bytes = encode_one(HEADERS, &message).unwrap();
+            let bit = bit.index(bytes.len() * 8);
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            prop_assert!(decode::<Message>(&bytes).is_err());
+        }
+
+        #[test]
+        fn a_truncated_frame_is_noticed(message in messages(), at in any::<prop::sample::Index>()) {
+            let bytes = encode_one(HEADERS, &message).unwrap();
+            prop_assert!(decode::<Message>(&bytes[..at.index(bytes.len())]).is_err());
+        }
+
+        #[test]
+        fn no_bytes_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+            prop_assert!(decode::<Message>(&bytes).is_err());
+            let good = encode_one(HEADERS, &Message::Nack {
+                ballot: Ballot::NONE,
+                promised: Ballot::NONE,
+            }).unwrap();
+            let _: Result<Vec<Message>, _> = decode(&sealed(&good[4..HEADER], &bytes));
+            let _: Result<Vec<Message>, _> = decode(&sealed(&[], &bytes));
+        }
+    }
+
+    #[test]
+    fn the_largest_page_of_the_largest_commands_fits_a_datagram() {
+        let payload: std::sync::Arc<[u8]> = vec![0; MAX_COMMAND].into();
+        let client = ClientId { lease_start: Instance(u64::MAX), number: u128::MAX };
+        let id = RequestId { client, sequence: u64::MAX };
+        let decree = Decree::Command(Command { id, acknowledged: u64::MAX, payload });
+        let count = PAGE.div_ceil(decree.size());
+        let last = Instance(u64::MAX);
+        let ballot = Ballot { round: u32::MAX, leader: LeaderId(u16::MAX) };
+        let vote = Vote { instance: last, ballot, decree: decree.clone() };
+        let promise = Message::Promise {
+            ballot,
+            from: last,
+            votes: vec![vote; count],
+            next: Some(last),
+            end: None,
+        };
+        assert!(encode_one(HEADERS, &promise).unwrap().len() <= MAX_DATAGRAM);
+        let chosen = Message::Chosen {
+            first: last,
+            decrees: vec![decree; count].into_iter().collect(),
+            until: last,
+        };
+        assert!(encode_one(HEADERS, &chosen).unwrap().len() <= MAX_DATAGRAM);
+    }
+
+    #[test]
+    fn the_longest_reply_fits_a_datagram() {
+        let client = ClientId { lease_start: Instance(u64::MAX), number: u128::MAX };
+        let id = RequestId { client, sequence: u64::MAX };
+        let answer = Answer::Reply(vec![0; MAX_REPLY].into());
+        let instance = Instance(u64::MAX);
+        let done = Done { instance, position: u64::MAX, answer };
+        let reply = Message::Reply { id, done };
+        assert!(encode_one(HEADERS, &reply).unwrap().len() <= MAX_DATAGRAM);
+    }
+
+    #[test]
+    fn a_page_of_the_smallest_decrees_fits_a_datagram() {
+        let ballot = Ballot { round: u32::MAX, leader: LeaderId(u16::MAX) };
+        let vote = Vote { instance: Instance(u64::MAX), ballot, decree: Decree::Noop };
+        let count = PAGE.div_ceil(Decree::Noop.size());
+        let (from, next) = (Instance(u64::MAX), None);
+        let promise = Message::Promise { ballot, from, votes: vec![vote; count], next, end: None };
+        assert!(encode_one(HEADERS, &promise).unwrap().len() <= MAX_DATAGRAM);
+    }
+
+    /// A receiver can read the longest message that can be sent, and longer messages are refused.
+    #[test]
+    fn a_message_fits_a_datagram_to_the_byte() {
+        let request = |payload: usize| {
+            let payload = vec![7; payload].into();
+            Message::Request(Command { id: RequestId::default(), acknowledged: 0, payload })
+        };
+        let fixed = codec::to_vec(&request(MAX_COMMAND), BODY).unwrap().len() - MAX_COMMAND;
+        for less in 0..300 {
+            let message = request(BODY - fixed - less);
+            let frame = encode_one(HEADERS, &message).unwrap();
+            assert_eq!(frame.len(), MAX_DATAGRAM - less);
+            assert_eq!(open(&frame).unwrap().message::<Message>().unwrap(), message);
+        }
+        for more in 1..300 {
+            let error = encode_one(HEADERS, &request(BODY - fixed + more)).unwrap_err();
+            assert!(matches!(error, WireError::Encode(EncodeError::TooLong(BODY))), "{error}");
+            let read = decode::<Message>(&vec![0; MAX_DATAGRAM + more]);
+            assert!(matches!(read, Err(WireError::TooLarge(_))));
+        }
+    }
+
+    #[test]
+    fn several_messages_are_not_one() {
+        let from = Instance(0);
+        let prepare = Message::Prepare { ballot: Ballot::NONE, from, pages: 1 };
+        let frames = frames(&[prepare.clone(), prepare]);
+        let one = open(&frames[0]).unwrap().message::<Message>();
+        assert!(matches!(one, Err(WireError::Count(2))));
+    }
+
+    #[test]
+    fn headers_round_trip_and_errors_name_other_versions_and_kinds() {
+        let prepare = Message::Prepare { ballot: Ballot::NONE, from: Instance(0), pages: 1 };
+        let bytes = encode_one(HEADERS, &prepare).unwrap();
+        let opened = open(&bytes).unwrap();
+        assert_eq!((opened.kind, opened.header), (Kind::Protocol, HEADERS));
+        let changed = |at: usize, byte: u8| {
+            let mut bytes = bytes.clone();
+            bytes[at] = byte;
+            open(&sealed(&bytes[4..], &[])).map(|opened| opened.kind)
+        };
+        assert!(matches!(changed(6, 1), Err(WireError::Version(1))));
+        assert!(matches!(changed(4, b'z'), Err(WireError::Header)));
+        assert!(matches!(changed(23, 9), Err(WireError::Header)), "no such role");
+        assert!(matches!(changed(5, b'i'), Ok(Kind::StatusRequest)));
+        assert!(matches!(opened.messages::<StatusRequest>(), Err(WireError::Kind(Kind::Protocol))));
+        assert!(matches!(open(&bytes[..HEADER]), Err(WireError::Short(HEADER))));
+    }
+
+    /// A member of version 6 would apply ticks as commands.
+    #[test]
+    fn clients_of_version_6_are_understood_and_members_are_not() {
+        let of_version_6 = |from| {
+            let header = Header { from, to: Party::Leader(LeaderId(0)), ..Header::NOBODYS };
+            let mut bytes = encode_one(header, &Message::Open { number: 1 }).unwrap();
+            bytes[6] = 6;
+            let checksum = crc(&bytes[4..]).to_le_bytes();
+            bytes[..4].copy_from_slice(&checksum);
+            open(&bytes).map(drop)
+        };
+        assert!(of_version_6(Party::Client).is_ok());
+        assert!(matches!(of_version_6(Party::Leader(LeaderId(1))), Err(WireError::Version(6))));
+    }
+}
