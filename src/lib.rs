@@ -51,6 +51,8 @@ pub mod check {
 mod client;
 mod codec;
 #[cfg(not(target_family = "wasm"))]
+mod compat;
+#[cfg(not(target_family = "wasm"))]
 mod config;
 #[cfg(feature = "operator")]
 mod demo;
@@ -119,9 +121,9 @@ pub use self::{
     client::{
         Client, MOST_BYTES, MOST_REQUESTS, NoRequestName, Pending, RequestName, SharedClient,
     },
-    config::{Address, ClusterConfig, ConfigError, MemberConfig},
+    compat::{Address, HostError},
+    config::{ClusterConfig, ConfigError, MemberConfig},
     env::counters::{Counters, Counts},
-    host::HostError,
     member::events::Event,
     member::rescue::{RescueError, Rescued},
     member::run::{Ended, Running},

@@ -16,7 +16,7 @@ use crate::paxos::machine::Skipped;
 use crate::paxos::{
     AcceptorId, AnyStateMachine, Ballot, Block, Decree, Instance, LeaderId, Stance, State,
 };
-use crate::storage::history_hash::{Chain, HistoryDigest};
+use crate::storage::history_hash::HistoryDigest;
 use crate::storage::journal::JournalStats;
 use crate::wire::{Framed, Kind};
 
@@ -228,39 +228,23 @@ pub struct Page {
     pub first_unchosen: Instance,
 }
 
-/// The part of a report that comes from the host: counters, network, journal, the names of the roles for which this
-/// role waits, and what the host has noticed.
-pub(super) type OfHost = (Counts, Network, Option<JournalStats>, Vec<String>, Noticed);
-
-/// `None` for the questions that the host answers by itself.
-pub(super) fn report(
-    request: StatusRequest,
-    (state, chain): (&State, &Chain),
-    (counts, network, journal, waits_for, noticed): OfHost,
-) -> Option<Report> {
-    Some(match request {
-        StatusRequest::Status => {
-            let role = RoleStatus::of(state);
-            Report::Status(Box::new(Status { role, counts, network, journal, waits_for }))
+impl Report {
+    /// The answer from the state of the actor alone; `None` if it needs more.
+    pub fn of(request: StatusRequest, state: &State) -> Option<Self> {
+        let machine = state.as_leader().map(|leader| leader.executor().machine());
+        let versions =
+            |it: &AnyStateMachine| Versions { newest: it.version(), active: it.active() };
+        match request {
+            StatusRequest::Log(from) => Some(Report::Log(Page::of(state, from))),
+            StatusRequest::Digest(at) => Some(Report::Digest(at, None)),
+            StatusRequest::Versions => Some(Report::Versions(machine.map(versions))),
+            _ => None,
         }
-        StatusRequest::Log(from) => Report::Log(Page::of(state, from)),
-        StatusRequest::Digest(at) => {
-            let history = state.as_leader().map(|leader| leader.learner());
-            Report::Digest(at, history.and_then(|history| chain.at(at, history)))
-        }
-        StatusRequest::Versions => {
-            let machine = state.as_leader().map(|leader| leader.executor().machine());
-            let versions =
-                |it: &AnyStateMachine| Versions { newest: it.version(), active: it.active() };
-            Report::Versions(machine.map(versions))
-        }
-        StatusRequest::Noticed => Report::Noticed(noticed),
-        StatusRequest::Panics | StatusRequest::Clocks(_) => return None,
-    })
+    }
 }
 
 impl RoleStatus {
-    pub(super) fn of(state: &State) -> Self {
+    pub(crate) fn of(state: &State) -> Self {
         match state {
             State::Client(_) => RoleStatus::Client,
             State::Acceptor(acceptor) => RoleStatus::Acceptor(AcceptorStatus {
@@ -304,12 +288,13 @@ impl Page {
             (leader.learner().first_unchosen(), leader.executor().applied());
         let first = from.max(leader.learner().trimmed());
         let decrees = leader.learner().page(first, first_unchosen, PAGE);
-        Page::new(from, (first, &decrees), applied, first_unchosen)
+        Page::new(from, first, &decrees, applied, first_unchosen)
     }
 
-    pub(super) fn new(
+    pub fn new(
         asked: Instance,
-        (first, decrees): (Instance, &Block),
+        first: Instance,
+        decrees: &Block,
         applied: &[Instance],
         first_unchosen: Instance,
     ) -> Self {

@@ -19,10 +19,12 @@ use super::keys::Holder;
 use super::network::{End, Net, Place, Sent, address};
 use crate::client::driver::ClientError;
 use crate::client::net::{Link, Net as ClientNet};
+use crate::compat::HostError;
 use crate::config::{ClusterConfig, ConfigError};
 use crate::env::folder::SystemFiles;
 use crate::env::{Clock, Environment};
-use crate::host::{Host, HostError, Ready};
+use crate::host::Host;
+use crate::host::services::Prepared;
 use crate::load::{KEYS, LoadGenerator, put};
 use crate::machine::Machine;
 use crate::machine::kv::TooLong;
@@ -108,14 +110,18 @@ impl Cluster {
             let environment = environment(clock, number);
             let installation = Installation::new(config, folder, &member.name, &environment)?;
             installation.create_journals()?;
-            let prepare =
-                |(kind, _)| installation.prepare(kind, &Machine::Kv.start(), &BTreeSet::new());
+            let prepare = |(kind, _)| {
+                installation
+                    .prepare(kind, &Machine::Kv.start(), &BTreeSet::new())
+                    .map_err(MemberError::from)
+            };
             let mut prepared = installation.roles().map(prepare).collect::<Result<Vec<_>, _>>()?;
-            Ready::together(prepared.iter_mut().map(|role| &mut role.ready));
-            for PreparedRole { ready, .. } in prepared {
-                let Some(place) = net.places.get(&ready.me.party()) else { continue };
+            Prepared::together(prepared.iter_mut().map(|it| &mut it.role).collect());
+            for PreparedRole { role: prepared, .. } in prepared {
+                let Some(place) = net.places.get(&prepared.me.party()) else { continue };
                 let end = End::new(clock, net, Holder::Member);
-                let host = Host::start(ready, end.clone(), Arc::default(), environment.clone())?;
+                let host = Host::start(prepared, end.clone(), Arc::default(), environment.clone())
+                    .map_err(HostError::from)?;
                 roles.insert(*place, Role { host, end, inbox: Queue::new(QUEUE) });
             }
         }

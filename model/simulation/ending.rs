@@ -193,8 +193,9 @@ impl World<'_> {
             return Some(format!("a change waits: {words}"));
         }
         let version = self.listed().map(|member| member.speaks).min()?;
-        let mut known =
-            self.listed_roles().filter_map(|role| Some(role.running.as_ref()?.host.membership()));
+        let mut known = self
+            .listed_roles()
+            .filter_map(|role| Some(role.running.as_ref()?.host.me().membership()));
         let last = (self.judge.closed() as u32, true);
         known.find(|it| (it.stage(), it.version) != (last, version)).map(|it| {
             format!(
@@ -206,7 +207,8 @@ impl World<'_> {
     }
 
     pub(super) fn all_take_part(&self) -> bool {
-        self.listed_roles().all(|role| role.running.as_ref().is_some_and(|it| it.host.takes_part()))
+        self.listed_roles()
+            .all(|role| role.running.as_ref().is_some_and(|it| it.host.core.view().takes_part))
     }
 
     /// Returns the number of campaigns since the time at which the faults had ended and all members took part again.

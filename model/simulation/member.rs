@@ -18,12 +18,15 @@ use super::network::{End, Net, Place, Sent};
 use super::scenario::{Machine, Time};
 use super::trace::TraceLevel;
 use super::watched::{ActiveRules, StepLog, Watched};
+use crate::compat::HostError;
 use crate::config::ClusterConfig;
 use crate::env::Environment;
-use crate::host::{Host, HostError, Ready};
+use crate::host::Host;
+use crate::host::services::Prepared;
+use crate::host::stop::Stop;
 use crate::lab::chaos::verdict::{Exchange, Told};
 use crate::machine::kv::KvCommand;
-use crate::member::{Installation, MemberError, PreparedRole};
+use crate::member::{Installation, MemberError, PreparedRole, StartError};
 use crate::membership::VERSION;
 use crate::membership::identity::ClusterIdentity;
 use crate::membership::party::{Party, RoleKind};
@@ -97,7 +100,10 @@ impl Running {
     pub(super) fn count_spins(&mut self, has_spun: bool) -> Result<(), Failure> {
         self.spins = if has_spun { self.spins + 1 } else { 0 };
         let spins = || {
-            Failure::new(format!("{} takes turn after turn, and never rests", self.host.party()))
+            Failure::new(format!(
+                "{} takes turn after turn, and never rests",
+                self.host.me().party()
+            ))
         };
         (self.spins < MOST_SPINS).then_some(()).ok_or_else(spins)
     }
@@ -114,28 +120,53 @@ pub(super) struct LastWords {
     pub(super) sent: Vec<Sent>,
 }
 
+/// Why a member has not started, or has ended.
 #[derive(Debug)]
-pub(super) enum Refusal {
-    Start(MemberError),
-    End(HostError),
+pub(super) struct Refusal {
+    pub(super) cause: Cause,
+    pub(super) words: String,
 }
 
-impl Refusal {
-    /// True if a simulated disk fault may have caused this error.
-    pub(super) fn is_of_disk(&self) -> bool {
-        match self {
-            Refusal::Start(error) => error.may_pass(),
-            Refusal::End(error) => matches!(error, HostError::Journal(_)),
-        }
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// A simulated fault of a disk may be the cause.
+    Disk,
+    InUse,
+    OldMachine,
+    OldProtocol,
+    /// The others know another disk for the role, or none.
+    Unknown,
+    Other,
+}
+
+impl From<Stop> for Refusal {
+    fn from(stop: Stop) -> Self {
+        let cause = match stop {
+            Stop::Journal(_) => Cause::Disk,
+            Stop::OldMachine(_) => Cause::OldMachine,
+            Stop::OldProtocol { .. } => Cause::OldProtocol,
+            Stop::Lost { .. } | Stop::Unnamed { .. } => Cause::Unknown,
+            Stop::Broken(_) | Stop::WentBack { .. } => Cause::Other,
+        };
+        Refusal { cause, words: HostError::from(stop).to_string() }
     }
 }
 
-impl std::fmt::Display for Refusal {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Refusal::Start(error) => error.fmt(f),
-            Refusal::End(error) => error.fmt(f),
-        }
+impl From<StartError> for Refusal {
+    fn from(error: StartError) -> Self {
+        let cause = match &error {
+            StartError::OldMachine(_) => Cause::OldMachine,
+            StartError::Member(MemberError::InUse { .. }) => Cause::InUse,
+            StartError::Member(error) if error.may_pass() => Cause::Disk,
+            StartError::Member(_) => Cause::Other,
+        };
+        Refusal { cause, words: error.to_string() }
+    }
+}
+
+impl From<MemberError> for Refusal {
+    fn from(error: MemberError) -> Self {
+        StartError::from(error).into()
     }
 }
 
@@ -239,22 +270,19 @@ impl Member {
             (true, true) => self.make_journals(start)?,
             (false, _) => {
                 if let Some(role) = self.roles.first().filter(|_| self.joins_with.is_some()) {
-                    self.installed(role, start)?.create_to_join().map_err(Refusal::Start)?;
+                    self.installed(role, start)?.create_to_join()?;
                 }
             }
         }
         let prepared = self.roles.iter().map(|role| self.prepare(role, start));
         let mut prepared = prepared.collect::<Result<Vec<_>, _>>()?;
-        Ready::together(prepared.iter_mut().map(|role| &mut role.ready));
-        for (role, PreparedRole { ready, .. }) in self.roles.iter_mut().zip(prepared) {
-            role.running = Some(
-                role.run(
-                    ready,
-                    start,
-                    (self.joins_with.as_ref().unwrap_or(start.config), self.speaks),
-                )
-                .map_err(Refusal::End)?,
-            );
+        Prepared::together(prepared.iter_mut().map(|it| &mut it.role).collect());
+        for (role, PreparedRole { role: prepared, .. }) in self.roles.iter_mut().zip(prepared) {
+            role.running = Some(role.run(
+                prepared,
+                start,
+                (self.joins_with.as_ref().unwrap_or(start.config), self.speaks),
+            )?);
         }
         self.is_up = true;
         Ok(())
@@ -263,9 +291,9 @@ impl Member {
     fn install(&mut self, start: &Start<'_>) -> Result<(), Refusal> {
         self.make_journals(start)?;
         for role in &self.roles {
-            let mut journal = self.prepare(role, start)?.ready.journal;
+            let mut journal = self.prepare(role, start)?.role.journal;
             let appended = journal.append(start.past.records(role.party));
-            appended.map_err(|error| Refusal::End(HostError::Journal(error)))?;
+            appended.map_err(Stop::Journal)?;
         }
         self.is_made = true;
         Ok(())
@@ -273,7 +301,7 @@ impl Member {
 
     fn make_journals(&self, start: &Start<'_>) -> Result<(), Refusal> {
         let Some(role) = self.roles.first() else { return Ok(()) };
-        self.installed(role, start)?.create_journals().map_err(Refusal::Start)
+        Ok(self.installed(role, start)?.create_journals()?)
     }
 
     fn installed<'a>(
@@ -287,7 +315,7 @@ impl Member {
             &self.name,
             &role.environment,
         );
-        let installed = installed.map_err(Refusal::Start)?.with_segments(start.segment);
+        let installed = installed?.with_segments(start.segment);
         Ok(match &start.options.identity {
             Some(identity) => installed.with_identity(identity.clone()),
             None => installed,
@@ -297,8 +325,7 @@ impl Member {
     fn prepare(&self, role: &Role, start: &Start<'_>) -> Result<PreparedRole, Refusal> {
         let machine = start.options.machine.clone().unwrap_or_else(|| start.machine.clone());
         let none = Default::default();
-        let prepared = self.installed(role, start)?.prepare(role.kind, &machine, &none);
-        prepared.map_err(Refusal::Start)
+        Ok(self.installed(role, start)?.prepare(role.kind, &machine, &none)?)
     }
 
     /// Tries to start a second process of the member while the first process is running. The second process must refuse
@@ -314,8 +341,9 @@ impl Member {
         for role in &mut self.roles {
             let Some(mut running) = role.running.take() else { continue };
             role.clock.set(local);
-            running.host.hand_over();
-            let by = running.host.party().id().unwrap_or_default();
+            // The process ends anyway.
+            let _ = running.host.hand_over();
+            let by = running.host.me().party().id().unwrap_or_default();
             running.host.into_state();
             all.push(LastWords {
                 place: role.place,
@@ -344,36 +372,35 @@ impl Member {
 impl Role {
     fn run(
         &self,
-        mut ready: Ready<Node, DiskJournal>,
+        mut prepared: Prepared<Node, DiskJournal>,
         start: &Start<'_>,
         (config, speaks): (&ClusterConfig, u8),
-    ) -> Result<Running, HostError> {
+    ) -> Result<Running, Stop> {
         let (fault, end) = (start.net.fault, End::new(&self.clock, start.net, Holder::Member));
         if start.records {
             let recorder =
-                Recorder::begin(&self.environment, Path::new(RECORDINGS), &ready.me, MOST);
-            ready.recorder = recorder.map_err(HostError::Journal)?;
+                Recorder::begin(&self.environment, Path::new(RECORDINGS), &prepared.me, MOST);
+            prepared.recorder = recorder.map_err(Stop::Journal)?;
         }
-        ready.admission.take_if(|_| start.options.is_rash);
-        ready.divergence.take_if(|_| fault == Some(ShellFault::PanicsUncompared));
-        if let Some(gossip) = &mut ready.gossip {
+        let Prepared { mut me, actor, storage, journal, recorder, mut services } = prepared;
+        me.speaks = speaks;
+        services.admission.take_if(|_| start.options.is_rash);
+        if let Some(leader) = &mut services.leader {
+            leader.divergence.take_if(|_| fault == Some(ShellFault::PanicsUncompared));
+        }
+        if let Some(gossip) = &mut services.gossip {
             gossip.observer = Some(Box::new((end.clone(), config.clone())));
-            gossip.speaks = speaks;
         }
-        let (record, id) =
-            (StepLog::new(start.level, fault), ready.me.party().id().unwrap_or_default());
-        let ready = ready.map(|actor, journal| {
-            let (role, timing) = (actor.role().clone(), actor.timing().clone());
-            let node = Node::with_rulebook(role, Saving::Changes, timing, start.rules);
-            (
-                Watched { id, node, fault, record: record.clone() },
-                SimulatedJournal::new(journal, fault),
-            )
-        });
-        let mut host = Host::start(ready, end.clone(), Arc::default(), self.environment.clone())?;
         if start.is_narrow {
-            host.narrow();
+            services.narrow();
         }
+        let (role, timing) = (actor.role().clone(), actor.timing().clone());
+        let node = Node::with_rulebook(role, Saving::Changes, timing, start.rules);
+        let record = StepLog::new(start.level, fault);
+        let actor = Watched { id: me.id(), node, fault, record: record.clone() };
+        let journal = SimulatedJournal::new(journal, fault);
+        let prepared = Prepared { me, actor, storage, journal, recorder, services };
+        let host = Host::start(prepared, end.clone(), Arc::default(), self.environment.clone())?;
         let most = if fault == Some(ShellFault::UnboundedQueue) { usize::MAX } else { start.queue };
         let (inbox, free_at, wakes_at) = (Queue::new(most), Time::ZERO, None);
         Ok(Running { host, end, record, inbox, free_at, wakes_at, spins: 0 })

@@ -17,8 +17,7 @@ use super::mutants::ShellFault;
 use super::scenario::{self, LATEST, Time, magnitude};
 use crate::client::net::Link;
 use crate::config::{Address, ClusterConfig};
-use crate::host::Observer;
-use crate::host::references::Reference;
+use crate::host::gossip::Observer;
 use crate::membership::Membership;
 use crate::membership::party::Party;
 use crate::net::pump::Received;
@@ -31,6 +30,7 @@ use crate::wire::datagram::Datagram;
 use crate::wire::fragments::Assembly;
 use crate::wire::keys::Quota;
 use crate::wire::me::Me;
+use crate::wire::reference::Reference;
 use crate::wire::{Framed, Kind, encode_one, open};
 
 /// The number of a party in a run. A party is either a role of a member, or a client. The members' roles get the first

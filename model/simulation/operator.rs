@@ -308,7 +308,7 @@ impl World<'_> {
                     _ => None,
                 };
                 let options = StartOptions { is_new, identity, is_rash: is_unnoticed, machine };
-                self.start_with(member, &config, options).map_err(|refusal| refusal.to_string())
+                self.start_with(member, &config, options).map_err(|refusal| refusal.words)
             }
             // The file cannot be parsed.
             None => Err(String::new()),
@@ -386,8 +386,8 @@ impl World<'_> {
         let Some(trial) = self.trial.take() else { return Ok(()) };
         let OngoingMistake { member, refused, aside, is_made, .. } = trial;
         let mut roles = self.members.get(member).into_iter().flat_map(|it| &it.roles);
-        let takes_part =
-            roles.any(|role| role.running.as_ref().is_some_and(|it| it.host.takes_part()));
+        let takes_part = roles
+            .any(|role| role.running.as_ref().is_some_and(|it| it.host.core.view().takes_part));
         self.members.get_mut(member).into_iter().for_each(|member| member.end());
         self.replace(member, &aside);
         self.bring_up(member);

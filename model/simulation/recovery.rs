@@ -16,7 +16,7 @@ use super::moments::Glance;
 use crate::config::ClusterConfig;
 use crate::env::Environment;
 use crate::member::rescue::{RescueError, Rescued};
-use crate::member::{Installation, PreparedRole};
+use crate::member::{Installation, PreparedRole, StartError};
 use crate::membership::party::RoleKind;
 use crate::paxos::{AnyStateMachine, Instance, Snapshot, State};
 use crate::storage::journal::disk::DiskJournal;
@@ -89,7 +89,7 @@ impl Rehearsals {
                 (live.durable() != found.durable()).then_some("it has other promises or votes")
             }
         };
-        let agrees = host.journal().journal.agrees_with(&journal);
+        let agrees = host.outbound.journal.journal.agrees_with(&journal);
         let lost = lost.or((!agrees).then_some("its journal is not what it has taken it for"));
         lost.map_or(Ok(()), |words| Err(home.failure(role, words)))
     }
@@ -138,11 +138,12 @@ impl<'a> Home<'a> {
     fn restart(&self, role: &Role, copy: &Disk) -> Result<Restarted, Failure> {
         let environment = self.elsewhere([(role.kind, copy)])?;
         let prepared = Installation::new(self.config, base(), &self.member.name, &environment)
+            .map_err(StartError::from)
             .and_then(|it| it.prepare(role.kind, self.machine, &Default::default()))
             .map_err(|error| self.failure(role, &format!("it cannot start: {error}")))?;
-        let PreparedRole { ready, recovered } = prepared;
-        let state = ready.actor.on_start(Default::default(), &ready.storage, &mut Out::new());
-        Ok(Restarted { state, journal: ready.journal, is_torn: recovered.torn > 0 })
+        let PreparedRole { role: prepared, recovered } = prepared;
+        let state = prepared.actor.on_start(Default::default(), &prepared.storage, &mut Out::new());
+        Ok(Restarted { state, journal: prepared.journal, is_torn: recovered.torn > 0 })
     }
 
     /// Restarts from a copy that was made during a turn. All from before that turn must be there.

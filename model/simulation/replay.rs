@@ -19,7 +19,7 @@ use super::trace::{TraceLevel, Tracer};
 use super::watched::{ActiveRules, Step, StepLog, Watched, votes_in};
 use crate::config::ClusterConfig;
 use crate::env::Environment;
-use crate::host::HostedActor;
+use crate::host::actor::HostedActor;
 use crate::membership::identity::ClusterIdentity;
 use crate::membership::party::Party;
 use crate::model::explorer::story::Story;
@@ -251,7 +251,7 @@ impl Replay {
     ) -> Result<Self, ReplayError> {
         let tape = |(party, _)| (party, Tape::new(&config.identity(), party));
         let node = |(party, _)| {
-            let role = config.role((party, Default::default()), config.machine.start())?;
+            let role = config.role(party, Default::default(), config.machine.start())?;
             let timing = config.timing.clone();
             Ok((party, Node::with_rulebook(role, Saving::Changes, timing, ActiveRules::default())))
         };

@@ -72,7 +72,7 @@ pub struct Uses {
     pub time: bool,
     /// True if members get a program with a new version of the state machine, each at a time of its own.
     pub versions: bool,
-    /// True if the hosts are [narrow](crate::host::Host::narrow).
+    /// True if the hosts are [narrow](crate::host::services::Services::narrow).
     pub narrow_hosts: bool,
 }
 

@@ -132,7 +132,7 @@ impl World<'_> {
             || self.judge.closed() > MOST_HISTORIES as u64;
         let members = self.members.iter().filter(|it| it.standing >= Standing::Leaving);
         let sources = members.flat_map(|member| &member.roles).filter_map(|role| {
-            let (party, place) = (role.running.as_ref()?.host.party(), role.place);
+            let (party, place) = (role.running.as_ref()?.host.me().party(), role.place);
             Some(Source { party, place, may_lack_instances: may_trim || role.disk.has_fetched() })
         });
         sources.collect()

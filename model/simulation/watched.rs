@@ -10,13 +10,13 @@ use super::carrier::Traffic;
 use super::mutants::ShellFault;
 use super::network::{Sent, messages_in};
 use super::trace::{Cause, TraceLevel, TracedStep};
-use crate::host::HostedActor;
-use crate::host::references::Reference;
+use crate::host::actor::HostedActor;
 use crate::membership::party::Party;
 use crate::paxos::{
     Checks, Command, CommandRef, Decree, Instance, Invariants, Message, Node, PAXOS, Record,
     Rulebook, Rules, Setup, State, Storage, Timer, Vote,
 };
+use crate::wire::reference::Reference;
 
 /// The rules of the protocol, which are chosen when a run begins: the rules of Paxos, or the rules of a mutant.
 #[derive(Clone, Copy, Debug)]

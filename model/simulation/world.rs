@@ -16,7 +16,7 @@ use super::disk::{Copies, Disk};
 use super::judge::{Cases, Judges};
 use super::ledger::Ledger;
 use super::machines::Program;
-use super::member::{Member, Past, Refusal, Running, Standing, Start, StartOptions};
+use super::member::{Cause, Member, Past, Refusal, Running, Standing, Start, StartOptions};
 use super::moments::{Glance, Moment};
 use super::network::{CLIENTS, Links, Net, Place, Sent, address};
 use super::operator::OngoingMistake;
@@ -27,7 +27,6 @@ use super::watched::{ActiveRules, Step};
 use super::watcher::Watcher;
 use super::{Failure, Options};
 use crate::config::ClusterConfig;
-use crate::host::HostError;
 use crate::member::MemberError;
 use crate::membership::VERSION;
 use crate::net::pump::Turn;
@@ -350,7 +349,7 @@ impl<'s> World<'s> {
         running.count_spins(count == 0 && deadline.is_some_and(|at| at <= local))?;
         let (sent, record) = (running.end.take_sent(), running.record.clone());
         running.end.has_never_waited()?;
-        let by = running.host.party().id().unwrap_or_default();
+        let by = running.host.me().party().id().unwrap_or_default();
         let next = deadline.map(|at| member.global(at)).filter(|_| !has_more);
         let next = next.map_or(now + took, |at| at.max(now + took));
         self.turns += 1;
@@ -375,7 +374,7 @@ impl<'s> World<'s> {
             }
         }
         self.carry((place, number, local), sent);
-        turned.or_else(|error| self.has_ended(number, Refusal::End(error)))
+        turned.or_else(|error| self.has_ended(number, error.into()))
     }
 
     fn judge_steps(&mut self, (member, by): (usize, Id), steps: Vec<Step>) -> Result<(), Failure> {
@@ -469,9 +468,9 @@ impl World<'_> {
             return Ok(());
         };
         match member.start_again(&start) {
-            Err(Refusal::Start(MemberError::InUse { .. })) => Ok(()),
-            Err(refusal) => {
-                Err(Failure::new(format!("a second process is refused by '{refusal}'")))
+            Err(Refusal { cause: Cause::InUse, .. }) => Ok(()),
+            Err(Refusal { words, .. }) => {
+                Err(Failure::new(format!("a second process is refused by '{words}'")))
             }
             Ok(()) => Err(Failure::new(format!("two processes of {} run", member.name))),
         }
@@ -524,32 +523,34 @@ impl World<'_> {
 
     /// Handles a member that ended by itself, or that failed to start.
     pub(super) fn has_ended(&mut self, number: usize, refusal: Refusal) -> Result<(), Failure> {
+        let Refusal { cause, words } = refusal;
         let now = self.now;
-        self.trace_member(number, &format!("ends: {refusal}"));
+        self.trace_member(number, &format!("ends: {words}"));
         let Some(member) = self.members.get_mut(number) else { return Ok(()) };
         let was_killed = member.disks().any(|(_, disk)| disk.has_ended());
         member.end();
         if let Some(trial) = self.trial.as_mut().filter(|trial| trial.member == number) {
-            trial.refused = Some(refusal.to_string());
+            trial.refused = Some(words);
             return Ok(());
         }
-        let words = refusal.to_string();
-        let lacks_version = words.contains("the cluster runs version");
+        let lacks_version = cause == Cause::OldMachine;
         // Nobody waits for a former member when the state machine gets a new version.
-        if member.standing != Standing::Listed
-            && (lacks_version || matches!(refusal, Refusal::End(HostError::Lost { .. })))
-        {
+        if member.standing != Standing::Listed && (lacks_version || cause == Cause::Unknown) {
             return Ok(());
         }
         let was_rolled_back = lacks_version && !member.runs_old.start.is_zero();
         if was_rolled_back {
             member.runs_old.end = member.runs_old.start;
         }
-        let is_outdated = member.speaks == VERSION && words.contains("the cluster speaks version");
+        let is_outdated = member.speaks == VERSION && cause == Cause::OldProtocol;
         member.speaks += u8::from(is_outdated);
-        if !was_killed && !is_outdated && !was_rolled_back && !refusal.is_of_disk() {
+        if !was_killed
+            && !is_outdated
+            && !was_rolled_back
+            && !matches!(cause, Cause::Disk | Cause::InUse)
+        {
             let name = &member.name;
-            return Err(Failure::new(format!("{name} has ended, and should not have: {refusal}")));
+            return Err(Failure::new(format!("{name} has ended, and should not have: {words}")));
         }
         self.plan(now + AGAIN, Event::Start(number));
         Ok(())

@@ -13,7 +13,7 @@ use prometheus_client::registry::Registry;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use crate::host::{Histogram, Reading};
+use crate::host::telemetry::meter::{Histogram, Reading};
 use crate::member::Member;
 use crate::member::run::Probe;
 use crate::status::{LeaderStatus, RoleStatus};
@@ -153,7 +153,7 @@ fn of_role(probe: &Probe) -> Option<Vec<Sample>> {
     }
     let dropped = [
         ("queue", counts.dropped),
-        ("share", reading.beyond_share),
+        ("share", reading.tally.beyond_share),
         ("buffer", socket.network().dropped.unwrap_or_default()),
         ("flood", socket.dropped_of_floods()),
         ("unauthenticated", socket.unauthenticated.get()),

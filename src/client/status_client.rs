@@ -176,7 +176,7 @@ impl StatusClient {
                 members.push(Endpoint {
                     member,
                     part,
-                    party: part.party(address.later.place.map_or(*place, usize::from)),
+                    party: part.party(address.place().map_or(*place, usize::from)),
                     address,
                 });
                 *place += 1;

@@ -13,6 +13,7 @@ use std::time::{Duration, SystemTime};
 
 use super::key_file::{KEY_FILE, KeyFile};
 use super::{ClusterConfig, MemberConfig};
+use crate::compat::{self, KeySource};
 use crate::wire::keys::{Access, Keyring};
 
 const EVERY: Duration = Duration::from_millis(250);
@@ -22,17 +23,6 @@ const HAD_KEYS: &str = "had-keys";
 
 /// All clients of a process share one thread for each file.
 static OF_CLIENTS: Mutex<BTreeMap<KeySource, Weak<Keyring>>> = Mutex::new(BTreeMap::new());
-
-/// The places where the keys may be.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct KeySource {
-    /// From an option or a call. No other file will do.
-    given: Option<Arc<Path>>,
-    /// The folder of the configuration file, if it is known.
-    folder: Option<Arc<Path>>,
-    /// `key_file` of the configuration file.
-    named: Option<Arc<Path>>,
-}
 
 /// A link to nowhere counts, so that it is an error and not the absence of keys.
 fn is_there(path: &Path) -> bool {
@@ -78,7 +68,8 @@ impl ClusterConfig {
     ///
     /// Without this call, they use `key_file` of the configuration file. Members prefer `cluster.keys` in their folder.
     ///
-    /// If you replace all addresses afterwards, call this again. Otherwise, a member takes the key file that this process
+    /// Change addresses with [`set_address`](Self::set_address). If you replace all of them in another way, call this
+    /// again. Otherwise, a member takes the key file that this process
     /// has last set for the cluster, and a client has no key, and logs a warning.
     pub fn set_key_file(&mut self, path: &Path) {
         self.tell_of_keys(|source| source.given = Some(path.into()));
@@ -89,24 +80,22 @@ impl ClusterConfig {
     }
 
     fn tell_of_keys(&mut self, tell: impl Fn(&mut KeySource)) {
-        self.remember(|it| tell(&mut it.keys));
-        let mut source = self.key_source().map(|it| KeySource::clone(it)).unwrap_or_default();
+        compat::remember(self.id, |it| tell(&mut it.keys));
+        let mut source = self.settings().keys.map(Arc::unwrap_or_clone).unwrap_or_default();
         tell(&mut source);
         self.carry_keys(&source);
     }
 
     fn carry_keys(&mut self, source: &KeySource) {
-        let addresses = self.members.iter_mut().flat_map(MemberConfig::addresses_mut);
-        addresses.for_each(|address| address.later.keys = Some(Arc::new(source.clone())));
-    }
-
-    pub(super) fn key_source(&self) -> Option<&Arc<KeySource>> {
-        self.parties().find_map(|(_, address)| address.later.keys.as_ref())
+        self.change_settings(|it| it.keys = Some(Arc::new(source.clone())));
     }
 
     /// Clients do not get remembered keys: a program may well have one with a key and one without.
     pub(super) fn member_key_source(&self) -> KeySource {
-        self.key_source().map_or_else(|| self.remembered().keys, |it| KeySource::clone(it))
+        self.settings().keys.map_or_else(
+            || compat::remembered(self.id, self.addresses()).keys,
+            Arc::unwrap_or_clone,
+        )
     }
 
     /// Looks for keys in the folder of the configuration file too, and returns the path of the key file. It need not exist
@@ -119,8 +108,8 @@ impl ClusterConfig {
     }
 
     pub(crate) fn client_keys(&self) -> io::Result<Arc<Keyring>> {
-        let Some(source) = self.key_source().map(Arc::as_ref) else {
-            if let Some(lost) = self.remembered().keys.path() {
+        let Some(source) = &self.settings().keys.map(Arc::unwrap_or_clone) else {
+            if let Some(lost) = compat::remembered(self.id, self.addresses()).keys.path() {
                 tracing::warn!(
                     event = "keys",
                     "this client has no key, since all addresses of its configuration were replaced: call \

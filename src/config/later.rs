@@ -4,7 +4,8 @@
 
 use std::sync::Arc;
 
-use super::{Address, ClusterConfig, ConfigError, Founders, MAX_MEMBERS, MemberConfig};
+use super::{Address, ClusterConfig, ConfigError, MAX_MEMBERS, MemberConfig};
+use crate::compat::{Founders, Settings};
 use crate::membership::identity::MemberRoles;
 use crate::membership::party::{Party, ROLE_KINDS, RoleKind};
 use crate::membership::{Membership, Post};
@@ -47,9 +48,7 @@ impl ClusterConfig {
             let own =
                 listed.active().find(|it| it.member == member.name && RoleKind::of(it) == kind);
             let party = own.map_or(kind.free_place(&listed), |post| post.party);
-            if let Some(address) = address {
-                (address.later.place, address.later.is_given) = (Some(party.place()), true);
-            }
+            *address = address.take().map(|it| it.with_place(Some(party.place())).given());
         }
         // An earlier member may have had the same addresses.
         let mut members = self.placed(&listed);
@@ -77,23 +76,21 @@ impl ClusterConfig {
 
     /// The epoch whose members this configuration lists.
     pub fn epoch(&self) -> u32 {
-        self.parties().map(|(_, address)| address.later.epoch).max().unwrap_or_default()
+        self.settings().epoch
     }
 
     pub(crate) fn founders(&self) -> Arc<Founders> {
-        self.parties().find_map(|(_, address)| address.later.founders.clone()).unwrap_or_else(
-            || {
-                let roles = |member: &MemberConfig| MemberRoles {
-                    name: member.name.clone(),
-                    leader: member.leader.is_some(),
-                    acceptor: member.acceptor.is_some(),
-                };
-                Arc::new(Founders {
-                    members: self.members.iter().map(roles).collect(),
-                    quorums: self.quorums.clone(),
-                })
-            },
-        )
+        self.settings().founders.unwrap_or_else(|| {
+            let roles = |member: &MemberConfig| MemberRoles {
+                name: member.name.clone(),
+                leader: member.leader.is_some(),
+                acceptor: member.acceptor.is_some(),
+            };
+            Arc::new(Founders {
+                members: self.members.iter().map(roles).collect(),
+                quorums: self.quorums.clone(),
+            })
+        })
     }
 
     /// The members of epoch 0, with the addresses that this configuration has of them.
@@ -123,12 +120,12 @@ impl ClusterConfig {
     /// The address of a role. This configuration decides, unless a later epoch has set another address.
     pub(crate) fn address(&self, post: &Post) -> Option<Address> {
         let own = self.written(post);
-        let own = own.filter(|address| address.later.is_given || address.later.epoch >= post.moved);
+        let own = own.filter(|address| address.overrules(post.moved));
         own.cloned().or_else(|| post.address.parse().ok())
     }
 
     fn written(&self, post: &Post) -> Option<&Address> {
-        RoleKind::of(post).address(self.member(&post.member).ok()?)
+        RoleKind::of(post).address(self.members.iter().find(|it| it.name == post.member)?)
     }
 
     /// The address that this configuration has for a role, if a later epoch has set another, with advice for the case
@@ -186,12 +183,10 @@ impl ClusterConfig {
             let [leader, acceptor] = ROLE_KINDS.map(|kind| {
                 let post =
                     membership.active().find(|it| it.member == name && RoleKind::of(it) == kind)?;
-                let mut address = self.address(post)?;
-                address.later.place = Some(post.party.place());
-                Some(address)
+                Some(self.address(post)?.with_place(Some(post.party.place())))
             });
             let new = MemberConfig::new(name, leader, acceptor);
-            let Ok(known) = self.member(name) else { return new };
+            let Some(known) = self.members.iter().find(|it| it.name == name) else { return new };
             let stays = known.addresses().eq(new.addresses())
                 || known.bind.is_some_and(|ip| ip.is_unspecified());
             MemberConfig {
@@ -203,14 +198,12 @@ impl ClusterConfig {
         membership.members().into_iter().map(member).collect()
     }
 
-    fn with_members(&self, mut members: Vec<MemberConfig>, epoch: u32) -> Self {
-        let (founders, store) = (self.founders(), self.store_limit());
-        for Address { later, .. } in members.iter_mut().flat_map(MemberConfig::addresses_mut) {
-            (later.founders, later.store, later.epoch) =
-                (Some(Arc::clone(&founders)), store, epoch);
-            later.keys = self.key_source().cloned();
-        }
-        ClusterConfig { members, ..self.clone() }
+    fn with_members(&self, members: Vec<MemberConfig>, epoch: u32) -> Self {
+        let (founders, store) = (Some(self.founders()), self.store_limit());
+        let settings = Settings { founders, store, epoch, ..self.settings() };
+        let mut config = ClusterConfig { members, ..self.clone() };
+        config.change_settings(|it| it.clone_from(&settings));
+        config
     }
 }
 

@@ -4,12 +4,10 @@ pub mod key_file;
 pub mod key_watch;
 pub mod later;
 mod numeric_host;
-mod remembered;
 pub mod resolver;
 pub mod sample;
 
 use std::borrow::Cow;
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
@@ -24,9 +22,10 @@ use serde::Deserialize;
 use thiserror::Error;
 use toml::Spanned;
 
-use self::key_watch::KeySource;
 use self::numeric_host::ipv4;
 pub use self::numeric_host::unclear_number;
+pub use crate::compat::Address;
+use crate::compat::{self, Founders, Settings};
 use crate::machine::Machine;
 use crate::membership::identity::{
     ClusterId, ClusterIdError, ClusterIdentity, MemberRoles, StateDigest,
@@ -117,28 +116,47 @@ impl ClusterConfig {
     /// The [size of the state machine](crate::StateMachine::footprint) at which a primary refuses commands that may
     /// make it larger, in bytes. Without this setting, each member derives a limit from the memory that it may use.
     pub fn store_limit(&self) -> Option<u64> {
-        let carried = self.parties().find_map(|(_, address)| address.later.store);
-        carried.or_else(|| self.remembered().store)
+        self.settings().store.or_else(|| compat::remembered(self.id, self.addresses()).store)
     }
 
     /// Sets the [limit of the store](ClusterConfig::store_limit).
     pub fn set_store_limit(&mut self, bytes: u64) {
-        self.remember(|it| it.store = Some(bytes));
-        self.carry_store_limit(bytes);
+        compat::remember(self.id, |it| it.store = Some(bytes));
+        self.change_settings(|it| it.store = Some(bytes));
     }
 
-    /// Sets the limit for this value and its copies only.
-    pub(crate) fn carry_store_limit(&mut self, bytes: u64) {
-        let addresses = self.members.iter_mut().flat_map(|it| [&mut it.leader, &mut it.acceptor]);
-        addresses.flatten().for_each(|address| address.later.store = Some(bytes));
+    /// Gives a role of a member another address. Returns false if there is no such role.
+    ///
+    /// Unlike a new value in [`members`](Self::members), this keeps the key file, the limit of the store, the epoch and
+    /// the founders. This configuration then takes the address, whatever the cluster has decided. To move a member
+    /// for all others too, make a [`Change`](crate::Change).
+    pub fn set_address(&mut self, member: &str, kind: RoleKind, address: Address) -> bool {
+        let member = self.members.iter_mut().find(|it| it.name == member);
+        let role = member.and_then(|it| match kind {
+            RoleKind::Leader => it.leader.as_mut(),
+            RoleKind::Acceptor => it.acceptor.as_mut(),
+        });
+        role.map(|old| old.move_to(address)).is_some()
+    }
+
+    fn addresses(&self) -> impl Iterator<Item = &Address> {
+        self.members.iter().flat_map(MemberConfig::addresses)
+    }
+
+    pub(crate) fn settings(&self) -> Settings {
+        Settings::of(self.addresses())
+    }
+
+    /// Changes the settings of this value and its later copies only.
+    pub(crate) fn change_settings(&mut self, change: impl Fn(&mut Settings)) {
+        Settings::change(self.members.iter_mut().flat_map(MemberConfig::addresses_mut), change);
     }
 
     /// The maximum size of a datagram to or from a member, in bytes. Larger messages are sent in parts.
     pub fn path(&self) -> usize {
-        let all = || self.members.iter().flat_map(MemberConfig::addresses);
         match self.datagram {
             Some(bytes) => bytes,
-            None if all().all(Address::is_loopback) => loopback_path(),
+            None if self.addresses().all(Address::is_loopback) => loopback_path(),
             None => PATH,
         }
     }
@@ -340,7 +358,7 @@ impl FromStr for ClusterConfig {
         }
         written.key_file.iter().for_each(|path| config.name_key_file(path));
         let addresses = config.members.iter_mut().flat_map(MemberConfig::addresses_mut);
-        addresses.for_each(|address| address.later.file_of = Some(Arc::new(id)));
+        addresses.for_each(|address| address.was_read_from(id));
         file.founders(&mut config, written.founders.as_ref(), written.epoch)?;
         Ok(config)
     }
@@ -374,8 +392,7 @@ impl File<'_> {
     ) -> Result<(), ConfigError> {
         let advice = "take the file that `synod member list --file` prints";
         let Some(written) = written else {
-            let is_later =
-                epoch > 0 || config.parties().any(|(_, address)| address.later.place.is_some());
+            let is_later = epoch > 0 || config.addresses().any(|it| it.place().is_some());
             return if is_later {
                 self.error(0..0, format!("[founders] is missing: {advice}"))
             } else {
@@ -398,10 +415,7 @@ impl File<'_> {
             Quorums::Sizes { phase1, phase2 }
         });
         let founders = Arc::new(Founders { members, quorums });
-        for Address { later, .. } in config.members.iter_mut().flat_map(MemberConfig::addresses_mut)
-        {
-            (later.founders, later.epoch) = (Some(Arc::clone(&founders)), epoch);
-        }
+        config.change_settings(|it| (it.founders, it.epoch) = (Some(Arc::clone(&founders)), epoch));
         Ok(())
     }
 
@@ -519,8 +533,7 @@ impl File<'_> {
             self.once(&mut folders, data.get_ref().clone(), data.span(), "a data directory")?;
             let mut address = |at: &Option<Spanned<String>>, place: &Option<u8>| {
                 let Some(at) = at else { return Ok(None) };
-                let mut address = self.address(at)?;
-                address.later.place = place.map(u16::from);
+                let address = self.address(at)?.with_place(place.map(u16::from));
                 self.once(&mut addresses, address.clone(), at.span(), "an address")?;
                 Ok(Some(address))
             };
@@ -640,61 +653,6 @@ pub fn check_name(name: &str, whose: &str) -> Result<(), String> {
     ))
 }
 
-/// A host and a port, such as `node1.example.org:7101`, `127.0.0.1:7101` or `[::1]:7101`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Address {
-    host: String,
-    port: u16,
-    pub(crate) later: LaterSettings,
-}
-
-/// The settings of a cluster that are newer than its first releases.
-///
-/// Programs may build [`ClusterConfig`] and [`Limits`] field by field, so a new field would break those programs. An
-/// address is the only part of a configuration that has private fields, so each address carries these settings.
-/// Comparisons of addresses ignore the settings. If a program replaces all addresses, the first two settings are
-/// [`remembered`]. Errors contain addresses, so large settings are behind pointers.
-#[derive(Clone, Debug, Default, Eq)]
-pub(crate) struct LaterSettings {
-    pub(super) store: Option<u64>,
-    pub(super) keys: Option<Arc<KeySource>>,
-    /// The cluster from whose file the address was read; `None` if a program has made it.
-    pub(super) file_of: Option<Arc<ClusterId>>,
-    /// The epoch whose members the configuration lists.
-    pub(super) epoch: u32,
-    /// `None` if the configuration lists the founders themselves.
-    pub(crate) founders: Option<Arc<Founders>>,
-    /// The place of the role at this address; `None` for its index.
-    pub(crate) place: Option<u16>,
-    /// True if a member was told to run at this address, whatever any epoch says.
-    pub(super) is_given: bool,
-}
-
-/// The members and the quorums of epoch 0.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Founders {
-    pub(super) members: Vec<MemberRoles>,
-    pub(crate) quorums: Quorums,
-}
-
-impl PartialEq for LaterSettings {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Ord for LaterSettings {
-    fn cmp(&self, _: &Self) -> Ordering {
-        Ordering::Equal
-    }
-}
-
-impl PartialOrd for LaterSettings {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
 impl Address {
     /// Resolves the host name. Returns the addresses in the order of the operating system, which puts addresses that this
     /// machine cannot reach last (RFC 6724). The lookup blocks until the system's resolver answers.
@@ -748,8 +706,7 @@ impl FromStr for Address {
             !host.is_empty() && host.chars().all(in_name) && unclear_number(host).is_none();
         // Others get the address as text, so it has the form that all of them read.
         let host = ipv4(host).map_or_else(|| host.to_owned(), |ip| ip.to_string());
-        let later = LaterSettings::default();
-        (is_address || is_name).then_some(Address { host, port, later }).ok_or(())
+        (is_address || is_name).then_some(Address::new(host, port)).ok_or(())
     }
 }
 
@@ -824,7 +781,7 @@ impl ClusterConfig {
         ROLE_KINDS.into_iter().flat_map(|kind| {
             let there = self.members.iter().filter_map(move |member| kind.address(member));
             there.enumerate().map(move |(place, address)| {
-                (kind.party(address.later.place.map_or(place, usize::from)), address)
+                (kind.party(address.place().map_or(place, usize::from)), address)
             })
         })
     }

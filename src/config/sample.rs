@@ -89,15 +89,15 @@ impl ClusterConfig {
                 ROLE_KINDS.iter().filter_map(|kind| Some((kind.name(), kind.address(member)?)))
             {
                 lines.push(format!("{role} = \"{address}\""));
-                lines.extend(address.later.place.map(|place| format!("{role}_place = {place}")));
+                lines.extend(address.place().map(|place| format!("{role}_place = {place}")));
             }
             lines.extend(member.bind.map(|ip| format!("bind = \"{ip}\"")));
         }
-        lines.push(self.settings());
+        lines.push(self.sections());
         lines.join("\n")
     }
 
-    fn settings(&self) -> String {
+    fn sections(&self) -> String {
         let mut lines = Vec::new();
         if let Quorums::Sizes { phase1, phase2 } = self.quorums {
             lines.push(format!("\n[quorums]\nphase1 = {phase1}\nphase2 = {phase2}"));

@@ -18,7 +18,8 @@ use super::adversary::{Adversary, AdversaryCounts};
 use super::spawn::spawn;
 use crate::env::Environment;
 use crate::env::counters::{Counters, Counts};
-use crate::host::{HostedActor, Ready};
+use crate::host::actor::HostedActor;
+use crate::host::services::Prepared;
 use crate::member::run::{Running, run};
 use crate::membership::identity::{ClusterId, ClusterIdentity, MemberRoles};
 use crate::membership::party::Party;
@@ -170,13 +171,13 @@ impl Cluster {
                 Runtime::Pump => {
                     let seed = config.seed.wrapping_add(number);
                     let journal = MemoryJournal::default();
-                    let ready = Ready::new(me, probe, journal);
                     let (own, environment) = (Arc::clone(&socket), Environment::system());
+                    let role = Prepared::new(me, probe, journal, &environment);
                     How::Pumped(if config.adversarial {
                         let source = Adversary::new(own, seed, Arc::clone(&impairments));
-                        run(ready, (socket, Arc::new(source)), environment)?
+                        run(role, (socket, Arc::new(source)), environment)?
                     } else {
-                        run(ready, (socket, own), environment)?
+                        run(role, (socket, own), environment)?
                     })
                 }
             };

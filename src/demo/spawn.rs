@@ -13,7 +13,7 @@ use std::{io, thread};
 
 use stateright::actor::{Actor, Command, Id, Out};
 
-use crate::host::HostedActor;
+use crate::host::actor::HostedActor;
 use crate::paxos::{Message, State, Storage, Timer};
 use crate::wire::{self, Header, WireError};
 
@@ -119,8 +119,9 @@ mod tests {
     #[test]
     fn an_actor_goes_on_with_its_state_and_its_timers() {
         let config: ClusterConfig = ClusterConfig::sample("one", 1, 7101).unwrap().parse().unwrap();
-        let me = (Party::Leader(LeaderId(0)), Default::default());
-        let role = config.role(me, Default::default()).unwrap();
+        let role = config
+            .role(Party::Leader(LeaderId(0)), Default::default(), Default::default())
+            .unwrap();
         let lasting = Lasting::new(Node::new(role, Saving::Nothing, config.timing.clone()));
         let (id, mut out) = (Id::default(), Out::new());
         assert!(!lasting.may_go_on(), "no runtime has started it");

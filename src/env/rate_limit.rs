@@ -12,12 +12,14 @@ pub struct RateLimit {
     count: u32,
 }
 
-impl RateLimit {
-    /// A limit of two log lines in ten seconds, for warnings that may repeat.
-    pub fn of_warnings() -> Self {
+/// Two log lines in ten seconds, for warnings that may repeat.
+impl Default for RateLimit {
+    fn default() -> Self {
         RateLimit::new(2, Duration::from_secs(10))
     }
+}
 
+impl RateLimit {
     /// A limit of twenty log lines in ten seconds, for messages about elections and peers.
     pub fn of_events() -> Self {
         RateLimit::new(20, Duration::from_secs(10))

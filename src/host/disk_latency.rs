@@ -8,10 +8,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use super::view::View;
 use crate::env::folder::SLOWEST;
 use crate::membership::Membership;
 use crate::membership::party::Party;
 use crate::paxos::Timer;
+use crate::wire::Header;
 
 /// The number of recent disk syncs that determine the latency. A member's latency is the duration of its slowest recent
 /// sync.
@@ -24,8 +26,9 @@ const OVERTAKEN: Duration = Duration::from_secs(1);
 pub const ELECTION_SYNCS: u32 = 4;
 
 /// The durations of disk syncs at this member, and the disk latencies that acceptors have reported.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct DiskLatency {
+    epoch: u32,
     /// The number of acceptors in the larger of the two quorums.
     quorum_size: usize,
     /// The durations of this member's recent disk syncs, with the newest last.
@@ -35,17 +38,25 @@ pub struct DiskLatency {
 }
 
 impl DiskLatency {
-    /// Starts without measurements, in a cluster with quorums of these sizes.
-    pub fn new((phase1, phase2): (usize, usize)) -> Self {
-        let (own, peers) = (VecDeque::new(), BTreeMap::new());
-        DiskLatency { quorum_size: phase1.max(phase2), own, peers }
+    pub fn new(membership: &Membership) -> Self {
+        let ((phase1, phase2), epoch) = (membership.sizes(), membership.epoch.number);
+        DiskLatency { epoch, quorum_size: phase1.max(phase2), ..DiskLatency::default() }
     }
 
-    /// Continues with the acceptors of another epoch.
+    /// Continues with the acceptors of the last epoch.
     pub fn follow(&mut self, membership: &Membership) {
-        let (phase1, phase2) = membership.sizes();
-        self.quorum_size = phase1.max(phase2);
-        self.peers.retain(|peer, _| membership.acceptors().any(|post| post.party == *peer));
+        if self.epoch != membership.epoch.number {
+            let DiskLatency { own, mut peers, .. } = std::mem::take(self);
+            peers.retain(|peer, _| membership.acceptors().any(|post| post.party == *peer));
+            *self = DiskLatency { own, peers, ..DiskLatency::new(membership) };
+        }
+    }
+
+    /// Notes the latency in the header of an acceptor. One that is leaving still decides its epoch.
+    pub(super) fn hear(&mut self, header: &Header, view: View<'_>) {
+        if view.membership().posts.iter().any(|it| it.party == header.from && !it.is_leader()) {
+            self.add_peer(header.from, Duration::from_millis(header.sync.into()), view.now);
+        }
     }
 
     pub fn add_own(&mut self, took: Duration) {
@@ -112,7 +123,7 @@ mod tests {
 
     #[test]
     fn the_slowest_of_the_recent_syncs_counts() {
-        let mut latency = DiskLatency::new((2, 2));
+        let mut latency = DiskLatency { quorum_size: 2, ..DiskLatency::default() };
         assert_eq!(latency.own(), millis(0));
         for (took, slowest) in [(3, 3), (500, 500), (1, 500), (90_000, 5000)] {
             latency.add_own(millis(took));
@@ -125,7 +136,7 @@ mod tests {
     /// One slow disk among three does not delay a quorum, but two slow disks do.
     #[test]
     fn a_leader_waits_as_long_as_a_quorum_takes() {
-        let mut latency = DiskLatency::new((2, 2));
+        let mut latency = DiskLatency { quorum_size: 2, ..DiskLatency::default() };
         let now = Instant::now();
         latency.add_own(millis(7));
         let cases = [

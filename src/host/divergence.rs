@@ -20,11 +20,15 @@ use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
 
+use super::outbox::{Input, Outbox, Parcel};
+use super::view::{Soundness, View};
 use crate::env::folder::Folder;
+use crate::env::rate_limit::RateLimit;
 use crate::membership::party::Party;
+use crate::paxos::limits::LOG_SLACK;
 use crate::paxos::machine::{MOST_SKIPPED, Skipped};
-use crate::paxos::{Instance, Message};
-use crate::status::Panics;
+use crate::paxos::{Instance, Message, Timer};
+use crate::status::{Panics, Report, StatusRequest, differs_in_words};
 use crate::storage::journal::identity::PANICS;
 
 /// The time for which a leader in doubt waits for the others. A silent leader must not stop the cluster.
@@ -46,12 +50,12 @@ struct Panic {
 }
 
 /// A leader's state, as far as it matters here.
-pub(super) struct Own<'a> {
-    pub(super) skipped: &'a Skipped,
-    pub(super) end: Instance,
-    pub(super) replays: bool,
+struct Own<'a> {
+    skipped: &'a Skipped,
+    end: Instance,
+    replays: bool,
     /// The other leaders.
-    pub(super) peers: &'a [Party],
+    peers: &'a [Party],
 }
 
 #[derive(Debug)]
@@ -79,6 +83,7 @@ pub struct Divergence {
     count: u64,
     /// Each reply with the end of the history from which it comes.
     delayed: VecDeque<(Instance, Id, Message)>,
+    warnings: RateLimit,
 }
 
 impl Divergence {
@@ -114,6 +119,7 @@ impl Divergence {
             next_final: None,
             count: 0,
             delayed: VecDeque::new(),
+            warnings: RateLimit::default(),
         })
     }
 
@@ -134,26 +140,17 @@ impl Divergence {
         skipped.instances.contains(&at) && !self.finals.contains(&at)
     }
 
-    pub(super) fn differs(&self) -> Option<Instance> {
-        self.differs
-    }
-
     fn first_doubt(&self) -> Option<Instance> {
         self.panics.iter().find(|(_, it)| it.doubted_until.is_some()).map(|(at, _)| *at)
     }
 
-    /// Whether the state after the history before `end` may leave this leader.
-    pub(super) fn vouches_for(&self, end: Instance) -> bool {
-        self.differs.is_none() && self.first_doubt().is_none_or(|doubt| end <= doubt)
+    pub(super) fn soundness(&self) -> Soundness {
+        let doubted = || self.first_doubt().map(Soundness::Doubted);
+        self.differs.map(Soundness::Differs).or_else(doubted).unwrap_or_default()
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.first_doubt().and(self.looks_at)
-    }
-
-    pub(super) fn report(&self, skipped: &Skipped, end: Instance) -> Panics {
-        let (skipped, finals) = (skipped.clone(), self.finals.clone());
-        Panics { skipped, end, finals, differs: self.differs.is_some() }
     }
 
     pub(super) fn hear(&mut self, from: Party, panics: Panics) {
@@ -173,14 +170,14 @@ impl Divergence {
     }
 
     /// Whether [`look`](Self::look) is due, given the number of panics so far and the end of the history.
-    pub(super) fn must_look(&mut self, count: u64, end: Instance, now: Instant) -> bool {
+    fn must_look(&mut self, count: u64, end: Instance, now: Instant) -> bool {
         std::mem::replace(&mut self.count, count) != count
             || self.looks_at <= Some(now)
             || self.next_final.is_some_and(|next| next < end)
     }
 
     /// Judges all that is known. Returns the leaders that must be asked.
-    pub(super) fn look(&mut self, own: &Own<'_>, now: Instant) -> Vec<Party> {
+    fn look(&mut self, own: &Own<'_>, now: Instant) -> Vec<Party> {
         let doubted = self.first_doubt();
         self.heard.retain(|peer, _| own.peers.contains(peer));
         self.panics.retain(|at, _| own.skipped.instances.contains(at));
@@ -267,7 +264,7 @@ impl Divergence {
     }
 
     /// Writes the file if it is out of date. After an error, the next call tries again.
-    pub(super) fn save(&mut self) -> io::Result<()> {
+    fn save(&mut self) -> io::Result<()> {
         if !self.is_saved {
             let finals = self.finals.iter().map(|at| format!("final {}\n", at.0));
             let differs = self.mark().map(|(word, at)| format!("{word} {}\n", at.0));
@@ -277,9 +274,8 @@ impl Divergence {
         Ok(())
     }
 
-    /// Takes out the messages that must not be sent now, and adds those whose delay is over. `is_full` says whether a
-    /// leader that differs must stop learning: it makes no snapshots, so its log only grows.
-    pub(super) fn filter(&mut self, sends: &mut Vec<(Id, Message)>, end: Instance, is_full: bool) {
+    /// Takes out the messages that must not be sent now, and adds those whose delay is over.
+    fn filter(&mut self, sends: &mut Vec<(Id, Message)>, end: Instance, is_full: bool) {
         if self.differs.is_some() {
             self.delayed.clear();
             return sends.retain(|(_, message)| match message.parts().1 {
@@ -302,5 +298,73 @@ impl Divergence {
         {
             sends.push((to, reply));
         }
+    }
+}
+
+/// A leader that differs makes no snapshots, so its log only grows.
+fn is_full(view: View<'_>) -> bool {
+    view.leader().is_some_and(|leader| leader.learner().bytes() > LOG_SLACK)
+}
+
+/// The service.
+impl Divergence {
+    /// A leader that differs does not lead, and learns only as much as fits into its memory.
+    #[inline]
+    pub(super) fn ignores(&self, input: &Input<'_>, view: View<'_>) -> bool {
+        self.differs.is_some()
+            && match input {
+                Input::Timer(timer) => *timer == Timer::Election,
+                Input::Message(_, message) => match message.parts().1 {
+                    Message::Handover { .. } => true,
+                    Message::Chosen { .. } => is_full(view),
+                    _ => false,
+                },
+                Input::Requests(..) | Input::Own(_) => false,
+            }
+    }
+
+    pub(super) fn resign(&self, view: View<'_>, out: &mut Outbox) {
+        if self.differs.is_some() && view.is_primary() {
+            out.submit(Input::Timer(Timer::Handover));
+        }
+    }
+
+    pub(super) fn report(&self, view: View<'_>) -> Option<Report> {
+        let machine = view.leader().filter(|_| view.takes_part)?.executor().machine();
+        let (skipped, finals) = (machine.skipped().clone(), self.finals.clone());
+        Some(Report::Panics(Panics {
+            skipped,
+            end: view.end(),
+            finals,
+            differs: self.differs.is_some(),
+        }))
+    }
+
+    /// Judges the state from which the messages in the outbox come, and leaves only those that may be sent.
+    pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
+        let Some(leader) = view.leader().filter(|_| view.takes_part) else { return };
+        let (executor, end, now) = (leader.executor(), view.end(), view.now);
+        if self.must_look(executor.panics().1, end, now) {
+            let (before, name) = (self.differs, view.me.name());
+            let (skipped, peers) =
+                (executor.machine().skipped(), &Vec::from_iter(view.other_leaders()));
+            let asked =
+                self.look(&Own { skipped, end, replays: view.lag.replays(now), peers }, now);
+            if let (None, Some(at)) = (before, self.differs) {
+                tracing::error!(event = "state", role = name, "{}", differs_in_words(&name, at));
+            }
+            if let Err(error) = self.save()
+                && self.warnings.allows(now)
+            {
+                tracing::warn!("{name}: cannot save what it knows about panics: {error}");
+            }
+            for to in asked.into_iter().filter_map(Party::id) {
+                // They can answer only for decrees that they know to be chosen.
+                out.is_urgent = true;
+                self.report(view).into_iter().for_each(|own| out.send(to, Parcel::Report(own)));
+                out.send(to, Parcel::StatusRequest(StatusRequest::Panics));
+            }
+        }
+        self.filter(&mut out.messages, end, self.differs.is_some() && is_full(view));
     }
 }

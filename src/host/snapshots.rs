@@ -1,154 +1,220 @@
-//! Connects a leader to its keeper, which writes and fetches snapshots in the background. The host tells the actor when a
-//! snapshot is durable.
+//! Saves, fetches and serves a leader's snapshots, and extends the hash of its history. The actor learns from a timer
+//! that a snapshot is durable.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Instant;
 
-use stateright::actor::{Id, Out};
+use stateright::actor::Id;
 
-use super::{Effects, Host, HostError, HostedActor};
+use super::outbox::{Input, Outbox, Parcel};
+use super::stop::Stop;
+use super::view::{Soundness, View};
+use crate::env::rate_limit::RateLimit;
 use crate::membership::party::Party;
-use crate::net::udp::Transport;
 use crate::paxos::limits::PAGE;
-use crate::paxos::spans::Spans;
-use crate::paxos::{Instance, Message, Timer};
-use crate::status::{Page, Report, StatusRequest, differs_in_words};
-use crate::storage::journal::Journal;
-use crate::storage::snapshots::{Excerpt, History, SnapshotError, Stored, Transfer};
+use crate::paxos::spans::{Spans, places};
+use crate::paxos::{Instance, Invariants, Message, Snapshot, Timer, leader};
+use crate::status::{Page, Report, differs_in_words};
+use crate::storage::history_hash::Chain;
+use crate::storage::snapshots::{Excerpt, History, Keeper, SnapshotError, Stored, Transfer};
 
-impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
-    /// Continues to write and to fetch snapshots, and extends the hash chain by the decrees that the leader has learned.
-    pub(super) fn follow_history(&mut self) -> Result<(), HostError> {
-        let Some(leader) = self.state.as_leader() else { return Ok(()) };
-        let (history, saving) = (leader.learner(), leader.snapshots().saving());
-        let known = history.first_unchosen();
-        self.shared.lock().on_kept(leader.snapshots().kept_until());
+/// By default it has no folder, and no snapshot becomes durable.
+#[derive(Debug, Default)]
+pub struct Snapshots {
+    pub keeper: Keeper,
+    chain: Chain,
+    /// The instances that each other leader has last asked for.
+    asked: BTreeMap<Id, Range<Instance>>,
+    /// The snapshot that the actor has just been offered.
+    fetched: Option<Stored>,
+    /// The snapshot that the actor has just replaced.
+    replaced: Option<Arc<Snapshot>>,
+    warnings: RateLimit,
+}
+
+impl Snapshots {
+    /// `last` is the snapshot that the leader has found at its start.
+    pub fn new(keeper: Keeper, last: Option<Stored>) -> Self {
+        let chain = last.as_ref().map(|it| it.chain.clone()).unwrap_or_default();
+        Snapshots { keeper: keeper.after(last), chain, ..Snapshots::default() }
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        self.keeper.deadline()
+    }
+
+    pub fn invariants(&self, view: View<'_>) -> Invariants {
+        self.chain.invariants(view.end())
+    }
+
+    #[inline]
+    pub fn hear(&mut self, from: Id, message: &Message) {
+        if let Message::CatchUp { from: first, until } = message.parts().1 {
+            self.asked.insert(from, *first..*until);
+        }
+    }
+
+    /// Continues to write and to fetch. If it submits an input, it must be called again after the actor's step.
+    pub fn poll(&mut self, state: Soundness, view: View<'_>, out: &mut Outbox) -> Result<(), Stop> {
+        let Some(leader) = view.leader() else { return Ok(()) };
+        let saving = leader.snapshots().saving();
+        if let Some(old) = self.replaced.take() {
+            // Freeing a large state machine takes long. If no thread can be started, it is freed here.
+            let _ = view.environment.in_background("synod-snapshot", || drop(old));
+        }
+        if let Some(Stored { snapshot, chain }) = self.fetched.take()
+            && saving.is_some_and(|saving| saving.until == snapshot.until)
+        {
+            self.chain = chain;
+            tracing::info!("{}: has fetched a {snapshot}", view.me.name());
+            self.on_durable(leader, out);
+            return Ok(());
+        }
         if let Some(saving) = saving.filter(|saving| !self.keeper.has(saving.until)) {
-            self.chain.follow(history, saving.until);
-            let (machine, kept) = (&saving.machine, leader.snapshots().kept_until());
-            let since = || {
-                let mut since = Spans::default();
-                let blocks = history.blocks(kept..saving.until);
-                blocks.for_each(|(first, block)| since.insert(first, (), &block));
-                since
-            };
-            let interval =
-                self.actor.leader_setup().map_or(u64::MAX, |setup| setup.limits.snapshot);
-            // A full snapshot of a small state costs little more than an increment.
-            let is_large = machine.size() / 2 > interval.max(machine.snapshot_interval());
-            self.keeper.keep(saving, self.chain.end(), is_large.then(since).unwrap_or_default());
-            let of_change = (kept < saving.epoch.begin).then(since);
-            if let Some(decrees) = of_change.filter(|it| (it.size() as u64) < interval) {
-                let applied = leader.executor().applied().to_vec();
-                self.keeper.keep_history(History { decrees, applied, room: interval });
-            }
+            self.begin(saving, leader, view);
         }
-        let may_write = self.vouches_for(saving.map_or(Instance(0), |saving| saving.until));
-        match if may_write { self.keeper.go_on() } else { Ok(false) } {
-            Ok(false) => {}
-            Ok(true) => self.on_snapshot_durable()?,
-            Err(error) => self.snapshot_failed(&error),
+        if state.covers(saving.map_or(Instance(0), |saving| saving.until))
+            && self.keeper.go_on().inspect_err(|error| self.fail(error, view)).unwrap_or(false)
+        {
+            self.on_durable(leader, out);
+            return Ok(());
         }
-        match self.keeper.next_question(known) {
-            Ok(question) => question.into_iter().for_each(|(to, it)| self.send_one(to, &it)),
-            Err(error) => self.snapshot_failed(&error),
+        self.fetch(view, out)?;
+        // This comes last, because a fetched snapshot replaces the chain, and the leader may know decrees after it.
+        self.chain.follow(leader.learner(), view.end());
+        Ok(())
+    }
+
+    fn begin(&mut self, saving: &Arc<Snapshot>, leader: &leader::State, view: View<'_>) {
+        let (history, kept) = (leader.learner(), leader.snapshots().kept_until());
+        self.chain.follow(history, saving.until);
+        let since = || {
+            let mut since = Spans::default();
+            let blocks = history.blocks(kept..saving.until);
+            blocks.for_each(|(first, block)| since.insert(first, (), &block));
+            since
+        };
+        let interval = view.setup.map_or(u64::MAX, |setup| setup.limits.snapshot);
+        // A full snapshot of a small state costs little more than an increment.
+        let is_large = saving.machine.size() / 2 > interval.max(saving.machine.snapshot_interval());
+        self.keeper.keep(saving, self.chain.end(), is_large.then(since).unwrap_or_default());
+        let of_change = (kept < saving.epoch.begin).then(since);
+        if let Some(decrees) = of_change.filter(|it| (it.size() as u64) < interval) {
+            let applied = leader.executor().applied().to_vec();
+            self.keeper.keep_history(History { decrees, applied, room: interval });
+        }
+    }
+
+    fn on_durable(&mut self, leader: &leader::State, out: &mut Outbox) {
+        self.replaced = leader.snapshots().kept().cloned();
+        out.submit(Input::Timer(Timer::Snapshot));
+    }
+
+    /// Asks for the next pieces. The actor gets a complete snapshot as if it had arrived in a message.
+    fn fetch(&mut self, view: View<'_>, out: &mut Outbox) -> Result<(), Stop> {
+        match self.keeper.next_question(view.end()) {
+            Ok(Some((to, question))) => out.send(to, Parcel::Transfer(question)),
+            Ok(None) => {}
+            Err(error) => self.fail(&error, view),
         }
         match self.keeper.take_fetched() {
+            Ok(Some((from, stored))) => {
+                let epoch = stored.snapshot.epoch.number.max(view.membership().epoch.number);
+                let message = Message::Snapshot(Arc::clone(&stored.snapshot)).in_epoch(epoch);
+                out.submit(Input::Message(from, message));
+                self.fetched = Some(stored);
+            }
             Ok(None) => {}
-            Ok(Some((from, stored))) => self.on_fetched(from, stored)?,
             Err(SnapshotError::Outdated(outdated)) => return Err(outdated.into()),
-            Err(error) => self.snapshot_failed(&error),
-        }
-        // This comes last, because a fetched snapshot replaces the chain, and the leader may know decrees after it.
-        if let Some(leader) = self.state.as_leader() {
-            self.chain.follow(leader.learner(), leader.learner().first_unchosen());
+            Err(error) => self.fail(&error, view),
         }
         Ok(())
+    }
+
+    fn fail(&mut self, error: &impl Display, view: View<'_>) {
+        if self.warnings.allows(view.now) {
+            tracing::warn!("{}: a snapshot is tried again later: {error}", view.me.name());
+        }
+    }
+
+    /// Replaces each snapshot in the outbox by the decrees that were asked for, if they are still on disk. Otherwise it
+    /// offers a snapshot file, which the other leader fetches in pieces.
+    pub fn route(&mut self, view: View<'_>, out: &mut Outbox) {
+        let is_snapshot =
+            |(_, it): &mut (Id, Message)| matches!(it.parts().1, Message::Snapshot(_));
+        for (to, message) in out.messages.extract_if(.., is_snapshot).collect::<Vec<_>>() {
+            let (epoch, Message::Snapshot(snapshot)) = message.parts() else { continue };
+            let asked = self.asked.get(&to).cloned().unwrap_or_default();
+            match self.keeper.decrees(asked.start).inspect_err(|error| self.fail(error, view)) {
+                Ok(Some(decrees)) => {
+                    let most = view.setup.map_or(PAGE, |setup| setup.limits.resend);
+                    let decrees = decrees.slice(places(asked.start, &asked)).up_to(most);
+                    let pages = leader::pages(asked, decrees, PAGE);
+                    out.messages.extend(pages.map(|page| (to, page.in_epoch(epoch))));
+                }
+                Ok(None) | Err(_) => {
+                    let offer = self.keeper.offer(snapshot.until);
+                    offer.into_iter().for_each(|it| out.send(to, Parcel::Transfer(it)));
+                }
+            }
+        }
     }
 
     /// Answers a request for decrees that the leader has trimmed, if it has kept some of them as a history.
-    pub(super) fn page_of_history(&mut self, request: StatusRequest) -> Option<Report> {
-        let (StatusRequest::Log(asked), Some(leader)) = (request, self.state.as_leader()) else {
-            return None;
-        };
-        let (trimmed, end) = (leader.learner().trimmed(), leader.learner().first_unchosen());
+    pub fn page_of_history(&mut self, asked: Instance, view: View<'_>) -> Option<Report> {
+        let trimmed = view.leader()?.learner().trimmed();
         let found = (asked < trimmed).then(|| self.keeper.history(asked))?;
-        let found = found.inspect_err(|error| self.snapshot_failed(error)).ok()?;
+        let found = found.inspect_err(|error| self.fail(error, view)).ok()?;
         let Excerpt { first, decrees, applied } = found.filter(|it| it.first < trimmed)?;
-        Some(Report::Log(Page::new(asked, (first, &decrees.up_to(PAGE)), &applied, end)))
+        Some(Report::Log(Page::new(asked, first, &decrees.up_to(PAGE), &applied, view.end())))
     }
 
-    fn on_snapshot_durable(&mut self) -> Result<(), HostError> {
-        let leader = self.state.as_leader();
-        let old = leader.and_then(|leader| leader.snapshots().kept().cloned());
-        let mut effects = Effects::default();
-        self.time_out(Timer::Snapshot, &mut effects);
-        self.perform(effects)?;
-        // Freeing a large state machine takes long, so a background thread does it. If the thread cannot be started,
-        // the state machine is freed here.
-        let _ = self.environment.in_background("synod-snapshot", || drop(old));
-        Ok(())
+    pub fn digest(&self, at: Instance, view: View<'_>) -> Option<Report> {
+        Some(Report::Digest(at, self.chain.at(at, view.leader()?.learner())))
     }
 
-    pub(super) fn snapshot_failed(&mut self, error: &impl Display) {
-        if self.warnings.allows(self.environment.now()) {
-            tracing::warn!("{}: a snapshot is tried again later: {error}", self.me.name());
-        }
-    }
-
-    /// Passes a fetched snapshot to the actor, as if the snapshot had arrived in a message from the other leader.
-    fn on_fetched(&mut self, from: Id, stored: Stored) -> Result<(), HostError> {
-        let Stored { snapshot, chain } = stored;
-        let epoch = snapshot.epoch.number.max(self.membership().epoch.number);
-        let (message, mut out) = (Message::Snapshot(snapshot.clone()).in_epoch(epoch), Out::new());
-        self.recorder.stop_recording();
-        self.actor.on_admitted(&mut self.state, from, message, &mut out);
-        let mut effects = Effects::default();
-        effects.add(out);
-        self.perform(effects)?;
-        let saving = self.state.as_leader().and_then(|leader| leader.snapshots().saving());
-        if saving.is_some_and(|saving| saving.until == snapshot.until) {
-            self.chain = chain;
-            tracing::info!("{}: has fetched a {snapshot}", self.me.name());
-            return self.on_snapshot_durable();
-        }
-        Ok(())
-    }
-
-    /// Handles a request from a client that makes a backup. The actor takes no part in a backup.
-    pub(super) fn on_backup(&mut self, from: Id, transfer: &Transfer) {
-        let known = self.state.as_leader().map(|leader| leader.learner().first_unchosen());
-        match *transfer {
-            Transfer::Want(_) if !self.vouches_for(known.unwrap_or_default()) => {
-                let answer = self.differs().map(|at| differs_in_words(&self.me.name(), at));
-                self.send_one(from, &answer.map_or(Transfer::Soon, Transfer::Failed));
+    /// Handles a message about a snapshot file, from another leader or from a client that makes a backup.
+    pub fn on_transfer(
+        &mut self,
+        from: Id,
+        transfer: Transfer,
+        state: Soundness,
+        view: View<'_>,
+        out: &mut Outbox,
+    ) {
+        let answers = match (Party::of(from), transfer) {
+            (Party::Client, Transfer::Want(_)) if !state.covers(view.end()) => {
+                let why = state.differs().map(|at| differs_in_words(&view.me.name(), at));
+                vec![why.map_or(Transfer::Soon, Transfer::Failed)]
             }
-            Transfer::Ask { .. } => self.on_transfer(from, transfer.clone()),
-            Transfer::Want(below) if self.held.is_none() => {
-                let Some(leader) = self.state.as_leader() else { return };
-                let known = leader.learner().first_unchosen();
-                let make = || {
-                    // A snapshot of this turn may still need the chain as it is.
-                    let chain = self.chain.ahead(leader.learner(), known);
-                    Stored { snapshot: Arc::new(leader.back_up()), chain }
-                };
-                let answer = match known < below {
-                    true => Some(Transfer::Behind(known)),
-                    false => self.keeper.back_up(below, make),
-                };
-                answer.iter().for_each(|answer| self.send_one(from, answer));
+            (Party::Client, Transfer::Want(below)) if view.takes_part => {
+                Vec::from_iter(self.back_up(below, view))
             }
-            _ => self.reject(Party::Client, transfer),
-        }
+            (Party::Client, it @ Transfer::Ask { .. }) | (Party::Leader(_), it) => {
+                if !view.takes_part || state.differs().is_some() {
+                    return;
+                }
+                let answers = self.keeper.hear(from, it, view.end());
+                answers.inspect_err(|error| self.fail(error, view)).unwrap_or_default()
+            }
+            (from, transfer) => return out.reject(from, &transfer),
+        };
+        answers.into_iter().for_each(|answer| out.send(from, Parcel::Transfer(answer)));
     }
 
-    /// Handles a message from another leader about a snapshot file.
-    pub(super) fn on_transfer(&mut self, from: Id, transfer: Transfer) {
-        let takes_part = self.held.is_none() && self.differs().is_none();
-        let Some(leader) = self.state.as_leader().filter(|_| takes_part) else { return };
-        match self.keeper.hear(from, transfer, leader.learner().first_unchosen()) {
-            Ok(answers) => answers.iter().for_each(|answer| self.send_one(from, answer)),
-            Err(error) => self.snapshot_failed(&error),
+    /// The actor takes no part in a backup.
+    fn back_up(&mut self, below: Instance, view: View<'_>) -> Option<Transfer> {
+        let (leader, end) = (view.leader()?, view.end());
+        if end < below {
+            return Some(Transfer::Behind(end));
         }
+        self.keeper.back_up(below, || {
+            // A snapshot of this turn may still need the chain as it is.
+            let chain = self.chain.ahead(leader.learner(), end);
+            Stored { snapshot: Arc::new(leader.back_up()), chain }
+        })
     }
 }

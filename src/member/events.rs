@@ -7,7 +7,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 use crate::config::resolver::place;
 use crate::config::{Address, ClusterConfig};
-use crate::host::Observer;
+use crate::host::gossip::Observer;
 use crate::membership::Membership;
 use crate::membership::party::Party;
 use crate::net::udp::Udp;

@@ -20,14 +20,21 @@ use self::events::{Event, Follower};
 use self::memory::store_limit;
 use crate::config::{Address, BEGINS, ClusterConfig, MemberConfig, check_name};
 use crate::env::LONGEST;
+use crate::host::clients::Clients;
+use crate::host::snapshots::Snapshots;
+use crate::host::submitter::Submitter;
 use crate::membership::party::{ROLE_KINDS, RoleKind};
 
 use self::run::{Ended, Running, run};
+use crate::compat::HostError;
 use crate::env::Environment;
 use crate::env::folder::Folder;
 use crate::env::panics::{holding_panics, wrap_hook};
 use crate::host::admission::{Admission, Opened};
-use crate::host::{ClockFile, Divergence, Gossip, HostError, Ready};
+use crate::host::divergence::Divergence;
+use crate::host::gossip::Gossip;
+use crate::host::services::{LeaderServices, Prepared, Services};
+use crate::host::submitter::clock_file::ClockFile;
 use crate::membership::VERSION;
 use crate::membership::identity::{ClusterIdentity, StateDigest};
 use crate::membership::party::Party;
@@ -37,7 +44,7 @@ use crate::net::udp::{Network, Udp};
 use crate::paxos::limits::MAX_COMMAND;
 use crate::paxos::{
     Acceptor, AcceptorSet, AnyStateMachine, DiskId, Leader, Limits, MAX_ACCEPTORS, Members,
-    MembersError, Node, Record, Role, Saving, Setup, Start,
+    MembersError, Node, Outdated, Record, Role, Saving, Setup, Start,
 };
 use crate::storage::journal::Journal;
 use crate::storage::journal::disk::{
@@ -160,13 +167,13 @@ impl Member {
             let mut prepared = installation.prepare(kind, machine, &conditions.without)?;
             let socket =
                 Arc::new(config.bind((installation.member, kind), address)?.with_keys(&keys, true));
-            if let Some(gossip) = &mut prepared.ready.gossip {
+            prepared.role.me.speaks = speaks;
+            if let Some(gossip) = &mut prepared.role.services.gossip {
                 let role = (format!("{name}/{}", kind.name()), installation.path(kind));
                 let follower =
                     Follower::new(config, role, config.memory_allows(installation.member), &socket);
                 events.get_or_insert_with(|| follower.events.clone());
                 gossip.observer = Some(Box::new(follower));
-                gossip.speaks = speaks;
             }
             roles.push((kind, prepared, socket));
         }
@@ -176,16 +183,16 @@ impl Member {
                 "{name} runs without keys: whoever can listen to the network can write. See `synod auth init`"
             );
         }
-        Ready::together(roles.iter_mut().map(|(_, role, _)| &mut role.ready));
+        Prepared::together(roles.iter_mut().map(|(_, it, _)| &mut it.role).collect());
         let play = |(kind, prepared, socket)| {
-            let PreparedRole { mut ready, recovered } = prepared;
-            ready.recorder = conditions.recorder(&environment, &ready.me)?;
+            let PreparedRole { mut role, recovered } = prepared;
+            role.recorder = conditions.recorder(&environment, &role.me)?;
             let (own, environment) = (Arc::clone(&socket), environment.clone());
             let running = match &conditions.losses {
-                None => run(ready, (socket, own), environment),
+                None => run(role, (socket, own), environment),
                 Some(losses) => {
                     let lossy = Arc::new(Lossy::new(own, Arc::clone(losses)));
-                    run(ready, (socket, lossy), environment)
+                    run(role, (socket, lossy), environment)
                 }
             };
             let running = running.map_err(MemberError::Thread)?;
@@ -320,7 +327,8 @@ impl ClusterConfig {
     fn with_store_limit(&self, name: &str, machine: &AnyStateMachine) -> Result<Self, MemberError> {
         let (member, mut config) = (self.member(name)?, self.clone());
         if config.store_limit().is_none() && holding_panics(|| machine.expects_limit()) {
-            config.carry_store_limit(self.memory_allows(member));
+            let store = Some(self.memory_allows(member));
+            config.change_settings(|it| it.store = store);
         }
         Ok(config)
     }
@@ -431,7 +439,7 @@ pub struct PreparedRole {
     /// The contents of the role's journal, except the records, which the actor takes.
     pub recovered: Recovered,
     /// The actor, which has not started yet.
-    pub ready: Ready<Node, DiskJournal>,
+    pub role: Prepared<Node, DiskJournal>,
 }
 
 impl<'a> Installation<'a> {
@@ -514,7 +522,7 @@ impl<'a> Installation<'a> {
         kind: RoleKind,
         machine: &AnyStateMachine,
         without: &BTreeSet<String>,
-    ) -> Result<PreparedRole, MemberError> {
+    ) -> Result<PreparedRole, StartError> {
         let path = self.path(kind);
         let (folder, identity) = (self.lock(&path)?, self.journal_identity(kind));
         let (journal, mut recovered) = DiskJournal::open(folder, &identity)
@@ -526,7 +534,7 @@ impl<'a> Installation<'a> {
                 "a state machine with versions needs a name of its own, and not {name}: a member that runs \
                  {name} may know no versions"
             );
-            return Err(MemberError::Unknown(words));
+            return Err(MemberError::Unknown(words).into());
         }
         let peers = Peers::open(self.environment.look_at_folder(&path), &identity)
             .and_then(|peers| peers.with_machine(name))
@@ -535,11 +543,12 @@ impl<'a> Installation<'a> {
         let party =
             founding.post(&identity.member, disk).map_or(self.party(kind), |post| post.party);
         let me = Me::new(party, Arc::clone(&self.cluster)).with_machine(name);
-        let me = me.with_name(identity.member).with_members(party, founding);
+        let mut me = me.with_name(identity.member).with_members(party, founding);
+        me.since = (disk == DiskId::FOUNDER).then_some(0);
         let life = self.environment.unique().map_err(MemberError::Random)?;
         let opened = Opened { journal: journal.id(), life, began: journal.age() };
         let now = self.environment.now();
-        let admission = Admission::new((party, opened), peers, without, now);
+        let admission = Admission::new(party, opened, peers, without, now);
         let admission = Some(if disk == DiskId::FOUNDER { admission } else { admission.joining() });
         let gossip = Some(Gossip::new(self.environment.look_at_folder(&path), disk, now));
         let divergence = (kind == RoleKind::Leader)
@@ -548,33 +557,43 @@ impl<'a> Installation<'a> {
             .map_err(|source| MemberError::Folder { path: path.join(PANICS), source })?;
         let finals = divergence.as_ref().map(Divergence::finals);
         let machine = &machine.clone().skipping(finals.unwrap_or(&BTreeSet::new()));
-        let role = self.config.role((party, disk), machine.clone())?;
+        let role = self.config.role(party, disk, machine.clone()).map_err(MemberError::from)?;
         let actor = Node::new(role, Saving::Changes, self.config.timing.clone());
-        let storage = recovered.storage.take();
-        let mut ready =
-            Ready { admission, storage, gossip, divergence, ..Ready::new(me, actor, journal) };
-        match kind {
-            RoleKind::Leader => self.recall_snapshot(&path, machine, &mut ready)?,
+        let mut storage = recovered.storage.take();
+        let mut recall = |record| storage.get_or_insert_default().0.push(record);
+        let leader = match kind {
+            RoleKind::Leader => {
+                let (folder, last) = self.recall_snapshot(&path, machine)?;
+                last.iter().for_each(|it| recall(Record::Snapshot(Arc::clone(&it.snapshot))));
+                let clock = ClockFile::open(self.environment.look_at_folder(&path));
+                let submitter = Submitter::new(self.environment, Some(clock));
+                let (clients, snapshots) =
+                    (Clients::default(), Snapshots::new(Keeper::new(folder), last));
+                Some(LeaderServices { clients, submitter, snapshots, divergence })
+            }
             // The state with which the cluster begins is only in snapshots, so acceptors have no votes for this state.
             RoleKind::Acceptor if self.config.begins.is_some() && disk == DiskId::FOUNDER => {
-                ready.storage.get_or_insert_default().0.push(Record::Trimmed(BEGINNING));
+                recall(Record::Trimmed(BEGINNING));
+                None
             }
-            RoleKind::Acceptor => {}
-        }
-        Ok(PreparedRole { recovered, ready })
+            RoleKind::Acceptor => None,
+        };
+        let services = Services { admission, gossip, leader, ..Services::default() };
+        let role =
+            Prepared { me, actor, storage, journal, recorder: Recorder::default(), services };
+        Ok(PreparedRole { recovered, role })
     }
 
-    /// Loads the leader's last snapshot and its time, and prepares to write new snapshots.
+    /// Returns the folder of a leader's snapshots, and the last of them.
     fn recall_snapshot(
         &self,
         path: &Path,
         machine: &AnyStateMachine,
-        ready: &mut Ready<Node, DiskJournal>,
-    ) -> Result<(), MemberError> {
+    ) -> Result<(SnapshotDir, Option<Stored>), StartError> {
         let snapshots = SnapshotDir::new(self.environment, path, &self.cluster, machine);
         let last = snapshots.last().map_err(|(file, source)| match source {
-            SnapshotError::Outdated(outdated) => MemberError::Unknown(outdated.to_string()),
-            source => MemberError::Snapshot { path: path.join(file), source },
+            SnapshotError::Outdated(outdated) => StartError::OldMachine(outdated),
+            source => MemberError::Snapshot { path: path.join(file), source }.into(),
         })?;
         let last = match (last, self.config.begins) {
             (None, Some(state)) => self
@@ -582,13 +601,7 @@ impl<'a> Installation<'a> {
                 .map_err(|source| MemberError::Snapshot { path: self.base.join(BEGINS), source })?,
             (last, _) => last,
         };
-        ready.clock_file = Some(ClockFile::open(self.environment.look_at_folder(path)));
-        ready.keeper = Keeper::new(snapshots).after(last.clone());
-        if let Some(Stored { snapshot, chain }) = last {
-            ready.storage.get_or_insert_default().0.push(Record::Snapshot(snapshot));
-            ready.chain = chain;
-        }
-        Ok(())
+        Ok((snapshots, last))
     }
 
     /// Turns the state with which the cluster begins into the leader's first snapshot. Returns `None` if the file with
@@ -618,7 +631,7 @@ impl<'a> Installation<'a> {
 
     /// The member's role of this kind, with its index in the cluster.
     pub(crate) fn party(&self, kind: RoleKind) -> Party {
-        let given = kind.address(self.member).and_then(|address| address.later.place);
+        let given = kind.address(self.member).and_then(|address| address.place());
         kind.party(given.map_or(self.place(kind), usize::from))
     }
 
@@ -671,7 +684,8 @@ impl ClusterConfig {
     /// machine `machine`.
     pub(crate) fn role(
         &self,
-        (party, disk): (Party, DiskId),
+        party: Party,
+        disk: DiskId,
         machine: AnyStateMachine,
     ) -> Result<Role, MembersError> {
         let members = self.roster()?;
@@ -696,6 +710,25 @@ impl ClusterConfig {
             }
             Party::Client => return Err(MembersError::Nobody("role")),
         })
+    }
+}
+
+/// The reason why a role cannot be prepared. It tells apart what [`MemberError`] has no variant for.
+#[derive(Debug, Error)]
+pub enum StartError {
+    /// The last snapshot needs a newer state machine than this program has.
+    #[error(transparent)]
+    OldMachine(Outdated),
+    #[error(transparent)]
+    Member(#[from] MemberError),
+}
+
+impl From<StartError> for MemberError {
+    fn from(error: StartError) -> Self {
+        match error {
+            StartError::OldMachine(outdated) => MemberError::Unknown(outdated.to_string()),
+            StartError::Member(error) => error,
+        }
     }
 }
 

@@ -10,11 +10,16 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, bounded};
 
+use crate::compat::HostError;
 use crate::env::Environment;
 use crate::env::counters::Counters;
 use crate::env::threads::Native;
+use crate::host::Host;
+use crate::host::actor::HostedActor;
 use crate::host::admission::Admission;
-use crate::host::{Host, HostError, HostedActor, LastReading, Ready};
+use crate::host::services::Prepared;
+use crate::host::stop::Stop;
+use crate::host::telemetry::meter::LastReading;
 use crate::membership::party::Party;
 use crate::net::pump::{End, Pump, Source, Turn};
 use crate::net::udp::{Network, Udp};
@@ -57,28 +62,31 @@ pub struct Ended {
 /// Starts a role of a member, or a client, on this socket. Datagrams come from `source`, which is either the socket
 /// itself or a layer in front of it, such as a lossy network.
 pub fn run<A: HostedActor, S: Source>(
-    ready: Ready<A, impl Journal + 'static>,
+    role: Prepared<A, impl Journal + 'static>,
     (socket, source): (Arc<Udp>, Arc<S>),
     environment: Environment,
 ) -> io::Result<Running> {
     let (address, counters) = (socket.address(), Arc::new(Counters::default()));
-    let takes_part = ready.admission.as_ref().map(Admission::taking_part);
+    let takes_part = role.services.admission.as_ref().map(Admission::taking_part);
     let takes_part = takes_part.unwrap_or_else(|| Arc::new(AtomicBool::new(true)));
-    let name = format!("synod-{}", ready.actor.name());
+    let name = format!("synod-{}", role.actor.name());
     let counted = Arc::clone(&counters);
     let (alive, ended) = bounded(0);
     let (clock, ear) = (environment.clone(), Arc::clone(&socket));
     // An acceptor waits for its disk in most turns, and the socket's buffer could overflow in that time.
     let Network { buffer, buffer_wanted, .. } = socket.network();
-    let needs_one_reader = matches!(ready.me.party(), Party::Leader(_)) && buffer >= buffer_wanted;
+    let needs_one_reader = matches!(role.me.party(), Party::Leader(_)) && buffer >= buffer_wanted;
     let reading = LastReading::default();
     let probe = Probe {
         counters: Arc::clone(&counters),
         reading: Arc::clone(&reading),
         socket: Arc::downgrade(&socket),
     };
-    let start =
-        move || Ok(Host::start(ready, socket, counted, environment)?.with_readings(reading));
+    let start = move || {
+        let mut host = Host::start(role, socket, counted, environment)?;
+        host.telemetry.last_reading = Some(reading);
+        Ok(host)
+    };
     let pump: Pump<Native, S> = Pump::new(source, QUEUE, Arc::clone(&counters));
     let pump = if needs_one_reader { pump.with_one_reader() } else { pump };
     let stopper = pump.stopper();
@@ -94,19 +102,21 @@ pub fn run<A: HostedActor, S: Source>(
 
 fn live<A: HostedActor, S: Source, J: Journal + 'static>(
     pump: Pump<Native, S>,
-    start: impl FnOnce() -> Result<Host<A, Arc<Udp>, J>, HostError>,
+    start: impl FnOnce() -> Result<Host<A, Arc<Udp>, J>, Stop>,
     redirect_clients: impl FnOnce(&mut Host<A, Arc<Udp>, J>),
 ) -> Ended {
     match start() {
-        Err(error) => Ended { end: End::Turn(error), state: None },
+        Err(stop) => Ended { end: End::Turn(stop.into()), state: None },
         Ok(host) => {
             let (end, mut host) = pump.run(host);
-            if let (End::Stopped, Some(host)) = (&end, &mut host)
-                && host.hand_over()
-            {
-                redirect_clients(host);
+            if let (End::Stopped, Some(host)) = (&end, &mut host) {
+                match host.hand_over().map_err(HostError::from) {
+                    Ok(true) => redirect_clients(host),
+                    Ok(false) => {}
+                    Err(error) => tracing::warn!("{}: cannot hand over: {error}", host.me().name()),
+                }
             }
-            Ended { end, state: host.map(Host::into_state) }
+            Ended { end: end.map(HostError::from), state: host.map(Host::into_state) }
         }
     }
 }

@@ -8,7 +8,7 @@ use super::MemberError;
 use crate::config::{BEGINS, ClusterConfig};
 use crate::env::Environment;
 use crate::env::folder::Folder;
-use crate::host::Divergence;
+use crate::host::divergence::Divergence;
 use crate::membership::Membership;
 use crate::membership::identity::ClusterIdentity;
 use crate::membership::party::{ROLE_KINDS, RoleKind};

@@ -145,6 +145,18 @@ pub enum End<E> {
     Thread(io::Error),
 }
 
+impl<E> End<E> {
+    pub(crate) fn map<F>(self, change: impl FnOnce(E) -> F) -> End<F> {
+        match self {
+            End::Stopped => End::Stopped,
+            End::Source(error) => End::Source(error),
+            End::Turn(error) => End::Turn(change(error)),
+            End::Panicked => End::Panicked,
+            End::Thread(error) => End::Thread(error),
+        }
+    }
+}
+
 /// A pump that is not running yet.
 #[derive(Debug)]
 pub struct Pump<T: Threads, S> {

@@ -50,7 +50,8 @@ pub enum Input {
 #[derive(Debug, Serialize, Deserialize)]
 enum Entry<'a> {
     Input(Cow<'a, Input>),
-    /// The messages of one frame as the actor received them, with the actor id of the sender.
+    /// The messages of one frame as the actor received them, with the actor id of the sender. Only versions before
+    /// 0.1.3 write them.
     Frame(u64, #[serde(borrow, with = "serde_bytes")] Cow<'a, [u8]>),
 }
 
@@ -309,19 +310,20 @@ impl Recorder {
         self.with(|writer| writer.add(&Input::TimedOut(timer)));
     }
 
-    /// Adds the messages of a received frame to the recording, in their encoded form.
-    pub fn hear(&mut self, from: Id, messages: &[u8]) {
-        self.with(|writer| writer.write(&Entry::Frame(number_of(from), messages.into())));
-    }
-
     pub fn hear_request(&mut self, from: Id, request: CommandRef<'_>) {
         if self.is_on() {
-            self.hear_one(from, &Message::Request(request.to_command()));
+            self.hear(from, &Message::Request(request.to_command()));
         }
     }
 
-    pub fn hear_one(&mut self, from: Id, message: &Message) {
-        self.with(|writer| writer.add(&Input::Heard(number_of(from), message.clone())));
+    /// A snapshot is too large, and ends the recording.
+    #[inline]
+    pub fn hear(&mut self, from: Id, message: &Message) {
+        match message.parts().1 {
+            _ if !self.is_on() => {}
+            Message::Snapshot(_) => self.stop_recording(),
+            _ => self.with(|writer| writer.add(&Input::Heard(number_of(from), message.clone()))),
+        }
     }
 
     pub fn note<'a>(

@@ -2,14 +2,22 @@
 
 use std::sync::Arc;
 
+use stateright::actor::Id;
+
 use super::Header;
-use crate::membership::Membership;
 use crate::membership::identity::{ClusterDigest, ClusterIdentity};
 use crate::membership::party::Party;
+use crate::membership::{Membership, VERSION};
 
 #[derive(Clone, Debug)]
 pub struct Me {
     party: Party,
+    /// The actor's own id.
+    id: Id,
+    /// The first epoch that has named the role's disk; `None` while it waits for one.
+    pub since: Option<u32>,
+    /// The newest version of the protocol that the role speaks.
+    pub speaks: u8,
     name: String,
     membership: Arc<Membership>,
     cluster: Arc<ClusterIdentity>,
@@ -23,7 +31,19 @@ impl Me {
     pub fn new(party: Party, cluster: Arc<ClusterIdentity>) -> Self {
         let (digest, running) = (cluster.digest(), Arc::clone(&cluster));
         let (name, membership) = (cluster.role_name(party), Arc::new(Membership::from(&*cluster)));
-        Me { party, name, membership, cluster, digest, running, running_digest: digest }
+        let (id, since, speaks) = (party.id().unwrap_or_default(), Some(0), VERSION);
+        Me {
+            party,
+            id,
+            since,
+            speaks,
+            name,
+            membership,
+            cluster,
+            digest,
+            running,
+            running_digest: digest,
+        }
     }
 
     /// Sets the name of a role that need not be a founder.
@@ -32,7 +52,7 @@ impl Me {
     }
 
     pub fn with_members(self, party: Party, membership: Membership) -> Self {
-        Me { party, membership: Arc::new(membership), ..self }
+        Me { party, id: party.id().unwrap_or_default(), membership: Arc::new(membership), ..self }
     }
 
     pub fn membership(&self) -> &Membership {
@@ -52,6 +72,10 @@ impl Me {
 
     pub fn party(&self) -> Party {
         self.party
+    }
+
+    pub fn id(&self) -> Id {
+        self.id
     }
 
     /// The name of the role, such as "n2/acceptor".

@@ -27,6 +27,7 @@ pub mod greeting;
 pub mod keys;
 pub mod me;
 pub mod notice;
+pub mod reference;
 pub mod requests;
 pub mod trial;
 
@@ -360,8 +361,8 @@ pub(super) fn is_part(bytes: &[u8]) -> bool {
     bytes.get(4..6) == Some(&Kind::Part.name())
 }
 
-impl Opened<'_> {
-    pub fn body(&self) -> &[u8] {
+impl<'a> Opened<'a> {
+    pub fn body(&self) -> &'a [u8] {
         self.body
     }
 

@@ -6,14 +6,12 @@
 //! not affect the protocol, with one exception: if a notice shows that another member of the same cluster has a
 //! different configuration, a role that has never run does not take part.
 
-use std::time::{Duration, Instant};
-
 use serde::{Deserialize, Serialize};
 
 use super::{Framed, Kind};
-use crate::env::rate_limit::RateLimit;
-use crate::membership::identity::{Brief, ClusterIdentity, shown};
-use crate::membership::party::Party;
+use crate::membership::identity::Brief;
+use crate::membership::identity::ClusterIdentity;
+use crate::membership::identity::shown;
 
 /// The answer to a datagram that comes from another cluster or is addressed to another role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,49 +58,6 @@ impl Notice {
                 "{here} is of this cluster by another file: {differences}. All members and clients \
                  must have the file that the journals were made with"
             )
-        }
-    }
-}
-
-/// The rate limits for notices: ten per second to clients, and ten per second to members. Members of another cluster
-/// repeat their requests forever, so notices to members have a separate limit, and cannot use up the limit for clients.
-#[derive(Debug)]
-pub(crate) struct Notices {
-    clients: RateLimit,
-    members: RateLimit,
-}
-
-impl Notices {
-    pub fn new() -> Self {
-        let ten = || RateLimit::new(10, Duration::from_secs(1));
-        Notices { clients: ten(), members: ten() }
-    }
-
-    /// True if the host may send one more notice now.
-    pub fn allow(&mut self, to: Party, now: Instant) -> bool {
-        match to {
-            Party::Client => self.clients.allows(now),
-            Party::Leader(_) | Party::Acceptor(_) => self.members.allows(now),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::paxos::LeaderId;
-
-    #[test]
-    fn notices_are_limited_and_members_do_not_starve_clients() {
-        let (mut notices, now) = (Notices::new(), Instant::now());
-        let passed =
-            |notices: &mut Notices, to, now| (0..100).filter(|_| notices.allow(to, now)).count();
-        let member = Party::Leader(LeaderId(1));
-        assert_eq!(passed(&mut notices, member, now), 10);
-        assert_eq!(passed(&mut notices, Party::Client, now), 10);
-        for to in [member, Party::Client] {
-            assert_eq!(passed(&mut notices, to, now + Duration::from_millis(900)), 0);
-            assert_eq!(passed(&mut notices, to, now + Duration::from_secs(2)), 10);
         }
     }
 }

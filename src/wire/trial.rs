@@ -51,7 +51,6 @@ impl Room {
 #[cfg(test)]
 mod tests {
     use crate::codec;
-    use crate::paxos::LeaderId;
     use crate::wire::greeting::Greeting;
     use crate::wire::keys::Access;
     use crate::wire::trial::*;

@@ -12,11 +12,17 @@ use std::{fs, io};
 
 use super::common::{Temporary, environment, identity_of, new_journal, open as open_journal};
 use super::snapshots::{Gate, Incremental, numbered_put, stored};
+use crate::compat::HostError;
 use crate::env::Environment;
 use crate::env::counters::Counters;
 use crate::env::folder::Directory;
-use crate::host::admission::{Admission, Handshake, Opened};
-use crate::host::{Host, HostError, HostedActor, Ready};
+use crate::host::Host;
+use crate::host::actor::HostedActor;
+use crate::host::admission::{Admission, Opened};
+use crate::host::handshake::Handshake;
+use crate::host::services::Prepared;
+use crate::host::snapshots::Snapshots;
+use crate::host::stop::Stop;
 use crate::machine::kv::KvStore;
 use crate::membership::party::Party;
 use crate::net::pump::Turn;
@@ -33,7 +39,7 @@ use crate::storage::journal::identity::{Identity, JournalId};
 use crate::storage::journal::peers::{Peers, Remembered};
 use crate::storage::journal::segment::SEGMENT;
 use crate::storage::journal::{Journal, MemoryJournal};
-use crate::storage::snapshots::{Keeper, SnapshotDir, Transfer};
+use crate::storage::snapshots::{Keeper, SnapshotDir, Stored, Transfer};
 use crate::wire::datagram::{BATCH_BYTES, Datagram};
 use crate::wire::keys::Access;
 use crate::wire::me::Me;
@@ -139,14 +145,25 @@ fn accept(leader: u16) -> Message {
     })
 }
 
+fn prepared<A, J>(party: Party, actor: A, journal: J) -> Prepared<A, J> {
+    Prepared::new(me(party), actor, journal, &environment(&VirtualClock::default(), 1))
+}
+
+/// The second leader, with these snapshots.
+fn with_snapshots<J>(keeper: Keeper, last: Option<Stored>, journal: J) -> Prepared<Node, J> {
+    let mut prepared = prepared(leader(1), follower(Timing::NEVER), journal);
+    prepared.storage = last.as_ref().map(|it| Storage(vec![Record::Snapshot(it.snapshot.clone())]));
+    prepared.services.leader.as_mut().unwrap().snapshots = Snapshots::new(keeper, last);
+    prepared
+}
+
 fn start<J: Journal>(
     storage: Option<Storage>,
     journal: J,
     log: &Log,
     counters: Arc<Counters>,
-) -> Result<Host<Node, Log, J>, HostError> {
-    let (me, actor) = (me(ACCEPTOR), acceptor());
-    let ready = Ready { storage, ..Ready::new(me, actor, journal) };
+) -> Result<Host<Node, Log, J>, Stop> {
+    let ready = Prepared { storage, ..prepared(ACCEPTOR, acceptor(), journal) };
     Host::start(ready, log.clone(), counters, environment(&VirtualClock::default(), 1))
 }
 
@@ -209,7 +226,7 @@ fn a_disk_that_fails_stops_the_node_before_it_speaks() {
             host.turn(&mut vec![datagram(0, &[message])]).unwrap();
         }
         assert_eq!(log.take().len(), saves, "each is answered");
-        let error = host.turn(&mut vec![datagram(1, &[prepare(1)])]).unwrap_err();
+        let error = HostError::from(host.turn(&mut vec![datagram(1, &[prepare(1)])]).unwrap_err());
         assert!(matches!(error, HostError::Journal(_)));
         assert!(error.to_string().contains("nothing more is sent"), "{error}");
         assert_eq!(log.take(), vec![]);
@@ -442,7 +459,7 @@ fn messages_that_came_during_a_save_are_heard_before_timers_fire() {
     let node = SavesRequests(follower(timing));
     let (log, clock) = (Log::default(), VirtualClock::default());
     let journal = Slow(clock.clone());
-    let ready = Ready::new(me(leader(1)), node, journal);
+    let ready = prepared(leader(1), node, journal);
     let environment = environment(&clock, 1);
     let mut host = Host::start(ready, log.clone(), Arc::default(), environment).unwrap();
     let said = |messages| from(me(leader(0)).header(leader(1), 0), messages);
@@ -485,7 +502,7 @@ impl Transport for Nowhere {
 #[test]
 fn a_turn_with_many_short_requests_sends_its_answers_before_they_pile_up() {
     let used = |datagrams: usize| {
-        let ready = Ready::new(me(leader(1)), follower(Timing::NEVER), MemoryJournal::default());
+        let ready = prepared(leader(1), follower(Timing::NEVER), MemoryJournal::default());
         let environment = environment(&VirtualClock::default(), 1);
         let mut host = Host::start(ready, Nowhere, Arc::default(), environment).unwrap();
         let mut frame = Frame::new(me(Party::Client).header(leader(1), 0), usize::MAX);
@@ -510,8 +527,7 @@ fn a_follower_knows_the_decrees_after_a_fetched_snapshot_at_once() {
     });
     other.put(&stored(5, 100), None).unwrap();
     let (mut other, keeper) = (Keeper::new(other), Keeper::new(own));
-    let (node, journal) = (follower(Timing::NEVER), MemoryJournal::default());
-    let ready = Ready { keeper, ..Ready::new(me(leader(1)), node, journal) };
+    let ready = with_snapshots(keeper, None, MemoryJournal::default());
     let mut host = Host::start(ready, Log::default(), Arc::default(), environment).unwrap();
 
     let header = me(leader(0)).header(leader(1), 0);
@@ -545,10 +561,8 @@ fn a_leader_sends_trimmed_decrees_from_its_increments() {
     let mut saved =
         Incremental::new(&SnapshotDir::new(&environment, Path::new("own"), &cluster, &machine));
     saved.apply(4, 5);
-    let (keeper, chain, log) = (saved.keeper, saved.last.chain, Log::default());
-    let storage = Some(Storage(vec![Record::Snapshot(saved.last.snapshot)]));
-    let ready = Ready::new(me(leader(1)), follower(Timing::NEVER), MemoryJournal::default());
-    let ready = Ready { keeper, chain, storage, ..ready };
+    let (ready, log) =
+        (with_snapshots(saved.keeper, Some(saved.last), MemoryJournal::default()), Log::default());
     let mut host = Host::start(ready, log.clone(), Arc::default(), environment).unwrap();
 
     let (first, until) = (Instance(3), Instance(9));
@@ -562,7 +576,7 @@ fn a_leader_sends_trimmed_decrees_from_its_increments() {
 #[test]
 fn heartbeats_repeat_a_request_for_decrees_only_once_the_pages_have_stopped() {
     let (log, clock) = (Log::default(), VirtualClock::default());
-    let ready = Ready::new(me(leader(1)), follower(Timing::NEVER), MemoryJournal::default());
+    let ready = prepared(leader(1), follower(Timing::NEVER), MemoryJournal::default());
     let mut host = Host::start(ready, log.clone(), Arc::default(), environment(&clock, 1)).unwrap();
     let mut asks = |message: &Message| {
         host.turn(&mut vec![from(
@@ -597,7 +611,7 @@ fn a_backup_leaves_the_log_as_it_is() {
     let dir = SnapshotDir::new(&environment, Path::new("own"), &cluster, &machine);
     let (sent, journal) = (Sent::default(), MemoryJournal::default());
     let keeper = Keeper::new(dir.clone());
-    let ready = Ready { keeper, ..Ready::new(me(leader(1)), follower(Timing::NEVER), journal) };
+    let ready = with_snapshots(keeper, None, journal);
     let mut host = Host::start(ready, sent.clone(), Arc::default(), environment).unwrap();
     let decrees = vec![Decree::Noop; 4];
     let chosen = Message::Chosen {
@@ -642,7 +656,7 @@ fn a_folder_is_unlocked_after_its_snapshot_threads_have_ended() {
     let folder = Temporary::new("unlocked");
     for reads in [false, true] {
         let (gate, keeper) = Gate::keeper(&folder, reads);
-        let ready = Ready { keeper, ..Ready::new(me(ACCEPTOR), acceptor(), Unlocks(gate.clone())) };
+        let ready = with_snapshots(keeper, None, Unlocks(gate.clone()));
         let environment = environment(&VirtualClock::default(), 1);
         drop(Host::start(ready, Log::default(), Arc::default(), environment).unwrap());
         assert!(!gate.was_in_time(), "reads: {reads}");
@@ -657,14 +671,13 @@ fn a_host_stops_before_it_says_what_it_has_not_saved() {
     let Role::Acceptor(role) = acceptor().role().clone() else { unreachable!() };
     let actor = Node::new(Role::Acceptor(role), Saving::Nothing, Timing::NEVER);
     let storage = Some(Storage(vec![Record::Promised(ballot(0))]));
-    let (me, journal) = (me(ACCEPTOR), MemoryJournal::default());
-    let ready = Ready { storage, ..Ready::new(me, actor, journal) };
+    let ready = Prepared { storage, ..prepared(ACCEPTOR, actor, MemoryJournal::default()) };
     let environment = environment(&VirtualClock::default(), 1);
     let mut host = Host::start(ready, log.clone(), Arc::default(), environment).unwrap();
     host.turn(&mut vec![datagram(0, &[prepare(0)])]).unwrap();
     assert_eq!(log.take().len(), 1, "that was saved in an earlier life");
     let broken = host.turn(&mut vec![datagram(1, &[prepare(1)])]);
-    assert!(matches!(broken, Err(HostError::Broken(_))));
+    assert!(matches!(broken, Err(Stop::Broken(_))));
     assert_eq!(log.take(), []);
 }
 
@@ -757,12 +770,12 @@ fn acceptor_host(name: &str, age: u64) -> AcceptorHost {
     let owner = Identity { cluster: me.cluster().clone(), member: "n1/acceptor".to_owned() };
     let peers = Peers::open(Box::new(Directory::look(&folder)), &owner).unwrap();
     let opened = Opened { journal: JournalId(3), life: LIFE, began: age };
-    let admission = Admission::new((ACCEPTOR, opened), peers, &BTreeSet::new(), Instant::now());
+    let admission = Admission::new(ACCEPTOR, opened, peers, &BTreeSet::new(), Instant::now());
     let (sent, journal) = (Sent::default(), Counted::default());
     *journal.1.lock().unwrap() = age;
     let counters = Arc::new(Counters::default());
-    let (admission, journal_) = (Some(admission), journal.clone());
-    let ready = Ready { admission, ..Ready::new(me, node, journal_) };
+    let mut ready = prepared(ACCEPTOR, node, journal.clone());
+    ready.services.admission = Some(admission);
     // The clock does not advance in these tests.
     let environment = environment(&VirtualClock::default(), 1);
     let host = Host::start(ready, sent.clone(), Arc::clone(&counters), environment).unwrap();
@@ -785,7 +798,7 @@ fn acceptor_host(name: &str, age: u64) -> AcceptorHost {
 
 impl AcceptorHost {
     /// Delivers a message from n2/leader, whose journal has this age.
-    fn hear(&mut self, age: u64, message: &impl Framed) -> Result<(), HostError> {
+    fn hear(&mut self, age: u64, message: &impl Framed) -> Result<(), Stop> {
         self.host.turn(&mut vec![received(encode_one(header(age), message).unwrap())])
     }
 
@@ -907,7 +920,8 @@ fn a_member_that_has_lost_something_says_nothing_more() {
             let objection = Handshake { remembers: before, ..handshake() };
             let first = received(encode_one(header(0), &prepare(1)).unwrap());
             let second = received(encode_one(header(0), &objection).unwrap());
-            let error = acceptor.host.turn(&mut vec![first, second]).unwrap_err().to_string();
+            let error = HostError::from(acceptor.host.turn(&mut vec![first, second]).unwrap_err())
+                .to_string();
             assert!(error.contains(words), "{error}");
             assert!(error.contains("synod member replace"), "{error}");
             assert!(acceptor.said().is_empty() && acceptor.journal.0.storage().is_none());
@@ -922,7 +936,7 @@ fn leaders_with_different_histories_report_different_digests() {
     let command = Decree::Command(Command { id, acknowledged: 0, payload: [].into() });
     let [one, other] = [Decree::Noop, command].map(|last| {
         let (sent, journal) = (Sent::default(), MemoryJournal::default());
-        let ready = Ready::new(me(leader(1)), follower(Timing::NEVER), journal);
+        let ready = prepared(leader(1), follower(Timing::NEVER), journal);
         let environment = environment(&VirtualClock::default(), 1);
         let mut host = Host::start(ready, sent.clone(), Arc::default(), environment).unwrap();
         let decrees = vec![Decree::Noop, last];

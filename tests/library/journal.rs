@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
 use super::common::{Temporary, identity, new_journal, open, vote};
+use crate::compat::HostError;
 use crate::env::folder::{Directory, Folder};
-use crate::host::HostError;
 use crate::paxos::limits::{MAX_COMMAND, MAX_DATAGRAM};
 use crate::paxos::{Ballot, Decree, Instance, LeaderId, Record, Standing, Vote};
 use crate::simulation::disk::{Disk, SECTOR};

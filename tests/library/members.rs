@@ -14,7 +14,7 @@ use crate::client::driver::ClientError;
 use crate::client::health::judge;
 use crate::client::status_client::StatusClient;
 use crate::client::{Client, MOST_BYTES, MOST_REQUESTS, Pending, SharedClient};
-use crate::host::HostError;
+use crate::compat::HostError;
 use crate::machine::Ledger;
 use crate::machine::kv::{KvCommand, KvStore};
 use crate::member::Member;

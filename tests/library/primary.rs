@@ -8,8 +8,8 @@ use super::common::environment;
 use super::host::{Sent, received};
 use super::unlike::Watch;
 use crate::config::ClusterConfig;
-use crate::host::references::Reference;
-use crate::host::{Host, Ready};
+use crate::host::Host;
+use crate::host::services::Prepared;
 use crate::membership::party::Party;
 use crate::net::pump::Turn;
 use crate::paxos::*;
@@ -17,6 +17,7 @@ use crate::simulation::environment::VirtualClock;
 use crate::status::{Report, StatusRequest};
 use crate::storage::journal::MemoryJournal;
 use crate::wire::me::Me;
+use crate::wire::reference::Reference;
 use crate::wire::{Framed, encode_one, open};
 
 const LEADER: Party = Party::Leader(LeaderId(0));
@@ -40,14 +41,15 @@ impl Primary {
         let mut config: ClusterConfig =
             ClusterConfig::sample("one", 1, 7101).unwrap().parse().unwrap();
         config.limits = limits;
-        let role = config.role((LEADER, Default::default()), machine).unwrap();
+        let role = config.role(LEADER, Default::default(), machine).unwrap();
         let actor = Node::new(role, Saving::Changes, config.timing.clone());
-        let ready = Ready::new(
+        let (sent, clock) = (Sent::default(), VirtualClock::default());
+        let ready = Prepared::new(
             Me::new(LEADER, Arc::new(config.identity())),
             actor,
             MemoryJournal::default(),
+            &environment(&clock, 1),
         );
-        let (sent, clock) = (Sent::default(), VirtualClock::default());
         let host =
             Host::start(ready, sent.clone(), Arc::default(), environment(&clock, 1)).unwrap();
         let mut primary = Primary { config, host, sent, clock };

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use stateright::actor::{Actor, Out};
 
 use super::common::Temporary;
-use crate::codec::to_vec;
 use crate::config::ClusterConfig;
 use crate::env::Environment;
 use crate::membership::party::Party;
@@ -61,7 +60,7 @@ impl Recordings {
 
     fn start_as(&self, party: Party, found: &[Record], most: usize) -> Life {
         let role =
-            self.config.role((party, Default::default()), self.config.machine.start()).unwrap();
+            self.config.role(party, Default::default(), self.config.machine.start()).unwrap();
         let node = Node::new(role, Saving::Changes, self.config.timing.clone());
         let (mut recorder, mut out) = (self.recorder(party, most), Out::new());
         let storage = (!found.is_empty()).then(|| Storage(found.to_vec()));
@@ -88,7 +87,7 @@ impl Life {
 
     fn hear_from(&mut self, src: Party, message: Message) {
         let (src, mut out) = (src.id().unwrap(), Out::new());
-        self.recorder.hear(src, &to_vec(&message, 1 << 20).unwrap());
+        self.recorder.hear(src, &message);
         self.node.on_admitted(&mut self.state, src, message, &mut out);
         self.recorder.note(out.iter());
         self.recorder.end_turn();
@@ -221,7 +220,7 @@ fn a_step_that_the_actor_would_not_take_is_found() {
     let mut life = recordings.start(&[], MOST);
     let prepare = Message::Prepare { ballot: ballot(5), from: Instance(0), pages: 1 };
     let src = LEADER.id().unwrap();
-    life.recorder.hear(src, &to_vec(&prepare, 1 << 20).unwrap());
+    life.recorder.hear(src, &prepare);
     // The test records a promise request, but does not deliver it to the acceptor.
     life.votes(0..20);
     let replayed = recordings.replay().unwrap();

@@ -10,7 +10,8 @@ use std::time::Duration;
 use stateright::actor::Id;
 
 use super::common::{environment, identity_of};
-use crate::host::{Host, Ready};
+use crate::host::Host;
+use crate::host::services::Prepared;
 use crate::machine::batch::{KvCondition, KvOperation};
 use crate::machine::kv::{KvCommand, KvStore};
 use crate::membership::party::Party;
@@ -96,12 +97,13 @@ impl Primary {
             setup: Arc::new(Setup::new(members, limits)),
         });
         let timing = Timing { propose: Some(Duration::ZERO..Duration::ZERO), ..Timing::NEVER };
-        let ready = Ready::new(
+        let (sent, clock) = (Sent::default(), VirtualClock::default());
+        let ready = Prepared::new(
             me(LEADER),
             Node::new(role, Saving::Changes, timing),
             MemoryJournal::default(),
+            &environment(&clock, 1),
         );
-        let (sent, clock) = (Sent::default(), VirtualClock::default());
         let host =
             Host::start(ready, sent.clone(), Arc::default(), environment(&clock, 1)).unwrap();
         let mut primary = Primary { host, clock, sent, answers: VecDeque::new(), reports: 0 };

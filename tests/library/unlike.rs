@@ -14,7 +14,8 @@ use stateright::actor::Id;
 use super::common::{Cluster, three_members};
 use crate::env::folder::Folder;
 use crate::env::{Clock, Environment};
-use crate::host::{Host, Ready};
+use crate::host::Host;
+use crate::host::services::Prepared;
 use crate::member::Installation;
 use crate::membership::party::Party;
 use crate::net::pump::Turn;
@@ -104,9 +105,9 @@ impl Lab {
         hosts.clear();
         let (name, machine) = (&self.config.members[member].name, AnyStateMachine::new(machine));
         let installed = Installation::new(&self.config, Path::new("/"), name, environment).unwrap();
-        let prepare = |(kind, _)| installed.prepare(kind, &machine, &[].into()).unwrap().ready;
+        let prepare = |(kind, _)| installed.prepare(kind, &machine, &[].into()).unwrap().role;
         let mut roles: Vec<_> = installed.roles().map(prepare).collect();
-        Ready::together(roles.iter_mut());
+        Prepared::together(roles.iter_mut().collect());
         let start =
             |role| Host::start(role, self.wire.clone(), Arc::default(), environment.clone());
         hosts.extend(roles.into_iter().map(|role| start(role).unwrap()));
@@ -128,7 +129,7 @@ impl Lab {
             for host in self.computers.iter_mut().flat_map(|it| &mut it.hosts) {
                 let from = ([10, 0, 0, 1], 9).into();
                 let mut batch: Vec<_> =
-                    to(host.party()).map(|it| Datagram::new(from, it)).collect();
+                    to(host.me().party()).map(|it| Datagram::new(from, it)).collect();
                 if !batch.is_empty() || host.deadline().is_some_and(|at| at <= self.clock.now()) {
                     host.turn(&mut batch).unwrap();
                 }
@@ -137,7 +138,7 @@ impl Lab {
     }
 
     pub(super) fn actors(&self, member: usize) -> impl Iterator<Item = &Node> {
-        self.computers[member].hosts.iter().map(Host::actor)
+        self.computers[member].hosts.iter().map(|host| &host.core.actor)
     }
 
     fn leader(&self, member: usize) -> Option<&leader::State> {

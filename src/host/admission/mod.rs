@@ -63,23 +63,22 @@
 //! The handshake is not part of the protocol, and the actors do not notice it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use serde::{Deserialize, Serialize};
-
-use super::HostError;
+use super::handshake::Handshake;
+use super::outbox::{Outbox, Parcel};
+use super::stop::Stop;
+use super::view::View;
 use crate::env::rate_limit::RateLimit;
 use crate::membership::party::Party;
-use crate::membership::{Membership, Post};
+use crate::membership::{Membership, Post, Stage};
 use crate::paxos::DiskId;
-use crate::storage::journal::Journal;
 use crate::storage::journal::identity::JournalId;
 use crate::storage::journal::peers::{Peers, Remembered};
+use crate::wire::Header;
 use crate::wire::notice::Notice;
-use crate::wire::{Framed, Kind};
 
 /// The interval at which a waiting role sends handshakes.
 const WAITING_INTERVAL: Duration = Duration::from_millis(50);
@@ -90,26 +89,6 @@ const RUNNING_INTERVAL: Duration = Duration::from_secs(1);
 const GLANCE: Duration = Duration::from_millis(5);
 /// The interval at which a waiting role logs what it is waiting for.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
-
-/// A handshake from one role to another. The header of a handshake's datagram contains the age of the sender's journal.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Handshake {
-    /// The last epoch that the sender knows.
-    pub epoch: u32,
-    pub journal: JournalId,
-    /// The name of the sender's current life.
-    pub life: u128,
-    /// The number of entries that the sender's journal had when this life began.
-    pub began: u64,
-    /// What the sender remembers about the addressee's journal, if anything.
-    pub remembers: Option<Remembered>,
-    /// True if the sender expects an answer.
-    pub asks: bool,
-}
-
-impl Framed for Handshake {
-    const KIND: Kind = Kind::Handshake;
-}
 
 /// The journal of a role, as it was when the role started.
 #[derive(Clone, Copy, Debug)]
@@ -129,6 +108,10 @@ pub struct Admission {
     others: BTreeMap<Party, Other>,
     /// The last epoch that the role knows.
     epoch: u32,
+    /// The stage whose members `others` are; `None` until the role is named.
+    followed: Option<Stage>,
+    /// True while the journal gets the entry that makes it older.
+    marks: bool,
     /// The rule that must be met before the role takes part.
     rule: Rule,
     /// True once enough peers have confirmed the journal. The other role of the member reads it, too.
@@ -192,7 +175,8 @@ impl Other {
 impl Admission {
     /// Creates the admission for the role `me`. The members in `without` will never answer.
     pub fn new(
-        (me, own): (Party, Opened),
+        me: Party,
+        own: Opened,
         peers: Peers,
         without: &BTreeSet<String>,
         now: Instant,
@@ -211,6 +195,8 @@ impl Admission {
             others,
             rule,
             epoch: 0,
+            followed: None,
+            marks: false,
             is_confirmed: Arc::default(),
             sibling: None,
             glances_at: None,
@@ -219,7 +205,7 @@ impl Admission {
             disputed: false,
             asks_at: now,
             logs_at: now + LOG_INTERVAL / 10,
-            warnings: RateLimit::of_warnings(),
+            warnings: RateLimit::default(),
         }
     }
 
@@ -230,7 +216,7 @@ impl Admission {
     }
 
     /// Continues with these members, among which this role has the place `me`.
-    pub(super) fn follow(&mut self, me: Party, membership: &Membership, now: Instant) {
+    fn follow(&mut self, me: Party, membership: &Membership, now: Instant) {
         let mut before = std::mem::take(&mut self.others);
         for post in membership.needed().filter(|post| post.party != me) {
             let same = before
@@ -324,34 +310,34 @@ impl Admission {
         Some(format!("{name} runs the state machine {machine}, and not {}", self.peers.machine()))
     }
 
-    /// Lets the role take part if enough peers have confirmed its journal. Returns true if the role takes part. The
-    /// decision to take part is saved before the call returns.
-    pub(super) fn may_take_part(
-        &mut self,
-        journal: &mut impl Journal,
-        now: Instant,
-    ) -> Result<bool, HostError> {
+    /// Lets the role take part if enough peers have confirmed its journal, which has this age. The decision is saved
+    /// before the call returns.
+    fn decide(&mut self, age: u64, now: Instant) -> Result<Decision, Stop> {
         if self.takes_part() {
-            return Ok(true);
+            return Ok(Decision::TakePart);
         }
-        let is_confirmed = self.silent().next().is_none();
-        self.is_confirmed.fetch_or(is_confirmed, Ordering::Relaxed);
-        self.glances_at = None;
-        if !self.waits_for().is_empty() {
-            self.glances_at = (is_confirmed && self.sibling.is_some()).then_some(now + GLANCE);
-            self.log_waiting(now);
-            return Ok(false);
-        }
-        self.peers.join().map_err(HostError::Journal)?;
-        // A copy from before the first start must pass the stricter rule for first starts.
-        if !self.rule.first_time {
-            journal.mark_start().map_err(HostError::Journal)?;
-            (self.announced, self.asks_at) = (journal.age(), now);
+        if self.marks {
+            (self.marks, self.announced, self.asks_at) = (false, age, now);
             self.others.values_mut().for_each(|other| other.confirmed = false);
+        } else {
+            let is_confirmed = self.silent().next().is_none();
+            self.is_confirmed.fetch_or(is_confirmed, Ordering::Relaxed);
+            self.glances_at = None;
+            if !self.waits_for().is_empty() {
+                self.glances_at = (is_confirmed && self.sibling.is_some()).then_some(now + GLANCE);
+                self.log_waiting(now);
+                return Ok(Decision::Wait);
+            }
+            self.peers.join().map_err(Stop::Journal)?;
+            // A copy from before the first start must pass the stricter rule for first starts.
+            if !self.rule.first_time {
+                self.marks = true;
+                return Ok(Decision::MarkStart);
+            }
         }
         self.takes_part.store(true, Ordering::Relaxed);
         self.rule.first_time = false;
-        Ok(true)
+        Ok(Decision::TakePart)
     }
 
     /// Logs at regular intervals what the role is waiting for.
@@ -400,22 +386,13 @@ impl Admission {
     }
 
     /// The time at which the admission must run even if no datagram arrives.
-    pub(super) fn deadline(&self) -> Option<Instant> {
+    fn due_at(&self) -> Option<Instant> {
         let asks = self.missing().next().map(|_| self.asks_at);
         asks.into_iter().chain(self.peers.save_at()).chain(self.glances_at).min()
     }
 
-    /// Saves the ages of the peers' journals if a save is due. Returns true if they were saved.
-    pub(super) fn save(&mut self, now: Instant) -> io::Result<bool> {
-        self.peers.save(now)
-    }
-
-    pub(super) fn save_now(&mut self) -> io::Result<()> {
-        self.peers.save_now()
-    }
-
     /// The handshakes that the role must send now, with their addressees.
-    pub(super) fn due(&mut self, now: Instant) -> Vec<(Party, Handshake)> {
+    fn due(&mut self, now: Instant) -> Vec<(Party, Handshake)> {
         if now < self.asks_at {
             return Vec::new();
         }
@@ -425,7 +402,7 @@ impl Admission {
 
     /// Returns false if another role's journal is not the remembered one, or is an older copy of it. A role ignores all
     /// messages from a role whose journal is wrong or too old.
-    pub(super) fn trusts(&self, from: Party) -> bool {
+    fn is_sound(&self, from: Party) -> bool {
         self.others.get(&from).is_none_or(|other| other.heard != Heard::Unsound)
     }
 
@@ -437,7 +414,7 @@ impl Admission {
     /// Stores the age of another role's journal; each datagram from that role contains this age in its header. If the
     /// sender has not sent a handshake in its current life, the age is ignored, and the next handshakes also go to the
     /// sender.
-    pub(super) fn note(&mut self, from: Party, (life, age): (u32, u64), now: Instant) {
+    fn note(&mut self, from: Party, life: u32, age: u64, now: Instant) {
         let Some(other) = self.others.get_mut(&from) else { return };
         match other.heard {
             Heard::Sound { life: greeted, began } if tag(greeted) == life => {
@@ -470,12 +447,13 @@ impl Admission {
 
     /// Handles a handshake from another role, whose journal has this age. Returns the answer, if any. An error means
     /// that this role must stop.
-    pub(super) fn hear(
+    fn hear(
         &mut self,
-        (from, age): (Party, u64),
+        from: Party,
+        age: u64,
         handshake: &Handshake,
         now: Instant,
-    ) -> Result<Answer, HostError> {
+    ) -> Result<Answer, Stop> {
         if handshake.epoch != self.epoch {
             return Ok(Answer::Nothing);
         }
@@ -483,13 +461,13 @@ impl Admission {
         let Some(other) = self.others.get_mut(&from) else { return Ok(Answer::Rejected) };
         let peer = other.name.clone();
         if let Some(known) = handshake.remembers {
-            let member = self.peers.member().to_owned();
+            let role = self.peers.member().to_owned();
             if known.journal != self.own.journal {
-                return Err(HostError::Lost { member, peer });
+                return Err(Stop::Lost { role, peer });
             }
             if known.life != self.own.life && known.age > self.own.began {
                 let (remembered, found) = (known.age, self.own.began);
-                return Err(HostError::WentBack { member, peer, remembered, found });
+                return Err(Stop::WentBack { role, peer, remembered, found });
             }
         }
         if !counts {
@@ -497,7 +475,7 @@ impl Admission {
         }
         let Handshake { journal, life, began, .. } = *handshake;
         let known = self.peers.remember(&peer, Remembered { journal, life, age });
-        let known = known.map_err(HostError::Journal)?;
+        let known = known.map_err(Stop::Journal)?;
         let sound = known.journal == journal && (known.life == life || began >= known.age);
         if sound {
             self.peers.note(&peer, (life, began), age, now);
@@ -538,13 +516,100 @@ impl Admission {
     }
 }
 
+/// The service.
+impl Admission {
+    /// Returns false while no epoch has named the role.
+    fn look_at_members(&mut self, view: View<'_>) -> bool {
+        let stage = view.me.since.map(|_| view.membership().stage());
+        if std::mem::replace(&mut self.followed, stage) != stage {
+            self.follow(view.me.party(), view.membership(), view.now);
+        }
+        stage.is_some()
+    }
+
+    /// Notes the age in a header. Returns false if the sender's journal is lost, or is an older copy.
+    pub(super) fn trusts(&mut self, header: &Header, view: View<'_>) -> bool {
+        self.look_at_members(view);
+        self.note(header.from, header.life, header.age, view.now);
+        self.is_sound(header.from)
+    }
+
+    pub(super) fn on_handshake(
+        &mut self,
+        &Header { from, age, .. }: &Header,
+        handshake: &Handshake,
+        view: View<'_>,
+        out: &mut Outbox,
+    ) -> Result<(), Stop> {
+        let answer = match self.look_at_members(view) {
+            true => self.hear(from, age, handshake, view.now)?,
+            false => Answer::Rejected,
+        };
+        match (answer, from.id()) {
+            (Answer::Handshake(answer), Some(to)) => out.send(to, Parcel::Handshake(answer)),
+            (Answer::Nothing, _) => {}
+            _ => out.reject(from, handshake),
+        }
+        Ok(())
+    }
+
+    /// Sends the handshakes that are due, and returns true if the role takes part. `age` is that of its journal.
+    pub(super) fn poll(
+        &mut self,
+        age: u64,
+        view: View<'_>,
+        out: &mut Outbox,
+    ) -> Result<bool, Stop> {
+        if !self.look_at_members(view) {
+            return Ok(false);
+        }
+        if self.peers.save_at().is_some_and(|at| at <= view.now) {
+            let began = view.environment.now();
+            match self.peers.save(view.now) {
+                Ok(_) => out.synced = Some(view.environment.now().saturating_duration_since(began)),
+                Err(error) if self.warnings.allows(view.now) => {
+                    tracing::warn!("{UNSAVED}: {error}")
+                }
+                Err(_) => {}
+            }
+        }
+        let decision = self.decide(age, view.now)?;
+        out.marks_start = decision == Decision::MarkStart;
+        for (to, handshake) in if out.marks_start { Vec::new() } else { self.due(view.now) } {
+            to.id().into_iter().for_each(|to| out.send(to, Parcel::Handshake(handshake.clone())));
+        }
+        Ok(decision == Decision::TakePart)
+    }
+
+    pub(super) fn deadline(&self, view: View<'_>) -> Option<Instant> {
+        view.me.since.and(self.due_at())
+    }
+
+    /// Saves the ages of the peers' journals. After an orderly stop, this role thus detects any older copy of them.
+    pub(super) fn on_stop(&mut self) {
+        if let Err(error) = self.peers.save_now() {
+            tracing::warn!("{UNSAVED}: {error}");
+        }
+    }
+}
+
+const UNSAVED: &str = "cannot save how old the others' journals are";
+
 /// The bits of a life's name that every header contains, which are enough to distinguish two lives of a role.
 fn tag(life: u128) -> u32 {
     life as u32
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+enum Decision {
+    Wait,
+    /// The journal must get one more entry. The next decision is to take part.
+    MarkStart,
+    TakePart,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Answer {
     /// The role sends this handshake as its answer.
     Handshake(Handshake),
     /// The role sends no answer.

@@ -1,6 +1,7 @@
 //! Tests the admission of roles on real folders, but without a network.
 
 use super::*;
+use crate::compat::HostError;
 use crate::env::folder::Directory;
 use crate::env::{Random, SystemRandom};
 use crate::membership::identity::{ClusterId, ClusterIdentity, MemberRoles};
@@ -36,22 +37,14 @@ struct Up {
     age: u64,
 }
 
-/// A journal of which only the number of entries is kept.
-pub(super) struct Entries<'a>(pub(super) &'a mut u64);
-
-impl Journal for Entries<'_> {
-    fn append(&mut self, _: Vec<crate::paxos::Record>) -> io::Result<()> {
-        *self.0 += 1;
-        Ok(())
+/// Whether a role takes part. Its journal has this age, and grows as a host would let it.
+pub(super) fn admit(admission: &mut Admission, age: &mut u64, now: Instant) -> bool {
+    let decision = admission.decide(*age, now).unwrap();
+    if decision != Decision::MarkStart {
+        return decision == Decision::TakePart;
     }
-
-    fn mark_start(&mut self) -> io::Result<()> {
-        self.append(Vec::new())
-    }
-
-    fn age(&self) -> u64 {
-        *self.0
-    }
+    *age += 1;
+    admit(admission, age, now)
 }
 
 impl Disks {
@@ -85,7 +78,7 @@ impl Disks {
         let without = without.iter().map(|name| (*name).to_owned()).collect();
         let life = SystemRandom.unique().unwrap();
         let opened = Opened { journal: JournalId(journal), life, began: age };
-        Up { admission: Admission::new((role, opened), peers, &without, Instant::now()), age }
+        Up { admission: Admission::new(role, opened, peers, &without, Instant::now()), age }
     }
 }
 
@@ -119,14 +112,14 @@ fn later() -> Instant {
 }
 
 /// Lets one role send its handshakes, and delivers all answers between the running roles.
-fn meet(from: Party, up: &mut Roles) -> Result<(), HostError> {
+fn meet(from: Party, up: &mut Roles) -> Result<(), Stop> {
     let now = later();
     let due = up.get_mut(&from).unwrap().admission.due(now);
     let mut said: Vec<_> = due.into_iter().map(|(to, it)| (from, to, it)).collect();
     while let Some((from, to, handshake)) = said.pop() {
         let age = up[&from].age;
         let Some(hearer) = up.get_mut(&to) else { continue };
-        match hearer.admission.hear((from, age), &handshake, now)? {
+        match hearer.admission.hear(from, age, &handshake, now)? {
             Answer::Handshake(answer) => said.push((to, from, answer)),
             Answer::Nothing => {}
             Answer::Rejected => panic!("{handshake:?} was rejected"),
@@ -137,7 +130,7 @@ fn meet(from: Party, up: &mut Roles) -> Result<(), HostError> {
 
 fn takes_part(up: &mut Roles, role: Party) -> bool {
     let Up { admission, age } = up.get_mut(&role).unwrap();
-    admission.may_take_part(&mut Entries(age), later()).unwrap()
+    admit(admission, age, later())
 }
 
 /// Starts all roles of these members with empty journals, and exchanges their handshakes.
@@ -196,10 +189,10 @@ fn no_delay_replaces_an_answer() {
     let now = later() + WAITING_INTERVAL;
     for asked in 0..1000 {
         let now = now + WAITING_INTERVAL * asked;
-        assert!(!alone.may_take_part(&mut Entries(&mut 0), now).unwrap());
+        assert!(!admit(alone, &mut 0, now));
         alone.due(now);
         assert!(alone.due(now).is_empty());
-        assert_eq!(alone.deadline(), Some(now + WAITING_INTERVAL));
+        assert_eq!(alone.due_at(), Some(now + WAITING_INTERVAL));
     }
     let waits = alone.waits_for();
     assert_eq!(waits, ["n3/leader", "n3/acceptor"]);
@@ -235,8 +228,8 @@ fn has_run(name: &str) -> Disks {
     for (role, other) in &mut up {
         if *role != acceptor(1) {
             let life = life_of(other, acceptor(1));
-            other.admission.note(acceptor(1), (life, 100), later());
-            other.admission.save_now().unwrap();
+            other.admission.note(acceptor(1), life, 100, later());
+            other.admission.peers.save_now().unwrap();
         }
     }
     disks
@@ -260,7 +253,7 @@ fn a_later_start_needs_a_quorum() {
 }
 
 /// Starts both roles of n1 with journals of these ages. Returns how their handshakes end.
-fn restart_n1(disks: &Disks, up: &mut Roles, ages: [u64; 2]) -> [Result<bool, HostError>; 2] {
+fn restart_n1(disks: &Disks, up: &mut Roles, ages: [u64; 2]) -> [Result<bool, Stop>; 2] {
     let roles = [leader(1), acceptor(1)];
     // The roles of a copy agree with each other, so only other members can object.
     let mut both =
@@ -291,7 +284,7 @@ fn a_copy_from_before_a_start_is_refused_although_nothing_was_saved_since() {
     assert!(matches!(restart_n1(&disks, &mut up, [0, 100]), [Ok(true), Ok(true)]));
     let again = restart_n1(&disks, &mut up, [0, 100]);
     assert!(
-        matches!(again, [Ok(false) | Err(_), Err(HostError::WentBack { remembered: 101, .. })]),
+        matches!(again, [Ok(false) | Err(_), Err(Stop::WentBack { remembered: 101, .. })]),
         "{again:?}"
     );
     assert_eq!(
@@ -321,11 +314,15 @@ fn a_role_remembered_with_another_journal_stops() {
             (leader(2), disks.start(leader(2), 2, 0, &[])),
             (acceptor(1), disks.start(acceptor(1), 77, age, &[])),
         ]);
-        let error = meet(first, &mut up).unwrap_err().to_string();
+        let error = HostError::from(meet(first, &mut up).unwrap_err()).to_string();
         let wanted = "n1/acceptor has run before with another journal (n2/leader remembers it)";
         assert!(error.starts_with(wanted), "{error}");
         let told = first == acceptor(1);
-        assert_eq!(up[&leader(2)].admission.trusts(acceptor(1)), !told, "what it says counts not");
+        assert_eq!(
+            up[&leader(2)].admission.is_sound(acceptor(1)),
+            !told,
+            "what it says counts not"
+        );
     }
 }
 
@@ -341,7 +338,7 @@ fn a_role_whose_journal_lacks_one_entry_stops() {
         match met {
             Ok(()) => assert!(sound, "{age}"),
             Err(error) => {
-                let error = error.to_string();
+                let error = HostError::from(error).to_string();
                 let wanted =
                     format!("a journal of {age} entries, and n2/leader remembers that it had 100");
                 assert!(!sound && error.contains(&wanted), "{error}");
@@ -359,7 +356,7 @@ fn an_older_copy_is_detected_even_if_it_has_grown() {
         (acceptor(1), disks.start(acceptor(1), FIRST, 99, &[])),
     ]);
     up.get_mut(&acceptor(1)).unwrap().age = 500;
-    let error = meet(leader(2), &mut up).unwrap_err().to_string();
+    let error = HostError::from(meet(leader(2), &mut up).unwrap_err()).to_string();
     assert!(error.contains("began with a journal of 99 entries"), "{error}");
 }
 
@@ -375,15 +372,15 @@ fn a_journal_that_has_grown_is_sound() {
         up.get_mut(&acceptor(1)).unwrap().age = age;
         let hearer = up.get_mut(&leader(2)).unwrap();
         let life = life_of(hearer, acceptor(1));
-        hearer.admission.note(acceptor(1), (life, age), later());
-        up.get_mut(&leader(2)).unwrap().admission.save_now().unwrap();
+        hearer.admission.note(acceptor(1), life, age, later());
+        up.get_mut(&leader(2)).unwrap().admission.peers.save_now().unwrap();
         up.extend([two()]);
         meet(leader(2), &mut up).unwrap();
-        assert!(up[&leader(2)].admission.trusts(acceptor(1)));
+        assert!(up[&leader(2)].admission.is_sound(acceptor(1)));
     }
     up.extend([one(200)]);
     meet(acceptor(1), &mut up).unwrap();
-    assert!(up[&leader(2)].admission.trusts(acceptor(1)));
+    assert!(up[&leader(2)].admission.is_sound(acceptor(1)));
     up.extend([one(199)]);
     assert!(meet(acceptor(1), &mut up).is_err());
 }
@@ -403,8 +400,8 @@ fn an_unsound_peer_confirms_nothing() {
             asks: false,
         };
         let admission = &mut up.get_mut(&acceptor(1)).unwrap().admission;
-        admission.hear((role, 0), &one(journal), later()).unwrap();
-        admission.hear((role, 0), &one(77), later()).unwrap();
+        admission.hear(role, 0, &one(journal), later()).unwrap();
+        admission.hear(role, 0, &one(77), later()).unwrap();
     }
     assert!(!takes_part(&mut up, acceptor(1)));
 }
@@ -518,7 +515,7 @@ fn any_handshake_is_handled() {
     let law = |(from, age, handshake): (Party, u64, Handshake)| {
         let mut me = me.borrow_mut();
         let before = me.peers.of("n1/acceptor").unwrap();
-        let heard = me.hear((from, age), &handshake, later());
+        let heard = me.hear(from, age, &handshake, later());
         let may = from == acceptor(1);
         // No peer remembers this role's current life.
         let refused =
@@ -533,7 +530,7 @@ fn any_handshake_is_handled() {
         let sound = handshake.journal == journal
             && (handshake.life == before.life || handshake.began >= before.age);
         if may && !refused {
-            prop_assert_eq!(me.trusts(acceptor(1)), sound);
+            prop_assert_eq!(me.is_sound(acceptor(1)), sound);
         }
         Ok(())
     };
@@ -552,7 +549,7 @@ fn ages_are_noted_only_for_the_remembered_journal() {
     let known = |up: &Roles| up[&leader(2)].admission.peers.of("n1/acceptor").unwrap().age;
     let life = up[&acceptor(1)].admission.life();
     let note = |up: &mut Roles, life, age| {
-        up.get_mut(&leader(2)).unwrap().admission.note(acceptor(1), (life, age), later());
+        up.get_mut(&leader(2)).unwrap().admission.note(acceptor(1), life, age, later());
     };
     note(&mut up, life, 500);
     assert_eq!(known(&up), 100, "nothing was heard of its journal yet");
@@ -567,7 +564,7 @@ fn ages_are_noted_only_for_the_remembered_journal() {
     assert_eq!(known(&up), 500, "that life has not greeted");
     assert!(!up[&leader(2)].admission.others[&acceptor(1)].confirmed, "it is asked again");
     meet(acceptor(1), &mut up).unwrap();
-    assert!(up[&leader(2)].admission.trusts(acceptor(1)), "it is no older copy");
+    assert!(up[&leader(2)].admission.is_sound(acceptor(1)), "it is no older copy");
     note(&mut up, life, 520);
     assert_eq!(known(&up), 520);
 }

@@ -14,22 +14,20 @@ use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use stateright::actor::Id;
-
 use self::trials::Trials;
-use super::references::References;
-use super::{Effects, Host, HostError, HostedActor};
+use super::outbox::{Input, Outbox, Parcel};
+use super::stop::Stop;
+use super::view::View;
 use crate::env::folder::Folder;
+use crate::env::rate_limit::RateLimit;
 use crate::membership::names::Names;
 use crate::membership::party::Party;
-use crate::membership::{Membership, Post, Stage, VERSION};
-use crate::net::udp::Transport;
-use crate::paxos::{Command, DiskId, Epoch, LeaderId, Message, Stance, State};
+use crate::membership::{Membership, Post, Stage};
+use crate::paxos::{AcceptorId, Command, DiskId, Epoch, LeaderId, Stance, State};
 use crate::storage::epoch;
-use crate::storage::journal::Journal;
 use crate::wire::greeting::Greeting;
+use crate::wire::me::Me;
 use crate::wire::trial::{Findings, Room, Trial};
-use crate::wire::{Header, encode_one};
 
 /// The time between two rounds of greetings. It begins with `SOON` after each change, and doubles up to `RARELY`.
 const SOON: Duration = Duration::from_millis(25);
@@ -58,13 +56,9 @@ pub trait Observer: Debug + Send {
 
 #[derive(Debug)]
 pub struct Gossip {
-    /// The newest version of the protocol that this role speaks.
-    pub speaks: u8,
     pub observer: Option<Box<dyn Observer>>,
     folder: Box<dyn Folder>,
     disk: DiskId,
-    /// The first epoch that has named this disk; `None` while it waits for one.
-    since: Option<u32>,
     /// The membership in the role's folder, until the host has started.
     found: Option<Membership>,
     saved: Stage,
@@ -78,6 +72,7 @@ pub struct Gossip {
     greets_at: Instant,
     interval: Duration,
     rounds: usize,
+    warnings: RateLimit,
 }
 
 impl Gossip {
@@ -85,9 +80,8 @@ impl Gossip {
     pub fn new(folder: Box<dyn Folder>, disk: DiskId, now: Instant) -> Self {
         let found = epoch::load(&*folder);
         Gossip {
-            speaks: VERSION,
             observer: None,
-            since: (disk == DiskId::FOUNDER).then_some(0),
+            warnings: RateLimit::default(),
             saved: found.as_ref().map_or((0, true), Membership::stage),
             folder,
             disk,
@@ -104,8 +98,8 @@ impl Gossip {
     }
 
     /// True if an epoch has named this disk, now or earlier.
-    pub fn was_named(&self) -> bool {
-        self.since.is_some() || self.saved.0 > 0
+    pub fn was_named(&self, me: &Me) -> bool {
+        me.since.is_some() || self.saved.0 > 0
     }
 
     pub(super) fn deadline(&self) -> Instant {
@@ -122,296 +116,250 @@ fn reached(state: &State) -> Option<(&Epoch, bool)> {
     }
 }
 
-impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
-    /// The last membership that this host has heard of.
-    pub fn membership(&self) -> &Membership {
-        self.me.membership()
+fn may_upgrade(view: View<'_>) -> bool {
+    view.me.speaks > view.membership().version && view.membership().is_released && view.is_primary()
+}
+
+fn submit_close(close: &[u8], view: View<'_>, out: &mut Outbox) {
+    if view.leader().is_some_and(|leader| leader.is_current()) {
+        out.submit(Input::Own(Command::close(close, view.end())));
+    }
+}
+
+/// The service.
+impl Gossip {
+    /// The members with which the role starts.
+    pub(super) fn recall(&mut self, view: View<'_>) -> Membership {
+        self.found.take().unwrap_or_else(|| view.membership().clone())
     }
 
-    /// The first epoch of this role; `None` while it waits to join.
-    pub(super) fn since(&self) -> Option<u32> {
-        self.gossip.as_ref().map_or(Some(0), |gossip| gossip.since)
+    /// The members of the actor's epoch, if they are news. Without them, its messages would not find their addressees.
+    pub(super) fn news_of_actor(view: View<'_>) -> Option<Membership> {
+        let (epoch, is_released) = reached(view.state)?;
+        ((epoch.number, is_released) > view.membership().stage())
+            .then(|| Membership::of(epoch, is_released))?
     }
 
-    pub(super) fn speaks(&self) -> u8 {
-        self.gossip.as_ref().map_or(VERSION, |gossip| gossip.speaks)
-    }
-
-    pub(super) fn recall_members(&mut self) -> Result<(), HostError> {
-        let found = self.gossip.as_mut().and_then(|gossip| gossip.found.take());
-        self.adopt(found.unwrap_or_else(|| self.membership().clone()))?;
-        self.follow_actor()
-    }
-
-    /// Adopts the actor's epoch, so that its messages find their addressees.
-    pub(super) fn follow_actor(&mut self) -> Result<(), HostError> {
-        let known = self.membership().stage();
-        let later = reached(&self.state)
-            .filter(|(epoch, is_released)| (epoch.number, *is_released) > known);
-        match later.and_then(|(epoch, is_released)| Membership::of(epoch, is_released)) {
-            Some(membership) => self.adopt(membership),
-            None => Ok(()),
-        }
-    }
-
-    fn adopt(&mut self, membership: Membership) -> Result<(), HostError> {
-        let is_next = membership.epoch != self.membership().epoch;
-        if is_next {
-            self.announce_all();
-            // A replay knows only the founders.
-            self.recorder.stop_recording();
-        }
-        let Some(gossip) = &mut self.gossip else { return Ok(()) };
-        let (name, number, now) = (self.me.name(), membership.epoch.number, self.environment.now());
+    /// Returns the role's place among these members. Fails if the role must not go on with them.
+    pub(super) fn adopt(&mut self, membership: Membership, view: View<'_>) -> Result<Me, Stop> {
+        let (me, role, epoch) = (view.me, view.me.name(), membership.epoch.number);
         // A disk that was removed and named again may have another place, under which its old votes must not count.
-        let own = membership.post(&name, gossip.disk);
-        let own = own.filter(|post| gossip.since.is_none_or(|since| since == post.since));
-        if own.is_none() && gossip.was_named() {
+        let named = membership.post(&role, self.disk);
+        let own = named.filter(|post| me.since.is_none_or(|since| since == post.since));
+        if own.is_none() && self.was_named(me) {
             // With the file, the next start is refused even if nobody answers.
-            if membership.post(&name, gossip.disk).is_none() {
-                let _ = epoch::save(&membership, &mut *gossip.folder);
+            if named.is_none() {
+                let _ = epoch::save(&membership, &mut *self.folder);
             }
-            return Err(HostError::unnamed(name, number));
+            return Err(Stop::Unnamed { role, epoch });
         }
-        if membership.version > gossip.speaks {
-            return Err(HostError::outdated(membership.version, gossip.speaks));
+        if membership.version > me.speaks {
+            return Err(Stop::OldProtocol { version: membership.version, speaks: me.speaks });
         }
-        let party = own.map_or(self.me.party(), |post| post.party);
-        (gossip.since, gossip.greets_at, gossip.interval) = (own.map(|post| post.since), now, SOON);
-        gossip.seeds =
-            gossip.observer.iter_mut().flat_map(|it| it.on_members(&membership)).collect();
-        gossip.trials.on_members();
-        gossip.versions.clear();
-        if let (Some(admission), Some(_)) = (&mut self.admission, own) {
-            admission.follow(party, &membership, now);
-        }
-        self.me = self.me.clone().with_members(party, membership);
-        self.id = party.id().unwrap_or_default();
-        if is_next {
-            gossip.stages.clear();
-            let membership = self.me.membership();
+        (self.greets_at, self.interval) = (view.now, SOON);
+        self.seeds = self.observer.iter_mut().flat_map(|it| it.on_members(&membership)).collect();
+        self.trials.on_members();
+        self.versions.clear();
+        if membership.epoch != view.membership().epoch {
+            self.stages.clear();
             tracing::info!(
                 event = "epoch",
-                role = name,
-                "{name}: epoch {number} begins at instance {}, with {} and version {} of the protocol",
+                role,
+                "{role}: epoch {epoch} begins at instance {}, with {} and version {} of the protocol",
                 membership.epoch.begin,
                 membership.members().join(", "),
                 membership.version
             );
-            self.references = References::new(&self.me);
-            self.monitor.follow(membership);
-            self.disk_latency.follow(membership);
         }
-        Ok(())
+        let (party, since) =
+            (own.map_or(me.party(), |post| post.party), own.map(|post| post.since));
+        let mut me = me.clone().with_members(party, membership);
+        me.since = since;
+        Ok(me)
     }
 
-    fn greeting(&self) -> Greeting {
+    fn greeting(&self, view: View<'_>) -> Greeting {
         Greeting {
-            role: self.me.name(),
-            disk: self.gossip.as_ref().map(|gossip| gossip.disk).unwrap_or_default(),
-            machine: self.me.running().machine.clone(),
-            speaks: self.speaks(),
-            stage: self.membership().stage(),
-            reached: reached(&self.state)
-                .filter(|_| self.takes_part())
-                .map(|(epoch, _)| epoch.number),
-            is_primary: self.is_primary(),
+            role: view.me.name(),
+            disk: self.disk,
+            machine: view.me.running().machine.clone(),
+            speaks: view.me.speaks,
+            stage: view.membership().stage(),
+            reached: reached(view.state).filter(|_| view.takes_part).map(|(epoch, _)| epoch.number),
+            is_primary: view.is_primary(),
             ..Greeting::default()
         }
     }
 
-    /// Answers go to the source address, because the addressee may not know this role.
-    fn greet(&self, to: Id, greeting: &Greeting) {
-        match encode_one(self.me.header(Party::Client, 0), greeting) {
-            Ok(bytes) => self.count_sent(to, self.transport.ask(to, &bytes)),
-            Err(error) => self.cannot_send(to, &error),
-        }
+    /// Tells the members to a client that names an earlier epoch.
+    pub(super) fn update_client(&self, client: SocketAddr, view: View<'_>, out: &mut Outbox) {
+        let epoch = Some(view.membership().epoch.clone());
+        out.answer(client, Parcel::Greeting(Greeting { epoch, ..self.greeting(view) }));
     }
 
-    /// Tells the members to a client whose header names an earlier epoch. Returns true if it has done so.
-    #[inline]
-    pub(super) fn update_client(&self, from: SocketAddr, header: &Header) -> bool {
-        let epoch = &self.membership().epoch;
-        let is_behind = header.from == Party::Client
-            && (1..=u64::from(epoch.number)).contains(&header.age)
-            && self.me.is_of_cluster(header);
-        if is_behind {
-            self.greet(
-                self.transport.id(from),
-                &Greeting { epoch: Some(epoch.clone()), ..self.greeting() },
-            );
-        }
-        is_behind
-    }
-
-    pub(super) fn on_greeting(
+    /// Handles a greeting whose news the role has adopted. `silent` gives the acceptors that do not answer this leader.
+    pub(super) fn hear(
         &mut self,
-        (address, from): (SocketAddr, Party),
+        address: SocketAddr,
+        from: Party,
         heard: &Greeting,
-        effects: &mut Effects,
-    ) -> Result<(), HostError> {
-        // A probe is no answer to this role, so it must not count among the roles that this one hears.
-        if let (Some(Trial::Probe(number)), Some(gossip)) = (&heard.trial, &mut self.gossip) {
-            let sender = self.me.membership().post(&heard.role, heard.disk);
-            sender.into_iter().for_each(|post| gossip.trials.on_probe(*number, post.name()));
-            return Ok(());
-        }
-        let trial = heard.trial.as_ref().and_then(|trial| self.on_trial(trial));
-        if from == Party::Client {
-            let next = self.membership().after(&heard.close);
-            if next.is_some_and(|next| next.version == self.membership().version) {
-                self.propose_close(&heard.close, effects);
+        silent: impl FnOnce() -> Vec<(AcceptorId, u64)>,
+        view: View<'_>,
+        out: &mut Outbox,
+    ) {
+        let membership = view.membership();
+        let sender = membership.post(&heard.role, heard.disk);
+        let trial = match &heard.trial {
+            // A probe is no answer to this role, so it must not count among the roles that this one hears.
+            Some(Trial::Probe(number)) => {
+                return sender.into_iter().for_each(|it| self.trials.on_probe(*number, it.name()));
             }
-        } else if let Some(membership) = heard.news(self.membership()) {
-            self.adopt(membership)?;
-        }
-        let (membership, takes_part) = (self.me.membership(), self.takes_part());
-        let Some(gossip) = &mut self.gossip else { return Ok(()) };
-        let sender = membership.post(&heard.role, heard.disk).map(|post| post.party);
-        if let Some(sender) = sender {
-            let stage = gossip.stages.entry(sender).or_default();
-            *stage = heard.stage.max(*stage);
-            gossip.versions.extend(heard.reached.map(|_| (sender, heard.speaks)));
-        }
-        let is_heard = |post: &&Post| {
-            from == Party::Client && !takes_part && gossip.stages.contains_key(&post.party)
+            Some(Trial::Ask { number, addresses }) => {
+                self.try_out(*number, addresses, silent(), view, out)
+            }
+            _ => None,
         };
-        let hears = membership.needed().filter(is_heard).map(Post::name).collect();
+        if from == Party::Client
+            && membership.after(&heard.close).is_some_and(|next| next.version == membership.version)
+        {
+            submit_close(&heard.close, view, out);
+        }
+        if let Some(sender) = sender.map(|post| post.party) {
+            let stage = self.stages.entry(sender).or_default();
+            *stage = heard.stage.max(*stage);
+            self.versions.extend(heard.reached.map(|_| (sender, heard.speaks)));
+        }
         // The role with the earlier stage gets the epoch in the next greeting or the one after, and that ends it.
         if heard.asks || heard.stage != membership.stage() && heard.epoch.is_none() {
+            let is_heard = |post: &&Post| {
+                from == Party::Client && !view.takes_part && self.stages.contains_key(&post.party)
+            };
+            let hears = membership.needed().filter(is_heard).map(Post::name).collect();
             let epoch = (heard.stage < membership.stage()).then(|| membership.epoch.clone());
-            let answer = Greeting { epoch, hears, trial, token: heard.token, ..self.greeting() };
-            self.greet(self.transport.id(address), &answer);
+            let answer =
+                Greeting { epoch, hears, trial, token: heard.token, ..self.greeting(view) };
+            // It goes to the source address, because this role may not know the sender.
+            out.answer(address, Parcel::Greeting(answer));
         }
-        self.upgrade(effects);
-        Ok(())
+        self.upgrade(view, out);
     }
 
     /// Sends the probes that a tool asks for, and returns the answer to the tool.
-    fn on_trial(&mut self, trial: &Trial) -> Option<Trial> {
-        let Trial::Ask { number, addresses } = trial else { return None };
-        let Gossip { trials, observer, .. } = self.gossip.as_mut()?;
-        let observer = observer.as_mut()?;
-        let place = || observer.on_trial(self.me.membership(), addresses);
-        let probed = trials.on_ask(addresses, self.environment.now(), place);
-        let machine = self.state.as_leader().map(|leader| leader.executor().machine());
-        let state =
-            machine.map(|it| Room { memory: it.footprint().max(it.size()), disk: it.size() });
-        let (reached_by, room) = (trials.reached_by(*number), observer.room());
-        let silent = self.monitor.silent(self.environment.now());
-        let silent = silent.into_iter().map(|(acceptor, _)| acceptor).collect();
-        let found = Findings { number: *number, reached_by, silent, state, room };
-        let probe = Greeting { trial: Some(Trial::Probe(*number)), ..self.greeting() };
-        if let Ok(bytes) = encode_one(self.me.header(Party::Client, 0), &probe) {
-            for to in probed.into_iter().filter_map(Party::id) {
-                self.count_sent(to, self.transport.send(to, &bytes));
-            }
+    fn try_out(
+        &mut self,
+        number: u64,
+        addresses: &[String],
+        silent: Vec<(AcceptorId, u64)>,
+        view: View<'_>,
+        out: &mut Outbox,
+    ) -> Option<Trial> {
+        let probe = Greeting { trial: Some(Trial::Probe(number)), ..self.greeting(view) };
+        let observer = self.observer.as_mut()?;
+        let place = || observer.on_trial(view.membership(), addresses);
+        for to in self.trials.on_ask(addresses, view.now, place).into_iter().filter_map(Party::id) {
+            out.send(to, Parcel::Probe(probe.clone()));
         }
-        Some(Trial::Found(found))
+        let machine = view.leader().map(|leader| leader.executor().machine());
+        Some(Trial::Found(Findings {
+            number,
+            reached_by: self.trials.reached_by(number),
+            silent: silent.into_iter().map(|(acceptor, _)| acceptor).collect(),
+            state: machine
+                .map(|it| Room { memory: it.footprint().max(it.size()), disk: it.size() }),
+            room: observer.room(),
+        }))
     }
 
-    fn propose_close(&mut self, close: &[u8], effects: &mut Effects) {
-        if let Some(leader) = self.state.as_leader().filter(|leader| leader.is_current()) {
-            let close = Command::close(close, leader.learner().first_unchosen());
-            self.tell(self.id, Message::Request(close), effects);
-        }
-    }
-
-    fn may_upgrade(&self) -> bool {
-        self.speaks() > self.membership().version
-            && self.membership().is_released
-            && self.is_primary()
-    }
-
-    /// Proposes the newest version that all roles speak, if it is newer than the version of the epoch.
-    fn upgrade(&mut self, effects: &mut Effects) {
-        let (may_upgrade, membership) = (self.may_upgrade(), self.me.membership());
-        let Some(gossip) = self.gossip.as_mut().filter(|_| may_upgrade) else { return };
-        let others = membership.active().filter(|post| post.party != self.me.party());
+    /// Submits the newest version that all roles speak, if it is newer than the version of the epoch.
+    fn upgrade(&mut self, view: View<'_>, out: &mut Outbox) {
+        let membership = view.membership();
+        let others = membership.active().filter(|post| post.party != view.me.party());
         let versions =
-            others.map(|post| gossip.versions.get(&post.party).copied().unwrap_or_default());
-        let version = versions.fold(gossip.speaks, u8::min);
-        if version > membership.version
+            others.map(|post| self.versions.get(&post.party).copied().unwrap_or_default());
+        let version = versions.fold(view.me.speaks, u8::min);
+        if may_upgrade(view)
+            && version > membership.version
             && let Some(close) = (Membership { version, ..membership.draft() }).close()
         {
-            gossip.versions.clear();
-            self.propose_close(&close, effects);
+            self.versions.clear();
+            submit_close(&close, view, out);
         }
     }
 
     /// Reports another primary, and sends the greetings that are due.
-    pub(super) fn gossip(&mut self, now: Instant) {
-        let (greets_all, me) = (self.may_upgrade(), self.me.party());
-        let (Some(gossip), membership) = (&mut self.gossip, self.me.membership()) else { return };
-        let primary = self.state.as_leader().and_then(|leader| match leader.stance() {
+    pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
+        let (membership, now) = (view.membership(), view.now);
+        let primary = view.leader().and_then(|leader| match leader.stance() {
             Stance::Follower(primary) => *primary,
             Stance::Candidate(_) => None,
-            Stance::Primary(_) => Some(LeaderId(me.place())),
+            Stance::Primary(_) => Some(LeaderId(view.me.party().place())),
         });
-        if std::mem::replace(&mut gossip.primary, primary) != primary
-            && let Some(observer) = &mut gossip.observer
+        if std::mem::replace(&mut self.primary, primary) != primary
+            && let Some(observer) = &mut self.observer
         {
             observer.on_primary(primary.map(|primary| Names::of(membership).leader(primary)));
         }
-        if now < gossip.greets_at {
+        if now < self.greets_at {
             return;
         }
-        if gossip.trials.expire(now)
-            && let Some(observer) = &mut gossip.observer
+        if self.trials.expire(now)
+            && let Some(observer) = &mut self.observer
         {
             observer.on_trial(membership, &[]);
         }
-        let is_recent = gossip.interval < RARELY;
         // The first round comes when the next epoch is about to be elected, and must not wait for the disk.
-        let saves =
-            gossip.interval > SOON && gossip.since.is_some() && gossip.saved < membership.stage();
-        (gossip.greets_at, gossip.interval) =
-            (now + gossip.interval, RARELY.min(2 * gossip.interval));
-        gossip.rounds += 1;
-        gossip.versions.clear();
-        let posts = membership
-            .posts
-            .iter()
-            .filter(|it| is_recent || !it.is_leaving || !membership.is_released);
-        let others: Vec<Party> =
-            posts.map(|post| post.party).filter(|it| *it != me || gossip.since.is_none()).collect();
-        let in_turn = others.get(gossip.rounds % others.len().max(1));
-        let is_due = |other: &&Party| {
-            greets_all
-                || Some(*other) == in_turn
-                || gossip.stages.get(other) < Some(&membership.stage())
-        };
-        let due: Vec<Id> =
-            others.iter().filter(is_due).chain(&gossip.seeds).filter_map(|it| it.id()).collect();
-        if saves {
-            match epoch::save(&membership, &mut *gossip.folder) {
-                Ok(()) => gossip.saved = membership.stage(),
+        if self.interval > SOON && view.me.since.is_some() && self.saved < membership.stage() {
+            match epoch::save(membership, &mut *self.folder) {
+                Ok(()) => self.saved = membership.stage(),
                 Err(error) if self.warnings.allows(now) => {
                     tracing::warn!("cannot save who the members are: {error}")
                 }
                 Err(_) => {}
             }
         }
-        if gossip.since.is_none() && gossip.rounds % LOGGED == LOGGED / 2 {
+        self.rounds += 1;
+        if view.me.since.is_none() && self.rounds % LOGGED == LOGGED / 2 {
+            let (name, invitation) = (view.me.name(), self.invitation(view));
             tracing::warn!(
-                "{}: this disk is new, and votes for nothing. It waits for {}",
-                self.me.name(),
-                self.invitation()
+                "{name}: this disk is new, and votes for nothing. It waits for {invitation}"
             );
         }
-        let greeting = Greeting { asks: true, ..self.greeting() };
-        due.into_iter().for_each(|to| self.greet(to, &greeting));
+        self.greet(view, out);
+        (self.greets_at, self.interval) = (now + self.interval, RARELY.min(2 * self.interval));
+        self.versions.clear();
+    }
+
+    /// Greets the roles that may lack the last stage, and one more in turn.
+    fn greet(&self, view: View<'_>, out: &mut Outbox) {
+        let (membership, me, is_recent) = (view.membership(), view.me, self.interval < RARELY);
+        let posts = membership
+            .posts
+            .iter()
+            .filter(|it| is_recent || !it.is_leaving || !membership.is_released);
+        let others: Vec<Party> = posts
+            .map(|post| post.party)
+            .filter(|it| *it != me.party() || me.since.is_none())
+            .collect();
+        let in_turn = others.get(self.rounds % others.len().max(1));
+        let is_due = |other: &&Party| {
+            may_upgrade(view)
+                || Some(*other) == in_turn
+                || self.stages.get(other) < Some(&membership.stage())
+        };
+        for to in others.iter().filter(is_due).chain(&self.seeds).filter_map(|it| it.id()) {
+            out.send(to, Parcel::Greeting(Greeting { asks: true, ..self.greeting(view) }));
+        }
     }
 
     /// What a role waits for that no epoch has named.
-    pub(super) fn invitation(&self) -> String {
-        if self.gossip.as_ref().is_some_and(|gossip| gossip.stages.is_empty()) {
+    pub(super) fn invitation(&self, view: View<'_>) -> String {
+        if self.stages.is_empty() {
             return "an answer from any member: see whether they are up at the addresses in the file. A cluster that has \
                     never run is started with --new, on empty data directories".to_owned();
         }
-        let name = self.me.name();
+        let name = view.me.name();
         let member = name.split('/').next().unwrap_or_default();
-        let verb = if self.membership().members().contains(&member) { "replace" } else { "add" };
+        let verb = if view.membership().members().contains(&member) { "replace" } else { "add" };
         format!("`synod member {verb} {member}`")
     }
 }

@@ -82,6 +82,7 @@ impl Trials {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::paxos::LeaderId;
 
     #[test]
     fn two_tools_take_turns_and_a_tool_that_is_gone_is_forgotten() {

@@ -14,8 +14,7 @@ use std::time::Instant;
 
 use crate::config::ClusterConfig;
 use crate::env::folder::{Folder, Helper, Maker, Medium};
-use crate::host::admission::Handshake;
-use crate::host::references::Reference;
+use crate::host::handshake::Handshake;
 use crate::machine::Ledger;
 use crate::machine::kv::{KvCommand, KvReply, KvStore};
 use crate::membership::Membership;
@@ -29,6 +28,7 @@ use crate::storage::journal::segment::SMALLEST_SEGMENT;
 use crate::wire::fragments::{Assembly, LEAST_PATH, cut};
 use crate::wire::greeting::Greeting;
 use crate::wire::notice::Notice;
+use crate::wire::reference::Reference;
 use crate::wire::{Framed, HEADER, Header, WireError, encode_one, open};
 use fastrand::Rng;
 use serde::Serialize;

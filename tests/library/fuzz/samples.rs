@@ -1,7 +1,7 @@
 //! Random valid values of all types that the decoders read.
 
 use crate::env::counters::Counts;
-use crate::host::admission::Handshake;
+use crate::host::handshake::Handshake;
 use crate::machine::kv::{KvCommand, KvReply};
 use crate::membership::identity::{ClusterId, ClusterIdentity, MemberRoles};
 use crate::net::udp::Network;

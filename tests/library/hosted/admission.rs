@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 
 use stateright::actor::{Actor, Id, Out, model_timeout};
 
-use super::tests::Entries;
+use super::tests::admit;
 use super::*;
 use crate::membership::identity::ClusterIdentity;
 use crate::model::engine::observe::{Judged, Observer};
@@ -124,7 +124,7 @@ impl Role {
         let identity = Identity { cluster: ClusterIdentity::clone(&self.cluster), member };
         let peers = Peers::open(Box::new(disk.clone()), &identity).unwrap();
         let opened = Opened { journal: JournalId(journal), life: 10 * journal + lives, began: age };
-        let mut admission = Admission::new((self.party(), opened), peers, &BTreeSet::new(), *NOW);
+        let mut admission = Admission::new(self.party(), opened, peers, &BTreeSet::new(), *NOW);
         if self.actor == JOINS {
             admission = admission.joining();
         }
@@ -150,7 +150,7 @@ impl Role {
         }
         match input {
             Input::Heard(from, Datagram(age, handshake)) => {
-                match it.admission.hear((*from, *age), handshake, *NOW) {
+                match it.admission.hear(*from, *age, handshake, *NOW) {
                     Ok(Answer::Handshake(answer)) => sent.push((*from, answer)),
                     Ok(_) => {}
                     Err(_) => it.is_refused = true,
@@ -182,7 +182,7 @@ impl Role {
             Input::Event(_) => {}
         }
         if !it.is_refused {
-            it.admission.may_take_part(&mut Entries(&mut it.age), *NOW).unwrap();
+            admit(&mut it.admission, &mut it.age, *NOW);
         }
         it.is_known |= it.copy.as_ref().is_some_and(|(.., epoch)| *epoch == it.admission.epoch)
             && it.admission.takes_part()

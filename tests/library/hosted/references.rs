@@ -11,8 +11,8 @@ use std::sync::Arc;
 use stateright::actor::{Actor, Command, Id, Out, model_timeout};
 
 use super::{Exhausted, exhaust};
-use crate::host::references::{Reference, References, Route};
-use crate::host::shared::{Common, Shared};
+use crate::host::replication::references::{References, Route};
+use crate::host::replication::shared::{Common, Shared};
 use crate::membership::party::Party;
 use crate::model::engine::observe::{Judged, Observer, Scope};
 use crate::model::engine::universe::{DiskModel, Universe};
@@ -24,6 +24,7 @@ use crate::model::systems::{BASE, follower, founder};
 use crate::paxos::{Instance, Message, Node, Paxos, Quorums, Saving, State, Storage, Timer};
 use crate::tests::common::identity_of;
 use crate::wire::me::Me;
+use crate::wire::reference::Reference;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mutant {

@@ -16,7 +16,6 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 
 use super::shared::Shared;
@@ -26,25 +25,7 @@ use crate::paxos::limits::{MAX_DATAGRAM, WINDOW_BYTES};
 use crate::paxos::spans::{Spans, span};
 use crate::paxos::{Ballot, Block, Instance, Message, Run, leader};
 use crate::wire::me::Me;
-use crate::wire::{Framed, Kind};
-
-/// A [`Run`] without its decrees.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Reference {
-    pub epoch: u32,
-    pub ballot: Ballot,
-    pub instances: Range<Instance>,
-}
-
-impl Reference {
-    pub fn of(epoch: u32, run: &Run) -> Self {
-        Reference { epoch, ballot: run.ballot, instances: run.instances() }
-    }
-}
-
-impl Framed for Reference {
-    const KIND: Kind = Kind::References;
-}
+use crate::wire::reference::Reference;
 
 /// A primary announces chosen blocks once they have this many bytes, so that followers wake rarely.
 const ANNOUNCED_BYTES: usize = 128 << 10;
@@ -139,6 +120,10 @@ impl References {
             }
         }
         references
+    }
+
+    pub fn epoch(&self) -> u32 {
+        self.epoch
     }
 
     /// Remembers that an acceptor has voted, so that its member has these decrees.

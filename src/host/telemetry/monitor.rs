@@ -1,5 +1,5 @@
-//! The monitor logs what a host notices about its cluster: elections, silent peers, lost quorums, catching up, and
-//! dropped datagrams. While nothing unusual happens, the monitor logs nothing.
+//! The monitor logs what a host notices about its cluster: elections, silent peers, lost quorums, and catching up.
+//! While nothing unusual happens, the monitor logs nothing.
 //!
 //! The monitor does not send any messages itself, but observes the messages of the protocol. A primary's heartbeats
 //! arrive directly and through each acceptor, and acceptors answer every request of a leader. An acceptor counts as
@@ -8,15 +8,20 @@
 
 use std::time::{Duration, Instant};
 
-use super::disk_latency::DiskLatency;
+use stateright::actor::Id;
+
 use crate::env::rate_limit::RateLimit;
+use crate::membership::Membership;
+use crate::membership::Post;
 use crate::membership::names::Names;
 use crate::membership::party::Party;
-use crate::membership::{Membership, Post};
-use crate::net::udp::{Network, Transport};
+use crate::paxos::AcceptorId;
+use crate::paxos::Ballot;
+use crate::paxos::Instance;
+use crate::paxos::LeaderId;
+use crate::paxos::Message;
+use crate::paxos::Stance;
 use crate::paxos::leader::State;
-use crate::paxos::{AcceptorId, Ballot, Instance, LeaderId, Message, Stance};
-use crate::status::SlowDisk;
 use crate::wire::me::Me;
 
 /// The minimum time for which a peer must have owed an answer before the peer counts as silent.
@@ -29,13 +34,11 @@ const NO_SNAPSHOT: Duration = Duration::from_secs(5);
 const MOST_BEHIND: u64 = 1000;
 /// The number of resend periods after which a new primary logs which acceptors have not answered its campaign.
 const PERIODS: u32 = 2;
-/// Once a follower has caught up with the primary, it gets this much longer to learn all commands from before its own
-/// start. The first heartbeat of a new primary may not cover all of these commands yet.
-const SETTLING: Duration = Duration::from_secs(1);
 
 /// Logs changes that a leader notices in its cluster.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Monitor {
+    epoch: Option<u32>,
     /// The name of the leader's role, such as "n2/leader".
     me: String,
     names: Names,
@@ -53,13 +56,8 @@ pub(super) struct Monitor {
     periods: u32,
     /// The former primary, if it has asked the other leaders to take over.
     handed_over: Option<LeaderId>,
-    /// The time at which the leader has applied all commands from before its start; `None` if this time is not known
-    /// yet.
-    replays_until: Option<Instant>,
     /// The time of the primary's last heartbeat, which came directly or through an acceptor.
     primary_heard: Option<Instant>,
-    /// The first instance whose chosen decree the primary did not know when it sent its last heartbeat.
-    primary_knows: Instance,
     catching_up: bool,
     /// The time since which the leader has lacked a snapshot that nobody sends; `None` if it lacks no snapshot.
     no_snapshot_since: Option<Instant>,
@@ -101,32 +99,17 @@ impl Seen {
 
 impl Monitor {
     pub(super) fn new(me: &Me) -> Self {
-        let mut monitor = Monitor {
-            me: me.name(),
-            names: Names::default(),
-            acceptors: Vec::new(),
-            needed: 0,
-            is_new_epoch: false,
-            quorum_lost: false,
-            stance: None,
-            campaign: None,
-            periods: 0,
-            handed_over: None,
-            replays_until: None,
-            primary_heard: None,
-            primary_knows: Instance(0),
-            catching_up: false,
-            no_snapshot_since: None,
-            no_snapshot_told: false,
-            rate: RateLimit::of_events(),
-            left_out: 0,
-        };
+        let mut monitor =
+            Monitor { me: me.name(), rate: RateLimit::of_events(), ..Monitor::default() };
         monitor.follow(me.membership());
         monitor
     }
 
-    /// Continues with the members of another epoch.
+    /// Continues with the members of the last epoch.
     pub(super) fn follow(&mut self, membership: &Membership) {
+        if self.epoch.replace(membership.epoch.number) == Some(membership.epoch.number) {
+            return;
+        }
         let peer = |post: &Post| Peer {
             party: post.party,
             name: post.name(),
@@ -153,8 +136,8 @@ impl Monitor {
         if let (Party::Leader(former), Message::Handover { .. }) = (from, message) {
             self.handed_over = Some(former);
         }
-        if let Message::Heartbeat { chosen, .. } = message {
-            (self.primary_heard, self.primary_knows) = (Some(now), *chosen);
+        if let Message::Heartbeat { .. } = message {
+            self.primary_heard = Some(now);
             (self.handed_over, self.is_new_epoch) = (None, false);
             // If a heartbeat comes directly from the primary, the primary has also sent it to the acceptors. Each
             // acceptor passes the heartbeat on, so each acceptor now owes a message.
@@ -164,9 +147,10 @@ impl Monitor {
         }
     }
 
-    pub(super) fn send(&mut self, to: Party, message: &Message, now: Instant) {
+    #[inline]
+    pub(super) fn send(&mut self, to: Id, message: &Message, now: Instant) {
         if let Message::Prepare { .. } | Message::Accept(_) | Message::Confirm { .. } = message
-            && let Some(peer) = self.acceptors.iter_mut().find(|peer| peer.party == to)
+            && let Some(peer) = self.acceptors.iter_mut().find(|peer| peer.party == Party::of(to))
         {
             peer.has_reason(now);
         }
@@ -195,15 +179,6 @@ impl Monitor {
         missing.map(in_words).collect()
     }
 
-    /// True if the leader may still apply commands that it has already applied before its start.
-    pub(super) fn replays(&self, now: Instant) -> bool {
-        self.replays_until.is_none_or(|until| now < until)
-    }
-
-    pub(super) fn lag(&self, first_unchosen: Instance) -> u64 {
-        self.primary_knows.0.saturating_sub(first_unchosen.0)
-    }
-
     /// The silent acceptors, each with the time since its last answer, in seconds.
     pub(super) fn silent(&self, now: Instant) -> Vec<(AcceptorId, u64)> {
         let numbered =
@@ -214,11 +189,11 @@ impl Monitor {
 
     /// Logs everything that has changed since the last call. The argument `is_fetching` is true if a snapshot is
     /// arriving from another leader.
-    pub(super) fn look(&mut self, state: &State, is_fetching: bool, now: Instant) {
+    pub(super) fn look(&mut self, state: &State, lag: u64, is_fetching: bool, now: Instant) {
         self.look_at_stance(state, now);
         self.look_at_acceptors(now);
-        self.look_at_history(state, now);
         let first = state.learner().first_unchosen();
+        self.look_at_history(first, lag, now);
         let trimmed = Some(state.snapshots().trimmed()).filter(|trimmed| *trimmed > first);
         self.look_at_snapshots(trimmed.filter(|_| !is_fetching), now);
     }
@@ -332,15 +307,7 @@ impl Monitor {
         }
     }
 
-    fn look_at_history(&mut self, state: &State, now: Instant) {
-        let first = state.learner().first_unchosen();
-        let lag = self.lag(first);
-        let settles = match state.stance() {
-            Stance::Primary(_) if state.is_current() => Some(now),
-            Stance::Follower(Some(_)) if lag == 0 => Some(now + SETTLING),
-            _ => None,
-        };
-        self.replays_until = self.replays_until.into_iter().chain(settles).min();
+    fn look_at_history(&mut self, first: Instance, lag: u64, now: Instant) {
         if !self.catching_up && lag > MOST_BEHIND {
             self.catching_up = true;
             self.tell(now, &format!("catches up: {lag} instances behind the primary"), "catch-up");
@@ -399,164 +366,13 @@ impl Peer {
     }
 }
 
-/// Notices when the syncs of this member's disk take longer than a leader waits for the primary.
-///
-/// While a member syncs, it neither sends nor receives. On a faster disk, the election timeout covers the syncs of a
-/// healthy primary. On a slower disk, a healthy primary stays in place only because the leaders
-/// [extend their timeouts](DiskLatency::extend).
-#[derive(Debug)]
-pub(super) struct DiskWatch {
-    /// The shortest election timeout.
-    limit: Option<Duration>,
-    /// The time at which the disk became slow; `None` if it is fast enough.
-    slow_since: Option<Instant>,
-    rate: RateLimit,
-}
-
-impl DiskWatch {
-    pub(super) fn new(limit: Option<Duration>) -> Self {
-        DiskWatch { limit, slow_since: None, rate: RateLimit::of_warnings() }
-    }
-
-    /// Returns a log line if the disk has become slow, or fast enough again. A single slow or fast sync changes
-    /// nothing.
-    pub(super) fn look(&mut self, latency: &DiskLatency, now: Instant) -> Option<String> {
-        let (limit, fastest) = (self.limit?, latency.fastest());
-        let words = match self.slow_since {
-            None if fastest >= limit => {
-                self.slow_since = Some(now);
-                Some(format!(
-                    "the disk is slow: each of the last syncs took {} ms or more, and leaders expect less than {} \
-                     ms. Writes may be slow, and so may the change to another primary. See whether other programs \
-                     use the disk, and whether the system's log reports errors of the disk",
-                    fastest.as_millis(),
-                    limit.as_millis()
-                ))
-            }
-            Some(_) if latency.own() < limit => {
-                self.slow_since = None;
-                Some("the disk is fast enough again".to_owned())
-            }
-            _ => None,
-        };
-        words.filter(|_| self.rate.allows(now))
-    }
-
-    pub(super) fn slow_disk(&self, latency: &DiskLatency, now: Instant) -> Option<SlowDisk> {
-        let seconds = now.saturating_duration_since(self.slow_since?).as_secs();
-        Some(SlowDisk { sync_ms: latency.own().as_millis() as u64, seconds })
-    }
-}
-
-/// The interval between two reports about dropped datagrams.
-const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-/// The time for which the operating system's counts are cached. On a machine with many sockets, reading the operating
-/// system's counts takes milliseconds.
-const CACHED_FOR: Duration = Duration::from_secs(1);
-/// The minimum number of incomplete frames for a report, since any network loses a few datagrams.
-const LEAST_INCOMPLETE: u64 = 10;
-
-/// Reports how many datagrams the operating system dropped, and how many frames arrived incomplete.
-#[derive(Debug)]
-pub(super) struct Drops {
-    looks_at: Instant,
-    /// The operating system's last counts, and the time at which the monitor read them.
-    said: (Network, Instant),
-    dropped: u64,
-    incomplete: u64,
-}
-
-impl Drops {
-    /// Starts to count, beginning with the datagrams dropped so far.
-    pub(super) fn new(network: Network, now: Instant) -> Self {
-        let dropped = network.dropped.unwrap_or_default();
-        Drops { looks_at: now + REPORT_INTERVAL, said: (network, now), dropped, incomplete: 0 }
-    }
-
-    /// The operating system's data about the network, which are at most [`CACHED_FOR`] old.
-    pub(super) fn network(&mut self, transport: &impl Transport, now: Instant) -> Network {
-        if now >= self.said.1 + CACHED_FOR {
-            self.said = (transport.network(), now);
-        }
-        self.said.0
-    }
-
-    /// Once in every [`REPORT_INTERVAL`], returns log lines about the datagrams dropped and the incomplete frames since
-    /// the last report. The argument `incomplete` is the number of all incomplete frames so far.
-    pub(super) fn look(
-        &mut self,
-        transport: &impl Transport,
-        incomplete: u64,
-        now: Instant,
-    ) -> impl Iterator<Item = String> {
-        let due = now >= self.looks_at;
-        let words = if due {
-            [self.dropped(transport, now), self.incomplete(incomplete)]
-        } else {
-            [None, None]
-        };
-        if due {
-            self.looks_at = now + REPORT_INTERVAL;
-        }
-        words.into_iter().flatten()
-    }
-
-    fn dropped(&mut self, transport: &impl Transport, now: Instant) -> Option<String> {
-        let Network { buffer, buffer_wanted, dropped, .. } = self.network(transport, now);
-        let more = dropped?.checked_sub(self.dropped).filter(|more| *more > 0)?;
-        self.dropped += more;
-        let (kib, wanted) = (buffer >> 10, buffer_wanted);
-        let advice = match buffer < wanted {
-            true => format!(
-                "allow a larger one with sysctl -w net.core.rmem_max={wanted}, and start the node again"
-            ),
-            false => "more comes than this machine can take".to_owned(),
-        };
-        Some(format!(
-            "the system dropped {more} datagrams in {} s, most likely as the receive buffer of {kib} KiB was \
-             full: {advice}",
-            REPORT_INTERVAL.as_secs()
-        ))
-    }
-
-    fn incomplete(&mut self, incomplete: u64) -> Option<String> {
-        let more = incomplete.saturating_sub(std::mem::replace(&mut self.incomplete, incomplete));
-        (more >= LEAST_INCOMPLETE).then(|| {
-            format!(
-                "{more} messages came without all of their parts in {} s: the network loses some. If it \
-                 loses all that are large, write less than {} as datagram into [network] of the file, at \
-                 every member and client",
-                REPORT_INTERVAL.as_secs(),
-                self.said.0.datagram
-            )
-        })
-    }
-}
-
-#[cfg(test)]
+#[cfg(all(test, feature = "full"))]
 mod tests {
-    use std::cell::Cell;
-    use std::io;
-    use std::net::SocketAddr;
-
-    use stateright::actor::Id;
-
     use super::*;
-    use crate::membership::identity::{ClusterId, MemberRoles};
+    use crate::tests::common::identity_of;
 
     fn monitor() -> Monitor {
-        let member =
-            |name: &str| MemberRoles { name: name.to_owned(), leader: true, acceptor: true };
-        let cluster = crate::membership::identity::ClusterIdentity {
-            id: ClusterId(1),
-            name: "test".to_owned(),
-            machine: "kv".to_owned(),
-            lease: 1,
-            reply_bytes: 1,
-            quorums: (2, 2),
-            begins: None,
-            members: ["n1", "n2", "n3"].map(member).to_vec(),
-        };
+        let cluster = identity_of(&[("n1", true, true), ("n2", true, true), ("n3", true, true)]);
         Monitor::new(&Me::new(Party::Leader(LeaderId(1)), cluster.into()))
     }
 
@@ -571,7 +387,7 @@ mod tests {
         let start = Instant::now();
         let silent = |effects: u32, seconds: u64| {
             let mut monitor = monitor();
-            (0..effects).for_each(|_| monitor.send(acceptor(2), &ASKED, start));
+            (0..effects).for_each(|_| monitor.send(acceptor(2).id().unwrap(), &ASKED, start));
             monitor.look_at_acceptors(start + Duration::from_secs(seconds));
             monitor.acceptors.iter().filter(|peer| peer.silent).count()
         };
@@ -599,7 +415,7 @@ mod tests {
         (0..3).for_each(|place| monitor.hear(acceptor(place), &ASKED, start));
         let burst = start + Duration::from_secs(60);
         for place in 0..3 {
-            (0..100).for_each(|_| monitor.send(acceptor(place), &ASKED, burst));
+            (0..100).for_each(|_| monitor.send(acceptor(place).id().unwrap(), &ASKED, burst));
         }
         monitor.look_at_acceptors(burst + Duration::from_millis(1));
         assert!(!monitor.quorum_lost && monitor.acceptors.iter().all(|peer| !peer.silent));
@@ -637,14 +453,14 @@ mod tests {
         let start = Instant::now();
         let mut monitor = monitor();
         let ballot = Ballot { round: 1, leader: LeaderId(1) };
-        (0..3).for_each(|place| monitor.send(acceptor(place), &ASKED, start));
+        (0..3).for_each(|place| monitor.send(acceptor(place).id().unwrap(), &ASKED, start));
         monitor.note_election(Seen::Candidate(ballot), start);
         let later = start + Duration::from_millis(300);
         (0..2).for_each(|place| monitor.hear(acceptor(place), &ASKED, later));
         monitor.stance = Some(Seen::Primary(ballot));
         monitor.note_election(Seen::Primary(ballot), later);
         // Others may owe an answer to a later message.
-        monitor.send(acceptor(0), &ASKED, later);
+        monitor.send(acceptor(0).id().unwrap(), &ASKED, later);
         let named: Vec<Vec<String>> = (0..4).map(|_| monitor.unanswered(later)).collect();
         let expected = vec!["n3/acceptor (no answer for 0.3 s)".to_owned()];
         assert_eq!(named, [vec![], expected, vec![], vec![]]);
@@ -664,91 +480,5 @@ mod tests {
         assert_eq!(monitor.why_candidate(later), "n1 has handed over");
         monitor.hear(from, &heartbeat, later);
         assert_eq!(monitor.why_candidate(later), "no primary has been heard for 0.0 s");
-    }
-
-    /// The election timeout is the limit. One slow sync among fast ones, or one fast sync among slow ones, is no reason
-    /// for a log line.
-    #[test]
-    fn a_disk_is_slow_if_all_recent_syncs_are() {
-        let (start, limit) = (Instant::now(), Duration::from_millis(120));
-        let mut latency = DiskLatency::new((2, 2));
-        let mut watch = DiskWatch::new(Some(limit));
-        let mut logged = |syncs: &[u64], watch: &mut DiskWatch| {
-            let lines = syncs.iter().filter_map(|sync| {
-                latency.add_own(Duration::from_millis(*sync));
-                watch.look(&latency, start)
-            });
-            let lines: Vec<String> = lines.collect();
-            (lines.len(), lines.concat(), watch.slow_disk(&latency, start + 2 * limit).is_some())
-        };
-        let (lines, words, is_slow) = logged(&[400; 30], &mut watch);
-        assert!(lines == 1 && is_slow && words.contains("took 400 ms or more"), "{words}");
-        assert_eq!(logged(&[5, 400, 5, 5, 5, 5, 5, 5, 5], &mut watch), (0, String::new(), true));
-        assert_eq!(logged(&[5], &mut watch).0, 1);
-        assert_eq!(logged(&[5, 5, 5, 400, 5, 5], &mut watch), (0, String::new(), false));
-        let mut unlimited = DiskWatch::new(None);
-        assert_eq!(logged(&[400; 30], &mut unlimited), (0, String::new(), false));
-    }
-
-    struct Dropping(Cell<Option<u64>>, usize);
-
-    impl Transport for Dropping {
-        fn id(&self, _: SocketAddr) -> Id {
-            Id::from(0)
-        }
-
-        fn send(&self, _: Id, _: &[u8]) -> io::Result<()> {
-            Ok(())
-        }
-
-        fn network(&self) -> Network {
-            Network {
-                datagram: 1400,
-                together: 1,
-                buffer_wanted: 4 << 20,
-                buffer: self.1,
-                dropped: self.0.get(),
-            }
-        }
-    }
-
-    #[test]
-    fn drops_are_reported_once_with_advice() {
-        let (transport, start) = (Dropping(Cell::new(Some(7)), 208 << 10), Instant::now());
-        let mut drops = Drops::new(transport.network(), start);
-        let mut look = |at: u64, incomplete: u64| -> String {
-            drops.look(&transport, incomplete, start + Duration::from_secs(at)).collect()
-        };
-        assert_eq!(look(11, 0), "");
-        transport.0.set(Some(10));
-        assert_eq!(look(12, 0), "", "too early");
-        let words = look(22, 0);
-        assert!(
-            words.contains("dropped 3 datagrams") && words.contains("rmem_max=4194304"),
-            "{words}"
-        );
-        assert_eq!(look(33, LEAST_INCOMPLETE - 1), "", "so many are lost anywhere");
-        let words = look(44, 2 * LEAST_INCOMPLETE - 1);
-        assert!(words.starts_with("10 messages") && words.contains("less than 1400"), "{words}");
-        for (at, dropped) in [(60, None), (80, Some(2))] {
-            transport.0.set(dropped);
-            assert_eq!(look(at, 2 * LEAST_INCOMPLETE - 1), "");
-        }
-        let wide = Dropping(Cell::new(Some(1)), 4 << 20);
-        let mut drops =
-            Drops { looks_at: start, said: (wide.network(), start), dropped: 0, incomplete: 0 };
-        let words: String = drops.look(&wide, 0, start).collect();
-        assert!(words.contains("more comes"), "{words}");
-    }
-
-    /// Frequent status requests must not cause frequent system calls.
-    #[test]
-    fn the_figures_of_the_system_are_cached() {
-        let (transport, start) = (Dropping(Cell::new(Some(7)), 1), Instant::now());
-        let mut drops = Drops::new(transport.network(), start);
-        transport.0.set(Some(8));
-        let mut dropped = |after| drops.network(&transport, start + after).dropped;
-        assert_eq!(dropped(CACHED_FOR / 2), Some(7));
-        assert_eq!(dropped(CACHED_FOR * 2), Some(8));
     }
 }

@@ -21,7 +21,7 @@ const REQUEST: usize = 256;
 const ABANDONED: Duration = Duration::from_secs(3);
 
 /// A request, and the quota of its sender.
-pub(super) type Request = (Command, Option<Arc<Quota>>);
+pub type Request = (Command, Option<Arc<Quota>>);
 
 #[derive(Debug)]
 pub(super) struct Waiting {

@@ -149,7 +149,8 @@ impl SteadyClock {
     /// if that has just become notable, or has ceased to be.
     pub(super) fn hear(
         &mut self,
-        (from, is_primary): (Party, bool),
+        from: Party,
+        is_primary: bool,
         clocks: Clocks,
         now: Now,
     ) -> Option<i64> {

@@ -5,15 +5,9 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use super::{Host, HostedActor};
-use crate::membership::Post;
-use crate::net::udp::Transport;
+use crate::host::outbox::Tally;
 use crate::paxos::{Ballot, Instance, Message};
 use crate::status::{Noticed, RoleStatus};
-use crate::storage::journal::Journal;
-
-/// The shortest time between two readings. A role has a turn at least once a second.
-const EVERY: Duration = Duration::from_millis(100);
 
 pub type LastReading = Arc<Mutex<Option<Reading>>>;
 
@@ -31,8 +25,7 @@ pub struct Reading {
     pub lag: u64,
     pub has_quorum: bool,
     pub journal_bytes: u64,
-    /// The number of times that something was dropped because their sender had used up its share.
-    pub beyond_share: u64,
+    pub tally: Tally,
     pub totals: Totals,
 }
 
@@ -71,9 +64,6 @@ impl Histogram {
 
 #[derive(Debug, Default)]
 pub(super) struct Meter {
-    /// `None` if nobody looks.
-    last: Option<LastReading>,
-    reads_at: Option<Instant>,
     pub(super) totals: Totals,
     ballot: Ballot,
     /// The open runs under that ballot: the end and the length of each, and when it was proposed.
@@ -82,6 +72,12 @@ pub(super) struct Meter {
 }
 
 impl Meter {
+    pub(super) fn on_applied(&mut self, applied: Instance, now: Instant) {
+        while let Some((_, commands, since)) = self.open.pop_front_if(|(end, ..)| *end <= applied) {
+            self.totals.commits.add(now.saturating_duration_since(since), commands);
+        }
+    }
+
     #[inline]
     pub(super) fn send(&mut self, message: &Message, now: Instant) {
         match message {
@@ -97,46 +93,5 @@ impl Meter {
             }
             _ => {}
         }
-    }
-}
-
-impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
-    pub fn with_readings(mut self, last: LastReading) -> Self {
-        self.meter.last = Some(last);
-        self
-    }
-
-    pub(super) fn measure(&mut self, now: Instant) {
-        let applied =
-            self.state.as_leader().map(|it| it.learner().first_unchosen()).unwrap_or_default();
-        while let Some((_, commands, since)) =
-            self.meter.open.pop_front_if(|(end, ..)| *end <= applied)
-        {
-            self.meter.totals.commits.add(now.saturating_duration_since(since), commands);
-        }
-        let last = self.meter.last.as_ref().filter(|_| self.meter.reads_at <= Some(now));
-        let Some(Ok(mut last)) = last.map(|last| last.try_lock()) else { return };
-        let (membership, noticed) = (self.membership(), self.noticed(now));
-        let answers = |post: &Post| {
-            noticed.silent.iter().all(|(it, _)| u16::from(it.0) != post.party.place())
-        };
-        *last = Some(Reading {
-            at: now,
-            takes_part: self.takes_part(),
-            role: RoleStatus::of(&self.state),
-            peers: membership
-                .acceptors()
-                .map(|post| (post.member.clone(), answers(post)))
-                .collect(),
-            noticed,
-            epoch: membership.epoch.number,
-            versions: (membership.version, self.speaks()),
-            lag: self.monitor.lag(applied),
-            has_quorum: !self.monitor.quorum_lost,
-            journal_bytes: self.journal.stats().map_or(0, |stats| stats.bytes),
-            beyond_share: self.clients.dropped,
-            totals: self.meter.totals.clone(),
-        });
-        self.meter.reads_at = Some(now + EVERY);
     }
 }

@@ -1,0 +1,187 @@
+//! Empties an outbox: into the journal, the network and the timers. Nothing else writes to them, and this file decides
+//! nothing.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use stateright::actor::Id;
+
+use super::disk_latency::DiskLatency;
+use super::outbox::{Outbox, Parcel, TimerChange, To};
+use super::stop::Stop;
+use super::view::View;
+use crate::env::counters::Counters;
+use crate::membership::party::Party;
+use crate::net::udp::{Network, Transport};
+use crate::paxos::{Invariants, Timer, holds};
+use crate::storage::journal::{Journal, JournalStats};
+use crate::wire::{Frame, Framed, Header, WireError, bundle, encode_one};
+
+/// The time for which the system's counts are cached. On a machine with many sockets, reading them takes milliseconds.
+const CACHED_FOR: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub struct Outbound<T, J> {
+    pub journal: J,
+    transport: T,
+    /// The time at which each running timer runs out.
+    timers: BTreeMap<Timer, Instant>,
+    pub latency: DiskLatency,
+    /// The end and the duration of the journal's last sync.
+    last_sync: Option<(Instant, Duration)>,
+    /// What the system has last said about the socket, and when.
+    network: (Network, Instant),
+    /// The tag of this start of the role, for headers.
+    life: u32,
+}
+
+/// The socket from which a frame leaves.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Socket {
+    /// The one that listens, because the answer goes to the source address.
+    Listening,
+    Any,
+}
+
+impl<T: Transport, J: Journal> Outbound<T, J> {
+    pub fn new(journal: J, transport: T, life: u32, view: View<'_>) -> Self {
+        let (timers, latency) = (BTreeMap::new(), DiskLatency::new(view.membership()));
+        let network = (transport.network(), view.now);
+        Outbound { journal, transport, timers, latency, last_sync: None, network, life }
+    }
+
+    /// Makes the records durable. Returns the duration of the sync, if there were any.
+    pub fn save(&mut self, outbox: &mut Outbox, view: View<'_>) -> Result<Option<Duration>, Stop> {
+        outbox.synced.take().into_iter().for_each(|took| self.latency.add_own(took));
+        if std::mem::take(&mut outbox.marks_start) {
+            self.journal.mark_start().map_err(Stop::Journal)?;
+        }
+        if outbox.records.is_empty() {
+            return Ok(None);
+        }
+        let began = view.environment.now();
+        self.journal.append(std::mem::take(&mut outbox.records)).map_err(Stop::Journal)?;
+        let took = view.environment.now().saturating_duration_since(began);
+        self.latency.add_own(took);
+        self.last_sync = Some((began + took, took));
+        Ok(Some(took))
+    }
+
+    /// Sends references, then messages, then parcels.
+    pub fn send(&self, outbox: &mut Outbox, view: View<'_>) {
+        let Outbox { references, messages, parcels, counters, .. } = outbox;
+        self.send_bundled(references, view, counters);
+        self.send_bundled(messages, view, counters);
+        for (to, parcel) in parcels.drain(..) {
+            let to = match to {
+                To::Id(id) => id,
+                To::Address(address) => self.id(address),
+            };
+            let (own, to_anybody) = (self.header(to, view), view.me.header(Party::Client, 0));
+            let (frame, socket) = match &parcel {
+                Parcel::StatusRequest(it) => (encode_one(own, it), Socket::Any),
+                Parcel::Report(it) => (encode_one(own, it), Socket::Any),
+                Parcel::Transfer(it) => (encode_one(own, it), Socket::Any),
+                Parcel::Handshake(it) => (encode_one(own, it), Socket::Listening),
+                Parcel::Greeting(it) => (encode_one(to_anybody, it), Socket::Listening),
+                Parcel::Probe(it) => (encode_one(to_anybody, it), Socket::Any),
+                // With the cluster's digest, a stranger could send datagrams that members accept.
+                Parcel::Notice(to, it) => {
+                    (encode_one(Header { to: *to, ..Header::NOBODYS }, it), Socket::Any)
+                }
+            };
+            self.transmit(to, frame, socket, counters);
+        }
+    }
+
+    /// Messages to the same destination share frames, and keep their order.
+    fn send_bundled<M: Framed>(&self, all: &mut Vec<(Id, M)>, view: View<'_>, counters: &Counters) {
+        // Members answer a client at the address from which it asks.
+        let socket = if view.me.party() == Party::Client { Socket::Listening } else { Socket::Any };
+        let (mut frames, most) = (BTreeMap::new(), bundle(self.network.0.datagram));
+        for (to, message) in &std::mem::take(all) {
+            let frame =
+                frames.entry(*to).or_insert_with(|| Frame::new(self.header(*to, view), most));
+            if let Some(full) = frame.push(message).transpose() {
+                self.transmit(*to, full, socket, counters);
+            }
+        }
+        for (to, mut frame) in frames {
+            frame
+                .finish()
+                .into_iter()
+                .for_each(|last| self.transmit(to, Ok(last), socket, counters));
+        }
+    }
+
+    fn header(&self, to: Id, view: View<'_>) -> Header {
+        // The duration is rounded up, because 0 means that the member has saved nothing yet. The maximum disk latency
+        // fits into a u16.
+        let sync = self.latency.own().as_micros().div_ceil(1000) as u16;
+        Header { life: self.life, sync, ..view.me.header(Party::of(to), self.journal.age()) }
+    }
+
+    fn transmit(&self, to: Id, frame: Result<Vec<u8>, WireError>, by: Socket, counters: &Counters) {
+        let send = if by == Socket::Listening { T::ask } else { T::send };
+        match frame.map(|frame| send(&self.transport, to, &frame)) {
+            Ok(Ok(())) => return counters.sent.add(1),
+            Ok(Err(error)) => tracing::debug!(%to, %error, "the system refused to send"),
+            Err(error) => tracing::error!(%to, %error, "cannot send"),
+        }
+        counters.unsent.add(1);
+    }
+
+    pub fn set_timers(&mut self, outbox: &mut Outbox, view: View<'_>) {
+        self.latency.follow(view.membership());
+        for (timer, change) in std::mem::take(&mut outbox.timers) {
+            match change {
+                TimerChange::Set(after) => {
+                    let Range { start, end } = self.latency.extend(timer, after);
+                    let spread = end.saturating_sub(start).mul_f64(view.environment.fraction());
+                    self.timers.insert(timer, view.now + start + spread);
+                }
+                TimerChange::Start(after) => {
+                    _ = self.timers.entry(timer).or_insert(view.now + after)
+                }
+                TimerChange::Cancel => _ = self.timers.remove(&timer),
+            }
+        }
+    }
+
+    /// Removes the timers that had run out at this time.
+    pub fn take_timers(&mut self, now: Instant) -> impl Iterator<Item = Timer> {
+        self.timers.extract_if(.., move |_, due| *due <= now).map(|(timer, _)| timer)
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        self.timers.values().min().copied()
+    }
+
+    pub fn id(&self, address: SocketAddr) -> Id {
+        self.transport.id(address)
+    }
+
+    /// What the system says about the socket, at most [`CACHED_FOR`] ago.
+    pub fn network(&mut self, now: Instant) -> Network {
+        if now >= self.network.1 + CACHED_FOR {
+            self.network = (self.transport.network(), now);
+        }
+        self.network.0
+    }
+
+    pub fn journal_stats(&self, now: Instant) -> Option<JournalStats> {
+        let ago = |(end, _)| now.saturating_duration_since(end).as_millis() as u64;
+        Some(JournalStats {
+            last_sync_us: self.last_sync.map_or(0, |(_, took)| took.as_micros() as u64),
+            last_sync_ms_ago: self.last_sync.map(ago),
+            ..self.journal.stats()?
+        })
+    }
+
+    pub fn invariants(&self, view: View<'_>) -> Invariants {
+        holds(view.takes_part || self.timers.is_empty(), "a timer is set before it takes part")?;
+        self.journal.invariants()
+    }
+}

@@ -1,0 +1,132 @@
+//! Decides in which form the protocol's messages travel, and when. To the actors, it is a network that delays and loses
+//! messages.
+
+pub mod references;
+pub mod shared;
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use stateright::actor::Id;
+
+use self::references::{References, Route};
+use self::shared::Shared;
+use super::outbox::Outbox;
+use super::view::View;
+use crate::membership::party::Party;
+use crate::paxos::limits::PAGE;
+use crate::paxos::{Message, State};
+use crate::wire::reference::Reference;
+
+/// The time for which a leader waits for the next page of decrees before it asks again.
+const NEXT_PAGE: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Default)]
+pub struct Replication {
+    references: References,
+    shared: Shared,
+    /// The time at which the last full page of decrees arrived in order.
+    paged_at: Option<Instant>,
+}
+
+impl Replication {
+    pub fn new(references: References, shared: Shared) -> Self {
+        Replication { references, shared, paged_at: None }
+    }
+
+    /// Looks at a message before the actor gets it. Returns false if the actor must not ask for decrees in answer to it.
+    ///
+    /// A leader that is behind asks after each answer, and also at each heartbeat, in case an answer is lost. On a slow
+    /// link, the repeated answers would leave no room for new ones.
+    #[inline]
+    pub fn hear(&mut self, message: &mut Message, view: View<'_>) -> bool {
+        match (message.parts(), view.state) {
+            ((epoch, Message::Accept(run)), _) => self.shared.lock().proposals.add(epoch, run),
+            ((_, Message::Trimmed { .. }), State::Acceptor(acceptor)) => {
+                self.shared.lock().hold_back(message, acceptor);
+            }
+            ((_, Message::Chosen { first, decrees, .. }), State::Leader(_))
+                if *first <= view.end() && decrees.size() >= PAGE =>
+            {
+                self.paged_at = Some(view.now);
+            }
+            ((_, Message::Heartbeat { .. } | Message::Begin(_)), _) => {
+                return self.paged_at.is_none_or(|at| view.now >= at + NEXT_PAGE);
+            }
+            _ => {}
+        }
+        true
+    }
+
+    /// Drops the requests for decrees that follow this many messages in the outbox.
+    pub fn drop_requests(out: &mut Outbox, after: usize) {
+        let asks = |(_, it): &mut (Id, Message)| matches!(it.parts().1, Message::CatchUp { .. });
+        out.messages.extract_if(after.., asks).for_each(drop);
+    }
+
+    /// The messages that a reference stands for, as far as the member has their decrees.
+    pub fn restore(
+        &mut self,
+        from: Party,
+        reference: Reference,
+        view: View<'_>,
+        out: &mut Outbox,
+    ) -> Vec<Message> {
+        self.follow(view, out);
+        let restored =
+            self.references.restore(from, reference.clone(), view.leader(), &self.shared);
+        restored.unwrap_or_else(|| {
+            out.reject(from, &reference);
+            Vec::new()
+        })
+    }
+
+    /// Replaces messages by references, holds back chosen blocks, and adds those that are due.
+    ///
+    /// It also drops repeated requests for the same decrees. While a member waits for a slow disk, heartbeats queue up,
+    /// and each causes such a request. Each answer would give the disk even more to save.
+    pub fn route(&mut self, view: View<'_>, out: &mut Outbox) {
+        self.follow(view, out);
+        if let Some(leader) = view.leader() {
+            self.shared.lock().on_kept(leader.snapshots().kept_until());
+        }
+        let (own, mut asked) = (view.me.id(), BTreeSet::new());
+        let mut is_urgent = std::mem::take(&mut out.is_urgent) || !view.is_primary();
+        out.messages.retain(|(to, message)| {
+            match message.parts().1 {
+                // Nobody waits for the answers to the leader's own commands.
+                _ if *to == own => return false,
+                Message::CatchUp { from, .. } => return asked.insert((*to, *from)),
+                Message::Heartbeat { .. } | Message::Handover { .. } => is_urgent = true,
+                _ => {}
+            }
+            match self.references.route(*to, message, &self.shared) {
+                Route::Whole => return true,
+                Route::Reference(reference) => out.references.push((*to, reference)),
+                Route::Later => {}
+            }
+            false
+        });
+        self.announce(is_urgent, out);
+    }
+
+    /// Continues with the members of the last epoch, after announcing what has waited in the one before.
+    fn follow(&mut self, view: View<'_>, out: &mut Outbox) {
+        if self.references.epoch() != view.membership().epoch.number {
+            self.announce(true, out);
+            self.references = References::new(view.me);
+        }
+    }
+
+    /// Adds the chosen blocks that are due, or all of them. They go before the heartbeat that would make followers ask.
+    fn announce(&mut self, all: bool, out: &mut Outbox) {
+        let mut whole = Vec::new();
+        for (to, message, reference) in self.references.due(all) {
+            match reference {
+                Some(reference) => out.references.push((to, reference)),
+                None => whole.push((to, message)),
+            }
+        }
+        out.messages.splice(..0, whole);
+    }
+}

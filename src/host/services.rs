@@ -1,0 +1,180 @@
+//! The services of one role, and which of them gets what. No service knows another.
+
+use std::time::Instant;
+
+use stateright::actor::Id;
+
+use super::admission::Admission;
+use super::clients::Clients;
+use super::divergence::Divergence;
+use super::gossip::Gossip;
+use super::outbox::{Input, Outbox, Parcel};
+use super::replication::Replication;
+use super::replication::references::References;
+use super::replication::shared::{Common, Shared};
+use super::snapshots::Snapshots;
+use super::submitter::Submitter;
+use super::view::{Soundness, View};
+use crate::env::Environment;
+use crate::membership::party::Party;
+use crate::paxos::{Instance, Storage};
+use crate::status::{Concerns, Report, StatusRequest};
+use crate::storage::recording::Recorder;
+use crate::wire::me::Me;
+
+/// A role that is ready to start, with everything that its host needs.
+#[derive(Debug)]
+pub struct Prepared<A, J> {
+    pub me: Me,
+    pub actor: A,
+    /// The records that the actor saved before this start; `None` if it never saved any.
+    pub storage: Option<Storage>,
+    pub journal: J,
+    pub recorder: Recorder,
+    pub services: Services,
+}
+
+/// A role without a folder takes part at once, and its members never change.
+#[derive(Debug, Default)]
+pub struct Services {
+    pub admission: Option<Admission>,
+    pub gossip: Option<Gossip>,
+    pub replication: Replication,
+    pub leader: Option<LeaderServices>,
+}
+
+#[derive(Debug)]
+pub struct LeaderServices {
+    pub clients: Clients,
+    pub submitter: Submitter,
+    pub snapshots: Snapshots,
+    pub divergence: Option<Divergence>,
+}
+
+impl<A, J> Prepared<A, J> {
+    /// Prepares a role without a folder, which has saved nothing yet.
+    pub fn new(me: Me, actor: A, journal: J, environment: &Environment) -> Self {
+        let leader = matches!(me.party(), Party::Leader(_)).then(|| LeaderServices {
+            clients: Clients::default(),
+            submitter: Submitter::new(environment, None),
+            snapshots: Snapshots::default(),
+            divergence: None,
+        });
+        let services = Services { leader, ..Services::default() };
+        Prepared { me, actor, storage: None, journal, recorder: Recorder::default(), services }
+    }
+
+    /// Connects the roles of one member: they are admitted together, and share the decrees that one of them has.
+    pub fn together(roles: Vec<&mut Self>) {
+        let kept = (roles.len() > 1).then_some(Instance(0));
+        let (shared, mut admissions) =
+            (Shared::new(Common { kept, ..Common::default() }), Vec::new());
+        for Prepared { me, services, .. } in roles {
+            services.replication = Replication::new(References::new(me), shared.clone());
+            if services.gossip.as_ref().is_none_or(|gossip| gossip.was_named(me)) {
+                admissions.extend(&mut services.admission);
+            }
+        }
+        Admission::together(admissions.into_iter());
+    }
+}
+
+impl Services {
+    /// Shrinks what a simulated load is too light to fill: the window, the queue of requests, and the chunks of files.
+    #[cfg(all(feature = "check", feature = "lab"))]
+    pub fn narrow(&mut self) {
+        if let Some(leader) = &mut self.leader {
+            leader.clients.narrow();
+            leader.snapshots.keeper.narrow();
+        }
+    }
+
+    pub fn deadline(&self, view: View<'_>) -> Option<Instant> {
+        let admission = self.admission.as_ref().and_then(|it| it.deadline(view));
+        let of_leader = self.leader.as_ref().map_or([None; 3], |it| {
+            let doubt = it.divergence.as_ref().and_then(Divergence::deadline);
+            [doubt, it.snapshots.deadline(), it.clients.deadline(view)]
+        });
+        let gossip = self.gossip.as_ref().map(Gossip::deadline);
+        of_leader.into_iter().chain([admission, gossip]).flatten().min()
+    }
+
+    pub fn soundness(&self) -> Soundness {
+        self.divergence().map(Divergence::soundness).unwrap_or_default()
+    }
+
+    fn divergence(&self) -> Option<&Divergence> {
+        self.leader.as_ref()?.divergence.as_ref()
+    }
+
+    /// Whether the actor must not get this input.
+    #[inline]
+    pub fn ignores(&self, input: &Input<'_>, view: View<'_>) -> bool {
+        self.divergence().is_some_and(|it| it.ignores(input, view))
+    }
+
+    /// Submits what must come before the requests of a turn: what has expired is gone by then.
+    pub fn begin_turn(&mut self, view: View<'_>, out: &mut Outbox) {
+        let Some(LeaderServices { clients, submitter, divergence, .. }) = &mut self.leader else {
+            return;
+        };
+        clients.begin_turn();
+        submitter.keep_time(view, out);
+        divergence.iter().for_each(|it| it.resign(view, out));
+        submitter.submit_due(clients.window_bytes(), view, out);
+    }
+
+    /// Takes out of the outbox the messages that must not be sent yet.
+    pub fn filter(&mut self, view: View<'_>, out: &mut Outbox) {
+        if let Some(divergence) = self.leader.as_mut().and_then(|it| it.divergence.as_mut()) {
+            divergence.poll(view, out);
+        }
+    }
+
+    /// Gives the messages in the outbox the form in which they travel.
+    pub fn route(&mut self, view: View<'_>, out: &mut Outbox) {
+        self.replication.route(view, out);
+        self.leader.iter_mut().for_each(|it| it.snapshots.route(view, out));
+    }
+
+    pub fn on_report(&mut self, from: Party, report: Report, view: View<'_>) {
+        match (report, &mut self.leader) {
+            (Report::Panics(panics), Some(LeaderServices { divergence: Some(it), .. })) => {
+                it.hear(from, panics);
+            }
+            (report, Some(leader)) => leader.submitter.on_report(from, &report, view),
+            (_, None) => {}
+        }
+    }
+
+    /// Answers the requests that are about the actor or about a single service.
+    pub fn answer(&mut self, to: Id, request: StatusRequest, view: View<'_>, out: &mut Outbox) {
+        let own = self.leader.as_mut().and_then(|it| match request {
+            StatusRequest::Panics => it.divergence.as_ref()?.report(view),
+            StatusRequest::Clocks(question) => it.submitter.answer(to, question, view, out),
+            StatusRequest::Log(from) => it.snapshots.page_of_history(from, view),
+            StatusRequest::Digest(at) => it.snapshots.digest(at, view),
+            _ => None,
+        });
+        let report = own.or_else(|| Report::of(request, view.state));
+        report.into_iter().for_each(|report| out.send(to, Parcel::Report(report)));
+    }
+
+    /// Who must act before the role takes part.
+    pub fn waits_for(&self, view: View<'_>) -> Vec<String> {
+        match self.gossip.as_ref().filter(|_| view.me.since.is_none()) {
+            Some(gossip) => {
+                vec![format!(
+                    "an operator, as its disk is new and needs {}",
+                    gossip.invitation(view)
+                )]
+            }
+            None => self.admission.as_ref().map(Admission::waits_for).unwrap_or_default(),
+        }
+    }
+
+    pub fn concerns(&self, view: View<'_>) -> Concerns {
+        let clocks = self.leader.as_ref().map(|it| it.submitter.concerns(view));
+        Concerns { differs: self.soundness().differs(), clocks: clocks.unwrap_or_default() }
+    }
+}

@@ -1,0 +1,168 @@
+//! Logs and measures what a role does. It only reads.
+
+mod disk_watch;
+mod drops;
+pub mod meter;
+mod monitor;
+
+use std::time::{Duration, Instant};
+
+use stateright::actor::Id;
+
+use self::disk_watch::DiskWatch;
+use self::drops::Drops;
+use self::meter::{LastReading, Meter, Reading};
+use self::monitor::Monitor;
+use super::disk_latency::DiskLatency;
+use super::outbox::{Input, Tally};
+use super::view::View;
+use crate::env::counters::Counters;
+use crate::env::rate_limit::RateLimit;
+use crate::membership::Post;
+use crate::membership::party::Party;
+use crate::net::udp::Network;
+use crate::paxos::{AcceptorId, Message, Panic, Timer};
+use crate::status::{Noticed, RoleStatus, StoreStatus};
+use crate::storage::journal::JournalStats;
+
+/// The shortest time between two readings. A role has a turn at least once a second.
+const EVERY: Duration = Duration::from_millis(100);
+
+#[derive(Debug)]
+pub struct Telemetry {
+    monitor: Monitor,
+    meter: Meter,
+    drops: Drops,
+    disk_watch: DiskWatch,
+    /// The number of panics of the state machine at the end of the last turn.
+    panics: u64,
+    warnings: RateLimit,
+    /// Where readings are left; `None` if nobody looks.
+    pub last_reading: Option<LastReading>,
+    reads_at: Instant,
+}
+
+impl Telemetry {
+    pub(super) fn new(election: Option<Duration>, network: Network, view: View<'_>) -> Self {
+        Telemetry {
+            monitor: Monitor::new(view.me),
+            meter: Meter::default(),
+            drops: Drops::new(network, view.now),
+            disk_watch: DiskWatch::new(election),
+            panics: view.leader().map_or(0, |it| it.executor().panics().1),
+            warnings: RateLimit::default(),
+            last_reading: None,
+            reads_at: view.now,
+        }
+    }
+
+    /// A role has sent something, and so owes no message.
+    pub(super) fn on_answer(&mut self, from: Party) {
+        self.monitor.on_answer(from);
+    }
+
+    #[inline]
+    pub(super) fn on_input(&mut self, input: &Input<'_>, view: View<'_>) {
+        match input {
+            Input::Message(src, it) => self.monitor.hear(Party::of(*src), it.parts().1, view.now),
+            Input::Timer(Timer::Resend) => self.monitor.on_resend(view.now),
+            _ => {}
+        }
+    }
+
+    pub(super) fn on_messages(&mut self, messages: &[(Id, Message)], view: View<'_>) {
+        self.monitor.follow(view.membership());
+        for (to, message) in messages {
+            self.monitor.send(*to, message.parts().1, view.now);
+            self.meter.send(message.parts().1, view.now);
+        }
+    }
+
+    pub(super) fn on_sync(&mut self, took: Duration, latency: &DiskLatency, view: View<'_>) {
+        self.meter.totals.syncs.add(took, 1);
+        if let Some(words) = self.disk_watch.look(latency, view.now) {
+            tracing::warn!(event = "disk", role = view.me.name(), "{}: {words}", view.me.name());
+        }
+    }
+
+    /// `replays` is true if the turn may have applied commands from before the start, and `is_fetching` if a snapshot is
+    /// arriving from another leader.
+    pub(super) fn end_turn(&mut self, replays: bool, is_fetching: bool, view: View<'_>) {
+        let Some(leader) = view.leader() else { return };
+        self.monitor.look(leader, view.lag.behind(view.end()), is_fetching, view.now);
+        self.meter.on_applied(view.end(), view.now);
+        let (last, count) = leader.executor().panics();
+        if std::mem::replace(&mut self.panics, count) < count && self.warnings.allows(view.now) {
+            let (name, last) =
+                (view.me.name(), last.last().map_or(String::new(), Panic::to_string));
+            match replays {
+                true => {
+                    tracing::info!("{name}: applies earlier commands again, and as before, {last}")
+                }
+                false => tracing::error!("{name}: {last}; {count} panics so far"),
+            }
+        }
+    }
+
+    pub(super) fn look_at_drops(
+        &mut self,
+        network: impl FnOnce() -> Network,
+        counters: &Counters,
+        view: View<'_>,
+    ) {
+        for words in self.drops.look(network, counters.incomplete.get(), view.now) {
+            tracing::warn!(event = "drops", role = view.me.name(), "{}: {words}", view.me.name());
+        }
+    }
+
+    /// The silent acceptors, each with the time since its last answer, in seconds.
+    pub(super) fn silent(&self, now: Instant) -> Vec<(AcceptorId, u64)> {
+        self.monitor.silent(now)
+    }
+
+    pub(super) fn noticed(&self, latency: &DiskLatency, view: View<'_>) -> Noticed {
+        let store = view.leader().map(|leader| StoreStatus {
+            bytes: leader.executor().machine().footprint(),
+            limit: view.setup.map_or(u64::MAX, |setup| setup.store),
+        });
+        let slow_disk = self.disk_watch.slow_disk(latency, view.now);
+        Noticed { slow_disk, silent: self.silent(view.now), store, ..Noticed::default() }
+    }
+
+    pub(super) fn is_reading_due(&self, now: Instant) -> bool {
+        self.last_reading.is_some() && self.reads_at <= now
+    }
+
+    /// Never waits for the thread that fetches the readings.
+    pub(super) fn leave_reading(
+        &mut self,
+        noticed: Noticed,
+        journal: Option<JournalStats>,
+        tally: Tally,
+        view: View<'_>,
+    ) {
+        let Some(Ok(mut last)) = self.last_reading.as_ref().map(|last| last.try_lock()) else {
+            return;
+        };
+        let membership = view.membership();
+        let peer = |post: &Post| {
+            let answers = noticed.silent.iter().all(|(it, _)| Party::Acceptor(*it) != post.party);
+            (post.member.clone(), answers)
+        };
+        *last = Some(Reading {
+            at: view.now,
+            takes_part: view.takes_part,
+            role: RoleStatus::of(view.state),
+            peers: membership.acceptors().map(peer).collect(),
+            noticed,
+            epoch: membership.epoch.number,
+            versions: (membership.version, view.me.speaks),
+            lag: view.lag.behind(view.end()),
+            has_quorum: !self.monitor.quorum_lost,
+            journal_bytes: journal.map_or(0, |stats| stats.bytes),
+            tally,
+            totals: self.meter.totals.clone(),
+        });
+        self.reads_at = view.now + EVERY;
+    }
+}

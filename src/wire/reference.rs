@@ -1,0 +1,29 @@
+//! A reference stands for decrees that its addressee has already.
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use crate::paxos::Ballot;
+use crate::paxos::Instance;
+use crate::paxos::Run;
+use crate::wire::Framed;
+use crate::wire::Kind;
+
+/// A [`Run`] without its decrees.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Reference {
+    pub epoch: u32,
+    pub ballot: Ballot,
+    pub instances: Range<Instance>,
+}
+
+impl Reference {
+    pub fn of(epoch: u32, run: &Run) -> Self {
+        Reference { epoch, ballot: run.ballot, instances: run.instances() }
+    }
+}
+
+impl Framed for Reference {
+    const KIND: Kind = Kind::References;
+}
