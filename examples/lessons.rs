@@ -32,7 +32,7 @@ struct Exercise {
 
 impl Exercise {
     fn of(number: usize) -> Self {
-        let all = include_str!("../model/explorer/page/lessons.json");
+        let all = include_str!("../model/checker/page/lessons.json");
         let all: serde_json::Value = serde_json::from_str(all).expect("the lessons are JSON");
         Self::deserialize(&all["lessons"][number]).expect("the lesson has an exercise")
     }

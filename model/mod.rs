@@ -1,49 +1,23 @@
-//! All checks of the protocol, with their systems, properties and mutants. The checks use the same actors as the
-//! product.
+//! All checks and experiments. They use the product's own code, and each folder imports only those before it.
 //!
-//! | file | what it holds |
+//! | folder | contents |
 //! | --- | --- |
-//! | [`system`], [`systems`] | small clusters of the real actors, with their bounds and numbers of states |
-//! | [`facts`] | the observations on which properties are defined |
-//! | [`properties`] | what must hold or be reachable, with the predicates in [`findings`] and `linearizability` |
-//! | [`property_observer`] | checks states, steps and runs against one property |
-//! | [`features`] | which features meet in the states of a system |
-//! | [`mutants`] | faults that the checks must find |
-//! | [`check`] | checks a system with a [`backend`], and returns a [`report`] or an [`error`] |
-//! | [`hunt`] | searches for one shortest counterexample |
-//! | [`walk`] | explores systems by random walks if they have too many states to visit them all |
-//! | [`trace`] | describes counterexamples in words |
-//! | [`custom`] | checks a user's own state machine |
-//! | [`actors`] | checks a user's own Stateright model |
-//! | [`engine`] | explores the states of any Stateright actors |
-//! | [`acceptor_symmetry`] | symmetry reduction over acceptors |
-//! | [`stock`] | the same systems in Stateright's own actor model |
-//! | [`refinement`] | checks that the steps of the code are steps of the specification |
-//! | [`explorer`] | shows runs as pictures, and continues them step by step |
-//! | [`scope`] | the page that lists what was checked, and what was not |
+//! | `checker` | a model checker for any Stateright actors |
+//! | `paxos` | the systems, properties and mutants of the protocol |
+//! | `explorer` | shows runs as pictures, and continues them step by step |
+//! | `lab` | chaos experiments and benchmarks, with real processes |
+//! | `simulation` | whole clusters in virtual time |
+//! | `commands` | the command line of all this |
 
-pub mod acceptor_symmetry;
-pub mod actors;
-pub mod backend;
-pub mod check;
-pub mod custom;
-pub mod engine;
-mod epochs;
-pub mod error;
+#[cfg(feature = "check")]
+pub mod checker;
+#[cfg(feature = "full")]
+pub mod commands;
+#[cfg(feature = "check")]
 pub mod explorer;
-pub mod facts;
-pub mod features;
-pub mod findings;
-pub mod hunt;
-mod linearizability;
-pub mod mutants;
-pub mod properties;
-pub mod property_observer;
-pub mod refinement;
-pub mod report;
-pub mod scope;
-pub mod stock;
-pub mod system;
-pub mod systems;
-pub mod trace;
-pub mod walk;
+#[cfg(feature = "lab")]
+pub mod lab;
+#[cfg(feature = "check")]
+pub mod paxos;
+#[cfg(all(feature = "check", feature = "lab"))]
+pub mod simulation;

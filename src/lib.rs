@@ -30,21 +30,16 @@ pub mod cli;
 pub mod check {
     /// The types around [`ActorCheck`].
     pub mod actors {
-        pub use crate::{
-            model::actors::Checkable, model::actors::End, model::actors::Error,
-            model::actors::History, model::actors::Outcome, model::actors::Part,
-            model::actors::Replayed, model::actors::Report, model::actors::Run,
-            model::actors::Verdict,
+        pub use crate::model::checker::actors::{
+            Checkable, End, Error, History, Outcome, Part, Replayed, Report, Run, Verdict,
         };
     }
-    pub use crate::model::actors::ActorCheck;
-    pub use crate::{
-        model::custom::Applied, model::custom::Check, model::custom::CheckFailed,
-        model::custom::CheckReport, model::custom::CheckVerdict, model::custom::Checked,
+    pub use crate::model::checker::actors::ActorCheck;
+    pub use crate::model::explorer::{
+        ExploreError, ReplayedRun, ReplayedRunError, Violation, replay_run,
     };
-    pub use crate::{
-        model::explorer::ExploreError, model::explorer::ReplayedRun,
-        model::explorer::ReplayedRunError, model::explorer::Violation, model::explorer::replay_run,
+    pub use crate::model::paxos::custom::{
+        Applied, Check, CheckFailed, CheckReport, CheckVerdict, Checked,
     };
 }
 #[cfg(not(target_family = "wasm"))]
@@ -66,8 +61,8 @@ mod host;
 #[doc(hidden)]
 pub mod internals;
 #[cfg(feature = "lab")]
-#[path = "../model/lab/mod.rs"]
-pub mod lab;
+#[doc(inline)]
+pub use model::lab;
 #[cfg(any(feature = "operator", feature = "lab"))]
 mod load;
 mod machine;
@@ -75,7 +70,7 @@ mod machine;
 mod member;
 #[cfg(not(target_family = "wasm"))]
 mod membership;
-#[cfg(feature = "check")]
+#[cfg(any(feature = "check", feature = "lab"))]
 #[path = "../model/mod.rs"]
 mod model;
 #[cfg(not(target_family = "wasm"))]
@@ -97,9 +92,6 @@ mod paxos;
 #[path = "../proofs/mod.rs"]
 mod proof;
 mod queue_map;
-#[cfg(all(feature = "check", feature = "lab"))]
-#[path = "../model/simulation/mod.rs"]
-mod simulation;
 #[cfg(not(target_family = "wasm"))]
 mod system;
 mod table;

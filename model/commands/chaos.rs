@@ -11,14 +11,14 @@ use crate::cli::bytes::for_shell;
 use crate::cli::output::{Bars, Ended, Verdict, fail, fail_by, grouped, json, say, table};
 use crate::config::ClusterConfig;
 use crate::env::Environment;
-use crate::lab::chaos::workload::StoreWorkload;
-use crate::lab::chaos::{Chaos, Report};
-use crate::lab::cleanup::Scratch;
-use crate::lab::member::Program;
-use crate::lab::processes::ExperimentError;
+use crate::model::lab::chaos::workload::StoreWorkload;
+use crate::model::lab::chaos::{Chaos, Report};
+use crate::model::lab::cleanup::Scratch;
+use crate::model::lab::member::Program;
+use crate::model::lab::processes::ExperimentError;
+use crate::model::simulation::replay::Replay;
+use crate::model::simulation::trace::TraceLevel;
 use crate::paxos::Limits;
-use crate::simulation::replay::Replay;
-use crate::simulation::trace::TraceLevel;
 
 /// Kill, pause and cut off members of a real cluster under load, and check the answers that its clients get.
 ///
@@ -38,7 +38,7 @@ use crate::simulation::trace::TraceLevel;
   synod chaos --rounds 20 --acceptors 5 --json
   synod chaos --snapshot 6000
   synod chaos --history history.edn")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// The number of rounds.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..))]
     rounds: u64,
@@ -75,7 +75,7 @@ pub(in crate::cli) struct Args {
     json: bool,
 }
 
-pub(in crate::cli) fn run(args: &Args) -> Ended {
+pub(crate) fn run(args: &Args) -> Ended {
     let history = args
         .history
         .as_deref()

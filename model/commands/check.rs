@@ -11,13 +11,13 @@ use super::output_file::NewFile;
 use super::worker::{self, Checked, CheckedProperty, check_in_child};
 use super::{in_parallel, swarm};
 use crate::cli::output::{Bars, Ended, Verdict, fail, fail_by, grouped, json, say, table};
-use crate::model::acceptor_symmetry::AcceptorSymmetry;
-use crate::model::backend::{Backend, Held};
-use crate::model::mutants::{Mutant, mutant, mutants};
-use crate::model::report::Verdict as PropertyVerdict;
-use crate::model::scope::{self, Measured};
-use crate::model::system::{Effort, LeftOut, System};
-use crate::model::systems::{LARGEST, measured_system, system, systems};
+use crate::model::paxos::acceptor_symmetry::AcceptorSymmetry;
+use crate::model::paxos::backend::{Backend, Held};
+use crate::model::paxos::mutants::{Mutant, mutant, mutants};
+use crate::model::paxos::report::Verdict as PropertyVerdict;
+use crate::model::paxos::scope::{self, Measured};
+use crate::model::paxos::system::{Effort, LeftOut, System};
+use crate::model::paxos::systems::{LARGEST, measured_system, system, systems};
 use crate::proof::spec::faults::FAULTS;
 use crate::text::{counted, unknown};
 
@@ -42,7 +42,7 @@ A check passes if it visited every reachable state, if there are as many as expe
 property holds and had something to judge. \"least judged\" is the least that any property had to judge:
 a number of states, or of different sets of facts on decision diagrams."
 )]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     #[command(subcommand)]
     command: Option<Subcommand>,
     /// The systems to check. By default, all systems but the two largest are checked.
@@ -154,7 +154,7 @@ impl Args {
     }
 }
 
-pub(in crate::cli) fn run(args: &Args) -> Ended {
+pub(crate) fn run(args: &Args) -> Ended {
     match &args.command {
         Some(Subcommand::Swarm(args)) => return swarm::run(args),
         Some(Subcommand::Merge(args)) => return swarm::merge(args),
@@ -585,9 +585,9 @@ fn show_compared(system: &System, sides: &[Checked], words: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::check::check;
     use crate::model::explorer::{Aim, Answer, Place, Question, answer};
-    use crate::model::hunt::catch;
+    use crate::model::paxos::check::check;
+    use crate::model::paxos::hunt::catch;
 
     fn checked(system: &'static System) -> Checked {
         Checked::new(&check(system, Held::ToProperties, Backend::Explicit, &|_| {}).unwrap())

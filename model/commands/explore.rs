@@ -20,22 +20,22 @@ use super::prove::countermodels;
 use super::simulate::{ReductionArgs, faulty};
 use crate::cli::config::ConfigFile;
 use crate::cli::output::{Bars, Ended, Verdict, fail, fail_by, say, say_bytes, warn};
-use crate::lab::cleanup::{ChildProcess, obey_parent};
-use crate::model::engine::bridge::Bridge;
-use crate::model::engine::universe::DiskModel;
-use crate::model::error::CheckError;
-use crate::model::explorer::page::{ENGINE, page, page_with_engine, page_with_stories};
-use crate::model::explorer::story::Story;
+use crate::model::checker::engine::bridge::Bridge;
+use crate::model::checker::engine::universe::DiskModel;
+use crate::model::checker::page::{ENGINE, page, page_with_engine, page_with_stories};
+use crate::model::checker::story::Story;
 use crate::model::explorer::{Aim, ExploreError, Place, Question, answer, reply};
-use crate::model::hunt::{Sought, explorable, search};
-use crate::model::mutants::Mutant;
-use crate::model::properties::property;
-use crate::model::property_observer::PropertyObserver;
-use crate::model::system::System;
+use crate::model::lab::cleanup::{ChildProcess, obey_parent};
+use crate::model::paxos::error::CheckError;
+use crate::model::paxos::hunt::{Sought, explorable, search};
+use crate::model::paxos::mutants::Mutant;
+use crate::model::paxos::properties::property;
+use crate::model::paxos::property_observer::PropertyObserver;
+use crate::model::paxos::system::System;
+use crate::model::simulation::Simulator;
+use crate::model::simulation::replay::film;
+use crate::model::simulation::trace::TraceLevel;
 use crate::paxos::{Instance, Node, Paxos, Rulebook};
-use crate::simulation::Simulator;
-use crate::simulation::replay::film;
-use crate::simulation::trace::TraceLevel;
 use crate::text::grouped;
 
 /// Watch runs of the protocol in a browser, and continue them yourself.
@@ -55,7 +55,7 @@ use crate::text::grouped;
   synod explore --replay recordings              members that ran with --record
   synod explore --prove stale-accept             why the proof fails with this fault
   synod explore dueling --stateright             in Stateright's own Explorer")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// The system to explore. The command `synod check --list` prints the names of all systems.
     system: Option<String>,
     /// Add this fault to the protocol.
@@ -87,7 +87,7 @@ fn write(folder: &Path) -> io::Result<()> {
     fs::write(folder.join("engine.js"), ENGINE)
 }
 
-pub(in crate::cli) fn run(args: &Args) -> Ended {
+pub(crate) fn run(args: &Args) -> Ended {
     if let Some(question) = &args.answer {
         return Ok(answer_as_child(question));
     }

@@ -20,12 +20,12 @@ use std::thread;
 
 use clap::Subcommand;
 
-use super::output::Verdict;
-use crate::lab::cleanup::end_on_signals;
+use super::lab::cleanup::end_on_signals;
+use crate::cli::output::Verdict;
 
 /// A command that checks the product, or experiments with it.
 #[derive(Debug, Subcommand)]
-pub(super) enum Command {
+pub(crate) enum Command {
     Check(check::Args),
     Mutants(mutants::Args),
     Prove(prove::Args),
@@ -37,7 +37,7 @@ pub(super) enum Command {
 }
 
 impl Command {
-    pub(super) fn usual_log_level(&self) -> &'static str {
+    pub(crate) fn usual_log_level(&self) -> &'static str {
         match self {
             // Simulated members log many warnings about injected faults, so their log is off by default.
             Command::Simulate(_) | Command::Explore(_) => "off",
@@ -46,7 +46,7 @@ impl Command {
     }
 }
 
-pub(super) fn run(command: Command) -> Verdict {
+pub(crate) fn run(command: Command) -> Verdict {
     // These commands start child processes, which must end when a signal ends this process.
     if let Command::Check(_)
     | Command::Prove(_)

@@ -7,10 +7,10 @@ use serde::Serialize;
 use super::check::Choice;
 use super::in_parallel;
 use crate::cli::output::{Bars, Ended, Verdict, fail_by, grouped, json, say, table, warn};
-use crate::model::backend::{Backend, Held};
-use crate::model::error::CheckError;
-use crate::model::hunt::{Hunt, catch, catch_by_specification};
-use crate::model::mutants::{Mutant, Strays, mutants};
+use crate::model::paxos::backend::{Backend, Held};
+use crate::model::paxos::error::CheckError;
+use crate::model::paxos::hunt::{Hunt, catch, catch_by_specification};
+use crate::model::paxos::mutants::{Mutant, Strays, mutants};
 
 /// Add one fault after another to the protocol, and check that a property detects it.
 #[derive(Debug, Parser)]
@@ -18,7 +18,7 @@ use crate::model::mutants::{Mutant, Strays, mutants};
   synod mutants --json
   synod mutants --refinement              which of them stray from what is proved
   synod check --mutant amnesia            one of them, step by step")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// How to explore the states.
     #[arg(long, value_enum, default_value_t = Choice::Auto)]
     backend: Choice,
@@ -50,7 +50,7 @@ struct Caught {
     expected: bool,
 }
 
-pub(in crate::cli) fn run(args: &Args) -> Ended {
+pub(crate) fn run(args: &Args) -> Ended {
     let bars = Bars::new(!args.json);
     let held =
         |mutant: &&Mutant| !args.refinement || matches!(mutant.strays, Strays::Yes | Strays::No);

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 
-use crate::lab::chaos::verdict::{Exchange, Told};
 use crate::machine::kv::{Bytes, KvCommand, KvReply};
+use crate::model::lab::chaos::verdict::{Exchange, Told};
 use crate::paxos::Answer;
 
 /// A file that a command will write later.

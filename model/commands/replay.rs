@@ -7,7 +7,7 @@ use clap::Parser;
 use crate::cli::bytes::for_shell;
 use crate::cli::config::ConfigFile;
 use crate::cli::output::{Ended, Verdict, fail_by, grouped, json, say, table, warn};
-use crate::simulation::replay::{Replayed, replay};
+use crate::model::simulation::replay::{Replayed, replay};
 
 /// Replay the recordings of members that ran with --record, and judge each step.
 ///
@@ -19,7 +19,7 @@ use crate::simulation::replay::{Replayed, replay};
   synod node n1 --record recordings      and the same for the other members
   synod replay recordings
   synod replay from-n1 from-n2 from-n3   of members on several machines")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// The folders with the recordings.
     #[arg(required = true, value_name = "FOLDER")]
     folders: Vec<PathBuf>,
@@ -30,7 +30,7 @@ pub(in crate::cli) struct Args {
     json: bool,
 }
 
-pub(in crate::cli) fn run(args: &Args) -> Ended {
+pub(crate) fn run(args: &Args) -> Ended {
     let config = args.file.read().map_err(fail_by(Verdict::BadUse))?;
     let replayed = replay(&config, &args.folders).map_err(fail_by(Verdict::BadUse))?;
     if args.json {

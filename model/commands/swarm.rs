@@ -11,12 +11,12 @@ use serde::{Deserialize, Serialize};
 use super::check::find_among;
 use super::output_file::NewFile;
 use crate::cli::output::{Bars, Ended, Verdict, fail_by, grouped, json, say, table};
-use crate::model::engine::swarm::Walks;
-use crate::model::engine::universe::DiskModel;
-use crate::model::properties::Kind;
-use crate::model::system::System;
-use crate::model::systems::{LARGE, LARGEST, systems};
-use crate::model::walk::{Swarm, walk};
+use crate::model::checker::engine::swarm::Walks;
+use crate::model::checker::engine::universe::DiskModel;
+use crate::model::paxos::properties::Kind;
+use crate::model::paxos::system::System;
+use crate::model::paxos::systems::{LARGE, LARGEST, systems};
+use crate::model::paxos::walk::{Swarm, walk};
 use crate::paxos::Paxos;
 
 /// Take random walks through a large system, and look for violations.
@@ -31,7 +31,7 @@ use crate::paxos::Paxos;
 In a Slurm array, or an indexed job of Kubernetes, --shard need not be given: the part is taken
 from SLURM_ARRAY_TASK_ID, SLURM_ARRAY_TASK_MIN and SLURM_ARRAY_TASK_COUNT, or from
 JOB_COMPLETION_INDEX and JOB_COMPLETIONS, which the job's template must set.")]
-pub(super) struct Args {
+pub(crate) struct Args {
     /// The system to explore: everything, everything-flexible, or a system that `synod check --list` prints.
     system: String,
     /// The number of walks in all parts together.
@@ -137,8 +137,8 @@ impl SeenProperty {
 impl Seen {
     fn new(system: &System, args: &Args, (part, parts): (u64, u64), swarm: &Swarm) -> Self {
         let property =
-            |(property, found): &(&crate::model::properties::Property, Option<(u64, _)>)| {
-                let found: Option<&(u64, crate::model::trace::Trace)> = found.as_ref();
+            |(property, found): &(&crate::model::paxos::properties::Property, Option<(u64, _)>)| {
+                let found: Option<&(u64, crate::model::paxos::trace::Trace)> = found.as_ref();
                 let found = found.map(|(walk, trace)| (*walk, trace.to_string()));
                 (
                     property.name.to_owned(),

@@ -7,7 +7,7 @@
 use serde::Serialize;
 use stateright::actor::Actor;
 
-use crate::model::engine::universe::Event;
+use crate::model::checker::engine::universe::Event;
 use crate::paxos::{
     Answer, Ballot, ClientId, Command, Decree, Done, LeaderId, Message, Refusal, RequestId, Run,
 };

@@ -10,27 +10,26 @@
 //! | this file | questions and answers; the catalogue of systems, faults and the proof |
 //! | `code` | the code that stands for a step in a link |
 //! | `position` | a position in a run, with the possible next steps and searches from this position |
-//! | [`story`] | a run or a countermodel, step by step, as the page shows it |
-//! | [`picture`] | pictures of actors |
-//! | [`page`] | the page itself |
+//! | `story`, `countermodel` | a run or a countermodel, step by step, as the page shows it |
+//! | `picture` | pictures of leaders, acceptors and clients |
 
 mod code;
-pub mod page;
-pub mod picture;
+mod countermodel;
+mod picture;
 mod position;
-pub mod story;
+mod story;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 pub use self::position::Aim;
 use self::position::{Found, Position};
-use self::story::Story;
-use super::error::CheckError;
-use super::mutants::{Mutant, ORIGINS, SOUND, mutant, mutants};
-use super::properties::Kind;
-use super::system::System;
-use super::systems::{system, systems};
+use super::checker::story::Story;
+use super::paxos::error::CheckError;
+use super::paxos::mutants::{Mutant, ORIGINS, SOUND, mutant, mutants};
+use super::paxos::properties::Kind;
+use super::paxos::system::System;
+use super::paxos::systems::{system, systems};
 use crate::proof::spec::paxos;
 
 /// A place in a run of a system, which stands for the state that the run has reached there.

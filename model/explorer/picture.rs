@@ -3,26 +3,13 @@
 
 use std::ops::Range;
 
-use serde::Serialize;
-
-use crate::model::engine::replay::Replayed;
-use crate::model::findings::Choice;
+use crate::model::checker::engine::replay::Replayed;
+use crate::model::checker::story::{Cell, Picture};
+use crate::model::paxos::findings::Choice;
 use crate::paxos::{
     Ballot, Decree, Instance, Node, Outcome, Record, Role, Rulebook, Settled, State, Storage, Vote,
     leader,
 };
-
-/// A decree at an instance, as the page shows it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Cell {
-    pub instance: u64,
-    /// The ballot of the vote; `None` if the cell shows a decree that a leader knows to be chosen.
-    pub ballot: Option<String>,
-    pub decree: String,
-    /// The names of the acceptors in the quorum that has chosen the decree. The list of acceptors is empty for a single
-    /// vote, and for a decree that a leader knows to be chosen.
-    pub voters: String,
-}
 
 impl Cell {
     fn of_vote(vote: &Vote) -> Self {
@@ -33,44 +20,6 @@ impl Cell {
     pub fn of_choice(choice: &Choice<'_>) -> Self {
         Cell { voters: choice.3.to_string(), ..cell(choice.0, Some(choice.2), choice.1) }
     }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(tag = "role", rename_all = "kebab-case")]
-pub enum Picture {
-    /// The actor is a leader, which is both a proposer and a learner.
-    Leader {
-        up: bool,
-        stance: &'static str,
-        ballot: Option<String>,
-        promises: Vec<String>,
-        chosen: Vec<Cell>,
-        /// The first instance that is not part of the leader's snapshot.
-        trimmed: u64,
-    },
-    /// The actor is an acceptor. An acceptor keeps its memory on disk, so the memory survives a crash.
-    Acceptor {
-        up: bool,
-        promised: String,
-        votes: Vec<Cell>,
-        /// The first instance whose votes the acceptor has not deleted.
-        trimmed: u64,
-    },
-    Client {
-        up: bool,
-        /// The outcomes of the client's requests, in order.
-        told: Vec<String>,
-    },
-    /// The actor has no role in Paxos. If all actors of a story are of this kind, the page shows nothing about Paxos.
-    Actor {
-        up: bool,
-        /// The state as text, of any length.
-        state: String,
-        /// What the actor has saved, as text; `None` if the actor has saved nothing.
-        storage: Option<String>,
-        /// The timers that are set.
-        timers: Vec<String>,
-    },
 }
 
 fn cell(instance: Instance, ballot: Option<Ballot>, decree: &Decree) -> Cell {

@@ -9,16 +9,16 @@ use serde::{Deserialize, Serialize};
 
 use super::code::Spelling;
 use super::{ExploreError, Place};
-use crate::model::backend::Backend;
-use crate::model::engine::run::{LocalConfiguration, Run, RunStep, cut, starts, stimuli};
-use crate::model::engine::symbolic::Symbolic;
-use crate::model::engine::universe::{Event, Outcome, Universe};
-use crate::model::error::CheckError;
-use crate::model::hunt::{Sought, Strayed, search_in, stray};
-use crate::model::mutants::Mutant;
-use crate::model::properties::{Kind, Property};
-use crate::model::property_observer::watch;
-use crate::model::system::{Effort, System};
+use crate::model::checker::engine::run::{LocalConfiguration, Run, RunStep, cut, starts, stimuli};
+use crate::model::checker::engine::symbolic::Symbolic;
+use crate::model::checker::engine::universe::{Event, Outcome, Universe};
+use crate::model::paxos::backend::Backend;
+use crate::model::paxos::error::CheckError;
+use crate::model::paxos::hunt::{Sought, Strayed, search_in, stray};
+use crate::model::paxos::mutants::Mutant;
+use crate::model::paxos::properties::{Kind, Property};
+use crate::model::paxos::property_observer::watch;
+use crate::model::paxos::system::{Effort, System};
 use crate::paxos::{Members, Node};
 
 pub(super) struct Position {

@@ -17,10 +17,10 @@ use crate::client::driver::{ClientError, Driver, Ended, SessionKey};
 use crate::client::net::Net;
 use crate::config::ClusterConfig;
 use crate::env::{Clock, Environment};
-use crate::lab::chaos::verdict::{Exchange, Told};
-use crate::lab::chaos::workload::{StoreWorkload, Workload};
 use crate::machine::batch::{KvCondition, KvOperation};
 use crate::machine::kv::{Bytes, KvCommand};
+use crate::model::lab::chaos::verdict::{Exchange, Told};
+use crate::model::lab::chaos::workload::{StoreWorkload, Workload};
 use crate::paxos::{Asking, ClientId, Handle, Invariants, Outcome, RequestId, Session};
 
 /// The time that a client waits for an answer while there are faults.

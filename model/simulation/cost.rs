@@ -253,7 +253,7 @@ pub fn measure(commands: &Commands, folder: &Path) -> Result<Cost, CostError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lab::cleanup::Scratch;
+    use crate::model::lab::cleanup::Scratch;
 
     #[test]
     fn all_that_is_asked_for_is_answered() {

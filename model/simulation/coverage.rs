@@ -14,12 +14,12 @@ use serde::Serialize;
 
 use super::network::Links;
 use super::scenario::{Time, magnitude, network};
-use crate::model::engine::run::RunStep;
-use crate::model::engine::situations::{SituationId, Start, State, Steps};
-use crate::model::engine::swarm::{CRASH_ONE_IN, any_step};
-use crate::model::engine::universe::{DiskModel, Stimulus, Universe};
-use crate::model::error::CheckError;
-use crate::model::system::System;
+use crate::model::checker::engine::run::RunStep;
+use crate::model::checker::engine::situations::{SituationId, Start, State, Steps};
+use crate::model::checker::engine::swarm::{CRASH_ONE_IN, any_step};
+use crate::model::checker::engine::universe::{DiskModel, Stimulus, Universe};
+use crate::model::paxos::error::CheckError;
+use crate::model::paxos::system::System;
 use crate::paxos::{Node, Paxos};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

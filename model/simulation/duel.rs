@@ -12,7 +12,7 @@ use super::moments::Moment;
 use super::scenario::{
     Load, Machine, Network, Scenario, Time, Uses, magnitude, settings, with_snapshots,
 };
-use crate::lab::chaos::plan::{File, FileMember};
+use crate::model::lab::chaos::plan::{File, FileMember};
 
 /// The time at which the first primary has been elected.
 const BEGINS: Time = Duration::from_millis(500);

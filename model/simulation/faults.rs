@@ -8,8 +8,8 @@ use fastrand::Rng;
 use super::moments::Moment;
 use super::network::CLIENTS;
 use super::scenario::{Time, magnitude};
-use crate::lab::chaos::plan::{File, Mistake};
 use crate::member::run::QUEUE;
+use crate::model::lab::chaos::plan::{File, Mistake};
 
 /// A fault of a simulated run. Members are numbered as in the configuration file.
 #[derive(Clone, Debug)]

@@ -12,9 +12,9 @@ use stateright::actor::Id;
 use super::Failure;
 use super::member::Past;
 use super::watched::Step;
-use crate::model::facts::{Fact, Facts};
-use crate::model::properties::{PROPERTIES, Property, StepSeen};
-use crate::model::refinement;
+use crate::model::paxos::facts::{Fact, Facts};
+use crate::model::paxos::properties::{PROPERTIES, Property, StepSeen};
+use crate::model::paxos::refinement;
 use crate::paxos::{
     AcceptorId, Ballot, ClientId, Command, Decree, Epoch, Instance, LeaderId, Members, Message,
     Quorums, RequestId, Vote,

@@ -8,7 +8,7 @@ use super::Failure;
 use super::scenario::Time;
 use super::store::PlainStore;
 use super::watched::Learned;
-use crate::lab::chaos::verdict::History;
+use crate::model::lab::chaos::verdict::History;
 use crate::paxos::{
     Answer, AnyStateMachine, ClientId, Command, Context, Decree, Instance, Limits, PAXOS, leader,
 };

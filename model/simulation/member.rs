@@ -24,12 +24,12 @@ use crate::env::Environment;
 use crate::host::Host;
 use crate::host::services::Prepared;
 use crate::host::stop::Stop;
-use crate::lab::chaos::verdict::{Exchange, Told};
 use crate::machine::kv::KvCommand;
 use crate::member::{Installation, MemberError, PreparedRole, StartError};
 use crate::membership::VERSION;
 use crate::membership::identity::ClusterIdentity;
 use crate::membership::party::{Party, RoleKind};
+use crate::model::lab::chaos::verdict::{Exchange, Told};
 use crate::net::pump::Queue;
 use crate::paxos::{
     AcceptorId, AnyStateMachine, Ballot, ClientId, Command, Decree, Instance, Invariants, LeaderId,

@@ -66,10 +66,10 @@ mod world;
 use std::fmt;
 use std::time::Duration;
 
-use crate::lab::chaos::verdict::Exchange;
-use crate::model::explorer::story::Story;
-use crate::model::mutants::{mutant, mutants};
-use crate::model::systems::system;
+use super::checker::story::Story;
+use super::lab::chaos::verdict::Exchange;
+use super::paxos::mutants::{mutant, mutants};
+use super::paxos::systems::system;
 use crate::paxos::{Ballot, Instance, Rules};
 use judge::{Broken, Cases};
 use mutants::ShellFault;

@@ -3,7 +3,7 @@
 //! Only simulated members can have faults that lie outside the protocol.
 
 use super::scenario::{Fault, SLOW, Scenario};
-use crate::lab::chaos::plan::Mistake;
+use crate::model::lab::chaos::plan::Mistake;
 
 /// A fault that lies outside the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

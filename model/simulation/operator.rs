@@ -13,7 +13,7 @@ use super::scenario::{Fault, Planned};
 use super::world::{Event, World};
 use super::{Failure, Time};
 use crate::config::ClusterConfig;
-use crate::lab::chaos::plan::{Mistake, OLDER, entries};
+use crate::model::lab::chaos::plan::{Mistake, OLDER, entries};
 use crate::paxos::AnyStateMachine;
 use crate::storage::journal::segment::used;
 use crate::wire::datagram::Datagram;

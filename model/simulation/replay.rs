@@ -22,7 +22,7 @@ use crate::env::Environment;
 use crate::host::actor::HostedActor;
 use crate::membership::identity::ClusterIdentity;
 use crate::membership::party::Party;
-use crate::model::explorer::story::Story;
+use crate::model::checker::story::Story;
 use crate::paxos::epoch::actor_id::id_of;
 use crate::paxos::{
     Acceptor, Ballot, Instance, Leader, MembersError, Message, Node, Record, Reductions, Role,
@@ -611,7 +611,7 @@ mod tests {
 
     use super::*;
     use crate::env::Environment;
-    use crate::lab::cleanup::Scratch;
+    use crate::model::lab::cleanup::Scratch;
     use crate::paxos::{AcceptorId, Ballot, Decree, Instance, LeaderId, Message, Storage};
     use crate::storage::recording::Recorder;
     use crate::tests::common::identity_of;

@@ -14,10 +14,10 @@ use super::machines::Program;
 pub use super::reduction::Reduction;
 use super::staying;
 use crate::config::{ClusterConfig, ConfigError};
-use crate::lab::chaos::plan::{File, FileMember, Mistake};
 use crate::machine::kv::{KvStore, MAX_ENTRY};
 use crate::member::run::QUEUE;
 use crate::membership::identity::ClusterId;
+use crate::model::lab::chaos::plan::{File, FileMember, Mistake};
 use crate::paxos::{AnyStateMachine, Limits};
 use crate::storage::journal::segment::{SEGMENT, SMALLEST_SEGMENT};
 

@@ -9,7 +9,7 @@ use fastrand::Rng;
 
 use super::faults::{Fault, Planned};
 use super::scenario::{Time, magnitude};
-use crate::lab::chaos::plan::{File, FileMember};
+use crate::model::lab::chaos::plan::{File, FileMember};
 
 /// Draws a storm that begins at `now`. Returns its faults and its end, or `None` if the cluster needs all its members.
 pub(super) fn draw(random: &mut Rng, file: &File, now: Time) -> Option<(Vec<Planned>, Time)> {

@@ -17,10 +17,10 @@ use super::judge::judged;
 use super::watched::{ActiveRules, Step};
 use crate::config::ClusterConfig;
 use crate::membership::party::Party;
-use crate::model::explorer::picture::{Cell, Picture};
-use crate::model::explorer::story::{self, Frame, Held, Story, Verdict};
-use crate::model::facts::{Fact, Facts};
-use crate::model::findings::chosen;
+use crate::model::checker::story;
+use crate::model::checker::story::{Cell, Frame, Held, Picture, Story, Verdict};
+use crate::model::paxos::facts::{Fact, Facts};
+use crate::model::paxos::findings::chosen;
 use crate::paxos::{Instance, Members, MembersError, Message, Node, Record, State, Timer, Vote};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -446,8 +446,8 @@ fn bearing(message: &Message, at: Instance) -> Bearing {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::simulation::network::Sent;
     use crate::paxos::{AcceptorId, Ballot};
-    use crate::simulation::network::Sent;
     use crate::wire::{Header, encode_one};
 
     /// After a failed turn, the trace must show only those messages that were really sent.

@@ -14,12 +14,12 @@ use crate::system::process::bytes_of;
 /// The argument that stands for the standard input.
 const STANDARD_INPUT: &str = "-";
 
-pub(super) fn of(argument: OsString) -> Bytes {
+pub(crate) fn of(argument: OsString) -> Bytes {
     bytes_of(argument)
 }
 
 /// The bytes of a value: the argument itself, or the standard input if the argument is `-`.
-pub(super) fn value(argument: OsString) -> Result<Bytes, String> {
+pub(crate) fn value(argument: OsString) -> Result<Bytes, String> {
     if argument == STANDARD_INPUT { read(io::stdin().lock()) } else { Ok(of(argument)) }
 }
 
@@ -41,7 +41,7 @@ fn read(from: impl Read) -> Result<Bytes, String> {
 /// Bytes as JSON: a string if they are UTF-8, otherwise `{"hex": "00ff"}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
-pub(super) enum JsonBytes {
+pub(crate) enum JsonBytes {
     /// The bytes are UTF-8.
     Text(String),
     /// The bytes are not UTF-8.
@@ -68,13 +68,13 @@ const IN_A_LINE: usize = 60;
 const ALONE: usize = 4000;
 
 /// Shows bytes in quotation marks, on one line. Long values are shortened.
-pub(super) fn quoted(bytes: &[u8]) -> String {
+pub(crate) fn quoted(bytes: &[u8]) -> String {
     escaped(bytes, IN_A_LINE)
 }
 
 /// Omits the quotation marks if the meaning of the bytes is clear without them, and otherwise shows the bytes as
 /// [`quoted`] does.
-pub(super) fn word(bytes: &[u8]) -> String {
+pub(crate) fn word(bytes: &[u8]) -> String {
     let plain = |text: &&str| {
         let simple = |c: char| is_printable(c) && !c.is_whitespace() && !"\"'\\".contains(c);
         !text.is_empty() && text.chars().count() <= IN_A_LINE && text.chars().all(simple)
@@ -84,7 +84,7 @@ pub(super) fn word(bytes: &[u8]) -> String {
 }
 
 /// Shows a value on a terminal. Text is unchanged, unless it is long or has control characters.
-pub(super) fn for_terminal(bytes: &[u8]) -> String {
+pub(crate) fn for_terminal(bytes: &[u8]) -> String {
     let harmless = |text: &&str| {
         let harmless = |c: char| is_printable(c) || c == '\n' || c == '\t';
         text.chars().count() <= ALONE && text.chars().all(harmless)
@@ -94,7 +94,7 @@ pub(super) fn for_terminal(bytes: &[u8]) -> String {
 }
 
 /// Quotes a word for a shell if necessary, so that the user can copy a printed command that contains the word.
-pub(super) fn for_shell(word: impl Display) -> String {
+pub(crate) fn for_shell(word: impl Display) -> String {
     let word = word.to_string();
     let plain = |c: char| c.is_alphanumeric() || "-_./:=,+@%".contains(c);
     if !word.is_empty() && word.chars().all(plain) {

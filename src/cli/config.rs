@@ -22,13 +22,13 @@ const USUAL: &str = "cluster.toml";
 static KEYRING: OnceLock<Arc<Keyring>> = OnceLock::new();
 
 /// Names this command's key, if a member has refused it.
-pub(super) fn key_refusal() -> Option<String> {
+pub(crate) fn key_refusal() -> Option<String> {
     KEYRING.get()?.refusal()
 }
 
 /// The option `--config`.
 #[derive(Debug, Args)]
-pub(super) struct ConfigFile {
+pub(crate) struct ConfigFile {
     /// The cluster's configuration file.
     #[arg(
         long = "config",
@@ -55,7 +55,7 @@ fn path(text: OsString) -> Result<PathBuf, &'static str> {
 }
 
 impl ConfigFile {
-    pub(super) fn read(&self) -> Result<ClusterConfig, String> {
+    pub(crate) fn read(&self) -> Result<ClusterConfig, String> {
         let (mut bytes, path) = (Vec::new(), self.path.display());
         let opened = File::open(&self.path);
         let read = opened.and_then(|file| file.take(MAX_FILE as u64 + 1).read_to_end(&mut bytes));
@@ -73,7 +73,7 @@ impl ConfigFile {
     }
 
     /// Also checks the keys, for commands that talk to members.
-    pub(super) fn read_for_client(&self) -> Result<ClusterConfig, String> {
+    pub(crate) fn read_for_client(&self) -> Result<ClusterConfig, String> {
         let config = self.read()?;
         let keyring = config.client_keys().map_err(|error| error.to_string())?;
         KEYRING.get_or_init(|| keyring);
@@ -82,21 +82,21 @@ impl ConfigFile {
 
     /// The option as text, for printed commands that the user can copy. The text is empty if the printed commands work
     /// without the option `--config`.
-    pub(super) fn option(&self) -> String {
+    pub(crate) fn option(&self) -> String {
         match self.path.to_str() {
             Some(USUAL) if std::env::var_os("SYNOD_CONFIG").is_none() => String::new(),
             _ => format!(" --config {}", for_shell(self.path.display())),
         }
     }
 
-    pub(super) fn folder(&self) -> &Path {
+    pub(crate) fn folder(&self) -> &Path {
         self.path.parent().unwrap_or(Path::new(""))
     }
 }
 
 /// The addresses of a member that is not in the file, or has moved.
 #[derive(Debug, Default, Args)]
-pub(super) struct Addresses {
+pub(crate) struct Addresses {
     /// The name or the address of the member's machine, if the file lacks the member or has another machine.
     #[arg(long, conflicts_with_all = ["leader", "acceptor"])]
     host: Option<String>,
@@ -117,7 +117,7 @@ fn host_and_port(text: &str) -> Result<Address, &'static str> {
 
 impl Addresses {
     /// The member with these addresses; `None` if none is given.
-    pub(super) fn member(
+    pub(crate) fn member(
         &self,
         name: &str,
         config: &ClusterConfig,
@@ -147,7 +147,7 @@ impl Addresses {
 }
 
 /// Checks that a member is a leader, because only leaders have a history.
-pub(super) fn check_leader(config: &ClusterConfig, name: Option<&str>) -> Result<(), String> {
+pub(crate) fn check_leader(config: &ClusterConfig, name: Option<&str>) -> Result<(), String> {
     let Some(name) = name else { return Ok(()) };
     let member = config.member(name).map_err(|error| error.to_string())?;
     match member.leader {
@@ -157,14 +157,14 @@ pub(super) fn check_leader(config: &ClusterConfig, name: Option<&str>) -> Result
 }
 
 /// Parses a time in seconds.
-pub(super) fn seconds(text: &str) -> Result<f64, String> {
+pub(crate) fn seconds(text: &str) -> Result<f64, String> {
     let seconds: f64 = text.parse().map_err(|error| format!("{error}"))?;
     let fits = (0.001..=86_400.0).contains(&seconds);
     if fits { Ok(seconds) } else { Err("take 0.001 to 86400 seconds".to_owned()) }
 }
 
 /// Parses a time with a unit, or a number of seconds.
-pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
+pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
     let seconds = text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     let fits = |time: &Duration| time.as_millis() > 0 && time.as_secs() <= 100 * 366 * 86_400;
     seconds
@@ -174,7 +174,7 @@ pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
 }
 
 /// Parses the address of a TCP server. A port alone is on the loopback interface.
-pub(super) fn listen_at(text: &str) -> Result<SocketAddr, &'static str> {
+pub(crate) fn listen_at(text: &str) -> Result<SocketAddr, &'static str> {
     let port = text.strip_prefix("localhost:").unwrap_or(text).parse::<u16>();
     port.map(|port| ([127, 0, 0, 1], port).into())
         .or_else(|_| text.parse())

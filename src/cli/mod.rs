@@ -1,11 +1,8 @@
 //! The command line: parses arguments, runs commands, and prints tables for people or JSON for programs.
 
 mod auth;
-mod bytes;
-#[cfg(feature = "full")]
-#[path = "../../model/commands/mod.rs"]
-mod commands;
-mod config;
+pub(crate) mod bytes;
+pub(crate) mod config;
 mod demo;
 mod gateway;
 mod init;
@@ -18,11 +15,11 @@ mod logging;
 mod member;
 mod metrics;
 mod node;
-mod output;
+pub(crate) mod output;
 mod recover;
 mod snapshot;
 mod status;
-mod table;
+pub(crate) mod table;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -33,6 +30,8 @@ use clap_complete::{Shell, generate};
 use logging::{Format, LOG_VARIABLE};
 use output::{EXIT_CODES, Ended, Verdict, fail, fail_by};
 
+#[cfg(feature = "full")]
+use crate::model::commands;
 use crate::system::require_unix;
 
 /// A replicated log with Multi-Paxos. The code that runs is also the code that is model-checked.

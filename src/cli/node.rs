@@ -158,7 +158,7 @@ pub(super) fn run(args: &Args) -> Ended {
 /// The messages that this member drops in an experiment.
 #[cfg(feature = "lab")]
 fn losses(args: &Args, config: &ClusterConfig) -> io::Result<Option<Arc<Losses>>> {
-    args.faults.then(|| crate::lab::member::losses_from_stdin(config)).transpose()
+    args.faults.then(|| crate::model::lab::member::losses_from_stdin(config)).transpose()
 }
 
 #[cfg(not(feature = "lab"))]

@@ -13,10 +13,10 @@ use super::config::key_refusal;
 use super::log_queue::{self, Stream};
 use super::logging::line;
 use super::table::Table;
-pub(super) use crate::text::grouped;
+pub(crate) use crate::text::grouped;
 
 /// The exit codes of all commands, for the help texts.
-pub(super) const EXIT_CODES: &str = "\
+pub(crate) const EXIT_CODES: &str = "\
 Exit codes:
   0  done, or everything that was checked holds
   1  the answer is no: no such key, not the expected value, or a check has failed
@@ -27,7 +27,7 @@ Exit codes:
 
 /// The result of a command. Each result has its own exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     /// The command was done, or everything that the command has checked is true.
     Holds,
     /// The answer is no: no such key, not the expected value, or a check has failed.
@@ -73,27 +73,27 @@ fn remember(written: io::Result<()>) {
 
 /// Writes a line to the standard output, after all log lines so far. Writes nothing after an earlier error, which
 /// [`end`] reports.
-pub(super) fn say(text: impl Display) {
+pub(crate) fn say(text: impl Display) {
     if !is_lost() {
         log_queue::flush();
         remember(writeln!(io::stdout(), "{text}"));
     }
 }
 
-pub(super) fn say_bytes(bytes: &[u8]) {
+pub(crate) fn say_bytes(bytes: &[u8]) {
     if !is_lost() {
         remember(io::stdout().write_all(bytes));
     }
 }
 
 /// Writes a line to the standard output, but waits only for a moment if nobody reads it.
-pub(super) fn announce(text: impl Display) {
+pub(crate) fn announce(text: impl Display) {
     log_queue::put(Stream::Output, line("INFO", &text.to_string()));
     log_queue::flush();
 }
 
 /// Writes text to the standard output. Returns false if that failed, now or earlier.
-pub(super) fn write_out(text: &[u8]) -> bool {
+pub(crate) fn write_out(text: &[u8]) -> bool {
     if !is_lost() {
         remember(io::stdout().write_all(text).and_then(|()| io::stdout().flush()));
     }
@@ -102,12 +102,12 @@ pub(super) fn write_out(text: &[u8]) -> bool {
 
 /// Whether writing to the standard output has failed. Once writing has failed, no more output is possible, so a command
 /// may stop early.
-pub(super) fn is_lost() -> bool {
+pub(crate) fn is_lost() -> bool {
     FAILED.get().is_some()
 }
 
 /// Prints the help text, the version, or an error about the arguments.
-pub(super) fn explain(error: &clap::Error) -> Verdict {
+pub(crate) fn explain(error: &clap::Error) -> Verdict {
     if error.use_stderr() {
         let _ = error.print();
         return Verdict::BadUse;
@@ -118,7 +118,7 @@ pub(super) fn explain(error: &clap::Error) -> Verdict {
 
 /// The final verdict of a command, which is `NotWritten` if output was lost. A closed pipe, as with `| head`, is not an
 /// error.
-pub(super) fn end(verdict: Verdict) -> Verdict {
+pub(crate) fn end(verdict: Verdict) -> Verdict {
     if !log_queue::flush() {
         // Nobody reads the output, and the thread that writes it may hold the standard output.
         return verdict;
@@ -137,13 +137,13 @@ pub(super) fn end(verdict: Verdict) -> Verdict {
 }
 
 /// Writes a line to the standard error, but waits only for a moment if nobody reads it.
-pub(super) fn warn(text: impl Display) {
+pub(crate) fn warn(text: impl Display) {
     log_queue::put(Stream::Error, line("WARN", &text.to_string()));
     log_queue::flush();
 }
 
 /// An error of the library as text for users of the command line, with an option in place of the library's call.
-pub(super) fn with_options(error: impl Display) -> String {
+pub(crate) fn with_options(error: impl Display) -> String {
     let words = error.to_string().replace("call `Member::create`", "start it with --new");
     words
         .replace("`Member::create`", "--new")
@@ -152,7 +152,7 @@ pub(super) fn with_options(error: impl Display) -> String {
 
 /// Writes an error to the standard error, and returns the verdict. To a client, a refused key looks like silence, so it
 /// is named after each error that silence can cause.
-pub(super) fn fail(error: impl Display, verdict: Verdict) -> Verdict {
+pub(crate) fn fail(error: impl Display, verdict: Verdict) -> Verdict {
     warn(format_args!("synod: {}", with_options(error)));
     if let (Verdict::NotDone | Verdict::Unknown, Some(refusal)) = (verdict, key_refusal()) {
         warn(format_args!("synod: {refusal}"));
@@ -161,44 +161,44 @@ pub(super) fn fail(error: impl Display, verdict: Verdict) -> Verdict {
 }
 
 /// Returns a function for `map_err` that calls [`fail`] with this verdict.
-pub(super) fn fail_by<E: Display>(verdict: Verdict) -> impl FnOnce(E) -> Verdict {
+pub(crate) fn fail_by<E: Display>(verdict: Verdict) -> impl FnOnce(E) -> Verdict {
     move |error| fail(error, verdict)
 }
 
 /// The verdict of a command, in an `Err` if the command had to stop early and has already printed the error message.
-pub(super) type Ended = Result<Verdict, Verdict>;
+pub(crate) type Ended = Result<Verdict, Verdict>;
 
-pub(super) fn json(value: &impl Serialize) {
+pub(crate) fn json(value: &impl Serialize) {
     match serde_json::to_string(value) {
         Ok(text) => say(text),
         Err(error) => warn(format_args!("synod: cannot write JSON: {error}")),
     }
 }
 
-pub(super) fn table<const N: usize>(headings: [&str; N], right: &[usize]) -> Table {
+pub(crate) fn table<const N: usize>(headings: [&str; N], right: &[usize]) -> Table {
     Table::new(&headings, right)
 }
 
 /// Progress bars on the standard error.
-pub(super) struct Bars(MultiProgress);
+pub(crate) struct Bars(MultiProgress);
 
 impl Bars {
     /// Creates an empty set of progress bars, which appear only if `shown` is true, and only on a terminal.
-    pub(super) fn new(shown: bool) -> Self {
+    pub(crate) fn new(shown: bool) -> Self {
         let target =
             if shown { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
         Bars(MultiProgress::with_draw_target(target))
     }
 
     /// Adds a line for a message that says what a command waits for.
-    pub(super) fn spinner(&self) -> ProgressBar {
+    pub(crate) fn spinner(&self) -> ProgressBar {
         let spinner = self.0.add(ProgressBar::new_spinner());
         spinner.enable_steady_tick(Duration::from_millis(250));
         spinner
     }
 
     /// Adds a bar. `size` is the amount of work, if it is known.
-    pub(super) fn add(&self, name: &str, size: Option<u64>) -> ProgressBar {
+    pub(crate) fn add(&self, name: &str, size: Option<u64>) -> ProgressBar {
         let template = match size {
             Some(_) => "{prefix:28} {wide_bar} {human_pos} of {human_len} in {elapsed}",
             None => "{prefix:28} {spinner} {human_pos} states in {elapsed}",

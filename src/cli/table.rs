@@ -23,7 +23,7 @@ const BETWEEN: usize = 2;
 const NARROWEST: usize = 12;
 
 #[derive(Clone, Debug)]
-pub(super) struct Table {
+pub(crate) struct Table {
     headings: Vec<String>,
     /// For each column, whether it contains numbers. Columns of numbers are aligned to the right and never wrapped.
     right: Vec<bool>,
@@ -34,7 +34,7 @@ pub(super) struct Table {
 
 impl Table {
     /// Creates a table with these headings. `right` contains the indexes of the columns that contain numbers.
-    pub(super) fn new(headings: &[&str], right: &[usize]) -> Self {
+    pub(crate) fn new(headings: &[&str], right: &[usize]) -> Self {
         Table {
             headings: headings.iter().copied().map(str::to_owned).collect(),
             right: (0..headings.len()).map(|column| right.contains(&column)).collect(),
@@ -44,12 +44,12 @@ impl Table {
     }
 
     /// Sets the columns that can be left out if there is no room, in this order.
-    pub(super) fn may_leave_out(&mut self, columns: &[usize]) {
+    pub(crate) fn may_leave_out(&mut self, columns: &[usize]) {
         self.may_go = columns.to_vec();
     }
 
     /// Adds a row. Cells that are missing at the end of the row are empty.
-    pub(super) fn add_row(&mut self, cells: impl IntoIterator<Item = impl fmt::Display>) {
+    pub(crate) fn add_row(&mut self, cells: impl IntoIterator<Item = impl fmt::Display>) {
         let mut row: Vec<String> = cells.into_iter().map(|cell| cell.to_string()).collect();
         row.resize(self.headings.len(), String::new());
         self.rows.push(row);
@@ -163,7 +163,7 @@ impl Table {
 }
 
 /// Wraps a text to lines of this width, between words only.
-pub(super) fn wrap(text: &str, width: usize) -> Vec<String> {
+pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
     if text.width() <= width {
         return vec![text.to_owned()];
     }
@@ -181,12 +181,12 @@ pub(super) fn wrap(text: &str, width: usize) -> Vec<String> {
 }
 
 /// Wraps a paragraph to the width of the terminal. If the output is not a terminal, the paragraph stays on one line.
-pub(super) fn paragraph(text: &str) -> String {
+pub(crate) fn paragraph(text: &str) -> String {
     columns().map_or_else(|| text.to_owned(), |width| wrap(text, width).join("\n"))
 }
 
 /// The width of the terminal; `None` if the standard output is not a terminal.
-pub(super) fn columns() -> Option<usize> {
+pub(crate) fn columns() -> Option<usize> {
     io::stdout().is_terminal().then(|| terminal_width().map_or(USUAL, usize::from))
 }
 

@@ -3,7 +3,7 @@
 //! A leader that calls itself primary may have been deposed long ago. So a tool asks three questions, each after the
 //! answer to the one before:
 //!
-//! 1. It sends an empty [read](crate::paxos::reads). A primary answers once a quorum has confirmed its ballot, and it has
+//! 1. It sends an empty [read](crate::paxos::leader::reads). A primary answers once a quorum has confirmed its ballot, and it has
 //!    applied all that was chosen before. A state machine without reads refuses the read, but no earlier than that.
 //! 2. It greets that leader, which tells its members.
 //! 3. It asks that leader where its history ends.

@@ -4,8 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::storage::journal::identity::JournalId;
 use crate::storage::journal::peers::Remembered;
-use crate::wire::Framed;
-use crate::wire::Kind;
+use crate::wire::{Framed, Kind};
 
 /// A handshake from one role to another. The header of a handshake's datagram contains the age of the sender's journal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -78,7 +78,7 @@ fn of_groups(root: &Path, text: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lab::cleanup::Scratch;
+    use crate::model::lab::cleanup::Scratch;
 
     #[test]
     fn the_limits_are_read_as_the_system_writes_them() {

@@ -22,12 +22,12 @@ use serde::{Deserialize, Serialize};
 
 use super::epoch::Epoch;
 use super::invariants::{Invariants, holds};
+use super::leader::snapshot::Snapshot;
 use super::limits::{Limits, MAX_COMMAND, REMEMBERED};
 use super::log_time::LogTime;
 use super::machine::{Answer, AnyStateMachine, Checkpointed, Panic};
 use super::message::{ClientId, CommandRef, Instance, Message, Refusal, RequestId, StoreFull};
 use super::rules::Rules;
-use super::snapshot::Snapshot;
 use crate::queue_map::QueueMap;
 use crate::table::Table;
 

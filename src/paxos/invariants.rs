@@ -138,7 +138,7 @@ impl leader::Candidate {
     }
 }
 
-impl leader::PendingRequests {
+impl leader::pending::PendingRequests {
     fn invariants(&self) -> Invariants {
         let waiting: BTreeSet<_> = self.waiting.iter().map(|command| command.id).collect();
         holds(waiting.len() == self.waiting.len(), "a request waits twice")?;
@@ -174,9 +174,9 @@ impl Checks {
 mod tests {
     use super::*;
     use crate::paxos::client::Client;
+    use crate::paxos::leader::promise_pages::PromisePages;
     use crate::paxos::leader::{Candidate, Leader, Primary, Stance, Start};
     use crate::paxos::message::{ClientId, Command, Decree, Instance, RequestId};
-    use crate::paxos::promise_pages::PromisePages;
     use crate::paxos::quorum::{AcceptorId, AcceptorSet};
     use crate::paxos::{
         AnyStateMachine, Ballot, LeaderId, Limits, Members, Message, Node, Quorums, RestoreError,

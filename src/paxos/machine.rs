@@ -727,7 +727,7 @@ impl fmt::Display for Panic {
 ///
 /// After a panic, the state is rebuilt: all commands since a checkpoint are applied to a copy of
 /// that checkpoint, except the command that has panicked. The checkpoint is the state at the last
-/// [snapshot](super::snapshot), or the state after the last panic if the panic came later. No
+/// [snapshot](super::leader::snapshot), or the state after the last panic if the panic came later. No
 /// command that has panicked is applied again. Each panic costs two clones, and the time to apply
 /// the commands since the checkpoint. As long as the state machine does not panic, this recovery
 /// costs nothing.

@@ -10,8 +10,8 @@ use thiserror::Error;
 use super::block::{Block, BlockBuilder};
 use super::epoch::Epoch;
 use super::executor::Done;
+use super::leader::snapshot::Snapshot;
 use super::limits::PAGE;
-use super::snapshot::Snapshot;
 use super::spans::places;
 
 /// The index of a leader among the cluster's leaders, counted from 0. Leaders are displayed as
@@ -693,8 +693,8 @@ pub enum Message {
     Begin(Epoch),
     /// Member to leader: asks for `Begin`.
     NotBegun,
-    /// Leader to acceptors: asks whether a ballot still counts, before a primary answers [reads](super::reads), or to
-    /// [hear a quorum](super::contact).
+    /// Leader to acceptors: asks whether a ballot still counts, before a primary answers [reads](super::leader::reads), or to
+    /// [hear a quorum](super::leader::contact).
     Confirm { ballot: Ballot, poll: u64 },
     /// Acceptor to leader: the sender had promised no higher ballot when this poll arrived.
     Confirmed { ballot: Ballot, poll: u64 },

@@ -7,6 +7,15 @@
 //! `on_<message>` for almost every message that it receives. [`Rules`] contains the decisions that safety and progress
 //! depend on.
 //!
+//! # Reading order
+//!
+//! 1. `message.rs` has all that actors say, and `storage.rs` all that they save.
+//! 2. [`acceptor`] is the whole of Paxos from one side.
+//! 3. [`leader`] is the other side: [`leader::election`] is phase 1, and [`learner`] counts the votes.
+//! 4. `rules.rs` has each decision, with its source in the papers.
+//! 5. [`executor`] applies the log, and [`client`] sends each command until it is answered.
+//! 6. [`epoch`] and [`succession`] change the members.
+//!
 //! # Names
 //!
 //! "PMS" is Lamport's "Paxos Made Simple" (2001). "PMMC" is van Renesse and Altinbuken's "Paxos Made Moderately
@@ -35,9 +44,6 @@ pub mod acceptor;
 mod audit;
 mod block;
 pub mod client;
-mod command_queue;
-mod contact;
-pub mod election;
 mod encoding;
 pub mod epoch;
 pub mod executor;
@@ -49,13 +55,10 @@ pub mod log_time;
 pub mod machine;
 mod message;
 mod node;
-pub mod promise_pages;
 pub mod quorum;
-mod reads;
 mod rules;
 mod session;
 mod setup;
-pub mod snapshot;
 pub mod spans;
 mod storage;
 pub mod succession;
@@ -66,6 +69,7 @@ pub use client::{Client, Script};
 pub use epoch::{DiskId, Epoch, Roster, Seat};
 pub use executor::{Done, Executor, Retention};
 pub use invariants::{Checks, Invariants, holds};
+pub use leader::snapshot::Snapshot;
 pub use leader::{Leader, Stance, Start};
 pub use limits::Limits;
 pub use machine::{Answer, AnyStateMachine, Context, Outdated, Panic, RestoreError, StateMachine};
@@ -78,5 +82,4 @@ pub use quorum::{AcceptorId, AcceptorSet, MAX_ACCEPTORS, Members, MembersError, 
 pub use rules::{Adopted, PAXOS, Paxos, Rulebook, Rules};
 pub use session::{Asking, Handle, Outcome, Rejected, Session, Settled, Unknown, Verdict};
 pub use setup::{Reductions, Setup, Switch};
-pub use snapshot::Snapshot;
 pub use storage::{Record, Saving, Standing, Storage};

@@ -11,9 +11,11 @@ use std::ops::Range;
 
 use super::acceptor;
 use super::block::Block;
-use super::command_queue::CommandQueue;
 use super::epoch::{DiskId, Epoch, Roster, Seat};
 use super::executor::{Executor, Retention, Sessions};
+use super::leader::command_queue::CommandQueue;
+use super::leader::promise_pages::PromisePages;
+use super::leader::snapshot::{Snapshot, Snapshots};
 use super::leader::{Stance, State};
 use super::learner::Learner;
 use super::limits::Limits;
@@ -23,10 +25,8 @@ use super::message::{
     Ballot, ClientId, CommandRef, Decree, DecreeRef, Instance, LeaderId, Message, Refusal,
     RequestId, Run, Vote,
 };
-use super::promise_pages::PromisePages;
 use super::quorum::{AcceptorId, AcceptorSet, Members};
 use super::session::{Outcome, Rejected, Unknown, Verdict};
-use super::snapshot::{Snapshot, Snapshots};
 use super::storage::{Record, Storage};
 
 /// The highest vote reported in each instance during phase 1.

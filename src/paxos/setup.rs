@@ -76,7 +76,7 @@ pub enum Switch {
     /// A primary announces each chosen block by itself and not page by page, its window has a
     /// limit in bytes, and snapshots may be incremental.
     Blocks,
-    /// A leader leads and campaigns only while it [hears a quorum](super::contact).
+    /// A leader leads and campaigns only while it [hears a quorum](super::leader::contact).
     QuorumChecks,
     /// Acceptors [correct](super::audit) their votes for proposals that have lost, and followers
     /// repeat which snapshots they have. This needs [`Upkeep`](Switch::Upkeep).

@@ -9,9 +9,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Framed, Kind};
-use crate::membership::identity::Brief;
-use crate::membership::identity::ClusterIdentity;
-use crate::membership::identity::shown;
+use crate::membership::identity::{Brief, ClusterIdentity, shown};
 
 /// The answer to a datagram that comes from another cluster or is addressed to another role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

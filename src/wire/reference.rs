@@ -4,11 +4,8 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::paxos::Ballot;
-use crate::paxos::Instance;
-use crate::paxos::Run;
-use crate::wire::Framed;
-use crate::wire::Kind;
+use super::{Framed, Kind};
+use crate::paxos::{Ballot, Instance, Run};
 
 /// A [`Run`] without its decrees.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

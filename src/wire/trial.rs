@@ -50,10 +50,10 @@ impl Room {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
     use crate::codec;
     use crate::wire::greeting::Greeting;
     use crate::wire::keys::Access;
-    use crate::wire::trial::*;
     use crate::wire::{Header, encode_one, open};
 
     #[test]

@@ -10,15 +10,15 @@ use std::sync::Arc;
 use crate::config::ClusterConfig;
 use crate::env::Environment;
 use crate::env::folder::SystemFiles;
-use crate::lab::processes::free_ports;
 use crate::member::Member;
 use crate::membership::identity::{ClusterId, ClusterIdentity, MemberRoles};
+use crate::model::lab::processes::free_ports;
+use crate::model::simulation::disk::Disk;
+use crate::model::simulation::environment::{Seeded, VirtualClock};
 use crate::paxos::{
     AnyStateMachine, Ballot, ClientId, Decree, Instance, LeaderId, Message, Record, RequestId,
     RestoreError, StateMachine, Vote,
 };
-use crate::simulation::disk::Disk;
-use crate::simulation::environment::{Seeded, VirtualClock};
 use crate::storage::journal::disk::{DiskJournal, JournalError, create};
 use crate::storage::journal::identity::{Identity, JournalId};
 

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use super::elections::{scenario, under_load};
-use crate::lab::chaos::plan::{File, FileMember};
-use crate::lab::chaos::verdict::Told;
-use crate::model::mutants::mutant;
-use crate::simulation::scenario::{Fault, Planned, Scenario, Time};
-use crate::simulation::{Options, Report, Simulator};
+use crate::model::lab::chaos::plan::{File, FileMember};
+use crate::model::lab::chaos::verdict::Told;
+use crate::model::paxos::mutants::mutant;
+use crate::model::simulation::scenario::{Fault, Planned, Scenario, Time};
+use crate::model::simulation::{Options, Report, Simulator};
 
 const BEGINS: Time = Duration::from_secs(2);
 const ENDS: Time = Duration::from_secs(7);

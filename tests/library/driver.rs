@@ -15,12 +15,12 @@ use crate::config::ClusterConfig;
 use crate::env::Clock;
 use crate::membership::identity::ClusterId;
 use crate::membership::party::Party;
+use crate::model::simulation::environment::VirtualClock;
 use crate::net::pump::Received;
 use crate::paxos::{
     Answer, ClientId, Command, Done, Instance, LeaderId, Message, Outcome, Refusal, Rejected,
     RequestId, Session, Settled, Unknown,
 };
-use crate::simulation::environment::VirtualClock;
 use crate::wire::me::Me;
 use crate::wire::notice::Notice;
 use crate::wire::{Framed, encode_one, open};

@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use crate::host::disk_latency::ELECTION_SYNCS;
-use crate::lab::chaos::plan::{File, FileMember};
 use crate::member::run::QUEUE;
 use crate::membership::identity::ClusterId;
+use crate::model::lab::chaos::plan::{File, FileMember};
+use crate::model::simulation::scenario::{Fault, Load, Machine, Network, Planned, Scenario, Time};
+use crate::model::simulation::{Options, Report, Simulator};
 use crate::paxos::*;
-use crate::simulation::scenario::{Fault, Load, Machine, Network, Planned, Scenario, Time};
-use crate::simulation::{Options, Report, Simulator};
 use crate::storage::journal::segment::SMALLEST_SEGMENT;
 
 fn millis(millis: f64) -> Duration {

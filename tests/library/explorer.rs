@@ -1,14 +1,13 @@
 //! Tests of the explorer: it shows what the checking engine has found, and a link always leads to the same state.
 
-use crate::model::explorer::page::page_with_stories;
-use crate::model::explorer::picture::Picture;
-use crate::model::explorer::story::{Frame, Held, Message, Story, Verdict};
+use crate::model::checker::page::page_with_stories;
+use crate::model::checker::story::{Frame, Held, Message, Picture, Story, Verdict};
 use crate::model::explorer::{
     Aim, Answer, ExploreError, Place, Question, ReplayedRunError, answer, replay_run, reply,
 };
-use crate::model::mutants::mutants;
-use crate::model::properties::{Kind, property};
-use crate::model::systems::system;
+use crate::model::paxos::mutants::mutants;
+use crate::model::paxos::properties::{Kind, property};
+use crate::model::paxos::systems::system;
 
 fn place(system: &str, fault: &str, run: &str) -> Place {
     Place { system: system.into(), fault: fault.into(), run: run.into() }

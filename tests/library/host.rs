@@ -25,6 +25,7 @@ use crate::host::snapshots::Snapshots;
 use crate::host::stop::Stop;
 use crate::machine::kv::KvStore;
 use crate::membership::party::Party;
+use crate::model::simulation::environment::{Disks, Seeded, VirtualClock};
 use crate::net::pump::Turn;
 use crate::net::udp::Transport;
 use crate::paxos::limits::{MAX_COMMAND, MAX_DATAGRAM};
@@ -33,7 +34,6 @@ use crate::paxos::{
     Instance, Leader, LeaderId, Limits, Members, Message, Node, Quorums, Record, RequestId, Role,
     Run, Saving, Setup, Start, State, Storage, Timer, Timing, Vote,
 };
-use crate::simulation::environment::{Disks, Seeded, VirtualClock};
 use crate::status::{Report, StatusRequest};
 use crate::storage::journal::identity::{Identity, JournalId};
 use crate::storage::journal::peers::{Peers, Remembered};

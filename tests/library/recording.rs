@@ -10,11 +10,11 @@ use super::common::Temporary;
 use crate::config::ClusterConfig;
 use crate::env::Environment;
 use crate::membership::party::Party;
+use crate::model::simulation::replay::{ReplayError, Replayed, replay};
 use crate::paxos::{
     AcceptorId, Ballot, ClientId, Command, Decree, Instance, LeaderId, Message, Node, Record,
     RequestId, Run, Saving, State, Storage, Timer, Vote,
 };
-use crate::simulation::replay::{ReplayError, Replayed, replay};
 use crate::storage::recording::{Block, Input, LIVES, LifeName, MOST, Recorder, RecordingError};
 use crate::wire::me::Me;
 

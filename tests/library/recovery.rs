@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 
 use super::common::{Temporary, identity, open, vote};
 use crate::env::folder::{Directory, Folder};
+use crate::model::simulation::disk::Disk;
 use crate::paxos::{
     Ballot, ClientId, Command, Decree, Instance, LeaderId, Record, RequestId, Vote,
 };
-use crate::simulation::disk::Disk;
 use crate::storage::journal::Journal;
 use crate::storage::journal::disk::{DiskJournal, JournalError, create, inspect, is_made};
 use crate::storage::journal::identity::{Identity, JournalId};

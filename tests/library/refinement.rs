@@ -1,15 +1,15 @@
 //! Tests that the code does what the specification says: the specification allows every state and every step of the
 //! actors. With a fault that endangers agreement, some step is not allowed.
 
-use crate::model::backend::{Backend, Held};
-use crate::model::check::{check, check_mutant};
-use crate::model::engine::universe::DiskModel;
-use crate::model::error::CheckError;
-use crate::model::hunt::{catch_by_specification, hunt};
-use crate::model::mutants::{Mutant, Strays, mutant, mutants};
-use crate::model::refinement::{self, ALONE, STATES, STEPS};
-use crate::model::report::{Report, Verdict};
-use crate::model::systems::{system, systems};
+use crate::model::checker::engine::universe::DiskModel;
+use crate::model::paxos::backend::{Backend, Held};
+use crate::model::paxos::check::{check, check_mutant};
+use crate::model::paxos::error::CheckError;
+use crate::model::paxos::hunt::{catch_by_specification, hunt};
+use crate::model::paxos::mutants::{Mutant, Strays, mutant, mutants};
+use crate::model::paxos::refinement::{self, ALONE, STATES, STEPS};
+use crate::model::paxos::report::{Report, Verdict};
+use crate::model::paxos::systems::{system, systems};
 use crate::paxos::{
     Adopted, Ballot, ClientId, Command, Decree, Instance, LeaderId, PAXOS, RequestId, Rules, Vote,
 };

@@ -15,6 +15,7 @@ use crate::host::services::Prepared;
 use crate::machine::batch::{KvCondition, KvOperation};
 use crate::machine::kv::{KvCommand, KvStore};
 use crate::membership::party::Party;
+use crate::model::simulation::environment::VirtualClock;
 use crate::net::pump::Turn;
 use crate::net::udp::Transport;
 use crate::paxos::{
@@ -22,7 +23,6 @@ use crate::paxos::{
     Limits, Members, Message, Node, Quorums, Refusal, RequestId, Role, Saving, Setup, Start,
     StoreFull, Timing,
 };
-use crate::simulation::environment::VirtualClock;
 use crate::status::StatusRequest;
 use crate::storage::journal::MemoryJournal;
 use crate::wire::datagram::Datagram;

@@ -4,16 +4,16 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use crate::lab::chaos::plan::Mistake;
-use crate::lab::chaos::verdict::{Exchange, Told};
-use crate::model::mutants::mutant;
-use crate::model::systems::system;
+use crate::model::lab::chaos::plan::Mistake;
+use crate::model::lab::chaos::verdict::{Exchange, Told};
+use crate::model::paxos::mutants::mutant;
+use crate::model::paxos::systems::system;
+use crate::model::simulation::coverage::{Choice, Covered, Runs};
+use crate::model::simulation::mutants::{SHELL_MUTANTS, ShellFault};
+use crate::model::simulation::scenario::{Reduction, Scenario};
+use crate::model::simulation::trace::TraceLevel;
+use crate::model::simulation::{Found, Options, Simulator};
 use crate::paxos::Answer;
-use crate::simulation::coverage::{Choice, Covered, Runs};
-use crate::simulation::mutants::{SHELL_MUTANTS, ShellFault};
-use crate::simulation::scenario::{Reduction, Scenario};
-use crate::simulation::trace::TraceLevel;
-use crate::simulation::{Found, Options, Simulator};
 
 /// Runs these seeds. Returns the digest and the number of datagrams of each run.
 fn digests(seeds: std::ops::Range<u64>) -> Vec<(u64, u64)> {

@@ -14,17 +14,17 @@ use super::common::identity_of;
 use crate::client::backup::{BackupError, Download};
 use crate::env::Environment;
 use crate::env::folder::Medium;
-use crate::lab::cleanup::Scratch;
 use crate::machine::kv::{KvCommand, KvStore};
 use crate::membership::identity::{ClusterId, ClusterIdentity};
+use crate::model::lab::cleanup::Scratch;
+use crate::model::simulation::disk::Disk;
+use crate::model::simulation::environment::{Disks, Seeded, VirtualClock};
 use crate::paxos::executor::Sessions;
 use crate::paxos::learner::Learner;
 use crate::paxos::spans::Spans;
 use crate::paxos::{
     AnyStateMachine, Command, Decree, Instance, RestoreError, Retention, Snapshot, StateMachine,
 };
-use crate::simulation::disk::Disk;
-use crate::simulation::environment::{Disks, Seeded, VirtualClock};
 use crate::storage::history_hash::Chain;
 use crate::storage::snapshots::{
     Fetch, History, Keeper, MOST_HISTORIES, PIECE, SnapshotDir, SnapshotError, Stored, Transfer,

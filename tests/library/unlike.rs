@@ -18,10 +18,10 @@ use crate::host::Host;
 use crate::host::services::Prepared;
 use crate::member::Installation;
 use crate::membership::party::Party;
+use crate::model::simulation::environment::{Disks, Seeded, VirtualClock};
 use crate::net::pump::Turn;
 use crate::net::udp::Transport;
 use crate::paxos::{Command, Message, Node, leader};
-use crate::simulation::environment::{Disks, Seeded, VirtualClock};
 use crate::status::{Concerns, Report, StatusRequest};
 use crate::storage::journal::disk::DiskJournal;
 use crate::storage::snapshots::{Transfer, is_snapshot};
@@ -205,7 +205,7 @@ impl Lab {
         (0..3).filter(|member| self.concerns(*member).differs.is_some()).collect()
     }
 
-    fn leaders_disk(&self, member: usize) -> crate::simulation::disk::Disk {
+    fn leaders_disk(&self, member: usize) -> crate::model::simulation::disk::Disk {
         let data = Path::new("/").join(&self.config.members[member].data);
         self.computers[member].disks.at(&data.join("leader"))
     }

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-fn root() -> &'static Path {
+pub(super) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
@@ -25,9 +25,13 @@ pub(super) fn sources(paths: &[&str]) -> Vec<(PathBuf, String)> {
 }
 
 /// Removes comments and the module of unit tests from the text of a file.
-fn code(text: &str) -> String {
-    let body = text.split("#[cfg(test)]\nmod ").next().unwrap_or_default();
-    let body = body.split("#[cfg(test)]\npub(super) mod ").next().unwrap_or_default();
+pub(super) fn code(text: &str) -> String {
+    let tests = [
+        "#[cfg(test)]\nmod ",
+        "#[cfg(test)]\npub(super) mod ",
+        "#[cfg(all(test, feature = \"full\"))]\nmod ",
+    ];
+    let body = tests.iter().fold(text, |text, tests| text.split(tests).next().unwrap_or_default());
     body.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
 }
 
@@ -66,46 +70,6 @@ fn the_protocol_does_no_io_and_knows_no_clock() {
     assert_eq!(offences("use std::net::UdpSocket;", &IMPURE), ["std::net"]);
 }
 
-/// The folders of the checks that run the whole product. All other checks use only its actors.
-const EXPERIMENTS: [&str; 3] = ["model/lab", "model/simulation", "model/commands"];
-
-/// The product must not depend on its checks, and each layer of the product may depend only on lower layers.
-#[test]
-fn data_flows_one_way() {
-    let checks = ["crate::model", "crate::proof", "crate::simulation"];
-    let above = [&["crate::lab", "crate::cli", "crate::demo", "crate::load"], &checks[..]].concat();
-    let above_runtime = [&["crate::cluster"], &above[..]].concat();
-    let above_protocol = [&["crate::runtime"], &above_runtime[..]].concat();
-    let rules: [(&str, &[&str]); 13] = [
-        ("src/codec", &["crate::"]),
-        ("src/paxos", &[&["crate::machine"], &above_protocol[..]].concat()),
-        ("src/machine", &above_protocol),
-        ("src/runtime", &above_runtime),
-        ("src/cluster", &above),
-        ("src/load.rs", &checks),
-        ("src/demo", &checks),
-        ("src/gateway", &above),
-        ("src/cli", &checks),
-        ("model/lab", &["crate::model", "crate::proof", "crate::cli"]),
-        ("model/simulation", &["crate::cli"]),
-        // The checking engine works with any actors, so it must not depend on the protocol.
-        ("model/engine", &["crate::paxos", "crate::proof", "super::super::super"]),
-        ("model/actors", &["crate::paxos", "crate::proof"]),
-    ];
-    for (folder, forbidden) in rules {
-        for (path, text) in sources(&[folder]) {
-            assert_eq!(offences(&text, forbidden), [""; 0], "{}", path.display());
-        }
-    }
-    let experiments = EXPERIMENTS.map(|folder| root().join(folder));
-    for (path, text) in sources(&["model"]) {
-        if !experiments.iter().any(|folder| path.starts_with(folder)) {
-            let forbidden = ["crate::runtime", "crate::cluster", "crate::lab", "crate::cli"];
-            assert_eq!(offences(&text, &forbidden), [""; 0], "{}", path.display());
-        }
-    }
-}
-
 /// Unique ids come from the operating system's randomness, in one place. Generators that can be seeded are only for
 /// experiments.
 #[test]
@@ -120,6 +84,20 @@ fn no_name_is_drawn_by_a_generator_that_can_be_seeded() {
     }
     assert!(found >= may.len(), "the search finds what there is");
 }
+
+/// The folders of members and clients, around the protocol.
+const OF_MEMBERS: [&str; 10] = [
+    "src/env",
+    "src/membership",
+    "src/wire",
+    "src/storage",
+    "src/net",
+    "src/status.rs",
+    "src/config",
+    "src/host",
+    "src/client",
+    "src/member",
+];
 
 /// Calls that get the time or random numbers directly from the operating system, or that wait, instead of using the
 /// environment.
@@ -136,21 +114,21 @@ const OUTSIDE: [&str; 8] = [
 
 /// The only files that may call the operating system directly. All other code can run in the simulator.
 const EDGES: [&str; 7] = [
-    "runtime/environment.rs",
-    "runtime/waiter.rs",
-    "runtime/threads.rs",
-    "runtime/udp.rs",
-    "runtime/identity.rs",
-    "cluster/resolver.rs",
-    "cluster/key_watch.rs",
+    "env/mod.rs",
+    "env/threads.rs",
+    "net/waiter.rs",
+    "net/udp.rs",
+    "membership/identity.rs",
+    "config/resolver.rs",
+    "config/key_watch.rs",
 ];
 
 #[test]
 fn whatever_runs_takes_time_and_chance_from_its_environment() {
     let mut edges = Vec::new();
-    for (path, text) in sources(&["src/runtime", "src/cluster"]) {
+    for (path, text) in sources(&OF_MEMBERS) {
         let path = path.to_string_lossy().into_owned();
-        let is_test = path.ends_with("/tests.rs") || path.contains("/tests/");
+        let is_test = path.ends_with("/tests.rs") || path.ends_with("admission/system.rs");
         let found = offences(&text, &OUTSIDE);
         if is_test || found.is_empty() {
             continue;
@@ -166,21 +144,6 @@ fn whatever_runs_takes_time_and_chance_from_its_environment() {
     assert_eq!(offences("let now = environment.now();", &OUTSIDE), [""; 0]);
 }
 
-/// The proof must not depend on the code, so that no change to the code can affect the proof.
-#[test]
-fn the_proof_stands_alone() {
-    let others = ["paxos", "runtime", "cluster", "lab", "model", "cli", "machine"];
-    let others = others.map(|module| format!("crate::{module}"));
-    let others: Vec<&str> = others.iter().map(String::as_str).collect();
-    let pump = root().join("proofs/pump");
-    for (path, text) in sources(&["proofs"]) {
-        // The proof in `proofs/pump` is an exception, because it runs the code of the message pump.
-        if !path.starts_with(&pump) {
-            assert_eq!(offences(&text, &others), [""; 0], "{}", path.display());
-        }
-    }
-}
-
 /// Running members always follow the rules of Paxos. Only the model and the proofs can use other rules, or add faults.
 #[test]
 fn no_fault_can_be_switched_on_where_nodes_run() {
@@ -190,10 +153,10 @@ fn no_fault_can_be_switched_on_where_nodes_run() {
         "Rules {",
         "const FAULT: Option<Fault> = Some",
         ".with_identity",
-        "crate::simulation",
+        "model::simulation",
     ];
     for (path, text) in
-        sources(&["src/runtime", "src/cluster", "src/load.rs", "src/demo", "src/cli", "model/lab"])
+        sources(&[&OF_MEMBERS[..], &["src/load.rs", "src/demo", "src/cli", "model/lab"]].concat())
     {
         assert_eq!(offences(&text, &forbidden), [""; 0], "{}", path.display());
     }

@@ -9,6 +9,7 @@ mod common;
 mod gateway;
 mod house;
 mod inspect;
+mod layers;
 mod members;
 mod monitoring;
 mod network;

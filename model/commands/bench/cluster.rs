@@ -8,11 +8,11 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 
 use super::plot::{Panel, plot};
-use crate::cli::commands::output_file::NewFile;
 use crate::cli::output::{Bars, Verdict, fail, grouped, json, say, table};
-use crate::lab::bench::{Bench, Report, run as measure};
-use crate::lab::processes::ExperimentError;
 use crate::load::{KEYS, LONGEST, Load};
+use crate::model::commands::output_file::NewFile;
+use crate::model::lab::bench::{Bench, Report, run as measure};
+use crate::model::lab::processes::ExperimentError;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -34,7 +34,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
   synod bench cluster --clients 1024 --rate 20000
   synod bench cluster --members 3,5,7,9 --clients 256 --plot members.svg
   synod bench cluster --clients 1024 --data /dev/shm     without a disk to wait for")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// The numbers of clients, each with one request in flight at a time.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 64, 1024],
         value_parser = clap::value_parser!(u16).range(1..=4096))]
@@ -75,7 +75,7 @@ pub(in crate::cli) struct Args {
 /// The options of `synod bench durable`. The command `synod bench durable` dates from the first release, and measures a
 /// single cluster.
 #[derive(Debug, Parser)]
-pub(in crate::cli) struct DurableArgs {
+pub(crate) struct DurableArgs {
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=4096))]
     clients: u16,
     #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..))]

@@ -8,11 +8,11 @@ use clap::Parser;
 use serde::{Deserialize, Serialize};
 
 use super::plot::{Panel, plot};
-use crate::cli::commands::output_file::NewFile;
-use crate::cli::commands::worker::{Checked, check_in_child};
 use crate::cli::output::{Bars, Verdict, fail, grouped, json, say, table};
-use crate::model::backend::{Backend, Held};
-use crate::model::systems::{GRID, Point};
+use crate::model::commands::output_file::NewFile;
+use crate::model::commands::worker::{Checked, check_in_child};
+use crate::model::paxos::backend::{Backend, Held};
+use crate::model::paxos::systems::{GRID, Point};
 
 /// Measure the checking engine: states per second, bytes per state, nodes of decision diagrams, and how these numbers
 /// grow with leaders, acceptors, rounds, commands and crashes.
@@ -21,7 +21,7 @@ use crate::model::systems::{GRID, Point};
   synod bench engine
   synod bench engine --json > before.json     and, some commits later,
   synod bench engine --against before.json --plot engine.svg")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// The time limit for each check, in seconds.
     #[arg(long, default_value_t = 120, value_parser = clap::value_parser!(u64).range(1..))]
     limit: u64,

@@ -13,7 +13,7 @@ use crate::cli::output::Verdict;
 
 /// Measure clusters, quorum systems, the message pump, the work for each put, or the checking engine.
 #[derive(Debug, Parser)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     #[command(subcommand)]
     what: What,
 }
@@ -29,7 +29,7 @@ enum What {
     Work(work::Args),
 }
 
-pub(in crate::cli) fn run(args: &Args) -> Verdict {
+pub(crate) fn run(args: &Args) -> Verdict {
     match &args.what {
         What::Engine(args) => engine::run(args),
         What::Cluster(args) => cluster::run(args, false),

@@ -7,7 +7,7 @@ use clap::Parser;
 use serde::Serialize;
 
 use crate::cli::output::{Bars, Verdict, fail, grouped, json, say, table};
-use crate::lab::burst::{Burst, Delivery, WAYS, Way};
+use crate::model::lab::burst::{Burst, Delivery, WAYS, Way};
 
 /// Send bursts of messages to one actor, and count the lost messages.
 ///
@@ -18,7 +18,7 @@ use crate::lab::burst::{Burst, Delivery, WAYS, Way};
 #[command(after_help = "Examples:
   synod bench pump
   synod bench pump --messages 20000 --work 10 --json")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// The numbers of messages in a burst.
     #[arg(long, value_delimiter = ',', default_values_t = [1_000, 10_000, 100_000, 1_000_000],
         value_parser = clap::value_parser!(u64).range(1..=100_000_000))]

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::Parser;
 
 use crate::cli::output::{Bars, Verdict, fail, grouped, json, say, table};
-use crate::lab::ExperimentError;
-use crate::lab::bench::{Experiment, Pace, Row, Sizes};
+use crate::model::lab::ExperimentError;
+use crate::model::lab::bench::{Experiment, Pace, Row, Sizes};
 
 /// Compare quorum sizes: majorities, fewer votes, and "read one, write all".
 ///
@@ -16,7 +16,7 @@ use crate::lab::bench::{Experiment, Pace, Row, Sizes};
 #[command(after_help = "Examples:
   synod bench quorums
   synod bench quorums --members 3 --commands 50000 --json")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// The number of members, each with a leader and an acceptor.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(3..=9))]
     members: u16,

@@ -7,9 +7,9 @@ use clap::Parser;
 use serde::Serialize;
 
 use crate::cli::output::{Verdict, fail, grouped, json, say, table};
-use crate::lab::cleanup::Scratch;
 use crate::load::LONGEST;
-use crate::simulation::cost::{Commands, Cost, measure};
+use crate::model::lab::cleanup::Scratch;
+use crate::model::simulation::cost::{Commands, Cost, measure};
 
 /// Measure the processor time that each put costs in the protocol, the encoding, the journal and the sessions.
 ///
@@ -21,7 +21,7 @@ use crate::simulation::cost::{Commands, Cost, measure};
 #[command(after_help = "Examples:
   synod bench work --data /dev/shm
   valgrind --tool=cachegrind --cache-sim=no synod bench work --commands 20000")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// The number of clients, each with one request in flight at a time.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=4096))]
     clients: u16,

@@ -5,10 +5,10 @@ use serde::Serialize;
 
 use super::{ProveError, kind_and_name};
 use crate::cli::bytes::for_shell;
-use crate::cli::commands::in_parallel;
 use crate::cli::output::{Bars, Verdict, json, say, table, warn};
-use crate::model::explorer::story::Story;
-use crate::model::mutants::mutant;
+use crate::model::checker::story::Story;
+use crate::model::commands::in_parallel;
+use crate::model::paxos::mutants::mutant;
 use crate::proof::chain::EPOCH;
 use crate::proof::countermodel::{Countermodel, Explanation};
 use crate::proof::sensitivity::{Row, Without, changes};
@@ -181,7 +181,7 @@ fn is_drawn(without: &Without) -> bool {
     without.whole().small.iter().any(|(sort, _)| *sort == NODE)
 }
 
-pub(in crate::cli::commands) fn countermodels(name: &str) -> Result<Vec<Story>, ProveError> {
+pub(in crate::model::commands) fn countermodels(name: &str) -> Result<Vec<Story>, ProveError> {
     let changes = find_fault(name).map(|fault| vec![fault]).or_else(|_| find_parts(name))?;
     if !changes.iter().all(is_drawn) {
         return Err(ProveError::NoPart(format!(

@@ -37,7 +37,7 @@ pub(super) use changed::countermodels;
 Solvers: z3 and cvc5, by name or by path (Debian and Ubuntu: apt-get install z3 cvc5). They are told
 apart by how the file's name begins. Any other program works too if it reads SMT-LIB 2 from its standard
 input and answers sat or unsat.")]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Print a row for each proof obligation.
     #[arg(long, conflicts_with_all = ["spec", "examples", "sensitivity", "fault", "without", "smt2", "solver"])]
     each: bool,
@@ -72,7 +72,7 @@ pub(in crate::cli) struct Args {
     json: bool,
 }
 
-pub(in crate::cli) fn run(args: &Args) -> Verdict {
+pub(crate) fn run(args: &Args) -> Verdict {
     let ended = match args {
         Args { spec: true, .. } => {
             let [paxos, chain] = specifications();

@@ -13,9 +13,9 @@ use serde::Serialize;
 
 use super::ProveError;
 use super::changed::rows;
-use crate::cli::commands::in_parallel;
 use crate::cli::output::{Bars, Verdict, json, say, table};
-use crate::lab::cleanup::ChildProcess;
+use crate::model::commands::in_parallel;
+use crate::model::lab::cleanup::ChildProcess;
 use crate::proof::smt::{Answer, Query};
 use crate::proof::spec::specifications;
 use crate::system::process::has_ended_well;

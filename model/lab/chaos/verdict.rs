@@ -363,8 +363,8 @@ impl<'e> Requests<'e> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lab::chaos::workload::StoreWorkload;
     use crate::machine::kv::KvStore;
+    use crate::model::lab::chaos::workload::StoreWorkload;
     use crate::paxos::{AnyStateMachine, ClientId, Command};
 
     fn id(sequence: u64) -> RequestId {

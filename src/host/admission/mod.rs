@@ -683,7 +683,6 @@ impl Rule {
 }
 
 #[cfg(all(test, feature = "full"))]
-#[path = "../../../tests/library/hosted/admission.rs"]
 mod system;
 #[cfg(test)]
 mod tests;

@@ -11,17 +11,11 @@ use std::time::{Duration, Instant};
 use stateright::actor::Id;
 
 use crate::env::rate_limit::RateLimit;
-use crate::membership::Membership;
-use crate::membership::Post;
 use crate::membership::names::Names;
 use crate::membership::party::Party;
-use crate::paxos::AcceptorId;
-use crate::paxos::Ballot;
-use crate::paxos::Instance;
-use crate::paxos::LeaderId;
-use crate::paxos::Message;
-use crate::paxos::Stance;
+use crate::membership::{Membership, Post};
 use crate::paxos::leader::State;
+use crate::paxos::{AcceptorId, Ballot, Instance, LeaderId, Message, Stance};
 use crate::wire::me::Me;
 
 /// The minimum time for which a peer must have owed an answer before the peer counts as silent.

@@ -805,7 +805,7 @@ impl Damage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::simulation::disk::Disk;
+    use crate::model::simulation::disk::Disk;
     use crate::tests::common::identity;
 
     #[test]

@@ -10,14 +10,14 @@ use std::sync::Arc;
 use self::toys::{
     MESSAGES, STATES, Simple, Toy, What, simple_search, simple_start, simple_steps, toys,
 };
-use crate::model::engine::bridge::{Bridge, Words};
-use crate::model::engine::explicit::{Until, explore};
-use crate::model::engine::liveness::fairness;
-use crate::model::engine::observe::{Judged, Monitor, Observer, Remember, Scope};
-use crate::model::engine::replay::Replay;
-use crate::model::engine::swarm::{Walks, swarm};
-use crate::model::engine::symbolic::Symbolic;
-use crate::model::engine::universe::{Faults, Universe, UniverseError};
+use crate::model::checker::engine::bridge::{Bridge, Words};
+use crate::model::checker::engine::explicit::{Until, explore};
+use crate::model::checker::engine::liveness::fairness;
+use crate::model::checker::engine::observe::{Judged, Monitor, Observer, Remember, Scope};
+use crate::model::checker::engine::replay::Replay;
+use crate::model::checker::engine::swarm::{Walks, swarm};
+use crate::model::checker::engine::symbolic::Symbolic;
+use crate::model::checker::engine::universe::{Faults, Universe, UniverseError};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 use stateright::{Checker, Expectation, Model};

@@ -4,13 +4,13 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::model::engine::explicit::{Explored, Until, explore, explore_up_to};
-use crate::model::engine::observe::{Judged, Monitor, Observer, Scope};
-use crate::model::engine::replay::Replay;
-use crate::model::engine::run::{LocalConfiguration, Run};
-use crate::model::engine::symbolic::Symbolic;
-use crate::model::engine::symmetry::Symmetry;
-use crate::model::engine::universe::{Event, Stimulus, Universe};
+use crate::model::checker::engine::explicit::{Explored, Until, explore, explore_up_to};
+use crate::model::checker::engine::observe::{Judged, Monitor, Observer, Scope};
+use crate::model::checker::engine::replay::Replay;
+use crate::model::checker::engine::run::{LocalConfiguration, Run};
+use crate::model::checker::engine::symbolic::Symbolic;
+use crate::model::checker::engine::symmetry::Symmetry;
+use crate::model::checker::engine::universe::{Event, Stimulus, Universe};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 

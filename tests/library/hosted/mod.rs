@@ -8,14 +8,14 @@ use std::fmt::Debug;
 
 use num_bigint::BigUint;
 
-use crate::model::engine::observe::{Monitor, Observer};
-use crate::model::engine::symbolic::{Symbolic, deep_thread};
-use crate::model::engine::universe::{CheckableActor, Event, Universe};
+use crate::model::checker::engine::observe::{Monitor, Observer};
+use crate::model::checker::engine::symbolic::{Symbolic, deep_thread};
+use crate::model::checker::engine::universe::{CheckableActor, Event, Universe};
 
 /// All reachable states of a system.
 pub(crate) struct Exhausted<'u, A: CheckableActor> {
     symbolic: Symbolic<'u, A>,
-    states: crate::model::engine::diagram::Node,
+    states: crate::model::checker::engine::diagram::Node,
 }
 
 /// Finds all states of a universe, and lets `judge` look at them.

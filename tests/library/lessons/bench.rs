@@ -4,13 +4,12 @@ use std::cell::RefCell;
 
 use serde_json::Value;
 
-use crate::model::explorer::picture::{Cell, Picture};
-use crate::model::explorer::story::Story;
+use crate::model::checker::story::{Cell, Picture, Story};
 use crate::model::explorer::{Aim, Answer, Place, Question, answer};
 
 /// The lessons and the notation, as the page reads them.
 pub fn all() -> Value {
-    serde_json::from_str(include_str!("../../../model/explorer/page/lessons.json")).unwrap()
+    serde_json::from_str(include_str!("../../../model/checker/page/lessons.json")).unwrap()
 }
 
 /// What is left of a text after the test has checked some of its words.

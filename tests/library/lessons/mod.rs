@@ -8,7 +8,7 @@ mod bench;
 
 use self::bench::{Lesson, Run, Step, Text, all};
 use crate::model::explorer::Violation;
-use crate::model::systems::system;
+use crate::model::paxos::systems::system;
 use crate::paxos::{Ballot, LeaderId};
 
 /// The values of L1 and L2.

@@ -1,9 +1,9 @@
 //! Tests of the verdict on answers from the key-value store. The answers must follow from the log, and the order of the
 //! log must respect real time.
 
-use crate::lab::chaos::verdict::{Exchange, History, Told, Verdict, judge};
-use crate::lab::chaos::workload::{StoreWorkload, Workload};
 use crate::machine::kv::{KvCommand, KvReply, KvStore};
+use crate::model::lab::chaos::verdict::{Exchange, History, Told, Verdict, judge};
+use crate::model::lab::chaos::workload::{StoreWorkload, Workload};
 use crate::paxos::{Answer, AnyStateMachine, ClientId, Command, Decree, Done, Instance, RequestId};
 
 fn get() -> KvCommand {

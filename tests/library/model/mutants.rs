@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::model::backend::Backend;
-use crate::model::engine::universe::DiskModel;
-use crate::model::hunt::{Hunt, catch, hunt};
-use crate::model::mutants::{Mutant, SOUND, mutant, mutants};
-use crate::model::properties::{Kind, PROPERTIES, property};
-use crate::model::system::{Bounds, ClientBounds, Effort, LeaderBounds, System};
-use crate::model::systems::{BASIC, REDUCED, system};
+use crate::model::checker::engine::universe::DiskModel;
+use crate::model::paxos::backend::Backend;
+use crate::model::paxos::hunt::{Hunt, catch, hunt};
+use crate::model::paxos::mutants::{Mutant, SOUND, mutant, mutants};
+use crate::model::paxos::properties::{Kind, PROPERTIES, property};
+use crate::model::paxos::system::{Bounds, ClientBounds, Effort, LeaderBounds, System};
+use crate::model::paxos::systems::{BASIC, REDUCED, system};
 use crate::paxos::{
     Ballot, ClientId, Command, Decree, Instance, LeaderId, PAXOS, Quorums, RequestId, Rules, Start,
     Switch, Timer,

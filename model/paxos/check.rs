@@ -1,0 +1,322 @@
+//! Runs the checks of systems and mutants, and reports the results.
+
+use std::time::Instant;
+
+use num_bigint::BigUint;
+use stateright::HasDiscoveries;
+
+use super::acceptor_symmetry::symmetry_for;
+use super::backend::{Backend, Held};
+use super::error::CheckError;
+use super::features::{Matrix, of_core, of_message};
+use super::hunt::hunt;
+#[cfg(test)]
+use super::mutants::Mutant;
+use super::properties::{Kind, Property};
+use super::property_observer::{PropertyObserver, watch};
+use super::refinement::{ALONE, STATES, STEPS};
+use super::report::{Outcome, Report, Verdict};
+use super::stock;
+use super::system::{Effort, System};
+#[cfg(test)]
+use super::systems::system;
+use super::trace::Trace;
+use crate::model::checker::engine::diagram::{EMPTY, Node as Set};
+use crate::model::checker::engine::explicit::{Until, explore_up_to};
+use crate::model::checker::engine::observe::{Monitor, Scope};
+use crate::model::checker::engine::symbolic::{Alone, Symbolic};
+use crate::model::checker::engine::symmetry::Symmetry;
+use crate::model::checker::engine::universe::{DiskModel, Universe};
+use crate::paxos::{Members, Node, Paxos, Reductions, Role, Rulebook};
+
+struct Plan {
+    judged: Vec<&'static Property>,
+    /// The properties that the back end cannot judge, each with the reason.
+    beyond: Vec<(&'static Property, &'static str)>,
+}
+
+impl Plan {
+    fn new(held: Held, system: &System, backend: Backend) -> Self {
+        match (held, backend) {
+            (Held::ToSpecification, Backend::Symbolic) => Plan {
+                judged: STATES.iter().chain([&ALONE]).collect(),
+                beyond: STEPS
+                    .iter()
+                    .map(|step| (step, "diagrams do not tell steps apart"))
+                    .collect(),
+            },
+            (Held::ToSpecification, _) => {
+                Plan { judged: STATES.iter().chain(&STEPS).collect(), beyond: Vec::new() }
+            }
+            (Held::ToProperties, _) => {
+                let mut plan = Plan { judged: Vec::new(), beyond: Vec::new() };
+                for property in system.properties() {
+                    match backend.cannot_look_at(property.kind) {
+                        Some(why) => plan.beyond.push((property, why)),
+                        None => plan.judged.push(property),
+                    }
+                }
+                plan
+            }
+        }
+    }
+
+    /// Adds to a report the properties that the back end cannot judge, so that the report mentions every property.
+    fn complete(self, mut report: Report) -> Report {
+        let beyond = self.beyond.into_iter();
+        report.outcomes.extend(beyond.map(|(property, why)| Outcome::not_looked_at(property, why)));
+        report
+    }
+}
+
+/// Visits every reachable state of a system under the rules of Paxos. Calls `progress` with the number of states found
+/// so far.
+pub fn check(
+    system: &'static System,
+    held: Held,
+    backend: Backend,
+    progress: &dyn Fn(&BigUint),
+) -> Result<Report, CheckError> {
+    let start = Instant::now();
+    let plan = Plan::new(held, system, backend);
+    let to = &plan.judged;
+    let report = match backend {
+        Backend::Stock if held == Held::ToSpecification => {
+            return Err(CheckError::StepsInStock(system.name));
+        }
+        Backend::Stock => check_stock(system, to, progress)?,
+        Backend::Explicit | Backend::Alike => check_explicit(system, to, backend, progress)?,
+        Backend::Symbolic => check_symbolic(system, (&Paxos, DiskModel::Sound), to, progress)?,
+    };
+    Ok(plan.complete(Report { elapsed: start.elapsed(), ..report }))
+}
+
+fn check_stock(
+    system: &'static System,
+    held: &[&'static Property],
+    progress: &dyn Fn(&BigUint),
+) -> Result<Report, CheckError> {
+    let model = system.model(&Paxos)?;
+    let config = model.cfg.clone();
+    let finished = stock::breadth_first(model, HasDiscoveries::All, |n| progress(&n.into()))
+        .ok_or(CheckError::Panicked(system.name))?;
+    let mut outcomes = Vec::new();
+    for property in held {
+        let (holds, looked) = if property.kind == Kind::AlwaysReachable {
+            let hunt = stock::hunt(system, &Paxos, property, &|n| progress(&n.into()))?;
+            (hunt.run.is_none(), hunt.looked)
+        } else {
+            let found = finished.runs.contains_key(property.name);
+            (found == (property.kind == Kind::Sometimes), config.looked(property))
+        };
+        outcomes.push(Outcome::new(system, property, holds, looked, None));
+    }
+    Ok(Report {
+        visited: Some(finished.unique_states),
+        steps: Some(finished.total_states as u64),
+        depth: Some(finished.depth),
+        complete: finished.complete,
+        outcomes,
+        ..Report::new(system, Backend::Stock, finished.unique_states.into())
+    })
+}
+
+pub(super) fn check_explicit(
+    system: &'static System,
+    held: &[&'static Property],
+    backend: Backend,
+    progress: &dyn Fn(&BigUint),
+) -> Result<Report, CheckError> {
+    let (mut universe, members) = system.universe(&Paxos, DiskModel::Sound)?;
+    let now = |property: &&Property| matches!(property.kind, Kind::Always | Kind::Sometimes);
+    let (now, of_runs): (Vec<&'static Property>, Vec<_>) = held.iter().copied().partition(now);
+    let watch = |property: &&'static Property| watch(property, &members, &universe);
+    let mut watches: Vec<_> = now.iter().map(watch).collect();
+    let watched_steps = held.iter().any(|property| property.looks_at() == Scope::Steps);
+    let symmetry = symmetry_for(system, backend)?;
+    let symmetry = symmetry.as_ref().map(|symmetry| symmetry as &dyn Symmetry<Node>);
+    let until = Until::Exhausted;
+    let explored =
+        explore_up_to(&mut universe, &mut watches, symmetry, until, |n| progress(&n.into()))?;
+    let mut outcomes = Vec::new();
+    let looked = watches.iter().map(Monitor::looked);
+    for ((property, run), looked) in now.into_iter().zip(explored.found).zip(looked) {
+        let holds = run.is_some() == (property.kind == Kind::Sometimes);
+        let shows = run.filter(|_| property.kind == Kind::Always);
+        let trace = shows.map(|run| Trace::of_run(system, &universe, &members, &run, property));
+        outcomes.push(Outcome::new(system, property, holds, looked, trace.transpose()?));
+    }
+    for property in of_runs {
+        outcomes.push(of_all_runs(system, (&Paxos, DiskModel::Sound), property, progress)?);
+    }
+    Ok(Report {
+        visited: Some(explored.states),
+        steps: Some(explored.steps),
+        judged: watched_steps.then_some(explored.judged),
+        depth: Some(explored.depth),
+        complete: explored.exhausted,
+        outcomes,
+        ..Report::new(system, backend, explored.with_images.into())
+    })
+}
+
+/// Judges a property of whole runs, which needs a separate search.
+fn of_all_runs<R: Rulebook>(
+    system: &'static System,
+    (rulebook, machine): (&R, DiskModel),
+    property: &'static Property,
+    progress: &dyn Fn(&BigUint),
+) -> Result<Outcome, CheckError> {
+    let hunt = hunt(system, rulebook, machine, property, Backend::Symbolic, progress)?;
+    // Remembered facts can split a state into several states, but never merge states, so a complete search finds at
+    // least `system.states` states.
+    let few =
+        property.kind == Kind::AlwaysWithHistory && hunt.states < BigUint::from(system.states);
+    if few && hunt.trace.is_none() {
+        return Err(CheckError::Unfinished(property.name));
+    }
+    Ok(Outcome::new(system, property, hunt.trace.is_none(), hunt.looked, hunt.trace))
+}
+
+/// Visits every reachable state of a mutant's system, using decision diagrams.
+#[cfg(test)]
+pub fn check_mutant(
+    mutant: &'static Mutant,
+    held: Held,
+    progress: &dyn Fn(&BigUint),
+) -> Result<Report, CheckError> {
+    let start = Instant::now();
+    let system = system(mutant.system).ok_or(mutant.misnamed(mutant.system))?;
+    let plan = Plan::new(held, system, Backend::Symbolic);
+    let report = check_symbolic(system, (&mutant, mutant.machine), &plan.judged, progress)?;
+    Ok(plan.complete(Report { elapsed: start.elapsed(), ..report }))
+}
+
+fn check_symbolic<R: Rulebook>(
+    system: &'static System,
+    (rulebook, machine): (&R, DiskModel),
+    held: &[&'static Property],
+    progress: &dyn Fn(&BigUint),
+) -> Result<Report, CheckError> {
+    let (mut universe, members) = system.universe(rulebook, machine)?;
+    let looks = |property| (property, watches(system, property, &members, &universe));
+    let looks: Vec<_> = held.iter().copied().map(looks).collect();
+    let acceptors = acceptors(&universe);
+    let mut symbolic = Symbolic::new(&mut universe);
+    symbolic.report_to(&progress);
+    let reach = symbolic.reach()?;
+    let states = symbolic.count(reach);
+    progress(&states);
+    let (nodes, peak_nodes) = (symbolic.diagram().size(reach), symbolic.diagram().peak());
+    let (complete, (looks, matrix)) = symbolic.is_closed(reach, |symbolic| {
+        let judge = |(property, mut watches): (&'static Property, Vec<_>)| {
+            let in_states = property.looks_at() != Scope::Steps && !is_of_runs(property);
+            let finds = |watch: &mut _| in_states && symbolic.finds(reach, watch);
+            let found: Vec<bool> = watches.iter_mut().map(finds).collect();
+            (property, watches, found)
+        };
+        (looks.into_iter().map(judge).collect::<Vec<_>>(), matrix(system, symbolic, reach))
+    });
+    let (mut outcomes, mut judged) = (Vec::new(), None);
+    for (property, mut watches, found) in looks {
+        if is_of_runs(property) {
+            outcomes.push(of_all_runs(system, (rulebook, machine), property, progress)?);
+            continue;
+        }
+        let mut holds = true;
+        for (watch, found) in watches.iter_mut().zip(found) {
+            holds &= if property.looks_at() == Scope::Steps {
+                let alone = alone(&mut symbolic, reach, &acceptors, watch)?;
+                judged = Some(judged.unwrap_or(0) + alone.judged);
+                alone.found.is_none()
+            } else {
+                holds_in(&mut symbolic, reach, watch, found)?
+            };
+        }
+        let looked = watches.iter().map(Monitor::looked).sum();
+        outcomes.push(Outcome::new(system, property, holds, looked, None));
+    }
+    let unexplained = |outcome: &&mut Outcome| {
+        let Outcome { property, verdict, counterexample, .. } = &**outcome;
+        let fails = *verdict == Verdict::Fails && property.kind != Kind::Sometimes;
+        fails && counterexample.is_none()
+    };
+    for outcome in outcomes.iter_mut().filter(unexplained) {
+        let property = outcome.property;
+        let backend = Backend::Symbolic;
+        let hunt = hunt(system, rulebook, machine, property, backend, progress)?;
+        outcome.counterexample = hunt.trace;
+    }
+    Ok(Report {
+        judged,
+        matrix,
+        nodes: Some(nodes),
+        peak_nodes: Some(peak_nodes),
+        complete,
+        outcomes,
+        ..Report::new(system, Backend::Symbolic, states)
+    })
+}
+
+/// Only systems with a member's settings count for the matrix, and the largest ones are spared its memory.
+fn matrix<R: Rulebook>(system: &System, symbolic: &Symbolic<'_, Node<R>>, reach: Set) -> Matrix {
+    match (system.bounds.reductions, system.effort) {
+        (Reductions::NONE, Effort::Seconds) => Matrix(symbolic.pairs(reach, of_core, of_message)),
+        _ => Matrix::default(),
+    }
+}
+
+fn is_of_runs(property: &Property) -> bool {
+    matches!(property.kind, Kind::Eventually | Kind::AlwaysWithHistory)
+}
+
+/// Whether a property of states holds, given whether its observer has `found` something in a reachable state.
+fn holds_in<R: Rulebook>(
+    symbolic: &mut Symbolic<'_, Node<R>>,
+    reach: Set,
+    watch: &mut Monitor<Node<R>, PropertyObserver>,
+    found: bool,
+) -> Result<bool, CheckError> {
+    let kind = watch.observer().property.kind;
+    if kind != Kind::AlwaysReachable {
+        return Ok(found == (kind == Kind::Sometimes));
+    }
+    let goal = symbolic.select(reach, watch);
+    Ok(symbolic.stuck(reach, goal)? == EMPTY)
+}
+
+/// Judges the steps of the given actors one actor at a time, and ignores the states of all other actors.
+fn alone<R: Rulebook>(
+    symbolic: &mut Symbolic<'_, Node<R>>,
+    reach: Set,
+    actors: &[usize],
+    watch: &mut Monitor<Node<R>, PropertyObserver>,
+) -> Result<Alone, CheckError> {
+    let mut all = Alone { judged: 0, found: None };
+    for actor in actors {
+        let Alone { judged, found } = symbolic.finds_alone(reach, *actor, watch)?;
+        all = Alone { judged: all.judged + judged, found: all.found.or(found) };
+    }
+    Ok(all)
+}
+
+fn acceptors<R: Rulebook>(universe: &Universe<Node<R>>) -> Vec<usize> {
+    let nodes = universe.actors().iter().enumerate();
+    nodes.filter(|(_, node)| matches!(node.role(), Role::Acceptor(_))).map(|(i, _)| i).collect()
+}
+
+/// Creates the monitors that judge a property on a whole decision diagram. Usually a single monitor judges the whole
+/// diagram. If the property judges proposals one by one, each ballot and instance has its own monitor.
+fn watches<R: Rulebook>(
+    system: &System,
+    property: &'static Property,
+    members: &Members,
+    universe: &Universe<Node<R>>,
+) -> Vec<Monitor<Node<R>, PropertyObserver>> {
+    if !property.one_by_one {
+        return vec![watch(property, members, universe)];
+    }
+    let places = system.bounds.places().into_iter();
+    let observer = |place| PropertyObserver::new(property, members, universe.actors()).at(place);
+    places.map(|place| Monitor::new(observer(place))).collect()
+}

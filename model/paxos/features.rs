@@ -1,0 +1,209 @@
+//! Which features of the protocol meet in the states of a system.
+//!
+//! A feature counts only where a state shows that it is used, not where a system allows it. Two features **meet** if one
+//! state shows both, so some run has used both. Sent messages are part of a state, and show what has happened earlier.
+
+use std::borrow::Cow;
+
+use serde::{Deserialize, Serialize};
+use stateright::actor::{Actor, Command, Out};
+
+use crate::model::checker::engine::symbolic::Marks;
+use crate::model::checker::engine::universe::{CoreId, MessageId, Universe};
+use crate::paxos::spans::ALL;
+use crate::paxos::{Message, Node, Role, Rulebook, Stance, Start, State, Timer, leader};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Feature {
+    /// An acceptor has voted.
+    Votes,
+    /// A leader has sent chosen decrees.
+    Announcements,
+    Nacks,
+    Candidacies,
+    /// An acceptor has passed a heartbeat on, or has asked for what it missed.
+    Upkeep,
+    /// A primary has requests that wait for its timer.
+    Gathering,
+    /// A leader has sent several chosen decrees in one message.
+    Blocks,
+    /// An acceptor has answered a pre-vote, or a check of the quorum.
+    QuorumChecks,
+    /// An acceptor doubts a vote.
+    Audits,
+    /// An acceptor has voted for several decrees at once.
+    Runs,
+    /// A leader that began as a follower, with an election timer, has become primary.
+    Elections,
+    /// A primary's next heartbeat is due.
+    Heartbeats,
+    /// A leader is about to repeat a prepare or a proposal.
+    Resending,
+    Handovers,
+    /// A promise has had several pages.
+    Pages,
+    /// A command waits, because the window is full.
+    Window,
+    /// Enough leaders have snapshots, and the primary has said so.
+    Snapshots,
+    /// An acceptor has voted in a later epoch.
+    Epochs,
+    /// A leader has answered a client's command.
+    Writes,
+    Reads,
+    /// A leader has forgotten a client.
+    Leases,
+    /// A leader has executed a tick.
+    Ticks,
+    /// An actor has come back from a crash.
+    Crashes,
+    /// A third acceptor has voted.
+    ThreeAcceptors,
+}
+
+impl Feature {
+    pub const ALL: [Feature; Feature::ThreeAcceptors as usize + 1] = {
+        use Feature::*;
+        [
+            Votes,
+            Announcements,
+            Nacks,
+            Candidacies,
+            Upkeep,
+            Gathering,
+            Blocks,
+            QuorumChecks,
+            Audits,
+            Runs,
+            Elections,
+            Heartbeats,
+            Resending,
+            Handovers,
+            Pages,
+            Window,
+            Snapshots,
+            Epochs,
+            Writes,
+            Reads,
+            Leases,
+            Ticks,
+            Crashes,
+            ThreeAcceptors,
+        ]
+    };
+}
+
+/// The pairs of features that have met.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Matrix(pub(super) [Marks; Marks::BITS as usize]);
+
+impl Matrix {
+    pub fn meet(&self, one: Feature, other: Feature) -> bool {
+        self.0.get(one as usize).is_some_and(|row| row >> other as u32 & 1 == 1)
+    }
+
+    /// The features that any state shows.
+    pub fn features(self) -> impl Iterator<Item = Feature> {
+        Feature::ALL.into_iter().filter(move |it| self.meet(*it, *it))
+    }
+
+    #[cfg(test)]
+    pub fn union(mut self, other: Matrix) -> Matrix {
+        self.0.iter_mut().zip(other.0).for_each(|(row, more)| *row |= more);
+        self
+    }
+
+    /// The pairs that have not met.
+    #[cfg(test)]
+    pub fn empty_cells(&self) -> Vec<(Feature, Feature)> {
+        let pairs = Feature::ALL.into_iter().flat_map(|one| Feature::ALL.map(|other| (one, other)));
+        pairs.filter(|(one, other)| one < other && !self.meet(*one, *other)).collect()
+    }
+}
+
+fn marks(signs: impl IntoIterator<Item = (Feature, bool)>) -> Marks {
+    signs
+        .into_iter()
+        .fold(0, |marks, (feature, shown)| marks | Marks::from(shown) << feature as u32)
+}
+
+/// The features that a sent message shows.
+pub(super) fn of_message<R: Rulebook>(universe: &Universe<Node<R>>, message: MessageId) -> Marks {
+    let (from, _, message) = universe.message(message);
+    let Some(sender) = universe.actors().get(from) else { return 0 };
+    let (epoch, message) = message.parts();
+    match (sender.role(), message) {
+        (Role::Acceptor(acceptor), Message::Accepted(run)) => marks([
+            (Feature::Votes, true),
+            (Feature::Runs, run.decrees.len() > 1),
+            (Feature::Epochs, epoch > 0),
+            (Feature::ThreeAcceptors, acceptor.me.0 >= 2),
+        ]),
+        (Role::Acceptor(_), Message::Heartbeat { .. } | Message::CatchUp { .. }) => {
+            marks([(Feature::Upkeep, true)])
+        }
+        (Role::Leader(leader), Message::Heartbeat { .. }) => {
+            let waits = leader.start == Start::Follow && sender.timing().election.is_some();
+            marks([(Feature::Elections, waits)])
+        }
+        (Role::Leader(_), Message::Trimmed { .. }) => marks([(Feature::Snapshots, true)]),
+        (_, Message::Chosen { decrees, .. }) => {
+            marks([(Feature::Announcements, true), (Feature::Blocks, decrees.len() > 1)])
+        }
+        (_, Message::Reply { id, .. }) => {
+            marks([(Feature::Reads, id.is_read()), (Feature::Writes, !id.is_read())])
+        }
+        (_, Message::Confirmed { poll, .. }) => marks([(Feature::QuorumChecks, *poll == 0)]),
+        (_, Message::Promise { next, .. }) => marks([(Feature::Pages, next.is_some())]),
+        (_, Message::Nack { .. }) => marks([(Feature::Nacks, true)]),
+        (_, Message::Candidacy { .. }) => marks([(Feature::Candidacies, true)]),
+        (_, Message::Handover { .. }) => marks([(Feature::Handovers, true)]),
+        _ => 0,
+    }
+}
+
+/// The features that an actor's core shows.
+pub(super) fn of_core<R: Rulebook>(
+    universe: &Universe<Node<R>>,
+    actor: usize,
+    core: CoreId,
+) -> Marks {
+    let (Some(node), (Some(state), _)) = (universe.actors().get(actor), universe.view(actor, core))
+    else {
+        return 0;
+    };
+    // A repeated message looks like the first one, so only the timer tells.
+    let would_send = |timer: Timer, is_it: fn(&Message) -> bool| {
+        let mut out = Out::new();
+        if universe.timers(actor, core).any(|set| *set == timer) {
+            node.on_timeout(actor.into(), &mut Cow::Owned(state.clone()), &timer, &mut out);
+        }
+        out.iter().any(|it| matches!(it, Command::Send(_, message) if is_it(message.parts().1)))
+    };
+    let of_leader = state.as_leader().zip(node.leader_setup());
+    marks([
+        (Feature::Crashes, universe.crashes(actor, core) > 0),
+        (Feature::Audits, matches!(state, State::Acceptor(acceptor) if acceptor.has_doubts())),
+        (Feature::Gathering, would_send(Timer::Propose, |_| true)),
+        (Feature::Heartbeats, would_send(Timer::Heartbeat, |_| true)),
+        (
+            Feature::Resending,
+            would_send(Timer::Resend, |it| {
+                matches!(it, Message::Prepare { .. } | Message::Accept(_))
+            }),
+        ),
+    ]) | of_leader.map_or(0, |(leader, setup)| of_log(leader, setup.limits.window))
+}
+
+fn of_log(leader: &leader::State, window: u64) -> Marks {
+    let sessions = leader.executor().sessions();
+    let open = leader.proposed(leader.stance().ballot().unwrap_or_default(), ALL);
+    let open: usize = open.iter().map(|run| run.decrees.len()).sum();
+    let waits = matches!(leader.stance(), Stance::Primary(_)) && leader.unanswered(false).0 > open;
+    marks([
+        (Feature::Window, waits && open as u64 >= window),
+        (Feature::Leases, leader.commands().any(|it| !sessions.remembers(it.id.client))),
+        (Feature::Ticks, sessions.time.last_tick().is_some()),
+    ])
+}

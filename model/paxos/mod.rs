@@ -1,0 +1,43 @@
+//! All checks of the protocol, with their systems, properties and mutants. The checks use the same actors as the
+//! product.
+//!
+//! | file | what it holds |
+//! | --- | --- |
+//! | [`system`], [`systems`] | small clusters of the real actors, with their bounds and numbers of states |
+//! | [`facts`] | the observations on which properties are defined |
+//! | [`properties`] | what must hold or be reachable, with the predicates in [`findings`] and `linearizability` |
+//! | [`property_observer`] | checks states, steps and runs against one property |
+//! | [`features`] | which features meet in the states of a system |
+//! | [`mutants`] | faults that the checks must find |
+//! | [`check`] | checks a system with a [`backend`], and returns a [`report`] or an [`error`] |
+//! | [`hunt`] | searches for one shortest counterexample |
+//! | [`walk`] | explores systems by random walks if they have too many states to visit them all |
+//! | [`trace`] | describes counterexamples in words |
+//! | [`custom`] | checks a user's own state machine |
+//! | [`acceptor_symmetry`] | symmetry reduction over acceptors |
+//! | [`stock`] | the same systems in Stateright's own actor model |
+//! | [`refinement`] | checks that the steps of the code are steps of the specification |
+//! | [`scope`] | the page that lists what was checked, and what was not |
+
+pub mod acceptor_symmetry;
+pub mod backend;
+pub mod check;
+pub mod custom;
+mod epochs;
+pub mod error;
+pub mod facts;
+pub mod features;
+pub mod findings;
+pub mod hunt;
+mod linearizability;
+pub mod mutants;
+pub mod properties;
+pub mod property_observer;
+pub mod refinement;
+pub mod report;
+pub mod scope;
+pub mod stock;
+pub mod system;
+pub mod systems;
+pub mod trace;
+pub mod walk;

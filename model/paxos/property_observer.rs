@@ -1,0 +1,160 @@
+//! An observer that checks states, steps and whole runs against a single property.
+
+use std::collections::BTreeSet;
+
+use stateright::actor::Id;
+
+use super::facts::{Fact, Facts, Observed, Place, Topic, said};
+use super::properties::{Kind, Property, StepSeen};
+use crate::model::checker::engine::observe::{Judged, Monitor, Observer, Remember, Scope};
+use crate::model::checker::engine::replay::{Replay, Replayed};
+use crate::model::checker::engine::universe::Universe;
+use crate::paxos::{Members, Message, Node, Role, Rulebook, State, Storage};
+
+#[derive(Debug)]
+pub struct PropertyObserver {
+    pub property: &'static Property,
+    members: Members,
+    roles: Vec<Role>,
+    /// For each actor, true if the actor campaigns again whenever it hears from no other leader.
+    insists: Vec<bool>,
+    /// If this field is set, the observer sees only the proposals and promises for this ballot and instance.
+    place: Option<Place>,
+}
+
+impl PropertyObserver {
+    pub fn new<R: Rulebook>(
+        property: &'static Property,
+        members: &Members,
+        nodes: &[Node<R>],
+    ) -> Self {
+        let roles = nodes.iter().map(|node| node.role().clone()).collect();
+        let insists = nodes.iter().map(|node| node.timing().election.is_some()).collect();
+        PropertyObserver { property, members: members.clone(), roles, insists, place: None }
+    }
+
+    pub fn at(self, place: Place) -> Self {
+        PropertyObserver { place: Some(place), ..self }
+    }
+
+    pub fn judge(&self, facts: &Facts) -> Judged<String> {
+        self.property.judge(&self.members, facts)
+    }
+
+    pub fn judge_step(&self, step: &StepSeen<'_>) -> Judged<String> {
+        self.property.judge_step(&self.members, step)
+    }
+}
+
+impl<R: Rulebook> Observer<Node<R>> for PropertyObserver {
+    type Fact = Fact;
+
+    fn core(&self, actor: usize, state: Option<&State>, storage: Option<&Storage>) -> Vec<Fact> {
+        let mut facts = Facts::new();
+        if let Some(role) = self.roles.get(actor) {
+            Observed { role, state, storage }.observe(self.property.topics, &mut facts);
+            if let Role::Leader(leader) = role
+                && self.property.topics.contains(&Topic::Insisted)
+                && self.insists.get(actor) == Some(&true)
+            {
+                facts.extend(leader.backlog.iter().cloned().map(Fact::Insisted));
+            }
+        }
+        facts.into_iter().collect()
+    }
+
+    fn message(&self, from: usize, _: usize, message: &Message) -> Vec<Fact> {
+        let facts = said(&self.members, Id::from(from), message, self.property.topics);
+        let Some(place) = self.place else { return facts };
+        facts.into_iter().filter_map(|fact| fact.at(place)).collect()
+    }
+
+    fn looks_at(&self) -> Scope {
+        self.property.looks_at()
+    }
+
+    fn judge(&self, facts: &Facts) -> Judged {
+        PropertyObserver::judge(self, facts).bare()
+    }
+
+    fn judge_step(&self, all: &Facts, before: &Facts, after: &Facts) -> Judged {
+        PropertyObserver::judge_step(self, &StepSeen { all, before, after }).bare()
+    }
+}
+
+impl<R: Rulebook> Remember<Node<R>> for PropertyObserver {
+    fn remembers(&self) -> bool {
+        self.property.kind == Kind::AlwaysWithHistory
+    }
+
+    fn remember(&self, before: &Facts, after: &Facts) -> Vec<Fact> {
+        (self.property.remember)(&self.members, before, after)
+    }
+}
+
+pub(crate) fn watch<R: Rulebook>(
+    property: &'static Property,
+    members: &Members,
+    universe: &Universe<Node<R>>,
+) -> Monitor<Node<R>, PropertyObserver> {
+    Monitor::new(PropertyObserver::new(property, members, universe.actors()))
+}
+
+/// Judges a run against one property while the run is being replayed, state by state and step by step.
+pub(crate) struct RunJudge {
+    observer: PropertyObserver,
+    facts: Facts,
+    /// The facts about the last state, separately for each actor.
+    of_each: Vec<Facts>,
+    remembered: Facts,
+}
+
+impl RunJudge {
+    pub fn new(observer: PropertyObserver) -> Self {
+        let (facts, remembered) = (Facts::new(), Facts::new());
+        RunJudge { observer, facts, of_each: Vec::new(), remembered }
+    }
+
+    pub fn facts(&self) -> &Facts {
+        &self.facts
+    }
+
+    /// Judges the current state of a replay, or its last step if the property judges steps. The argument `actor` is the
+    /// actor that took the last step. The function describes a finding in words.
+    pub fn judge<R: Rulebook>(
+        &mut self,
+        replay: &Replay<'_, Node<R>>,
+        actor: Option<usize>,
+    ) -> Judged<String> {
+        let now = observed(&self.observer, replay);
+        let all: Facts = now.iter().flatten().cloned().collect();
+        self.remembered.extend(Remember::<Node<R>>::remember(&self.observer, &self.facts, &all));
+        let judged = if Observer::<Node<R>>::looks_at(&self.observer) == Scope::Steps {
+            let own = |of: &[Facts]| actor.and_then(|actor| of.get(actor).cloned());
+            own(&self.of_each).zip(own(&now)).map_or(Judged::Nothing, |(before, after)| {
+                let step = StepSeen { all: &self.facts, before: &before, after: &after };
+                self.observer.judge_step(&step)
+            })
+        } else {
+            let with_history: BTreeSet<_> = all.union(&self.remembered).cloned().collect();
+            self.observer.judge(&with_history)
+        };
+        (self.facts, self.of_each) = (all, now);
+        judged
+    }
+}
+
+/// Returns the facts about each actor, which come from its state and from the messages that it has sent.
+fn observed<R: Rulebook>(observer: &PropertyObserver, replay: &Replay<'_, Node<R>>) -> Vec<Facts> {
+    let core = |(number, actor): (usize, &Replayed<Node<R>>)| {
+        let (state, storage) = (actor.state.as_ref(), actor.storage());
+        Observer::<Node<R>>::core(observer, number, state, storage).into_iter().collect()
+    };
+    let mut each: Vec<Facts> = replay.actors.iter().enumerate().map(core).collect();
+    for sent in &replay.sent {
+        if let Some(facts) = each.get_mut(sent.0) {
+            facts.extend(Observer::<Node<R>>::message(observer, sent.0, sent.1, &sent.2));
+        }
+    }
+    each
+}

@@ -1,0 +1,118 @@
+//! Systems whose leaders lead and campaign only while they hear a quorum.
+
+use super::reads::{FRESH, NO_LOGS, ONE_LEARNS, RIVALS};
+use super::{ALONE, BASIC, NO_CLIENTS, REDUCED, SYSTEM, campaigner};
+use crate::model::paxos::system::{Bounds, LeaderBounds, LeftOut, System};
+use crate::paxos::Switch::{Candidacies, DistinguishedLearner, QuorumChecks, Upkeep};
+use crate::paxos::{Quorums, Start, Timer};
+
+const CHECKED: Bounds = Bounds {
+    patience: 0,
+    reductions: BASIC.with(&[DistinguishedLearner, Candidacies, Upkeep, QuorumChecks]),
+    ..REDUCED
+};
+
+const fn idle(property: &'static str) -> LeftOut {
+    LeftOut { property, why: "the primary is idle, and proposes nothing" }
+}
+
+const IDLE: &[LeftOut] = &[
+    NO_CLIENTS[0],
+    NO_CLIENTS[1],
+    NO_CLIENTS[2],
+    NO_CLIENTS[3],
+    NO_CLIENTS[4],
+    ALONE,
+    idle("one value per instance"),
+    idle("only what is chosen is learned"),
+    idle("only what was submitted is chosen"),
+    idle("one value per ballot"),
+    idle("nothing is applied twice"),
+    idle("every chosen command is applied"),
+    idle("no gap is left"),
+    idle("no request is forgotten"),
+    idle("one value a ballot"),
+    idle("nothing is made up"),
+    idle("votes are for proposals"),
+    idle("promises bind"),
+    idle("abstentions are final"),
+    idle("abstentions are true"),
+    idle("reports are true"),
+    idle("lower ballots are over"),
+    idle("what is learned was chosen"),
+    idle("one value is chosen"),
+    idle("agreement"),
+    idle("validity"),
+    idle("proposals are explained"),
+    idle("leaders propose as specified"),
+    idle("acceptors vote as specified"),
+    idle("leaders learn as specified"),
+];
+
+const fn of_ballots(property: &'static str) -> LeftOut {
+    LeftOut { property, why: "only one leader campaigns, under one ballot" }
+}
+
+const ONE_BALLOT: &[LeftOut] = &[
+    NO_CLIENTS[0],
+    NO_CLIENTS[1],
+    NO_CLIENTS[2],
+    NO_CLIENTS[3],
+    NO_CLIENTS[4],
+    NO_LOGS,
+    of_ballots("promises bind"),
+    of_ballots("abstentions are final"),
+    of_ballots("abstentions are true"),
+    of_ballots("lower ballots are over"),
+];
+
+/// A leader that begins as a follower, like a member.
+const fn follower(asks: &'static [u8], commands: u64) -> LeaderBounds {
+    let timers = &[Timer::Election, Timer::Resend];
+    LeaderBounds { start: Start::Follow, timers, ..campaigner(asks, commands) }
+}
+
+pub(super) static CONTACT: [System; 3] = [
+    System {
+        name: "deaf-primary",
+        about: "an idle primary hears two acceptors, which were enough to elect it, and needs all three to decide",
+        bounds: Bounds {
+            leaders: &[LeaderBounds {
+                timers: &[Timer::Heartbeat, Timer::Resend],
+                ..campaigner(&[1, 2], 0)
+            }],
+            quorums: &Quorums::Sizes { phase1: 2, phase2: 3 },
+            ..CHECKED
+        },
+        also: &["a primary is elected", "a leader without a quorum steps down"],
+        left_out: IDLE,
+        states: 27,
+        ..SYSTEM
+    },
+    System {
+        name: "deaf-follower",
+        about: "one leader hears two of three acceptors, and the other one only the third",
+        bounds: Bounds { leaders: &[follower(&[1, 2], 1), follower(&[3], 0)], ..CHECKED },
+        also: &["a command is chosen", "only who hears a quorum campaigns"],
+        left_out: ONE_BALLOT,
+        states: 28_533,
+        ..SYSTEM
+    },
+    System {
+        name: "checked-and-read",
+        about: "a client reads from a deposed primary, to which answers to its check of the quorum are under way",
+        bounds: Bounds {
+            leaders: &[
+                LeaderBounds { timers: &[Timer::Resend], ..campaigner(&[1], 0) },
+                follower(&[1], 1),
+            ],
+            patience: 0,
+            reductions: RIVALS.reductions.with(&[QuorumChecks]),
+            ..RIVALS
+        },
+        also: &[FRESH, "a command is chosen"],
+        left_out: ONE_LEARNS,
+        states: 13_392,
+        ..SYSTEM
+    },
+];

@@ -1,0 +1,205 @@
+//! Linearizable reads without a log entry (Ongaro's dissertation on Raft, 6.4).
+//!
+//! A primary may have been deposed without knowing it. So after a read has arrived, the primary
+//!
+//! 1. notes the **read index**: the end of all that it has proposed, or has found in phase 1;
+//! 2. asks the acceptors whether they have promised a higher ballot;
+//! 3. answers once a phase-2 quorum has said no, and it has applied everything below the index.
+//!
+//! That quorum meets every phase-1 quorum, so no higher ballot had proposed anything when the read
+//! arrived. All that was chosen then is below the index. This includes a Close, and a primary that
+//! applies a Close answers no more reads. Nothing is saved, and no clock is involved.
+
+use std::collections::VecDeque;
+
+use stateright::actor::Id;
+
+use super::command_queue::CommandQueue;
+use super::{Leader, Stance, State};
+use crate::paxos::acceptor::{self, Acceptor};
+use crate::paxos::executor::Done;
+use crate::paxos::limits::{MAX_COMMAND, PENDING_BYTES};
+use crate::paxos::message::{Ballot, CommandRef, Instance, LeaderId, Message, Refusal};
+use crate::paxos::node::{Step, Timer};
+use crate::paxos::quorum::{AcceptorId, AcceptorSet};
+use crate::paxos::setup::Switch;
+
+/// A primary that gathers requests goes on in its next step once the answered reads weigh this much, so that heartbeats
+/// are sent in between. A read weighs its reply, and [`QUERY_WEIGHT`] times its query, which may name many keys.
+const STEP_WEIGHT: usize = 1 << 20;
+const QUERY_WEIGHT: usize = 16;
+
+/// The reads that a primary has not answered yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Reads {
+    /// The reads in order of arrival, and their clients.
+    queries: CommandQueue,
+    clients: VecDeque<Id>,
+    bytes: usize,
+    /// The number of reads that have arrived since the last poll.
+    gathered: usize,
+    polls: VecDeque<Poll>,
+    /// The number of the last poll. Invariant: no number is used twice under one ballot.
+    polled: u64,
+}
+
+/// One question to the acceptors, for all reads that have arrived together.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Poll {
+    number: u64,
+    /// Invariant: at least one read is unanswered.
+    reads: usize,
+    index: Instance,
+    confirmed: AcceptorSet,
+    /// The number of resend timeouts at which this was the oldest poll without a quorum.
+    stalled: u32,
+}
+
+impl Reads {
+    /// The number of reads, and their total size.
+    pub(crate) fn unanswered(&self) -> (usize, usize) {
+        (self.clients.len(), self.bytes)
+    }
+
+    /// The number of the last poll; 0 before the first.
+    pub(crate) fn last_poll(&self) -> u64 {
+        self.polled
+    }
+
+    pub(crate) fn redirect(&self, primary: Option<LeaderId>, step: &mut Step) {
+        for (client, query) in self.clients.iter().zip(self.queries.iter()) {
+            step.send(*client, Message::Redirect { id: query.id, primary });
+        }
+    }
+
+    pub(crate) fn rename_acceptors(&mut self, name: &dyn Fn(AcceptorId) -> AcceptorId) {
+        for Poll { confirmed, .. } in &mut self.polls {
+            *confirmed = confirmed.iter().map(name).collect();
+        }
+    }
+}
+
+impl Leader {
+    pub(crate) fn on_read(
+        &self,
+        state: &mut State,
+        src: Id,
+        query: CommandRef<'_>,
+        step: &mut Step,
+    ) {
+        let (id, bytes) = (query.id, query.payload.len());
+        let reads = match &mut state.stance {
+            Stance::Follower(known) => {
+                return step.send(src, Message::Redirect { id, primary: *known });
+            }
+            Stance::Candidate(_) => return step.send(src, Message::Redirect { id, primary: None }),
+            Stance::Primary(primary) => &mut primary.reads,
+        };
+        if bytes > MAX_COMMAND {
+            return step.send(src, Message::Refused { id, reason: Refusal::TooLarge });
+        }
+        if reads.clients.len() >= self.setup.reads || reads.bytes + bytes > PENDING_BYTES {
+            return step.send(src, Message::Refused { id, reason: Refusal::Overloaded });
+        }
+        if reads.polled < self.setup.polls {
+            reads.queries.push_back(query);
+            reads.clients.push_back(src);
+            (reads.bytes, reads.gathered) = (reads.bytes + bytes, reads.gathered + 1);
+            if self.setup.has(Switch::Gathering) {
+                step.set(Timer::Propose)
+            } else {
+                self.serve_reads(state, step)
+            }
+        }
+    }
+
+    /// Starts a poll for the gathered reads, and answers the reads that need not wait any more.
+    pub(crate) fn serve_reads(&self, state: &mut State, step: &mut Step) {
+        let State { stance: Stance::Primary(primary), learner, executor, .. } = state else {
+            return;
+        };
+        let (reads, rules) = (&mut primary.reads, step.rules);
+        if reads.gathered > 0 {
+            reads.polled += 1;
+            reads.polls.push_back(Poll {
+                number: reads.polled,
+                reads: std::mem::take(&mut reads.gathered),
+                index: (rules.read_index)(primary.end, primary.next),
+                confirmed: AcceptorSet::default(),
+                stalled: 0,
+            });
+            self.send_to_acceptors(
+                &Message::Confirm { ballot: primary.ballot, poll: reads.polled },
+                step,
+            );
+        }
+        let (instance, position, mut reply) =
+            (learner.first_unchosen(), executor.count(), Vec::new());
+        let is_ready = |poll: &&mut Poll| {
+            poll.index <= instance && (rules.is_confirmed)(&self.setup.members, poll.confirmed)
+        };
+        let mut weight = 0;
+        while let Some(poll) = reads.polls.front_mut().filter(is_ready) {
+            if self.setup.has(Switch::Gathering) && weight >= STEP_WEIGHT {
+                return step.set(Timer::Propose);
+            }
+            poll.reads -= 1;
+            reads.polls.pop_front_if(|poll| poll.reads == 0);
+            let oldest = reads.clients.pop_front().zip(reads.queries.pop_front());
+            let Some((client, CommandRef { id, payload, .. })) = oldest else { break };
+            reads.bytes -= payload.len();
+            let answer = match executor.machine().query(payload, &mut reply) {
+                Some(answer) => Message::Reply { id, done: Done { instance, position, answer } },
+                // Members of earlier releases say the same to every read.
+                None => Message::Refused { id, reason: Refusal::Expired },
+            };
+            weight += QUERY_WEIGHT * payload.len() + reply.len();
+            step.send(client, answer);
+        }
+    }
+
+    pub(crate) fn on_confirmed(
+        &self,
+        state: &mut State,
+        acceptor: AcceptorId,
+        answered: (Ballot, u64),
+        step: &mut Step,
+    ) {
+        self.on_contact(state, acceptor, answered.0, step);
+        let Stance::Primary(primary) = &mut state.stance else { return };
+        for poll in &mut primary.reads.polls {
+            if !(step.rules.confirms)(answered, (primary.ballot, poll.number)) {
+                break;
+            }
+            poll.confirmed.insert(acceptor);
+        }
+        self.serve_reads(state, step);
+    }
+
+    /// Repeats the last poll if any has lacked a quorum since the last timeout. Returns the number of such timeouts.
+    pub(crate) fn resend_poll(&self, ballot: Ballot, reads: &mut Reads, step: &mut Step) -> u32 {
+        let is_open =
+            |poll: &&mut Poll| !(step.rules.is_confirmed)(&self.setup.members, poll.confirmed);
+        let Some(oldest) = reads.polls.iter_mut().find(is_open) else { return 0 };
+        if oldest.stalled > 0 {
+            self.send_to_acceptors(&Message::Confirm { ballot, poll: reads.polled }, step);
+        }
+        oldest.stalled += 1;
+        oldest.stalled - 1
+    }
+}
+
+impl Acceptor {
+    pub(crate) fn on_confirm(
+        &self,
+        state: &acceptor::State,
+        src: Id,
+        (ballot, poll): (Ballot, u64),
+        step: &mut Step,
+    ) {
+        match (step.rules.may_confirm)(state.promised(), ballot) {
+            true => step.send(src, Message::Confirmed { ballot, poll }),
+            false => self.refuse(state, src, ballot, step),
+        }
+    }
+}

@@ -1,0 +1,320 @@
+//! Snapshots replace old log entries, so that logs do not grow for ever.
+//!
+//! A leader makes a snapshot once the decrees since the last snapshot have at least
+//! [`Limits::snapshot`](crate::paxos::Limits::snapshot) bytes, and at least as many bytes as the
+//! [state machine asks for](crate::paxos::StateMachine::snapshot_interval), now or by its size at the last
+//! snapshot. Leaders with the same limit usually make their snapshots at the same instances. Once a
+//! snapshot is on disk, the leader tells the primary.
+//!
+//! Once a majority of leaders has a snapshot on disk, the log entries that all these snapshots
+//! cover are **trimmed**: acceptors delete their votes for these entries, and leaders delete the
+//! decrees. A leader still keeps the last decrees before its last snapshot, because other leaders may
+//! ask for them. A leader that has missed trimmed decrees gets a snapshot instead.
+//!
+//! Commands may arrive faster than a snapshot can be written. A primary whose log has twice as many
+//! bytes as [`Setup::store`](crate::paxos::Setup::store) lets new commands wait until its snapshot is on
+//! disk, so that the log does not outgrow the memory.
+//!
+//! Trimming is safe. An acceptor reports nothing about trimmed instances, not even that their votes
+//! are missing, and its promise does not cover these instances. Before a candidate can become
+//! primary, it must learn from another leader which decrees were chosen in the trimmed instances.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use stateright::actor::Id;
+
+use super::{Leader, Stance, State};
+use crate::paxos::epoch::Epoch;
+use crate::paxos::executor::{Executor, Retention, Sessions};
+use crate::paxos::invariants::{Invariants, holds};
+use crate::paxos::learner::Learner;
+use crate::paxos::limits::{KEPT_BYTES, LOG_SLACK};
+use crate::paxos::machine::AnyStateMachine;
+use crate::paxos::message::{Decree, DecreeRef, Instance, LeaderId, Message};
+use crate::paxos::node::{Step, Timer};
+use crate::paxos::rules::PAXOS;
+use crate::paxos::setup::{Setup, Switch};
+use crate::paxos::storage::{Record, Storage};
+
+/// The state after all decrees below the instance `until`.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Snapshot {
+    /// The first instance that the snapshot does not cover.
+    pub until: Instance,
+    /// The number of applied commands.
+    pub applied: u64,
+    pub sessions: Sessions,
+    pub machine: Arc<AnyStateMachine>,
+    /// The epoch that decides the instance `until`.
+    pub epoch: Epoch,
+}
+
+/// Epoch 0 adds nothing to a hash. Stored recordings contain such hashes.
+impl Hash for Snapshot {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        (self.until, self.applied, &self.sessions, &self.machine).hash(hasher);
+        if self.epoch.number > 0 {
+            self.epoch.hash(hasher);
+        }
+    }
+}
+
+impl fmt::Display for Snapshot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "snapshot of all below {}, {} commands applied", self.until, self.applied)
+    }
+}
+
+impl fmt::Debug for Snapshot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl Snapshot {
+    /// The state after the snapshot and the later decrees in this log. Instances without a decree count as no-ops.
+    pub fn followed_by(&self, log: &Learner, retention: Retention) -> Snapshot {
+        let mut executor = Executor::after(self);
+        for (instance, decree) in log.chosen().skip_while(|(instance, _)| *instance < self.until) {
+            if let Some(command) = decree {
+                executor.execute((instance, command), |at| log.get(at)?, retention, &PAXOS);
+            }
+        }
+        executor.snapshot(self.until.max(log.known_until()), &PAXOS)
+    }
+}
+
+/// What a leader knows about its own snapshots, and about those of other leaders.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Snapshots {
+    /// The last durable snapshot; `None` before the first snapshot.
+    kept: Option<Arc<Snapshot>>,
+    /// The snapshot that is being written to disk.
+    saving: Option<Arc<Snapshot>>,
+    /// The leader keeps all decrees from this instance on for other leaders. The instance is the end
+    /// of the second-to-last durable snapshot, or a later one.
+    before: Instance,
+    /// The total size of the decrees that were executed since the last snapshot was due, in bytes.
+    bytes: u64,
+    /// The trim point: enough leaders have durable snapshots of all instances below it.
+    trimmed: Instance,
+    /// The ends of the other leaders' durable snapshots, as far as they are known.
+    others: BTreeMap<LeaderId, Instance>,
+}
+
+impl Snapshots {
+    /// Returns the state after a restart with this snapshot on disk.
+    fn found(kept: &Arc<Snapshot>) -> Self {
+        Snapshots { before: kept.until, kept: Some(Arc::clone(kept)), ..Snapshots::default() }
+    }
+
+    pub fn kept(&self) -> Option<&Arc<Snapshot>> {
+        self.kept.as_ref()
+    }
+
+    /// The snapshot that the runtime must write to disk. Once this snapshot is durable, the runtime
+    /// triggers [`Timer::Snapshot`].
+    pub fn saving(&self) -> Option<&Arc<Snapshot>> {
+        self.saving.as_ref()
+    }
+
+    /// The end of the last durable snapshot, which covers all earlier instances.
+    pub fn kept_until(&self) -> Instance {
+        self.kept.as_ref().map_or(Instance(0), |kept| kept.until)
+    }
+
+    pub(crate) fn invariants(&self, learner: &Learner) -> Invariants {
+        let (kept, known) = (self.kept_until(), learner.first_unchosen());
+        let saving = self.saving.as_ref().map_or(kept, |saving| saving.until);
+        holds(self.before <= kept, "a snapshot is older than the one before")?;
+        holds(kept <= saving, "a snapshot is saved that is older than the last one")?;
+        holds(saving <= known, "a snapshot has decrees that are not known")?;
+        holds(learner.trimmed() <= saving, "decrees were dropped that are in no snapshot")
+    }
+
+    /// The trim point that this leader knows: members may have deleted everything below it.
+    pub fn trimmed(&self) -> Instance {
+        self.trimmed
+    }
+
+    /// The first instance whose decree this leader must keep.
+    pub fn first_needed(&self) -> Instance {
+        self.trimmed.min(self.before)
+    }
+
+    /// Counts an executed decree, and makes a snapshot if one is due. No snapshot is made while
+    /// another snapshot is being written.
+    #[inline]
+    pub(crate) fn executed(
+        &mut self,
+        (instance, decree): (Instance, DecreeRef<'_>),
+        executor: &mut Executor,
+        setup: &Setup,
+        step: &mut Step,
+    ) {
+        self.bytes += Decree::size_of(decree) as u64;
+        if self.bytes < setup.limits.snapshot || self.bytes < self.interval(executor, setup) {
+            return;
+        }
+        self.bytes = 0;
+        if self.saving.is_none() {
+            let snapshot = executor.snapshot(instance.next(), step.rules);
+            self.save(Arc::new(snapshot), step);
+        }
+    }
+
+    /// The bytes of decrees that the state machine asks for between two snapshots. A state may grow
+    /// faster than its commands, so the last snapshot sets a bound that the commands must reach.
+    /// With the factor 2, the bound has no effect on a state that grows half as fast or slower.
+    fn interval(&self, executor: &Executor, setup: &Setup) -> u64 {
+        if !setup.has(Switch::Blocks) {
+            return executor.machine().size();
+        }
+        let last = self.saving.as_ref().or(self.kept.as_ref());
+        let before = last.map_or(0, |last| last.machine.snapshot_interval());
+        executor.machine().snapshot_interval().min(before.saturating_mul(2))
+    }
+
+    fn save(&mut self, snapshot: Arc<Snapshot>, step: &mut Step) {
+        self.saving = Some(snapshot);
+        step.set(Timer::Snapshot);
+    }
+}
+
+impl State {
+    /// Whether the log has become too long for the memory while a snapshot is being written.
+    pub(crate) fn must_wait_for_snapshot(&self, store: u64) -> bool {
+        let most = store.saturating_mul(2).saturating_add(LOG_SLACK);
+        self.snapshots.saving.is_some() && self.learner.bytes() > most
+    }
+
+    /// Continues after the last snapshot in storage, if there is one.
+    pub(crate) fn recall(&mut self, storage: Option<&Storage>) {
+        let records = storage.map_or(&[][..], |storage| &storage.0);
+        let snapshots = records.iter().filter_map(|record| match record {
+            Record::Snapshot(snapshot) => Some(snapshot),
+            _ => None,
+        });
+        if let Some(last) = snapshots.max_by_key(|snapshot| snapshot.until) {
+            self.learner = Learner::after(last.until);
+            self.executor = Executor::after(last);
+            self.snapshots = Snapshots::found(last);
+        }
+    }
+
+    pub fn snapshots(&self) -> &Snapshots {
+        &self.snapshots
+    }
+
+    /// A snapshot of all decrees that are known to be chosen, for a backup. The leader does not
+    /// remember this snapshot, so a backup does not change how much of the log the members keep.
+    pub fn back_up(&self) -> Snapshot {
+        let State { learner, executor, .. } = self;
+        Snapshot {
+            until: learner.first_unchosen(),
+            applied: executor.count(),
+            sessions: executor.sessions().clone(),
+            machine: Arc::new(executor.machine().clone()),
+            epoch: executor.epoch().clone(),
+        }
+    }
+
+    /// The snapshot that was being written is now durable.
+    pub(crate) fn on_snapshot_saved(&mut self, step: &mut Step) {
+        let Some(saved) = self.snapshots.saving.take() else { return };
+        let last = self.learner.last_within(saved.until, KEPT_BYTES);
+        self.snapshots.before = last.max(self.snapshots.kept_until());
+        step.save(Record::Snapshot(Arc::clone(&saved)));
+        self.snapshots.kept = Some(saved);
+        self.cover_close(step);
+    }
+
+    /// A new epoch has other leaders, and needs their snapshots for its release.
+    pub(crate) fn snapshot_for_epoch(&mut self, step: &mut Step) {
+        self.snapshots.others.clear();
+        self.snapshots.bytes = 0;
+        self.cover_close(step);
+    }
+
+    /// Makes a snapshot if none covers the last Close, and none is being written.
+    fn cover_close(&mut self, step: &mut Step) {
+        if self.snapshots.saving.is_none() && self.snapshots.kept_until() < self.epoch().begin {
+            let snapshot = self.executor.snapshot(self.learner.first_unchosen(), step.rules);
+            self.snapshots.save(Arc::new(snapshot), step);
+        }
+    }
+
+    /// Another leader has a durable snapshot of all instances below `until`.
+    pub(crate) fn on_kept(&mut self, peer: LeaderId, until: Instance) {
+        let known = self.snapshots.others.entry(peer).or_default();
+        *known = until.max(*known);
+    }
+
+    /// Deletes trimmed decrees, at most `most` per call.
+    fn trim(&mut self, most: usize) {
+        self.learner.trim(self.snapshots.first_needed(), most);
+        self.executor.forget(self.learner.trimmed());
+    }
+}
+
+impl Leader {
+    /// Tells all members the trim point, with each heartbeat of the primary.
+    pub(crate) fn announce_trimmed(&self, state: &mut State, step: &mut Step) {
+        let own = (step.rules.kept)(&state.snapshots);
+        let others: Vec<Instance> = state.snapshots.others.values().copied().collect();
+        let until = (step.rules.trim_point)(&self.setup.members, own, &others);
+        let until = until.max(state.snapshots.trimmed);
+        if until > Instance(0) {
+            state.snapshots.trimmed = until;
+            let trimmed = Message::Trimmed { until };
+            step.broadcast(self.others(), &trimmed);
+            self.send_to_acceptors(&trimmed, step);
+        }
+        state.trim(self.setup.trims);
+    }
+
+    /// Tells the primary the end of the last durable snapshot, after each heartbeat. A primary that
+    /// has restarted knows no trim point, and an acceptor may still ask it for trimmed instances.
+    pub(crate) fn announce_snapshot(&self, state: &mut State, primary: Id, step: &mut Step) {
+        let until = (step.rules.kept)(&state.snapshots);
+        let known =
+            if self.setup.has(Switch::Audits) { Instance(0) } else { state.snapshots.trimmed };
+        if until > known {
+            step.send(primary, Message::Kept { until });
+        }
+        state.trim(self.setup.trims);
+    }
+
+    /// Members may have deleted their votes and decrees below `until`. A candidate that does not
+    /// know the decrees below `until` must ask the other leaders for them.
+    pub(crate) fn on_trimmed(&self, state: &mut State, until: Instance, step: &mut Step) {
+        state.snapshots.trimmed = until.max(state.snapshots.trimmed);
+        let from = state.learner.first_unchosen();
+        if from < until && matches!(state.stance, Stance::Candidate(_)) {
+            step.broadcast(self.others(), &Message::CatchUp { from, until });
+        }
+    }
+
+    /// Takes over the snapshot of another leader if the snapshot covers more instances than this
+    /// leader knows. A primary ignores the snapshot, because the primary has already learned
+    /// everything from promises.
+    pub(crate) fn on_snapshot(&self, state: &mut State, snapshot: Arc<Snapshot>, step: &mut Step) {
+        let is_new = (step.rules.takes_on)(&state.learner, &snapshot);
+        if !is_new || matches!(state.stance, Stance::Primary(_)) {
+            return;
+        }
+        let until = snapshot.until;
+        state.learner.skip_to(until);
+        state.executor = Executor::after(&snapshot);
+        state.snapshots.bytes = 0;
+        state.snapshots.save(snapshot, step);
+        if state.is_closed() {
+            return (step.rules.void)(&mut state.learner, until);
+        }
+        self.advance(state, until, step);
+        self.continue_campaign(state, step);
+    }
+}
