@@ -58,7 +58,7 @@ mod node;
 pub mod quorum;
 mod rules;
 mod session;
-mod setup;
+pub mod setup;
 pub mod spans;
 mod storage;
 pub mod succession;

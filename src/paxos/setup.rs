@@ -112,7 +112,7 @@ impl Reductions {
     }
 }
 
-const NAMES: [(Switch, &str); Switch::Audits as usize + 1] = [
+pub const NAMES: [(Switch, &str); Switch::Audits as usize + 1] = [
     (Switch::DistinguishedLearner, "a distinguished learner"),
     (Switch::Announcements, "announcements"),
     (Switch::Nacks, "refusals"),

@@ -2,7 +2,7 @@
 //! the actor saves and sends, and which timers it sets.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,13 +29,11 @@ pub(crate) type Sent = Vec<(Id, Message)>;
 pub(crate) struct Bench {
     pub(crate) node: Node,
     pub(crate) state: State,
-    /// The records of each save.
-    pub(crate) saved: Vec<Storage>,
-    pub(crate) timers: BTreeSet<Timer>,
-    /// For each timer, the range of delays with which it was last set.
-    ranges: BTreeMap<Timer, Range<Duration>>,
-    /// The messages that the actor sent in its last step.
+    disk: Vec<Record>,
+    /// What the actor has done in its last step. A timer without a duration is cancelled.
+    pub(crate) saved: Vec<Record>,
     pub(crate) sent: Sent,
+    pub(crate) timers: BTreeMap<Timer, Option<Range<Duration>>>,
 }
 
 impl Bench {
@@ -43,8 +41,9 @@ impl Bench {
         let node = Node::new(role, saving, Timing::default());
         let mut out = Out::new();
         let state = node.on_start(Id::default(), &storage, &mut out);
-        let (timers, ranges) = (BTreeSet::new(), BTreeMap::new());
-        let mut bench = Bench { node, state, saved: Vec::new(), timers, ranges, sent: Sent::new() };
+        let (saved, sent, timers) = Default::default();
+        let mut bench =
+            Bench { node, state, disk: storage.unwrap_or_default().0, saved, sent, timers };
         bench.record(out);
         bench
     }
@@ -70,15 +69,16 @@ impl Bench {
         Bench::leader(me, Start::Campaign, three(limits))
     }
 
-    /// Creates a primary with the ballot `(1, me)`. The first two acceptors have promised this ballot without reporting
-    /// any votes.
     pub(crate) fn primary(me: u16, limits: Limits) -> Self {
-        let mut bench = Bench::candidate(me, limits);
-        for number in 0..2 {
-            bench.hear(acceptor(number), promise(ballot(1, me), &[]));
-        }
-        assert!(bench.is_primary());
-        bench
+        Bench::candidate(me, limits).elected()
+    }
+
+    /// Gives a candidate the promises of the first two acceptors, without votes.
+    pub(crate) fn elected(mut self) -> Self {
+        let ballot = self.as_leader().stance().ballot().unwrap();
+        (0..2).for_each(|number| drop(self.hear(acceptor(number), promise(ballot, &[]))));
+        assert!(self.is_primary());
+        self
     }
 
     pub(crate) fn hear(&mut self, from: Id, message: Message) -> Sent {
@@ -89,7 +89,6 @@ impl Bench {
     }
 
     pub(crate) fn fire(&mut self, timer: Timer) -> Sent {
-        self.timers.remove(&timer);
         let (mut state, mut out) = (Cow::Owned(self.state.clone()), Out::new());
         self.node.on_timeout(Id::default(), &mut state, &timer, &mut out);
         self.take(state.into_owned());
@@ -112,49 +111,36 @@ impl Bench {
     /// Checks the order of effects in a step: the actor saves at most once, then sends messages, and then sets timers.
     /// PMS 2.5: "records its intended response in stable storage before actually sending the response".
     fn record(&mut self, out: Out<Node>) -> Sent {
-        let (mut saves, mut timers, mut sent) = (0, 0, Sent::new());
+        (self.saved, self.sent, self.timers) = Default::default();
         for effect in out {
             match effect {
                 Effect::Save(storage) => {
-                    saves += 1;
-                    assert!(saves == 1 && sent.is_empty() && timers == 0, "saved late");
-                    self.saved.push(storage.vote_by_vote());
+                    assert!(
+                        self.saved.is_empty() && self.sent.is_empty() && self.timers.is_empty(),
+                        "saved late"
+                    );
+                    self.saved = storage.vote_by_vote().0;
                 }
                 Effect::Send(to, message) => {
-                    assert!(timers == 0, "sent after a timer was changed");
-                    sent.push((to, message));
+                    assert!(self.timers.is_empty(), "sent after a timer was changed");
+                    self.sent.push((to, message));
                 }
-                Effect::SetTimer(timer, range) => {
-                    timers += 1;
-                    self.ranges.insert(timer, range);
-                    self.timers.insert(timer);
-                }
-                Effect::CancelTimer(timer) => {
-                    timers += 1;
-                    self.timers.remove(&timer);
-                }
+                Effect::SetTimer(timer, after) => drop(self.timers.insert(timer, Some(after))),
+                Effect::CancelTimer(timer) => drop(self.timers.insert(timer, None)),
                 Effect::ChooseRandom(..) => unreachable!("the protocol is deterministic"),
             }
         }
-        self.sent = sent.clone();
-        sent
-    }
-
-    pub(crate) fn waits(&self, timer: Timer) -> Range<Duration> {
-        self.ranges[&timer].clone()
+        self.disk.extend(self.saved.iter().cloned());
+        self.sent.clone()
     }
 
     pub(crate) fn disk(&self) -> Storage {
-        Storage(self.saved.iter().flat_map(|storage| storage.0.clone()).collect())
+        Storage(self.disk.clone())
     }
 
-    /// Restarts the actor from its saved records, as after a crash.
-    pub(crate) fn crash(self) -> Self {
-        let disk = self.disk();
-        let role = self.node.role().clone();
-        let mut bench = Bench::start(role, Saving::Changes, Some(disk.clone()));
-        bench.saved.insert(0, disk);
-        bench
+    /// Starts the same role again, from these records.
+    pub(crate) fn restart(&self, disk: Storage) -> Self {
+        Bench::start(self.node.role().clone(), Saving::Changes, Some(disk))
     }
 
     pub(crate) fn as_leader(&self) -> &leader::State {
@@ -171,40 +157,25 @@ impl Bench {
     pub(crate) fn is_primary(&self) -> bool {
         matches!(self.as_leader().stance(), Stance::Primary(_))
     }
-
-    pub(crate) fn is_candidate(&self) -> bool {
-        matches!(self.as_leader().stance(), Stance::Candidate(_))
-    }
-
-    pub(crate) fn is_follower(&self) -> bool {
-        matches!(self.as_leader().stance(), Stance::Follower(_))
-    }
 }
 
-pub(crate) fn setup(acceptors: usize, quorums: Quorums, limits: Limits) -> Arc<Setup> {
-    let leaders = (0..3).map(leader).collect();
-    let members = Members::new(leaders, (0..acceptors).map(acceptor).collect(), quorums).unwrap();
-    // Leaders propose each command alone and at once, and do not announce campaigns. Tests of runs use `gathering` in
-    // `phase2.rs`, and tests of announcements use `announcing`.
-    let limits = Limits { run: 0, ..limits };
-    let setup = Setup::new(members, limits);
-    let off = [Switch::Gathering, Switch::Blocks, Switch::Candidacies, Switch::QuorumChecks];
-    Arc::new(Setup { reductions: Reductions::NONE.without(&off), ..setup })
+/// Leaders campaign without a pre-vote or an announcement, and propose each command alone and at once.
+pub(crate) const PLAIN: Reductions = Reductions::NONE.without(&[
+    Switch::Gathering,
+    Switch::Blocks,
+    Switch::Candidacies,
+    Switch::QuorumChecks,
+]);
+
+pub(crate) fn members(acceptors: usize, quorums: Quorums) -> Members {
+    Members::new((0..3).map(leader).collect(), (0..acceptors).map(acceptor).collect(), quorums)
+        .unwrap()
 }
 
-/// Creates a cluster with three acceptors, where any two acceptors are a quorum.
+/// A cluster with three acceptors, where any two are a quorum.
 pub(crate) fn three(limits: Limits) -> Arc<Setup> {
-    setup(3, Quorums::Majority, limits)
-}
-
-/// Creates the same cluster as `three`, but leaders announce their campaigns, and announce when they become primary.
-pub(crate) fn announcing(limits: Limits) -> Arc<Setup> {
-    Arc::new(switched(three(limits), Switch::Candidacies, true))
-}
-
-pub(crate) fn switched(setup: Arc<Setup>, switch: Switch, is_on: bool) -> Setup {
-    let turn = if is_on { Reductions::with } else { Reductions::without };
-    Setup { reductions: turn(setup.reductions, &[switch]), ..Setup::clone(&setup) }
+    let setup = Setup::new(members(3, Quorums::Majority), Limits { run: 0, ..limits });
+    Arc::new(Setup { reductions: PLAIN, ..setup })
 }
 
 pub(crate) fn a_leader(me: u16, start: Start, setup: Arc<Setup>) -> Leader {
@@ -217,11 +188,6 @@ pub(crate) fn a_leader(me: u16, start: Start, setup: Arc<Setup>) -> Leader {
         machine: AnyStateMachine::default(),
         setup,
     }
-}
-
-/// Addresses the same message to each of these acceptors.
-pub(crate) fn to_acceptors(numbers: &[usize], message: &Message) -> Sent {
-    numbers.iter().map(|n| (acceptor(*n), message.clone())).collect()
 }
 
 pub(crate) fn ballot(round: u32, leader: u16) -> Ballot {
@@ -245,21 +211,7 @@ pub(crate) fn vote(ballot: Ballot, instance: u64, decree: Decree) -> Vote {
 }
 
 pub(crate) fn prepare(ballot: Ballot, from: u64) -> Message {
-    prepare_pages(ballot, from, 1)
-}
-
-pub(crate) fn prepare_pages(ballot: Ballot, from: u64, pages: u32) -> Message {
-    Message::Prepare { ballot, from: Instance(from), pages }
-}
-
-/// The messages that a campaigning leader sends to these acceptors.
-pub(crate) fn campaign(numbers: &[usize], ballot: Ballot, from: u64) -> Sent {
-    to_acceptors(numbers, &prepare(ballot, from))
-}
-
-/// Addresses the same message to the two leaders other than `me`.
-pub(crate) fn to_others(me: usize, message: &Message) -> Sent {
-    (0..3).filter(|n| *n != me).map(|n| (leader(n), message.clone())).collect()
+    Message::Prepare { ballot, from: Instance(from), pages: 1 }
 }
 
 /// A complete promise in one page, which starts at instance 0.

@@ -52,8 +52,10 @@ fn runs() -> impl Strategy<Value = Run> {
 /// Generates messages from leaders to an acceptor. Each leader uses only its own ballots.
 fn proposals() -> impl Strategy<Value = (Id, Message)> {
     prop_oneof![
-        (ballots(), 0u64..6, 0u32..4)
-            .prop_map(|(b, from, pages)| (b, prepare_pages(b, from, pages))),
+        (ballots(), 0u64..6, 0u32..4).prop_map(|(ballot, from, pages)| (
+            ballot,
+            Message::Prepare { ballot, from: Instance(from), pages }
+        )),
         (ballots(), 0u64..7).prop_map(|(b, chosen)| (b, heartbeat(b, chosen))),
         runs().prop_map(|run| (run.ballot, Message::Accept(run))),
     ]
@@ -120,11 +122,12 @@ proptest! {
             prop_assert!(changes.as_acceptor().promised() >= before);
             prop_assert_eq!(&everything.hear(from, message.clone()), &sent);
             prop_assert_eq!(nothing.hear(from, message), sent);
+            let durable = changes.state.durable();
+            prop_assert!(nothing.saved.is_empty());
+            prop_assert_eq!(everything.saved.is_empty(), changes.saved.is_empty());
+            prop_assert!(everything.saved.is_empty() || everything.saved == durable.0);
         }
-        prop_assert!(nothing.saved.is_empty());
-        let saved = everything.saved.last().cloned().unwrap_or_else(|| everything.state.durable());
-        prop_assert_eq!(&saved, &changes.state.durable());
-        prop_assert_eq!(changes.crash().state.durable(), saved);
+        prop_assert_eq!(changes.restart(changes.disk()).state.durable(), changes.state.durable());
     }
 
     /// PMS 2.1: messages "can be duplicated". An acceptor answers a duplicate in the same way, and its state stays the
@@ -141,9 +144,9 @@ proptest! {
                 let is_cast = |told: Vote| bench.as_acceptor().votes().any(|vote| vote == told);
                 prop_assert!(told.votes().all(is_cast));
             }
-            let (state, saves) = (bench.state.clone(), bench.saved.len());
+            let state = bench.state.clone();
             prop_assert_eq!(bench.hear(from, message), sent);
-            prop_assert_eq!((&bench.state, bench.saved.len()), (&state, saves));
+            prop_assert_eq!((&bench.state, bench.saved.len()), (&state, 0));
         }
     }
 
@@ -161,9 +164,9 @@ proptest! {
                 Event::Hear(from, message) => (from, message),
             };
             bench.hear(from, message.clone());
-            let (state, saves) = (bench.state.clone(), bench.saved.len());
+            let state = bench.state.clone();
             let again = bench.hear(from, message);
-            prop_assert_eq!((&bench.state, bench.saved.len()), (&state, saves));
+            prop_assert_eq!((&bench.state, bench.saved.len()), (&state, 0));
             let accepts = again.iter().any(|(_, m)| matches!(m, Message::Accept(_)));
             prop_assert!(!accepts, "proposed again");
         }

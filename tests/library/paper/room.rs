@@ -1,8 +1,10 @@
-//! House rules that keep the log and the state within the memory.
+//! Limits that keep the log, the state and the messages within the memory.
 
 use std::sync::Arc;
 
 use super::bench::*;
+use crate::machine::Ledger;
+use crate::machine::kv::{KvCommand, KvStore};
 use crate::paxos::*;
 
 /// A state machine whose size grows by this percentage of each command.
@@ -35,8 +37,8 @@ impl StateMachine for Rows {
 fn a_state_gets_snapshots_however_fast_it_grows() {
     let snapshots = |percent| {
         let limits = Limits { snapshot: 2000, ..Limits::default() };
-        let setup =
-            Arc::new(Setup { block: 1000, ..switched(three(limits), Switch::Blocks, true) });
+        let reductions = PLAIN.with(&[Switch::Blocks]);
+        let setup = Arc::new(Setup { block: 1000, reductions, ..Setup::clone(&three(limits)) });
         let machine = AnyStateMachine::new(Rows { bytes: 0, percent });
         let role = Role::Leader(Leader { machine, ..a_leader(0, Start::Follow, setup) });
         let (mut bench, mut ends) = (Bench::start(role, Saving::Changes, None), Vec::new());
@@ -61,4 +63,189 @@ fn every_command_waits_while_the_log_outgrows_a_snapshot_that_is_being_written()
     let delete = crate::KvCommand::Delete { key: Vec::new() }.encode().unwrap();
     assert_eq!(executor.has_memory(&delete, false, 0), Ok(()));
     assert_eq!(executor.has_memory(&delete, true, 0), Err(Refusal::Overloaded));
+}
+
+/// The commands that a leader has taken and not yet answered have a maximum total size.
+#[test]
+fn a_primary_with_too_many_waiting_bytes_refuses_more() {
+    let mut bench = Bench::primary(0, Limits { window: 1, ..Limits::default() });
+    let long =
+        |sequence| Command { payload: vec![7; limits::MAX_COMMAND].into(), ..command(sequence) };
+    let fit = (limits::PENDING_BYTES / limits::MAX_COMMAND) as u64;
+    for n in 0..fit {
+        let sent = bench.hear(client(0), Message::Request(long(n)));
+        assert!(sent.iter().all(|(_, message)| matches!(message, Message::Accept(_))), "{n}");
+    }
+    assert_eq!(
+        bench.hear(client(0), request(fit)),
+        [(client(0), refused(fit, Refusal::Overloaded))]
+    );
+    assert_eq!(bench.hear(client(0), Message::Request(long(1))), [], "it is waiting already");
+    bench.hear_votes(2, &vote(ballot(1, 0), 0, Decree::Command(long(0))));
+    assert_eq!(bench.hear(client(0), request(fit)), [], "there is room again");
+}
+
+/// A primary whose log outgrows the memory waits for its snapshot. After the snapshot, the primary keeps
+/// only the last decrees for other leaders.
+#[test]
+fn the_log_does_not_outgrow_the_memory_while_a_snapshot_is_written() {
+    let setup = Setup::clone(&three(Limits { snapshot: 1, ..Limits::default() }));
+    let mut bench = Bench::leader(0, Start::Campaign, Arc::new(Setup { store: 1, ..setup }));
+    let payload: Arc<[u8]> = vec![7; limits::MAX_COMMAND].into();
+    let long =
+        |sequence| Decree::Command(Command { payload: Arc::clone(&payload), ..command(sequence) });
+    let count = limits::LOG_SLACK / limits::MAX_COMMAND as u64 + 1;
+    let decrees: Vec<Decree> = (0..count).map(long).collect();
+    bench.hear(leader(1), chosen(0, &decrees, count));
+    let mine = ballot(1, 0);
+    (0..2).for_each(|n| drop(bench.hear(acceptor(n), promise(mine, &[]))));
+    let overloaded = [(client(0), refused(count, Refusal::Overloaded))];
+    assert_eq!(bench.hear(client(0), request(count)), overloaded);
+    bench.fire(Timer::Snapshot);
+    assert_eq!(bench.hear(client(0), request(count)).len(), 3, "it is proposed");
+
+    bench.hear_votes(2, &vote(mine, count, decree(count)));
+    bench.fire(Timer::Snapshot);
+    let until = Instance(count + 1);
+    bench.hear(leader(1), Message::Kept { until });
+    bench.fire(Timer::Heartbeat);
+    let kept = bench.as_leader().learner().prefix().count() as u64;
+    assert!((2..=limits::KEPT_BYTES / limits::MAX_COMMAND as u64 + 1).contains(&kept), "{kept}");
+}
+
+/// A primary with a full state machine refuses commands that may make the state larger, but answers
+/// repeated requests. The limit of another leader makes no difference to the result of a command.
+#[test]
+fn a_full_store_takes_what_cannot_make_it_larger() {
+    let setup = Arc::new(Setup { store: 200, ..Setup::clone(&three(Limits::default())) });
+    let machine = AnyStateMachine::new(KvStore::default());
+    let leader = Leader { machine, ..a_leader(0, Start::Campaign, setup) };
+    let mut bench = Bench::start(Role::Leader(leader), Saving::Changes, None).elected();
+    let mine = ballot(1, 0);
+    let key = || b"k".to_vec();
+    let ask = |sequence, command: KvCommand| Command {
+        payload: command.encode().unwrap().into(),
+        ..super::bench::command(sequence)
+    };
+    let put = |sequence| ask(sequence, KvCommand::Put { key: key(), value: vec![7; 99] });
+    let set = KvCommand::CompareAndSet { key: key(), expected: None, value: vec![7; 100] };
+    let is_taken =
+        |sent: Sent| sent.iter().all(|(_, message)| matches!(message, Message::Accept(_)));
+    assert!(is_taken(bench.hear(client(0), Message::Request(put(0)))));
+    assert!(
+        is_taken(bench.hear(client(0), Message::Request(put(1)))),
+        "the first is not applied yet"
+    );
+    bench.hear_votes(2, &vote(mine, 0, Decree::Command(put(0))));
+    let full = |n| {
+        [(
+            client(0),
+            refused(n, Refusal::StoreFull(StoreFull { bytes: 228, limit: 200, is_quota: false })),
+        )]
+    };
+    assert_eq!(bench.hear(client(0), Message::Request(put(2))), full(2));
+    assert_eq!(bench.hear(client(0), Message::Request(ask(2, set))), full(2));
+    assert_eq!(bench.hear(client(0), Message::Request(put(1))), [], "it is proposed already");
+    let answered = bench.hear(client(0), Message::Request(put(0)));
+    assert!(matches!(answered[..], [(_, Message::Reply { .. })]), "{answered:?}");
+    assert!(is_taken(
+        bench.hear(client(0), Message::Request(ask(3, KvCommand::Get { key: key() })))
+    ));
+    let delete = ask(4, KvCommand::Delete { key: key() });
+    assert!(is_taken(bench.hear(client(0), Message::Request(delete.clone()))));
+    for (instance, command) in (1..).zip([put(1), ask(3, KvCommand::Get { key: key() }), delete]) {
+        bench.hear_votes(2, &vote(mine, instance, Decree::Command(command)));
+    }
+    assert!(is_taken(bench.hear(client(0), Message::Request(put(5)))), "there is room again");
+}
+
+/// The first answer to a request has the complete reply. Later answers may only confirm that the command
+/// was applied. After the lease has ended, the leader knows nothing about the request. In all cases, the command is
+/// applied only once.
+#[test]
+fn a_client_that_asks_again_is_told_what_is_still_remembered() {
+    let limits = Limits { lease: 3, reply_bytes: 1, ..Limits::default() };
+    let (mine, mut leader) = (ballot(1, 0), a_leader(0, Start::Campaign, three(limits)));
+    leader.machine = AnyStateMachine::new(Ledger::default());
+    let mut bench = Bench::start(Role::Leader(leader), Saving::Changes, None).elected();
+    let answer = |n: u64, answer| {
+        let done = Done { instance: Instance(n), position: n, answer };
+        (client(0), Message::Reply { id: id(n), done })
+    };
+    let mut done = |n: u64| {
+        bench.hear(client(0), request(n));
+        let sent = bench.hear_votes(2, &vote(mine, n, decree(n)));
+        assert_eq!(sent, [answer(n, Answer::Reply(n.to_string().into_bytes().into()))]);
+        bench.hear(client(0), request(0))
+    };
+    assert_eq!(done(0), [answer(0, Answer::Reply(b"0"[..].into()))]);
+    assert_eq!(done(1), [answer(0, Answer::NotKept(1))]);
+    assert_eq!(done(2), [answer(0, Answer::NotKept(1))]);
+    assert_eq!(done(3), [(client(0), refused(0, Refusal::Forgotten))]);
+    assert_eq!(bench.as_leader().executor().applied().len(), 4);
+}
+
+/// A leader that lacks an earlier decree keeps a limited number of later ones. It requests the others once
+/// it has the earlier decree.
+#[test]
+fn decrees_beyond_a_gap_are_kept_up_to_a_limit() {
+    const ALL: u64 = 400;
+    let payload: Arc<[u8]> = vec![0; limits::MAX_COMMAND].into();
+    let large = |n| Decree::Command(Command { payload: Arc::clone(&payload), ..command(n) });
+    let mut bench = Bench::follower(2, Limits { snapshot: u64::MAX, ..Limits::default() });
+    (1..ALL).for_each(|n| drop(bench.hear(leader(1), chosen(n, &[large(n)], n + 1))));
+    let kept = bench.as_leader().learner().beyond() as u64;
+    assert!(
+        (100..=limits::BEYOND as u64 / limits::MAX_COMMAND as u64 + 1).contains(&kept),
+        "{kept}"
+    );
+    let sent = bench.hear(leader(1), chosen(0, &[large(0)], ALL));
+    assert_eq!(sent, [(leader(1), catch_up(kept + 1, ALL))]);
+    let rest: Vec<Decree> = (kept + 1..ALL).map(large).collect();
+    bench.hear(leader(1), chosen(kept + 1, &rest, ALL));
+    assert_eq!(bench.as_leader().learner().first_unchosen(), Instance(ALL));
+}
+
+/// While no page is lost, the leader requests more and more pages at a time.
+#[test]
+fn pages_are_asked_for_ahead_and_never_twice() {
+    let limits = Limits { page: 1, pages: 4, ..Limits::default() };
+    let mut voter = Bench::acceptor(limits.clone());
+    let votes: Vec<Vote> = (0..30).map(|i| vote(ballot(1, 0), i, decree(i))).collect();
+    for vote in &votes {
+        voter.hear(leader(0), accept(vote.ballot, vote.instance.0, vote.decree.clone()));
+    }
+    let (b, mut bench) = (ballot(1, 1), Bench::candidate(1, limits));
+    bench.hear(acceptor(1), promise(b, &[]));
+    let (mut questions, mut told) = (vec![prepare(b, 0)], Vec::new());
+    let mut under_way = std::collections::VecDeque::new();
+    loop {
+        for question in questions.drain(..) {
+            under_way.extend(voter.hear(leader(1), question));
+        }
+        let Some((_, answer)) = under_way.pop_front() else { break };
+        let Message::Promise { from, .. } = &answer else { unreachable!("{answer}") };
+        told.push(from.0);
+        assert!(under_way.len() < 8, "no more than two answers are under way");
+        let sent = bench.hear(acceptor(0), answer);
+        questions.extend(
+            sent.into_iter()
+                .map(|(_, said)| said)
+                .filter(|said| matches!(said, Message::Prepare { .. })),
+        );
+    }
+    assert!(told.iter().copied().eq(0..30), "each once, and in order: {told:?}");
+    assert!(bench.is_primary());
+}
+
+#[test]
+fn a_command_has_a_maximum_size() {
+    let request =
+        |bytes| Message::Request(Command { payload: vec![0; bytes].into(), ..command(0) });
+    let mut bench = Bench::primary(0, Limits::default());
+    assert_eq!(
+        bench.hear(client(0), request(limits::MAX_COMMAND + 1)),
+        [(client(0), refused(0, Refusal::TooLarge))]
+    );
+    assert_eq!(bench.hear(client(0), request(limits::MAX_COMMAND)).len(), 3, "it is proposed");
 }
