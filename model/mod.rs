@@ -19,5 +19,5 @@ pub mod explorer;
 pub mod lab;
 #[cfg(feature = "check")]
 pub mod paxos;
-#[cfg(all(feature = "check", feature = "lab"))]
+#[cfg(feature = "full")]
 pub mod simulation;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use thiserror::Error;
 
-use crate::membership::identity::{ClusterId, MemberRoles};
+use crate::membership::identity::{ClusterId, Founder};
 use crate::paxos::Quorums;
 use crate::storage::journal::disk::advice;
 
@@ -48,7 +48,7 @@ pub(crate) struct Settings {
 /// The members and the quorums of epoch 0.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Founders {
-    pub members: Vec<MemberRoles>,
+    pub members: Vec<Founder>,
     pub quorums: Quorums,
 }
 
@@ -141,17 +141,17 @@ impl PartialOrd for Later {
 /// The keys and the limit of the store that this process has last set for a cluster. A program that replaces all
 /// addresses of a configuration would otherwise lose them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Remembered {
+pub(crate) struct LastSettings {
     pub keys: KeySource,
     pub store: Option<u64>,
 }
 
-fn all_remembered() -> MutexGuard<'static, BTreeMap<ClusterId, Remembered>> {
-    static ALL: Mutex<BTreeMap<ClusterId, Remembered>> = Mutex::new(BTreeMap::new());
+fn all_remembered() -> MutexGuard<'static, BTreeMap<ClusterId, LastSettings>> {
+    static ALL: Mutex<BTreeMap<ClusterId, LastSettings>> = Mutex::new(BTreeMap::new());
     ALL.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-pub(crate) fn remember(cluster: ClusterId, set: impl FnOnce(&mut Remembered)) {
+pub(crate) fn remember(cluster: ClusterId, set: impl FnOnce(&mut LastSettings)) {
     set(all_remembered().entry(cluster).or_default());
 }
 
@@ -159,7 +159,7 @@ pub(crate) fn remember(cluster: ClusterId, set: impl FnOnce(&mut Remembered)) {
 pub(crate) fn remembered<'a>(
     cluster: ClusterId,
     mut addresses: impl Iterator<Item = &'a Address>,
-) -> Remembered {
+) -> LastSettings {
     let is_whole = addresses.any(|it| it.later.file_of.as_deref() == Some(&cluster));
     all_remembered().get(&cluster).filter(|_| !is_whole).cloned().unwrap_or_default()
 }
@@ -244,6 +244,7 @@ impl HostError {
 
     /// True if the member may be started again. False if the other members refuse the member's journal, or if the
     /// program has a fault.
+    #[doc(alias = "is transient")]
     pub fn may_pass(&self) -> bool {
         match self {
             HostError::Journal(_) => true,

@@ -6,7 +6,7 @@ pub use crate::paxos::{
 };
 pub use crate::storage::journal::Journal;
 pub use crate::storage::journal::disk::{DiskJournal, create};
-pub use crate::storage::journal::identity::{Identity, JournalId};
+pub use crate::storage::journal::identity::{JournalId, Label as Identity};
 pub use crate::storage::journal::segment::SMALLEST_SEGMENT;
 
 /// The whole command line, with all subcommands.

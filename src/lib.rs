@@ -15,8 +15,6 @@
 #![doc = include_str!("../examples/embedded.rs")]
 //! ```
 
-// With fewer features, some items are unused.
-#![cfg_attr(not(feature = "full"), allow(dead_code, unused_imports))]
 #![cfg_attr(
     not(test),
     warn(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)

@@ -10,7 +10,7 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 use thiserror::Error;
 
-use crate::client::driver::{ClientError, Driver, Ended, SessionKey};
+use crate::client::driver::{ClientError, Driver, EndedRequest, SessionKey};
 use crate::client::net::Net;
 use crate::codec::fields::Writer;
 use crate::config::ClusterConfig;
@@ -50,7 +50,7 @@ pub struct Load {
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub struct Report {
+pub struct LoadReport {
     pub clients: usize,
     pub sockets: usize,
     /// The number of puts that were applied.
@@ -176,8 +176,8 @@ pub fn put(number: u64, keys: u64, size: usize) -> Result<Arc<[u8]>, TooLong> {
 pub fn run(
     load: &Load,
     config: &ClusterConfig,
-    told: impl Fn(&Settled) + Sync,
-) -> Result<Report, LoadError> {
+    told: impl Fn(&SettledPut) + Sync,
+) -> Result<LoadReport, LoadError> {
     put(0, load.keys, load.value)?;
     let generators = load.generators(config)?;
     let sockets = generators.len();
@@ -208,7 +208,7 @@ pub fn run(
             }
         })
     };
-    let tallies: Result<Vec<Tally>, LoadError> = thread::scope(|scope| {
+    let tallies: Result<Vec<Outcomes>, LoadError> = thread::scope(|scope| {
         let work = &work;
         let threads =
             generators.into_iter().map(|load_generator| scope.spawn(move || work(load_generator)));
@@ -217,8 +217,8 @@ pub fn run(
         joined.map(|tally| Ok(tally.map_err(|_| LoadError::Panicked)??)).collect()
     });
     let tallies = tallies?;
-    let sum = |of: fn(&Tally) -> u64| tallies.iter().map(of).sum::<u64>();
-    let (done, all) = (sum(|tally| tally.done), sum(Tally::all));
+    let sum = |of: fn(&Outcomes) -> u64| tallies.iter().map(of).sum::<u64>();
+    let (done, all) = (sum(|tally| tally.done), sum(Outcomes::all));
     let Seen { latency, last, unsent, refused } =
         seen.into_inner().map_err(|_| LoadError::Panicked)?;
     let (rejected, unknown) = (sum(|tally| tally.rejected), sum(|tally| tally.unknown));
@@ -226,7 +226,7 @@ pub fn run(
         return Err(LoadError::NoPrimary(load.patience));
     }
     let seconds = last.duration_since(start).as_secs_f64();
-    Ok(Report {
+    Ok(LoadReport {
         clients: load.clients,
         sockets,
         done,
@@ -253,7 +253,7 @@ pub struct LoadGenerator {
 
 /// A request with its outcome.
 #[derive(Debug)]
-pub struct Settled {
+pub struct SettledPut {
     /// The request's name; `None` if it was never sent.
     pub id: Option<RequestId>,
     /// The time from the proposal of a command to its outcome. With a fixed rate, the measurement starts when the
@@ -269,7 +269,7 @@ pub struct Settled {
 
 /// The number of requests by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct Outcomes {
     /// The number of requests that were applied.
     pub done: u64,
     /// The number of requests that were not applied, and never will be.
@@ -278,7 +278,7 @@ pub struct Tally {
     pub unknown: u64,
 }
 
-impl Tally {
+impl Outcomes {
     fn count(&mut self, outcome: &Outcome) {
         match outcome {
             Outcome::Done(_) => self.done += 1,
@@ -328,12 +328,12 @@ impl LoadGenerator {
         &mut self,
         commands: impl IntoIterator<Item = Arc<[u8]>>,
         patience: Duration,
-        mut settled: impl FnMut(Settled),
-    ) -> Result<Tally, ClientError> {
+        mut settled: impl FnMut(SettledPut),
+    ) -> Result<Outcomes, ClientError> {
         self.driver.net().may(if self.reads { Access::Reader } else { Access::Writer })?;
         let mut commands = commands.into_iter().peekable();
         let mut idle: VecDeque<SessionKey> = self.clients.iter().copied().collect();
-        let (mut tally, mut goes_on) = (Tally::default(), true);
+        let (mut tally, mut goes_on) = (Outcomes::default(), true);
         let (every, mut due) = (self.every.unwrap_or_default(), self.driver.now());
         // Both variables are used only if there is a rate. They tell whether all clients were busy, and how long each
         // client's command had waited for a free client.
@@ -363,7 +363,8 @@ impl LoadGenerator {
             all_wait = idle.is_empty();
             self.driver.turn(if has_more && !all_wait { due.min(deadline) } else { deadline })?;
             let at = self.driver.now();
-            while let Some(Ended { session, settled: ended, took, full }) = self.driver.next_ended()
+            while let Some(EndedRequest { session, settled: ended, took, full }) =
+                self.driver.next_ended()
             {
                 idle.push_back(session);
                 tally.count(&ended.outcome);
@@ -372,7 +373,7 @@ impl LoadGenerator {
                     .every
                     .and_then(|_| waited.remove(&session))
                     .map_or(took, |waited| waited + took);
-                settled(Settled { id: ended.id, latency, at, outcome: ended.outcome, full });
+                settled(SettledPut { id: ended.id, latency, at, outcome: ended.outcome, full });
             }
         }
     }

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::output_file::HistoryFile;
 use crate::cli::bytes::for_shell;
-use crate::cli::output::{Bars, Ended, Verdict, fail, fail_by, grouped, json, say, table};
+use crate::cli::output::{Bars, Exit, Verdict, fail, fail_by, grouped, json, say, table};
 use crate::config::ClusterConfig;
 use crate::env::Environment;
 use crate::model::lab::chaos::workload::StoreWorkload;
@@ -22,11 +22,11 @@ use crate::paxos::Limits;
 
 /// Kill, pause and cut off members of a real cluster under load, and check the answers that its clients get.
 ///
-/// Each member is a process, with both roles as far as their numbers allow. Each round kills some processes with `kill -9`: a minority of the acceptors,
-/// and at most half of the leaders. Some rounds also pause other processes for a while, or make links between members
-/// lose datagrams. In some rounds, an operator makes a mistake with a member that is down. The operator may, for
-/// example, use another configuration file, or an older copy of the data directory. After an operator's mistake, the
-/// member must refuse to start.
+/// Each member is a process, with both roles as far as their numbers allow. Each round kills some processes with
+/// `kill -9`: a minority of the acceptors, and at most half of the leaders. Some rounds also pause other processes for
+/// a while, or make links between members lose datagrams. In some rounds, an operator makes a mistake with a member
+/// that is down. The operator may, for example, use another configuration file, or an older copy of the data directory.
+/// After an operator's mistake, the member must refuse to start.
 ///
 /// At the end, no acknowledged command may be lost, and no command may be applied twice. All leaders must have the same
 /// log, and the answers to clients must be linearizable. Members record all inputs to their actors. After each round,
@@ -66,8 +66,8 @@ pub(crate) struct Args {
     /// The folder for the members' files during the run. By default, the files are in the system's temporary folder.
     #[arg(long)]
     data: Option<PathBuf>,
-    /// Write all client requests and their outcomes to this file, for other checkers. The file contains EDN for Jepsen's
-    /// checker Knossos if its name ends with .edn, and otherwise lines of JSON.
+    /// Write all client requests and their outcomes to this file, for other checkers. The file contains EDN for
+    /// Jepsen's checker Knossos if its name ends with .edn, and otherwise lines of JSON.
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
     /// Print one line of JSON instead of a table.
@@ -75,7 +75,7 @@ pub(crate) struct Args {
     json: bool,
 }
 
-pub(crate) fn run(args: &Args) -> Ended {
+pub(crate) fn run(args: &Args) -> Exit {
     let history = args
         .history
         .as_deref()
@@ -120,12 +120,12 @@ pub(crate) fn run(args: &Args) -> Ended {
     }
     Ok(match judged.report.holds() {
         true => Verdict::Holds,
-        false => explain(&judged.report, (&chaos, args), recordings),
+        false => explain(&judged.report, &chaos, args, recordings),
     })
 }
 
 /// Tells the user what the problem is and how to investigate it, and keeps the recordings that the members have made.
-fn explain(report: &Report, (chaos, args): (&Chaos, &Args), recordings: Scratch) -> Verdict {
+fn explain(report: &Report, chaos: &Chaos, args: &Args, recordings: Scratch) -> Verdict {
     let recordings = recordings.keep();
     let what = report.problem.as_deref().unwrap_or("see above");
     let again = format!(

@@ -10,7 +10,7 @@ use super::mutants::show_counterexample;
 use super::output_file::NewFile;
 use super::worker::{self, Checked, CheckedProperty, check_in_child};
 use super::{in_parallel, swarm};
-use crate::cli::output::{Bars, Ended, Verdict, fail, fail_by, grouped, json, say, table};
+use crate::cli::output::{Bars, Exit, Verdict, fail, fail_by, grouped, json, say, table};
 use crate::model::paxos::acceptor_symmetry::AcceptorSymmetry;
 use crate::model::paxos::backend::{Backend, Held};
 use crate::model::paxos::mutants::{Mutant, mutant, mutants};
@@ -64,8 +64,8 @@ pub(crate) struct Args {
     /// step that violates the specification.
     #[arg(long, conflicts_with_all = ["table", "compare_stock", "list"])]
     refinement: bool,
-    /// Check this system on stock Stateright and on both back ends of the engine, and compare the results. The exit code is 3
-    /// if one of them gives up.
+    /// Check this system on stock Stateright and on both back ends of the engine, and compare the results. The exit
+    /// code is 3 if one of them gives up.
     #[arg(long, conflicts_with_all = ["systems", "mutant", "list", "all"])]
     compare_stock: Option<String>,
     /// After all checks, save a page about their results in this file. The page lists what was checked, and what was
@@ -115,8 +115,8 @@ impl Choice {
             Choice::Auto if system.states <= FEW => Backend::Explicit,
             Choice::Auto | Choice::Symbolic => Backend::Symbolic,
             Choice::Explicit => Backend::Explicit,
-            Choice::Alike => Backend::Alike,
-            Choice::Stock => Backend::Stock,
+            Choice::Alike => Backend::Symmetry,
+            Choice::Stock => Backend::Stateright,
         }
     }
 
@@ -154,7 +154,7 @@ impl Args {
     }
 }
 
-pub(crate) fn run(args: &Args) -> Ended {
+pub(crate) fn run(args: &Args) -> Exit {
     match &args.command {
         Some(Subcommand::Swarm(args)) => return swarm::run(args),
         Some(Subcommand::Merge(args)) => return swarm::merge(args),
@@ -240,7 +240,7 @@ fn every_system(choice: Choice) -> Vec<&'static System> {
     systems().filter(fits).collect()
 }
 
-fn check_all(systems: &[&'static System], args: &Args) -> Ended {
+fn check_all(systems: &[&'static System], args: &Args) -> Exit {
     let page =
         args.table.as_deref().map(NewFile::at).transpose().map_err(fail_by(Verdict::BadUse))?;
     let systems = check_each(systems, args);
@@ -550,7 +550,7 @@ fn compare_stock(system: &'static System, as_json: bool) -> Result<Verdict, Stri
     let explicit = check(Backend::Explicit, Some(MOST))?;
     let quickest = symbolic.seconds.min(explicit.seconds);
     let limit = Duration::from_secs_f64(quickest * PATIENCE).clamp(LEAST, MOST);
-    let sides = [check(Backend::Stock, Some(limit))?, explicit, symbolic];
+    let sides = [check(Backend::Stateright, Some(limit))?, explicit, symbolic];
     let (verdict, words) = compare(&sides);
     if as_json {
         let [stock, explicit, symbolic] = sides.each_ref().map(Side::from);

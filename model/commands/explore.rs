@@ -19,7 +19,7 @@ use super::check::{Choice, find_mutant, find_system};
 use super::prove::countermodels;
 use super::simulate::{ReductionArgs, faulty};
 use crate::cli::config::ConfigFile;
-use crate::cli::output::{Bars, Ended, Verdict, fail, fail_by, say, say_bytes, warn};
+use crate::cli::output::{Bars, Exit, Verdict, fail, fail_by, say, say_bytes, warn};
 use crate::model::checker::engine::bridge::Bridge;
 use crate::model::checker::engine::universe::DiskModel;
 use crate::model::checker::page::{ENGINE, page, page_with_engine, page_with_stories};
@@ -87,7 +87,7 @@ fn write(folder: &Path) -> io::Result<()> {
     fs::write(folder.join("engine.js"), ENGINE)
 }
 
-pub(crate) fn run(args: &Args) -> Ended {
+pub(crate) fn run(args: &Args) -> Exit {
     if let Some(question) = &args.answer {
         return Ok(answer_as_child(question));
     }
@@ -122,7 +122,7 @@ fn serve(
     address: SocketAddr,
     page: String,
     link: impl FnOnce() -> Result<String, ExploreError>,
-) -> Ended {
+) -> Exit {
     let server = Server::http(address).map_err(|error| cannot_serve(address, &error))?;
     let link = link().map_err(fail_by(Verdict::NotDone))?;
     say(format_args!("http://{}/{link}", server.server_addr()));

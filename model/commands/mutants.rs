@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::check::Choice;
 use super::in_parallel;
-use crate::cli::output::{Bars, Ended, Verdict, fail_by, grouped, json, say, table, warn};
+use crate::cli::output::{Bars, Exit, Verdict, fail_by, grouped, json, say, table, warn};
 use crate::model::paxos::backend::{Backend, Held};
 use crate::model::paxos::error::CheckError;
 use crate::model::paxos::hunt::{Hunt, catch, catch_by_specification};
@@ -50,7 +50,7 @@ struct Caught {
     expected: bool,
 }
 
-pub(crate) fn run(args: &Args) -> Ended {
+pub(crate) fn run(args: &Args) -> Exit {
     let bars = Bars::new(!args.json);
     let held =
         |mutant: &&Mutant| !args.refinement || matches!(mutant.strays, Strays::Yes | Strays::No);
@@ -129,7 +129,7 @@ pub(super) fn show_counterexample(
     mutant: &'static Mutant,
     (held, backend): (Held, Backend),
     as_json: bool,
-) -> Ended {
+) -> Exit {
     let bar = Bars::new(!as_json).add(mutant.name, None);
     let progress = |states: &num_bigint::BigUint| {
         bar.set_position(states.try_into().unwrap_or(u64::MAX));

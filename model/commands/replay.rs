@@ -6,7 +6,7 @@ use clap::Parser;
 
 use crate::cli::bytes::for_shell;
 use crate::cli::config::ConfigFile;
-use crate::cli::output::{Ended, Verdict, fail_by, grouped, json, say, table, warn};
+use crate::cli::output::{Exit, Verdict, fail_by, grouped, json, say, table, warn};
 use crate::model::simulation::replay::{Replayed, replay};
 
 /// Replay the recordings of members that ran with --record, and judge each step.
@@ -30,7 +30,7 @@ pub(crate) struct Args {
     json: bool,
 }
 
-pub(crate) fn run(args: &Args) -> Ended {
+pub(crate) fn run(args: &Args) -> Exit {
     let config = args.file.read().map_err(fail_by(Verdict::BadUse))?;
     let replayed = replay(&config, &args.folders).map_err(fail_by(Verdict::BadUse))?;
     if args.json {

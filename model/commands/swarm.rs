@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::check::find_among;
 use super::output_file::NewFile;
-use crate::cli::output::{Bars, Ended, Verdict, fail_by, grouped, json, say, table};
+use crate::cli::output::{Bars, Exit, Verdict, fail_by, grouped, json, say, table};
 use crate::model::checker::engine::swarm::Walks;
 use crate::model::checker::engine::universe::DiskModel;
 use crate::model::paxos::properties::Kind;
@@ -116,7 +116,8 @@ struct Seen {
     ended: u64,
     /// Always false, because random walks do not visit all states.
     exhausted: bool,
-    situations: BTreeSet<u64>,
+    #[serde(rename = "situations")]
+    local_states: BTreeSet<u64>,
     properties: BTreeMap<String, SeenProperty>,
 }
 
@@ -157,7 +158,7 @@ impl Seen {
             steps: swarmed.steps,
             ended: swarmed.ended,
             exhausted: false,
-            situations: swarmed.situations.clone(),
+            local_states: swarmed.local_states.clone(),
             properties: swarm.found.iter().map(property).collect(),
         }
     }
@@ -178,7 +179,7 @@ impl Seen {
         self.walks += other.walks;
         self.steps += other.steps;
         self.ended += other.ended;
-        self.situations.extend(other.situations);
+        self.local_states.extend(other.local_states);
         for (name, theirs) in other.properties {
             let ours = self.properties.entry(name).or_insert_with(|| theirs.clone());
             let first = [ours.found.take(), theirs.found].into_iter().flatten().min();
@@ -201,7 +202,7 @@ impl Seen {
             grouped(self.walks),
             grouped(self.all_walks),
             grouped(self.steps),
-            grouped(self.situations.len()),
+            grouped(self.local_states.len()),
             self.parts.len(),
             self.of_parts,
         ));
@@ -221,7 +222,7 @@ impl Seen {
     }
 }
 
-pub(super) fn run(args: &Args) -> Ended {
+pub(super) fn run(args: &Args) -> Exit {
     let system = find_among(LARGE.iter().chain(systems()).chain(&LARGEST), &args.system)
         .map_err(fail_by(Verdict::BadUse))?;
     let part = args.shard.map_or_else(|| part_from(|name| env::var(name).ok()), |p| Ok(Some(p)));
@@ -250,7 +251,7 @@ fn read(path: &PathBuf) -> Result<Seen, String> {
     serde_json::from_str(&text).map_err(|error| failed(&error))
 }
 
-pub(super) fn merge(args: &MergeArgs) -> Ended {
+pub(super) fn merge(args: &MergeArgs) -> Exit {
     let mut joined: Option<Seen> = None;
     for path in &args.files {
         let both = read(path).and_then(|seen| match joined.take() {

@@ -9,7 +9,7 @@ use stateright::actor::Actor;
 
 use crate::model::checker::engine::universe::Event;
 use crate::paxos::{
-    Answer, Ballot, ClientId, Command, Decree, Done, LeaderId, Message, Refusal, RequestId, Run,
+    Answer, Ballot, Batch, ClientId, Command, Decree, Done, LeaderId, Message, Refusal, RequestId,
 };
 
 /// Releases differ in how they write a list of decrees.
@@ -42,7 +42,7 @@ impl Spelling {
 
     /// A number for the kind of the message, and all its fields.
     fn numbers(self, message: &Message) -> Vec<u8> {
-        let run = |kind: u8, Run { ballot: under, first, decrees }: &Run| {
+        let run = |kind: u8, Batch { ballot: under, first, decrees }: &Batch| {
             [put((kind, ballot(under), first.0)), self.list(decrees.decrees().collect())].concat()
         };
         match message {
@@ -148,7 +148,7 @@ fn refusal(reason: &Refusal) -> (&'static str, u8) {
 
 /// Ballots, leaders, clients and requests are written in the notation of the lessons, such as `1.L2` and `C101#0`.
 fn words(message: &Message) -> String {
-    let run = |run: &Run| {
+    let run = |run: &Batch| {
         let votes = run.votes().map(|it| format!("at {}: {}", it.instance, it.decree));
         format!("{} {}", run.ballot, votes.collect::<Vec<_>>().join(", "))
     };

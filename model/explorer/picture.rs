@@ -73,7 +73,7 @@ impl Picture {
                 }
                 Record::In(..) | Record::Released(_) => {}
                 Record::Promised(ballot) => promised = promised.max(*ballot),
-                Record::Voted(_) | Record::VotedRun(_) => {
+                Record::Voted(_) | Record::VotedBatch(_) => {
                     for vote in record.votes() {
                         promised = promised.max(vote.ballot);
                         votes.push(Cell::of_vote(&vote));

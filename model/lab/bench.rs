@@ -15,7 +15,7 @@ use super::processes::{ExperimentError, Processes, free_ports, system};
 use crate::client::driver::ClientError;
 use crate::client::status_client::{Endpoint, Found, StatusClient, StatusError};
 use crate::config::ClusterConfig;
-use crate::load::{self, KEYS, Load, LoadError, LoadGenerator, Settled, put};
+use crate::load::{self, KEYS, Load, LoadError, LoadGenerator, SettledPut, put};
 use crate::membership::party::RoleKind;
 use crate::paxos::{Decree, Instance, Outcome, RequestId};
 use crate::status::{RoleStatus, Status};
@@ -35,7 +35,7 @@ pub struct Report {
     /// The size of each value, in bytes.
     pub value: usize,
     #[serde(flatten)]
-    pub load: load::Report,
+    pub load: load::LoadReport,
     /// The processor time of all members together, in microseconds per put; `None` if the operating system does not
     /// report it.
     pub processor_us: Option<f64>,
@@ -80,7 +80,7 @@ impl Answered {
         Answered { start: Instant::now(), all, first: None, before_last: None, done }
     }
 
-    fn add(&mut self, settled: &Settled) {
+    fn add(&mut self, settled: &SettledPut) {
         let (Some(id), Outcome::Done(done)) = (settled.id, &settled.outcome) else { return };
         self.done.push((id, done.instance));
         let count = self.done.len() as u64;
@@ -94,7 +94,7 @@ impl Answered {
 }
 
 /// Runs the benchmark, and calls `told` whenever the outcome of a put is known.
-pub fn run(bench: &Bench, told: impl Fn(&Settled) + Sync) -> Result<Report, ExperimentError> {
+pub fn run(bench: &Bench, told: impl Fn(&SettledPut) + Sync) -> Result<Report, ExperimentError> {
     let (members, Load { commands, patience, .. }) = (bench.members, bench.load);
     let scratch = Scratch::new(&bench.data, "bench").map_err(system("make a folder"))?;
     let (mut cluster, status_client) = start_cluster(members, scratch.path(), "")?;
@@ -113,7 +113,7 @@ pub fn run(bench: &Bench, told: impl Fn(&Settled) + Sync) -> Result<Report, Expe
         return Err(ExperimentError::Stuck(patience, logs));
     }
     let answered = answered.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let (restarted, problem) = verify(&mut cluster, (&answered.done, warmed_up), patience)?;
+    let (restarted, problem) = verify(&mut cluster, &answered.done, warmed_up, patience)?;
     drop(cluster);
     let folder = scratch.path().to_owned();
     if problem.is_some() {
@@ -169,7 +169,8 @@ fn syncs(status_client: &StatusClient, patience: Duration) -> Result<u64, Status
 /// the restart to the first answer, and the first difference between the answers and the logs, if there is one.
 fn verify(
     cluster: &mut Processes,
-    (done, warmed_up): (&[(RequestId, Instance)], u64),
+    done: &[(RequestId, Instance)],
+    warmed_up: u64,
     patience: Duration,
 ) -> Result<(Duration, Option<String>), ExperimentError> {
     let names: Vec<String> = cluster.config().members.iter().map(|m| m.name.clone()).collect();
@@ -228,7 +229,7 @@ fn missing(
 
 /// A cluster counts as stopped if it gives no answer for this long. An election takes only a tenth of the time after
 /// which a cluster counts as stopped.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// The time limit for members to start, and for all leaders to reach the same log.
 const START: Duration = Duration::from_secs(20);
 /// The size of each value, in bytes.
@@ -329,8 +330,8 @@ impl<'a> Trial<'a> {
     }
 
     fn primary(&self) -> Result<String, ExperimentError> {
-        let primary = self.status_client.primary(PATIENCE)?;
-        let nobody = || ExperimentError::Stuck(PATIENCE, "there is no primary".to_owned());
+        let primary = self.status_client.primary(TIMEOUT)?;
+        let nobody = || ExperimentError::Stuck(TIMEOUT, "there is no primary".to_owned());
         primary.map(|(name, _)| name).ok_or_else(nobody)
     }
 
@@ -338,7 +339,7 @@ impl<'a> Trial<'a> {
     /// the measurement.
     fn pace(&self) -> Result<Option<Pace>, ExperimentError> {
         let Experiment { clients, commands, .. } = *self.experiment;
-        let (value, keys, patience) = (VALUE, KEYS, PATIENCE);
+        let (value, keys, patience) = (VALUE, KEYS, TIMEOUT);
         let load = Load {
             clients,
             independent: false,

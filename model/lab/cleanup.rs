@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
 
 use crate::system::files::{create_private_folder, is_own};
-use crate::system::process::{self, Request};
+use crate::system::process::{self, Signalled};
 
 /// The child processes and folders that must be gone when this process has ended. When a signal ends the process, the
 /// thread that handles the signal locks this list and never unlocks it. While the list is locked, no thread can add
@@ -160,7 +160,7 @@ pub fn obey_parent(mut obey: impl FnMut(&str) + Send + 'static) -> io::Result<()
 /// process.
 pub fn end_on_signals() {
     let listening = process::on_signals(false, |request| {
-        if let Request::End(signal) = request {
+        if let Signalled::End(signal) = request {
             end_by(signal);
         }
     });

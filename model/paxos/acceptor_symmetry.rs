@@ -87,7 +87,7 @@ pub(super) fn symmetry_for(
     system: &'static System,
     backend: Backend,
 ) -> Result<Option<AcceptorSymmetry>, CheckError> {
-    if backend != Backend::Alike {
+    if backend != Backend::Symmetry {
         return Ok(None);
     }
     let alike =

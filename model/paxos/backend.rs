@@ -8,20 +8,20 @@ pub enum Backend {
     /// The checking engine, which visits states one by one.
     Explicit,
     /// The explicit search with symmetry reduction over acceptors.
-    Alike,
+    Symmetry,
     /// The checking engine, which represents sets of states by decision diagrams.
     Symbolic,
     /// Stateright's own actor model and checker.
-    Stock,
+    Stateright,
 }
 
 impl Backend {
     pub fn name(self) -> &'static str {
         match self {
             Backend::Explicit => "explicit",
-            Backend::Alike => "alike",
+            Backend::Symmetry => "alike",
             Backend::Symbolic => "symbolic",
-            Backend::Stock => "stock",
+            Backend::Stateright => "stock",
         }
     }
 
@@ -29,10 +29,12 @@ impl Backend {
     /// this kind.
     pub(super) fn cannot_look_at(self, kind: Kind) -> Option<&'static str> {
         match (self, kind) {
-            (Backend::Stock, Kind::AlwaysWithHistory) => {
+            (Backend::Stateright, Kind::AlwaysWithHistory) => {
                 Some("its states do not remember the way to them")
             }
-            (Backend::Stock, Kind::Eventually) => Some("its own check of fair runs misses some"),
+            (Backend::Stateright, Kind::Eventually) => {
+                Some("its own check of fair runs misses some")
+            }
             _ => None,
         }
     }

@@ -81,12 +81,12 @@ pub fn check(
     let plan = Plan::new(held, system, backend);
     let to = &plan.judged;
     let report = match backend {
-        Backend::Stock if held == Held::ToSpecification => {
+        Backend::Stateright if held == Held::ToSpecification => {
             return Err(CheckError::StepsInStock(system.name));
         }
-        Backend::Stock => check_stock(system, to, progress)?,
-        Backend::Explicit | Backend::Alike => check_explicit(system, to, backend, progress)?,
-        Backend::Symbolic => check_symbolic(system, (&Paxos, DiskModel::Sound), to, progress)?,
+        Backend::Stateright => check_stock(system, to, progress)?,
+        Backend::Explicit | Backend::Symmetry => check_explicit(system, to, backend, progress)?,
+        Backend::Symbolic => check_symbolic(system, &Paxos, DiskModel::Sound, to, progress)?,
     };
     Ok(plan.complete(Report { elapsed: start.elapsed(), ..report }))
 }
@@ -117,7 +117,7 @@ fn check_stock(
         depth: Some(finished.depth),
         complete: finished.complete,
         outcomes,
-        ..Report::new(system, Backend::Stock, finished.unique_states.into())
+        ..Report::new(system, Backend::Stateright, finished.unique_states.into())
     })
 }
 
@@ -147,7 +147,7 @@ pub(super) fn check_explicit(
         outcomes.push(Outcome::new(system, property, holds, looked, trace.transpose()?));
     }
     for property in of_runs {
-        outcomes.push(of_all_runs(system, (&Paxos, DiskModel::Sound), property, progress)?);
+        outcomes.push(of_all_runs(system, &Paxos, DiskModel::Sound, property, progress)?);
     }
     Ok(Report {
         visited: Some(explored.states),
@@ -163,7 +163,8 @@ pub(super) fn check_explicit(
 /// Judges a property of whole runs, which needs a separate search.
 fn of_all_runs<R: Rulebook>(
     system: &'static System,
-    (rulebook, machine): (&R, DiskModel),
+    rulebook: &R,
+    machine: DiskModel,
     property: &'static Property,
     progress: &dyn Fn(&BigUint),
 ) -> Result<Outcome, CheckError> {
@@ -188,13 +189,14 @@ pub fn check_mutant(
     let start = Instant::now();
     let system = system(mutant.system).ok_or(mutant.misnamed(mutant.system))?;
     let plan = Plan::new(held, system, Backend::Symbolic);
-    let report = check_symbolic(system, (&mutant, mutant.machine), &plan.judged, progress)?;
+    let report = check_symbolic(system, &mutant, mutant.machine, &plan.judged, progress)?;
     Ok(plan.complete(Report { elapsed: start.elapsed(), ..report }))
 }
 
 fn check_symbolic<R: Rulebook>(
     system: &'static System,
-    (rulebook, machine): (&R, DiskModel),
+    rulebook: &R,
+    machine: DiskModel,
     held: &[&'static Property],
     progress: &dyn Fn(&BigUint),
 ) -> Result<Report, CheckError> {
@@ -220,7 +222,7 @@ fn check_symbolic<R: Rulebook>(
     let (mut outcomes, mut judged) = (Vec::new(), None);
     for (property, mut watches, found) in looks {
         if is_of_runs(property) {
-            outcomes.push(of_all_runs(system, (rulebook, machine), property, progress)?);
+            outcomes.push(of_all_runs(system, rulebook, machine, property, progress)?);
             continue;
         }
         let mut holds = true;

@@ -45,8 +45,9 @@ pub enum Topic {
     Executed,
     Primary,
     Follower,
-    /// The topic of [`Fact::Campaigned`] and [`Fact::Confirmed`]. Only systems that name a property with this topic have
-    /// it, because a leader campaigns without a pre-vote after a handover, after a Close, and at the start of a model.
+    /// The topic of [`Fact::Campaigned`] and [`Fact::Confirmed`]. Only systems that name a property with this topic
+    /// have it, because a leader campaigns without a pre-vote after a handover, after a Close, and at the start of a
+    /// model.
     Campaigns,
     Neglected,
     Forgotten,
@@ -311,7 +312,7 @@ fn observe_memory<'r>(
                 }
             }
             Record::Promised(ballot) => promised = promised.max(*ballot),
-            Record::Voted(_) | Record::VotedRun(_) => {
+            Record::Voted(_) | Record::VotedBatch(_) => {
                 for vote in record.votes() {
                     promised = promised.max(vote.ballot);
                     if topics.contains(&Topic::Voted) {

@@ -1,7 +1,8 @@
 //! Which features of the protocol meet in the states of a system.
 //!
-//! A feature counts only where a state shows that it is used, not where a system allows it. Two features **meet** if one
-//! state shows both, so some run has used both. Sent messages are part of a state, and show what has happened earlier.
+//! A feature counts only where a state shows that it is used, not where a system allows it. Two features **meet** if
+//! one state shows both, so some run has used both. Sent messages are part of a state, and show what has happened
+//! earlier.
 
 use std::borrow::Cow;
 
@@ -19,13 +20,13 @@ pub enum Feature {
     /// An acceptor has voted.
     Votes,
     /// A leader has sent chosen decrees.
-    Announcements,
+    BroadcastCommits,
     Nacks,
     Candidacies,
     /// An acceptor has passed a heartbeat on, or has asked for what it missed.
-    Upkeep,
+    AcceptorRepair,
     /// A primary has requests that wait for its timer.
-    Gathering,
+    Batching,
     /// A leader has sent several chosen decrees in one message.
     Blocks,
     /// An acceptor has answered a pre-vote, or a check of the quorum.
@@ -67,11 +68,11 @@ impl Feature {
         use Feature::*;
         [
             Votes,
-            Announcements,
+            BroadcastCommits,
             Nacks,
             Candidacies,
-            Upkeep,
-            Gathering,
+            AcceptorRepair,
+            Batching,
             Blocks,
             QuorumChecks,
             Audits,
@@ -141,7 +142,7 @@ pub(super) fn of_message<R: Rulebook>(universe: &Universe<Node<R>>, message: Mes
             (Feature::ThreeAcceptors, acceptor.me.0 >= 2),
         ]),
         (Role::Acceptor(_), Message::Heartbeat { .. } | Message::CatchUp { .. }) => {
-            marks([(Feature::Upkeep, true)])
+            marks([(Feature::AcceptorRepair, true)])
         }
         (Role::Leader(leader), Message::Heartbeat { .. }) => {
             let waits = leader.start == Start::Follow && sender.timing().election.is_some();
@@ -149,7 +150,7 @@ pub(super) fn of_message<R: Rulebook>(universe: &Universe<Node<R>>, message: Mes
         }
         (Role::Leader(_), Message::Trimmed { .. }) => marks([(Feature::Snapshots, true)]),
         (_, Message::Chosen { decrees, .. }) => {
-            marks([(Feature::Announcements, true), (Feature::Blocks, decrees.len() > 1)])
+            marks([(Feature::BroadcastCommits, true), (Feature::Blocks, decrees.len() > 1)])
         }
         (_, Message::Reply { id, .. }) => {
             marks([(Feature::Reads, id.is_read()), (Feature::Writes, !id.is_read())])
@@ -185,7 +186,7 @@ pub(super) fn of_core<R: Rulebook>(
     marks([
         (Feature::Crashes, universe.crashes(actor, core) > 0),
         (Feature::Audits, matches!(state, State::Acceptor(acceptor) if acceptor.has_doubts())),
-        (Feature::Gathering, would_send(Timer::Propose, |_| true)),
+        (Feature::Batching, would_send(Timer::Propose, |_| true)),
         (Feature::Heartbeats, would_send(Timer::Heartbeat, |_| true)),
         (
             Feature::Resending,

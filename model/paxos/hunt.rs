@@ -63,7 +63,7 @@ pub fn hunt<R: Rulebook>(
     progress: &dyn Fn(&BigUint),
 ) -> Result<Hunt, CheckError> {
     let start = Instant::now();
-    if backend == Backend::Stock
+    if backend == Backend::Stateright
         && !matches!(property.kind, Kind::AlwaysWithHistory | Kind::Eventually)
     {
         return stock::hunt(system, rulebook, property, &|n| progress(&n.into()))
@@ -124,7 +124,7 @@ pub(crate) fn search_in<R: Rulebook>(
     }
     let (run, states) = match (property.kind, backend) {
         (Kind::Eventually, _) => eventually(&mut universe, &mut look, progress)?,
-        (Kind::Always | Kind::Sometimes, Backend::Explicit | Backend::Alike) => {
+        (Kind::Always | Kind::Sometimes, Backend::Explicit | Backend::Symmetry) => {
             explicit(system, &mut universe, &mut look, backend, progress)?
         }
         _ => symbolic(&mut universe, &mut look, progress)?,
@@ -242,7 +242,7 @@ pub fn catch(
 ) -> Result<Hunt, CheckError> {
     let system = system(mutant.system).ok_or(mutant.misnamed(mutant.system))?;
     let property = property(mutant.property).ok_or(mutant.misnamed(mutant.property))?;
-    if backend == Backend::Stock && mutant.machine != DiskModel::Sound {
+    if backend == Backend::Stateright && mutant.machine != DiskModel::Sound {
         return Err(CheckError::NotInStock(mutant.name));
     }
     hunt(system, &mutant, mutant.machine, property, backend, progress)

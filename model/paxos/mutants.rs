@@ -13,9 +13,9 @@ use crate::paxos::leader::promise_pages::PromisePages;
 use crate::paxos::learner::Learner;
 use crate::paxos::spans::ALL;
 use crate::paxos::{
-    AcceptorId, AcceptorSet, Adopted, Answer, Block, Decree, Done, Epoch, Executor, Instance,
-    LeaderId, Limits, Message, Outcome, PAXOS, Record, Refusal, Rejected, RequestId, Retention,
-    Rulebook, Rules, Run, Stance, Storage, Unknown, Verdict, Vote, leader,
+    AcceptorId, AcceptorSet, Adopted, AfterRefusal, Answer, Batch, Block, Decree, Done, Epoch,
+    Executor, Instance, LeaderId, Limits, Message, Outcome, PAXOS, Record, Refusal, Rejected,
+    RequestId, Retention, Rulebook, Rules, Stance, Storage, Unknown, Vote, leader,
 };
 
 pub type Origin = (&'static str, &'static [Mutant]);
@@ -312,7 +312,7 @@ pub static SHORTCUTS: [Mutant; 10] = [
     Mutant {
         name: "part-of-a-run",
         fault: "an acceptor votes for the first decree of a run, and tells of all",
-        rules: Rules { votes: |run| Run { decrees: run.decrees.slice(0..1), ..*run }, ..PAXOS },
+        rules: Rules { votes: |run| Batch { decrees: run.decrees.slice(0..1), ..*run }, ..PAXOS },
         system: "gathered",
         property: "memory never goes back",
         strays: Strays::Yes,
@@ -619,26 +619,26 @@ fn answer_at_once(executor: &Executor, id: RequestId) -> Option<Message> {
 fn answer_as_proposed(state: &leader::State, id: RequestId, primary: Option<LeaderId>) -> Message {
     let open = state.proposed(state.stance().ballot().unwrap_or_default(), ALL);
     let is_it = |vote: &Vote| vote.decree.command().is_some_and(|command| command.id == id);
-    let Some(Vote { instance, .. }) = open.iter().flat_map(Run::votes).find(is_it) else {
+    let Some(Vote { instance, .. }) = open.iter().flat_map(Batch::votes).find(is_it) else {
         return (PAXOS.abandoned)(state, id, primary);
     };
     let (position, answer) = (state.executor().count(), Answer::TooLong(0));
     Message::Reply { id, done: Done { instance, position, answer } }
 }
 
-fn rejected_if(reason: Refusal, wrong: Refusal) -> Verdict {
+fn rejected_if(reason: Refusal, wrong: Refusal) -> AfterRefusal {
     if reason == wrong {
-        return Verdict::Settled(Outcome::Rejected(Rejected::HistoryFull));
+        return AfterRefusal::Settled(Outcome::Rejected(Rejected::HistoryFull));
     }
     (PAXOS.refused)(reason)
 }
 
-fn anew_if_expired(reason: Refusal) -> Verdict {
-    if reason == Refusal::Expired { Verdict::Anew } else { (PAXOS.refused)(reason) }
+fn anew_if_expired(reason: Refusal) -> AfterRefusal {
+    if reason == Refusal::Expired { AfterRefusal::Anew } else { (PAXOS.refused)(reason) }
 }
 
-fn votes_one_too_far(run: &Run) -> Run {
-    Run { first: run.first.next(), ..run.clone() }
+fn votes_one_too_far(run: &Batch) -> Batch {
+    Batch { first: run.first.next(), ..run.clone() }
 }
 
 /// True if the acceptor's pages are complete from some instance on, even if pages for earlier instances are missing.

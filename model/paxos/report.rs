@@ -141,8 +141,8 @@ impl Report {
 
     pub fn expected(&self) -> Option<BigUint> {
         match self.backend {
-            Backend::Stock => self.system.stock.map(BigUint::from),
-            Backend::Explicit | Backend::Alike | Backend::Symbolic => {
+            Backend::Stateright => self.system.stock.map(BigUint::from),
+            Backend::Explicit | Backend::Symmetry | Backend::Symbolic => {
                 Some(BigUint::from(self.system.states))
             }
         }

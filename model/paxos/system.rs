@@ -14,8 +14,9 @@ use crate::machine::kv::KvCommand;
 use crate::model::checker::engine::universe::{DiskModel, Faults, Universe};
 use crate::paxos::{
     Acceptor, AcceptorId, AnyStateMachine, Ballot, Client, ClientId, Command, DiskId, Instance,
-    Leader, LeaderId, Limits, Members, MembersError, Node, Quorums, Reductions, RequestId, Role,
-    Roster, Rulebook, Saving, Script, Seat, Session, Setup, Start, Storage, Switch, Timer, Timing,
+    Leader, LeaderId, Limits, Members, MembersError, Node, Participant, Quorums, Reductions,
+    RequestId, Role, Roster, Rulebook, Saving, Script, Session, Setup, Start, Storage, Switch,
+    Timer, Timing,
 };
 use crate::text::counted;
 
@@ -267,7 +268,7 @@ impl Bounds {
             let seat = |number: &u16| {
                 let actor = first + usize::from(number - 1);
                 let disk = if lost.contains(number) { DiskId(u128::MAX) } else { self.disk(actor) };
-                Seat { place: number - 1, id: actor.into(), disk }
+                Participant { place: number - 1, id: actor.into(), disk }
             };
             numbers.iter().map(seat).collect()
         };
@@ -349,7 +350,7 @@ impl Bounds {
                     ..Setup::clone(&setup)
                 }),
             };
-            let gathers = self.reductions.keeps(Switch::Gathering).then_some(Timer::Propose);
+            let gathers = self.reductions.keeps(Switch::Batching).then_some(Timer::Propose);
             node(Role::Leader(leader), &[bounds.timers, gathers.as_slice()].concat())
         });
         let acceptors = (0..self.acceptors).map(AcceptorId).map(|me| {

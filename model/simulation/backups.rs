@@ -1,7 +1,7 @@
 //! A simulated client that saves one backup after another, with the product's own code.
 //!
-//! A backup must contain all that any leader had learned when the backup began, and so every acknowledged write. Only the
-//! judge knows how much that is: the client has to ask the cluster.
+//! A backup must contain all that any leader had learned when the backup began, and so every acknowledged write. Only
+//! the judge knows how much that is: the client has to ask the cluster.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -30,8 +30,8 @@ use crate::storage::snapshots::{SnapshotFile, Transfer};
 const WITHIN: Duration = Duration::from_secs(5);
 /// The maximum pause between two backups, and the same in a duel.
 const REST: [Duration; 2] = [Duration::from_secs(2), Duration::from_millis(100)];
-/// The maximum time for which a leader may tell the client to wait. A leader may have to wait until it counts two earlier
-/// backups as abandoned.
+/// The maximum time for which a leader may tell the client to wait. A leader may have to wait until it counts two
+/// earlier backups as abandoned.
 const LONGEST: Duration = Duration::from_secs(10);
 
 const NAME: &str = "backup";
@@ -181,7 +181,7 @@ impl BackupClient {
             self.begin(&config, confirmed.until, known)?;
             return Ok(None);
         }
-        let next = self.clock.until(census.greets_at);
+        let next = self.clock.until(census.sends_at);
         self.asking = Some(Asking { census, known, file });
         Ok(Some(next))
     }

@@ -25,7 +25,7 @@ use crate::membership::party::Party;
 use crate::membership::{Membership, VERSION};
 use crate::paxos::{LeaderId, Quorums};
 use crate::wire::encode_one;
-use crate::wire::greeting::Greeting;
+use crate::wire::gossip::GossipMessage;
 use crate::wire::me::Me;
 
 /// The time after which the administrator gives a command up, and says it again.
@@ -163,7 +163,7 @@ impl World<'_> {
         let rest = Duration::from_millis(magnitude(&mut admin.random, 5, 2_000));
         if admin.ongoing.is_none() && self.now >= admin.begins_at {
             if self.now >= self.scenario.calm {
-                // A late greeting may still lead a client to members that are all gone.
+                // A late gossip message may still lead a client to members that are all gone.
                 admin.last.iter().try_for_each(|last| self.give_files(last))?;
                 return Ok(Some(self.now + Duration::from_secs(1)));
             }
@@ -182,9 +182,8 @@ impl World<'_> {
             self.backups.iter_mut().for_each(|client| client.config = admin.file.clone());
             self.give_files(admin.last.insert(membership))?;
         }
-        let greets_at =
-            admin.ongoing.as_ref().map(|(_, it)| admin.clock.until(it.census.greets_at));
-        Ok(Some(greets_at.unwrap_or(admin.begins_at).max(self.now + Duration::from_micros(1))))
+        let sends_at = admin.ongoing.as_ref().map(|(_, it)| admin.clock.until(it.census.sends_at));
+        Ok(Some(sends_at.unwrap_or(admin.begins_at).max(self.now + Duration::from_micros(1))))
     }
 
     /// Draws a change, and prepares the machines for it. Returns `None` if there is nothing to ask the cluster for.
@@ -315,10 +314,10 @@ impl World<'_> {
         let leaders = self.listed_roles().filter(|role| matches!(role.party, Party::Leader(_)));
         let leaders: Vec<Place> = leaders.map(|role| role.place).collect();
         let me = Me::new(Party::Leader(LeaderId(0)), Arc::new(self.config.identity()));
-        let file = Greeting {
+        let file = GossipMessage {
             stage: membership.stage(),
             epoch: Some(membership.epoch.clone()),
-            ..Greeting::default()
+            ..GossipMessage::default()
         };
         let bytes = encode_one(me.header(Party::Client, 0), &file).map_err(Failure::new)?;
         for client in self.clients.iter().filter(|client| !client.end.knows_any(&leaders)) {

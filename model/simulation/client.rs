@@ -13,7 +13,7 @@ use super::mutants::ShellFault;
 use super::network::{End, Net as Network};
 use super::scenario::{Load, Time};
 use super::watched::ActiveRules;
-use crate::client::driver::{ClientError, Driver, Ended, SessionKey};
+use crate::client::driver::{ClientError, Driver, EndedRequest, SessionKey};
 use crate::client::net::Net;
 use crate::config::ClusterConfig;
 use crate::env::{Clock, Environment};
@@ -24,7 +24,7 @@ use crate::model::lab::chaos::workload::{StoreWorkload, Workload};
 use crate::paxos::{Asking, ClientId, Handle, Invariants, Outcome, RequestId, Session};
 
 /// The time that a client waits for an answer while there are faults.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// On average, one in this many commands is hostile to the state machine.
 const HOSTILE: u64 = 100;
@@ -176,7 +176,7 @@ impl Client {
             asked: 0,
             allowed: 0,
             asks_at,
-            patience: PATIENCE,
+            patience: TIMEOUT,
             last: None,
             undone: 0,
             exchanges: Vec::new(),
@@ -301,24 +301,24 @@ impl Client {
         for request in std::mem::take(&mut self.open).into_values() {
             match request.name {
                 Some(_) => self.resume(request)?,
-                None => self.note((request, None), Told::Unknown, now),
+                None => self.note(request, None, Told::Unknown, now),
             }
         }
         Ok(())
     }
 
-    fn settle(&mut self, Ended { session, settled, .. }: Ended, now: Time) {
+    fn settle(&mut self, EndedRequest { session, settled, .. }: EndedRequest, now: Time) {
         let Some(request) = self.open.remove(&(session, settled.handle)) else { return };
         if let Outcome::Done(done) = &settled.outcome {
             self.workload.on_answer(&done.answer);
         } else if request.is_last {
             self.undone += 1;
         }
-        self.note((request, settled.id), settled.outcome.into(), now);
+        self.note(request, settled.id, settled.outcome.into(), now);
         self.rest(now);
     }
 
-    fn note(&mut self, (request, id): (Request, Option<RequestId>), told: Told, now: Time) {
+    fn note(&mut self, request: Request, id: Option<RequestId>, told: Told, now: Time) {
         let nanos = |time: Time| time.as_nanos() as u64;
         let Request { command, asked, name, .. } = request;
         let (client, id) = (self.number, id.or(name));

@@ -75,7 +75,7 @@ pub enum CostError {
 const TURN: Duration = Duration::from_micros(10);
 
 /// The time limit for an answer, in virtual time.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The capacity of a role's queue, in datagrams.
 const QUEUE: usize = 1 << 20;
@@ -103,7 +103,8 @@ impl Cluster {
     fn new(
         config: &ClusterConfig,
         folder: &Path,
-        (clock, net): (&VirtualClock, &Net),
+        clock: &VirtualClock,
+        net: &Net,
     ) -> Result<Self, CostError> {
         let mut roles: BTreeMap<Place, Role> = BTreeMap::new();
         for (number, member) in (1..).zip(&config.members) {
@@ -228,14 +229,14 @@ pub fn measure(commands: &Commands, folder: &Path) -> Result<Cost, CostError> {
     let config: ClusterConfig = ClusterConfig::sample("cost", members, 7101)?.parse()?;
     let clock = VirtualClock::default();
     let net = Net::new(&config, None);
-    let cluster = Arc::new(Mutex::new(Cluster::new(&config, folder, (&clock, &net))?));
+    let cluster = Arc::new(Mutex::new(Cluster::new(&config, folder, &clock, &net)?));
     let link = ClientLink(cluster, End::new(&clock, &net, Holder::Writer));
     let net = ClientNet::over(Box::new(link.clone()), &config, environment(&clock, 0));
     let mut clients = LoadGenerator::over(Arc::new(net), &config, clients)?;
     let mut ask = |numbers: Range<u64>| -> Result<Cost, CostError> {
         let puts = numbers.map(|number| put(number, KEYS, value)).collect::<Result<Vec<_>, _>>()?;
         let (began, (worked, datagrams)) = (Instant::now(), link.cluster().so_far());
-        let puts = clients.run(puts, PATIENCE, |_| {})?.done;
+        let puts = clients.run(puts, TIMEOUT, |_| {})?.done;
         let (took, (worked_now, datagrams_now)) = (began.elapsed(), link.cluster().so_far());
         let (worked, each) = (worked_now - worked, 1.0 / puts.max(1) as f64);
         Ok(Cost {

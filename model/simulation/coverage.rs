@@ -14,8 +14,8 @@ use serde::Serialize;
 
 use super::network::Links;
 use super::scenario::{Time, magnitude, network};
+use crate::model::checker::engine::local_states::{LocalStateId, Start, State, Steps};
 use crate::model::checker::engine::run::RunStep;
-use crate::model::checker::engine::situations::{SituationId, Start, State, Steps};
 use crate::model::checker::engine::swarm::{CRASH_ONE_IN, any_step};
 use crate::model::checker::engine::universe::{DiskModel, Stimulus, Universe};
 use crate::model::paxos::error::CheckError;
@@ -136,8 +136,8 @@ impl Timing {
         &mut self,
         universe: &Universe<Node<Paxos>>,
         random: &mut Rng,
-        next: Vec<(RunStep, SituationId)>,
-    ) -> Option<(RunStep, SituationId)> {
+        next: Vec<(RunStep, LocalStateId)>,
+    ) -> Option<(RunStep, LocalStateId)> {
         let time = |step: &RunStep| (step.actor, step.stimulus);
         // A timer gets a new time if it was set again, or if its actor restarted.
         let possible: FxHashSet<_> = next.iter().map(|(step, _)| time(step)).collect();
@@ -149,7 +149,7 @@ impl Timing {
                 self.due.insert(time(step), at);
             }
         }
-        let due = |(step, _): &(RunStep, SituationId)| self.due.get(&time(step)).copied();
+        let due = |(step, _): &(RunStep, LocalStateId)| self.due.get(&time(step)).copied();
         let first = next.iter().filter_map(due).min()?;
         let now = next.iter().filter(|it| due(it) == Some(first));
         let (cut, whole): (Vec<_>, Vec<_>) = now.copied().partition(|(step, _)| step.cut.is_some());

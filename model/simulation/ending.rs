@@ -24,7 +24,7 @@ use crate::model::lab::chaos::workload::StoreWorkload;
 use crate::net::pump::BATCH;
 use crate::paxos::leader::{self, Stance};
 use crate::paxos::{Decree, Instance, State};
-use crate::storage::recording::{LIVES, LifeName};
+use crate::storage::recording::{INCARNATIONS, RecordingName};
 
 /// If leaders remember each client for at least this number of instances, no leader forgets a client that is waiting
 /// for an answer.
@@ -135,10 +135,12 @@ impl World<'_> {
         let replay =
             Replay::new(&self.config, &[folder], TraceLevel::Nothing).map_err(Failure::new)?;
         let mut replay = replay.within(Environment::new(clock, random, Arc::new(disks)));
-        // A life that begins with a snapshot is not recorded, and pushes out an earlier one.
+        // An incarnation that begins with a snapshot is not recorded, and pushes out an earlier one.
         let files = self.recordings.files();
-        let has_first_lives =
-            files.keys().filter_map(|it| LifeName::parse(it)).all(|it| it.life <= LIVES);
+        let has_first_lives = files
+            .keys()
+            .filter_map(|it| RecordingName::parse(it))
+            .all(|it| it.incarnation <= INCARNATIONS);
         match replay.go_on(None).map_err(Failure::new)? {
             Replayed { failure: Some(words), .. } => {
                 Err(Failure::new(format!("in a replay, {words}")))
@@ -270,8 +272,9 @@ impl World<'_> {
         missed.or_else(|| self.lost_vote())
     }
 
-    /// The first instance whose decree the primary can still give to an acceptor. After a restart, it has none from before
-    /// its snapshot. Leaders that have skipped this snapshot keep the trim point lower, until the next one is due.
+    /// The first instance whose decree the primary can still give to an acceptor. After a restart, it has none from
+    /// before its snapshot. Leaders that have skipped this snapshot keep the trim point lower, until the next one is
+    /// due.
     fn first_at_primary(&self) -> Instance {
         let primary = self.leaders().flatten().find(|it| it.is_current());
         primary.map(|it| it.learner().trimmed()).unwrap_or_default()

@@ -82,8 +82,7 @@ impl Fault {
                     };
                     match (mistake, file.members.len()) {
                         (Mistake::OlderCopy, 3) => {
-                            let hidden =
-                                Fault::hide_copy((*member, other), (now, lasts), delay / 20);
+                            let hidden = Fault::hide_copy(*member, other, now, lasts, delay / 20);
                             all.extend(hidden);
                         }
                         _ => {
@@ -182,8 +181,10 @@ impl Fault {
     /// while the member saves more. When the member starts from the copy, the third member comes back, and the member
     /// `other`, which knows what is missing, is paused.
     fn hide_copy(
-        (member, other): (usize, usize),
-        (now, lasts): (Time, Time),
+        member: usize,
+        other: usize,
+        now: Time,
+        lasts: Time,
         moment: Time,
     ) -> [Planned; 3] {
         let third = 3 - member - other;

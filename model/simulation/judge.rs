@@ -279,7 +279,7 @@ impl Judge {
                 }
                 Message::Promise { ballot, from, votes, next, .. } => {
                     votes.iter().try_for_each(|vote| self.was_saved(step.by, vote))?;
-                    self.promised(step.by, ballot, (from, next, votes))?;
+                    self.promised(step.by, ballot, from, next, votes)?;
                 }
                 _ => {}
             }
@@ -341,7 +341,7 @@ impl Judge {
             before.extend(self.told(ballot, at));
         }
         let case = Case { before, now };
-        let judged = self.cases.judge(case, (at, &place.decrees));
+        let judged = self.cases.judge(case, at, &place.decrees);
         judged.map_err(|broken| Failure::of(at, broken))?;
         if let Some(place) = self.places.get_mut(&at)
             && !matches!(now, Act::Told(..))
@@ -367,7 +367,9 @@ impl Judge {
         &mut self,
         by: Id,
         ballot: Ballot,
-        (from, next, votes): (Instance, Option<Instance>, Vec<Vote>),
+        from: Instance,
+        next: Option<Instance>,
+        votes: Vec<Vote>,
     ) -> Result<(), Failure> {
         let Some(acceptor) = self.members.acceptor_at(by) else { return Ok(()) };
         let named = votes.into_iter().map(|vote| {
@@ -539,11 +541,7 @@ impl Cases {
 
     /// Judges a case at the instance `at`, where `decrees` lists the decrees by number. The function describes
     /// violations with the rounds and decrees of the run, not with the renumbered ones of the case.
-    fn judge(
-        &mut self,
-        case: Case,
-        (at, decrees): (Instance, &[Decree]),
-    ) -> Result<(), Vec<Broken>> {
+    fn judge(&mut self, case: Case, at: Instance, decrees: &[Decree]) -> Result<(), Vec<Broken>> {
         let (case, rounds) = case.in_few_rounds();
         let members = &self.members;
         let judge = |case: &Case, most| violations(members, case, (Instance(0), &stand_in), most);
@@ -590,7 +588,7 @@ mod tests {
     use stateright::actor::Id;
 
     use super::*;
-    use crate::paxos::{Quorums, Run};
+    use crate::paxos::{Batch, Quorums};
 
     fn ballot(round: u32) -> Ballot {
         Ballot { round, leader: LeaderId(0) }
@@ -611,7 +609,7 @@ mod tests {
         };
         let decrees = [stand_in(1)];
         let mut judge = |before: &[Act], now| {
-            cases.judge(Case { before: before.to_vec(), now }, (Instance(0), &decrees))
+            cases.judge(Case { before: before.to_vec(), now }, Instance(0), &decrees)
         };
         for round in [1, 7] {
             let (all, vote) = (all(round), Act::Voted(first, ballot(round), 1));
@@ -649,7 +647,7 @@ mod tests {
 
         let proposes = |vote: &Vote| Step {
             by: follower,
-            said: vec![Message::Accept(Run::of(vote.clone()))],
+            said: vec![Message::Accept(Batch::of(vote.clone()))],
             ..Step::default()
         };
         let again = Vote { ballot: Ballot { round: 9, leader: LeaderId(1) }, ..vote };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::wire::authenticator::Guard;
+use crate::wire::authenticator::Authenticator;
 use crate::wire::keys::{Access, Key, Keyring, Keys, Quota};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +49,7 @@ impl Holder {
     }
 
     /// The guard of a socket with this name. The holder has the keys that its key file would have.
-    pub(super) fn guard(self, name: u64) -> Guard {
+    pub(super) fn guard(self, name: u64) -> Authenticator {
         let known = match self {
             Holder::Member => &[self, Holder::Writer, Holder::Tenant, Holder::Reader][..],
             _ => &[self],
@@ -67,6 +67,6 @@ impl Holder {
             is_required: self != Holder::Nobody,
             ..Keys::default()
         });
-        Guard::new(Arc::new(keyring), name, self == Holder::Member)
+        Authenticator::new(Arc::new(keyring), name, self == Holder::Member)
     }
 }

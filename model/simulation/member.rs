@@ -211,7 +211,9 @@ pub(super) fn base() -> &'static Path {
 
 impl Member {
     pub(super) fn new(
-        (name, machine, seed): (&str, Machine, u64),
+        name: &str,
+        machine: Machine,
+        seed: u64,
         config: &ClusterConfig,
         Net { places, fault, .. }: &Net,
         recordings: &Disk,
@@ -281,7 +283,8 @@ impl Member {
             role.running = Some(role.run(
                 prepared,
                 start,
-                (self.joins_with.as_ref().unwrap_or(start.config), self.speaks),
+                self.joins_with.as_ref().unwrap_or(start.config),
+                self.speaks,
             )?);
         }
         self.is_up = true;
@@ -374,7 +377,8 @@ impl Role {
         &self,
         mut prepared: Prepared<Node, DiskJournal>,
         start: &Start<'_>,
-        (config, speaks): (&ClusterConfig, u8),
+        config: &ClusterConfig,
+        speaks: u8,
     ) -> Result<Running, Stop> {
         let (fault, end) = (start.net.fault, End::new(&self.clock, start.net, Holder::Member));
         if start.records {
@@ -453,8 +457,8 @@ impl Journal for SimulatedJournal {
         if self.marks_starts { self.journal.mark_start() } else { Ok(()) }
     }
 
-    fn age(&self) -> u64 {
-        self.journal.age()
+    fn entry_count(&self) -> u64 {
+        self.journal.entry_count()
     }
 
     fn invariants(&self) -> Invariants {

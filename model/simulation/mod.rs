@@ -209,7 +209,8 @@ impl Simulator {
     /// false.
     pub fn hunt(
         &mut self,
-        (first, options): (u64, &Options),
+        first: u64,
+        options: &Options,
         mut may_go_on: impl FnMut() -> bool,
     ) -> Option<Found> {
         let (mut runs, mut time) = (0, Duration::ZERO);

@@ -25,7 +25,7 @@ use crate::net::udp::{self, Transport};
 use crate::paxos::Instance;
 use crate::paxos::limits::MAX_DATAGRAM;
 use crate::storage::snapshots::Transfer;
-use crate::wire::authenticator::{Guard, room, untagged};
+use crate::wire::authenticator::{Authenticator, room, untagged};
 use crate::wire::datagram::Datagram;
 use crate::wire::fragments::Assembly;
 use crate::wire::keys::Quota;
@@ -130,7 +130,7 @@ pub(super) struct End(Arc<Inner>);
 struct Inner {
     clock: VirtualClock,
     net: Net,
-    guard: Guard,
+    guard: Authenticator,
     quota: Option<Arc<Quota>>,
     boxes: Mutex<Boxes>,
 }
@@ -155,7 +155,7 @@ impl End {
     pub(super) fn new(clock: &VirtualClock, net: &Net, holder: Holder) -> Self {
         let guard = match &net.sockets {
             Some(sockets) => holder.guard(sockets.fetch_add(1, Ordering::Relaxed)),
-            None => Guard::new(Arc::default(), 0, holder == Holder::Member),
+            None => Authenticator::new(Arc::default(), 0, holder == Holder::Member),
         };
         let (clock, mut net) = (clock.clone(), net.clone());
         if net.fault == Some(ShellFault::FragmentsNeeded) {
@@ -370,7 +370,9 @@ pub(super) fn messages_in<M: Framed>(sent: &[Sent]) -> Vec<M> {
         let bytes = untagged(bytes);
         let Ok(opened) = open(bytes) else { continue };
         let whole = match opened.kind {
-            Kind::Part => assembly.add(address(*to).into(), &opened, Instant::now()).ok().flatten(),
+            Kind::Fragment => {
+                assembly.add(address(*to).into(), &opened, Instant::now()).ok().flatten()
+            }
             _ => Some(bytes.to_vec()),
         };
         let opened = whole.as_deref().and_then(|whole| open(whole).ok());

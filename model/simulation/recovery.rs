@@ -50,7 +50,8 @@ impl Rehearsals {
     /// Judges the copies from within a turn, and then the disk itself if the turn has changed the names of files.
     pub(super) fn after_turn(
         &mut self,
-        (home, role): (&Home<'_>, &Role),
+        home: &Home<'_>,
+        role: &Role,
         before: &Glance,
         copies: Copies,
     ) -> Result<(), Failure> {

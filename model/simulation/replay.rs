@@ -28,7 +28,9 @@ use crate::paxos::{
     Acceptor, Ballot, Instance, Leader, MembersError, Message, Node, Record, Reductions, Role,
     Saving, Setup, Standing, State, Storage, Switch, Vote,
 };
-use crate::storage::recording::{Block, Digest, Input, LifeName, MOST, RecordingError};
+use crate::storage::recording::{
+    Digest, MOST, RecordedBlock, RecordedInput, RecordingError, RecordingName,
+};
 
 #[derive(Debug, thiserror::Error)]
 pub enum ReplayError {
@@ -62,7 +64,7 @@ pub enum ReplayError {
 
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Replayed {
-    /// The number of replayed lives, where each start of a role begins a new life.
+    /// The number of replayed incarnations, where each start of a role begins a new incarnation.
     pub lives: u64,
     /// The number of replayed inputs, each of which causes one step of an actor.
     pub steps: u64,
@@ -91,13 +93,13 @@ pub struct Replay {
     failure: Option<Failure>,
 }
 
-/// A role during one of its lives, each of which lasts from one start of the role to the next.
+/// A role during one of its incarnations, each of which lasts from one start of the role to the next.
 #[derive(Debug)]
 struct Playing {
     actor: Watched,
     state: Option<Cow<'static, State>>,
     found: Storage,
-    /// The records that the role had saved before this life; `None` if no recording shows them.
+    /// The records that the role had saved before this incarnation; `None` if no recording shows them.
     before: Option<Saved>,
     /// The votes that the role found on disk, but that are missing from all recordings.
     news: Vec<Vote>,
@@ -142,8 +144,8 @@ impl Saved {
                 let is_trimmed = self.standing.trimmed().is_some_and(|until| *instance < until);
                 is_trimmed || self.votes.get(instance).is_some_and(|last| last >= ballot)
             }
-            Record::VotedRun(run) => run.votes().all(|vote| self.covers(&Record::Voted(vote))),
-            // No recorded life begins with a snapshot.
+            Record::VotedBatch(run) => run.votes().all(|vote| self.covers(&Record::Voted(vote))),
+            // No recorded incarnation begins with a snapshot.
             Record::Snapshot(_) => false,
             _ => {
                 let mut both = self.standing.clone();
@@ -292,7 +294,7 @@ impl Replay {
             let next = self.tapes.get_mut(&party).and_then(Tape::take);
             let Some((at, item)) = next else { break };
             let played = match item {
-                Item::Input(input) => self.play((party, at), input),
+                Item::Input(input) => self.play(party, at, input),
                 Item::End(digest) => self.compare(party, digest),
             };
             if let Err(failure) = played {
@@ -322,10 +324,10 @@ impl Replay {
     /// True if the replay has already reached everything on which the role's next input depends.
     fn is_explained(&self, party: Party) -> bool {
         match self.tapes.get(&party).and_then(Tape::next) {
-            Some((_, Item::Input(Input::Heard(from, message)))) => {
+            Some((_, Item::Input(RecordedInput::Heard(from, message)))) => {
                 self.unrecorded((Party::of(id_of(*from)), party), message).is_some()
             }
-            Some((_, Item::Input(Input::Start(_)))) => self
+            Some((_, Item::Input(RecordedInput::Start(_)))) => self
                 .playing
                 .get(&party)
                 .is_none_or(|it| it.news.iter().all(|it| self.judge.knows(it))),
@@ -350,8 +352,8 @@ impl Replay {
         votes.iter().all(is_left).then_some(votes)
     }
 
-    fn play(&mut self, (party, at): (Party, Duration), input: Input) -> Result<(), Failure> {
-        if let Input::Heard(from, message) = &input {
+    fn play(&mut self, party: Party, at: Duration, input: RecordedInput) -> Result<(), Failure> {
+        if let RecordedInput::Heard(from, message) = &input {
             let by = id_of(*from);
             match self.unrecorded((Party::of(by), party), message) {
                 Some(voted) => {
@@ -367,7 +369,7 @@ impl Replay {
                 }
             }
         }
-        let Some(effects) = self.step((party, at), input)? else { return Ok(()) };
+        let Some(effects) = self.step(party, at, input)? else { return Ok(()) };
         for effect in effects.iter() {
             if let Command::Send(to, message) = effect {
                 self.sent.add((party, Party::of(*to)), message);
@@ -395,13 +397,14 @@ impl Replay {
     /// Passes an input to an actor. Returns the effects, or `None` if the actor takes no step.
     fn step(
         &mut self,
-        (party, at): (Party, Duration),
-        input: Input,
+        party: Party,
+        at: Duration,
+        input: RecordedInput,
     ) -> Result<Option<Out<Watched>>, Failure> {
         let mut out = Out::new();
         match input {
-            Input::Life(..) => self.begin_life(party),
-            Input::Start(_) => self.judge_disk(party).inspect_err(|_| {
+            RecordedInput::Incarnation(..) => self.begin_incarnation(party),
+            RecordedInput::Start(_) => self.judge_disk(party).inspect_err(|_| {
                 self.tracer.event(at, || format!("{party} starts, and finds its disk"));
             })?,
             _ => {}
@@ -409,7 +412,7 @@ impl Replay {
         let Some(playing) = self.playing.get_mut(&party) else { return Ok(None) };
         let actor = playing.actor.clone();
         match (input, &mut playing.state) {
-            (Input::Found(records), _) => {
+            (RecordedInput::Found(records), _) => {
                 if let Some(before) = &playing.before {
                     let news = records.iter().filter(|record| !before.covers(record));
                     playing.news.extend(news.flat_map(Record::votes));
@@ -417,37 +420,42 @@ impl Replay {
                 playing.found.0.extend(records);
                 return Ok(None);
             }
-            (Input::Start(has_storage), state) => {
+            (RecordedInput::Start(has_storage), state) => {
                 let found = std::mem::take(&mut playing.found);
                 let storage = has_storage.then_some(found);
                 *state = Some(Cow::Owned(actor.on_start(actor.id, &storage, &mut out)));
             }
-            (Input::Heard(from, message), Some(state)) => {
+            (RecordedInput::Heard(from, message), Some(state)) => {
                 let from = id_of(from);
                 if !actor.admits(from, &message) {
                     return Ok(None);
                 }
                 actor.on_admitted(state, from, message, &mut out);
             }
-            (Input::TimedOut(timer), Some(state)) => {
+            (RecordedInput::TimedOut(timer), Some(state)) => {
                 actor.on_timeout(actor.id, state, &timer, &mut out);
             }
-            (version @ (Input::Blocks | Input::Contact), _) => {
+            (version @ (RecordedInput::Blocks | RecordedInput::Contact), _) => {
                 let node = self.nodes.get(&party).map(|node| as_recorded(node, Some(&version)));
                 playing.actor.node = node.unwrap_or(actor.node);
                 return Ok(None);
             }
-            (Input::Full, state) => {
+            (RecordedInput::Full, state) => {
                 (*state, playing.before) = (None, None);
                 return Ok(None);
             }
-            (Input::Life(..) | Input::Heard(..) | Input::TimedOut(_), _) => return Ok(None),
+            (
+                RecordedInput::Incarnation(..)
+                | RecordedInput::Heard(..)
+                | RecordedInput::TimedOut(_),
+                _,
+            ) => return Ok(None),
         }
         self.replayed.steps += 1;
         Ok(Some(out))
     }
 
-    fn begin_life(&mut self, party: Party) {
+    fn begin_incarnation(&mut self, party: Party) {
         let Some(node) = self.nodes.get(&party).map(|node| as_recorded(node, None)) else { return };
         let (id, record) =
             (party.id().unwrap_or_default(), StepLog::new(self.tracer.level(), None));
@@ -491,7 +499,7 @@ impl Replay {
 }
 
 /// The same node, with the settings of the version whose recordings have this input after the start.
-fn as_recorded(node: &Node<ActiveRules>, version: Option<&Input>) -> Node<ActiveRules> {
+fn as_recorded(node: &Node<ActiveRules>, version: Option<&RecordedInput>) -> Node<ActiveRules> {
     let mut role = node.role().clone();
     if let Role::Leader(Leader { setup, .. }) | Role::Acceptor(Acceptor { setup, .. }) = &mut role {
         let reductions = Reductions::NONE.without(&[Switch::QuorumChecks, Switch::Audits]);
@@ -501,7 +509,7 @@ fn as_recorded(node: &Node<ActiveRules>, version: Option<&Input>) -> Node<Active
                 let reductions = reductions.without(&[Switch::Blocks]);
                 Arc::new(Setup { reductions, trims: 8 * 1024, ..of_0_1_2 })
             }
-            Some(Input::Blocks) => Arc::new(of_0_1_2),
+            Some(RecordedInput::Blocks) => Arc::new(of_0_1_2),
             Some(_) => return node.clone(),
         };
     }
@@ -513,17 +521,17 @@ fn as_recorded(node: &Node<ActiveRules>, version: Option<&Input>) -> Node<Active
 struct Tape {
     role: String,
     cluster: [u8; 16],
-    /// Which of the role's lives is being read, and how many bytes of its recording have been read.
-    life: (u64, usize),
+    /// Which of the role's incarnations is being read, and how many bytes of its recording have been read.
+    incarnation: (u64, usize),
     items: VecDeque<(Duration, Item)>,
-    /// Hashes of the votes that the role will find on disk when its next life begins. The hashes are known only between
-    /// the end of a life and the next start of the role.
+    /// Hashes of the votes that the role will find on disk when its next incarnation begins. The hashes are known only
+    /// between the end of an incarnation and the next start of the role.
     left: FxHashSet<u64>,
 }
 
 #[derive(Debug)]
 enum Item {
-    Input(Input),
+    Input(RecordedInput),
     /// The end of a block of recorded inputs, with a hash of the effects of these inputs.
     End(u64),
 }
@@ -532,7 +540,7 @@ impl Tape {
     fn new(cluster: &ClusterIdentity, party: Party) -> Self {
         let role = cluster.role_name(party).replace('/', ".");
         let (items, left) = (VecDeque::new(), FxHashSet::default());
-        Tape { role, cluster: cluster.digest().0, life: (0, 0), items, left }
+        Tape { role, cluster: cluster.digest().0, incarnation: (0, 0), items, left }
     }
 
     /// Reads what a role has recorded in a folder since the last call.
@@ -543,29 +551,29 @@ impl Tape {
             |source| ReplayError::Read { path, source }
         };
         let names = folder.names().map_err(failed(path))?;
-        let own = names.iter().filter_map(|name| LifeName::parse(name));
-        let mut own: Vec<LifeName> = own.filter(|name| name.role == self.role).collect();
-        own.retain(|name| name.life >= self.life.0);
+        let own = names.iter().filter_map(|name| RecordingName::parse(name));
+        let mut own: Vec<RecordingName> = own.filter(|name| name.role == self.role).collect();
+        own.retain(|name| name.incarnation >= self.incarnation.0);
         own.sort_unstable();
         for name in own {
             let file = name.to_string();
             // A recording may be followed by a mark that its size limit was reached.
             let bytes = folder.read(&file, MOST + 64).map_err(failed(&path.join(&file)))?;
-            let known = if name.life == self.life.0 { self.life.1 } else { 0 };
+            let known = if name.incarnation == self.incarnation.0 { self.incarnation.1 } else { 0 };
             let mut rest = bytes.get(known..).unwrap_or_default();
-            while let Some(block) = Block::next(&mut rest)
+            while let Some(block) = RecordedBlock::next(&mut rest)
                 .map_err(|source| ReplayError::Recording { path: path.join(&file), source })?
             {
-                if let Some(Input::Life(cluster, _)) = block.inputs.first()
+                if let Some(RecordedInput::Incarnation(cluster, _)) = block.inputs.first()
                     && *cluster != self.cluster
                 {
                     return Err(ReplayError::OtherCluster { path: path.join(&file) });
                 }
-                let Block { at, digest, inputs } = block;
+                let RecordedBlock { at, digest, inputs } = block;
                 self.items.extend(inputs.into_iter().map(|input| (at, Item::Input(input))));
                 self.items.push_back((at, Item::End(digest)));
             }
-            self.life = (name.life, bytes.len() - rest.len());
+            self.incarnation = (name.incarnation, bytes.len() - rest.len());
         }
         self.look_ahead();
         Ok(())
@@ -581,21 +589,21 @@ impl Tape {
         taken
     }
 
-    /// True if the role finds this vote on disk when its next life begins. The recording of the previous life may lack
-    /// a vote that is on disk.
+    /// True if the role finds this vote on disk when its next incarnation begins. The recording of the previous
+    /// incarnation may lack a vote that is on disk.
     fn has_left(&self, vote: &Vote) -> bool {
         self.left.contains(&FxBuildHasher.hash_one(vote))
     }
 
     fn look_ahead(&mut self) {
         match self.items.front() {
-            Some((_, Item::Input(Input::Life(..)))) => self.left.clear(),
-            // Until the replay reaches the next start, these votes may explain messages from the previous life.
-            Some((_, Item::Input(Input::Found(_) | Input::Start(_)))) => return,
+            Some((_, Item::Input(RecordedInput::Incarnation(..)))) => self.left.clear(),
+            // Until the replay reaches the next start, these votes may explain messages from the previous incarnation.
+            Some((_, Item::Input(RecordedInput::Found(_) | RecordedInput::Start(_)))) => return,
             _ => return self.left.clear(),
         }
         let found = self.items.iter().skip(1).map_while(|(_, item)| match item {
-            Item::Input(Input::Found(records)) => Some(records),
+            Item::Input(RecordedInput::Found(records)) => Some(records),
             _ => None,
         });
         let votes = found.flatten().flat_map(Record::votes);
@@ -627,10 +635,10 @@ mod tests {
         }
     }
 
-    /// The replay must know the last votes of a life before the next life starts, because other roles may have received
-    /// these votes.
+    /// The replay must know the last votes of an incarnation before the next incarnation starts, because other roles
+    /// may have received these votes.
     #[test]
-    fn what_is_left_on_disk_is_known_until_the_next_life_starts() {
+    fn what_is_left_on_disk_is_known_until_the_next_incarnation_starts() {
         let scratch = Scratch::new(&std::env::temp_dir(), "tape").unwrap();
         let (party, cluster) = (Party::Acceptor(AcceptorId(0)), identity_of(&[("n1", true, true)]));
         let me = Me::new(party, Arc::new(cluster.clone()));
@@ -654,7 +662,8 @@ mod tests {
             known.push((is_end, tape.has_left(&vote)));
             tape.take();
         }
-        // The first life has a life mark, a start, its limits and an end. The second one also finds records.
+        // The first incarnation has an incarnation mark, a start, its limits and an end. The second one also finds
+        // records.
         let [no, yes, end] = [(false, false), (false, true), (true, false)];
         assert_eq!(known, [no, no, no, end, yes, yes, yes, no, end]);
     }

@@ -36,8 +36,8 @@ pub struct Scenario {
     pub load: Load,
     /// True if there is also a client that belongs to another cluster, but has the addresses of this cluster.
     pub has_stranger: bool,
-    /// The number of the member whose disk has no room for snapshots while there are faults, if there is such a member; `None` if no client makes
-    /// backups in this run.
+    /// The number of the member whose disk has no room for snapshots while there are faults, if there is such a member;
+    /// `None` if no client makes backups in this run.
     pub backups: Option<usize>,
     pub uses: Uses,
     /// The planned faults.
@@ -164,7 +164,7 @@ impl Machine {
 impl Network {
     /// Makes the network so slow, and the log so long, that a campaign takes longer than the default election timeout.
     /// Returns the number of log entries that exist before the run begins.
-    fn set_apart(&mut self, random: &mut Rng, (history, delay): (Range<u64>, Range<u64>)) -> u64 {
+    fn set_apart(&mut self, random: &mut Rng, history: Range<u64>, delay: Range<u64>) -> u64 {
         let history = random.u64(history);
         self.delay = Duration::from_millis(random.u64(delay));
         (self.jitter, self.late) = (self.delay / 4, 0);
@@ -186,9 +186,9 @@ impl Scenario {
         let mut settings = settings(random, &network);
         let kind = random.u8(..60);
         let mut past = match kind {
-            0 => network.set_apart(random, (15_000..30_000, 10..25)),
+            0 => network.set_apart(random, 15_000..30_000, 10..25),
             1..7 => magnitude(random, 1, 20_000),
-            7..10 => network.set_apart(random, (1_000..10_000, 40..55)),
+            7..10 => network.set_apart(random, 1_000..10_000, 40..55),
             _ => 0,
         };
         if matches!(kind, 0 | 7..10) {
@@ -278,7 +278,8 @@ impl Scenario {
         self.uses.recordings && self.past == 0 && !self.has_mistakes()
     }
 
-    /// False if a wall clock jumps in a run in which leaders may also miss each other. Keys may then expire at any time.
+    /// False if a wall clock jumps in a run in which leaders may also miss each other. Keys may then expire at any
+    /// time.
     pub(super) fn keeps_time(&self) -> bool {
         let steps = self.faults.iter().filter(|it| matches!(it.fault, Fault::Step(..))).count();
         let Network { lost, late, spoiled, .. } = self.network;

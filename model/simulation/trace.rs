@@ -329,7 +329,7 @@ impl StoryBuilder {
         let shown = StoryBuilder::around(self.at);
         let matters = |record: &&Record| match record.parts().1 {
             Record::In(..) | Record::Began(_) | Record::Released(_) => false,
-            Record::Voted(_) | Record::VotedRun(_) => {
+            Record::Voted(_) | Record::VotedBatch(_) => {
                 record.votes().any(|vote| shown.contains(&vote.instance))
             }
             Record::Trimmed(_) | Record::Snapshot(_) => false,

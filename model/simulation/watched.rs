@@ -234,7 +234,8 @@ impl Watched {
 
     fn saw(
         &self,
-        (submitted, cause): (Vec<Command>, Option<Cause>),
+        submitted: Vec<Command>,
+        cause: Option<Cause>,
         state: &State,
         mut effects: Out<Node<ActiveRules>>,
         out: &mut Out<Self>,
@@ -299,7 +300,7 @@ impl Actor for Watched {
         if self.fault == Some(ShellFault::TimerLost) {
             effects = Out::new();
         }
-        self.saw((Vec::new(), self.told(|| Cause::Start)), &state, effects, out);
+        self.saw(Vec::new(), self.told(|| Cause::Start), &state, effects, out);
         state
     }
 
@@ -307,7 +308,7 @@ impl Actor for Watched {
         let mut effects = Out::new();
         self.node.on_timeout(id, state, timer, &mut effects);
         let cause = self.told(|| Cause::Waited(*timer));
-        self.saw((Vec::new(), cause), state, effects, out);
+        self.saw(Vec::new(), cause, state, effects, out);
     }
 }
 
@@ -332,7 +333,7 @@ impl HostedActor for Watched {
             };
             let (heard, mut effects) = (submitted.first().and_then(heard), Out::new());
             self.node.on_requests(state, src, commands, &mut effects);
-            self.saw((submitted, heard), state, effects, out);
+            self.saw(submitted, heard, state, effects, out);
         }
     }
 
@@ -349,6 +350,6 @@ impl HostedActor for Watched {
         let heard = self.told(|| Cause::Heard(Party::of(src), message.clone()));
         let mut effects = Out::new();
         self.node.on_admitted(state, src, message, &mut effects);
-        self.saw((submitted, heard), state, effects, out);
+        self.saw(submitted, heard, state, effects, out);
     }
 }

@@ -129,7 +129,7 @@ fn machines(
     recordings: &Disk,
 ) -> Result<Vec<Member>, MemberError> {
     let new = all.members.iter().zip(&scenario.machines).map(|(member, machine)| {
-        Member::new((&member.name, *machine, scenario.seed), all, net, recordings)
+        Member::new(&member.name, *machine, scenario.seed, all, net, recordings)
     });
     let mut members = new.collect::<Result<Vec<_>, _>>()?;
     members
@@ -355,7 +355,8 @@ impl<'s> World<'s> {
         self.turns += 1;
         let steps = record.take_steps();
         self.judge_steps(
-            (number, by),
+            number,
+            by,
             if turned.is_ok() { steps } else { Step::cut_off(steps, &sent) },
         )?;
         record.traffic(|traffic| self.carrier.judge(by, traffic))?;
@@ -367,7 +368,7 @@ impl<'s> World<'s> {
             if Moment::Choice.lies_between(&before, &after) {
                 self.judge_memory((number, index))?;
             }
-            self.judge_disk((number, index), (&before, &after), copies)?;
+            self.judge_disk(number, index, &before, &after, copies)?;
             self.ambush(number, &before, &after)?;
             if has_more || deadline.is_some() {
                 self.wake(place, next);
@@ -377,7 +378,7 @@ impl<'s> World<'s> {
         turned.or_else(|error| self.has_ended(number, error.into()))
     }
 
-    fn judge_steps(&mut self, (member, by): (usize, Id), steps: Vec<Step>) -> Result<(), Failure> {
+    fn judge_steps(&mut self, member: usize, by: Id, steps: Vec<Step>) -> Result<(), Failure> {
         for step in steps.into_iter().map(|step| Step { by, ..step }) {
             let name = || self.members.get(member).map(|it| it.name.clone()).unwrap_or_default();
             self.tracer.step(self.now, name, &step);
@@ -396,8 +397,10 @@ impl<'s> World<'s> {
     /// Judges what a turn has left on a role's disk. `copies` are from within a turn that is rehearsed.
     fn judge_disk(
         &mut self,
-        (number, index): (usize, usize),
-        (before, after): (&Glance, &Glance),
+        number: usize,
+        index: usize,
+        before: &Glance,
+        after: &Glance,
         copies: Copies,
     ) -> Result<(), Failure> {
         if copies.is_empty() && before.trimmed == after.trimmed {
@@ -412,7 +415,7 @@ impl<'s> World<'s> {
         if before.trimmed < after.trimmed {
             home.judge_trim(before, after)?;
         }
-        self.rehearsals.after_turn((&home, role), before, copies)
+        self.rehearsals.after_turn(&home, role, before, copies)
     }
 
     fn trace_member(&mut self, member: usize, words: &str) {

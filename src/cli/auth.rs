@@ -9,7 +9,7 @@ use humantime::format_rfc3339_seconds;
 use serde_json::json;
 
 use super::config::{ConfigFile, duration};
-use super::output::{self, Ended, Verdict, fail, fail_by, grouped, say, table};
+use super::output::{self, Exit, Verdict, fail, fail_by, grouped, say, table};
 use crate::config::check_name;
 use crate::config::key_file::{KeyEntry, KeyFile};
 use crate::text::unknown;
@@ -104,13 +104,13 @@ const TIME_TO_COPY: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, Parser)]
 struct Overlap {
-    /// The time that you need to copy the files to all members and clients. Then all send with the new keys. After as long
-    /// again, they accept nothing else. Their clocks must differ by less than this.
+    /// The time that you need to copy the files to all members and clients. Then all send with the new keys. After as
+    /// long again, they accept nothing else. Their clocks must differ by less than this.
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = duration)]
     overlap: Duration,
 }
 
-pub(super) fn run(Args { action }: &Args) -> Ended {
+pub(super) fn run(Args { action }: &Args) -> Exit {
     use Action::{Add, Export, Init, List, Remove, Rotate};
     let (List { file, .. }
     | Init { file, .. }
@@ -131,8 +131,8 @@ pub(super) fn run(Args { action }: &Args) -> Ended {
         Add { name, role, valid, prefix, quota, .. } => {
             let quota =
                 Quota::new(*role, prefix.clone(), *quota).map_err(fail_by(Verdict::BadUse))?;
-            // Members must not send with it before all have it. So it comes first in the file, or begins later if it has
-            // the name that they prefer.
+            // Members must not send with it before all have it. So it comes first in the file, or begins later if it
+            // has the name that they prefer.
             let is_preferred = *role == Access::Member && name == role.name();
             let until = valid.map(|valid| now + valid);
             KeyEntry::draw(name, *role, is_preferred.then(|| now + TIME_TO_COPY))
@@ -193,7 +193,7 @@ fn read(path: &Path, action: &Action) -> Result<KeyFile, String> {
     }
 }
 
-fn write(keys: &KeyFile, path: &Path) -> Ended {
+fn write(keys: &KeyFile, path: &Path) -> Exit {
     let shown = path.display();
     keys.write(path).map_err(|error| {
         fail(format_args!("cannot write {shown}: {error}"), Verdict::NotWritten)
@@ -202,7 +202,7 @@ fn write(keys: &KeyFile, path: &Path) -> Ended {
     Ok(Verdict::Holds)
 }
 
-fn export(mut keys: KeyFile, name: &str, to: &Path) -> Ended {
+fn export(mut keys: KeyFile, name: &str, to: &Path) -> Exit {
     if to.exists()
         && !KeyFile::read(to).is_ok_and(|old| old.entries.iter().all(|entry| entry.name == name))
     {

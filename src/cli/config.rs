@@ -96,7 +96,7 @@ impl ConfigFile {
 
 /// The addresses of a member that is not in the file, or has moved.
 #[derive(Debug, Default, Args)]
-pub(crate) struct Addresses {
+pub(crate) struct AddressArgs {
     /// The name or the address of the member's machine, if the file lacks the member or has another machine.
     #[arg(long, conflicts_with_all = ["leader", "acceptor"])]
     host: Option<String>,
@@ -115,7 +115,7 @@ fn host_and_port(text: &str) -> Result<Address, &'static str> {
     text.parse().map_err(|()| "say host:port, as in node4.example.org:7101")
 }
 
-impl Addresses {
+impl AddressArgs {
     /// The member with these addresses; `None` if none is given.
     pub(crate) fn member(
         &self,

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use clap::Parser;
 
-use super::output::{Bars, Ended, Verdict, fail, grouped, json, say, table, warn};
-use crate::demo::{Cluster, ClusterError, Config, Handle, Report, Runtime, run as run_demo};
+use super::output::{Bars, Exit, Verdict, fail, grouped, json, say, table, warn};
+use crate::demo::{
+    Cluster, ClusterError, Config, DemoMember, DemoReport, Runtime, run as run_demo,
+};
 use crate::paxos::Quorums;
 
 /// Run a cluster in one process, on UDP sockets of the loopback interface, and show that it orders commands.
@@ -82,7 +84,7 @@ impl Args {
     }
 }
 
-pub(super) fn run(args: &Args) -> Ended {
+pub(super) fn run(args: &Args) -> Exit {
     if args.failed() > args.acceptors {
         let (failed, all) = (args.failed(), args.acceptors);
         let error = format_args!("{failed} acceptors cannot fail, there are {all}");
@@ -108,12 +110,12 @@ pub(super) fn run(args: &Args) -> Ended {
 
 /// The addresses of all members, with up to three on a line. The addresses of each role start on a new line.
 fn members(cluster: &Cluster) -> String {
-    let member = |handle: &Handle| {
+    let member = |handle: &DemoMember| {
         let failed = if handle.has_failed() { " (failed)" } else { "" };
         format!("{} {}{failed}", handle.name, handle.address)
     };
     let width = cluster.handles.iter().map(|handle| member(handle).len()).max().unwrap_or_default();
-    let role = |handle: &Handle| handle.name.chars().next();
+    let role = |handle: &DemoMember| handle.name.chars().next();
     let roles = cluster.handles.chunk_by(|one, next| role(one) == role(next));
     let lines = roles.flat_map(|role| role.chunks(3)).map(|handles| {
         let padded = handles.iter().map(|handle| format!("{:width$}", member(handle)));
@@ -122,7 +124,7 @@ fn members(cluster: &Cluster) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-fn show(report: &Report) {
+fn show(report: &DemoReport) {
     let of = |count| format!("{} of {}", grouped(count), grouped(report.commands));
     let mut rows = vec![
         ("runtime", runtime(report.runtime).to_owned()),
@@ -169,7 +171,7 @@ fn show(report: &Report) {
     }
 }
 
-fn show_leaders(report: &Report) {
+fn show_leaders(report: &DemoReport) {
     let mut leaders = table(["leader", "decided", "digest of its history", ""], &[1]);
     for leader in &report.leaders {
         let primary = if leader.primary { "primary" } else { "" };

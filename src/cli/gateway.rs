@@ -10,7 +10,7 @@ use clap::Parser;
 
 use super::config::{ConfigFile, listen_at, seconds};
 use super::node::listen;
-use super::output::{Ended, Verdict, announce, fail, fail_by};
+use super::output::{Exit, Verdict, announce, fail, fail_by};
 use crate::client::SharedClient;
 use crate::config::{MAX_FILE, decode};
 use crate::gateway::{MAX_PASSWORD, serve};
@@ -44,7 +44,7 @@ pub(super) struct Args {
     file: ConfigFile,
 }
 
-pub(super) fn run(args: &Args) -> Ended {
+pub(super) fn run(args: &Args) -> Exit {
     let (config, address) =
         (args.file.read_for_client().map_err(fail_by(Verdict::BadUse))?, args.redis);
     if config.machine != Machine::Kv {

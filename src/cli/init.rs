@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::Parser;
 
 use super::bytes::for_shell;
-use super::output::{Ended, Verdict, fail, fail_by, grouped, say, warn};
+use super::output::{Exit, Verdict, fail, fail_by, grouped, say, warn};
 use super::snapshot::open;
 use crate::config::key_file::{KEY_FILE, KeyFile};
 use crate::config::sample::{begin_with, with_key_file};
@@ -67,12 +67,12 @@ pub(super) struct Layout {
 /// If the journals take at least this many MiB, the command prints a warning.
 const MUCH: usize = 512;
 
-pub(super) fn run(args: &Args) -> Ended {
+pub(super) fn run(args: &Args) -> Exit {
     found(&args.layout, args.state.as_deref())
 }
 
 /// Creates a cluster, which begins with the state in this file if there is one.
-pub(super) fn found(args: &Layout, state: Option<&Path>) -> Ended {
+pub(super) fn found(args: &Layout, state: Option<&Path>) -> Exit {
     check_name(&args.name, "a cluster, and of its folder").map_err(fail_by(Verdict::BadUse))?;
     let machines = machines(&args.hosts, args.port).map_err(fail_by(Verdict::BadUse))?;
     let text = match args.hosts.is_empty() {
@@ -113,7 +113,7 @@ pub(super) fn found(args: &Layout, state: Option<&Path>) -> Ended {
     if mebibytes >= MUCH {
         warn(format_args!("the journals take {} MiB of disk to begin with", grouped(mebibytes)));
     }
-    if let Err(error) = fill(&folder, (&text, !args.no_keys), state, (&config, here)) {
+    if let Err(error) = fill(&folder, &text, !args.no_keys, state, &config, here) {
         // This command has just created the folder, so the folder contains only incomplete files.
         let left = match fs::remove_dir_all(&folder) {
             Ok(()) => "nothing is left of it".to_owned(),
@@ -174,9 +174,11 @@ fn create_private(path: &Path) -> io::Result<File> {
 /// Writes the configuration file, the initial state of the cluster, and the journals of the members on this machine.
 fn fill(
     folder: &Path,
-    (text, has_keys): (&str, bool),
+    text: &str,
+    has_keys: bool,
     state: Option<&Path>,
-    (config, here): (&ClusterConfig, &[MemberConfig]),
+    config: &ClusterConfig,
+    here: &[MemberConfig],
 ) -> Result<(), String> {
     let cannot =
         |path: &Path, error: io::Error| format!("cannot write {}: {error}", path.display());

@@ -8,7 +8,7 @@ use std::{io, thread};
 use clap::Parser;
 use serde::Serialize;
 
-use super::output::{Ended, Verdict, fail_by, grouped, json, say, table, warn, with_options};
+use super::output::{Exit, Verdict, fail_by, grouped, json, say, table, warn, with_options};
 use crate::env::folder::Directory;
 use crate::membership::Membership;
 use crate::membership::names::{NamedBallot, NamedRecord, Names};
@@ -110,7 +110,7 @@ struct Contents {
     records: Option<Vec<NamedRecord>>,
 }
 
-pub(super) fn run(args: &Args) -> Ended {
+pub(super) fn run(args: &Args) -> Exit {
     let directories = journals(&args.directory).map_err(fail_by(Verdict::BadUse))?;
     let reports: Vec<Report> = directories.into_iter().map(|it| look(it, args.records)).collect();
     if args.json {
@@ -256,7 +256,7 @@ impl Counted {
             // Snapshots are in separate files.
             Record::Snapshot(_) => {}
             // A vote is also a promise.
-            Record::Voted(_) | Record::VotedRun(_) => {
+            Record::Voted(_) | Record::VotedBatch(_) => {
                 for Vote { instance, ballot, .. } in record.votes() {
                     self.votes += 1;
                     self.highest_promise = self.highest_promise.max(ballot);

@@ -11,7 +11,7 @@ use serde_bytes::ByteBuf;
 
 use super::bytes::{self, JsonBytes, for_terminal, quoted, word};
 use super::config::{ConfigFile, duration, seconds};
-use super::output::{Ended, Verdict, fail, fail_by, is_lost, json, say, say_bytes, warn};
+use super::output::{Exit, Verdict, fail, fail_by, is_lost, json, say, say_bytes, warn};
 use crate::client::driver::ClientError;
 use crate::client::{Client, RequestName};
 use crate::config::ClusterConfig;
@@ -22,7 +22,7 @@ use crate::paxos::{Answer, Done, Instance, Outcome, Unknown};
 
 /// The options of all commands that send a request.
 #[derive(Debug, Parser)]
-pub(super) struct Common {
+pub(super) struct RequestArgs {
     #[command(flatten)]
     file: ConfigFile,
     /// Wait at most this many seconds for the answer.
@@ -66,7 +66,7 @@ pub(super) struct PutArgs {
     #[command(flatten)]
     again: Again,
     #[command(flatten)]
-    common: Common,
+    common: RequestArgs,
 }
 
 /// Print the value of a key. The exit code is 1 if the key does not exist.
@@ -81,7 +81,7 @@ pub(super) struct GetArgs {
     /// The key: any bytes.
     key: OsString,
     #[command(flatten)]
-    common: Common,
+    common: RequestArgs,
 }
 
 /// Delete a key and its value. The exit code is 0 even if the key does not exist.
@@ -97,7 +97,7 @@ pub(super) struct DeleteArgs {
     #[command(flatten)]
     again: Again,
     #[command(flatten)]
-    common: Common,
+    common: RequestArgs,
 }
 
 /// Replace the value of a key if the key has the expected value (compare-and-set), and otherwise exit with code 1.
@@ -118,19 +118,19 @@ pub(super) struct CasArgs {
     #[command(flatten)]
     again: Again,
     #[command(flatten)]
-    common: Common,
+    common: RequestArgs,
 }
 
-pub(super) fn put(PutArgs { key, value, expire, again, common }: PutArgs) -> Ended {
+pub(super) fn put(PutArgs { key, value, expire, again, common }: PutArgs) -> Exit {
     let value = bytes::value(value).map_err(fail_by(Verdict::BadUse))?;
     set(bytes::of(key), value, None, (&expire, &again, &common))
 }
 
-pub(super) fn get(GetArgs { key, common }: GetArgs) -> Ended {
+pub(super) fn get(GetArgs { key, common }: GetArgs) -> Exit {
     run(&KvCommand::Get { key: bytes::of(key) }, None, &common)
 }
 
-pub(super) fn delete(DeleteArgs { key, expect, again, common }: DeleteArgs) -> Ended {
+pub(super) fn delete(DeleteArgs { key, expect, again, common }: DeleteArgs) -> Exit {
     let key = bytes::of(key);
     let command = KvCommand::Delete { key: key.clone() };
     let Some(condition) = expect.map(bytes::of).map(KvCondition::Equal) else {
@@ -144,7 +144,7 @@ pub(super) fn delete(DeleteArgs { key, expect, again, common }: DeleteArgs) -> E
     )
 }
 
-pub(super) fn cas(CasArgs { key, value, expect, expire, again, common }: CasArgs) -> Ended {
+pub(super) fn cas(CasArgs { key, value, expect, expire, again, common }: CasArgs) -> Exit {
     let (key, expected) = (bytes::of(key), expect.map(bytes::of));
     let value = bytes::value(value).map_err(fail_by(Verdict::BadUse))?;
     set(key, value, Some(expected), (&expire, &again, &common))
@@ -155,8 +155,8 @@ fn set(
     key: Bytes,
     value: Bytes,
     expected: Option<Option<Bytes>>,
-    (&Expire { expire }, again, common): (&Expire, &Again, &Common),
-) -> Ended {
+    (&Expire { expire }, again, common): (&Expire, &Again, &RequestArgs),
+) -> Exit {
     let condition = expected
         .clone()
         .map_or(KvCondition::Always, |it| it.map_or(KvCondition::Absent, KvCondition::Equal));
@@ -176,7 +176,12 @@ fn set(
 }
 
 /// Sends a batch that reads a key and then writes it, and shows the answer like that to `command`.
-fn run_batch(batch: &[KvOperation], command: &KvCommand, again: &Again, common: &Common) -> Ended {
+fn run_batch(
+    batch: &[KvOperation],
+    command: &KvCommand,
+    again: &Again,
+    common: &RequestArgs,
+) -> Exit {
     let payload = KvOperation::encode(batch).map_err(fail_by(Verdict::BadUse))?;
     let reading = |answer: &Answer| match (results(answer).as_slice(), answer) {
         ([KvResult::Value(found), KvResult::Changed(is_changed)], _) => {
@@ -213,31 +218,31 @@ pub(super) struct ProposeArgs {
     #[command(flatten)]
     again: Again,
     #[command(flatten)]
-    common: Common,
+    common: RequestArgs,
 }
 
-pub(super) fn propose(ProposeArgs { command, again, common }: ProposeArgs) -> Ended {
+pub(super) fn propose(ProposeArgs { command, again, common }: ProposeArgs) -> Exit {
     let payload = bytes::value(command).map_err(fail_by(Verdict::BadUse))?;
     let mut requester = Requester::new(&common)?;
     let machine = requester.config.machine;
     requester.send_and_show(&payload, Some(&again), &|answer| of_any(machine, answer))
 }
 
-fn run(command: &KvCommand, again: Option<&Again>, common: &Common) -> Ended {
+fn run(command: &KvCommand, again: Option<&Again>, common: &RequestArgs) -> Exit {
     let payload = command.encode().map_err(fail_by(Verdict::BadUse))?;
     Requester::new(common)?.send_and_show(&payload, again, &|answer| of_command(command, answer))
 }
 
 /// A client of the cluster, with the options of the command.
 struct Requester<'a> {
-    common: &'a Common,
+    common: &'a RequestArgs,
     config: ClusterConfig,
     client: Client,
 }
 
 impl<'a> Requester<'a> {
     /// Reads the configuration and creates a client, or prints the error and returns the verdict for this error.
-    fn new(common: &'a Common) -> Result<Self, Verdict> {
+    fn new(common: &'a RequestArgs) -> Result<Self, Verdict> {
         let config = common.file.read_for_client().map_err(fail_by(Verdict::BadUse))?;
         let client = Client::new(&config).map_err(fail_by(Verdict::NotDone))?;
         Ok(Requester { common, config, client })
@@ -266,17 +271,18 @@ impl<'a> Requester<'a> {
         payload: &[u8],
         again: Option<&Again>,
         reading: &dyn Fn(&Answer) -> Shown,
-    ) -> Ended {
+    ) -> Exit {
         let outcome = self.send(payload, again);
         let outcome = outcome.map_err(fail_by(Verdict::NotDone))?;
         let name = again.and_then(|_| self.client.last_request().map(RequestName));
-        Ok(self.show(&outcome, (name, again.is_none()), reading))
+        Ok(self.show(&outcome, name, again.is_none(), reading))
     }
 
     fn show(
         &self,
         outcome: &Outcome,
-        (name, is_read): (Option<RequestName>, bool),
+        name: Option<RequestName>,
+        is_read: bool,
         reading: &dyn Fn(&Answer) -> Shown,
     ) -> Verdict {
         let (at, mut shown) = match outcome {
@@ -351,7 +357,7 @@ pub(super) struct KeysArgs {
     #[arg(long)]
     values: bool,
     #[command(flatten)]
-    common: Common,
+    common: RequestArgs,
 }
 
 #[derive(Serialize)]
@@ -364,13 +370,13 @@ struct JsonKeys {
 }
 
 /// Lists the keys, page by page.
-pub(super) fn keys(KeysArgs { prefix, limit, values, common }: KeysArgs) -> Ended {
+pub(super) fn keys(KeysArgs { prefix, limit, values, common }: KeysArgs) -> Exit {
     let mut requester = Requester::new(&common)?;
     let (prefix, mut after, mut left) = (bytes::of(prefix), None, limit.unwrap_or(u64::MAX));
     let (mut count, mut shown) =
         (0, JsonKeys { keys: Vec::new(), values: values.then(Vec::new), more: false });
     loop {
-        let (keys, more) = page(&mut requester, &prefix, after.take(), (left, values))?;
+        let (keys, more) = page(&mut requester, &prefix, after.take(), left, values)?;
         after = keys.last().and_then(|(key, _)| key.strip_prefix(&*prefix)).map(Bytes::from);
         left = left.saturating_sub(keys.len() as u64);
         count += keys.len();
@@ -400,7 +406,8 @@ fn page(
     requester: &mut Requester<'_>,
     prefix: &[u8],
     after: Option<Bytes>,
-    (limit, values): (u64, bool),
+    limit: u64,
+    values: bool,
 ) -> Result<(Vec<(ByteBuf, ByteBuf)>, bool), Verdict> {
     // Version 0.1.2 has stored longer keys. After most of them, a command has room only for a small limit.
     let is_long = after.as_ref().is_some_and(|rest| prefix.len() + rest.len() > MAX_KEY);

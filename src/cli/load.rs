@@ -5,8 +5,8 @@ use std::time::Duration;
 use clap::Parser;
 
 use super::config::{ConfigFile, seconds};
-use super::output::{Bars, Ended, Verdict, fail, fail_by, grouped, json, say, table, warn};
-use crate::load::{KEYS, LONGEST, Load, LoadError, Report, run as put_load};
+use super::output::{Bars, Exit, Verdict, fail, fail_by, grouped, json, say, table, warn};
+use crate::load::{KEYS, LONGEST, Load, LoadError, LoadReport, run as put_load};
 
 /// Put load on a running cluster, and measure its throughput and latencies.
 ///
@@ -54,7 +54,7 @@ pub(super) struct Args {
     json: bool,
 }
 
-pub(super) fn run(args: &Args) -> Ended {
+pub(super) fn run(args: &Args) -> Exit {
     let config = args.file.read_for_client().map_err(fail_by(Verdict::BadUse))?;
     let load = Load {
         clients: usize::from(args.clients),
@@ -82,8 +82,8 @@ pub(super) fn run(args: &Args) -> Ended {
     Ok(judge(&report))
 }
 
-fn judge(report: &Report) -> Verdict {
-    let Report { done, not_done, unknown, not_asked, .. } = *report;
+fn judge(report: &LoadReport) -> Verdict {
+    let LoadReport { done, not_done, unknown, not_asked, .. } = *report;
     if not_done + unknown + not_asked > 0 {
         let why = report.refused.as_deref();
         let why = why.unwrap_or("no answers came; synod status says who is up");
@@ -102,7 +102,7 @@ fn judge(report: &Report) -> Verdict {
     }
 }
 
-fn show(report: &Report, what: &str) {
+fn show(report: &LoadReport, what: &str) {
     let mut lines = table(["load", ""], &[1]);
     let micros = |us: u64| format!("{} us", grouped(us));
     let rows = [
@@ -135,7 +135,7 @@ mod tests {
         let judged = |done, not_done, unknown, not_asked| {
             let latency_us = Latency::default();
             let (clients, sockets, seconds, commands_per_s) = (1, 1, 1.0, 1.0);
-            judge(&Report {
+            judge(&LoadReport {
                 clients,
                 sockets,
                 done,

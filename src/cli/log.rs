@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 use super::bytes::{JsonBytes, word};
 use super::config::{ConfigFile, check_leader};
-use super::output::{Ended, Verdict, fail, fail_by, is_lost, json, say, warn};
+use super::output::{Exit, Verdict, fail, fail_by, is_lost, json, say, warn};
 use crate::client::RequestName;
 use crate::client::cursor::{Cursor, Seen};
 use crate::client::status_client::{Endpoint, StatusClient, StatusError};
@@ -51,7 +51,8 @@ pub(super) struct Args {
     /// Also print new commands when they are chosen, until interrupted.
     #[arg(long)]
     follow: bool,
-    /// Print only the commands that may change keys with this prefix. A command with a condition may have changed nothing.
+    /// Print only the commands that may change keys with this prefix. A command with a condition may have changed
+    /// nothing.
     #[arg(long)]
     prefix: Option<OsString>,
     /// Read the history of this member, which must be a leader. The default is any leader that has the instances.
@@ -73,7 +74,7 @@ const TURN: Duration = Duration::from_millis(300);
 /// The longest wait for the other leaders, if one has trimmed what is asked for.
 const SEARCH: Duration = Duration::from_secs(1);
 
-pub(super) fn run(args: &Args) -> Ended {
+pub(super) fn run(args: &Args) -> Exit {
     let file = args.file.read_for_client().map_err(fail_by(Verdict::BadUse))?;
     let (config, end) = file.current_with_end();
     check_leader(&config, args.leader.as_deref()).map_err(fail_by(Verdict::BadUse))?;

@@ -19,7 +19,7 @@ use super::output::write_out;
 const CAPACITY: usize = 1 << 20;
 
 /// The maximum time for which [`flush`] waits.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 static QUEUE: LogQueue = LogQueue::new();
 
@@ -203,7 +203,7 @@ impl LogQueue {
             return false;
         }
         let is_busy = |waiting: &mut Waiting| !waiting.lines.is_empty();
-        let waited = self.changed.wait_timeout_while(waiting, PATIENCE, is_busy);
+        let waited = self.changed.wait_timeout_while(waiting, TIMEOUT, is_busy);
         let (mut waiting, result) = waited.unwrap_or_else(PoisonError::into_inner);
         waiting.is_stuck = result.timed_out();
         !result.timed_out()

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 
-use super::config::{Addresses, ConfigFile, seconds};
-use super::output::{Bars, Ended, Verdict, fail, fail_by, grouped, json, say, table, warn};
+use super::config::{AddressArgs, ConfigFile, seconds};
+use super::output::{Bars, Exit, Verdict, fail, fail_by, grouped, json, say, table, warn};
 use crate::client::census::{ListedMember, ListedRole, MemberList, RoleState};
 use crate::client::change::{Change, ChangeError};
 use crate::config::{ClusterConfig, MemberConfig};
@@ -48,8 +48,8 @@ enum Command {
   synod member replace n3
   synod member replace n3 --host node9.example.org     on another machine")]
     Replace(PlacedArgs),
-    /// Give a member new addresses. First stop it, move its data directory, and start it with these addresses. The other
-    /// members must form a quorum.
+    /// Give a member new addresses. First stop it, move its data directory, and start it with these addresses. The
+    /// other members must form a quorum.
     #[command(after_help = "Examples:
   synod member move n2 --host node9.example.org     after: synod node n2 --host node9.example.org")]
     Move(PlacedArgs),
@@ -73,7 +73,7 @@ struct ListArgs {
 #[derive(Debug, Parser)]
 struct PlacedArgs {
     #[command(flatten)]
-    addresses: Addresses,
+    addresses: AddressArgs,
     #[command(flatten)]
     change: ChangeArgs,
 }
@@ -99,10 +99,10 @@ struct ChangeArgs {
     json: bool,
 }
 
-pub(super) fn run(args: &Args) -> Ended {
+pub(super) fn run(args: &Args) -> Exit {
     let (own, addresses) = match &args.command {
         Command::List(args) => return list(args),
-        Command::Remove(own) => (own, &Addresses::default()),
+        Command::Remove(own) => (own, &AddressArgs::default()),
         Command::Add(it) | Command::Replace(it) | Command::Move(it) => (&it.change, &it.addresses),
     };
     let (name, config) = (&own.name, own.file.read_for_client().map_err(fail_by(Verdict::BadUse))?);
@@ -162,7 +162,7 @@ fn apply(
     })
 }
 
-fn list(args: &ListArgs) -> Ended {
+fn list(args: &ListArgs) -> Exit {
     let config = args.config.read().map_err(fail_by(Verdict::BadUse))?;
     let members = MemberList::ask(&config, Duration::from_secs_f64(args.timeout))
         .map_err(fail_by(Verdict::NotDone))?;

@@ -24,7 +24,7 @@ use crate::tcp::{self, Seat};
 /// Connections must not take the file descriptors that the journal needs.
 const CONNECTIONS: (usize, &str) =
     (32, "HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n");
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_REQUEST: u64 = 16 * 1024;
 
 pub(super) fn serve(
@@ -44,7 +44,7 @@ pub(super) fn serve(
     let registry = Arc::new(registry);
     tcp::serve(address, CONNECTIONS, move |stream, seat| {
         let answered = answer(stream, seat, Arc::clone(&registry));
-        async { tokio::time::timeout(PATIENCE, answered).await? }
+        async { tokio::time::timeout(TIMEOUT, answered).await? }
     })
     .map(|server| server.address)
 }

@@ -28,7 +28,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::{Shell, generate};
 
 use logging::{Format, LOG_VARIABLE};
-use output::{EXIT_CODES, Ended, Verdict, fail, fail_by};
+use output::{EXIT_CODES, Exit, Verdict, fail, fail_by};
 
 #[cfg(feature = "full")]
 use crate::model::commands;
@@ -123,7 +123,7 @@ pub fn main() -> ExitCode {
     output::end(verdict).into()
 }
 
-fn run(cli: Cli) -> Ended {
+fn run(cli: Cli) -> Exit {
     // A value that is not UTF-8 is refused below, like any other unknown level.
     let variable = || Some(std::env::var_os(LOG_VARIABLE)?.to_string_lossy().into_owned());
     let wanted = cli.log.clone().or_else(variable).filter(|wanted| !wanted.is_empty());
@@ -178,7 +178,7 @@ struct ManpagesArgs {
     folder: PathBuf,
 }
 
-fn write_manpages(ManpagesArgs { folder }: &ManpagesArgs) -> Ended {
+fn write_manpages(ManpagesArgs { folder }: &ManpagesArgs) -> Exit {
     let written =
         std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(command(), folder));
     written.map(|()| Verdict::Holds).map_err(|error| {

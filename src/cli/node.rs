@@ -7,14 +7,14 @@ use std::sync::Arc;
 use clap::Parser;
 use crossbeam_channel::{Receiver, unbounded};
 
-use super::config::{Addresses, ConfigFile, listen_at};
-use super::output::{Ended, Verdict, announce, fail, fail_by, warn};
+use super::config::{AddressArgs, ConfigFile, listen_at};
+use super::output::{Exit, Verdict, announce, fail, fail_by, warn};
 use super::{logging, metrics};
 use crate::config::ClusterConfig;
 use crate::member::{Conditions, FailedRole, Member, MemberError, RunningRole};
 use crate::membership::VERSION;
 use crate::net::lossy::Losses;
-use crate::system::process::{Request, on_signals};
+use crate::system::process::{Signalled, on_signals};
 
 /// Run one member of a cluster until it gets SIGTERM or SIGINT.
 ///
@@ -42,14 +42,15 @@ pub(super) struct Args {
     /// Create new journals first. Use this option only for a member that has never run.
     #[arg(long)]
     new: bool,
-    /// If there are no journals, create them, and wait until `synod member add` or `synod member replace` names them. Unlike
+    /// If there are no journals, create them, and wait until `synod member add` or `synod member replace` names them.
+    /// Unlike
     /// --new, this option is safe at every start.
     #[arg(long, conflicts_with = "new")]
     join: bool,
     #[command(flatten)]
-    addresses: Addresses,
-    /// The data directory, instead of that in the file. For a member that the file lacks, the default is data/NAME beside
-    /// the file.
+    addresses: AddressArgs,
+    /// The data directory, instead of that in the file. For a member that the file lacks, the default is data/NAME
+    /// beside the file.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// The address of this machine to listen at, instead of `bind` in the file.
@@ -72,8 +73,8 @@ pub(super) struct Args {
     #[cfg(feature = "lab")]
     #[arg(long)]
     faults: bool,
-    /// For experiments: also speak a made-up next version of the protocol. Once all members do, they need this option for
-    /// ever.
+    /// For experiments: also speak a made-up next version of the protocol. Once all members do, they need this option
+    /// for ever.
     #[cfg(feature = "lab")]
     #[arg(long, hide = true)]
     made_up_version: bool,
@@ -110,7 +111,7 @@ impl Args {
     }
 }
 
-pub(super) fn run(args: &Args) -> Ended {
+pub(super) fn run(args: &Args) -> Exit {
     let config = args.config().map_err(fail_by(Verdict::BadUse))?;
     if args.without.contains(&args.name) {
         let words = format!("{} cannot do without itself: --without is for others", args.name);
@@ -129,9 +130,8 @@ pub(super) fn run(args: &Args) -> Ended {
     })?;
     let without = args.without.iter().cloned().collect();
     let conditions = Conditions { without, losses, recordings: args.record.clone() };
-    let start = || {
-        Member::start_speaking((&config, base, &args.name), &machine, &conditions, args.speaks())
-    };
+    let start =
+        || Member::start_speaking(&config, base, &args.name, &machine, &conditions, args.speaks());
     if !args.without.is_empty() {
         warn(format_args!(
             "{}: is not waiting for {}: if it has run before, they cannot say so; see docs/recovery.md",
@@ -177,9 +177,9 @@ pub(super) fn listen() -> Result<Receiver<i32>, Verdict> {
     let cannot = |error| fail(format_args!("cannot wait for signals: {error}"), Verdict::NotDone);
     let (told, listens) = unbounded();
     let obey = move |request| match request {
-        Request::End(signal) => drop(told.send(signal)),
-        Request::LogMore | Request::LogAsBefore => {
-            logging::change_level(request == Request::LogMore)
+        Signalled::End(signal) => drop(told.send(signal)),
+        Signalled::LogMore | Signalled::LogAsBefore => {
+            logging::change_level(request == Signalled::LogMore)
                 .inspect(|it| warn(format_args!("the log level is {it}")));
         }
     };

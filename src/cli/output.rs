@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::config::key_refusal;
 use super::log_queue::{self, Stream};
 use super::logging::line;
-use super::table::Table;
+use super::table::TextTable;
 pub(crate) use crate::text::grouped;
 
 /// The exit codes of all commands, for the help texts.
@@ -166,7 +166,7 @@ pub(crate) fn fail_by<E: Display>(verdict: Verdict) -> impl FnOnce(E) -> Verdict
 }
 
 /// The verdict of a command, in an `Err` if the command had to stop early and has already printed the error message.
-pub(crate) type Ended = Result<Verdict, Verdict>;
+pub(crate) type Exit = Result<Verdict, Verdict>;
 
 pub(crate) fn json(value: &impl Serialize) {
     match serde_json::to_string(value) {
@@ -175,8 +175,8 @@ pub(crate) fn json(value: &impl Serialize) {
     }
 }
 
-pub(crate) fn table<const N: usize>(headings: [&str; N], right: &[usize]) -> Table {
-    Table::new(&headings, right)
+pub(crate) fn table<const N: usize>(headings: [&str; N], right: &[usize]) -> TextTable {
+    TextTable::new(&headings, right)
 }
 
 /// Progress bars on the standard error.

@@ -8,7 +8,7 @@ use clap::Parser;
 
 use super::config::ConfigFile;
 use super::init::{Layout, found};
-use super::output::{Ended, Verdict, fail, fail_by, grouped, say};
+use super::output::{Exit, Verdict, fail, fail_by, grouped, say};
 use crate::client::census::{MemberList, RoleState};
 use crate::config::{ClusterConfig, MemberConfig};
 use crate::env::folder::Directory;
@@ -38,7 +38,7 @@ pub(super) struct Args {
     partial: bool,
 }
 
-pub(super) fn run(args: &Args) -> Ended {
+pub(super) fn run(args: &Args) -> Exit {
     let config = args.file.read().map_err(fail_by(Verdict::BadUse))?;
     let member = survivor(args).map_err(fail_by(Verdict::BadUse))?;
     let name = member.name.clone();

@@ -7,7 +7,7 @@ use clap::{Parser, Subcommand};
 use serde::Serialize;
 
 use super::config::{ConfigFile, check_leader};
-use super::output::{Bars, Ended, Verdict, fail, fail_by, grouped, json, say, table, warn};
+use super::output::{Bars, Exit, Verdict, fail, fail_by, grouped, json, say, table, warn};
 use super::recover::{doubts, with_advice};
 use crate::client::backup::{Backup, BackupError};
 use crate::machine::Machine;
@@ -121,7 +121,7 @@ struct Report {
     digest: String,
 }
 
-pub(super) fn run(args: &Args) -> Ended {
+pub(super) fn run(args: &Args) -> Exit {
     match &args.command {
         Command::Save(args) => save(args),
         Command::Show(args) => Ok(show(&open(&args.path)?, args.json)),
@@ -129,7 +129,7 @@ pub(super) fn run(args: &Args) -> Ended {
     }
 }
 
-fn rescue_member(RescueArgs { name, new, file, partial, json }: &RescueArgs) -> Ended {
+fn rescue_member(RescueArgs { name, new, file, partial, json }: &RescueArgs) -> Exit {
     let config = file.read().map_err(fail_by(Verdict::BadUse))?;
     if new.exists() {
         return Err(fail(BackupError::Exists(new.clone()), Verdict::NotDone));
@@ -153,7 +153,7 @@ pub(super) fn open(path: &Path) -> Result<SnapshotFile, Verdict> {
     })
 }
 
-fn save(args: &SaveArgs) -> Ended {
+fn save(args: &SaveArgs) -> Exit {
     let mut config = args.file.read().map_err(fail_by(Verdict::BadUse))?;
     if args.leader.is_some() {
         config = config.current();

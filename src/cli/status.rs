@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::config::ConfigFile;
-use super::output::{Ended, Verdict, fail, fail_by, grouped, is_lost, json, say, table, warn};
+use super::output::{Exit, Verdict, fail, fail_by, grouped, is_lost, json, say, table, warn};
 use super::table::{columns, wrap};
 use crate::client::census::MemberList;
 use crate::client::health::{Health, State};
@@ -65,7 +65,7 @@ struct Row<'a> {
     slow_disk: Option<SlowDisk>,
 }
 
-pub(super) fn run(args: &Args) -> Ended {
+pub(super) fn run(args: &Args) -> Exit {
     let file = args.file.read_for_client().map_err(fail_by(Verdict::BadUse))?;
     let mut config = file.clone();
     let within = Duration::from_secs_f64(args.timeout);

@@ -23,7 +23,7 @@ const BETWEEN: usize = 2;
 const NARROWEST: usize = 12;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Table {
+pub(crate) struct TextTable {
     headings: Vec<String>,
     /// For each column, whether it contains numbers. Columns of numbers are aligned to the right and never wrapped.
     right: Vec<bool>,
@@ -32,10 +32,10 @@ pub(crate) struct Table {
     may_go: Vec<usize>,
 }
 
-impl Table {
+impl TextTable {
     /// Creates a table with these headings. `right` contains the indexes of the columns that contain numbers.
     pub(crate) fn new(headings: &[&str], right: &[usize]) -> Self {
-        Table {
+        TextTable {
             headings: headings.iter().copied().map(str::to_owned).collect(),
             right: (0..headings.len()).map(|column| right.contains(&column)).collect(),
             rows: Vec::new(),
@@ -76,7 +76,7 @@ impl Table {
             let kept = all.iter().enumerate().filter(|(column, _)| !gone.contains(column));
             kept.map(|(_, it)| it.clone()).collect()
         }
-        Table {
+        TextTable {
             headings: kept(&self.headings, gone),
             right: kept(&self.right, gone),
             rows: self.rows.iter().map(|row| kept(row, gone)).collect(),
@@ -190,7 +190,7 @@ pub(crate) fn columns() -> Option<usize> {
     io::stdout().is_terminal().then(|| terminal_width().map_or(USUAL, usize::from))
 }
 
-impl fmt::Display for Table {
+impl fmt::Display for TextTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.lines(columns()).join("\n"))
     }
@@ -200,8 +200,8 @@ impl fmt::Display for Table {
 mod tests {
     use super::*;
 
-    fn table() -> Table {
-        let mut table = Table::new(&["name", "states", "what it is"], &[1]);
+    fn table() -> TextTable {
+        let mut table = TextTable::new(&["name", "states", "what it is"], &[1]);
         table.add_row(["dueling", "1,234", "two leaders that compete for one instance"]);
         table.add_row(["gap", "7", "repair"]);
         table
@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn a_list_of_values_stays_one() {
-        let mut table = Table::new(&["journal", "/a/path/that/is/long"], &[]);
+        let mut table = TextTable::new(&["journal", "/a/path/that/is/long"], &[]);
         table.add_row(["verdict", "it cannot be used any more"]);
         assert_eq!(
             table.lines(Some(24)),
@@ -280,7 +280,7 @@ mod tests {
 
     #[test]
     fn wide_letters_take_two_columns() {
-        let mut table = Table::new(&["key", "n"], &[1]);
+        let mut table = TextTable::new(&["key", "n"], &[1]);
         table.add_row(["漢字", "1"]);
         table.add_row(["four", "22"]);
         assert_eq!(table.lines(None), ["key    n", "漢字   1", "four  22"]);

@@ -92,7 +92,7 @@ impl Backup<'_> {
         let lock = file.try_clone().map_err(failed)?;
         let time = (self.within(), net.now());
         let download = Download::new((&leader.member, *below), (path, Box::new(file)), time);
-        let fetched = fetch(download, (&net, &mut inbox, leader), &mut progress);
+        let fetched = fetch(download, &net, &mut inbox, leader, &mut progress);
         let saved = fetched.and_then(|()| {
             let_read(&lock);
             let file = SnapshotFile::at(&unfinished)?;
@@ -122,8 +122,8 @@ impl Backup<'_> {
     }
 }
 
-/// Creates the file that receives a backup, and locks it, because another process may save a backup under the same name.
-/// If an earlier process has left an incomplete file, that file is used again.
+/// Creates the file that receives a backup, and locks it, because another process may save a backup under the same
+/// name. If an earlier process has left an incomplete file, that file is used again.
 fn create(path: &Path) -> io::Result<File> {
     let file = private().create(true).truncate(false).open(path)?;
     // Some file systems have no locks.
@@ -137,7 +137,8 @@ fn create(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Renames a file. Returns the error [`AlreadyExists`](io::ErrorKind::AlreadyExists) if there is a file with the new name.
+/// Renames a file. Returns the error [`AlreadyExists`](io::ErrorKind::AlreadyExists) if there is a file with the new
+/// name.
 fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
     match fs::hard_link(from, to) {
         Ok(()) => fs::remove_file(from),
@@ -164,7 +165,9 @@ pub(crate) fn answer(net: &Net, leader: Party, datagram: &OpenedDatagram) -> Opt
 /// Fetches a backup from a leader.
 fn fetch(
     mut download: Download,
-    (net, inbox, leader): (&Net, &mut Inbox, &Endpoint),
+    net: &Net,
+    inbox: &mut Inbox,
+    leader: &Endpoint,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<(), BackupError> {
     while !download.is_whole() {
@@ -282,7 +285,7 @@ impl Download {
             // A late answer to an earlier backup may offer a state that lacks acknowledged commands.
             (Transfer::Offer { until, bytes }, None) if until >= self.below => {
                 let file = self.file.take();
-                self.fetch = file.map(|it| Fetch::new((until, bytes), it, Id::default(), now));
+                self.fetch = file.map(|it| Fetch::new(until, bytes, it, Id::default(), now));
                 true
             }
             (Transfer::Piece { until, at, bytes }, Some(fetch)) if until == fetch.until() => {

@@ -1,6 +1,7 @@
 //! Asks a cluster who its members are, and who answers at each address.
 //!
-//! Members may be behind, and may be cut off. What they say is current only once it is [confirmed](super::confirmation).
+//! Members may be behind, and may be cut off. What they say is current only once it is
+//! [confirmed](super::confirmation).
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -14,14 +15,14 @@ use crate::config::later::stand_in;
 use crate::config::{Address, ClusterConfig};
 use crate::env::LONGEST;
 use crate::membership::party::Party;
-use crate::membership::{Membership, Post};
+use crate::membership::{MemberRole, Membership};
 use crate::paxos::{DiskId, Instance};
-use crate::wire::greeting::Greeting;
+use crate::wire::gossip::GossipMessage;
 use crate::wire::notice::Notice;
 use crate::wire::trial::Trial;
 use crate::wire::{Kind, WireError, encode_one};
 
-/// The time between two rounds of greetings.
+/// The time between two rounds of gossip messages.
 const ROUND: Duration = Duration::from_millis(50);
 
 /// An answer counts for this long. It covers a member that waits for a slow disk.
@@ -37,13 +38,13 @@ pub(crate) struct Census {
     pub(super) stranger: Option<String>,
     net: Net,
     inbox: Inbox,
-    answers: Vec<(Address, Option<(Instant, Greeting)>)>,
+    answers: Vec<(Address, Option<(Instant, GossipMessage)>)>,
     /// The token for the first address. Each further address has the next number.
     pub(super) token: u64,
-    /// What a change asks of all roles with each greeting.
+    /// What a change asks of all roles with each gossip message.
     pub(super) trial: Option<Trial>,
     confirmation: Confirmation,
-    pub(crate) greets_at: Instant,
+    pub(crate) sends_at: Instant,
 }
 
 impl Census {
@@ -58,7 +59,7 @@ impl Census {
             token: random as u64,
             confirmation: Confirmation::new((random >> 64) as u64),
             trial: None,
-            greets_at: net.now(),
+            sends_at: net.now(),
             net,
         };
         census.include(config.parties().map(|(_, address)| address.clone()).collect());
@@ -80,17 +81,17 @@ impl Census {
                 .enumerate()
                 .map(|(index, (at, _))| (stand_in(index), at.clone()));
             self.net.place(book.collect());
-            self.greets_at = self.now();
+            self.sends_at = self.now();
         }
     }
 
     /// Greets all addresses if a round is due. Primaries also get this Close, unless it is empty. Returns true if a
     /// Close was sent.
     pub(crate) fn greet(&mut self, close: &[u8]) -> Result<bool, StatusError> {
-        if self.now() < self.greets_at {
+        if self.now() < self.sends_at {
             return Ok(false);
         }
-        self.greets_at = self.now() + ROUND;
+        self.sends_at = self.now() + ROUND;
         let mut is_sent = false;
         for (index, (_, answer)) in self.answers.iter().enumerate() {
             let is_primary = answer.as_ref().is_some_and(|(_, answer)| answer.is_primary);
@@ -98,16 +99,22 @@ impl Census {
             is_sent |= !close.is_empty();
             let (stage, token) = (self.membership.stage(), self.token.wrapping_add(index as u64));
             let trial = self.trial.clone();
-            let greeting =
-                Greeting { stage, token, close, trial, asks: true, ..Greeting::default() };
+            let gossip_message = GossipMessage {
+                stage,
+                token,
+                close,
+                trial,
+                asks: true,
+                ..GossipMessage::default()
+            };
             self.net.send(
                 stand_in(index),
-                &encode_one(self.net.me().header(Party::Client, 0), &greeting)?,
+                &encode_one(self.net.me().header(Party::Client, 0), &gossip_message)?,
             );
         }
         if self.primary().is_none() {
-            for post in self.membership.active().filter(|post| self.claim(post).is_some()) {
-                self.send(post.party, &self.confirmation.read(self.net.me(), post.party)?);
+            for role in self.membership.active().filter(|role| self.claim(role).is_some()) {
+                self.send(role.party, &self.confirmation.read(self.net.me(), role.party)?);
             }
             self.follow_up()?;
         }
@@ -120,12 +127,12 @@ impl Census {
         Ok(())
     }
 
-    fn post(&self, party: Party) -> Option<&Post> {
-        self.membership.active().find(|post| post.party == party)
+    fn role(&self, party: Party) -> Option<&MemberRole> {
+        self.membership.active().find(|role| role.party == party)
     }
 
     fn send(&self, to: Party, frame: &[u8]) {
-        let address = self.post(to).and_then(|post| self.config.address(post));
+        let address = self.role(to).and_then(|role| self.config.address(role));
         if let Some(index) = self.answers.iter().position(|(at, _)| Some(at) == address.as_ref()) {
             self.net.send(stand_in(index), frame);
         }
@@ -133,7 +140,7 @@ impl Census {
 
     /// Waits for one datagram, but not beyond the next round.
     pub(crate) fn listen(&mut self) -> io::Result<()> {
-        let Some(datagram) = self.net.receive_once(&mut self.inbox, self.greets_at)? else {
+        let Some(datagram) = self.net.receive_once(&mut self.inbox, self.sends_at)? else {
             return Ok(());
         };
         let (opened, now) = (datagram.opened(), self.now());
@@ -144,8 +151,8 @@ impl Census {
         if !self.net.me().is_meant(&opened.header) {
             return Ok(());
         }
-        if let Ok(greeting) = opened.message() {
-            self.on_greeting(greeting, now);
+        if let Ok(gossip_message) = opened.message() {
+            self.on_gossip_message(gossip_message, now);
         }
         if self.confirmation.hear(&opened) {
             self.follow_up().map_err(io::Error::other)?;
@@ -153,52 +160,52 @@ impl Census {
         Ok(())
     }
 
-    fn on_greeting(&mut self, greeting: Greeting, now: Instant) {
-        if let Some(membership) = greeting.news(&self.membership) {
+    fn on_gossip_message(&mut self, gossip_message: GossipMessage, now: Instant) {
+        if let Some(membership) = gossip_message.news(&self.membership) {
             self.include(
-                membership.needed().filter_map(|post| self.config.address(post)).collect(),
+                membership.needed().filter_map(|role| self.config.address(role)).collect(),
             );
             self.membership = membership;
         }
         if let Some((_, answer)) =
-            self.answers.get_mut(greeting.token.wrapping_sub(self.token) as usize)
+            self.answers.get_mut(gossip_message.token.wrapping_sub(self.token) as usize)
         {
-            *answer = Some((now, greeting));
+            *answer = Some((now, gossip_message));
         }
     }
 
     /// The recent answer from this address.
-    pub(super) fn at(&self, address: &Address) -> Option<&Greeting> {
+    pub(super) fn at(&self, address: &Address) -> Option<&GossipMessage> {
         let (then, answer) = self.answers.iter().find(|(at, _)| at == address)?.1.as_ref()?;
         (self.now() < *then + FRESH).then_some(answer)
     }
 
     /// The recent answer from the address of a role, whoever has given it.
-    pub(super) fn near(&self, post: &Post) -> Option<&Greeting> {
-        self.at(&self.config.address(post)?)
+    pub(super) fn near(&self, role: &MemberRole) -> Option<&GossipMessage> {
+        self.at(&self.config.address(role)?)
     }
 
     /// The recent answer of a role with the right disk.
-    pub(super) fn of(&self, post: &Post) -> Option<&Greeting> {
-        self.near(post).filter(|answer| answer.disk == post.disk && answer.role == post.name())
+    pub(super) fn of(&self, role: &MemberRole) -> Option<&GossipMessage> {
+        self.near(role).filter(|answer| answer.disk == role.disk && answer.role == role.name())
     }
 
     /// Tells of a role that runs at its address in the file, while the members look for it at that of a later epoch.
     pub(super) fn misplaced(&self) -> Option<String> {
-        self.membership.active().filter(|post| self.of(post).is_none()).find_map(|post| {
-            let (written, words) = self.config.overruled(post)?;
-            self.at(written).filter(|it| it.disk == post.disk && it.role == post.name())?;
+        self.membership.active().filter(|role| self.of(role).is_none()).find_map(|role| {
+            let (written, words) = self.config.overruled(role)?;
+            self.at(written).filter(|it| it.disk == role.disk && it.role == role.name())?;
             Some(words)
         })
     }
 
     pub(super) fn is_complete(&self) -> bool {
-        self.membership.active().all(|post| self.near(post).is_some())
+        self.membership.active().all(|role| self.near(role).is_some())
     }
 
     /// The recent answer of a role that calls itself the primary of the last epoch.
-    fn claim(&self, post: &Post) -> Option<&Greeting> {
-        self.of(post).filter(|it| it.is_primary && it.reached == Some(self.membership.epoch.number))
+    fn claim(&self, role: &MemberRole) -> Option<&GossipMessage> {
+        self.of(role).filter(|it| it.is_primary && it.reached == Some(self.membership.epoch.number))
     }
 
     /// `Some` once this census knows all changes of the members that were chosen before it began.
@@ -207,8 +214,8 @@ impl Census {
     }
 
     /// The recent answer of the primary, if a quorum has confirmed it since this census began.
-    pub(super) fn primary(&self) -> Option<&Greeting> {
-        self.claim(self.post(self.confirmed()?.leader)?)
+    pub(super) fn primary(&self) -> Option<&GossipMessage> {
+        self.claim(self.role(self.confirmed()?.leader)?)
     }
 
     /// True if somebody calls itself primary, and no quorum has confirmed that yet.
@@ -244,32 +251,32 @@ impl Census {
     pub(super) fn list(&self) -> MemberList {
         let Membership { epoch, is_released, version, .. } = &self.membership;
         let mut members: Vec<ListedMember> = Vec::new();
-        for post in self.membership.needed() {
-            let state = match (self.of(post), self.near(post)) {
-                (None, Some(other)) if other.role == post.name() => RoleState::OtherDisk,
+        for listed in self.membership.needed() {
+            let state = match (self.of(listed), self.near(listed)) {
+                (None, Some(other)) if other.role == listed.name() => RoleState::OtherDisk,
                 (None, _) => RoleState::Silent,
-                (Some(_), _) if post.is_leaving => RoleState::Leaving,
-                (Some(Greeting { reached: None, .. }), _) => RoleState::Starting,
+                (Some(_), _) if listed.is_leaving => RoleState::Leaving,
+                (Some(GossipMessage { reached: None, .. }), _) => RoleState::Starting,
                 (Some(own), _) if own.reached < Some(epoch.number) => RoleState::CatchingUp,
                 (Some(own), _) if self.primary() == Some(own) => RoleState::Primary,
                 (Some(_), _) => RoleState::Up,
             };
             let role = ListedRole {
-                address: self.config.address(post).map(|it| it.to_string()).unwrap_or_default(),
-                disk: (post.disk != DiskId::FOUNDER).then(|| format!("{:032x}", post.disk.0)),
-                since: post.since,
-                speaks: self.of(post).map(|answer| answer.speaks),
+                address: self.config.address(listed).map(|it| it.to_string()).unwrap_or_default(),
+                disk: (listed.disk != DiskId::FOUNDER).then(|| format!("{:032x}", listed.disk.0)),
+                since: listed.since,
+                speaks: self.of(listed).map(|answer| answer.speaks),
                 state,
             };
-            if members.iter().all(|member| member.name != post.member) {
+            if members.iter().all(|member| member.name != listed.member) {
                 members.push(ListedMember {
-                    name: post.member.clone(),
+                    name: listed.member.clone(),
                     leader: None,
                     acceptor: None,
                 });
             }
-            if let Some(member) = members.iter_mut().find(|member| member.name == post.member) {
-                *if post.is_leader() { &mut member.leader } else { &mut member.acceptor } =
+            if let Some(member) = members.iter_mut().find(|member| member.name == listed.member) {
+                *if listed.is_leader() { &mut member.leader } else { &mut member.acceptor } =
                     Some(role);
             }
         }

@@ -18,10 +18,10 @@ use crate::config::{Address, ClusterConfig, MemberConfig, check_name};
 use crate::env::LONGEST;
 use crate::membership::identity::shown;
 use crate::membership::party::{ROLE_KINDS, RoleKind};
-use crate::membership::{Membership, Post};
+use crate::membership::{MemberRole, Membership};
 use crate::paxos::{AcceptorId, AcceptorSet, DiskId, Quorums};
 use crate::text::unknown;
-use crate::wire::greeting::Greeting;
+use crate::wire::gossip::GossipMessage;
 use crate::wire::keys::Access;
 use crate::wire::trial::Trial;
 
@@ -29,7 +29,7 @@ use crate::wire::trial::Trial;
 const SURVEY: Duration = Duration::from_secs(1);
 
 /// A refusal is final once it has lasted this long. A member that has just been started needs a moment.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A change of one member. Applying the same change again does nothing twice.
 ///
@@ -151,7 +151,7 @@ impl Change {
     /// True if this change removes a member that the cluster has forgotten, or has never known.
     pub(crate) fn removes_nobody_of(&self, membership: &Membership) -> bool {
         self.verb == Verb::Remove
-            && membership.posts.iter().all(|post| post.member != self.member.name)
+            && membership.roles.iter().all(|role| role.member != self.member.name)
     }
 
     /// The next membership; `None` if the cluster already has what this change asks for.
@@ -159,11 +159,11 @@ impl Change {
         let (name, now) = (&self.member.name, &census.membership);
         check_name(name, "a member").map_err(Invalid)?;
         let is_member = now.members().contains(&&**name);
-        let has_left = !is_member && now.posts.iter().any(|post| post.member == *name);
+        let has_left = !is_member && now.roles.iter().any(|role| role.member == *name);
         let mut next = now.draft();
         match self.verb {
             Verb::Remove if has_left => return self.has_its_quorums(now).map(|()| None),
-            Verb::Add if has_left && next.posts.iter().any(|post| post.member == *name) => {
+            Verb::Add if has_left && next.roles.iter().any(|role| role.member == *name) => {
                 return Err(Refused(format!("the removal of {name} is not released yet")));
             }
             Verb::Add => self.add_to(&mut next, census)?,
@@ -171,7 +171,7 @@ impl Change {
                 return Err(Invalid(unknown("member", name, now.members())));
             }
             Verb::Remove => {
-                next.posts.iter_mut().for_each(|post| post.is_leaving |= post.member == *name)
+                next.roles.iter_mut().for_each(|role| role.is_leaving |= role.member == *name)
             }
             Verb::Replace | Verb::Move => {
                 if let Some((kind, _)) = self.new_roles(now).next() {
@@ -180,14 +180,14 @@ impl Change {
                         kind.name()
                     )));
                 }
-                let mut own = next.posts.iter_mut().filter(|post| post.member == *name);
-                own.try_for_each(|post| self.renew(post, census))?;
+                let mut own = next.roles.iter_mut().filter(|role| role.member == *name);
+                own.try_for_each(|role| self.renew(role, census))?;
             }
         }
         if next == now.draft() {
             // An upgrade may have closed further epochs since the same change was first applied.
-            let newest = now.active().map(|post| post.since).fold(1, u32::max);
-            let is_new = |post: &Post| post.member == *name && post.since == newest;
+            let newest = now.active().map(|role| role.since).fold(1, u32::max);
+            let is_new = |role: &MemberRole| role.member == *name && role.since == newest;
             return match self.verb != Verb::Replace || now.active().any(is_new) {
                 true => self.has_its_quorums(now).map(|()| None),
                 false => Err(Refused(format!(
@@ -199,7 +199,7 @@ impl Change {
         next.quorums = self.quorums_for(after, now)?;
         if let Some(kind) = ROLE_KINDS
             .into_iter()
-            .find(|kind| next.active().all(|post| RoleKind::of(post) != *kind))
+            .find(|kind| next.active().all(|role| RoleKind::of(role) != *kind))
         {
             return Err(Invalid(format!(
                 "{name} is the only {}: add another one first",
@@ -245,30 +245,30 @@ impl Change {
 
     /// The roles that this change has addresses for, and that the member lacks.
     fn new_roles(&self, now: &Membership) -> impl Iterator<Item = (RoleKind, &Address)> {
-        let given = ROLE_KINDS.into_iter().filter(|kind| self.post(now, *kind).is_none());
+        let given = ROLE_KINDS.into_iter().filter(|kind| self.role(now, *kind).is_none());
         given.filter_map(|kind| Some((kind, kind.address(&self.member)?)))
     }
 
-    fn post<'m>(&self, of: &'m Membership, kind: RoleKind) -> Option<&'m Post> {
-        of.active().find(|post| post.member == self.member.name && RoleKind::of(post) == kind)
+    fn role<'m>(&self, of: &'m Membership, kind: RoleKind) -> Option<&'m MemberRole> {
+        of.active().find(|role| role.member == self.member.name && RoleKind::of(role) == kind)
     }
 
     fn add_to(&self, next: &mut Membership, census: &Census) -> Result<(), ChangeError> {
         let (name, number) = (&self.member.name, next.epoch.number.saturating_add(1));
         let now = &census.membership;
         let given =
-            ROLE_KINDS.map(|kind| Some((kind.address(&self.member)?, self.post(now, kind))));
+            ROLE_KINDS.map(|kind| Some((kind.address(&self.member)?, self.role(now, kind))));
         let given = given.iter().flatten();
         if given.clone().next().is_none() {
             return Err(Invalid(format!("{name} has no address")));
         }
-        let is_other = |(address, post): &(&Address, Option<&Post>)| {
-            post.is_some_and(|post| {
-                census.config.address(post).as_ref() != Some(address)
-                    || census.near(post).is_some_and(|answer| answer.disk != post.disk)
+        let is_other = |(address, role): &(&Address, Option<&MemberRole>)| {
+            role.is_some_and(|role| {
+                census.config.address(role).as_ref() != Some(address)
+                    || census.near(role).is_some_and(|answer| answer.disk != role.disk)
             })
         };
-        let is_founder = given.clone().all(|(_, post)| post.is_some_and(|post| post.since == 0));
+        let is_founder = given.clone().all(|(_, role)| role.is_some_and(|role| role.since == 0));
         if is_founder || given.clone().any(is_other) {
             return Err(Refused(format!(
                 "{name} is a member already. For a new disk say: synod member replace {name}"
@@ -277,7 +277,7 @@ impl Change {
         for (kind, address) in self.new_roles(now) {
             let (member, party, disk) =
                 (name.clone(), kind.free_place(next), self.answer(kind, address, census)?.disk);
-            next.posts.push(Post {
+            next.roles.push(MemberRole {
                 member,
                 party,
                 disk,
@@ -291,33 +291,33 @@ impl Change {
     }
 
     /// Gives a role its new disk or its new address.
-    fn renew(&self, post: &mut Post, census: &Census) -> Result<(), ChangeError> {
+    fn renew(&self, role: &mut MemberRole, census: &Census) -> Result<(), ChangeError> {
         let (name, number) = (&self.member.name, census.membership.epoch.number.saturating_add(1));
-        let (kind, old) = (RoleKind::of(post), census.config.address(post));
+        let (kind, old) = (RoleKind::of(role), census.config.address(role));
         let given = kind.address(&self.member);
         let address =
             given.or(old.as_ref()).ok_or_else(|| Invalid(format!("{name} has no address")))?;
         let answer = self.answer(kind, address, census)?;
-        if Some(address) != old.as_ref() && census.of(post).is_some() {
+        if Some(address) != old.as_ref() && census.of(role).is_some() {
             return Err(Refused(format!(
                 "{name} answers at its old address too. Stop it there: two processes of one member must never run"
             )));
         }
-        if answer.disk != post.disk {
+        if answer.disk != role.disk {
             if self.verb == Verb::Move {
                 return Err(Refused(format!(
                     "{name} has a new disk at {address}. If the old one is lost, say: synod member replace {name}"
                 )));
             }
-            (post.disk, post.since) = (answer.disk, number);
+            (role.disk, role.since) = (answer.disk, number);
         }
         // Until an epoch has set an address, each member takes it from its own file, which may differ from this one.
-        let is_unset = self.verb == Verb::Move && post.moved == 0;
+        let is_unset = self.verb == Verb::Move && role.moved == 0;
         if is_unset
-            || post.since == number
-            || given.is_some_and(|given| given.to_string() != post.address)
+            || role.since == number
+            || given.is_some_and(|given| given.to_string() != role.address)
         {
-            (post.address, post.moved) = (address.to_string(), number);
+            (role.address, role.moved) = (address.to_string(), number);
         }
         Ok(())
     }
@@ -328,7 +328,7 @@ impl Change {
         kind: RoleKind,
         address: &Address,
         census: &'c Census,
-    ) -> Result<&'c Greeting, ChangeError> {
+    ) -> Result<&'c GossipMessage, ChangeError> {
         let (name, membership) = (&self.member.name, &census.membership);
         let role = format!("{name}/{}", kind.name());
         let Some(answer) = census.at(address) else {
@@ -341,11 +341,12 @@ impl Change {
                 "{name} does not answer at {address}. Start it there first: synod node {name}{join}{given}"
             )));
         };
-        let is_known = membership.post(&role, answer.disk).is_some();
-        let mut others =
-            membership.active().filter(|post| post.member != *name && census.of(post).is_some());
-        let unheard =
-            others.find(|post| answer.reached.is_none() && !answer.hears.contains(&post.name()));
+        let is_known = membership.role(&role, answer.disk).is_some();
+        let mut others = membership
+            .active()
+            .filter(|listed| listed.member != *name && census.of(listed).is_some());
+        let unheard = others
+            .find(|listed| answer.reached.is_none() && !answer.hears.contains(&listed.name()));
         let words = if answer.role != role {
             format!("{} answers at {address}, and not {role}", shown(&answer.role))
         } else if !is_known && (answer.disk == DiskId::FOUNDER || answer.reached.is_some()) {
@@ -372,16 +373,16 @@ impl Change {
     }
 
     fn without_primary(&self, census: &Census) -> ChangeError {
-        let is_stranded = |post: &&Post| {
-            post.moved > 0 && census.of(post).is_some_and(|it| it.reached < Some(post.moved))
+        let is_stranded = |role: &&MemberRole| {
+            role.moved > 0 && census.of(role).is_some_and(|it| it.reached < Some(role.moved))
         };
         let advice = match (census.misplaced(), census.membership.active().find(is_stranded)) {
             (Some(words), _) => format!("Here {words}"),
-            (_, Some(post)) if self.verb != Verb::Move => format!(
+            (_, Some(role)) if self.verb != Verb::Move => format!(
                 "{} runs, and has not caught up. Start the members that are down, or let the others reach it at {}. \
                  For another address, edit the file that `synod member list --file` prints, and restart them with it",
-                post.name(),
-                post.address
+                role.name(),
+                role.address
             ),
             _ if self.verb == Verb::Move => {
                 "If there is no quorum without this member, change its addresses in the \
@@ -397,12 +398,12 @@ impl Change {
 
     /// Checks that the next epoch can work, and can be released.
     fn check(&self, next: &Membership, census: &Census) -> Result<(), ChangeError> {
-        let is_ready = |post: &Post| match post.member == self.member.name {
-            true => census.of(post).is_some(),
-            false => takes_part(post, census),
+        let is_ready = |role: &MemberRole| match role.member == self.member.name {
+            true => census.of(role).is_some(),
+            false => takes_part(role, census),
         };
         let mut down = next.members();
-        down.retain(|name| next.active().any(|post| post.member == *name && !is_ready(post)));
+        down.retain(|name| next.active().any(|role| role.member == *name && !is_ready(role)));
         let advice = match down.iter().find(|name| fitness::is_cut_off(census, name)) {
             Some(name) => {
                 format!("{name} runs, and does not answer the primary: mend the network first")
@@ -410,12 +411,12 @@ impl Change {
             None => format!("Start {} first", down.join(", ")),
         };
         let (down, all) = (down.join(", "), next.members().join(", "));
-        let leaders = next.active().filter(|post| post.is_leader());
+        let leaders = next.active().filter(|role| role.is_leader());
         let words = if spare(next, is_ready).is_none() {
             format!(
                 "the cluster would stop: its members would be {all}, and it has no quorum without {down}. {advice}"
             )
-        } else if 2 * leaders.clone().filter(|post| is_ready(post)).count() <= leaders.count() {
+        } else if 2 * leaders.clone().filter(|role| is_ready(role)).count() <= leaders.count() {
             format!(
                 "the change could not be released: most of the leaders must save the state. {advice}"
             )
@@ -432,12 +433,12 @@ impl Change {
 
     /// Checks what the trial has found out about the roles that get a disk or an address.
     fn check_trial(&self, next: &Membership, census: &Census) -> Result<(), ChangeError> {
-        if let Some(words) = renewed(next).find_map(|post| fitness::unreached(census, post)) {
+        if let Some(words) = renewed(next).find_map(|role| fitness::unreached(census, role)) {
             return Err(Refused(words));
         }
-        let mut empty = renewed(next).filter(|post| post.since > next.epoch.number);
-        let words = empty.find_map(|post| fitness::cramped(census, post)).or_else(|| {
-            let old = renewed(next).find_map(|post| fitness::untried(census, post))?;
+        let mut empty = renewed(next).filter(|role| role.since > next.epoch.number);
+        let words = empty.find_map(|role| fitness::cramped(census, role)).or_else(|| {
+            let old = renewed(next).find_map(|role| fitness::untried(census, role))?;
             needs_newcomer(next, census).then(|| {
                 format!(
                     "the cluster would have no quorum without {}, and {old} runs synod 0.1.2, which cannot test \
@@ -456,7 +457,7 @@ impl Change {
             return None;
         }
         let mut first = Membership { quorums: now.quorums.clone(), ..next.clone() };
-        first.posts.retain(|post| post.member != self.member.name || post.is_leader());
+        first.roles.retain(|role| role.member != self.member.name || role.is_leader());
         Some(first)
     }
 
@@ -466,20 +467,20 @@ impl Change {
         self.verb == Verb::Add
             && self.new_roles(now).any(|(kind, _)| kind == RoleKind::Acceptor)
             && self
-                .post(now, RoleKind::Leader)
+                .role(now, RoleKind::Leader)
                 .is_some_and(|leader| leader.since > 0 && !has_arrived(leader, census))
     }
 }
 
 /// The roles to which a draft gives a disk or an address.
-fn renewed(draft: &Membership) -> impl Iterator<Item = &Post> {
-    draft.active().filter(|post| post.moved > draft.epoch.number)
+fn renewed(draft: &Membership) -> impl Iterator<Item = &MemberRole> {
+    draft.active().filter(|role| role.moved > draft.epoch.number)
 }
 
 /// The number of ready acceptors that may fail; `None` if they are no quorum.
-fn spare(of: &Membership, is_ready: impl Fn(&Post) -> bool) -> Option<usize> {
-    let ready = of.acceptors().filter(|post| is_ready(post));
-    let ready: AcceptorSet = ready.map(|post| AcceptorId(post.party.place() as u8)).collect();
+fn spare(of: &Membership, is_ready: impl Fn(&MemberRole) -> bool) -> Option<usize> {
+    let ready = of.acceptors().filter(|role| is_ready(role));
+    let ready: AcceptorSet = ready.map(|role| AcceptorId(role.party.place() as u8)).collect();
     let (all, (phase1, phase2)) = (of.acceptors().count(), of.sizes());
     let works = of.quorums.phase1(ready, all) && of.quorums.phase2(ready, all);
     ready.len().checked_sub(phase1.max(phase2)).filter(|_| works)
@@ -487,20 +488,20 @@ fn spare(of: &Membership, is_ready: impl Fn(&Post) -> bool) -> Option<usize> {
 
 /// True if the acceptors that take part now are no quorum of this draft.
 fn needs_newcomer(draft: &Membership, census: &Census) -> bool {
-    spare(draft, |post| post.moved <= draft.epoch.number && takes_part(post, census)).is_none()
+    spare(draft, |role| role.moved <= draft.epoch.number && takes_part(role, census)).is_none()
 }
 
 /// That a role answers the tool is not enough: it may be cut off from the others.
-fn takes_part(post: &Post, census: &Census) -> bool {
-    census.of(post).is_some_and(|it| it.reached.is_some())
-        && !fitness::is_cut_off(census, &post.member)
+fn takes_part(role: &MemberRole, census: &Census) -> bool {
+    census.of(role).is_some_and(|it| it.reached.is_some())
+        && !fitness::is_cut_off(census, &role.member)
 }
 
-fn has_arrived(post: &Post, census: &Census) -> bool {
-    census.of(post).is_some_and(|it| it.reached >= Some(post.since.max(post.moved)))
+fn has_arrived(role: &MemberRole, census: &Census) -> bool {
+    census.of(role).is_some_and(|it| it.reached >= Some(role.since.max(role.moved)))
 }
 
-/// A change in progress. Its turns never wait beyond the next round of greetings.
+/// A change in progress. Its turns never wait beyond the next round of gossip messages.
 #[derive(Debug)]
 pub(crate) struct Changing {
     change: Change,
@@ -527,7 +528,7 @@ enum Next {
 impl Changing {
     pub(crate) fn new(change: Change, mut census: Census, within: Duration) -> Self {
         census.include(change.member.addresses().cloned().collect());
-        // With this in every greeting, an answer without findings is that of an older program.
+        // With this in every gossip message, an answer without findings is that of an older program.
         census.trial = Some(Trial::Ask { number: census.token, addresses: Vec::new() });
         let (began, waits_for) = (census.now(), String::new());
         let deadline = began + within.min(LONGEST);
@@ -551,13 +552,13 @@ impl Changing {
     ) -> Result<Option<MemberList>, ChangeError> {
         self.census.listen().map_err(|error| self.failure(StatusError::from(error).to_string()))?;
         let now = self.census.now();
-        if now < self.census.greets_at {
+        if now < self.census.sends_at {
             return Ok(None);
         }
         let next = self.next();
         self.refused_since = next.is_err().then(|| self.refused_since.unwrap_or(now));
         let is_final = !self.may_have_begun()
-            && self.refused_since.is_some_and(|since| now >= since + PATIENCE);
+            && self.refused_since.is_some_and(|since| now >= since + TIMEOUT);
         let (waits_for, draft, close) = match next {
             Ok(Next::Return) => return Ok(Some(self.census.list())),
             Ok(Next::Send(draft, close)) => {
@@ -593,7 +594,7 @@ impl Changing {
 
     /// Puts the new addresses of this draft on trial. Returns false if they are on trial already.
     fn begin_trial(&mut self, draft: &Membership) -> bool {
-        let new: Vec<String> = renewed(draft).map(|post| post.address.clone()).collect();
+        let new: Vec<String> = renewed(draft).map(|role| role.address.clone()).collect();
         let Some(Trial::Ask { number, addresses }) = &mut self.census.trial else { return false };
         let is_new = *addresses != new;
         if is_new {
@@ -606,7 +607,7 @@ impl Changing {
         self.census.has_answers().map_err(|error| Refused(error.to_string()))?;
         let now = &self.census.membership;
         if let Some(sent) = self.sent.take_if(|sent| sent.epoch.number < now.epoch.number) {
-            let is_it = |kind| self.change.post(&sent, kind) == self.change.post(now, kind);
+            let is_it = |kind| self.change.role(&sent, kind) == self.change.role(now, kind);
             let is_chosen = ROLE_KINDS.into_iter().all(is_it) && sent.quorums == now.quorums;
             self.is_made = is_chosen && self.change.new_roles(now).next().is_none();
             self.is_half_made |= is_chosen;
@@ -619,11 +620,11 @@ impl Changing {
         }
         let Changing { change, census, .. } = self;
         let (name, now) = (&change.member.name, &census.membership);
-        let mut own = now.active().filter(|post| post.member == *name).peekable();
+        let mut own = now.active().filter(|role| role.member == *name).peekable();
         if change.verb != Verb::Remove && own.peek().is_none() {
             return Err(Invalid(format!("another change has removed {name} in the meantime")));
         }
-        Ok(match (own.all(|post| has_arrived(post, census)), now.is_released) {
+        Ok(match (own.all(|role| has_arrived(role, census)), now.is_released) {
             (false, _) => Next::Wait(format!(
                 "epoch {} has begun, and {name} has not caught up yet",
                 now.epoch.number
@@ -641,12 +642,12 @@ impl Changing {
         let wait = |words: &str| Ok(Some(Next::Wait(words.to_owned())));
         let (change, census) = (&self.change, &self.census);
         // A member that has just started would count as down.
-        let starts = |post: &Post| census.of(post).is_some_and(|it| it.reached.is_none());
+        let starts = |role: &MemberRole| census.of(role).is_some_and(|it| it.reached.is_none());
         let is_early = !census.is_complete() || census.membership.active().any(starts);
         if is_early && census.now() < self.began + SURVEY {
             return wait("not all members have answered");
         }
-        if census.is_confirming() && census.now() < self.began + PATIENCE {
+        if census.is_confirming() && census.now() < self.began + TIMEOUT {
             return wait("no quorum has confirmed the primary yet");
         }
         if change.waits_for_leader(census) {

@@ -3,20 +3,21 @@
 //! A leader that calls itself primary may have been deposed long ago. So a tool asks three questions, each after the
 //! answer to the one before:
 //!
-//! 1. It sends an empty [read](crate::paxos::leader::reads). A primary answers once a quorum has confirmed its ballot, and it has
+//! 1. It sends an empty [read](crate::paxos::leader::reads). A primary answers once a quorum has confirmed its ballot,
+//! and it has
 //!    applied all that was chosen before. A state machine without reads refuses the read, but no earlier than that.
 //! 2. It greets that leader, which tells its members.
 //! 3. It asks that leader where its history ends.
 //!
-//! A leader forgets things only when it restarts. The first and the last answer must come from the same life of the
-//! leader, so all three know what was chosen before the first question. Each answer repeats a token of its question, so
-//! a late one does not count. Any key may ask these questions.
+//! A leader forgets things only when it restarts. The first and the last answer must come from the same incarnation of
+//! the leader, so all three know what was chosen before the first question. Each answer repeats a token of its
+//! question, so a late one does not count. Any key may ask these questions.
 
 use crate::membership::Stage;
 use crate::membership::party::Party;
 use crate::paxos::{Command, Instance, Message, Refusal, RequestId};
 use crate::status::{Report, StatusRequest};
-use crate::wire::greeting::Greeting;
+use crate::wire::gossip::GossipMessage;
 use crate::wire::me::Me;
 use crate::wire::{Kind, Opened, WireError, encode_one};
 
@@ -42,7 +43,7 @@ pub(super) struct Confirmation {
 #[derive(Clone, Copy, Debug)]
 struct Witness {
     leader: Party,
-    life: u32,
+    incarnation: u32,
     owes: Owed,
 }
 
@@ -79,9 +80,13 @@ impl Confirmation {
         let Some(Witness { leader, owes, .. }) = self.witness else { return Ok(None) };
         let question = match owes {
             Owed::Members => {
-                let greeting =
-                    Greeting { stage, token: self.token, asks: true, ..Greeting::default() };
-                encode_one(me.header(Party::Client, 0), &greeting)?
+                let gossip_message = GossipMessage {
+                    stage,
+                    token: self.token,
+                    asks: true,
+                    ..GossipMessage::default()
+                };
+                encode_one(me.header(Party::Client, 0), &gossip_message)?
             }
             Owed::End => encode_one(me.header(leader, 0), &StatusRequest::Log(self.page()))?,
             Owed::Nothing => return Ok(None),
@@ -96,32 +101,34 @@ impl Confirmation {
 
     /// Handles a frame from this cluster. Returns true if it has answered a question.
     pub(super) fn hear(&mut self, frame: &Opened<'_>) -> bool {
-        let (leader, life) = (frame.header.from, frame.header.life);
-        let owed = self.witness.filter(|it| it.leader == leader).map(|it| (it.owes, it.life));
-        let (owes, life) = match (frame.kind, owed) {
+        let (leader, incarnation) = (frame.header.from, frame.header.incarnation);
+        let owed =
+            self.witness.filter(|it| it.leader == leader).map(|it| (it.owes, it.incarnation));
+        let (owes, incarnation) = match (frame.kind, owed) {
             (Kind::Protocol, _)
-                if owed.is_none_or(|(_, known)| known != life) && self.answers_read(frame) =>
+                if owed.is_none_or(|(_, known)| known != incarnation)
+                    && self.answers_read(frame) =>
             {
                 self.token = self.token.wrapping_add(4);
-                (Owed::Members, life)
+                (Owed::Members, incarnation)
             }
-            // A greeting names no life. The next answer shows that the life has not ended.
-            (Kind::Greeting, Some((Owed::Members, life)))
-                if frame.message().is_ok_and(|it: Greeting| it.token == self.token) =>
+            // A gossip message names no incarnation. The next answer shows that the incarnation has not ended.
+            (Kind::Gossip, Some((Owed::Members, incarnation)))
+                if frame.message().is_ok_and(|it: GossipMessage| it.token == self.token) =>
             {
-                (Owed::End, life)
+                (Owed::End, incarnation)
             }
-            (Kind::Report, Some(owed)) if owed == (Owed::End, life) => {
+            (Kind::Report, Some(owed)) if owed == (Owed::End, incarnation) => {
                 let Ok(Report::Log(page)) = frame.message() else { return false };
                 if page.asked != self.page() {
                     return false;
                 }
                 self.confirmed = Some(Confirmed { leader, until: page.first_unchosen });
-                (Owed::Nothing, life)
+                (Owed::Nothing, incarnation)
             }
             _ => return false,
         };
-        self.witness = Some(Witness { leader, life, owes });
+        self.witness = Some(Witness { leader, incarnation, owes });
         true
     }
 
@@ -145,8 +152,8 @@ mod tests {
     const LEADER: Party = Party::Leader(LeaderId(1));
 
     impl Confirmation {
-        fn hears(&mut self, life: u32, answer: &impl Framed) -> bool {
-            let header = Header { from: LEADER, life, ..Header::NOBODYS };
+        fn hears(&mut self, incarnation: u32, answer: &impl Framed) -> bool {
+            let header = Header { from: LEADER, incarnation, ..Header::NOBODYS };
             self.hear(&open(&encode_one(header, answer).unwrap()).unwrap())
         }
 
@@ -154,8 +161,8 @@ mod tests {
             Message::Refused { id: self.read, reason }
         }
 
-        fn members(&self) -> Greeting {
-            Greeting { token: self.token, ..Greeting::default() }
+        fn members(&self) -> GossipMessage {
+            GossipMessage { token: self.token, ..GossipMessage::default() }
         }
 
         fn end(&self, until: u64) -> Report {

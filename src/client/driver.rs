@@ -68,7 +68,7 @@ pub(crate) struct SessionKey(usize);
 
 /// A request with its outcome.
 #[derive(Debug)]
-pub(crate) struct Ended {
+pub(crate) struct EndedRequest {
     pub(crate) session: SessionKey,
     pub(crate) settled: Settled,
     /// The time from the proposal of the command to its outcome.
@@ -94,7 +94,7 @@ pub(crate) struct Driver {
     /// may check the timers too early, but never too late.
     alarms: BTreeSet<(Instant, SessionKey)>,
     outbox: Outbox,
-    ended: VecDeque<Ended>,
+    ended: VecDeque<EndedRequest>,
     named: VecDeque<(SessionKey, Handle, RequestId)>,
     /// The sessions that reserve names for requests.
     naming: Vec<SessionKey>,
@@ -219,8 +219,8 @@ impl Driver {
         Ok(handle)
     }
 
-    /// Sends a request of an earlier client again, under the old name of the request. If this session is already waiting
-    /// for the answer to the request, the handle is that of the waiting request, and the later deadline counts.
+    /// Sends a request of an earlier client again, under the old name of the request. If this session is already
+    /// waiting for the answer to the request, the handle is that of the waiting request, and the later deadline counts.
     pub(crate) fn resume(
         &mut self,
         key: SessionKey,
@@ -287,7 +287,7 @@ impl Driver {
     }
 
     /// The next request whose outcome is known, in the order in which outcomes arrived.
-    pub(crate) fn next_ended(&mut self) -> Option<Ended> {
+    pub(crate) fn next_ended(&mut self) -> Option<EndedRequest> {
         self.ended.pop_front()
     }
 
@@ -318,10 +318,10 @@ impl Driver {
             return Ok(());
         }
         let now = self.now();
-        if opened.kind == Kind::Greeting
-            && let Ok(greeting) = opened.message()
+        if opened.kind == Kind::Gossip
+            && let Ok(gossip_message) = opened.message()
         {
-            self.net.follow(&greeting);
+            self.net.follow(&gossip_message);
             let leaders = self.net.leaders();
             self.sessions.iter_mut().for_each(|driven| driven.session.set_leaders(leaders));
             // The next frames need a new header.
@@ -380,7 +380,7 @@ impl Driver {
             {
                 self.resumed.insert(command.id, key);
             }
-            self.outbox.push(&self.net, key, (*leader, message))
+            self.outbox.push(&self.net, key, *leader, message)
         });
         asking.sends.clear();
         queued?;
@@ -394,7 +394,7 @@ impl Driver {
             if !self.resumed.is_empty() {
                 settled.id.and_then(|id| self.resumed.remove(&id));
             }
-            self.ended.push_back(Ended { session: key, settled, took, full: None });
+            self.ended.push_back(EndedRequest { session: key, settled, took, full: None });
         }
         for (handle, id) in asking.named.iter().copied() {
             driven.timers.end(handle);
@@ -495,7 +495,8 @@ impl Outbox {
         &mut self,
         net: &Net,
         from: SessionKey,
-        (leader, message): (LeaderId, &Message),
+        leader: LeaderId,
+        message: &Message,
     ) -> Result<(), WireError> {
         let to = Party::Leader(leader);
         let new = || Outgoing {

@@ -78,17 +78,17 @@ struct Survey<'a> {
 /// instances, according to the configuration. [`Checkup::health`] also finds slow disks, full stores and cut links.
 pub fn judge(cluster: (&ClusterIdentity, u64), found: &[Place], digests: &[Digests]) -> Health {
     let (found, digests) = (found.to_vec(), digests.to_vec());
-    health((&cluster.0.into(), cluster.1), &Checkup { found, noticed: BTreeMap::new(), digests })
+    health(&cluster.0.into(), cluster.1, &Checkup { found, noticed: BTreeMap::new(), digests })
 }
 
 impl Checkup {
     /// The health of the cluster with this configuration, as `synod status` shows it.
     pub fn health(&self, config: &ClusterConfig) -> Health {
-        health((&config.listed(), config.limits.window), self)
+        health(&config.listed(), config.limits.window, self)
     }
 }
 
-fn health((cluster, window): (&Membership, u64), checkup: &Checkup) -> Health {
+fn health(cluster: &Membership, window: u64, checkup: &Checkup) -> Health {
     let Checkup { found, noticed, digests } = checkup;
     let survey = Survey { cluster, names: Names::of(cluster), window, found, noticed, digests };
     let parts = [
@@ -380,7 +380,7 @@ impl Survey<'_> {
             true => "do not take part before they have heard from",
             false => "does not take part before it has heard from",
         };
-        let is_role = |other: &String| self.cluster.active().any(|post| post.name() == *other);
+        let is_role = |other: &String| self.cluster.active().any(|role| role.name() == *other);
         let next = match others().all(is_role) {
             true => {
                 "If one of them has ended, the end of its log says why, and docs/recovery.md says whether to start \
@@ -529,7 +529,7 @@ mod tests {
     use super::*;
     use crate::client::status_client::ends;
     use crate::env::counters::Counts;
-    use crate::membership::identity::{ClusterId, MemberRoles};
+    use crate::membership::identity::{ClusterId, Founder};
     use crate::net::udp::Network;
     use crate::paxos::{AcceptorId, Ballot, Instance, LeaderId};
     use crate::status::{Concerns, StoreStatus};
@@ -537,8 +537,7 @@ mod tests {
     const WINDOW: u64 = 100;
 
     fn cluster() -> ClusterIdentity {
-        let member =
-            |name: &str| MemberRoles { name: name.to_owned(), leader: true, acceptor: true };
+        let member = |name: &str| Founder { name: name.to_owned(), leader: true, acceptor: true };
         ClusterIdentity {
             id: ClusterId(1),
             name: "test".to_owned(),
@@ -636,7 +635,7 @@ mod tests {
         let noticed =
             noticed.iter().map(|(place, it)| (found[*place].0.party, it.clone())).collect();
         let checkup = Checkup { found: found.to_vec(), noticed, digests: Vec::new() };
-        has(&health((&(&cluster()).into(), WINDOW), &checkup), state, words);
+        has(&health(&(&cluster()).into(), WINDOW, &checkup), state, words);
     }
 
     #[test]

@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 use smallvec::SmallVec;
 use thiserror::Error;
 
-use self::driver::{ClientError, Driver, Ended, SessionKey};
+use self::driver::{ClientError, Driver, EndedRequest, SessionKey};
 use self::net::Net;
 use crate::config::ClusterConfig;
 use crate::env::LONGEST;
@@ -73,8 +73,8 @@ impl Client {
     }
 
     /// Like [`propose`](Self::propose), for a command that changes nothing. If the state machine can answer it as a
-    /// [`query`](crate::StateMachine::query), it needs no log entry and no disk. It still sees all commands that were answered
-    /// before. The instance and the position in its outcome are those of the next command.
+    /// [`query`](crate::StateMachine::query), it needs no log entry and no disk. It still sees all commands that were
+    /// answered before. The instance and the position in its outcome are those of the next command.
     pub fn read(&mut self, command: &[u8], within: Duration) -> Result<Outcome, ClientError> {
         let now = self.driver.now();
         let deadline = now + within.min(LONGEST);
@@ -120,7 +120,7 @@ impl Client {
                     return Ok(id);
                 }
             }
-            while let Some(Ended { session: key, settled, .. }) = self.driver.next_ended() {
+            while let Some(EndedRequest { session: key, settled, .. }) = self.driver.next_ended() {
                 if let Outcome::Rejected(reason) = settled.outcome
                     && (key, settled.handle) == (session, handle)
                 {
@@ -134,7 +134,9 @@ impl Client {
     fn wait(&mut self, session: SessionKey, handle: Handle) -> Result<Outcome, ClientError> {
         (self.last, self.full) = (None, None);
         loop {
-            while let Some(Ended { session: key, settled, full, .. }) = self.driver.next_ended() {
+            while let Some(EndedRequest { session: key, settled, full, .. }) =
+                self.driver.next_ended()
+            {
                 if (key, settled.handle) == (session, handle) {
                     (self.last, self.full) = (settled.id, full);
                     return Ok(settled.outcome);
@@ -412,8 +414,8 @@ struct Worker {
     /// For each request, the callers that wait for its outcome. A request has several callers if it was submitted again
     /// before its outcome was known.
     waiting: QueueMap<(SessionKey, Handle), SmallVec<[Submission; 1]>>,
-    /// The deadlines of all callers that have submitted an earlier request again. The driver repeats a request until the
-    /// last deadline of its callers.
+    /// The deadlines of all callers that have submitted an earlier request again. The driver repeats a request until
+    /// the last deadline of its callers.
     deadlines: BTreeSet<(Instant, Handle)>,
 }
 
@@ -480,7 +482,7 @@ impl Worker {
 
     /// Reports all outcomes that are known by now.
     fn settle(&mut self) {
-        while let Some(Ended { session, settled, full, .. }) = self.driver.next_ended() {
+        while let Some(EndedRequest { session, settled, full, .. }) = self.driver.next_ended() {
             for caller in self.waiting.remove(&(session, settled.handle)).unwrap_or_default() {
                 match caller.kind {
                     Kind::Read if settled.outcome == NO_QUERY => {

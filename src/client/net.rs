@@ -19,7 +19,7 @@ use crate::net::waiter::Waiter;
 use crate::paxos::limits::MAX_DATAGRAM;
 use crate::wire::datagram::Datagram;
 use crate::wire::fragments::Assembly;
-use crate::wire::greeting::Greeting;
+use crate::wire::gossip::GossipMessage;
 use crate::wire::keys::{Access, Quota};
 use crate::wire::me::Me;
 use crate::wire::{Header, Kind, OpenedDatagram, WireError, bundle};
@@ -188,14 +188,14 @@ impl Net {
         self.link.place(&self.me, &book);
     }
 
-    /// Continues with the members in a greeting, if they are those of a later epoch.
-    pub(crate) fn follow(&self, greeting: &Greeting) {
+    /// Continues with the members in a gossip message, if they are those of a later epoch.
+    pub(crate) fn follow(&self, gossip_message: &GossipMessage) {
         let mut members = self.members();
-        if let Some(later) = greeting.news(&members) {
+        if let Some(later) = gossip_message.news(&members) {
             self.place(
                 later
                     .active()
-                    .filter_map(|post| Some((post.party, self.config.address(post)?)))
+                    .filter_map(|role| Some((role.party, self.config.address(role)?)))
                     .collect(),
             );
             *members = later;
@@ -210,9 +210,9 @@ impl Net {
     /// The hosts of members that have no known address now.
     pub(crate) fn without_address(&self) -> Vec<String> {
         let members = self.members();
-        let missing = members.active().filter(|post| !self.knows(post.party));
+        let missing = members.active().filter(|role| !self.knows(role.party));
         let mut hosts: Vec<String> =
-            missing.filter_map(|post| Some(self.config.address(post)?.host().to_owned())).collect();
+            missing.filter_map(|role| Some(self.config.address(role)?.host().to_owned())).collect();
         hosts.sort_unstable();
         hosts.dedup();
         hosts
@@ -272,8 +272,8 @@ impl Net {
     /// The number of places for leaders. Nothing can be sent to an empty place, so clients soon try the next.
     pub(crate) fn leaders(&self) -> usize {
         let members = self.members();
-        let leaders = members.active().filter(|post| post.is_leader());
-        leaders.map(|post| usize::from(post.party.place()) + 1).max().unwrap_or(1)
+        let leaders = members.active().filter(|role| role.is_leader());
+        leaders.map(|role| usize::from(role.party.place()) + 1).max().unwrap_or(1)
     }
 
     /// The maximum size of a frame with several messages, in bytes.
@@ -351,7 +351,7 @@ impl Net {
     ) -> Result<Option<OpenedDatagram>, WireError> {
         let (from, datagram) = (datagram.from, OpenedDatagram::new(datagram)?);
         let opened = datagram.opened();
-        if opened.kind != Kind::Part {
+        if opened.kind != Kind::Fragment {
             return Ok(Some(datagram));
         }
         // Parts from other clusters are dropped here, so that they use no memory.

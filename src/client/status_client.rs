@@ -20,11 +20,11 @@ use crate::status::{
     Concerns, LeaderStatus, Noticed, Page, Report, RoleStatus, Status, StatusRequest, Versions,
 };
 use crate::storage::history_hash::HistoryDigest;
-use crate::wire::greeting::Greeting;
+use crate::wire::gossip::GossipMessage;
 use crate::wire::notice::Notice;
 use crate::wire::{Kind, Opened, WireError, encode_one};
 
-const PATIENCE: Duration = Duration::from_millis(100);
+const TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The reason why a status request failed.
 #[derive(Debug, Error)]
@@ -64,7 +64,7 @@ pub enum VersionError {
 pub struct StatusClient {
     net: Net,
     members: Vec<Endpoint>,
-    /// The members of the configuration, or those of a later epoch that an answer to a greeting has told of.
+    /// The members of the configuration, or those of a later epoch that an answer to a gossip message has told of.
     latest: Mutex<Membership>,
 }
 
@@ -194,9 +194,10 @@ impl StatusClient {
     #[cfg(feature = "operator")]
     pub(crate) fn watch_members(&self) -> Result<Membership, StatusError> {
         let latest = self.latest().clone();
-        let greeting = Greeting { stage: latest.stage(), asks: true, ..Greeting::default() };
-        let greeting = encode_one(self.net.me().header(Party::Client, 0), &greeting)?;
-        self.members.iter().for_each(|asked| _ = self.net.send(asked.party, &greeting));
+        let gossip_message =
+            GossipMessage { stage: latest.stage(), asks: true, ..GossipMessage::default() };
+        let gossip_message = encode_one(self.net.me().header(Party::Client, 0), &gossip_message)?;
+        self.members.iter().for_each(|asked| _ = self.net.send(asked.party, &gossip_message));
         Ok(latest)
     }
 
@@ -362,7 +363,7 @@ impl StatusClient {
     pub fn wait_until_level(&self, within: Duration) -> Result<bool, StatusError> {
         let (deadline, mut inbox) = (self.net.now() + within.min(LONGEST), Inbox::default());
         while self.net.now() < deadline {
-            let statuses = self.status(PATIENCE)?;
+            let statuses = self.status(TIMEOUT)?;
             let leaders: Option<Vec<LeaderStatus>> = self
                 .members
                 .iter()
@@ -376,7 +377,7 @@ impl StatusClient {
             if leaders.is_some_and(|leaders| are_level(&leaders)) {
                 return Ok(true);
             }
-            self.net.rest(&mut inbox, self.net.now() + PATIENCE / 5)?;
+            self.net.rest(&mut inbox, self.net.now() + TIMEOUT / 5)?;
         }
         Ok(false)
     }
@@ -392,7 +393,7 @@ impl StatusClient {
         let deadline = self.net.now() + within.min(crate::env::LONGEST);
         let mut inbox = Inbox::default();
         loop {
-            let heard = self.ask(StatusRequest::Versions, &leaders, PATIENCE)?;
+            let heard = self.ask(StatusRequest::Versions, &leaders, TIMEOUT)?;
             let versions = |asked: &Endpoint| match heard.reports.get(&asked.party) {
                 Some(Report::Versions(versions)) => *versions,
                 _ => None,
@@ -417,7 +418,7 @@ impl StatusClient {
                 return Err(VersionError::Missing { version, missing });
             }
             self.net
-                .rest(&mut inbox, deadline.min(self.net.now() + PATIENCE / 5))
+                .rest(&mut inbox, deadline.min(self.net.now() + TIMEOUT / 5))
                 .map_err(StatusError::from)?;
         }
     }
@@ -458,8 +459,8 @@ impl StatusClient {
                     let _sent = self.net.send(asked.party, &question);
                 }
             }
-            let until = deadline.min(self.net.now() + PATIENCE);
-            self.listen(request, whom, (until, &mut inbox), &mut heard)?;
+            let until = deadline.min(self.net.now() + TIMEOUT);
+            self.listen(request, whom, until, &mut inbox, &mut heard)?;
         }
         Ok(heard)
     }
@@ -468,7 +469,8 @@ impl StatusClient {
         &self,
         request: StatusRequest,
         whom: &[&Endpoint],
-        (until, inbox): (Instant, &mut Inbox),
+        until: Instant,
+        inbox: &mut Inbox,
         heard: &mut Heard,
     ) -> Result<(), StatusError> {
         // A member of an earlier version never reports what it has noticed.
@@ -478,9 +480,10 @@ impl StatusClient {
             let by = |asked: &&&Endpoint| asked.party == opened.header.from;
             if opened.kind == Kind::Notice {
                 self.note(whom, at, &opened, heard);
-            } else if opened.kind == Kind::Greeting && self.net.me().is_meant(&opened.header) {
+            } else if opened.kind == Kind::Gossip && self.net.me().is_meant(&opened.header) {
                 let mut latest = self.latest();
-                if let Some(later) = opened.message().ok().and_then(|it: Greeting| it.news(&latest))
+                if let Some(later) =
+                    opened.message().ok().and_then(|it: GossipMessage| it.news(&latest))
                 {
                     *latest = later;
                 }

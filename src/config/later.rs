@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use super::{Address, ClusterConfig, ConfigError, MAX_MEMBERS, MemberConfig};
 use crate::compat::{Founders, Settings};
-use crate::membership::identity::MemberRoles;
+use crate::membership::identity::Founder;
 use crate::membership::party::{Party, ROLE_KINDS, RoleKind};
-use crate::membership::{Membership, Post};
+use crate::membership::{MemberRole, Membership};
 use crate::paxos::{LeaderId, Quorums};
 
 /// The party under which a socket knows the address with this index, if the address belongs to no known role.
@@ -47,7 +47,7 @@ impl ClusterConfig {
         {
             let own =
                 listed.active().find(|it| it.member == member.name && RoleKind::of(it) == kind);
-            let party = own.map_or(kind.free_place(&listed), |post| post.party);
+            let party = own.map_or(kind.free_place(&listed), |role| role.party);
             *address = address.take().map(|it| it.with_place(Some(party.place())).given());
         }
         // An earlier member may have had the same addresses.
@@ -81,7 +81,7 @@ impl ClusterConfig {
 
     pub(crate) fn founders(&self) -> Arc<Founders> {
         self.settings().founders.unwrap_or_else(|| {
-            let roles = |member: &MemberConfig| MemberRoles {
+            let roles = |member: &MemberConfig| Founder {
                 name: member.name.clone(),
                 leader: member.leader.is_some(),
                 acceptor: member.acceptor.is_some(),
@@ -97,8 +97,8 @@ impl ClusterConfig {
     pub(crate) fn founding(&self) -> Membership {
         let mut founding =
             Membership { quorums: self.founders().quorums.clone(), ..(&self.identity()).into() };
-        for post in &mut founding.posts {
-            post.address = self.address(post).map(|it| it.to_string()).unwrap_or_default();
+        for role in &mut founding.roles {
+            role.address = self.address(role).map(|it| it.to_string()).unwrap_or_default();
         }
         founding
     }
@@ -108,37 +108,37 @@ impl ClusterConfig {
         let names = ROLE_KINDS
             .iter()
             .flat_map(|kind| self.members.iter().filter(|it| kind.address(it).is_some()));
-        let posts = self.parties().zip(names).map(|((party, address), member)| {
-            Post::founder(&member.name, party, address.to_string())
+        let roles = self.parties().zip(names).map(|((party, address), member)| {
+            MemberRole::founder(&member.name, party, address.to_string())
         });
         let mut listed =
-            Membership { posts: posts.collect(), quorums: self.quorums.clone(), ..self.founding() };
+            Membership { roles: roles.collect(), quorums: self.quorums.clone(), ..self.founding() };
         listed.epoch.number = self.epoch();
         listed
     }
 
     /// The address of a role. This configuration decides, unless a later epoch has set another address.
-    pub(crate) fn address(&self, post: &Post) -> Option<Address> {
-        let own = self.written(post);
-        let own = own.filter(|address| address.overrules(post.moved));
-        own.cloned().or_else(|| post.address.parse().ok())
+    pub(crate) fn address(&self, role: &MemberRole) -> Option<Address> {
+        let own = self.written(role);
+        let own = own.filter(|address| address.overrules(role.moved));
+        own.cloned().or_else(|| role.address.parse().ok())
     }
 
-    fn written(&self, post: &Post) -> Option<&Address> {
-        RoleKind::of(post).address(self.members.iter().find(|it| it.name == post.member)?)
+    fn written(&self, role: &MemberRole) -> Option<&Address> {
+        RoleKind::of(role).address(self.members.iter().find(|it| it.name == role.member)?)
     }
 
     /// The address that this configuration has for a role, if a later epoch has set another, with advice for the case
     /// that the role runs there.
-    pub(crate) fn overruled(&self, post: &Post) -> Option<(&Address, String)> {
-        let written = self.written(post).filter(|it| self.address(post).as_ref() != Some(it))?;
-        let Post { member, address, moved, .. } = post;
+    pub(crate) fn overruled(&self, role: &MemberRole) -> Option<(&Address, String)> {
+        let written = self.written(role).filter(|it| self.address(role).as_ref() != Some(it))?;
+        let MemberRole { member, address, moved, .. } = role;
         let words = format!(
             "the file and the epoch differ: {} runs at {written}, as the file of epoch {} says, but epoch {moved} has \
              set {address}, and the members look for it there. If the others have a quorum, say `synod member move \
              {member}` with its addresses. If not, write the new addresses into the file that `synod member list \
              --file` prints, and restart all members with that file",
-            post.name(),
+            role.name(),
             self.epoch()
         );
         Some((written, words))
@@ -151,7 +151,7 @@ impl ClusterConfig {
         membership: &Membership,
     ) -> (Vec<(Party, Address)>, Vec<Party>) {
         let known =
-            membership.posts.iter().filter_map(|post| Some((post.party, self.address(post)?)));
+            membership.roles.iter().filter_map(|role| Some((role.party, self.address(role)?)));
         let newer = self.parties().filter(|_| self.epoch() > membership.epoch.number);
         let seeds: Vec<_> =
             newer.enumerate().map(|(index, (_, at))| (stand_in(index), at.clone())).collect();
@@ -181,9 +181,9 @@ impl ClusterConfig {
     fn placed(&self, membership: &Membership) -> Vec<MemberConfig> {
         let member = |name: &str| {
             let [leader, acceptor] = ROLE_KINDS.map(|kind| {
-                let post =
+                let role =
                     membership.active().find(|it| it.member == name && RoleKind::of(it) == kind)?;
-                Some(self.address(post)?.with_place(Some(post.party.place())))
+                Some(self.address(role)?.with_place(Some(role.party.place())))
             });
             let new = MemberConfig::new(name, leader, acceptor);
             let Some(known) = self.members.iter().find(|it| it.name == name) else { return new };
@@ -208,15 +208,15 @@ impl ClusterConfig {
 }
 
 impl RoleKind {
-    pub(crate) fn of(post: &Post) -> Self {
-        if post.is_leader() { RoleKind::Leader } else { RoleKind::Acceptor }
+    pub(crate) fn of(role: &MemberRole) -> Self {
+        if role.is_leader() { RoleKind::Leader } else { RoleKind::Acceptor }
     }
 
     /// The first place of this kind that no role has.
     pub(crate) fn free_place(self, membership: &Membership) -> Party {
-        let mut parties = (0..=membership.posts.len()).map(|place| self.party(place));
+        let mut parties = (0..=membership.roles.len()).map(|place| self.party(place));
         parties
-            .find(|party| membership.posts.iter().all(|post| post.party != *party))
+            .find(|party| membership.roles.iter().all(|role| role.party != *party))
             .unwrap_or(Party::Client)
     }
 }

@@ -28,7 +28,7 @@ pub use crate::compat::Address;
 use crate::compat::{self, Founders, Settings};
 use crate::machine::Machine;
 use crate::membership::identity::{
-    ClusterId, ClusterIdError, ClusterIdentity, MemberRoles, StateDigest,
+    ClusterId, ClusterIdError, ClusterIdentity, Founder, StateDigest,
 };
 use crate::membership::party::{Party, ROLE_KINDS, RoleKind};
 use crate::net::udp::{PATH, loopback_path, reaches};
@@ -153,6 +153,7 @@ impl ClusterConfig {
     }
 
     /// The maximum size of a datagram to or from a member, in bytes. Larger messages are sent in parts.
+    #[doc(alias = "maximum datagram size")]
     pub fn path(&self) -> usize {
         match self.datagram {
             Some(bytes) => bytes,
@@ -400,9 +401,9 @@ impl File<'_> {
             };
         };
         let WrittenFounders { members, quorums } = written.get_ref();
-        let members: Option<Vec<MemberRoles>> = members
+        let members: Option<Vec<Founder>> = members
             .iter()
-            .map(|it| MemberRoles::parse(it).filter(|it| check_name(&it.name, "").is_ok()))
+            .map(|it| Founder::parse(it).filter(|it| check_name(&it.name, "").is_ok()))
             .collect();
         let places: BTreeMap<_, _> = config.parties().collect();
         let Some(members) = members
@@ -654,8 +655,8 @@ pub fn check_name(name: &str, whose: &str) -> Result<(), String> {
 }
 
 impl Address {
-    /// Resolves the host name. Returns the addresses in the order of the operating system, which puts addresses that this
-    /// machine cannot reach last (RFC 6724). The lookup blocks until the system's resolver answers.
+    /// Resolves the host name. Returns the addresses in the order of the operating system, which puts addresses that
+    /// this machine cannot reach last (RFC 6724). The lookup blocks until the system's resolver answers.
     pub fn look_up(&self) -> io::Result<Vec<SocketAddr>> {
         Ok((self.host(), self.port).to_socket_addrs()?.collect())
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::env::counters::Counter;
 use crate::net::pump::{Received, Source};
-use crate::net::udp::{PATIENCE, Udp};
+use crate::net::udp::{TIMEOUT, Udp};
 use crate::wire::datagram::Datagram;
 
 /// On average, one datagram out of this many is lost, and one is repeated.
@@ -53,7 +53,7 @@ impl Source for Adversary {
         // The lock is held while this thread waits for a datagram, so a second reader waits too.
         let mut impairment = self.impairment.lock().unwrap_or_else(PoisonError::into_inner);
         if impairment.held.len() < HELD {
-            self.socket.set_patience(if impairment.held.is_empty() { PATIENCE } else { GLANCE })?;
+            self.socket.set_patience(if impairment.held.is_empty() { TIMEOUT } else { GLANCE })?;
             let received = self.socket.receive(buffer)?;
             received.datagrams(buffer).for_each(|(from, it)| {
                 impairment.take(Datagram::new(from, it.to_vec()), &self.counts)

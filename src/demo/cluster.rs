@@ -21,7 +21,7 @@ use crate::env::counters::{Counters, Counts};
 use crate::host::actor::HostedActor;
 use crate::host::services::Prepared;
 use crate::member::run::{Running, run};
-use crate::membership::identity::{ClusterId, ClusterIdentity, MemberRoles};
+use crate::membership::identity::{ClusterId, ClusterIdentity, Founder};
 use crate::membership::party::Party;
 use crate::net::udp::Udp;
 use crate::paxos::leader::Stance;
@@ -94,11 +94,11 @@ pub enum ClusterError {
 }
 
 #[derive(Debug)]
-pub struct Handle {
+pub struct DemoMember {
     /// The name of the member, such as `L1`, `A2` or `C1`.
     pub name: String,
     pub address: SocketAddr,
-    pub view: Arc<View>,
+    pub view: Arc<Observed>,
     how: How,
 }
 
@@ -118,7 +118,7 @@ enum How {
 #[derive(Debug)]
 pub struct Cluster {
     /// All members: first the leaders, then the acceptors, then the client.
-    pub handles: Vec<Handle>,
+    pub handles: Vec<DemoMember>,
     #[cfg_attr(
         not(test),
         expect(dead_code, reason = "tests send as if they were of this cluster")
@@ -175,19 +175,19 @@ impl Cluster {
                     let role = Prepared::new(me, probe, journal, &environment);
                     How::Pumped(if config.adversarial {
                         let source = Adversary::new(own, seed, Arc::clone(&impairments));
-                        run(role, (socket, Arc::new(source)), environment)?
+                        run(role, socket, Arc::new(source), environment)?
                     } else {
-                        run(role, (socket, own), environment)?
+                        run(role, socket, own, environment)?
                     })
                 }
             };
-            handles.push(Handle { name, address, view: member.view, how });
+            handles.push(DemoMember { name, address, view: member.view, how });
         }
         spawned.into_iter().try_for_each(|(id, probe)| spawn(id, probe))?;
         Ok(Cluster { handles, identity: cluster, impairments, started, finished })
     }
 
-    pub fn leaders(&self) -> impl Iterator<Item = &Handle> {
+    pub fn leaders(&self) -> impl Iterator<Item = &DemoMember> {
         self.handles.iter().filter(|handle| handle.name.starts_with('L'))
     }
 
@@ -245,19 +245,19 @@ impl Cluster {
 
     /// The sum of all members' counters. `None` on Stateright's runtime, which has no counters.
     pub fn counts(&self) -> Option<Counts> {
-        let counted: Vec<Counts> = self.handles.iter().filter_map(Handle::counts).collect();
+        let counted: Vec<Counts> = self.handles.iter().filter_map(DemoMember::counts).collect();
         (!counted.is_empty()).then(|| counted.into_iter().sum())
     }
 }
 
 /// A dropped member ignores all further input. There is no other way to stop a member on Stateright's runtime.
-impl Drop for Handle {
+impl Drop for DemoMember {
     fn drop(&mut self) {
         self.view.retire();
     }
 }
 
-impl Handle {
+impl DemoMember {
     /// The member's counters. `None` on Stateright's runtime, and for a failed member.
     pub fn counts(&self) -> Option<Counts> {
         match &self.how {
@@ -308,7 +308,7 @@ impl Handle {
 
 fn identity(config: &Config) -> io::Result<ClusterIdentity> {
     let Config { leaders, acceptors, .. } = *config;
-    let member = |name: String, leader| MemberRoles { name, leader, acceptor: !leader };
+    let member = |name: String, leader| Founder { name, leader, acceptor: !leader };
     let leaders = (0..leaders).map(|leader| member(LeaderId(leader).to_string(), true));
     let acceptors = (0..acceptors).map(|acceptor| member(AcceptorId(acceptor).to_string(), false));
     Ok(ClusterIdentity {
@@ -330,7 +330,8 @@ fn setup(config: &Config, ids: Vec<Id>) -> Result<Setup, MembersError> {
     let members = Members::new(leaders, acceptors, config.quorums.clone())?;
     let limits = match config.runtime {
         Runtime::Pump => Limits::default(),
-        // Stateright sends each message as one datagram, from a plain socket. Half is left for what a page does not count.
+        // Stateright sends each message as one datagram, from a plain socket. Half is left for what a page does not
+        // count.
         Runtime::Spawn => {
             Limits { page: PLAIN_DATAGRAM / 2, run: PLAIN_DATAGRAM / 2, ..Limits::default() }
         }
@@ -342,7 +343,7 @@ fn setup(config: &Config, ids: Vec<Id>) -> Result<Setup, MembersError> {
 struct Planned {
     name: String,
     node: Node,
-    view: Arc<View>,
+    view: Arc<Observed>,
     failed: bool,
 }
 
@@ -369,18 +370,24 @@ impl Plan<'_> {
                 machine: AnyStateMachine::default(),
                 setup,
             });
-            plan(me.to_string(), role, View::default(), false)
+            plan(me.to_string(), role, Observed::default(), false)
         };
         let acceptor = |me: AcceptorId| {
             let role = Role::Acceptor(Acceptor { me, setup: Arc::clone(&self.setup) });
-            plan(me.to_string(), role, View::default(), me.0 >= acceptors.saturating_sub(failed))
+            plan(
+                me.to_string(),
+                role,
+                Observed::default(),
+                me.0 >= acceptors.saturating_sub(failed),
+            )
         };
-        // The plain sockets of other systems have buffers for a few dozen requests, and retries would crowd out the votes.
+        // The plain sockets of other systems have buffers for a few dozen requests, and retries would crowd out the
+        // votes.
         let is_narrow = self.config.runtime == Runtime::Spawn && !cfg!(target_os = "linux");
         let window = if is_narrow { 16 } else { self.setup.limits.client_window };
         let first = LeaderId(leaders.saturating_sub(1).min(1));
         let client = Client::new(0, first, commands, window, Arc::clone(&self.setup));
-        let view = View::of_client(commands, finished)?;
+        let view = Observed::of_client(commands, finished)?;
         let name = ClientId::original(0).to_string();
         let client = plan(name, Role::Client(client), view, false);
         let leaders = (0..leaders).map(LeaderId).map(leader);
@@ -393,7 +400,7 @@ const LONGEST_LATENCY: u64 = 3_600_000_000;
 
 /// What is observed about a running member.
 #[derive(Debug, Default)]
-pub struct View {
+pub struct Observed {
     /// The number of instances that a leader knows to be chosen.
     decided: AtomicU64,
     primary: AtomicBool,
@@ -417,7 +424,7 @@ pub struct ClientView {
     finished: Sender<()>,
 }
 
-impl View {
+impl Observed {
     /// Creates the view of a client that sends this many commands.
     pub fn of_client(commands: u64, finished: Sender<()>) -> Result<Self, CreationError> {
         let client = ClientView {
@@ -428,7 +435,7 @@ impl View {
             commands,
             finished,
         };
-        Ok(View { client: Some(Mutex::new(client)), ..View::default() })
+        Ok(Observed { client: Some(Mutex::new(client)), ..Observed::default() })
     }
 
     pub fn decided(&self) -> u64 {
@@ -492,14 +499,14 @@ impl ClientView {
 #[derive(Clone, Debug)]
 struct Probe {
     node: Node,
-    view: Arc<View>,
+    view: Arc<Observed>,
     /// Whether the node stores a copy of its state when it retires. Only Stateright's runtime needs this copy, because
     /// this project's runtime returns the state of a stopped node.
     leaves_word: bool,
 }
 
 impl Probe {
-    fn new(node: Node, view: Arc<View>, leaves_word: bool) -> Self {
+    fn new(node: Node, view: Arc<Observed>, leaves_word: bool) -> Self {
         Probe { node, view, leaves_word }
     }
 

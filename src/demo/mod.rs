@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-pub use cluster::{Cluster, ClusterError, Config, Handle, Runtime};
+pub use cluster::{Cluster, ClusterError, Config, DemoMember, Runtime};
 
 use crate::env::counters::Counts;
 use crate::load::Latency;
@@ -17,7 +17,7 @@ use crate::paxos::{AcceptorSet, Quorums, RequestId, leader};
 use crate::storage::history_hash::Chain;
 
 #[derive(Clone, Debug, Serialize)]
-pub struct Report {
+pub struct DemoReport {
     pub commands: u64,
     /// The number of different commands in the longest history.
     pub decided: u64,
@@ -60,7 +60,7 @@ pub struct AdversaryReport {
     pub overtaken: u64,
 }
 
-impl Report {
+impl DemoReport {
     /// Whether each command was chosen, answered and applied once, and all histories are equal.
     pub fn holds(&self) -> bool {
         self.problem.is_none()
@@ -77,7 +77,7 @@ pub fn run(
     patience: Duration,
     started: impl FnOnce(&Cluster),
     progress: impl Fn(u64),
-) -> Result<Report, ClusterError> {
+) -> Result<DemoReport, ClusterError> {
     let mut cluster = Cluster::start(config)?;
     started(&cluster);
     let finished = config.commands == 0 || cluster.wait_until_answered(patience, progress);
@@ -116,7 +116,7 @@ fn report(
     cluster: &Cluster,
     primaries: &[bool],
     problem: Option<String>,
-) -> Report {
+) -> DemoReport {
     let histories: Vec<Option<&leader::State>> =
         cluster.leaders().map(|leader| leader.last_state()?.as_leader()).collect();
     let leaders: Vec<LeaderReport> = cluster
@@ -139,7 +139,7 @@ fn report(
     let answered = client.as_ref().map_or(0, |client| client.answered);
     let end = client.as_ref().and_then(|client| client.last_answer);
     let elapsed = end.map_or(Duration::ZERO, |end| end.duration_since(cluster.started));
-    Report {
+    DemoReport {
         commands: config.commands,
         decided: distinct.iter().copied().max().unwrap_or(0),
         answered,

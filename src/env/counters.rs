@@ -68,7 +68,7 @@ counters! {
     /// The number of rejected messages and handshakes. A message is rejected if its sender may not send it, or if it
     /// arrives before the role takes part.
     rejected,
-    /// The number of frames sent, each in one datagram or in several parts.
+    /// The number of frames sent, each in one datagram or in several fragments.
     sent,
     /// The number of frames that the operating system refused to send, and of messages that were too large for a frame.
     unsent,

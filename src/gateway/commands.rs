@@ -29,7 +29,7 @@ pub(super) struct Request {
 
 /// A full store admits or refuses a request as a whole, so only commands of one kind share a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum RequestKind {
     Read,
     Delete,
     /// Sets only a key that exists, as the renewal of a lock does.
@@ -37,9 +37,9 @@ pub(super) enum Kind {
     Set,
 }
 
-impl Kind {
+impl RequestKind {
     pub(super) fn needs_room(self) -> bool {
-        matches!(self, Kind::Replace | Kind::Set)
+        matches!(self, RequestKind::Replace | RequestKind::Set)
     }
 }
 
@@ -126,13 +126,13 @@ impl Request {
         Ok(Request { operations, form, bytes })
     }
 
-    pub(super) fn kind(&self) -> Kind {
+    pub(super) fn kind(&self) -> RequestKind {
         use KvCondition::{Equal, Present};
         match self.operations.first() {
-            Some(KvOperation::Set { condition: Present | Equal(_), .. }) => Kind::Replace,
-            Some(KvOperation::Set { .. }) => Kind::Set,
-            Some(KvOperation::Delete { .. }) => Kind::Delete,
-            _ => Kind::Read,
+            Some(KvOperation::Set { condition: Present | Equal(_), .. }) => RequestKind::Replace,
+            Some(KvOperation::Set { .. }) => RequestKind::Set,
+            Some(KvOperation::Delete { .. }) => RequestKind::Delete,
+            _ => RequestKind::Read,
         }
     }
 

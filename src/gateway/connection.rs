@@ -13,7 +13,7 @@ use tokio::time::sleep_until;
 use super::Gateway;
 use super::pipeline::{Failure, Pipeline, Question};
 use super::resp::{Parsed, Parser, Reply, TOO_LONG};
-use super::session::{Action, Session};
+use super::session::{Action, Conversation};
 use crate::client::{Pending, SharedClient};
 use crate::machine::batch::KvResult;
 use crate::machine::kv::Bytes;
@@ -31,7 +31,7 @@ pub(super) struct Connection {
     seat: Seat,
     input: Bytes,
     parser: Parser,
-    session: Session,
+    session: Conversation,
     pipeline: Pipeline,
     asked: Option<Asked>,
 }

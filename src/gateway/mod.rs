@@ -1,7 +1,7 @@
 //! A gateway through which Redis clients use the key-value store.
 //!
-//! Clients send a command again if their connection breaks or stays silent. So each command is answered by its deadline,
-//! and whatever goes wrong with it is an error on an open connection.
+//! Clients send a command again if their connection breaks or stays silent. So each command is answered by its
+//! deadline, and whatever goes wrong with it is an error on an open connection.
 
 mod commands;
 mod connection;
@@ -18,7 +18,7 @@ use std::{io, thread};
 
 use self::commands::Cursors;
 use self::connection::Connection;
-use self::pipeline::Shared;
+use self::pipeline::Pipelines;
 pub use self::resp::STRANGERS_WORD as MAX_PASSWORD;
 use crate::client::SharedClient;
 use crate::config::ClusterConfig;
@@ -42,7 +42,7 @@ const TOUCH: Duration = Duration::from_secs(1);
 struct Gateway {
     client: SharedClient,
     password: Option<blake3::Hash>,
-    shared: Arc<Shared>,
+    shared: Arc<Pipelines>,
 }
 
 /// Serves clients until the server is stopped.
@@ -55,7 +55,7 @@ pub fn serve(
     client.gather();
     keep_in_touch(client.clone())?;
     let cursors = Cursors::new(Environment::system().unique()? as u64);
-    let shared = Arc::new(Shared::new(timeout, cursors));
+    let shared = Arc::new(Pipelines::new(timeout, cursors));
     shared.time.follow(config)?;
     let gateway = Arc::new(Gateway { client, password: password.map(blake3::hash), shared });
     tcp::serve(address, (seats(), REFUSAL), move |stream, seat| {

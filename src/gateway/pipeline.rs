@@ -1,14 +1,14 @@
 //! Decides when the commands of one connection are sent to the cluster, and when their time is up. It does no IO.
 //!
 //! The commands of a connection must take effect in order, and concurrent requests to a cluster need not. So a
-//! connection has one request at a time: a batch of the commands of one [`Kind`] that have arrived in a row.
+//! connection has one request at a time: a batch of the commands of one [`RequestKind`] that have arrived in a row.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use super::commands::{Cursors, Kind, Request};
+use super::commands::{Cursors, Request, RequestKind};
 use super::output::Output;
 use super::resp::{Reply, TOO_LONG};
 use super::time::ClusterTime;
@@ -29,7 +29,7 @@ const LATE: &[u8] =
 
 /// What the pipelines of a gateway have in common.
 #[derive(Debug)]
-pub(super) struct Shared {
+pub(super) struct Pipelines {
     timeout: Duration,
     pub(super) cursors: Cursors,
     pub(super) time: ClusterTime,
@@ -38,10 +38,10 @@ pub(super) struct Shared {
     alone: AtomicUsize,
 }
 
-impl Shared {
+impl Pipelines {
     pub(super) fn new(timeout: Duration, cursors: Cursors) -> Self {
         let (time, unread, alone) = Default::default();
-        Shared { timeout, cursors, time, unread, alone }
+        Pipelines { timeout, cursors, time, unread, alone }
     }
 }
 
@@ -80,7 +80,7 @@ impl Step {
 
 #[derive(Debug)]
 pub(super) struct Pipeline {
-    shared: Arc<Shared>,
+    shared: Arc<Pipelines>,
     pub(super) output: Output,
     /// The number of commands before the queue whose time ran out. Their replies are all the same, so a client that
     /// reads nothing until it has sent everything can go on sending, at no cost.
@@ -102,7 +102,7 @@ pub(super) struct Pipeline {
 }
 
 impl Pipeline {
-    pub(super) fn new(shared: Arc<Shared>) -> Self {
+    pub(super) fn new(shared: Arc<Pipelines>) -> Self {
         Pipeline {
             output: Output::new(Arc::clone(&shared.unread)),
             shared,
@@ -202,7 +202,11 @@ impl Pipeline {
                     let (kind, within) = (request.kind(), self.deadline(*arrived) - now);
                     let batch = self.batch(kind);
                     if self.asked > 0 {
-                        return Some(Question { batch, is_read: kind == Kind::Read, within });
+                        return Some(Question {
+                            batch,
+                            is_read: kind == RequestKind::Read,
+                            within,
+                        });
                     }
                     self.output.push(|out| Reply::Error(TOO_LONG.into()).write(false, out));
                 }
@@ -212,7 +216,7 @@ impl Pipeline {
         None
     }
 
-    fn batch(&mut self, kind: Kind) -> BatchBuilder {
+    fn batch(&mut self, kind: RequestKind) -> BatchBuilder {
         let is_alone = kind.needs_room() && self.shared.alone.load(Ordering::Relaxed) > 0;
         let mut batch = BatchBuilder::default();
         self.asked = (self.queue.iter().map_while(|(step, _)| step.request()))
@@ -242,7 +246,9 @@ impl Pipeline {
                     request.reply(results.drain(own), &self.shared.cursors, &self.shared.time)
                 }
                 // The other reads have taken its room.
-                _ if request.kind() == Kind::Read && count > 1 => return self.most = place.max(1),
+                _ if request.kind() == RequestKind::Read && count > 1 => {
+                    return self.most = place.max(1);
+                }
                 (Ok(results), own) => {
                     results.drain(own);
                     Reply::Error(TOO_LONG.into())
@@ -260,7 +266,7 @@ impl Pipeline {
         match results {
             Err(Failure::Unsent(_) | Failure::Other(_)) => return,
             Err(Failure::Full(_)) => alone.store(ALONE, Ordering::Relaxed),
-            Ok(_) if kind == Some(Kind::Set) => {
+            Ok(_) if kind == Some(RequestKind::Set) => {
                 alone.store(alone.load(Ordering::Relaxed).saturating_sub(1), Ordering::Relaxed);
             }
             Ok(_) => {}
@@ -287,7 +293,7 @@ mod tests {
 
     impl Bench {
         fn new() -> Self {
-            let pipeline = Pipeline::new(Arc::new(Shared::new(TIMEOUT, Cursors::new(0))));
+            let pipeline = Pipeline::new(Arc::new(Pipelines::new(TIMEOUT, Cursors::new(0))));
             Bench { pipeline, now: Instant::now() }
         }
 

@@ -15,7 +15,7 @@ const NO_TRANSACTIONS: &str =
 const STRANGERS_COMMANDS: usize = 128;
 
 #[derive(Debug, Default)]
-pub(super) struct Session {
+pub(super) struct Conversation {
     pub(super) is_resp3: bool,
     pub(super) has_ended: bool,
     is_authenticated: bool,
@@ -31,7 +31,7 @@ pub(super) enum Action {
     Ask(Request),
 }
 
-impl Session {
+impl Conversation {
     pub(super) fn handle(
         &mut self,
         words: &mut [Bytes],

@@ -47,14 +47,14 @@ impl DiskLatency {
     pub fn follow(&mut self, membership: &Membership) {
         if self.epoch != membership.epoch.number {
             let DiskLatency { own, mut peers, .. } = std::mem::take(self);
-            peers.retain(|peer, _| membership.acceptors().any(|post| post.party == *peer));
+            peers.retain(|peer, _| membership.acceptors().any(|role| role.party == *peer));
             *self = DiskLatency { own, peers, ..DiskLatency::new(membership) };
         }
     }
 
     /// Notes the latency in the header of an acceptor. One that is leaving still decides its epoch.
     pub(super) fn hear(&mut self, header: &Header, view: View<'_>) {
-        if view.membership().posts.iter().any(|it| it.party == header.from && !it.is_leader()) {
+        if view.membership().roles.iter().any(|it| it.party == header.from && !it.is_leader()) {
             self.add_peer(header.from, Duration::from_millis(header.sync.into()), view.now);
         }
     }
@@ -87,8 +87,9 @@ impl DiskLatency {
         self.peers.insert(from, (took, now));
     }
 
-    /// The time that the fastest quorum of acceptors needs to save a record. Until a quorum of acceptors has reported its
-    /// latencies, this is the highest that is known. A leader that catches up with an earlier epoch asks only some of them.
+    /// The time that the fastest quorum of acceptors needs to save a record. Until a quorum of acceptors has reported
+    /// its latencies, this is the highest that is known. A leader that catches up with an earlier epoch asks only some
+    /// of them.
     pub fn quorum(&self) -> Duration {
         // An acceptor that has saved nothing yet reports zero.
         let known = self.peers.values().map(|(took, _)| *took).filter(|took| !took.is_zero());

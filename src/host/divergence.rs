@@ -1,8 +1,8 @@
 //! Compares the panics of a leader's state machine with those of the other leaders.
 //!
 //! A panic should depend only on the state and the command. If it comes from a full disk instead, one leader lacks a
-//! command that the others have. So a leader whose state machine has panicked is **in doubt**: it delays its replies and
-//! its snapshots until the other leaders have said what they did with the command, or for [`PATIENCE`].
+//! command that the others have. So a leader whose state machine has panicked is **in doubt**: it delays its replies
+//! and its snapshots until the other leaders have said what they did with the command, or for [`TIMEOUT`].
 //!
 //! The first command that two leaders have treated differently decides which of them **differs**:
 //!
@@ -32,7 +32,7 @@ use crate::status::{Panics, Report, StatusRequest, differs_in_words};
 use crate::storage::journal::identity::PANICS;
 
 /// The time for which a leader in doubt waits for the others. A silent leader must not stop the cluster.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The times between two questions, in doubt and otherwise.
 const SOON: Duration = Duration::from_millis(20);
@@ -181,7 +181,7 @@ impl Divergence {
         let doubted = self.first_doubt();
         self.heard.retain(|peer, _| own.peers.contains(peer));
         self.panics.retain(|at, _| own.skipped.instances.contains(at));
-        let new = Panic { doubted_until: Some(now + PATIENCE), is_new: !own.replays };
+        let new = Panic { doubted_until: Some(now + TIMEOUT), is_new: !own.replays };
         for at in &own.skipped.instances {
             self.panics.entry(*at).or_insert(new);
         }

@@ -19,7 +19,7 @@ use crate::status::{Report, StatusRequest};
 use crate::storage::snapshots::Transfer;
 use crate::wire::datagram::Datagram;
 use crate::wire::fragments::Assembly;
-use crate::wire::greeting::Greeting;
+use crate::wire::gossip::GossipMessage;
 use crate::wire::keys::{Access, Quota};
 use crate::wire::notice::Notice;
 use crate::wire::reference::Reference;
@@ -48,7 +48,7 @@ pub enum Content<'a> {
     StatusRequest(StatusRequest),
     Report(Report),
     Handshake(Handshake),
-    Greeting(Greeting),
+    Gossip(GossipMessage),
     Transfer(Transfer),
     Notice(Notice),
     /// The last fragment of this frame has arrived.
@@ -140,9 +140,9 @@ impl Inbound {
         let is_client = header.from == Party::Client;
         let is_behind = kind == Kind::Protocol
             && is_client
-            && (1..=u64::from(view.membership().epoch.number)).contains(&header.age)
+            && (1..=u64::from(view.membership().epoch.number)).contains(&header.entry_count)
             && view.me.is_of_cluster(&header);
-        let is_for_anybody = matches!(kind, Kind::Greeting | Kind::Part)
+        let is_for_anybody = matches!(kind, Kind::Gossip | Kind::Fragment)
             && header.to == Party::Client
             && view.me.is_of_cluster(&header);
         if kind == Kind::Notice || !view.me.is_meant(&header) && !is_for_anybody {
@@ -154,7 +154,7 @@ impl Inbound {
         }
         // An address gets an id only if its datagram is meant for this role.
         let src = header.from.id().unwrap_or_else(|| id_of(datagram.from));
-        let cost = if matches!(kind, Kind::Protocol | Kind::Part) { 0 } else { PAGE_COST };
+        let cost = if matches!(kind, Kind::Protocol | Kind::Fragment) { 0 } else { PAGE_COST };
         if is_client && !self.may_spend(src, cost, out) {
             return Ok(None);
         }
@@ -184,12 +184,12 @@ impl Inbound {
             (Kind::References, _) => Content::References(opened.messages()?),
             (Kind::StatusRequest, _) => Content::StatusRequest(opened.message()?),
             (Kind::Handshake, _) => Content::Handshake(opened.message()?),
-            (Kind::Greeting, _) => Content::Greeting(opened.message()?),
+            (Kind::Gossip, _) => Content::Gossip(opened.message()?),
             (Kind::Transfer, Party::Client | Party::Leader(_)) => {
                 Content::Transfer(opened.message()?)
             }
             (Kind::Report, Party::Leader(_)) => Content::Report(opened.message()?),
-            (Kind::Part, _) => {
+            (Kind::Fragment, _) => {
                 let (from, access, quota) =
                     (datagram.from, datagram.access, datagram.quota.clone());
                 let assembly = self.assemblies.entry((access, quota.clone())).or_default();
@@ -237,7 +237,7 @@ impl Inbound {
         }
         let is_client = header.from == Party::Client;
         let asks = matches!(kind, Kind::StatusRequest | Kind::Handshake)
-            || matches!(kind, Kind::Protocol | Kind::Part | Kind::Greeting) && is_client;
+            || matches!(kind, Kind::Protocol | Kind::Fragment | Kind::Gossip) && is_client;
         // A role that joins learns its place a moment after the others.
         let is_early = me.since.is_none() && kind == Kind::Handshake && me.is_of_cluster(&header);
         let (notices, cluster) = match is_client {

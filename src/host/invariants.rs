@@ -1,6 +1,6 @@
 //! Debug builds check that an actor says only what it has saved.
 
-use crate::paxos::{Ballot, Checks, Invariants, Message, Record, Run, Standing, Storage, holds};
+use crate::paxos::{Ballot, Batch, Checks, Invariants, Message, Record, Standing, Storage, holds};
 
 /// The promises that are durable. A role may send a promise only if the promise is durable.
 #[derive(Debug, Default)]
@@ -32,9 +32,9 @@ impl Saved {
             |ballot: Ballot| self.standing.promised(epoch).is_none_or(|it| ballot <= it);
         let is_covered = match message {
             Message::Promise { ballot, .. } => is_promised(*ballot),
-            Message::Accepted(run) => is_promised(run.ballot),
+            Message::Accepted(batch) => is_promised(batch.ballot),
             Message::Prepare { ballot, .. }
-            | Message::Accept(Run { ballot, .. })
+            | Message::Accept(Batch { ballot, .. })
             | Message::Candidacy { ballot } => ballot.round <= self.standing.round(),
             _ => true,
         };
@@ -60,9 +60,9 @@ mod tests {
         saved.add(&[Record::Promised(at(1)), Record::Round(3)]);
         let said = |saved: &Saved, message| saved.covers(&message).is_ok();
         assert!(said(&saved, promise(at(1))) && !said(&saved, promise(at(2))));
-        assert!(!said(&saved, Message::Accepted(Run::of(vote(at(2))))));
+        assert!(!said(&saved, Message::Accepted(Batch::of(vote(at(2))))));
         saved.add(&[Record::Voted(vote(at(2)))]);
-        assert!(said(&saved, Message::Accepted(Run::of(vote(at(2))))));
+        assert!(said(&saved, Message::Accepted(Batch::of(vote(at(2))))));
         let candidacy = |round| Message::Candidacy { ballot: at(round) };
         assert!(said(&saved, candidacy(3)) && !said(&saved, candidacy(4)));
         let again = Saved::new(Some(&Storage(vec![Record::Round(4)])));

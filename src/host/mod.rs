@@ -7,8 +7,8 @@
 //! Each service owns its state, reads a [`View`](view::View), and writes to the [`Outbox`]. It knows neither the host,
 //! nor the network, nor another service. [`Telemetry`] only reads.
 //!
-//! **Architecture invariant: save, then send, then set timers.** [`Host::commit`] sends a message only after all records
-//! of the steps so far are durable. If the journal fails, the host stops before it sends anything.
+//! **Architecture invariant: save, then send, then set timers.** [`Host::commit`] sends a message only after all
+//! records of the steps so far are durable. If the journal fails, the host stops before it sends anything.
 
 pub mod actor;
 pub mod admission;
@@ -109,8 +109,9 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     ) -> Result<Self, Stop> {
         let Prepared { me, actor, storage, journal, recorder, mut services } = prepared;
         let core = Core::start(actor, me, &storage, recorder, environment);
-        let (view, life) = (core.view(), services.admission.as_ref().map_or(0, Admission::life));
-        let mut outbound = Outbound::new(journal, transport, life, view);
+        let (view, incarnation) =
+            (core.view(), services.admission.as_ref().map_or(0, Admission::incarnation));
+        let mut outbound = Outbound::new(journal, transport, incarnation, view);
         let telemetry =
             Telemetry::new(core.actor.election_timeout(), outbound.network(view.now), view);
         let found = services.gossip.as_mut().map(|gossip| gossip.recall(view));
@@ -200,12 +201,16 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                     (false, _) => out.reject(from, &Kind::Transfer),
                 }
             }
-            (Content::Greeting(greeting), _) => {
-                self.adopt(greeting.news(view.membership()).filter(|_| from != Party::Client))?;
+            (Content::Gossip(gossip_message), _) => {
+                self.adopt(
+                    gossip_message.news(view.membership()).filter(|_| from != Party::Client),
+                )?;
                 let (view, out) = (self.core.view(), &mut self.outbox);
                 let silent = || self.telemetry.silent(view.now);
                 let gossip = self.services.gossip.iter_mut();
-                gossip.for_each(|it| it.hear(datagram.from, from, &greeting, silent, view, out));
+                gossip.for_each(|it| {
+                    it.hear(datagram.from, from, &gossip_message, silent, view, out)
+                });
             }
             (Content::Handshake(handshake), Some(admission)) => {
                 self.telemetry.on_answer(from);
@@ -337,9 +342,10 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
 
     /// Lets the role take part once enough peers have confirmed that its journal is complete.
     fn admit(&mut self) -> Result<(), Stop> {
-        let (view, age) = (self.core.view(), self.outbound.journal.age());
+        let (view, entry_count) = (self.core.view(), self.outbound.journal.entry_count());
         let admission = self.services.admission.as_mut();
-        let is_admitted = admission.map(|it| it.poll(age, view, &mut self.outbox)).transpose()?;
+        let is_admitted =
+            admission.map(|it| it.poll(entry_count, view, &mut self.outbox)).transpose()?;
         if self.outbox.marks_start {
             return self.commit().and_then(|()| self.admit());
         }
@@ -382,7 +388,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     fn report(&mut self, replays: bool) {
         let view = self.core.view();
         let leader = self.services.leader.as_ref();
-        let is_fetching = leader.is_some_and(|it| it.snapshots.keeper.is_fetching());
+        let is_fetching = leader.is_some_and(|it| it.snapshots.snapshotter.is_fetching());
         self.telemetry.end_turn(replays, is_fetching, view);
         self.telemetry.look_at_drops(
             || self.outbound.network(view.now),
@@ -404,7 +410,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     }
 
     /// True if the role takes part, and all other roles know of its start.
-    #[cfg(all(feature = "check", feature = "lab"))]
+    #[cfg(feature = "full")]
     pub fn has_told_all(&self) -> bool {
         let admission = self.services.admission.as_ref();
         self.core.view().takes_part && admission.is_none_or(Admission::is_confirmed_by_all)

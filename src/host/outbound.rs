@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use stateright::actor::Id;
 
 use super::disk_latency::DiskLatency;
-use super::outbox::{Outbox, Parcel, TimerChange, To};
+use super::outbox::{Outbox, Parcel, TimerOrder, To};
 use super::stop::Stop;
 use super::view::View;
 use crate::env::counters::Counters;
@@ -34,7 +34,7 @@ pub struct Outbound<T, J> {
     /// What the system has last said about the socket, and when.
     network: (Network, Instant),
     /// The tag of this start of the role, for headers.
-    life: u32,
+    incarnation: u32,
 }
 
 /// The socket from which a frame leaves.
@@ -46,10 +46,10 @@ enum Socket {
 }
 
 impl<T: Transport, J: Journal> Outbound<T, J> {
-    pub fn new(journal: J, transport: T, life: u32, view: View<'_>) -> Self {
+    pub fn new(journal: J, transport: T, incarnation: u32, view: View<'_>) -> Self {
         let (timers, latency) = (BTreeMap::new(), DiskLatency::new(view.membership()));
         let network = (transport.network(), view.now);
-        Outbound { journal, transport, timers, latency, last_sync: None, network, life }
+        Outbound { journal, transport, timers, latency, last_sync: None, network, incarnation }
     }
 
     /// Makes the records durable. Returns the duration of the sync, if there were any.
@@ -85,7 +85,7 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
                 Parcel::Report(it) => (encode_one(own, it), Socket::Any),
                 Parcel::Transfer(it) => (encode_one(own, it), Socket::Any),
                 Parcel::Handshake(it) => (encode_one(own, it), Socket::Listening),
-                Parcel::Greeting(it) => (encode_one(to_anybody, it), Socket::Listening),
+                Parcel::Gossip(it) => (encode_one(to_anybody, it), Socket::Listening),
                 Parcel::Probe(it) => (encode_one(to_anybody, it), Socket::Any),
                 // With the cluster's digest, a stranger could send datagrams that members accept.
                 Parcel::Notice(to, it) => {
@@ -120,7 +120,11 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         // The duration is rounded up, because 0 means that the member has saved nothing yet. The maximum disk latency
         // fits into a u16.
         let sync = self.latency.own().as_micros().div_ceil(1000) as u16;
-        Header { life: self.life, sync, ..view.me.header(Party::of(to), self.journal.age()) }
+        Header {
+            incarnation: self.incarnation,
+            sync,
+            ..view.me.header(Party::of(to), self.journal.entry_count())
+        }
     }
 
     fn transmit(&self, to: Id, frame: Result<Vec<u8>, WireError>, by: Socket, counters: &Counters) {
@@ -137,15 +141,15 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         self.latency.follow(view.membership());
         for (timer, change) in std::mem::take(&mut outbox.timers) {
             match change {
-                TimerChange::Set(after) => {
+                TimerOrder::Set(after) => {
                     let Range { start, end } = self.latency.extend(timer, after);
                     let spread = end.saturating_sub(start).mul_f64(view.environment.fraction());
                     self.timers.insert(timer, view.now + start + spread);
                 }
-                TimerChange::Start(after) => {
+                TimerOrder::Start(after) => {
                     _ = self.timers.entry(timer).or_insert(view.now + after)
                 }
-                TimerChange::Cancel => _ = self.timers.remove(&timer),
+                TimerOrder::Cancel => _ = self.timers.remove(&timer),
             }
         }
     }

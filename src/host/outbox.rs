@@ -15,7 +15,7 @@ use crate::membership::party::Party;
 use crate::paxos::{Command, CommandRef, Message, Record, Storage, Timer};
 use crate::status::{Report, StatusRequest};
 use crate::storage::snapshots::Transfer;
-use crate::wire::greeting::Greeting;
+use crate::wire::gossip::GossipMessage;
 use crate::wire::notice::Notice;
 use crate::wire::reference::Reference;
 
@@ -44,9 +44,9 @@ pub enum Parcel {
     StatusRequest(StatusRequest),
     Report(Report),
     Handshake(Handshake),
-    Greeting(Greeting),
-    /// A greeting that takes the way of the protocol's messages, to try it out.
-    Probe(Greeting),
+    Gossip(GossipMessage),
+    /// A gossip message that takes the way of the protocol's messages, to try it out.
+    Probe(GossipMessage),
     Notice(Party, Notice),
     Transfer(Transfer),
 }
@@ -59,7 +59,7 @@ pub enum To {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TimerChange {
+pub enum TimerOrder {
     /// The timer runs out after a random time from this range, whatever was set before.
     Set(Range<Duration>),
     /// The timer runs out after this time, unless it is running.
@@ -89,7 +89,7 @@ pub struct Outbox {
     pub is_urgent: bool,
     pub parcels: Vec<(To, Parcel)>,
     /// The last change of each timer. A turn may set the same timer many times, once for each message.
-    pub timers: BTreeMap<Timer, TimerChange>,
+    pub timers: BTreeMap<Timer, TimerOrder>,
     pub counters: Arc<Counters>,
     pub tally: Tally,
 }
@@ -105,10 +105,8 @@ impl Outbox {
                     .records
                     .extend(records.into_iter().filter(|it| !matches!(it, Record::Snapshot(_)))),
                 Effect::Send(to, message) => self.messages.push((to, message)),
-                Effect::SetTimer(it, after) => {
-                    drop(self.timers.insert(it, TimerChange::Set(after)))
-                }
-                Effect::CancelTimer(it) => drop(self.timers.insert(it, TimerChange::Cancel)),
+                Effect::SetTimer(it, after) => drop(self.timers.insert(it, TimerOrder::Set(after))),
+                Effect::CancelTimer(it) => drop(self.timers.insert(it, TimerOrder::Cancel)),
                 // The protocol makes no random choices.
                 Effect::ChooseRandom(..) => {}
             }
@@ -136,7 +134,7 @@ impl Outbox {
     /// Turns the timers whose duration is zero into inputs.
     pub fn fire_immediate_timers(&mut self) {
         let is_immediate =
-            |_: &Timer, it: &mut _| matches!(it, TimerChange::Set(after) if after.end.is_zero());
+            |_: &Timer, it: &mut _| matches!(it, TimerOrder::Set(after) if after.end.is_zero());
         let immediate = self.timers.extract_if(.., is_immediate);
         self.inputs.extend(immediate.map(|(timer, _)| Input::Timer(timer)));
     }

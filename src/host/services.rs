@@ -81,11 +81,11 @@ impl<A, J> Prepared<A, J> {
 
 impl Services {
     /// Shrinks what a simulated load is too light to fill: the window, the queue of requests, and the chunks of files.
-    #[cfg(all(feature = "check", feature = "lab"))]
+    #[cfg(feature = "full")]
     pub fn narrow(&mut self) {
         if let Some(leader) = &mut self.leader {
             leader.clients.narrow();
-            leader.snapshots.keeper.narrow();
+            leader.snapshots.snapshotter.narrow();
         }
     }
 

@@ -19,12 +19,12 @@ use crate::paxos::spans::{Spans, places};
 use crate::paxos::{Instance, Invariants, Message, Snapshot, Timer, leader};
 use crate::status::{Page, Report, differs_in_words};
 use crate::storage::history_hash::Chain;
-use crate::storage::snapshots::{Excerpt, History, Keeper, SnapshotError, Stored, Transfer};
+use crate::storage::snapshots::{Excerpt, History, SnapshotError, Snapshotter, Stored, Transfer};
 
 /// By default it has no folder, and no snapshot becomes durable.
 #[derive(Debug, Default)]
 pub struct Snapshots {
-    pub keeper: Keeper,
+    pub snapshotter: Snapshotter,
     chain: Chain,
     /// The instances that each other leader has last asked for.
     asked: BTreeMap<Id, Range<Instance>>,
@@ -37,13 +37,13 @@ pub struct Snapshots {
 
 impl Snapshots {
     /// `last` is the snapshot that the leader has found at its start.
-    pub fn new(keeper: Keeper, last: Option<Stored>) -> Self {
+    pub fn new(snapshotter: Snapshotter, last: Option<Stored>) -> Self {
         let chain = last.as_ref().map(|it| it.chain.clone()).unwrap_or_default();
-        Snapshots { keeper: keeper.after(last), chain, ..Snapshots::default() }
+        Snapshots { snapshotter: snapshotter.after(last), chain, ..Snapshots::default() }
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        self.keeper.deadline()
+        self.snapshotter.deadline()
     }
 
     pub fn invariants(&self, view: View<'_>) -> Invariants {
@@ -73,11 +73,11 @@ impl Snapshots {
             self.on_durable(leader, out);
             return Ok(());
         }
-        if let Some(saving) = saving.filter(|saving| !self.keeper.has(saving.until)) {
+        if let Some(saving) = saving.filter(|saving| !self.snapshotter.has(saving.until)) {
             self.begin(saving, leader, view);
         }
         if state.covers(saving.map_or(Instance(0), |saving| saving.until))
-            && self.keeper.go_on().inspect_err(|error| self.fail(error, view)).unwrap_or(false)
+            && self.snapshotter.go_on().inspect_err(|error| self.fail(error, view)).unwrap_or(false)
         {
             self.on_durable(leader, out);
             return Ok(());
@@ -100,11 +100,11 @@ impl Snapshots {
         let interval = view.setup.map_or(u64::MAX, |setup| setup.limits.snapshot);
         // A full snapshot of a small state costs little more than an increment.
         let is_large = saving.machine.size() / 2 > interval.max(saving.machine.snapshot_interval());
-        self.keeper.keep(saving, self.chain.end(), is_large.then(since).unwrap_or_default());
+        self.snapshotter.keep(saving, self.chain.end(), is_large.then(since).unwrap_or_default());
         let of_change = (kept < saving.epoch.begin).then(since);
         if let Some(decrees) = of_change.filter(|it| (it.size() as u64) < interval) {
             let applied = leader.executor().applied().to_vec();
-            self.keeper.keep_history(History { decrees, applied, room: interval });
+            self.snapshotter.keep_history(History { decrees, applied, room: interval });
         }
     }
 
@@ -115,12 +115,12 @@ impl Snapshots {
 
     /// Asks for the next pieces. The actor gets a complete snapshot as if it had arrived in a message.
     fn fetch(&mut self, view: View<'_>, out: &mut Outbox) -> Result<(), Stop> {
-        match self.keeper.next_question(view.end()) {
+        match self.snapshotter.next_question(view.end()) {
             Ok(Some((to, question))) => out.send(to, Parcel::Transfer(question)),
             Ok(None) => {}
             Err(error) => self.fail(&error, view),
         }
-        match self.keeper.take_fetched() {
+        match self.snapshotter.take_fetched() {
             Ok(Some((from, stored))) => {
                 let epoch = stored.snapshot.epoch.number.max(view.membership().epoch.number);
                 let message = Message::Snapshot(Arc::clone(&stored.snapshot)).in_epoch(epoch);
@@ -148,7 +148,8 @@ impl Snapshots {
         for (to, message) in out.messages.extract_if(.., is_snapshot).collect::<Vec<_>>() {
             let (epoch, Message::Snapshot(snapshot)) = message.parts() else { continue };
             let asked = self.asked.get(&to).cloned().unwrap_or_default();
-            match self.keeper.decrees(asked.start).inspect_err(|error| self.fail(error, view)) {
+            match self.snapshotter.decrees(asked.start).inspect_err(|error| self.fail(error, view))
+            {
                 Ok(Some(decrees)) => {
                     let most = view.setup.map_or(PAGE, |setup| setup.limits.resend);
                     let decrees = decrees.slice(places(asked.start, &asked)).up_to(most);
@@ -156,7 +157,7 @@ impl Snapshots {
                     out.messages.extend(pages.map(|page| (to, page.in_epoch(epoch))));
                 }
                 Ok(None) | Err(_) => {
-                    let offer = self.keeper.offer(snapshot.until);
+                    let offer = self.snapshotter.offer(snapshot.until);
                     offer.into_iter().for_each(|it| out.send(to, Parcel::Transfer(it)));
                 }
             }
@@ -166,7 +167,7 @@ impl Snapshots {
     /// Answers a request for decrees that the leader has trimmed, if it has kept some of them as a history.
     pub fn page_of_history(&mut self, asked: Instance, view: View<'_>) -> Option<Report> {
         let trimmed = view.leader()?.learner().trimmed();
-        let found = (asked < trimmed).then(|| self.keeper.history(asked))?;
+        let found = (asked < trimmed).then(|| self.snapshotter.history(asked))?;
         let found = found.inspect_err(|error| self.fail(error, view)).ok()?;
         let Excerpt { first, decrees, applied } = found.filter(|it| it.first < trimmed)?;
         Some(Report::Log(Page::new(asked, first, &decrees.up_to(PAGE), &applied, view.end())))
@@ -197,7 +198,7 @@ impl Snapshots {
                 if !view.takes_part || state.differs().is_some() {
                     return;
                 }
-                let answers = self.keeper.hear(from, it, view.end());
+                let answers = self.snapshotter.hear(from, it, view.end());
                 answers.inspect_err(|error| self.fail(error, view)).unwrap_or_default()
             }
             (from, transfer) => return out.reject(from, &transfer),
@@ -211,7 +212,7 @@ impl Snapshots {
         if end < below {
             return Some(Transfer::Behind(end));
         }
-        self.keeper.back_up(below, || {
+        self.snapshotter.back_up(below, || {
             // A snapshot of this turn may still need the chain as it is.
             let chain = self.chain.ahead(leader.learner(), end);
             Stored { snapshot: Arc::new(leader.back_up()), chain }

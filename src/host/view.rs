@@ -46,8 +46,8 @@ impl<'a> View<'a> {
     }
 
     pub fn other_leaders(self) -> impl Iterator<Item = Party> + 'a {
-        let leaders = self.membership().active().filter(|post| post.is_leader());
-        leaders.map(|post| post.party).filter(move |it| *it != self.me.party())
+        let leaders = self.membership().active().filter(|role| role.is_leader());
+        leaders.map(|role| role.party).filter(move |it| *it != self.me.party())
     }
 
     pub fn other_leader_ids(self) -> impl Iterator<Item = Id> + 'a {

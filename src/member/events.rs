@@ -26,8 +26,8 @@ pub struct Event {
     pub epoch: u32,
     /// The names of its members.
     pub members: Vec<String>,
-    /// The member that this one takes for the primary. It may be out of date, so it cannot serve as a lock. It is always
-    /// `None` at a member without a leader.
+    /// The member that this one takes for the primary. It may be out of date, so it cannot serve as a lock. It is
+    /// always `None` at a member without a leader.
     pub primary: Option<String>,
 }
 
@@ -87,8 +87,8 @@ impl Observer for Follower {
     fn on_members(&mut self, membership: &Membership) -> Vec<Party> {
         let (book, seeds) = self.config.address_book(membership);
         self.place(&book);
-        let own = membership.active().find(|post| post.name() == self.role);
-        if let Some((_, words)) = own.and_then(|post| self.config.overruled(post)) {
+        let own = membership.active().find(|listed| listed.name() == self.role);
+        if let Some((_, words)) = own.and_then(|listed| self.config.overruled(listed)) {
             tracing::warn!(event = "epoch", role = self.role, "{words}");
         }
         let members = membership.members().into_iter().map(str::to_owned).collect();

@@ -30,7 +30,7 @@ use crate::compat::HostError;
 use crate::env::Environment;
 use crate::env::folder::Folder;
 use crate::env::panics::{holding_panics, wrap_hook};
-use crate::host::admission::{Admission, Opened};
+use crate::host::admission::{Admission, OpenedJournal};
 use crate::host::divergence::Divergence;
 use crate::host::gossip::Gossip;
 use crate::host::services::{LeaderServices, Prepared, Services};
@@ -50,12 +50,12 @@ use crate::storage::journal::Journal;
 use crate::storage::journal::disk::{
     DiskJournal, JournalError, Recovered, advice, create, create_to_join, is_made,
 };
-use crate::storage::journal::identity::{Identity, JournalId, PANICS};
+use crate::storage::journal::identity::{JournalId, Label, PANICS};
 use crate::storage::journal::peers::{Peers, PeersError};
 use crate::storage::journal::segment::SEGMENT;
 use crate::storage::recording::{self, Recorder};
 use crate::storage::snapshots::{
-    BEGINNING, Keeper, SnapshotDir, SnapshotError, SnapshotFile, Stored,
+    BEGINNING, SnapshotDir, SnapshotError, SnapshotFile, Snapshotter, Stored,
 };
 use crate::system::sockets;
 use crate::text::unknown;
@@ -87,6 +87,7 @@ pub struct RunningRole {
 
 /// Options for the start of a member.
 #[derive(Clone, Debug, Default)]
+#[doc(alias = "start options")]
 pub struct Conditions {
     /// The names of members that will never answer. At its first start, a member waits for answers from the other
     /// members, because they know if this member has run before and has lost its disk. Do not name a member that is
@@ -95,7 +96,8 @@ pub struct Conditions {
     /// Makes the network lose datagrams, for experiments.
     pub losses: Option<Arc<Losses>>,
     /// The folder for recordings of all inputs to the actors. The command `synod replay` reads these recordings. The
-    /// recording of one run has at most 256 MiB. The folder keeps the recordings of the last eight runs of each role.
+    /// recording of one incarnation has at most 256 MiB. The folder keeps the recordings of the last eight incarnations
+    /// of each role.
     pub recordings: Option<PathBuf>,
 }
 
@@ -115,7 +117,8 @@ impl Member {
     }
 
     /// Creates the journals with which a member joins a running cluster, unless it has journals. So a program may call
-    /// this before every start. With new journals, the member votes for nothing until a [`Change`](crate::Change) names it.
+    /// this before every start. With new journals, the member votes for nothing until a [`Change`](crate::Change) names
+    /// it.
     pub fn join(config: &ClusterConfig, base: &Path, name: &str) -> Result<(), MemberError> {
         Installation::new(config, base, name, &Environment::system())?.create_to_join()
     }
@@ -143,12 +146,14 @@ impl Member {
         machine: &AnyStateMachine,
         conditions: &Conditions,
     ) -> Result<Self, MemberError> {
-        Member::start_speaking((config, base, name), machine, conditions, VERSION)
+        Member::start_speaking(config, base, name, machine, conditions, VERSION)
     }
 
     /// Starts a member that speaks the protocol up to this version. Experiments make up a next version.
     pub(crate) fn start_speaking(
-        (config, base, name): (&ClusterConfig, &Path, &str),
+        config: &ClusterConfig,
+        base: &Path,
+        name: &str,
         machine: &AnyStateMachine,
         conditions: &Conditions,
         speaks: u8,
@@ -166,7 +171,7 @@ impl Member {
         for (kind, address) in installation.roles() {
             let mut prepared = installation.prepare(kind, machine, &conditions.without)?;
             let socket =
-                Arc::new(config.bind((installation.member, kind), address)?.with_keys(&keys, true));
+                Arc::new(config.bind(installation.member, kind, address)?.with_keys(&keys, true));
             prepared.role.me.speaks = speaks;
             if let Some(gossip) = &mut prepared.role.services.gossip {
                 let role = (format!("{name}/{}", kind.name()), installation.path(kind));
@@ -189,10 +194,10 @@ impl Member {
             role.recorder = conditions.recorder(&environment, &role.me)?;
             let (own, environment) = (Arc::clone(&socket), environment.clone());
             let running = match &conditions.losses {
-                None => run(role, (socket, own), environment),
+                None => run(role, socket, own, environment),
                 Some(losses) => {
                     let lossy = Arc::new(Lossy::new(own, Arc::clone(losses)));
-                    run(role, (socket, lossy), environment)
+                    run(role, socket, lossy, environment)
                 }
             };
             let running = running.map_err(MemberError::Thread)?;
@@ -227,8 +232,8 @@ impl Member {
         self.roles.iter().map(|role| role.running.ended())
     }
 
-    /// Waits until all roles take part in the cluster, and returns true once they do. Returns false if some of them still
-    /// wait for other members after the time `within`.
+    /// Waits until all roles take part in the cluster, and returns true once they do. Returns false if some of them
+    /// still wait for other members after the time `within`.
     ///
     /// A role may end before it takes part, for example because the other members remember a newer journal. The error
     /// then contains the reason, and the member no longer has this role. Stop the member in this case. This method also
@@ -293,8 +298,9 @@ impl FailedRole {
         FailedRole { kind, end: ended.map_or(End::Panicked, |ended| ended.end) }
     }
 
-    /// True if a restart of the member may solve the problem. False if the other members refuse the member's journal, or
-    /// if the program has a fault.
+    /// True if a restart of the member may solve the problem. False if the other members refuse the member's journal,
+    /// or if the program has a fault.
+    #[doc(alias = "is transient")]
     pub fn may_pass(&self) -> bool {
         match &self.end {
             End::Turn(error) => error.may_pass(),
@@ -342,7 +348,8 @@ impl ClusterConfig {
     /// Opens the socket of a role.
     fn bind(
         &self,
-        (member, kind): (&MemberConfig, RoleKind),
+        member: &MemberConfig,
+        kind: RoleKind,
         address: &Address,
     ) -> Result<Udp, MemberError> {
         let (own, others) = self.listens_at(member, address)?;
@@ -363,8 +370,8 @@ impl ClusterConfig {
         Ok(socket)
     }
 
-    /// The address at which a role listens, and the other addresses of the same name. IPv4 addresses come first, because
-    /// clients of earlier versions contact members only at their IPv4 addresses.
+    /// The address at which a role listens, and the other addresses of the same name. IPv4 addresses come first,
+    /// because clients of earlier versions contact members only at their IPv4 addresses.
     fn listens_at(
         &self,
         member: &MemberConfig,
@@ -462,7 +469,7 @@ impl<'a> Installation<'a> {
 
     /// Replaces the identity of the cluster. Only the simulator uses this method, to show what goes wrong if members
     /// have different identities.
-    #[cfg(all(feature = "check", feature = "lab"))]
+    #[cfg(feature = "full")]
     pub(crate) fn with_identity(self, identity: ClusterIdentity) -> Self {
         Installation { cluster: Arc::new(identity), ..self }
     }
@@ -541,12 +548,13 @@ impl<'a> Installation<'a> {
             .map_err(|source| MemberError::Peers { path: path.clone(), source })?;
         let (disk, founding) = (journal.disk(), self.config.founding());
         let party =
-            founding.post(&identity.member, disk).map_or(self.party(kind), |post| post.party);
+            founding.role(&identity.member, disk).map_or(self.party(kind), |listed| listed.party);
         let me = Me::new(party, Arc::clone(&self.cluster)).with_machine(name);
         let mut me = me.with_name(identity.member).with_members(party, founding);
         me.since = (disk == DiskId::FOUNDER).then_some(0);
-        let life = self.environment.unique().map_err(MemberError::Random)?;
-        let opened = Opened { journal: journal.id(), life, began: journal.age() };
+        let incarnation = self.environment.unique().map_err(MemberError::Random)?;
+        let opened =
+            OpenedJournal { journal: journal.id(), incarnation, began: journal.entry_count() };
         let now = self.environment.now();
         let admission = Admission::new(party, opened, peers, without, now);
         let admission = Some(if disk == DiskId::FOUNDER { admission } else { admission.joining() });
@@ -568,7 +576,7 @@ impl<'a> Installation<'a> {
                 let clock = ClockFile::open(self.environment.look_at_folder(&path));
                 let submitter = Submitter::new(self.environment, Some(clock));
                 let (clients, snapshots) =
-                    (Clients::default(), Snapshots::new(Keeper::new(folder), last));
+                    (Clients::default(), Snapshots::new(Snapshotter::new(folder), last));
                 Some(LeaderServices { clients, submitter, snapshots, divergence })
             }
             // The state with which the cluster begins is only in snapshots, so acceptors have no votes for this state.
@@ -651,9 +659,9 @@ impl<'a> Installation<'a> {
         })
     }
 
-    fn journal_identity(&self, kind: RoleKind) -> Identity {
+    fn journal_identity(&self, kind: RoleKind) -> Label {
         let member = format!("{}/{}", self.member.name, kind.name());
-        Identity { cluster: ClusterIdentity::clone(&self.cluster), member }
+        Label { cluster: ClusterIdentity::clone(&self.cluster), member }
     }
 
     /// The index of the role among all roles of the same kind, in the order of the configuration.
@@ -665,7 +673,7 @@ impl<'a> Installation<'a> {
 
 /// The number of datagrams that a block of new commands may fill. If one datagram is lost, the whole block is lost.
 const BLOCK_DATAGRAMS: usize = 8;
-/// The maximum size of a frame with a run that is sent again, in bytes. Stored recordings depend on it.
+/// The maximum size of a frame with a batch that is sent again, in bytes. Stored recordings depend on it.
 const RESENT_FRAME: usize = 8 * 1024;
 
 impl ClusterConfig {
@@ -690,8 +698,8 @@ impl ClusterConfig {
     ) -> Result<Role, MembersError> {
         let members = self.roster()?;
         let asks = AcceptorSet::all(MAX_ACCEPTORS);
-        // A run is a message with the decrees of several instances. A run may take several datagrams at first, which
-        // share a system call. If it must be sent again, each run fits into one datagram.
+        // A batch is a message with the decrees of several instances. A batch may take several datagrams at first,
+        // which share a system call. If it must be sent again, each batch fits into one datagram.
         let block = self.path().saturating_mul(BLOCK_DATAGRAMS).min(MAX_COMMAND);
         let run = self.path().min(RESENT_FRAME).saturating_sub(HEADER);
         let setup = Setup::new(members, Limits { run, ..self.limits.clone() });
@@ -825,6 +833,7 @@ pub enum MemberError {
 impl MemberError {
     /// True if the same start may succeed later without any change to the configuration or the data, for example
     /// because a host name can be resolved again.
+    #[doc(alias = "is transient")]
     pub fn may_pass(&self) -> bool {
         match self {
             MemberError::Bind { source, .. } => source.kind() != io::ErrorKind::AddrNotAvailable,

@@ -71,8 +71,8 @@ pub struct Rescued {
     pub from_votes: u64,
     /// The number of log entries before the last vote that the state lacks.
     pub missing: u64,
-    /// The number of log entries that come from votes for a primary that was replaced later. If the member had not caught
-    /// up with the next primary, other commands may have been decided in their place.
+    /// The number of log entries that come from votes for a primary that was replaced later. If the member had not
+    /// caught up with the next primary, other commands may have been decided in their place.
     pub uncertain: u64,
     /// Why the state is only a part, if `partial` was needed.
     pub partial: Option<String>,
@@ -81,8 +81,8 @@ pub struct Rescued {
 }
 
 impl Rescued {
-    /// Reads the disk of a stopped member, which may be read-only. If the disk cannot have all writes, for example because
-    /// its votes are lost, the result is an error, or with `partial` the part that it has.
+    /// Reads the disk of a stopped member, which may be read-only. If the disk cannot have all writes, for example
+    /// because its votes are lost, the result is an error, or with `partial` the part that it has.
     pub fn read(
         config: &ClusterConfig,
         base: &Path,
@@ -99,7 +99,7 @@ impl Rescued {
         machine: &AnyStateMachine,
         partial: bool,
     ) -> Result<Self, RescueError> {
-        let stopped = StoppedMember::open(environment, (config, base, name), machine)?;
+        let stopped = StoppedMember::open(environment, config, base, name, machine)?;
         let panics = stopped.panics()?;
         let machine = &machine.clone().skipping(panics.finals());
         let snapshot = stopped.snapshot(machine)?;
@@ -186,7 +186,7 @@ impl Rescued {
         )
     }
 
-    #[cfg(all(feature = "check", feature = "lab"))]
+    #[cfg(feature = "full")]
     pub(crate) fn snapshot(&self) -> &Snapshot {
         &self.snapshot
     }

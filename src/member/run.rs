@@ -63,7 +63,8 @@ pub struct Ended {
 /// itself or a layer in front of it, such as a lossy network.
 pub fn run<A: HostedActor, S: Source>(
     role: Prepared<A, impl Journal + 'static>,
-    (socket, source): (Arc<Udp>, Arc<S>),
+    socket: Arc<Udp>,
+    source: Arc<S>,
     environment: Environment,
 ) -> io::Result<Running> {
     let (address, counters) = (socket.address(), Arc::new(Counters::default()));
@@ -179,9 +180,9 @@ impl Running {
     }
 }
 
-/// Stops the role and waits until it has ended, as [`Running::stop`] does. The drop also waits for the end of a disk sync,
-/// and until a snapshot that the role has fetched is read. Once the role has stopped, the socket and the data directory
-/// are free again.
+/// Stops the role and waits until it has ended, as [`Running::stop`] does. The drop also waits for the end of a disk
+/// sync, and until a snapshot that the role has fetched is read. Once the role has stopped, the socket and the data
+/// directory are free again.
 impl Drop for Running {
     fn drop(&mut self) {
         self.wait();

@@ -15,7 +15,7 @@ use crate::membership::party::{ROLE_KINDS, RoleKind};
 use crate::paxos::{AnyStateMachine, Record, Snapshot};
 use crate::storage::epoch;
 use crate::storage::journal::disk::{JournalError, records};
-use crate::storage::journal::identity::{Identity, PANICS};
+use crate::storage::journal::identity::{Label, PANICS};
 use crate::storage::journal::peers::check_machine;
 use crate::storage::snapshots::{SnapshotDir, SnapshotError, SnapshotFile};
 
@@ -45,7 +45,9 @@ impl StoppedMember {
     /// Returns an error if the member is running, or has run another state machine.
     pub(super) fn open(
         environment: &Environment,
-        (config, base, name): (&ClusterConfig, &Path, &str),
+        config: &ClusterConfig,
+        base: &Path,
+        name: &str,
         machine: &AnyStateMachine,
     ) -> Result<Self, MemberError> {
         let (data, cluster) = (base.join(&config.member(name)?.data), Arc::new(config.identity()));
@@ -115,7 +117,7 @@ impl StoppedMember {
         }
         let (folder, member) =
             (self.environment.look_at_folder(&path), format!("{}/acceptor", self.name));
-        let identity = Identity { cluster: ClusterIdentity::clone(&self.cluster), member };
+        let identity = Label { cluster: ClusterIdentity::clone(&self.cluster), member };
         let (records, disk) = match records(&*folder, &identity) {
             Ok(read) => read,
             Err(JournalError::Missing | JournalError::HalfMade) => {
@@ -133,7 +135,7 @@ impl StoppedMember {
         let last = memberships.max_by_key(Membership::stage);
         Ok(match last {
             _ if records.is_empty() => Votes::Lacking("has never taken part".to_owned()),
-            Some(last) if last.post(&identity.member, disk).is_none() => Votes::Outdated(records),
+            Some(last) if last.role(&identity.member, disk).is_none() => Votes::Outdated(records),
             _ => Votes::Kept(records),
         })
     }

@@ -89,17 +89,17 @@ impl FromStr for ClusterDigest {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MemberRoles {
+pub struct Founder {
     pub name: String,
     pub leader: bool,
     pub acceptor: bool,
 }
 
-impl MemberRoles {
+impl Founder {
     /// Reads a name and its roles, such as "n1 leader acceptor".
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (name, roles) = text.split_once(' ').unwrap_or((text, ""));
-        let member = MemberRoles {
+        let member = Founder {
             name: name.to_owned(),
             leader: roles.contains("leader"),
             acceptor: roles.contains("acceptor"),
@@ -108,7 +108,7 @@ impl MemberRoles {
     }
 }
 
-impl fmt::Display for MemberRoles {
+impl fmt::Display for Founder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.name)?;
         let roles = [(self.leader, " leader"), (self.acceptor, " acceptor")];
@@ -131,7 +131,7 @@ pub struct ClusterIdentity {
     pub quorums: (usize, usize),
     /// The members in the order of the configuration file. The order of the members determines the indexes of leaders
     /// and acceptors.
-    pub members: Vec<MemberRoles>,
+    pub members: Vec<Founder>,
     /// The digest of the state with which the cluster began; `None` if it began empty.
     pub begins: Option<StateDigest>,
 }
@@ -324,7 +324,7 @@ pub(crate) fn shown(name: &str) -> String {
     name.chars().take(64).flat_map(char::escape_default).collect()
 }
 
-fn listed(members: &[MemberRoles]) -> String {
+fn listed(members: &[Founder]) -> String {
     let members: Vec<String> = members.iter().map(ToString::to_string).collect();
     members.join(", ")
 }
@@ -369,7 +369,7 @@ fn parse(text: &str) -> Option<ClusterIdentity> {
     let mut lines = lines.peekable();
     let begins = lines.next_if(|line| line.starts_with("begins "));
     let begins = begins.map(|line| line.trim_start_matches("begins ").parse()).transpose().ok()?;
-    let member = |line: &str| MemberRoles::parse(line.strip_prefix("member ")?);
+    let member = |line: &str| Founder::parse(line.strip_prefix("member ")?);
     let members = lines.map(member).collect::<Option<_>>()?;
     Some(ClusterIdentity { id, name, machine, lease, reply_bytes, quorums, members, begins })
 }
@@ -386,7 +386,7 @@ mod tests {
 
     fn identities() -> impl Strategy<Value = ClusterIdentity> {
         let roles = prop_oneof![Just((true, false)), Just((false, true)), Just((true, true))];
-        let member = (names(), roles).prop_map(|(name, (leader, acceptor))| MemberRoles {
+        let member = (names(), roles).prop_map(|(name, (leader, acceptor))| Founder {
             name,
             leader,
             acceptor,
@@ -426,7 +426,7 @@ mod tests {
 
     fn identity() -> ClusterIdentity {
         let member =
-            |name: &str, leader, acceptor| MemberRoles { name: name.to_owned(), leader, acceptor };
+            |name: &str, leader, acceptor| Founder { name: name.to_owned(), leader, acceptor };
         ClusterIdentity {
             id: ClusterId(7 << 96),
             name: "c".to_owned(),

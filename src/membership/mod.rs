@@ -1,7 +1,7 @@
 //! The members of an [epoch](crate::paxos::epoch) with their names and addresses.
 //!
-//! The log alone decides who votes: the actors read the Closes themselves. A host needs the membership to find the other
-//! members, to shake hands with them, and to notice that its role has been removed.
+//! The log alone decides who votes: the actors read the Closes themselves. A host needs the membership to find the
+//! other members, to shake hands with them, and to notice that its role has been removed.
 
 pub mod identity;
 pub mod names;
@@ -15,7 +15,7 @@ use self::identity::ClusterIdentity;
 use self::party::Party;
 use crate::codec;
 use crate::paxos::limits::MAX_COMMAND;
-use crate::paxos::{DiskId, Epoch, Quorums, Roster, Seat};
+use crate::paxos::{DiskId, Epoch, Participant, Quorums, Roster};
 
 /// The version of the protocol between members. A cluster keeps the version of its epoch, so a later program must
 /// still speak this one, in frames and in files, until all members speak the next.
@@ -23,7 +23,7 @@ pub const VERSION: u8 = 7;
 
 /// One role of a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Post {
+pub struct MemberRole {
     pub member: String,
     pub party: Party,
     pub disk: DiskId,
@@ -36,10 +36,10 @@ pub struct Post {
     pub is_leaving: bool,
 }
 
-impl Post {
+impl MemberRole {
     pub fn founder(member: &str, party: Party, address: String) -> Self {
         let (member, disk) = (member.to_owned(), DiskId::FOUNDER);
-        Post { member, party, disk, since: 0, address, moved: 0, is_leaving: false }
+        MemberRole { member, party, disk, since: 0, address, moved: 0, is_leaving: false }
     }
 
     pub fn is_leader(&self) -> bool {
@@ -62,18 +62,18 @@ pub struct Membership {
     /// The version of the protocol that members speak in this epoch.
     pub version: u8,
     pub quorums: Quorums,
-    pub posts: Vec<Post>,
+    pub roles: Vec<MemberRole>,
 }
 
 /// Epoch 0, without addresses.
 impl From<&ClusterIdentity> for Membership {
     fn from(cluster: &ClusterIdentity) -> Self {
-        let posts = cluster.roles().filter_map(|(party, _, at)| {
-            Some(Post::founder(&cluster.members.get(at)?.name, party, String::new()))
+        let roles = cluster.roles().filter_map(|(party, _, at)| {
+            Some(MemberRole::founder(&cluster.members.get(at)?.name, party, String::new()))
         });
         let (phase1, phase2) = cluster.quorums;
         let (epoch, quorums) = (Epoch::default(), Quorums::Sizes { phase1, phase2 });
-        Membership { epoch, is_released: true, version: VERSION, quorums, posts: posts.collect() }
+        Membership { epoch, is_released: true, version: VERSION, quorums, roles: roles.collect() }
     }
 }
 
@@ -81,34 +81,35 @@ impl Membership {
     /// Reads the members from the Close of an epoch; `None` if they are malformed. Later versions may append details.
     pub fn of(epoch: &Epoch, is_released: bool) -> Option<Self> {
         let Roster { leaders, acceptors, quorums, details, .. } = epoch.roster()?;
-        let (version, posts): (u8, Vec<Post>) = codec::take(&mut &details[..]).ok()?;
-        let is_plain = |post: &Post| {
-            let mut text = post.member.bytes().chain(post.address.bytes());
-            post.party != Party::Client
+        let (version, roles): (u8, Vec<MemberRole>) = codec::take(&mut &details[..]).ok()?;
+        let is_plain = |role: &MemberRole| {
+            let mut text = role.member.bytes().chain(role.address.bytes());
+            role.party != Party::Client
                 && text.all(|it| it.is_ascii_alphanumeric() || b"-_.:[]".contains(&it))
         };
         let names: BTreeSet<String> =
-            posts.iter().filter(|it| is_plain(it)).map(Post::name).collect();
-        let parties: BTreeSet<Party> = posts.iter().map(|post| post.party).collect();
+            roles.iter().filter(|it| is_plain(it)).map(MemberRole::name).collect();
+        let parties: BTreeSet<Party> = roles.iter().map(|role| role.party).collect();
         let is_sound =
-            names.len() == posts.len() && parties.len() == posts.len() && version >= VERSION;
-        let read = Membership { epoch: epoch.clone(), is_released, version, quorums, posts };
-        (is_sound && read.seats(true) == leaders && read.seats(false) == acceptors).then_some(read)
+            names.len() == roles.len() && parties.len() == roles.len() && version >= VERSION;
+        let read = Membership { epoch: epoch.clone(), is_released, version, quorums, roles };
+        (is_sound && read.participants(true) == leaders && read.participants(false) == acceptors)
+            .then_some(read)
     }
 
     /// A copy to change, which describes the next epoch. Roles that are not needed any more are left out.
     pub fn draft(&self) -> Self {
-        Membership { posts: self.needed().cloned().collect(), ..self.clone() }
+        Membership { roles: self.needed().cloned().collect(), ..self.clone() }
     }
 
     /// The Close that makes this draft the next epoch; `None` if it is not a safe cluster, or too large for a command.
     pub fn close(&self) -> Option<Vec<u8>> {
         let roster = Roster {
             number: self.epoch.number.checked_add(1)?,
-            leaders: self.seats(true),
-            acceptors: self.seats(false),
+            leaders: self.participants(true),
+            acceptors: self.participants(false),
             quorums: self.quorums.clone(),
-            details: codec::to_vec(&(self.version, &self.posts), MAX_COMMAND).ok()?,
+            details: codec::to_vec(&(self.version, &self.roles), MAX_COMMAND).ok()?,
         };
         Some(roster.encode()).filter(|close| self.after(close).is_some())
     }
@@ -120,14 +121,17 @@ impl Membership {
             .filter(|_| Some(next.number) == self.epoch.number.checked_add(1))
     }
 
-    fn seats(&self, of_leaders: bool) -> Vec<Seat> {
-        let seat = |Post { party, disk, .. }: &Post| {
-            Some(Seat { place: party.place(), id: party.id()?, disk: *disk })
+    fn participants(&self, of_leaders: bool) -> Vec<Participant> {
+        let participant = |MemberRole { party, disk, .. }: &MemberRole| {
+            Some(Participant { place: party.place(), id: party.id()?, disk: *disk })
         };
-        let mut seats: Vec<Seat> =
-            self.active().filter(|it| it.is_leader() == of_leaders).filter_map(seat).collect();
-        seats.sort_by_key(|seat| seat.place);
-        seats
+        let mut participants: Vec<Participant> = self
+            .active()
+            .filter(|it| it.is_leader() == of_leaders)
+            .filter_map(participant)
+            .collect();
+        participants.sort_by_key(|participant| participant.place);
+        participants
     }
 
     pub fn stage(&self) -> Stage {
@@ -135,28 +139,28 @@ impl Membership {
     }
 
     /// The roles that decide this epoch.
-    pub fn active(&self) -> impl Iterator<Item = &Post> + Clone {
-        self.posts.iter().filter(|post| !post.is_leaving)
+    pub fn active(&self) -> impl Iterator<Item = &MemberRole> + Clone {
+        self.roles.iter().filter(|role| !role.is_leaving)
     }
 
     /// The roles that must keep running.
-    pub fn needed(&self) -> impl Iterator<Item = &Post> {
-        self.posts.iter().filter(|post| !post.is_leaving || !self.is_released)
+    pub fn needed(&self) -> impl Iterator<Item = &MemberRole> {
+        self.roles.iter().filter(|role| !role.is_leaving || !self.is_released)
     }
 
-    pub fn acceptors(&self) -> impl Iterator<Item = &Post> {
-        self.active().filter(|post| !post.is_leader())
+    pub fn acceptors(&self) -> impl Iterator<Item = &MemberRole> {
+        self.active().filter(|role| !role.is_leader())
     }
 
     /// The needed role with this name, if it has this disk.
-    pub fn post(&self, role: &str, disk: DiskId) -> Option<&Post> {
-        self.needed().find(|post| post.disk == disk && post.name() == role)
+    pub fn role(&self, role: &str, disk: DiskId) -> Option<&MemberRole> {
+        self.needed().find(|listed| listed.disk == disk && listed.name() == role)
     }
 
     /// The names of the members, in order of their first roles.
     pub fn members(&self) -> Vec<&str> {
         let mut seen = BTreeSet::new();
-        self.active().map(|post| &*post.member).filter(|name| seen.insert(*name)).collect()
+        self.active().map(|role| &*role.member).filter(|name| seen.insert(*name)).collect()
     }
 
     /// The sizes of the smallest quorums of both phases.

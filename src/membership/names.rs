@@ -15,7 +15,7 @@ pub struct Names(Vec<(Party, String)>);
 
 impl Names {
     pub fn of(membership: &Membership) -> Self {
-        Names(membership.posts.iter().map(|post| (post.party, post.member.clone())).collect())
+        Names(membership.roles.iter().map(|role| (role.party, role.member.clone())).collect())
     }
 
     pub fn party(&self, party: Party) -> String {
@@ -48,7 +48,7 @@ impl Names {
         match record {
             Record::Round(round) => vec![NamedRecord::Round(*round)],
             Record::Promised(ballot) => vec![NamedRecord::Promised(self.ballot(*ballot))],
-            Record::Voted(_) | Record::VotedRun(_) => record.votes().map(voted).collect(),
+            Record::Voted(_) | Record::VotedBatch(_) => record.votes().map(voted).collect(),
             Record::Trimmed(until) => vec![NamedRecord::Trimmed(*until)],
             Record::Snapshot(snapshot) => vec![NamedRecord::Snapshot(snapshot.until)],
             Record::In(_, inner) => self.records(inner),
@@ -123,13 +123,13 @@ impl fmt::Display for NamedRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::identity::{ClusterId, ClusterIdentity, MemberRoles};
+    use crate::membership::identity::{ClusterId, ClusterIdentity, Founder};
     use crate::paxos::AcceptorId;
 
     #[test]
     fn leaders_and_acceptors_have_the_names_in_the_file() {
         let member =
-            |(name, leader, acceptor)| MemberRoles { name: String::from(name), leader, acceptor };
+            |(name, leader, acceptor)| Founder { name: String::from(name), leader, acceptor };
         let members = [("east", true, false), ("store", false, true), ("west", true, true)];
         let names = Names::of(&Membership::from(&ClusterIdentity {
             id: ClusterId(1),

@@ -43,6 +43,7 @@ pub const ROLE_KINDS: [RoleKind; 2] = [RoleKind::Leader, RoleKind::Acceptor];
 /// member gets the first free place. The address of a role does not matter, so a
 /// member may move, and a stranger at the old address is not mistaken for the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[doc(alias = "node id")]
 pub enum Party {
     /// A client, or any other sender of status requests. Requests contain ids that distinguish clients, and each answer
     /// goes to the address that sent the request.

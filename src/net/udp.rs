@@ -21,7 +21,7 @@ use crate::membership::party::Party;
 use crate::paxos::epoch::actor_id;
 use crate::paxos::limits::MAX_DATAGRAM;
 use crate::system::sockets::{self, Offload, PLAIN_DATAGRAM, dropped, is_passing, mtu_of_loopback};
-use crate::wire::authenticator::{Denied, Guard, REFUSAL, room};
+use crate::wire::authenticator::{Authenticator, Denied, REFUSAL, room};
 use crate::wire::datagram::Datagram;
 use crate::wire::fragments::LEAST_PATH;
 use crate::wire::keys::{Access, Key, Keyring};
@@ -32,10 +32,10 @@ const RECEIVE_BUFFER: usize = 4 * 1024 * 1024;
 
 /// While a thread waits for a datagram, it checks at this interval whether it must stop, so the thread stops even if
 /// its wake-up is lost.
-pub(crate) const PATIENCE: Duration = Duration::from_millis(250);
+pub(crate) const TIMEOUT: Duration = Duration::from_millis(250);
 
 /// While some address [floods](super::floods) the socket, a waiting thread looks for its datagrams at this interval.
-const LANE_PATIENCE: Duration = Duration::from_millis(1);
+const LANE_TIMEOUT: Duration = Duration::from_millis(1);
 
 /// A UDP socket, which sends frames in [parts] if they are larger than the network path allows.
 ///
@@ -56,17 +56,17 @@ pub struct Udp {
     path: usize,
     /// The size of the receive buffer, in bytes.
     buffer: usize,
-    /// The name of the next frame that is sent in parts.
+    /// The name of the next frame that is sent in fragments.
     name: AtomicU64,
     /// True once the socket has logged the warning that its datagrams are too large for the network.
     has_warned: AtomicBool,
     /// The socket's read timeout.
     patience: Mutex<Duration>,
-    guard: Guard,
+    authenticator: Authenticator,
     floods: Floods,
     /// The limits for refusals that the socket sends, and for warnings about keys and floods.
     limits: Mutex<(RateLimit, RateLimit)>,
-    /// The numbers of datagrams that the guard has dropped.
+    /// The numbers of datagrams that the authenticator has dropped.
     pub unauthenticated: Counter,
     pub replayed: Counter,
 }
@@ -131,7 +131,7 @@ impl Udp {
         let offload = Offload::new(&socket)?;
         // `Offload::new` has made the socket non-blocking, but the pump's threads must block until a datagram arrives.
         socket.set_nonblocking(false)?;
-        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
         let (address, addresses) = (socket.local_addr()?, Addresses::default());
         addresses.keep(address);
         let name = AtomicU64::new(SystemRandom.unique()? as u64);
@@ -150,8 +150,8 @@ impl Udp {
             buffer,
             name,
             has_warned,
-            patience: Mutex::new(PATIENCE),
-            guard: Guard::new(Arc::default(), SystemRandom.unique()? as u64, false),
+            patience: Mutex::new(TIMEOUT),
+            authenticator: Authenticator::new(Arc::default(), SystemRandom.unique()? as u64, false),
             floods: Floods::new(buffer),
             limits: Mutex::new(limits),
             unauthenticated: Counter::default(),
@@ -168,12 +168,13 @@ impl Udp {
     }
 
     pub fn with_keys(mut self, keyring: &Arc<Keyring>, is_member: bool) -> Self {
-        (self.guard.keyring, self.guard.is_member) = (Arc::clone(keyring), is_member);
+        (self.authenticator.keyring, self.authenticator.is_member) =
+            (Arc::clone(keyring), is_member);
         self
     }
 
     pub fn keyring(&self) -> &Arc<Keyring> {
-        &self.guard.keyring
+        &self.authenticator.keyring
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -198,8 +199,8 @@ impl Udp {
         self.receive(buffer)
     }
 
-    /// Like [`receive_by`](Self::receive_by), but may give up after half of the time. Most calls then need no system call
-    /// to change the timeout.
+    /// Like [`receive_by`](Self::receive_by), but may give up after half of the time. Most calls then need no system
+    /// call to change the timeout.
     pub fn receive_before(&self, buffer: &mut [u8], until: Instant) -> io::Result<Received> {
         let millis = until.saturating_duration_since(SystemClock.now()).as_millis() as u64;
         self.set_patience(Duration::from_millis(1 << millis.max(1).ilog2()))?;
@@ -241,8 +242,8 @@ pub trait Transport: Send + 'static {
     /// Sends a frame, without waiting. The network may lose the frame even if the result is `Ok`.
     fn send(&self, to: Id, frame: &[u8]) -> io::Result<()>;
 
-    /// Sends a frame whose answer goes to the source address, because the addressee knows no other address of the sender.
-    /// So the frame comes from the address at which this transport listens.
+    /// Sends a frame whose answer goes to the source address, because the addressee knows no other address of the
+    /// sender. So the frame comes from the address at which this transport listens.
     fn ask(&self, to: Id, frame: &[u8]) -> io::Result<()> {
         self.send(to, frame)
     }
@@ -274,18 +275,20 @@ impl Transport for Arc<Udp> {
 }
 
 impl Udp {
-    /// Sends a frame from the address of this socket, in several parts if it is larger than the network path allows.
+    /// Sends a frame from the address of this socket, in several fragments if it is larger than the network path
+    /// allows.
     pub fn send(&self, to: Id, frame: &[u8]) -> io::Result<()> {
         let (is_answer, to) = (Party::of(to) == Party::Client, self.destination(to)?);
-        let key = self.guard.key_for(is_answer.then(|| canonical(to)));
+        let key = self.authenticator.key_for(is_answer.then(|| canonical(to)));
         if frame.len() <= room(key, self.path) {
-            return self.explained(self.send_now(&self.guard.seal(key, frame), to));
+            return self.explained(self.send_now(&self.authenticator.seal(key, frame), to));
         }
         let mut parts = self.parts(key, frame)?.into_iter();
         parts.try_for_each(|part| self.explained(self.send_now(&part, to)))
     }
 
-    /// Sends a datagram. Threads wait for datagrams at this socket, so the socket is blocking, but this call never waits.
+    /// Sends a datagram. Threads wait for datagrams at this socket, so the socket is blocking, but this call never
+    /// waits.
     fn send_now(&self, datagram: &[u8], to: SocketAddr) -> io::Result<()> {
         sockets::send_now(&self.socket, datagram, to)
     }
@@ -300,7 +303,12 @@ impl Udp {
     }
 
     fn parts(&self, key: Option<Key>, frame: &[u8]) -> io::Result<Vec<Vec<u8>>> {
-        self.guard.seal_parts(key, frame, self.path, self.name.fetch_add(1, Ordering::Relaxed))
+        self.authenticator.seal_parts(
+            key,
+            frame,
+            self.path,
+            self.name.fetch_add(1, Ordering::Relaxed),
+        )
     }
 
     /// Tells the operators of both sides, now and then, that their keys do not match.
@@ -308,7 +316,7 @@ impl Udp {
         let (mut limits, now) =
             (self.limits.lock().unwrap_or_else(PoisonError::into_inner), SystemClock.now());
         self.unauthenticated.add(1);
-        if !is_refusal && self.guard.is_member && limits.0.allows(now) {
+        if !is_refusal && self.authenticator.is_member && limits.0.allows(now) {
             let _ = self.send_now(REFUSAL, from);
         }
         let from = canonical(from);
@@ -376,10 +384,11 @@ impl Udp {
         destination: SocketAddr,
         frame: &[u8],
     ) -> io::Result<()> {
-        let key = self.guard.key_for(None);
+        let key = self.authenticator.key_for(None);
         if frame.len() <= room(key, self.path) {
-            return self
-                .explained(socket.send_to(&self.guard.seal(key, frame), destination).map(drop));
+            return self.explained(
+                socket.send_to(&self.authenticator.seal(key, frame), destination).map(drop),
+            );
         }
         let together = offload.together().min(MAX_DATAGRAM / self.path).max(1);
         self.parts(key, frame)?
@@ -432,7 +441,7 @@ impl Source for Udp {
             if let Some(received) = self.floods.receive(buffer, SystemClock.now()) {
                 return Ok(received);
             }
-            self.set_patience(if self.floods.has_lanes() { LANE_PATIENCE } else { PATIENCE })?;
+            self.set_patience(if self.floods.has_lanes() { LANE_TIMEOUT } else { TIMEOUT })?;
         }
         match self.read(buffer) {
             Err(error) if is_passing(&error) => Ok(Received::Nothing),
@@ -441,11 +450,11 @@ impl Source for Udp {
     }
 
     fn admit(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
-        let opened = self.guard.open(canonical(from), bytes);
+        let opened = self.authenticator.open(canonical(from), bytes);
         let is_of_member = |it: &Datagram| {
             it.access == Access::Member && sender(&it.bytes).is_some_and(|it| it != Party::Client)
         };
-        if self.guard.is_member && !opened.as_ref().is_ok_and(is_of_member) {
+        if self.authenticator.is_member && !opened.as_ref().is_ok_and(is_of_member) {
             self.floods.count(from, bytes.len(), || self.has_more());
         }
         match opened {
@@ -462,7 +471,7 @@ impl Source for Udp {
     }
 
     /// Wakes the waiting thread by sending an empty datagram to the socket itself. If the empty datagram is lost, the
-    /// waiting thread still checks after [`PATIENCE`] whether it must stop. A longer wait needs a
+    /// waiting thread still checks after [`TIMEOUT`] whether it must stop. A longer wait needs a
     /// [`Waiter`](super::waiter::Waiter).
     fn wake(&self) {
         let local: IpAddr = match self.address.ip() {
@@ -488,7 +497,7 @@ const HEADERS: usize = 48;
 /// The state of a socket, for status reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Network {
-    /// The maximum size of a sent datagram, in bytes. Larger frames are sent in parts.
+    /// The maximum size of a sent datagram, in bytes. Larger frames are sent in fragments.
     pub datagram: usize,
     /// The maximum number of datagrams in one system call; 1 without segmentation offload.
     pub together: usize,
@@ -731,7 +740,7 @@ mod tests {
             let lengths = |parts: &[Vec<u8>]| parts.iter().map(Vec::len).collect::<Vec<_>>();
             let came: Vec<Vec<u8>> = came.into_iter().map(|datagram| datagram.bytes).collect();
             assert_eq!(lengths(&came), lengths(&expected));
-            assert!(came.iter().all(|part| open(part).unwrap().kind == Kind::Part));
+            assert!(came.iter().all(|part| open(part).unwrap().kind == Kind::Fragment));
         }
     }
 
@@ -798,7 +807,7 @@ mod tests {
     fn a_flood_at_a_second_address_gets_a_lane_whose_drops_are_counted() {
         for everywhere in ["0.0.0.0:0", "[::]:0"] {
             let mut member = Udp::bind(everywhere.parse().unwrap()).unwrap();
-            (member.guard.is_member, member.floods) = (true, Floods::new(8192));
+            (member.authenticator.is_member, member.floods) = (true, Floods::new(8192));
             let flood = UdpSocket::bind("127.0.0.1:0").unwrap();
             let to = SocketAddr::from(([127, 0, 0, 2], member.address().port()));
             let burst = || (0..100).for_each(|_| assert!(flood.send_to(&[0; 100], to).is_ok()));

@@ -1,8 +1,8 @@
 //! An acceptor corrects its votes for proposals that have lost, so that one disk gives the chosen log.
 //!
 //! Paxos does not need this: a quorum outvotes such a vote. But after the loss of most disks, an operator has only the
-//! votes of one member. So an acceptor **doubts** its votes under earlier ballots than the primary's, and asks for these
-//! instances as if it had missed them:
+//! votes of one member. So an acceptor **doubts** its votes under earlier ballots than the primary's, and asks for
+//! these instances as if it had missed them:
 //!
 //! - If the instance is decided, the primary proposes the chosen decree again. The acceptor votes for it only if it
 //!   differs, so that a restart writes almost nothing.
@@ -14,7 +14,7 @@
 use std::ops::Range;
 
 use super::leader::{Leader, Stance, State};
-use super::message::{Ballot, Instance, Run};
+use super::message::{Ballot, Batch, Instance};
 use super::node::Step;
 use super::rules::Rules;
 use super::setup::Switch;
@@ -28,8 +28,8 @@ const ASKED: u64 = 512;
 pub(super) struct Audit {
     /// The highest ballot of any heartbeat.
     ballot: Ballot,
-    /// Invariant: the proposals of `ballot` below this instance are for chosen decrees, and so is each vote below it that
-    /// is not doubted.
+    /// Invariant: the proposals of `ballot` below this instance are for chosen decrees, and so is each vote below it
+    /// that is not doubted.
     chosen: Instance,
     doubted: Spans,
 }
@@ -37,7 +37,8 @@ pub(super) struct Audit {
 impl Audit {
     pub(super) fn on_heartbeat(
         &mut self,
-        (ballot, chosen): (Ballot, Instance),
+        ballot: Ballot,
+        chosen: Instance,
         votes: &Spans<Ballot>,
         rules: &Rules,
     ) {
@@ -63,27 +64,27 @@ impl Audit {
         })
     }
 
-    /// Returns true if this proposal only tells that votes under earlier ballots are for the chosen decrees. The primary
-    /// needs no answer then.
+    /// Returns true if this proposal only tells that votes under earlier ballots are for the chosen decrees. The
+    /// primary needs no answer then.
     #[inline]
-    pub(super) fn acquits(&mut self, run: &Run, votes: &Spans<Ballot>) -> bool {
-        let is_right = run.ballot == self.ballot
-            && run.end() <= self.chosen
-            && votes.entries(run.instances()).any(|(_, ballot, _)| ballot < run.ballot)
-            && votes.entries(run.instances()).map(|(.., decree)| decree).eq(run.decrees.iter());
+    pub(super) fn acquits(&mut self, batch: &Batch, votes: &Spans<Ballot>) -> bool {
+        let is_right = batch.ballot == self.ballot
+            && batch.end() <= self.chosen
+            && votes.entries(batch.instances()).any(|(_, ballot, _)| ballot < batch.ballot)
+            && votes.entries(batch.instances()).map(|(.., decree)| decree).eq(batch.decrees.iter());
         if is_right {
-            self.forget(run.instances());
+            self.forget(batch.instances());
         }
         is_right
     }
 
     #[inline]
-    pub(super) fn on_vote(&mut self, run: &Run) {
-        self.forget(run.instances());
-        if run.ballot < self.ballot {
-            self.doubted.insert(run.first, (), &run.decrees);
-        } else if run.ballot > self.ballot {
-            self.chosen = self.chosen.min(run.first);
+    pub(super) fn on_vote(&mut self, batch: &Batch) {
+        self.forget(batch.instances());
+        if batch.ballot < self.ballot {
+            self.doubted.insert(batch.first, (), &batch.decrees);
+        } else if batch.ballot > self.ballot {
+            self.chosen = self.chosen.min(batch.first);
         }
     }
 

@@ -41,7 +41,7 @@ impl DiskId {
 
 /// One role in an epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seat {
+pub struct Participant {
     /// The [`LeaderId`] or [`AcceptorId`]. A role keeps it for as long as it is a member.
     pub place: u16,
     pub id: Id,
@@ -54,8 +54,8 @@ pub struct Seat {
 pub struct Roster {
     pub number: u32,
     /// In order of places, like the acceptors.
-    pub leaders: Vec<Seat>,
-    pub acceptors: Vec<Seat>,
+    pub leaders: Vec<Participant>,
+    pub acceptors: Vec<Participant>,
     pub quorums: Quorums,
     /// Names and addresses, which the protocol does not read.
     pub details: Vec<u8>,
@@ -64,8 +64,8 @@ pub struct Roster {
 impl Roster {
     /// Returns `None` unless these roles can form a safe cluster.
     pub fn members(&self) -> Option<Members> {
-        let ids = |seats: &[Seat]| seats.iter().map(|seat| seat.id).collect();
-        let are_below = |seats: &[Seat], end: u16| {
+        let ids = |seats: &[Participant]| seats.iter().map(|seat| seat.id).collect();
+        let are_below = |seats: &[Participant], end: u16| {
             seats.iter().map(|seat| seat.place).chain([end]).is_sorted_by(|one, next| one < next)
         };
         let Roster { leaders, acceptors, quorums, .. } = self;
@@ -82,7 +82,7 @@ impl Roster {
         let mut words = vec![u64::from(self.number)];
         for seats in [&self.leaders, &self.acceptors] {
             words.push(seats.len() as u64);
-            words.extend(seats.iter().flat_map(|Seat { place, id, disk }| {
+            words.extend(seats.iter().flat_map(|Participant { place, id, disk }| {
                 [u64::from(*place), number_of(*id), disk.0 as u64, (disk.0 >> 64) as u64]
             }));
         }
@@ -106,7 +106,7 @@ impl Roster {
         let seat = |from: &mut Words<'_>| {
             let (place, id) = (from.take()?, id_of(from.take()?));
             let disk = DiskId(from.take::<u128>()? | from.take::<u128>()? << 64);
-            Some(Seat { place, id, disk })
+            Some(Participant { place, id, disk })
         };
         let set = |from: &mut Words<'_>| from.take().map(AcceptorSet);
         let (number, leaders, acceptors) = (from.take()?, from.list(seat)?, from.list(seat)?);
@@ -178,7 +178,8 @@ mod tests {
     use super::*;
 
     fn roster(quorums: Quorums) -> Roster {
-        let seat = |place, id: usize, disk| Seat { place, id: id.into(), disk: DiskId(disk) };
+        let seat =
+            |place, id: usize, disk| Participant { place, id: id.into(), disk: DiskId(disk) };
         let (leaders, acceptors) = (vec![seat(2, 5, 0)], vec![seat(0, 6, 7 | 8 << 64)]);
         Roster { number: 3, leaders, acceptors, quorums, details: b"more".to_vec() }
     }
@@ -205,7 +206,7 @@ mod tests {
             |it| it.quorums = Quorums::Sizes { phase1: 0, phase2: 1 },
             |it| it.leaders.clear(),
             |it| it.acceptors[0].place = 64,
-            |it| it.acceptors.push(Seat { id: 9.into(), ..it.acceptors[0] }),
+            |it| it.acceptors.push(Participant { id: 9.into(), ..it.acceptors[0] }),
         ];
         for fault in faults {
             let mut roster = roster(Quorums::Majority);

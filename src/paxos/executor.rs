@@ -126,7 +126,8 @@ impl Executor {
     #[inline]
     pub(super) fn execute<'a>(
         &mut self,
-        (instance, command): (Instance, CommandRef<'_>),
+        instance: Instance,
+        command: CommandRef<'_>,
         log: impl Fn(Instance) -> Option<CommandRef<'a>>,
         Retention { lease, reply_bytes }: Retention,
         rules: &Rules,
@@ -158,13 +159,13 @@ impl Executor {
         // The new reply takes over the memory of one that the client has acknowledged.
         let spare = session.answers.pop_below(&command.acknowledged).map(|done| done.answer);
         *kept -= spare.as_ref().map_or(0, Answer::reply_bytes);
-        let answer = self.machine.apply((instance, command), &self.applied, log, spare);
+        let answer = self.machine.apply(instance, command, &self.applied, log, spare);
         *kept += answer.reply_bytes();
         *kept -= session.remember(command, Done { instance, position, answer });
         recent.push_back((instance, id));
         self.applied.push(instance);
         if *kept > reply_bytes {
-            self.sessions.keep(reply_bytes, rules);
+            self.sessions.evict_replies(reply_bytes, rules);
         }
         false
     }
@@ -424,7 +425,7 @@ impl Sessions {
 
     /// Drops the oldest replies until the remaining replies have at most `reply_bytes` bytes
     /// together.
-    fn keep(&mut self, reply_bytes: u64, rules: &Rules) {
+    fn evict_replies(&mut self, reply_bytes: u64, rules: &Rules) {
         while self.reply_bytes > reply_bytes
             && let Some((_, id)) = self.recent.get(self.bare).copied()
         {
@@ -489,12 +490,12 @@ mod tests {
     #[test]
     fn a_request_sent_again_gets_the_same_reply() {
         let mut executor = Executor::default();
-        executor.execute((Instance(4), command(7, 0).view()), none, EVERYTHING, &PAXOS);
-        executor.execute((Instance(5), command(8, 0).view()), none, EVERYTHING, &PAXOS);
+        executor.execute(Instance(4), command(7, 0).view(), none, EVERYTHING, &PAXOS);
+        executor.execute(Instance(5), command(8, 0).view(), none, EVERYTHING, &PAXOS);
         let (id, answer) = (command(8, 0).id, Answer::Reply([][..].into()));
         let done = Done { instance: Instance(5), position: 1, answer };
         assert_eq!(executor.reply(id), Some(Message::Reply { id, done }));
-        executor.execute((Instance(6), command(8, 0).view()), none, EVERYTHING, &PAXOS);
+        executor.execute(Instance(6), command(8, 0).view(), none, EVERYTHING, &PAXOS);
         assert_eq!(executor.applied(), [4, 5].map(Instance));
         assert!(executor.has(command(7, 0).id) && !executor.has(command(9, 0).id));
     }
@@ -504,7 +505,7 @@ mod tests {
         let mut executor = Executor::default();
         for sequence in 0..5 {
             let next = command(sequence, sequence);
-            executor.execute((Instance(sequence), next.view()), none, EVERYTHING, &PAXOS);
+            executor.execute(Instance(sequence), next.view(), none, EVERYTHING, &PAXOS);
         }
         assert_eq!(executor.reply(command(3, 0).id), None);
         assert!(executor.has(command(3, 0).id));
@@ -574,7 +575,7 @@ mod tests {
         let mut history = empty();
         for (instance, command) in (0..).zip(commands) {
             let retention = Retention { lease, reply_bytes };
-            history.execute((Instance(instance), command.view()), |_| None, retention, &PAXOS);
+            history.execute(Instance(instance), command.view(), |_| None, retention, &PAXOS);
         }
         history
     }
@@ -589,7 +590,7 @@ mod tests {
         let mut history = empty();
         let retention = Retention { lease: 5, reply_bytes: u64::MAX };
         let mut execute = |at, command: Command| {
-            history.execute((Instance(at), command.view()), |_| None, retention, &PAXOS);
+            history.execute(Instance(at), command.view(), |_| None, retention, &PAXOS);
             let of_first = id(1, 0).client;
             (history.sessions().remembers(of_first), history.sessions().clients())
         };
@@ -793,7 +794,7 @@ mod tests {
         for (step, command) in stream {
             instance = instance.plus(*step);
             let before = history.applied().len();
-            history.execute((instance, command.view()), |_| None, retention, rules);
+            history.execute(instance, command.view(), |_| None, retention, rules);
             let new = history.applied().len() > before;
             if new && !applied.insert(command.id) {
                 return Some(format!("{} is applied twice", command.id));
@@ -851,7 +852,7 @@ mod tests {
                 let (mut history, mut instance) = (empty(), Instance(0));
                 for (step, command) in &stream {
                     instance = instance.plus(*step);
-                    history.execute((instance, command.view()), |_| None, retention, &PAXOS);
+                    history.execute(instance, command.view(), |_| None, retention, &PAXOS);
                 }
                 history
             });
@@ -872,7 +873,7 @@ mod tests {
                 let command = Command { acknowledged: sequence, ..asked(client, sequence, bytes) };
                 let before = history.applied().len();
                 for _ in 0..times {
-                    history.execute((instance, command.view()), |_| None, retention, &PAXOS);
+                    history.execute(instance, command.view(), |_| None, retention, &PAXOS);
                     instance = instance.next();
                 }
                 prop_assert_eq!(history.applied().len(), before + 1);

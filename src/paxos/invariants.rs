@@ -179,8 +179,8 @@ mod tests {
     use crate::paxos::message::{ClientId, Command, Decree, Instance, RequestId};
     use crate::paxos::quorum::{AcceptorId, AcceptorSet};
     use crate::paxos::{
-        AnyStateMachine, Ballot, LeaderId, Limits, Members, Message, Node, Quorums, RestoreError,
-        Role, Run, Saving, Setup, StateMachine, Timing, Vote,
+        AnyStateMachine, Ballot, Batch, LeaderId, Limits, Members, Message, Node, Quorums,
+        RestoreError, Role, Saving, Setup, StateMachine, Timing, Vote,
     };
     use stateright::actor::{Actor, Id, Out};
     use std::borrow::Cow;
@@ -212,7 +212,7 @@ mod tests {
     fn setup() -> Arc<Setup> {
         let acceptors = vec![Id::from(1), Id::from(2)];
         let members = Members::new(vec![Id::from(0)], acceptors, Quorums::Majority).unwrap();
-        let reductions = crate::paxos::Reductions::NONE.without(&[crate::paxos::Switch::Gathering]);
+        let reductions = crate::paxos::Reductions::NONE.without(&[crate::paxos::Switch::Batching]);
         Arc::new(Setup { reductions, ..Setup::new(members, Limits::default()) })
     }
 
@@ -241,7 +241,7 @@ mod tests {
         (0..2).for_each(|sequence| hear(9, Message::Request(command(sequence))));
         for acceptor in [1, 2] {
             let (instance, decree) = (Instance(0), Decree::Command(command(0)));
-            hear(acceptor, Message::Accepted(Run::of(Vote { instance, ballot, decree })));
+            hear(acceptor, Message::Accepted(Batch::of(Vote { instance, ballot, decree })));
         }
         match (candidate, state.into_owned()) {
             (State::Leader(candidate), State::Leader(primary)) => (candidate, primary),

@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::block::Block;
 use super::invariants::{Invariants, holds};
 use super::limits::BEYOND;
-use super::message::{Ballot, Decree, DecreeRef, Instance, Run};
+use super::message::{Ballot, Batch, Decree, DecreeRef, Instance};
 use super::quorum::{AcceptorId, AcceptorSet, Members};
 use super::rules::Rules;
 use super::spans::{ALL, Spans, places, span};
@@ -140,29 +140,29 @@ impl Learner {
         learner
     }
 
-    /// Counts the votes of a run. A decree is chosen once a phase-2 quorum has voted for it under
+    /// Counts the votes of a batch. A decree is chosen once a phase-2 quorum has voted for it under
     /// one ballot (PMS 2.2, 2.3). Ignores votes that are `window` or more instances above the first
     /// unchosen instance. The leader asks for the decrees of ignored votes when it catches up. A
     /// candidate counts all votes that promises report.
     pub fn count(
         &mut self,
         acceptor: AcceptorId,
-        run: &Run,
+        batch: &Batch,
         window: u64,
         members: &Members,
         rules: &Rules,
     ) {
-        let mut from = run.first;
+        let mut from = batch.first;
         // Each pass counts consecutive instances that have the same voters so far.
         loop {
-            let reach = run.end().min(self.first_unchosen().plus(window));
+            let reach = batch.end().min(self.first_unchosen().plus(window));
             let Some(Range { start, end }) = self.unknown(from..reach).next() else { return };
-            let votes = self.votes.entry(run.ballot).or_default();
+            let votes = self.votes.entry(batch.ballot).or_default();
             let (mut voters, decrees) = match votes.spans(start..end).next() {
                 Some((first, voters, decrees)) if first == start => (voters, decrees),
                 later => {
                     let uncounted = start..later.map_or(end, |(first, ..)| first);
-                    (AcceptorSet::default(), run.decrees.slice(places(run.first, &uncounted)))
+                    (AcceptorSet::default(), batch.decrees.slice(places(batch.first, &uncounted)))
                 }
             };
             (rules.count)(&mut voters, acceptor);
@@ -266,13 +266,13 @@ mod tests {
     }
 
     fn count(learner: &mut Learner, acceptor: u8, vote: Vote) {
-        count_run(learner, acceptor, &Run::of(vote));
+        count_run(learner, acceptor, &Batch::of(vote));
     }
 
-    fn count_run(learner: &mut Learner, acceptor: u8, run: &Run) {
+    fn count_run(learner: &mut Learner, acceptor: u8, batch: &Batch) {
         let members =
             Members::new(vec![Id::from(0)], (1..4).map(Id::from).collect(), Quorums::Majority);
-        learner.count(AcceptorId(acceptor), run, 8, &members.unwrap(), &PAXOS);
+        learner.count(AcceptorId(acceptor), batch, 8, &members.unwrap(), &PAXOS);
     }
 
     impl Learner {
@@ -288,13 +288,13 @@ mod tests {
         /// runs.
         #[test]
         fn a_run_counts_like_its_votes_one_by_one(
-            runs in proptest::collection::vec((0..3_u8, 1..3_u32, 0..12_u64, decrees()), 0..20),
+            batches in proptest::collection::vec((0..3_u8, 1..3_u32, 0..12_u64, decrees()), 0..20),
         ) {
             let (mut at_once, mut one_by_one) = (Learner::default(), Learner::default());
-            for (acceptor, round, first, decrees) in runs {
-                let run = Run { decrees: Block::from_iter(decrees), ..Run::of(vote(first, round)) };
-                count_run(&mut at_once, acceptor, &run);
-                run.votes().for_each(|vote| count(&mut one_by_one, acceptor, vote));
+            for (acceptor, round, first, decrees) in batches {
+                let batch = Batch { decrees: Block::from_iter(decrees), ..Batch::of(vote(first, round)) };
+                count_run(&mut at_once, acceptor, &batch);
+                batch.votes().for_each(|vote| count(&mut one_by_one, acceptor, vote));
                 assert_eq!((&at_once, at_once.invariants()), (&one_by_one, Ok(())));
             }
         }

@@ -87,6 +87,7 @@ pub struct Limits {
     pub page: usize,
     /// The maximum size of the decrees that are proposed in one message, in bytes. A longer decree
     /// gets a message of its own.
+    #[doc(alias = "batch")]
     pub run: usize,
     /// The maximum number of pages of votes that a candidate requests from an acceptor at a time.
     pub pages: u32,

@@ -108,7 +108,7 @@ mod tests {
         fn add(&mut self, command: &Command) -> bool {
             let (before, retention) =
                 (self.executor.count(), Retention { lease: self.lease, reply_bytes: 0 });
-            self.executor.execute((self.end, command.view()), |_| None, retention, &PAXOS);
+            self.executor.execute(self.end, command.view(), |_| None, retention, &PAXOS);
             self.end = self.end.next();
             assert_eq!(self.executor.sessions().invariants(), Ok(()));
             self.executor.count() > before
@@ -122,12 +122,12 @@ mod tests {
         fn pass(&mut self, commands: usize, time: u64) {
             for _ in 0..commands {
                 self.tick(time);
-                assert!(self.add(&command((9, 0), self.end.0)));
+                assert!(self.add(&command(9, 0, self.end.0)));
             }
         }
     }
 
-    fn command((number, start): (u128, u64), sequence: u64) -> Command {
+    fn command(number: u128, start: u64, sequence: u64) -> Command {
         let id = RequestId { client: ClientId { lease_start: Instance(start), number }, sequence };
         Command { id, acknowledged: sequence, payload: [][..].into() }
     }
@@ -135,13 +135,13 @@ mod tests {
     #[test]
     fn a_lease_ends_when_both_its_instances_and_its_time_have_passed() {
         let is_remembered = |commands, later| {
-            let (mut log, first) = (Log::new(16), command((1, 0), 0));
+            let (mut log, first) = (Log::new(16), command(1, 0, 0));
             log.add(&first);
             log.tick(1000);
             log.pass(commands, later);
             let is_remembered = log.executor.reply(first.id).is_some();
             assert!(!log.add(&first), "it is applied twice");
-            assert_eq!(log.add(&command((2, 0), 0)), is_remembered, "a name that was not used yet");
+            assert_eq!(log.add(&command(2, 0, 0)), is_remembered, "a name that was not used yet");
             is_remembered
         };
         assert!(is_remembered(100, 1000 + LEASE_TIME - 1));
@@ -166,7 +166,7 @@ mod tests {
                     log.tick(sequence * LEASE_TIME / 4);
                     continue;
                 }
-                let command = command((number, start * 9), sequence);
+                let command = command(number, start * 9, sequence);
                 if log.executor.admit(command.view(), log.end, &limits, &PAXOS) == Err(Refusal::Expired) {
                     over.insert(command.id);
                 }

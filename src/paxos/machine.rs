@@ -832,7 +832,8 @@ impl Checkpointed {
     #[inline]
     pub(super) fn apply<'a>(
         &mut self,
-        (instance, command): (Instance, CommandRef<'_>),
+        instance: Instance,
+        command: CommandRef<'_>,
         before: &[Instance],
         log: impl Fn(Instance) -> Option<CommandRef<'a>>,
         spare: Option<Answer>,
@@ -1027,7 +1028,8 @@ mod tests {
         let at: Vec<Instance> = (0..log.len() as u64).map(Instance).collect();
         let answers = log.iter().enumerate().map(|(n, command)| {
             machine.apply(
-                (at[n], command.view()),
+                at[n],
+                command.view(),
                 &at[..n],
                 |i| log.get(i.0 as usize).map(Command::view),
                 None,

@@ -383,11 +383,11 @@ pub struct Vote {
     pub decree: Decree,
 }
 
-/// Decrees for consecutive instances under one ballot. One message can propose a whole run, or
-/// report the votes for it. A message with a run means the same as a separate message for each
+/// Decrees for consecutive instances under one ballot. One message can propose a whole batch, or
+/// report the votes for it. A message with a batch means the same as a separate message for each
 /// decree.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Run {
+pub struct Batch {
     pub ballot: Ballot,
     /// The instance of the first decree.
     pub first: Instance,
@@ -395,9 +395,9 @@ pub struct Run {
     pub decrees: Block,
 }
 
-impl Run {
+impl Batch {
     pub fn of(Vote { instance, ballot, decree }: Vote) -> Self {
-        Run { ballot, first: instance, decrees: Block::from_iter([decree]) }
+        Batch { ballot, first: instance, decrees: Block::from_iter([decree]) }
     }
 
     pub fn end(&self) -> Instance {
@@ -408,11 +408,11 @@ impl Run {
         self.first..self.end()
     }
 
-    /// The part of this run that is within these instances; `None` if there is no such part.
-    pub fn part(&self, within: Range<Instance>) -> Option<Run> {
+    /// The part of this batch that is within these instances; `None` if there is no such part.
+    pub fn part(&self, within: Range<Instance>) -> Option<Batch> {
         let decrees = self.decrees.slice(places(self.first, &within));
-        let run = Run { ballot: self.ballot, first: self.first.max(within.start), decrees };
-        Some(run).filter(|run| !run.decrees.is_empty())
+        let batch = Batch { ballot: self.ballot, first: self.first.max(within.start), decrees };
+        Some(batch).filter(|batch| !batch.decrees.is_empty())
     }
 
     fn proposals(&self) -> impl Iterator<Item = (Instance, Decree)> {
@@ -425,14 +425,14 @@ impl Run {
         self.proposals().map(move |(instance, decree)| Vote { instance, ballot, decree })
     }
 
-    /// Whether the run has decrees and all its instances are below `end`.
+    /// Whether the batch has decrees and all its instances are below `end`.
     pub(super) fn is_within(&self, end: u64) -> bool {
         let room = end.saturating_sub(self.first.0);
         !self.decrees.is_empty() && self.decrees.len() as u64 <= room
     }
 }
 
-impl fmt::Display for Run {
+impl fmt::Display for Batch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.ballot.fmt(f)?;
         let separators = [" "].into_iter().chain(std::iter::repeat(", "));
@@ -442,24 +442,24 @@ impl fmt::Display for Run {
     }
 }
 
-/// Joins decrees for consecutive instances under the same ballot into runs. Each run has at most
+/// Joins decrees for consecutive instances under the same ballot into batches. Each batch has at most
 /// `bytes` bytes, or has a single decree.
-pub(super) struct RunsBuilder {
+pub(super) struct BatchesBuilder {
     bytes: usize,
     continues: fn(Instance, Instance) -> bool,
-    full: Vec<Run>,
+    full: Vec<Batch>,
     /// The ballot and the first instance of the decrees in `block`, if there are any.
     head: Option<(Ballot, Instance)>,
     block: BlockBuilder,
 }
 
-impl RunsBuilder {
+impl BatchesBuilder {
     pub(super) fn new(
         bytes: usize,
         continues: fn(Instance, Instance) -> bool,
         block: BlockBuilder,
     ) -> Self {
-        RunsBuilder { bytes, continues, full: Vec::new(), head: None, block }
+        BatchesBuilder { bytes, continues, full: Vec::new(), head: None, block }
     }
 
     #[inline]
@@ -477,31 +477,33 @@ impl RunsBuilder {
 
     fn close(&mut self) {
         if let Some((ballot, first)) = self.head.take() {
-            self.full.push(Run { ballot, first, decrees: self.block.finish() });
+            self.full.push(Batch { ballot, first, decrees: self.block.finish() });
         }
     }
 
-    pub(super) fn finish(mut self) -> Vec<Run> {
+    pub(super) fn finish(mut self) -> Vec<Batch> {
         self.close();
         self.full
     }
 }
 
-/// Passes all these decrees to a [`RunsBuilder`].
-pub(super) fn runs<'a>(
+/// Passes all these decrees to a [`BatchesBuilder`].
+pub(super) fn batches<'a>(
     decrees: impl IntoIterator<Item = (Instance, Ballot, DecreeRef<'a>)>,
     bytes: usize,
     continues: fn(Instance, Instance) -> bool,
-) -> Vec<Run> {
-    let mut runs = RunsBuilder::new(bytes, continues, BlockBuilder::default());
-    decrees.into_iter().for_each(|(instance, ballot, decree)| runs.push(instance, ballot, decree));
-    runs.finish()
+) -> Vec<Batch> {
+    let mut batches = BatchesBuilder::new(bytes, continues, BlockBuilder::default());
+    decrees
+        .into_iter()
+        .for_each(|(instance, ballot, decree)| batches.push(instance, ballot, decree));
+    batches.finish()
 }
 
-/// Joins votes into runs of at most one page, in the same order.
-pub(super) fn runs_of<'a>(votes: impl IntoIterator<Item = &'a Vote>) -> Vec<Run> {
+/// Joins votes into batches of at most one page, in the same order.
+pub(super) fn runs_of<'a>(votes: impl IntoIterator<Item = &'a Vote>) -> Vec<Batch> {
     let votes = votes.into_iter().map(|vote| (vote.instance, vote.ballot, vote.decree.view()));
-    runs(votes, PAGE, |end, instance| end == instance)
+    batches(votes, PAGE, |end, instance| end == instance)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -624,9 +626,9 @@ pub enum Message {
         end: Option<Instance>,
     },
     /// Phase 2a: asks the acceptor to vote for these decrees.
-    Accept(Run),
+    Accept(Batch),
     /// Phase 2b: the sender has voted for these decrees.
-    Accepted(Run),
+    Accepted(Batch),
     /// The sender refuses a `Prepare` or an `Accept`, because it has promised a higher ballot.
     Nack {
         /// The ballot of the refused message.
@@ -693,8 +695,8 @@ pub enum Message {
     Begin(Epoch),
     /// Member to leader: asks for `Begin`.
     NotBegun,
-    /// Leader to acceptors: asks whether a ballot still counts, before a primary answers [reads](super::leader::reads), or to
-    /// [hear a quorum](super::leader::contact).
+    /// Leader to acceptors: asks whether a ballot still counts, before a primary answers [reads](super::leader::reads),
+    /// or to [hear a quorum](super::leader::contact).
     Confirm { ballot: Ballot, poll: u64 },
     /// Acceptor to leader: the sender had promised no higher ballot when this poll arrived.
     Confirmed { ballot: Ballot, poll: u64 },
@@ -742,8 +744,8 @@ impl fmt::Display for Message {
                 write_votes(f, votes)?;
                 next.map_or(Ok(()), |next| write!(f, ", more from {next}"))
             }
-            Message::Accept(run) => write!(f, "Accept {run}"),
-            Message::Accepted(run) => write!(f, "Accepted {run}"),
+            Message::Accept(batch) => write!(f, "Accept {batch}"),
+            Message::Accepted(batch) => write!(f, "Accepted {batch}"),
             Message::Nack { ballot, promised } => write!(f, "Nack {ballot}, promised {promised}"),
             Message::Candidacy { ballot } => write!(f, "Candidacy {ballot}"),
             Message::Handover { ballot } => write!(f, "Handover {ballot}"),
@@ -823,7 +825,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
-        /// The runs contain exactly the proposals that were joined, and every run is as long as
+        /// The batches contain exactly the proposals that were joined, and every batch is as long as
         /// possible.
         #[test]
         fn nothing_is_added_lost_or_moved(
@@ -832,10 +834,10 @@ mod tests {
         ) {
             let (size, ballot) = (Decree::Noop.size(), Ballot::default());
             let proposals = instances.iter().map(|at| (Instance(*at), ballot, None));
-            let joined = runs(proposals, most * size + size / 2, PAXOS.continues);
-            let said = joined.iter().flat_map(Run::votes).map(|vote| vote.instance.0);
+            let joined = batches(proposals, most * size + size / 2, PAXOS.continues);
+            let said = joined.iter().flat_map(Batch::votes).map(|vote| vote.instance.0);
             prop_assert_eq!(said.collect::<Vec<_>>(), instances.into_iter().collect::<Vec<_>>());
-            prop_assert!(joined.iter().all(|run| run.decrees.len() <= most));
+            prop_assert!(joined.iter().all(|batch| batch.decrees.len() <= most));
             for (one, next) in joined.iter().zip(joined.iter().skip(1)) {
                 prop_assert!(one.end() < next.first || one.decrees.len() == most);
             }
@@ -844,15 +846,16 @@ mod tests {
 
     #[test]
     fn a_run_is_within_the_history_or_not() {
-        let run = |first, decrees| Run {
+        let batch = |first, decrees| Batch {
             ballot: Ballot::default(),
             first: Instance(first),
             decrees: Block::from_iter(vec![Decree::Noop; decrees]),
         };
-        let within = [run(0, 1), run(0, 3), run(2, 1)];
-        assert!(within.iter().all(|run| run.is_within(3)));
-        let beyond = [run(0, 0), run(0, 4), run(2, 2), run(3, 1), run(9, 1), run(u64::MAX, 1)];
-        assert!(!beyond.iter().any(|run| run.is_within(3)));
-        assert!(!run(u64::MAX, 1).is_within(u64::MAX));
+        let within = [batch(0, 1), batch(0, 3), batch(2, 1)];
+        assert!(within.iter().all(|batch| batch.is_within(3)));
+        let beyond =
+            [batch(0, 0), batch(0, 4), batch(2, 2), batch(3, 1), batch(9, 1), batch(u64::MAX, 1)];
+        assert!(!beyond.iter().any(|batch| batch.is_within(3)));
+        assert!(!batch(u64::MAX, 1).is_within(u64::MAX));
     }
 }

@@ -22,7 +22,7 @@
 //! Complex" (2015). The last column of this table shows the names in the proof, which `proofs/spec/vocabulary.rs`
 //! defines. Safety does not depend on messages that have no name in the proof.
 //!
-//! An accept request and its acceptance each carry a [`Run`]: the decrees of consecutive instances, in one [`Block`].
+//! An accept request and its acceptance each carry a [`Batch`]: the decrees of consecutive instances, in one [`Block`].
 //!
 //! | here | PMS | PMMC | proof |
 //! | --- | --- | --- | --- |
@@ -66,7 +66,7 @@ pub mod succession;
 pub use acceptor::Acceptor;
 pub use block::Block;
 pub use client::{Client, Script};
-pub use epoch::{DiskId, Epoch, Roster, Seat};
+pub use epoch::{DiskId, Epoch, Participant, Roster};
 pub use executor::{Done, Executor, Retention};
 pub use invariants::{Checks, Invariants, holds};
 pub use leader::snapshot::Snapshot;
@@ -74,12 +74,12 @@ pub use leader::{Leader, Stance, Start};
 pub use limits::Limits;
 pub use machine::{Answer, AnyStateMachine, Context, Outdated, Panic, RestoreError, StateMachine};
 pub use message::{
-    Ballot, ClientId, Command, CommandRef, Decree, DecreeRef, Instance, LeaderId, Message, Refusal,
-    RequestId, Run, StoreFull, Vote,
+    Ballot, Batch, ClientId, Command, CommandRef, Decree, DecreeRef, Instance, LeaderId, Message,
+    Refusal, RequestId, StoreFull, Vote,
 };
 pub use node::{Node, Role, State, Timer, Timing};
 pub use quorum::{AcceptorId, AcceptorSet, MAX_ACCEPTORS, Members, MembersError, Quorums};
 pub use rules::{Adopted, PAXOS, Paxos, Rulebook, Rules};
-pub use session::{Asking, Handle, Outcome, Rejected, Session, Settled, Unknown, Verdict};
+pub use session::{AfterRefusal, Asking, Handle, Outcome, Rejected, Session, Settled, Unknown};
 pub use setup::{Reductions, Setup, Switch};
 pub use storage::{Record, Saving, Standing, Storage};

@@ -11,22 +11,22 @@ use std::ops::Range;
 
 use super::acceptor;
 use super::block::Block;
-use super::epoch::{DiskId, Epoch, Roster, Seat};
+use super::epoch::{DiskId, Epoch, Participant, Roster};
 use super::executor::{Executor, Retention, Sessions};
 use super::leader::command_queue::CommandQueue;
 use super::leader::promise_pages::PromisePages;
-use super::leader::snapshot::{Snapshot, Snapshots};
+use super::leader::snapshot::{KnownSnapshots, Snapshot};
 use super::leader::{Stance, State};
 use super::learner::Learner;
 use super::limits::Limits;
 use super::log_time::LogTime;
 use super::machine::Answer;
 use super::message::{
-    Ballot, ClientId, CommandRef, Decree, DecreeRef, Instance, LeaderId, Message, Refusal,
-    RequestId, Run, Vote,
+    Ballot, Batch, ClientId, CommandRef, Decree, DecreeRef, Instance, LeaderId, Message, Refusal,
+    RequestId, Vote,
 };
 use super::quorum::{AcceptorId, AcceptorSet, Members};
-use super::session::{Outcome, Rejected, Unknown, Verdict};
+use super::session::{AfterRefusal, Outcome, Rejected, Unknown};
 use super::storage::{Record, Storage};
 
 /// The highest vote reported in each instance during phase 1.
@@ -57,12 +57,12 @@ pub struct Rules {
     /// and all later instances, except those known to be chosen (PMS 2.2, phase 1b, and PMS 3, for
     /// all instances at once).
     pub is_whole: fn(pages: &PromisePages, first: Instance, learner: &Learner) -> bool,
-    /// Whether a proposal for `instance` can be added to a run: only if `instance` is `end`, the
-    /// instance after the run. Instances are decided independently, so proposals for consecutive
+    /// Whether a proposal for `instance` can be added to a batch: only if `instance` is `end`, the
+    /// instance after the batch. Instances are decided independently, so proposals for consecutive
     /// instances can share a message (PMS 3).
     pub continues: fn(end: Instance, instance: Instance) -> bool,
-    /// The votes that an acceptor casts for a run: one vote for each decree (PMS 2.2, phase 2b).
-    pub votes: fn(run: &Run) -> Run,
+    /// The votes that an acceptor casts for a batch: one vote for each decree (PMS 2.2, phase 2b).
+    pub votes: fn(batch: &Batch) -> Batch,
     /// Adds an acceptor to the set of acceptors that have answered. A quorum is a set of acceptors,
     /// not a number of answers (PMS 2.2).
     pub count: fn(answered: &mut AcceptorSet, acceptor: AcceptorId),
@@ -94,7 +94,7 @@ pub struct Rules {
     pub tells_from: fn(from: Instance, trimmed: Instance) -> Instance,
     /// The end of the snapshot that a leader announces. A leader announces only durable snapshots
     /// (PMS 2.5, "stable storage").
-    pub kept: fn(&Snapshots) -> Instance,
+    pub kept: fn(&KnownSnapshots) -> Instance,
     /// The trim point: members may delete everything below it. `own` is the end of the primary's
     /// durable snapshot, and `others` contains the ends of the other leaders' durable snapshots.
     /// The primary and enough other leaders must have snapshots of everything below the trim point
@@ -158,7 +158,7 @@ pub struct Rules {
     /// What a client does after a refusal. The request counts as rejected only if no leader can
     /// have queued or proposed it (Herlihy and Wing 1990: an operation without a response may have
     /// taken effect).
-    pub refused: fn(reason: Refusal) -> Verdict,
+    pub refused: fn(reason: Refusal) -> AfterRefusal,
     /// The outcome of a request that a client gives up. If the request was never sent, `unsent` is
     /// the reason.
     pub given_up: fn(unsent: Option<Rejected>) -> Outcome,
@@ -184,7 +184,7 @@ pub struct Rules {
     pub counts_in: fn(epoch: u32, own: u32) -> bool,
     /// Whether a seat belongs to the role that has started in this place with this disk. Another
     /// disk would not know the promises of the seat (PMS 2.5, "stable storage").
-    pub is_named: fn(seat: &Seat, place: u16, disk: DiskId) -> bool,
+    pub is_named: fn(seat: &Participant, place: u16, disk: DiskId) -> bool,
     /// The records with which an acceptor begins an epoch: none. Its earlier votes are for
     /// proposals that no quorum of this epoch has made safe (PMS 2.2, P2c).
     pub begins_with: fn(state: &acceptor::State, epoch: &Epoch) -> Storage,
@@ -224,7 +224,7 @@ pub const PAXOS: Rules = Rules {
     adopt: adopt_highest,
     is_whole: |pages, first, learner| pages.missing(first, learner).is_none(),
     continues: |end, instance| end == instance,
-    votes: Run::clone,
+    votes: Batch::clone,
     count: |answered, acceptor| answered.insert(acceptor),
     may_propose: |members, promised, _ballot| members.phase1(promised),
     is_chosen: Members::phase2,
@@ -234,7 +234,7 @@ pub const PAXOS: Rules = Rules {
     vouches: |chosen, is_outvoted| if is_outvoted { Instance(0) } else { chosen },
     fills: |end, asked| end.max(asked.0),
     tells_from: |from, trimmed| from.max(trimmed),
-    kept: Snapshots::kept_until,
+    kept: KnownSnapshots::kept_until,
     trim_point,
     takes_on: |learner, snapshot| snapshot.until > learner.first_unchosen(),
     sessions_kept: Sessions::clone,

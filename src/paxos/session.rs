@@ -71,7 +71,7 @@ pub enum Unknown {
 
 /// What a client does after a refusal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum AfterRefusal {
     Settled(Outcome),
     /// The client sends the request again later.
     Later,
@@ -87,13 +87,13 @@ impl Refusal {
     /// have arrived while the session was still open, and may have been applied. Even a request
     /// that was sent only once may have earlier copies, because the network may repeat messages. The
     /// same is true after `StoreFull`.
-    pub(super) fn verdict(self) -> Verdict {
-        Verdict::Settled(match self {
+    pub(super) fn verdict(self) -> AfterRefusal {
+        AfterRefusal::Settled(match self {
             Refusal::TooLarge => Outcome::Rejected(Rejected::TooLarge),
             Refusal::HistoryFull => Outcome::Rejected(Rejected::HistoryFull),
             Refusal::Expired | Refusal::Forgotten => Outcome::Unknown(Unknown::Forgotten),
             Refusal::StoreFull(_) => Outcome::Unknown(Unknown::Silence),
-            Refusal::Overloaded | Refusal::WindowExceeded => return Verdict::Later,
+            Refusal::Overloaded | Refusal::WindowExceeded => return AfterRefusal::Later,
         })
     }
 }
@@ -275,7 +275,7 @@ impl Session {
         }
         let id = RequestId::of_read(self.number, self.apart);
         let (idle, handle) = (self.is_idle(), self.number_apart());
-        self.send_new(id, (handle, 0, query), asking);
+        self.send_new(id, handle, 0, query, asking);
         self.go_on(idle, asking);
         handle
     }
@@ -312,7 +312,7 @@ impl Session {
         }
         let (idle, handle) = (self.is_idle(), self.number_apart());
         let acknowledged = (asking.rules.resumed_acknowledges)(id.sequence, self.window);
-        self.send_new(id, (handle, acknowledged, payload), asking);
+        self.send_new(id, handle, acknowledged, payload, asking);
         self.go_on(idle, asking);
         handle
     }
@@ -469,9 +469,9 @@ impl Session {
             self.leave(id.client);
         }
         match (asking.rules.refused)(reason) {
-            Verdict::Settled(outcome) => self.settle(id, outcome, asking),
-            Verdict::Later => {}
-            Verdict::Anew => {
+            AfterRefusal::Settled(outcome) => self.settle(id, outcome, asking),
+            AfterRefusal::Later => {}
+            AfterRefusal::Anew => {
                 let Some(sent) = self.sent.remove(&id) else { return };
                 self.waiting.push_front((sent.handle, Some(sent.payload)));
             }
@@ -548,7 +548,7 @@ impl Session {
                 continue;
             };
             let acknowledged = (asking.rules.acknowledges)(oldest.sequence, id.sequence);
-            self.send_new(id, (handle, acknowledged, payload), asking);
+            self.send_new(id, handle, acknowledged, payload, asking);
         }
     }
 
@@ -556,7 +556,9 @@ impl Session {
     fn send_new(
         &mut self,
         id: RequestId,
-        (handle, acknowledged, payload): (Handle, u64, Arc<[u8]>),
+        handle: Handle,
+        acknowledged: u64,
+        payload: Arc<[u8]>,
         asking: &mut Asking,
     ) {
         let asked = self.route.leader();

@@ -62,7 +62,7 @@ pub enum Switch {
     DistinguishedLearner,
     /// A primary sends the chosen decrees to the other leaders. Progress does not depend on it,
     /// because they ask for missed decrees at each heartbeat.
-    Announcements,
+    BroadcastCommits,
     /// An acceptor answers the messages that it refuses. Progress depends on it, safety does not.
     Nacks,
     /// A leader tells the other leaders at once when it campaigns and when it becomes primary.
@@ -70,16 +70,16 @@ pub enum Switch {
     Candidacies,
     /// A primary sends heartbeats to acceptors too. An acceptor forwards each heartbeat to the
     /// other leaders, and asks the primary for the instances that it has missed.
-    Upkeep,
+    AcceptorRepair,
     /// A primary gathers requests that arrive together, until [`Timer::Propose`](super::Timer).
-    Gathering,
+    Batching,
     /// A primary announces each chosen block by itself and not page by page, its window has a
     /// limit in bytes, and snapshots may be incremental.
     Blocks,
     /// A leader leads and campaigns only while it [hears a quorum](super::leader::contact).
     QuorumChecks,
     /// Acceptors [correct](super::audit) their votes for proposals that have lost, and followers
-    /// repeat which snapshots they have. This needs [`Upkeep`](Switch::Upkeep).
+    /// repeat which snapshots they have. This needs [`AcceptorRepair`](Switch::AcceptorRepair).
     Audits,
 }
 
@@ -114,11 +114,11 @@ impl Reductions {
 
 pub const NAMES: [(Switch, &str); Switch::Audits as usize + 1] = [
     (Switch::DistinguishedLearner, "a distinguished learner"),
-    (Switch::Announcements, "announcements"),
+    (Switch::BroadcastCommits, "announcements"),
     (Switch::Nacks, "refusals"),
     (Switch::Candidacies, "candidacies"),
-    (Switch::Upkeep, "upkeep"),
-    (Switch::Gathering, "gathering"),
+    (Switch::AcceptorRepair, "upkeep"),
+    (Switch::Batching, "gathering"),
     (Switch::Blocks, "blocks"),
     (Switch::QuorumChecks, "checks of the quorum"),
     (Switch::Audits, "audits"),

@@ -1,11 +1,11 @@
-//! A recording contains the inputs that an actor received in one life, from its start to its end. A checker can replay
-//! the actor's steps from a recording, and judge them.
+//! A recording contains the inputs that an actor received in one incarnation, from its start to its end. A checker can
+//! replay the actor's steps from a recording, and judge them.
 //!
 //! A recording is a file that consists of blocks. Each block contains the inputs of some steps, and a digest of the
 //! records and messages that these steps produced. The recorder writes a block after the records of its steps are
 //! durable, but before any message of these steps is sent to other members. Every message that a member has received
 //! can be traced to a recorded step, except votes: a vote can be sent before its block is written, because the next
-//! life finds the vote in the journal.
+//! incarnation finds the vote in the journal.
 
 use std::borrow::Cow;
 use std::hash::{Hash, Hasher};
@@ -26,9 +26,10 @@ use crate::paxos::{CommandRef, Message, Record, Storage, Timer};
 use crate::wire::me::Me;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Input {
-    /// The first input of a life: the digest of the cluster's identity, and the name of the role, such as "n1/leader".
-    Life([u8; 16], String),
+pub enum RecordedInput {
+    /// The first input of an incarnation: the digest of the cluster's identity, and the name of the role, such as
+    /// "n1/leader".
+    Incarnation([u8; 16], String),
     /// Some of the records that the role found on disk; the next input may contain more of them.
     Found(Vec<Record>),
     /// The actor starts with the records from all earlier inputs. The value is false if the actor had no storage at
@@ -42,27 +43,27 @@ pub enum Input {
     /// The actor proposes and trims with the limits for blocks. This input follows the start in recordings of version
     /// 0.1.2.
     Blocks,
-    /// The actor has all settings of version 0.1.3. This input follows the start in place of [`Input::Blocks`].
+    /// The actor has all settings of version 0.1.3. This input follows the start in place of [`RecordedInput::Blocks`].
     Contact,
 }
 
 /// An entry of a block, in its encoded form.
 #[derive(Debug, Serialize, Deserialize)]
 enum Entry<'a> {
-    Input(Cow<'a, Input>),
+    Input(Cow<'a, RecordedInput>),
     /// The messages of one frame as the actor received them, with the actor id of the sender. Only versions before
     /// 0.1.3 write them.
     Frame(u64, #[serde(borrow, with = "serde_bytes")] Cow<'a, [u8]>),
 }
 
 impl Entry<'_> {
-    fn add_to(self, inputs: &mut Vec<Input>) -> Result<(), DecodeError> {
+    fn add_to(self, inputs: &mut Vec<RecordedInput>) -> Result<(), DecodeError> {
         match self {
             Entry::Input(input) => inputs.push(input.into_owned()),
             Entry::Frame(from, messages) => {
                 let mut rest = &*messages;
                 while !rest.is_empty() {
-                    inputs.push(Input::Heard(from, codec::take(&mut rest)?));
+                    inputs.push(RecordedInput::Heard(from, codec::take(&mut rest)?));
                 }
             }
         }
@@ -72,12 +73,12 @@ impl Entry<'_> {
 
 /// A block of a recording, which contains the inputs of some steps.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Block {
+pub struct RecordedBlock {
     /// The wall-clock time at which the block was written, as the time since 1970.
     pub at: Duration,
     /// The digest of the records and messages that the steps in this block produced.
     pub digest: u64,
-    pub inputs: Vec<Input>,
+    pub inputs: Vec<RecordedInput>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -95,7 +96,7 @@ const FRAME: usize = 8;
 /// The number of bytes in a body before the inputs, which contain the time in microseconds and the digest.
 const HEAD: usize = 16;
 
-impl Block {
+impl RecordedBlock {
     /// Reserves space for the header of a block.
     fn begin(bytes: &mut Vec<u8>) {
         bytes.clear();
@@ -113,7 +114,7 @@ impl Block {
     }
 
     /// Decodes the next block, and moves `bytes` past this block. Returns `None` if no complete block is left.
-    pub fn next(bytes: &mut &[u8]) -> Result<Option<Block>, RecordingError> {
+    pub fn next(bytes: &mut &[u8]) -> Result<Option<RecordedBlock>, RecordingError> {
         let Some((length, rest)) = bytes.split_first_chunk() else { return Ok(None) };
         let Some((checksum, rest)) = rest.split_first_chunk() else { return Ok(None) };
         let length = u32::from_le_bytes(*length) as usize;
@@ -131,7 +132,7 @@ impl Block {
         }
         *bytes = rest;
         let at = Duration::from_micros(u64::from_le_bytes(*at));
-        Ok(Some(Block { at, digest: u64::from_le_bytes(*digest), inputs }))
+        Ok(Some(RecordedBlock { at, digest: u64::from_le_bytes(*digest), inputs }))
     }
 }
 
@@ -189,38 +190,38 @@ fn after<'a>(
 
 /// The file name of a recording, such as "n1.leader.3.recording".
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct LifeName {
+pub struct RecordingName {
     /// The name of the role, such as "n1.leader".
     pub role: String,
-    /// The number of the role's life, counted from 1.
-    pub life: u64,
+    /// The number of the role's incarnation, counted from 1.
+    pub incarnation: u64,
 }
 
-impl LifeName {
+impl RecordingName {
     /// Parses the file name of a recording. Returns `None` if the file is not a recording.
     pub fn parse(file: &str) -> Option<Self> {
-        let (role, life) = file.strip_suffix(".recording")?.rsplit_once('.')?;
-        Some(LifeName { role: role.to_owned(), life: life.parse().ok()? })
+        let (role, incarnation) = file.strip_suffix(".recording")?.rsplit_once('.')?;
+        Some(RecordingName { role: role.to_owned(), incarnation: incarnation.parse().ok()? })
     }
 }
 
-impl std::fmt::Display for LifeName {
+impl std::fmt::Display for RecordingName {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}.{}.recording", self.role, self.life)
+        write!(f, "{}.{}.recording", self.role, self.incarnation)
     }
 }
 
 /// The maximum size of a recording, in bytes. The recorder omits all inputs that would exceed this size.
 pub const MOST: usize = 256 << 20;
 /// The number of recordings to keep for each role.
-pub const LIVES: u64 = 8;
+pub const INCARNATIONS: u64 = 8;
 /// The size in bytes at which a block is written even if no message depends on the block.
 const FULL_BLOCK: usize = 64 << 10;
 /// The maximum number of records in one entry of a recording.
 const RECORDS_PER_ENTRY: usize = 256;
 
-/// Writes a recording of the inputs that an actor receives in one life. By default, a recorder records nothing. After
-/// an error, or once the recording is full, the recorder stops recording. The node never stops because of its
+/// Writes a recording of the inputs that an actor receives in one incarnation. By default, a recorder records nothing.
+/// After an error, or once the recording is full, the recorder stops recording. The node never stops because of its
 /// recording.
 #[derive(Debug, Default)]
 pub struct Recorder(Option<Writer>);
@@ -240,7 +241,7 @@ struct Writer {
 }
 
 impl Recorder {
-    /// Starts to record a life of this role, in a new file of at most `most` bytes in `folder`.
+    /// Starts to record an incarnation of this role, in a new file of at most `most` bytes in `folder`.
     pub fn begin(
         environment: &Environment,
         folder: &Path,
@@ -250,13 +251,14 @@ impl Recorder {
         environment.create_folder(folder)?;
         let (mut folder, role) = (environment.look_at_folder(folder), me.name().replace('/', "."));
         let names = folder.names()?;
-        let lives = names.iter().filter_map(|name| LifeName::parse(name));
-        let lives: Vec<u64> = lives.filter(|name| name.role == role).map(|it| it.life).collect();
-        let life = lives.iter().max().map_or(1, |last| last + 1);
-        for old in lives.into_iter().filter(|old| old + LIVES <= life) {
-            folder.remove(&LifeName { role: role.clone(), life: old }.to_string())?;
+        let lives = names.iter().filter_map(|name| RecordingName::parse(name));
+        let lives: Vec<u64> =
+            lives.filter(|name| name.role == role).map(|it| it.incarnation).collect();
+        let incarnation = lives.iter().max().map_or(1, |last| last + 1);
+        for old in lives.into_iter().filter(|old| old + INCARNATIONS <= incarnation) {
+            folder.remove(&RecordingName { role: role.clone(), incarnation: old }.to_string())?;
         }
-        let name = LifeName { role, life }.to_string();
+        let name = RecordingName { role, incarnation }.to_string();
         let mut writer = Writer {
             medium: folder.make(&name)?,
             name,
@@ -267,8 +269,8 @@ impl Recorder {
             is_due: false,
             digest: Digest::default(),
         };
-        Block::begin(&mut writer.block);
-        writer.add(&Input::Life(me.cluster().digest().0, me.name()))?;
+        RecordedBlock::begin(&mut writer.block);
+        writer.add(&RecordedInput::Incarnation(me.cluster().digest().0, me.name()))?;
         Ok(Recorder(Some(writer)))
     }
 
@@ -286,8 +288,8 @@ impl Recorder {
         self.0 = None;
     }
 
-    /// Adds the start of the actor to the recording, with the records that the actor found on disk. A life that begins
-    /// with a snapshot is not recorded.
+    /// Adds the start of the actor to the recording, with the records that the actor found on disk. An incarnation that
+    /// begins with a snapshot is not recorded.
     pub fn start(&mut self, storage: Option<&Storage>) {
         let mut found = storage.iter().flat_map(|storage| &storage.0);
         if found.any(|record| matches!(record, Record::Snapshot(_))) {
@@ -295,10 +297,10 @@ impl Recorder {
         }
         self.with(|writer| {
             for records in storage.iter().flat_map(|storage| storage.0.chunks(RECORDS_PER_ENTRY)) {
-                writer.add(&Input::Found(records.to_vec()))?;
+                writer.add(&RecordedInput::Found(records.to_vec()))?;
             }
-            writer.add(&Input::Start(storage.is_some()))?;
-            writer.add(&Input::Contact)
+            writer.add(&RecordedInput::Start(storage.is_some()))?;
+            writer.add(&RecordedInput::Contact)
         });
     }
 
@@ -307,7 +309,7 @@ impl Recorder {
     }
 
     pub fn time_out(&mut self, timer: Timer) {
-        self.with(|writer| writer.add(&Input::TimedOut(timer)));
+        self.with(|writer| writer.add(&RecordedInput::TimedOut(timer)));
     }
 
     pub fn hear_request(&mut self, from: Id, request: CommandRef<'_>) {
@@ -322,7 +324,8 @@ impl Recorder {
         match message.parts().1 {
             _ if !self.is_on() => {}
             Message::Snapshot(_) => self.stop_recording(),
-            _ => self.with(|writer| writer.add(&Input::Heard(number_of(from), message.clone()))),
+            _ => self
+                .with(|writer| writer.add(&RecordedInput::Heard(number_of(from), message.clone()))),
         }
     }
 
@@ -358,7 +361,7 @@ fn needs_explanation(effect: &Command<Message, Timer, (), Storage>) -> bool {
 }
 
 impl Writer {
-    fn add(&mut self, input: &Input) -> io::Result<()> {
+    fn add(&mut self, input: &RecordedInput) -> io::Result<()> {
         self.write(&Entry::Input(Cow::Borrowed(input)))
     }
 
@@ -379,9 +382,9 @@ impl Writer {
 
     /// Marks the recording as full, and stops recording.
     fn stop_recording(&mut self) -> io::Result<()> {
-        Block::begin(&mut self.block);
+        RecordedBlock::begin(&mut self.block);
         self.digest.take();
-        let full = Entry::Input(Cow::Borrowed(&Input::Full));
+        let full = Entry::Input(Cow::Borrowed(&RecordedInput::Full));
         codec::encode(&full, self.most, &mut self.block)
             .map_err(|error| io::Error::other(error.to_string()))?;
         self.write_block()
@@ -390,10 +393,10 @@ impl Writer {
     fn write_block(&mut self) -> io::Result<()> {
         self.is_due = false;
         let digest = self.digest.take();
-        Block::finish(&mut self.block, self.environment.since_1970(), digest);
+        RecordedBlock::finish(&mut self.block, self.environment.since_1970(), digest);
         self.medium.write_at(self.written, &self.block)?;
         self.written += self.block.len();
-        Block::begin(&mut self.block);
+        RecordedBlock::begin(&mut self.block);
         Ok(())
     }
 }

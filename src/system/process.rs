@@ -12,7 +12,7 @@ pub use imp::*;
 /// What a signal asks of this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(windows, expect(dead_code, reason = "no signal ever comes"))]
-pub enum Request {
+pub enum Signalled {
     /// SIGINT or SIGTERM, with its number.
     End(i32),
     /// SIGUSR1.
@@ -47,17 +47,18 @@ mod imp {
 
     use super::*;
 
-    /// Calls `obey` on a thread of its own for each signal that asks for the end, or, `with_log`, for another log level.
+    /// Calls `obey` on a thread of its own for each signal that asks for the end, or, `with_log`, for another log
+    /// level.
     pub fn on_signals(
         with_log: bool,
-        obey: impl FnMut(Request) + Send + 'static,
+        obey: impl FnMut(Signalled) + Send + 'static,
     ) -> io::Result<()> {
         let of_log = [SIGUSR1, SIGUSR2].into_iter().filter(|_| with_log);
         let mut signals = Signals::new([SIGTERM, SIGINT].into_iter().chain(of_log))?;
         let request = |signal| match signal {
-            SIGUSR1 => Request::LogMore,
-            SIGUSR2 => Request::LogAsBefore,
-            signal => Request::End(signal),
+            SIGUSR1 => Signalled::LogMore,
+            SIGUSR2 => Signalled::LogAsBefore,
+            signal => Signalled::End(signal),
         };
         let listen = move || signals.forever().map(request).for_each(obey);
         std::thread::Builder::new().name("synod-signals".to_owned()).spawn(listen).map(drop)
@@ -107,8 +108,8 @@ mod imp {
     /// The processor time that a child has used, if the system tells it.
     pub fn processor_time(child: &Child) -> Option<Duration> {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", child.id())).ok()?;
-        // The second field is the program's name in brackets, which may contain anything. Fields 14 and 15 are user time
-        // and system time.
+        // The second field is the program's name in brackets, which may contain anything. Fields 14 and 15 are user
+        // time and system time.
         let (_, fields) = stat.rsplit_once(')')?;
         let ticks = fields.split_whitespace().skip(11).take(2).map(|it| it.parse::<u64>().ok());
         let ticks = ticks.sum::<Option<u64>>()?;
@@ -132,7 +133,7 @@ mod imp {
     use super::*;
 
     /// `obey` is kept, since whoever waits for it would take its end for a signal.
-    pub fn on_signals(_: bool, obey: impl FnMut(Request) + Send + 'static) -> io::Result<()> {
+    pub fn on_signals(_: bool, obey: impl FnMut(Signalled) + Send + 'static) -> io::Result<()> {
         std::mem::forget(obey);
         Ok(())
     }

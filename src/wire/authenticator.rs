@@ -9,8 +9,9 @@
 //! last 16 keyed BLAKE3 of all bytes before
 //! ```
 //!
-//! Safety does not depend on the filter for replays, which a restart empties: the protocol is checked with a network that
-//! repeats any message at any time. The filter keeps replays from costing work, and from keeping a dead primary in office.
+//! Safety does not depend on the filter for replays, which a restart empties: the protocol is checked with a network
+//! that repeats any message at any time. The filter keeps replays from costing work, and from keeping a dead primary in
+//! office.
 
 use std::borrow::Cow;
 use std::hash::Hash;
@@ -43,7 +44,7 @@ pub enum Denied {
 }
 
 #[derive(Debug)]
-pub struct Guard {
+pub struct Authenticator {
     pub keyring: Arc<Keyring>,
     /// A client trusts no key that may do less than its own. A member answers each address with that address's key.
     pub is_member: bool,
@@ -66,10 +67,16 @@ impl Memory {
     }
 }
 
-impl Guard {
+impl Authenticator {
     /// No other socket may have the same name.
     pub fn new(keyring: Arc<Keyring>, name: u64, is_member: bool) -> Self {
-        Guard { keyring, is_member, name, sent: AtomicU64::new(0), memory: Mutex::default() }
+        Authenticator {
+            keyring,
+            is_member,
+            name,
+            sent: AtomicU64::new(0),
+            memory: Mutex::default(),
+        }
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
@@ -100,7 +107,8 @@ impl Guard {
         bytes.into()
     }
 
-    /// Cuts a frame into sealed datagrams of at most `path` bytes. No other frame of this socket may have the same name.
+    /// Cuts a frame into sealed datagrams of at most `path` bytes. No other frame of this socket may have the same
+    /// name.
     pub fn seal_parts(
         &self,
         key: Option<Key>,
@@ -161,7 +169,7 @@ pub fn room(key: Option<Key>, path: usize) -> usize {
 }
 
 /// The frame in a datagram, whether its tag is right or not.
-#[cfg(all(feature = "check", feature = "lab"))]
+#[cfg(feature = "full")]
 pub fn untagged(datagram: &[u8]) -> &[u8] {
     Tagged::read(datagram).map_or(datagram, |tagged| tagged.frame)
 }
@@ -261,7 +269,7 @@ mod tests {
     use super::*;
     use crate::wire::keys::Keys;
 
-    fn guard(roles: &[Access], is_member: bool) -> Guard {
+    fn authenticator(roles: &[Access], is_member: bool) -> Authenticator {
         let valid: Vec<Key> = roles.iter().map(|role| Key::new([*role as u8; 32], *role)).collect();
         let keyring = Arc::<Keyring>::default();
         keyring.set(Keys {
@@ -270,7 +278,7 @@ mod tests {
             is_required: true,
             ..Keys::default()
         });
-        Guard::new(keyring, is_member.into(), is_member)
+        Authenticator::new(keyring, is_member.into(), is_member)
     }
 
     fn at(port: u16) -> SocketAddr {
@@ -279,8 +287,10 @@ mod tests {
 
     #[test]
     fn only_an_unchanged_datagram_is_let_in_and_only_once() {
-        let (member, reader) =
-            (guard(&[Access::Member, Access::Reader], true), guard(&[Access::Reader], false));
+        let (member, reader) = (
+            authenticator(&[Access::Member, Access::Reader], true),
+            authenticator(&[Access::Reader], false),
+        );
         let sealed = reader.seal(reader.key_for(None), b"frame");
         for bit in 0..8 * sealed.len() {
             let mut changed = sealed.to_vec();
@@ -292,7 +302,7 @@ mod tests {
         assert_eq!(member.open(at(1), &sealed), Ok(opened));
         assert_eq!(member.open(at(2), &sealed), Err(Denied::Replayed));
         assert!(reader.open(at(3), &member.seal(member.key_for(Some(at(1))), b"answer")).is_ok());
-        let writer = guard(&[Access::Writer, Access::Reader], false);
+        let writer = authenticator(&[Access::Writer, Access::Reader], false);
         assert_eq!(writer.open(at(1), &sealed), Err(Denied::Unauthenticated));
     }
 

@@ -1,18 +1,19 @@
-//! Splits a frame into parts if the frame is too large for one datagram on the network path, and reassembles the parts.
+//! Splits a frame into fragments if the frame is too large for one datagram on the network path, and reassembles the
+//! fragments.
 //!
 //! The operating system would split a large datagram into IP fragments, which many networks drop, so the sender itself
-//! splits a large frame into parts. Each part is a frame of its own with the same header, and the receiver reassembles
-//! the original frame. The body of a part has this format:
+//! splits a large frame into fragments. Each fragment is a frame of its own with the same header, and the receiver
+//! reassembles the original frame. The body of a fragment has this format:
 //!
 //! ```text
 //! 0..8    the name of the frame (u64): a number that the sender uses only once
-//! 8       the number of the part, from 0
-//! 9       the number of parts of the frame, at least 2
+//! 8       the number of the fragment, from 0
+//! 9       the number of fragments of the frame, at least 2
 //! 10..    bytes of the frame
 //! ```
 //!
-//! If one part is lost, the whole frame is lost, just like a lost datagram. The protocol sends its messages again if
-//! necessary. A reassembled frame must pass the same checks as any other frame.
+//! If one fragment is lost, the whole frame is lost, just like a lost datagram. The protocol sends its messages again
+//! if necessary. A reassembled frame must pass the same checks as any other frame.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -20,19 +21,19 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use super::authenticator::OVERHEAD;
-use super::{HEADER, Kind, Opened, WireError, is_part, open, seal};
+use super::{HEADER, Kind, Opened, WireError, is_fragment, open, seal};
 use crate::env::folder::SLOWEST;
 use crate::paxos::limits::MAX_DATAGRAM;
 use crate::paxos::{Invariants, holds};
 
-/// The number of bytes in a part before the bytes of the original frame.
+/// The number of bytes in a fragment before the bytes of the original frame.
 const PREFIX: usize = HEADER + 10;
 
 /// The smallest value that can be set as the maximum size of a datagram, in bytes. Every IPv4 link can carry datagrams
 /// of this size (RFC 791).
 pub const LEAST_PATH: usize = 512;
 
-/// The number of parts fits into one byte, even for the largest frame and the smallest limit.
+/// The number of fragments fits into one byte, even for the largest frame and the smallest limit.
 const _: () = assert!(MAX_DATAGRAM.div_ceil(LEAST_PATH - OVERHEAD - PREFIX) <= u8::MAX as usize);
 
 /// The maximum number of incomplete frames at the same time.
@@ -42,49 +43,49 @@ pub const MOST: usize = 256;
 pub const MOST_BYTES: usize = 4 << 20;
 
 /// The time after which the receiver gives up an incomplete frame. The receiver waits twice as long as the longest disk
-/// sync, because the sender may save records between two parts.
+/// sync, because the sender may save records between two fragments.
 pub const LONGEST: Duration = Duration::from_secs(2 * SLOWEST.as_secs());
 
-/// Splits a frame into parts of at most `path` bytes each. The argument `name` must differ from the names of earlier
-/// frames.
+/// Splits a frame into fragments of at most `path` bytes each. The argument `name` must differ from the names of
+/// earlier frames.
 pub fn cut(frame: &[u8], path: usize, name: u64) -> Result<Vec<Vec<u8>>, WireError> {
     let header = open(frame)?.header;
     let pieces = frame.chunks(path.max(LEAST_PATH - OVERHEAD) - PREFIX);
     let count = u8::try_from(pieces.len()).map_err(|_| WireError::TooLarge(frame.len()))?;
-    let part = |(number, piece): (u8, &[u8])| {
+    let fragment = |(number, piece): (u8, &[u8])| {
         let mut bytes = vec![0; HEADER];
         bytes.extend(name.to_le_bytes());
         bytes.extend([number, count]);
         bytes.extend(piece);
-        seal(Kind::Part, header, bytes).ok_or(WireError::Part)
+        seal(Kind::Fragment, header, bytes).ok_or(WireError::Fragment)
     };
-    (0..count).zip(pieces).map(part).collect()
+    (0..count).zip(pieces).map(fragment).collect()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Part<'a> {
+struct Fragment<'a> {
     name: u64,
     number: u8,
     count: u8,
     bytes: &'a [u8],
 }
 
-impl<'a> Part<'a> {
+impl<'a> Fragment<'a> {
     fn read(opened: &Opened<'a>) -> Result<Self, WireError> {
-        let part = || {
+        let fragment = || {
             let (name, rest) = opened.body.split_first_chunk::<8>()?;
             let ([number, count], bytes) = rest.split_first_chunk::<2>()?;
-            let part =
-                Part { name: u64::from_le_bytes(*name), number: *number, count: *count, bytes };
-            (opened.kind == Kind::Part && number < count && *count > 1 && !bytes.is_empty())
-                .then_some(part)
+            let fragment =
+                Fragment { name: u64::from_le_bytes(*name), number: *number, count: *count, bytes };
+            (opened.kind == Kind::Fragment && number < count && *count > 1 && !bytes.is_empty())
+                .then_some(fragment)
         };
-        part().ok_or(WireError::Part)
+        fragment().ok_or(WireError::Fragment)
     }
 }
 
-/// Reassembles frames from their parts. The number, the size and the age of incomplete frames are limited. If a limit
-/// is exceeded, the oldest frame is given up.
+/// Reassembles frames from their fragments. The number, the size and the age of incomplete frames are limited. If a
+/// limit is exceeded, the oldest frame is given up.
 #[derive(Debug, Default)]
 pub struct Assembly {
     /// The incomplete frames, with the oldest first.
@@ -99,41 +100,41 @@ struct Incomplete {
     name: u64,
     count: u8,
     since: Instant,
-    parts: BTreeMap<u8, Vec<u8>>,
-    /// The total size of the parts that have arrived, in bytes.
+    fragments: BTreeMap<u8, Vec<u8>>,
+    /// The total size of the fragments that have arrived, in bytes.
     bytes: usize,
 }
 
 impl Assembly {
-    /// Adds a part that arrived from this address. Returns the whole frame if this part completes it.
+    /// Adds a fragment that arrived from this address. Returns the whole frame if this fragment completes it.
     pub fn add(
         &mut self,
         from: SocketAddr,
         opened: &Opened<'_>,
         now: Instant,
     ) -> Result<Option<Vec<u8>>, WireError> {
-        let part = Part::read(opened)?;
+        let fragment = Fragment::read(opened)?;
         self.give_up_the_old(now);
-        let place = self.place(from, &part, now);
+        let place = self.place(from, &fragment, now);
         let Some(frame) = self.frames.get_mut(place) else { return Ok(None) };
-        if frame.count != part.count || frame.bytes + part.bytes.len() > MAX_DATAGRAM {
-            return Err(WireError::Part);
+        if frame.count != fragment.count || frame.bytes + fragment.bytes.len() > MAX_DATAGRAM {
+            return Err(WireError::Fragment);
         }
-        // A part may come twice. If its bytes differ, the checksum of the frame will be wrong.
-        if let Entry::Vacant(missing) = frame.parts.entry(part.number) {
-            missing.insert(part.bytes.to_vec());
-            frame.bytes += part.bytes.len();
-            self.bytes += part.bytes.len();
+        // A fragment may come twice. If its bytes differ, the checksum of the frame will be wrong.
+        if let Entry::Vacant(missing) = frame.fragments.entry(fragment.number) {
+            missing.insert(fragment.bytes.to_vec());
+            frame.bytes += fragment.bytes.len();
+            self.bytes += fragment.bytes.len();
         }
-        if frame.parts.len() < usize::from(frame.count) {
+        if frame.fragments.len() < usize::from(frame.count) {
             self.keep_within_bounds();
             return Ok(None);
         }
         let Some(frame) = self.frames.remove(place) else { return Ok(None) };
         self.bytes -= frame.bytes;
-        let whole = frame.parts.into_values().collect::<Vec<_>>().concat();
-        // Parts of parts are not allowed.
-        if is_part(&whole) { Err(WireError::Part) } else { Ok(Some(whole)) }
+        let whole = frame.fragments.into_values().collect::<Vec<_>>().concat();
+        // Fragments of fragments are not allowed.
+        if is_fragment(&whole) { Err(WireError::Fragment) } else { Ok(Some(whole)) }
     }
 
     pub fn invariants(&self) -> Invariants {
@@ -141,17 +142,17 @@ impl Assembly {
         holds(bytes == self.bytes, "the parts of frames have another size than is counted")
     }
 
-    /// The number of frames that were given up because parts were missing.
+    /// The number of frames that were given up because fragments were missing.
     pub fn given_up(&self) -> u64 {
         self.given_up
     }
 
-    fn place(&mut self, from: SocketAddr, part: &Part<'_>, now: Instant) -> usize {
-        let Part { name, count, .. } = *part;
+    fn place(&mut self, from: SocketAddr, fragment: &Fragment<'_>, now: Instant) -> usize {
+        let Fragment { name, count, .. } = *fragment;
         let is_it = |frame: &Incomplete| (frame.from, frame.name) == (from, name);
         self.frames.iter().rposition(is_it).unwrap_or_else(|| {
-            let (parts, bytes) = (BTreeMap::new(), 0);
-            self.frames.push_back(Incomplete { from, name, count, since: now, parts, bytes });
+            let (fragments, bytes) = (BTreeMap::new(), 0);
+            self.frames.push_back(Incomplete { from, name, count, since: now, fragments, bytes });
             self.frames.len() - 1
         })
     }
@@ -184,7 +185,8 @@ mod tests {
     use crate::paxos::{LeaderId, Message, RequestId};
     use crate::wire::{Header, encode_one};
 
-    const HEADERS: Header = Header { to: Party::Leader(LeaderId(2)), age: 7, ..Header::NOBODYS };
+    const HEADERS: Header =
+        Header { to: Party::Leader(LeaderId(2)), entry_count: 7, ..Header::NOBODYS };
 
     fn at(port: u16) -> SocketAddr {
         SocketAddr::from(([192, 0, 2, 1], port))
@@ -206,7 +208,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn parts_are_reassembled_in_any_order_and_among_others(
+        fn fragments_are_reassembled_in_any_order_and_among_others(
             lengths in prop::collection::vec(200_usize..40_000, 1..6),
             path in LEAST_PATH..3000,
             seed in any::<u64>(),
@@ -214,26 +216,26 @@ mod tests {
             let mut assembly = Assembly::default();
             let frames: Vec<Vec<u8>> = lengths.into_iter().map(frame).collect();
             // Two senders may choose the same name.
-            let mut parts: Vec<(u16, Vec<u8>)> = Vec::new();
+            let mut fragments: Vec<(u16, Vec<u8>)> = Vec::new();
             for (sender, frame) in (0..).zip(&frames) {
                 let cut = cut(frame, path, u64::from(sender) / 2);
                 let cut = if frame.len() <= path { vec![frame.clone()] } else { cut.unwrap() };
-                prop_assert!(cut.iter().all(|part| part.len() <= path));
-                parts.extend(cut.into_iter().map(|part| (sender, part)));
+                prop_assert!(cut.iter().all(|fragment| fragment.len() <= path));
+                fragments.extend(cut.into_iter().map(|fragment| (sender, fragment)));
             }
-            parts.sort_by_cached_key(|(_, part)| crc32fast::hash(&[&seed.to_le_bytes()[..], part].concat()));
+            fragments.sort_by_cached_key(|(_, fragment)| crc32fast::hash(&[&seed.to_le_bytes()[..], fragment].concat()));
             let now = Instant::now();
             let mut whole = vec![None; frames.len()];
-            for (sender, part) in parts {
-                let opened = open(&part).unwrap();
+            for (sender, fragment) in fragments {
+                let opened = open(&fragment).unwrap();
                 prop_assert_eq!(opened.header, HEADERS);
                 whole[usize::from(sender)] = match opened.kind {
-                    Kind::Part => {
-                        let news = add(&mut assembly, sender, &part, now);
+                    Kind::Fragment => {
+                        let news = add(&mut assembly, sender, &fragment, now);
                         prop_assert!(news.is_none() || whole[usize::from(sender)].is_none());
                         news.or(whole[usize::from(sender)].take())
                     }
-                    _ => Some(part),
+                    _ => Some(fragment),
                 };
             }
             prop_assert_eq!(whole.into_iter().flatten().collect::<Vec<_>>(), frames);
@@ -245,51 +247,56 @@ mod tests {
     fn the_largest_frame_is_cut_for_the_smallest_path() {
         let frame = frame(32 * 1024 + HEADER + 64);
         for path in [0, LEAST_PATH, 1400, frame.len() - 1] {
-            let parts = cut(&frame, path, 1).unwrap();
-            assert!(parts.iter().all(|part| part.len() <= path.max(LEAST_PATH)));
+            let fragments = cut(&frame, path, 1).unwrap();
+            assert!(fragments.iter().all(|fragment| fragment.len() <= path.max(LEAST_PATH)));
         }
     }
 
     #[test]
-    fn missing_parts_give_no_frame_and_repeated_parts_count_once() {
+    fn missing_fragments_give_no_frame_and_repeated_fragments_count_once() {
         let (mut assembly, now) = (Assembly::default(), Instant::now());
-        let parts = cut(&frame(5000), 1400, 9).unwrap();
-        for part in parts[1..].iter().chain(&parts[1..]) {
-            assert_eq!(add(&mut assembly, 1, part, now), None);
-            assert_eq!(add(&mut assembly, 2, part, now), None, "another sender's");
+        let fragments = cut(&frame(5000), 1400, 9).unwrap();
+        for fragment in fragments[1..].iter().chain(&fragments[1..]) {
+            assert_eq!(add(&mut assembly, 1, fragment, now), None);
+            assert_eq!(add(&mut assembly, 2, fragment, now), None, "another sender's");
         }
-        assert!(add(&mut assembly, 1, &parts[0], now).is_some());
+        assert!(add(&mut assembly, 1, &fragments[0], now).is_some());
         assert_eq!(assembly.frames.len(), 1);
     }
 
     #[test]
-    fn impossible_parts_are_errors_and_are_not_kept() {
+    fn impossible_fragments_are_errors_and_are_not_kept() {
         let (mut assembly, now) = (Assembly::default(), Instant::now());
-        let part = |number, count, bytes: &[u8]| {
+        let fragment = |number, count, bytes: &[u8]| {
             let body = [&[0; HEADER + 8][..], &[number, count], bytes].concat();
-            seal(Kind::Part, HEADERS, body).unwrap()
+            seal(Kind::Fragment, HEADERS, body).unwrap()
         };
-        for bad in [part(0, 0, b"x"), part(0, 1, b"x"), part(2, 2, b"x"), part(0, 2, b"")] {
-            assert!(matches!(assembly.add(at(1), &open(&bad).unwrap(), now), Err(WireError::Part)));
+        for bad in
+            [fragment(0, 0, b"x"), fragment(0, 1, b"x"), fragment(2, 2, b"x"), fragment(0, 2, b"")]
+        {
+            assert!(matches!(
+                assembly.add(at(1), &open(&bad).unwrap(), now),
+                Err(WireError::Fragment)
+            ));
         }
-        let short = seal(Kind::Part, HEADERS, vec![0; HEADER + 3]).unwrap();
+        let short = seal(Kind::Fragment, HEADERS, vec![0; HEADER + 3]).unwrap();
         assert!(assembly.add(at(1), &open(&short).unwrap(), now).is_err());
         assert!(assembly.add(at(1), &open(&frame(100)).unwrap(), now).is_err(), "no part");
         assert_eq!(assembly.frames.len(), 0);
-        // Parts of one frame that disagree about the number of parts, or have more bytes in total than a datagram can
-        // have.
-        add(&mut assembly, 1, &part(0, 2, b"x"), now);
-        assert!(assembly.add(at(1), &open(&part(1, 3, b"x")).unwrap(), now).is_err());
+        // Fragments of one frame that disagree about the number of fragments, or have more bytes in total than a
+        // datagram can have.
+        add(&mut assembly, 1, &fragment(0, 2, b"x"), now);
+        assert!(assembly.add(at(1), &open(&fragment(1, 3, b"x")).unwrap(), now).is_err());
         let large = vec![0; MAX_DATAGRAM - PREFIX];
-        add(&mut assembly, 2, &part(0, 3, &large), now);
-        assert!(assembly.add(at(2), &open(&part(1, 3, &large)).unwrap(), now).is_err());
-        // A part that is itself split into parts.
+        add(&mut assembly, 2, &fragment(0, 3, &large), now);
+        assert!(assembly.add(at(2), &open(&fragment(1, 3, &large)).unwrap(), now).is_err());
+        // A fragment that is itself split into fragments.
         let inner = cut(&frame(4000), 1400, 5).unwrap().remove(0);
         let [one, two] = <[_; 2]>::try_from(cut(&inner, 800, 6).unwrap()).unwrap();
         add(&mut assembly, 3, &one, now);
         assert!(assembly.add(at(3), &open(&two).unwrap(), now).is_err());
-        // A repeated part is not counted twice, even if its length has changed.
-        add(&mut assembly, 2, &part(0, 3, b"short"), now);
+        // A repeated fragment is not counted twice, even if its length has changed.
+        add(&mut assembly, 2, &fragment(0, 3, b"short"), now);
         assert_eq!(assembly.bytes, large.len() + 1);
     }
 
@@ -299,7 +306,7 @@ mod tests {
         let now = Instant::now();
         let half = |name: u64, bytes: usize| {
             let body = [&[0; HEADER][..], &name.to_le_bytes(), &[0, 2], &vec![1; bytes]].concat();
-            seal(Kind::Part, HEADERS, body).unwrap()
+            seal(Kind::Fragment, HEADERS, body).unwrap()
         };
         let mut many = Assembly::default();
         for name in 0..MOST as u64 {

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
-use super::greeting::Greeting;
+use super::gossip::GossipMessage;
 use super::{Kind, Opened, requests};
 use crate::membership::party::Party;
 
@@ -35,13 +35,13 @@ impl Access {
         }
     }
 
-    /// Whether the holder of such a key may send this frame. A frame in parts is checked again when it is whole.
+    /// Whether the holder of such a key may send this frame. A frame in fragments is checked again when it is whole.
     pub fn permits(self, frame: &Opened<'_>) -> bool {
         match frame.kind {
             _ if self == Access::Member => true,
             _ if frame.header.from != Party::Client => false,
-            Kind::StatusRequest | Kind::Transfer | Kind::Part => true,
-            Kind::Greeting => frame.message().is_ok_and(|it: Greeting| {
+            Kind::StatusRequest | Kind::Transfer | Kind::Fragment => true,
+            Kind::Gossip => frame.message().is_ok_and(|it: GossipMessage| {
                 it.close.is_empty() && it.role.is_empty() && it.trial.is_none()
             }),
             Kind::Protocol if self == Access::Writer => true,
@@ -62,8 +62,8 @@ pub struct Quota {
 }
 
 impl Quota {
-    /// Turns a random number into one of the client numbers that belong to this prefix. Names of requests are no secret,
-    /// and a command under the next name of another client would take the place of that client's command.
+    /// Turns a random number into one of the client numbers that belong to this prefix. Names of requests are no
+    /// secret, and a command under the next name of another client would take the place of that client's command.
     pub fn client_number(&self, random: u128) -> u128 {
         let [a, b, c, d, ..] = *blake3::hash(self.prefix.as_bytes()).as_bytes();
         random & u128::MAX >> 32 | u128::from(u32::from_be_bytes([a, b, c, d])) << 96

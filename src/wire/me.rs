@@ -59,7 +59,7 @@ impl Me {
         &self.membership
     }
 
-    /// True if a header has the digest of clients and greetings, whoever it is addressed to.
+    /// True if a header has the digest of clients and gossip messages, whoever it is addressed to.
     pub fn is_of_cluster(&self, header: &Header) -> bool {
         header.cluster == self.digest
     }
@@ -98,14 +98,15 @@ impl Me {
         if other == Party::Client { self.digest } else { self.running_digest }
     }
 
-    /// Creates the header of a datagram to the party `to`. The argument `age` is the age of this role's journal.
-    pub fn header(&self, to: Party, age: u64) -> Header {
+    /// Creates the header of a datagram to the party `to`. The argument `entry_count` is the entry count of this role's
+    /// journal.
+    pub fn header(&self, to: Party, entry_count: u64) -> Header {
         Header {
             cluster: self.digest(to),
             from: self.party,
             to,
-            life: 0,
-            age,
+            incarnation: 0,
+            entry_count,
             sync: 0,
             version: self.membership.version,
         }

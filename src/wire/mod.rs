@@ -3,17 +3,17 @@
 //! ```text
 //! 0..4    CRC-32 of all bytes that follow
 //! 4..6    the kind of the contents: "sy" protocol messages, "si" status request, "sr" report,
-//!         "sh" handshake, "sn" notice, "sp" part of a larger frame, "st" transfer of a snapshot,
-//!         "sv" references to runs, "sg" greeting
+//!         "sh" handshake, "sn" notice, "sp" fragment of a larger frame, "st" transfer of a snapshot,
+//!         "sv" references to batches, "sg" gossip message
 //! 6       version of the format
 //! 7..23   digest of the cluster's identity
 //! 23..26  the sender: its role, and its index among the members with that role (u16)
 //! 26..29  the addressee, in the same form
-//! 29..33  the low bits of the sender's life (u32); 0 for a client
-//! 33..41  the age of the sender's journal (u64); for a client, 1 more than the last epoch that it
+//! 29..33  the low bits of the sender's incarnation (u32); 0 for a client
+//! 33..41  the entry count of the sender's journal (u64); for a client, 1 more than the last epoch that it
 //!         knows, or 0 if it cannot follow changes of members
 //! 41..43  the duration of the sender's slowest recent disk sync, in milliseconds (u16)
-//! 43..    one or more messages, each written by the codec; or a [part](crate::wire::fragments)
+//! 43..    one or more messages, each written by the codec; or a [fragment](crate::wire::fragments)
 //! ```
 //!
 //! All numbers are little-endian. Decoding malformed bytes results in an error, but never in a panic. All kinds of
@@ -23,7 +23,7 @@
 pub mod authenticator;
 pub mod datagram;
 pub mod fragments;
-pub mod greeting;
+pub mod gossip;
 pub mod keys;
 pub mod me;
 pub mod notice;
@@ -84,12 +84,12 @@ pub enum Kind {
     Handshake,
     /// The frame contains a notice, which is the answer to a stranger.
     Notice,
-    /// The frame contains a part of a larger frame.
-    Part,
+    /// The frame contains a fragment of a larger frame.
+    Fragment,
     /// The frame contains a message about a snapshot file.
     Transfer,
     References,
-    Greeting,
+    Gossip,
 }
 
 impl Kind {
@@ -99,10 +99,10 @@ impl Kind {
         Kind::Report,
         Kind::Handshake,
         Kind::Notice,
-        Kind::Part,
+        Kind::Fragment,
         Kind::Transfer,
         Kind::References,
-        Kind::Greeting,
+        Kind::Gossip,
     ];
 
     const fn name(self) -> [u8; 2] {
@@ -112,10 +112,10 @@ impl Kind {
             Kind::Report => *b"sr",
             Kind::Handshake => *b"sh",
             Kind::Notice => *b"sn",
-            Kind::Part => *b"sp",
+            Kind::Fragment => *b"sp",
             Kind::Transfer => *b"st",
             Kind::References => *b"sv",
-            Kind::Greeting => *b"sg",
+            Kind::Gossip => *b"sg",
         }
     }
 }
@@ -125,12 +125,12 @@ pub struct Header {
     pub cluster: ClusterDigest,
     pub from: Party,
     pub to: Party,
-    /// The low bits of the name of the sender's life; see [`handshake`](crate::host::admission).
-    pub life: u32,
-    /// The age of the sender's journal, which is the number of entries ever written to it. Records become durable
-    /// before messages are sent, so a journal of this age contains all records on which the messages in the frame
-    /// depend.
-    pub age: u64,
+    /// The low bits of the name of the sender's incarnation; see [`handshake`](crate::host::admission).
+    pub incarnation: u32,
+    /// The entry count of the sender's journal, which is the number of entries ever written to it. Records become
+    /// durable before messages are sent, so a journal of this entry count contains all records on which the messages in
+    /// the frame depend.
+    pub entry_count: u64,
     /// The duration of the sender's slowest recent disk sync, in milliseconds.
     pub sync: u16,
     /// The version of a frame between members. The header is the same in all versions.
@@ -144,8 +144,8 @@ impl Header {
         cluster: ClusterDigest([0; DIGEST]),
         from: Party::Client,
         to: Party::Client,
-        life: 0,
-        age: 0,
+        incarnation: 0,
+        entry_count: 0,
         sync: 0,
         version: VERSION,
     };
@@ -199,9 +199,9 @@ pub enum WireError {
     /// An actor tried to save a record under Stateright's runtime, which cannot save records safely.
     #[error("nothing may be saved here: memory only")]
     NoStorage,
-    /// The number or the length of a part is impossible.
+    /// The number or the length of a fragment is impossible.
     #[error("a part that cannot be of any frame")]
-    Part,
+    Fragment,
     #[error("{0} bytes are more than the {MAX_DATAGRAM} of a datagram")]
     TooLarge(usize),
 }
@@ -270,11 +270,14 @@ pub(super) fn seal(kind: Kind, header: Header, mut bytes: Vec<u8>) -> Option<Vec
     if bytes.len() <= HEADER {
         return None;
     }
-    let Header { cluster: ClusterDigest(digest), from, to, life, age, sync, .. } = header;
+    let Header { cluster: ClusterDigest(digest), from, to, incarnation, entry_count, sync, .. } =
+        header;
     let [one, two] = kind.name();
-    let (life, age, sync) = (life.to_le_bytes(), age.to_le_bytes(), sync.to_le_bytes());
+    let (incarnation, entry_count, sync) =
+        (incarnation.to_le_bytes(), entry_count.to_le_bytes(), sync.to_le_bytes());
     let (from, to) = (from.encode(), to.encode());
-    let fields = [&[one, two, header.version()][..], &digest, &from, &to, &life, &age, &sync];
+    let fields =
+        [&[one, two, header.version()][..], &digest, &from, &to, &incarnation, &entry_count, &sync];
     bytes.get_mut(4..HEADER)?.copy_from_slice(&fields.concat());
     let crc = crc(bytes.get(4..)?).to_le_bytes();
     bytes.get_mut(..4)?.copy_from_slice(&crc);
@@ -340,14 +343,23 @@ pub fn open(bytes: &[u8]) -> Result<Opened<'_>, WireError> {
         let (digest, rest) = rest.split_first_chunk::<DIGEST>()?;
         let (from, rest) = rest.split_first_chunk::<PARTY>()?;
         let (to, rest) = rest.split_first_chunk::<PARTY>()?;
-        let (life, rest) = rest.split_first_chunk::<4>()?;
-        let (age, rest) = rest.split_first_chunk::<8>()?;
+        let (incarnation, rest) = rest.split_first_chunk::<4>()?;
+        let (entry_count, rest) = rest.split_first_chunk::<8>()?;
         let (sync, body) = rest.split_first_chunk::<2>()?;
         let kind = Kind::ALL.into_iter().find(|kind| kind.name() == *name)?;
         let (from, to) = (Party::decode(*from)?, Party::decode(*to)?);
-        let (life, age) = (u32::from_le_bytes(*life), u64::from_le_bytes(*age));
+        let (incarnation, entry_count) =
+            (u32::from_le_bytes(*incarnation), u64::from_le_bytes(*entry_count));
         let (cluster, sync) = (ClusterDigest(*digest), u16::from_le_bytes(*sync));
-        let header = Header { cluster, from, to, life, age, sync, version: VERSION.max(*version) };
+        let header = Header {
+            cluster,
+            from,
+            to,
+            incarnation,
+            entry_count,
+            sync,
+            version: VERSION.max(*version),
+        };
         Some(Opened { kind, header, body })
     };
     match (checked.get(2).copied().unwrap_or_default(), header()) {
@@ -357,8 +369,8 @@ pub fn open(bytes: &[u8]) -> Result<Opened<'_>, WireError> {
     }
 }
 
-pub(super) fn is_part(bytes: &[u8]) -> bool {
-    bytes.get(4..6) == Some(&Kind::Part.name())
+pub(super) fn is_fragment(bytes: &[u8]) -> bool {
+    bytes.get(4..6) == Some(&Kind::Fragment.name())
 }
 
 impl<'a> Opened<'a> {
@@ -400,8 +412,8 @@ mod tests {
     use crate::codec::tests::taken_by_bincode;
     use crate::paxos::limits::{MAX_COMMAND, MAX_REPLY, PAGE};
     use crate::paxos::{
-        AcceptorId, Answer, Ballot, ClientId, Command, Decree, Done, Instance, LeaderId, Refusal,
-        RequestId, Run, Vote,
+        AcceptorId, Answer, Ballot, Batch, ClientId, Command, Decree, Done, Instance, LeaderId,
+        Refusal, RequestId, Vote,
     };
     use crate::status::StatusRequest;
     use crate::tests::common::{KINDS, kind_of};
@@ -477,9 +489,9 @@ mod tests {
         ]
     }
 
-    fn runs() -> impl Strategy<Value = Run> {
+    fn batches() -> impl Strategy<Value = Batch> {
         (ballots(), instances(), page(decrees(), Decree::size)).prop_map(
-            |(ballot, first, decrees)| Run {
+            |(ballot, first, decrees)| Batch {
                 ballot,
                 first,
                 decrees: decrees.into_iter().collect(),
@@ -493,7 +505,7 @@ mod tests {
         let next = proptest::option::of(instances());
         prop_oneof![
             commands().prop_map(Message::Request),
-            runs().prop_map(Message::Accepted),
+            batches().prop_map(Message::Accepted),
             (ballots(), instances(), any::<u32>())
                 .prop_map(|(ballot, from, pages)| Message::Prepare { ballot, from, pages }),
             (ballots(), instances(), some_votes, next.clone(), next).prop_map(
@@ -505,8 +517,8 @@ mod tests {
                     end
                 }
             ),
-            runs().prop_map(Message::Accept),
-            (runs(), 1_u32..).prop_map(|(run, epoch)| Message::Accept(run).in_epoch(epoch)),
+            batches().prop_map(Message::Accept),
+            (batches(), 1_u32..).prop_map(|(batch, epoch)| Message::Accept(batch).in_epoch(epoch)),
             (any::<u32>(), instances(), commands()).prop_map(|(number, begin, it)| {
                 Message::Begin(crate::paxos::Epoch { number, begin, close: it.payload[..].into() })
             }),
@@ -552,8 +564,8 @@ mod tests {
         cluster: ClusterDigest(*b"identity of test"),
         from: Party::Leader(LeaderId(2)),
         to: Party::Acceptor(AcceptorId(1)),
-        life: 1 << 31,
-        age: 1 << 40,
+        incarnation: 1 << 31,
+        entry_count: 1 << 40,
         sync: 300,
     };
 

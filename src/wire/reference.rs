@@ -5,9 +5,9 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::{Framed, Kind};
-use crate::paxos::{Ballot, Instance, Run};
+use crate::paxos::{Ballot, Batch, Instance};
 
-/// A [`Run`] without its decrees.
+/// A [`Batch`] without its decrees.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Reference {
     pub epoch: u32,
@@ -16,8 +16,8 @@ pub struct Reference {
 }
 
 impl Reference {
-    pub fn of(epoch: u32, run: &Run) -> Self {
-        Reference { epoch, ballot: run.ballot, instances: run.instances() }
+    pub fn of(epoch: u32, batch: &Batch) -> Self {
+        Reference { epoch, ballot: batch.ballot, instances: batch.instances() }
     }
 }
 

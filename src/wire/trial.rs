@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::paxos::AcceptorId;
 
-/// The part of a [`Greeting`](super::greeting::Greeting) that belongs to a trial.
+/// The part of a [`GossipMessage`](super::gossip::GossipMessage) that belongs to a trial.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Trial {
     /// A tool asks for probes to these addresses, and for the role's findings.
@@ -52,20 +52,20 @@ impl Room {
 mod tests {
     use super::*;
     use crate::codec;
-    use crate::wire::greeting::Greeting;
+    use crate::wire::gossip::GossipMessage;
     use crate::wire::keys::Access;
     use crate::wire::{Header, encode_one, open};
 
     #[test]
     fn a_trial_follows_the_fields_of_0_1_2_and_needs_the_key_of_a_member() {
         let trial = Some(Trial::Ask { number: 1, addresses: vec!["node4:7101".to_owned()] });
-        let plain = Greeting { asks: true, ..Greeting::default() };
-        for greeting in [plain.clone(), Greeting { trial, ..plain.clone() }] {
-            let frame = encode_one(Header::NOBODYS, &greeting).unwrap();
+        let plain = GossipMessage { asks: true, ..GossipMessage::default() };
+        for gossip_message in [plain.clone(), GossipMessage { trial, ..plain.clone() }] {
+            let frame = encode_one(Header::NOBODYS, &gossip_message).unwrap();
             let frame = open(&frame).unwrap();
-            assert_eq!(frame.message::<Greeting>().unwrap(), greeting);
-            assert_eq!(codec::take::<Greeting>(&mut frame.body()).unwrap(), plain);
-            assert_eq!(Access::Writer.permits(&frame), greeting.trial.is_none());
+            assert_eq!(frame.message::<GossipMessage>().unwrap(), gossip_message);
+            assert_eq!(codec::take::<GossipMessage>(&mut frame.body()).unwrap(), plain);
+            assert_eq!(Access::Writer.permits(&frame), gossip_message.trial.is_none());
         }
     }
 }

@@ -10,25 +10,25 @@ use super::common::{Cluster as Members, Temporary};
 use crate::client::Client;
 use crate::client::backup::{Backup, BackupError};
 use crate::client::status_client::StatusClient;
-use crate::demo::{Cluster, Config, Handle, Report, Runtime, run};
+use crate::demo::{Cluster, Config, DemoReport, DemoMember, Runtime, run};
 use crate::machine::kv::{KvCommand, KvReply, KvStore};
 use crate::member::Member;
 use crate::membership::identity::ClusterIdentity;
 use crate::membership::party::Party;
 use crate::paxos::{
-    Answer, Ballot, ClientId, Command, Decree, Done, Instance, LeaderId, Message, Outcome, Quorums,
-    RequestId, Run, Vote,
+    Answer, Ballot, Batch, ClientId, Command, Decree, Done, Instance, LeaderId, Message, Outcome,
+    Quorums, RequestId, Vote,
 };
 use crate::wire::me::Me;
 use crate::wire::{Header, encode_one};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-fn demo(config: &Config) -> Report {
-    run(config, PATIENCE, |_| {}, |_| {}).unwrap()
+fn demo(config: &Config) -> DemoReport {
+    run(config, TIMEOUT, |_| {}, |_| {}).unwrap()
 }
 
-fn assert_holds(report: &Report) {
+fn assert_holds(report: &DemoReport) {
     assert!(report.holds(), "{report:#?}");
 }
 
@@ -92,7 +92,7 @@ fn under_way(config: &Config) -> Cluster {
     let cluster = Cluster::start(config).unwrap();
     let start = std::time::Instant::now();
     while cluster.answered() < 1000 {
-        assert!(start.elapsed() < PATIENCE, "the cluster does not get under way");
+        assert!(start.elapsed() < TIMEOUT, "the cluster does not get under way");
         std::thread::yield_now();
     }
     cluster
@@ -102,13 +102,13 @@ fn under_way(config: &Config) -> Cluster {
 fn no_command_is_lost_when_the_primary_dies() {
     let config = Config { acceptors: 3, failed: 0, commands: 150_000, ..Config::default() };
     let mut cluster = under_way(&config);
-    let primary = |handle: &&Handle| handle.view.is_primary();
+    let primary = |handle: &&DemoMember| handle.view.is_primary();
     // During an election there may be no primary for a moment.
     let killed = std::iter::repeat_with(|| cluster.leaders().find(primary)).flatten().next();
     let killed = killed.unwrap().name.clone();
     cluster.kill(&killed);
     assert!(cluster.answered() < config.commands, "all was done before the primary was killed");
-    assert!(cluster.wait_until_answered(PATIENCE, |_| {}));
+    assert!(cluster.wait_until_answered(TIMEOUT, |_| {}));
     cluster.stop();
     let heir = cluster.leaders().find(|leader| leader.name != killed).unwrap();
     let state = heir.last_state().unwrap().as_leader().unwrap();
@@ -123,7 +123,7 @@ fn all_commands_are_answered_when_a_minority_of_the_acceptors_dies() {
     let mut cluster = under_way(&config);
     cluster.kill("A1");
     cluster.kill("A4");
-    assert!(cluster.wait_until_answered(PATIENCE, |_| {}));
+    assert!(cluster.wait_until_answered(TIMEOUT, |_| {}));
     cluster.stop();
 }
 
@@ -142,9 +142,9 @@ fn forgeries() -> Vec<Message> {
     let instance = Instance(0);
     vec![
         Message::Prepare { ballot, from: instance, pages: 1 },
-        Message::Accept(Run::of(Vote { ballot, instance, decree: decree.clone() })),
+        Message::Accept(Batch::of(Vote { ballot, instance, decree: decree.clone() })),
         Message::Promise { ballot, from: instance, votes: Vec::new(), next: None, end: None },
-        Message::Accepted(Run::of(Vote { ballot, instance, decree: decree.clone() })),
+        Message::Accepted(Batch::of(Vote { ballot, instance, decree: decree.clone() })),
         Message::Nack { ballot, promised: ballot },
         Message::Heartbeat { ballot, chosen: Instance(u64::MAX) },
         Message::Chosen {
@@ -184,7 +184,7 @@ fn hostile(random: &mut fastrand::Rng, frames: &[Vec<u8>]) -> Vec<u8> {
 }
 
 /// The headers of a client of this cluster, and of a member of another cluster.
-fn headers(cluster: &Cluster, handle: &Handle) -> [Header; 2] {
+fn headers(cluster: &Cluster, handle: &DemoMember) -> [Header; 2] {
     let mut roles = cluster.identity.roles().map(|(party, name, _)| (party, name));
     let to = roles.find(|(_, name)| name.starts_with(&format!("{}/", handle.name)));
     let to = to.map_or(Party::Client, |(party, _)| party);
@@ -310,8 +310,8 @@ fn poisoned_commands_leave_a_store_that_answers() {
     let put = KvCommand::Put { key: key.clone(), value: value.clone() };
     assert_eq!(ask(put), Some(KvReply::Replaced(None)));
     let status_client = StatusClient::new(&cluster.config).unwrap();
-    let leader = status_client.most_advanced_leader(None, PATIENCE).unwrap();
-    let beyond = status_client.page(leader, Instance(u64::MAX), PATIENCE).unwrap();
+    let leader = status_client.most_advanced_leader(None, TIMEOUT).unwrap();
+    let beyond = status_client.page(leader, Instance(u64::MAX), TIMEOUT).unwrap();
     assert!(beyond.entries.is_empty());
 
     let mut random = fastrand::Rng::with_seed(3);

@@ -11,7 +11,7 @@ use crate::config::ClusterConfig;
 use crate::env::Environment;
 use crate::env::folder::SystemFiles;
 use crate::member::Member;
-use crate::membership::identity::{ClusterId, ClusterIdentity, MemberRoles};
+use crate::membership::identity::{ClusterId, ClusterIdentity, Founder};
 use crate::model::lab::processes::free_ports;
 use crate::model::simulation::disk::Disk;
 use crate::model::simulation::environment::{Seeded, VirtualClock};
@@ -20,7 +20,7 @@ use crate::paxos::{
     RestoreError, StateMachine, Vote,
 };
 use crate::storage::journal::disk::{DiskJournal, JournalError, create};
-use crate::storage::journal::identity::{Identity, JournalId};
+use crate::storage::journal::identity::{JournalId, Label};
 
 /// An empty temporary folder, which is removed when this value is dropped.
 #[derive(Debug)]
@@ -140,14 +140,14 @@ pub(crate) fn environment(clock: &VirtualClock, seed: u64) -> Environment {
 }
 
 /// The identity of the only acceptor in a cluster with a single member.
-pub(crate) fn identity() -> Identity {
-    Identity { cluster: identity_of(&[("n1", true, true)]), member: "n1/acceptor".to_owned() }
+pub(crate) fn identity() -> Label {
+    Label { cluster: identity_of(&[("n1", true, true)]), member: "n1/acceptor".to_owned() }
 }
 
 /// The identity of a cluster with these members. For each member, `members` has the name, whether the member is a
 /// leader, and whether it is an acceptor.
 pub(crate) fn identity_of(members: &[(&str, bool, bool)]) -> ClusterIdentity {
-    let member = |(name, leader, acceptor): &(&str, bool, bool)| MemberRoles {
+    let member = |(name, leader, acceptor): &(&str, bool, bool)| Founder {
         name: (*name).to_owned(),
         leader: *leader,
         acceptor: *acceptor,

@@ -18,7 +18,7 @@ use crate::env::counters::Counters;
 use crate::env::folder::Directory;
 use crate::host::Host;
 use crate::host::actor::HostedActor;
-use crate::host::admission::{Admission, Opened};
+use crate::host::admission::{Admission, OpenedJournal};
 use crate::host::handshake::Handshake;
 use crate::host::services::Prepared;
 use crate::host::snapshots::Snapshots;
@@ -30,16 +30,16 @@ use crate::net::pump::Turn;
 use crate::net::udp::Transport;
 use crate::paxos::limits::{MAX_COMMAND, MAX_DATAGRAM};
 use crate::paxos::{
-    Acceptor, AcceptorId, AcceptorSet, AnyStateMachine, Ballot, ClientId, Command, Decree,
+    Acceptor, AcceptorId, AcceptorSet, AnyStateMachine, Ballot, Batch, ClientId, Command, Decree,
     Instance, Leader, LeaderId, Limits, Members, Message, Node, Quorums, Record, RequestId, Role,
-    Run, Saving, Setup, Start, State, Storage, Timer, Timing, Vote,
+    Saving, Setup, Start, State, Storage, Timer, Timing, Vote,
 };
 use crate::status::{Report, StatusRequest};
-use crate::storage::journal::identity::{Identity, JournalId};
+use crate::storage::journal::identity::{JournalId, Label};
 use crate::storage::journal::peers::{Peers, Remembered};
 use crate::storage::journal::segment::SEGMENT;
 use crate::storage::journal::{Journal, MemoryJournal};
-use crate::storage::snapshots::{Keeper, SnapshotDir, Stored, Transfer};
+use crate::storage::snapshots::{SnapshotDir, Snapshotter, Stored, Transfer};
 use crate::wire::datagram::{BATCH_BYTES, Datagram};
 use crate::wire::keys::Access;
 use crate::wire::me::Me;
@@ -138,7 +138,7 @@ fn prepare(leader: u16) -> Message {
 }
 
 fn accept(leader: u16) -> Message {
-    Message::Accept(Run {
+    Message::Accept(Batch {
         ballot: ballot(leader),
         first: Instance(0),
         decrees: vec![Decree::Noop].into_iter().collect(),
@@ -150,10 +150,14 @@ fn prepared<A, J>(party: Party, actor: A, journal: J) -> Prepared<A, J> {
 }
 
 /// The second leader, with these snapshots.
-fn with_snapshots<J>(keeper: Keeper, last: Option<Stored>, journal: J) -> Prepared<Node, J> {
+fn with_snapshots<J>(
+    snapshotter: Snapshotter,
+    last: Option<Stored>,
+    journal: J,
+) -> Prepared<Node, J> {
     let mut prepared = prepared(leader(1), follower(Timing::NEVER), journal);
     prepared.storage = last.as_ref().map(|it| Storage(vec![Record::Snapshot(it.snapshot.clone())]));
-    prepared.services.leader.as_mut().unwrap().snapshots = Snapshots::new(keeper, last);
+    prepared.services.leader.as_mut().unwrap().snapshots = Snapshots::new(snapshotter, last);
     prepared
 }
 
@@ -182,7 +186,7 @@ fn a_batch_is_saved_once_before_anything_is_sent() {
     let vote = Vote { instance: Instance(0), ballot: ballot(0), decree: Decree::Noop };
     let saved = vec![
         Record::Promised(ballot(0)),
-        Record::VotedRun(Run::of(vote)),
+        Record::VotedBatch(Batch::of(vote)),
         Record::Promised(ballot(1)),
     ];
     assert_eq!(events[0], Event::Saved(saved));
@@ -251,7 +255,7 @@ fn a_member_that_cannot_save_says_what_to_do_before_the_next_start() {
 #[test]
 fn the_largest_turn_is_in_the_journal_that_the_host_leaves() {
     let accept = |n, decree| {
-        Message::Accept(Run {
+        Message::Accept(Batch {
             ballot: ballot(0),
             first: Instance(n),
             decrees: vec![decree].into_iter().collect(),
@@ -271,7 +275,7 @@ fn the_largest_turn_is_in_the_journal_that_the_host_leaves() {
         host.turn(&mut datagrams.clone().map(|n| datagram(0, &messages(n))).collect()).unwrap();
         drop(host);
         let asked = datagrams.flat_map(messages).map(|message| match message {
-            Message::Accept(run) => Record::VotedRun(run),
+            Message::Accept(run) => Record::VotedBatch(run),
             _ => unreachable!(),
         });
         assert!(open_journal(&disk).unwrap().1.into_iter().eq(asked));
@@ -526,8 +530,8 @@ fn a_follower_knows_the_decrees_after_a_fetched_snapshot_at_once() {
         SnapshotDir::new(&environment, Path::new(path), &cluster, &machine)
     });
     other.put(&stored(5, 100), None).unwrap();
-    let (mut other, keeper) = (Keeper::new(other), Keeper::new(own));
-    let ready = with_snapshots(keeper, None, MemoryJournal::default());
+    let (mut other, snapshotter) = (Snapshotter::new(other), Snapshotter::new(own));
+    let ready = with_snapshots(snapshotter, None, MemoryJournal::default());
     let mut host = Host::start(ready, Log::default(), Arc::default(), environment).unwrap();
 
     let header = me(leader(0)).header(leader(1), 0);
@@ -561,8 +565,10 @@ fn a_leader_sends_trimmed_decrees_from_its_increments() {
     let mut saved =
         Incremental::new(&SnapshotDir::new(&environment, Path::new("own"), &cluster, &machine));
     saved.apply(4, 5);
-    let (ready, log) =
-        (with_snapshots(saved.keeper, Some(saved.last), MemoryJournal::default()), Log::default());
+    let (ready, log) = (
+        with_snapshots(saved.snapshotter, Some(saved.last), MemoryJournal::default()),
+        Log::default(),
+    );
     let mut host = Host::start(ready, log.clone(), Arc::default(), environment).unwrap();
 
     let (first, until) = (Instance(3), Instance(9));
@@ -610,8 +616,8 @@ fn a_backup_leaves_the_log_as_it_is() {
     let (cluster, machine) = (Arc::new(me(ACCEPTOR).cluster().clone()), AnyStateMachine::default());
     let dir = SnapshotDir::new(&environment, Path::new("own"), &cluster, &machine);
     let (sent, journal) = (Sent::default(), MemoryJournal::default());
-    let keeper = Keeper::new(dir.clone());
-    let ready = with_snapshots(keeper, None, journal);
+    let snapshotter = Snapshotter::new(dir.clone());
+    let ready = with_snapshots(snapshotter, None, journal);
     let mut host = Host::start(ready, sent.clone(), Arc::default(), environment).unwrap();
     let decrees = vec![Decree::Noop; 4];
     let chosen = Message::Chosen {
@@ -655,8 +661,8 @@ impl Drop for Unlocks {
 fn a_folder_is_unlocked_after_its_snapshot_threads_have_ended() {
     let folder = Temporary::new("unlocked");
     for reads in [false, true] {
-        let (gate, keeper) = Gate::keeper(&folder, reads);
-        let ready = with_snapshots(keeper, None, Unlocks(gate.clone()));
+        let (gate, snapshotter) = Gate::snapshotter(&folder, reads);
+        let ready = with_snapshots(snapshotter, None, Unlocks(gate.clone()));
         let environment = environment(&VirtualClock::default(), 1);
         drop(Host::start(ready, Log::default(), Arc::default(), environment).unwrap());
         assert!(!gate.was_in_time(), "reads: {reads}");
@@ -712,7 +718,7 @@ impl Journal for Counted {
         self.0.append(records)
     }
 
-    fn age(&self) -> u64 {
+    fn entry_count(&self) -> u64 {
         *self.1.lock().unwrap()
     }
 }
@@ -724,30 +730,37 @@ pub(super) fn received(bytes: Vec<u8>) -> Datagram {
     Datagram::new("127.0.0.1:7".parse().unwrap(), bytes)
 }
 
-/// The header of a datagram from n2/leader to the acceptor. The argument is the age of the sender's journal.
-fn header(age: u64) -> Header {
-    me(PEER).header(ACCEPTOR, age)
+/// The header of a datagram from n2/leader to the acceptor. The argument is the entry count of the sender's journal.
+fn header(entry_count: u64) -> Header {
+    me(PEER).header(ACCEPTOR, entry_count)
 }
 
 fn handshake() -> Handshake {
-    Handshake { epoch: 0, journal: JournalId(1), life: 11, began: 4, remembers: None, asks: true }
+    Handshake {
+        epoch: 0,
+        journal: JournalId(1),
+        incarnation: 11,
+        began: 4,
+        remembers: None,
+        asks: true,
+    }
 }
 
 /// A record that n2/leader keeps about the acceptor's journal.
-fn remembers(journal: u128, age: u64) -> Option<Remembered> {
-    Some(Remembered { journal: JournalId(journal), life: LIFE, age })
+fn remembers(journal: u128, entry_count: u64) -> Option<Remembered> {
+    Some(Remembered { journal: JournalId(journal), incarnation: INCARNATION, entry_count })
 }
 
-const LIFE: u128 = 33;
+const INCARNATION: u128 = 33;
 
 /// The record that the acceptor keeps about the journal of n2/leader.
-fn known(age: u64) -> Option<Remembered> {
-    Some(Remembered { journal: JournalId(1), life: 11, age })
+fn known(entry_count: u64) -> Option<Remembered> {
+    Some(Remembered { journal: JournalId(1), incarnation: 11, entry_count })
 }
 
 fn accept_at(instance: u64) -> Message {
     let ballot = Ballot { round: 1, leader: LeaderId(1) };
-    Message::Accept(Run {
+    Message::Accept(Batch {
         ballot,
         first: Instance(instance),
         decrees: vec![Decree::Noop].into_iter().collect(),
@@ -763,16 +776,17 @@ struct AcceptorHost {
     folder: Temporary,
 }
 
-/// Starts the acceptor with a journal of this age.
-fn acceptor_host(name: &str, age: u64) -> AcceptorHost {
+/// Starts the acceptor with a journal of this entry count.
+fn acceptor_host(name: &str, entry_count: u64) -> AcceptorHost {
     let folder = Temporary::new(&format!("hears-{name}"));
     let (me, node) = (me(ACCEPTOR), acceptor());
-    let owner = Identity { cluster: me.cluster().clone(), member: "n1/acceptor".to_owned() };
+    let owner = Label { cluster: me.cluster().clone(), member: "n1/acceptor".to_owned() };
     let peers = Peers::open(Box::new(Directory::look(&folder)), &owner).unwrap();
-    let opened = Opened { journal: JournalId(3), life: LIFE, began: age };
+    let opened =
+        OpenedJournal { journal: JournalId(3), incarnation: INCARNATION, began: entry_count };
     let admission = Admission::new(ACCEPTOR, opened, peers, &BTreeSet::new(), Instant::now());
     let (sent, journal) = (Sent::default(), Counted::default());
-    *journal.1.lock().unwrap() = age;
+    *journal.1.lock().unwrap() = entry_count;
     let counters = Arc::new(Counters::default());
     let mut ready = prepared(ACCEPTOR, node, journal.clone());
     ready.services.admission = Some(admission);
@@ -783,12 +797,15 @@ fn acceptor_host(name: &str, age: u64) -> AcceptorHost {
     let to: Vec<Party> = hello.iter().map(|(to, _)| *to).collect();
     assert_eq!(to, [OWN_LEADER, PEER], "it asks all others once");
     let hello = open(&hello[1].1).unwrap();
-    assert_eq!((hello.header.from, hello.header.to, hello.header.age), (ACCEPTOR, PEER, age));
+    assert_eq!(
+        (hello.header.from, hello.header.to, hello.header.entry_count),
+        (ACCEPTOR, PEER, entry_count)
+    );
     let asks = Handshake {
         epoch: 0,
         journal: JournalId(3),
-        life: LIFE,
-        began: age,
+        incarnation: INCARNATION,
+        began: entry_count,
         remembers: None,
         asks: true,
     };
@@ -797,9 +814,9 @@ fn acceptor_host(name: &str, age: u64) -> AcceptorHost {
 }
 
 impl AcceptorHost {
-    /// Delivers a message from n2/leader, whose journal has this age.
-    fn hear(&mut self, age: u64, message: &impl Framed) -> Result<(), Stop> {
-        self.host.turn(&mut vec![received(encode_one(header(age), message).unwrap())])
+    /// Delivers a message from n2/leader, whose journal has this entry count.
+    fn hear(&mut self, entry_count: u64, message: &impl Framed) -> Result<(), Stop> {
+        self.host.turn(&mut vec![received(encode_one(header(entry_count), message).unwrap())])
     }
 
     /// The datagrams to n2/leader since the last call, without the repeated questions about the acceptor's journal.
@@ -858,7 +875,7 @@ fn a_handshake_is_durable_before_it_is_answered_once() {
     // remember that journal.
     acceptor.hear(9, &Handshake { journal: JournalId(2), ..confirms.clone() }).unwrap();
     assert_eq!(acceptor.answer().1.remembers, known(5));
-    acceptor.hear(4, &Handshake { life: 12, ..confirms }).unwrap();
+    acceptor.hear(4, &Handshake { incarnation: 12, ..confirms }).unwrap();
     assert_eq!(acceptor.answer().1.remembers, known(5));
 }
 
@@ -874,11 +891,11 @@ fn an_empty_acceptor_promises_nothing_before_it_is_confirmed() {
     let [(_, promise)] = &acceptor.said()[..] else { panic!("it does not answer once") };
     let promise = open(promise).unwrap();
     assert!(matches!(promise.message().unwrap(), Message::Promise { .. }));
-    assert_eq!(promise.header.age, 1, "the promise is in the journal");
+    assert_eq!(promise.header.entry_count, 1, "the promise is in the journal");
 }
 
-/// The acceptor remembers the age of the sender's journal. So the acceptor notices if the sender later returns with an
-/// older copy.
+/// The acceptor remembers the entry count of the sender's journal. So the acceptor notices if the sender later returns
+/// with an older copy.
 #[test]
 fn the_age_of_the_journal_in_each_datagram_is_remembered() {
     let mut acceptor = acceptor_host("ages", 7);
@@ -910,13 +927,15 @@ fn a_leader_that_comes_with_another_journal_is_not_answered() {
 /// The host also drops earlier messages of the same turn: it neither saves their records nor answers them.
 #[test]
 fn a_member_that_has_lost_something_says_nothing_more() {
-    for age in [0, 7] {
+    for entry_count in [0, 7] {
         for (journal, remembered, words) in [
             (9, 0, "has run before with another journal (n2/leader remembers it)"),
             (3, 8, "n2/leader remembers that it had 8: this is an older copy"),
         ] {
-            let mut acceptor = acceptor_host(&format!("objection-{age}-{journal}"), age);
-            let before = remembers(journal, remembered).map(|it| Remembered { life: 32, ..it });
+            let mut acceptor =
+                acceptor_host(&format!("objection-{entry_count}-{journal}"), entry_count);
+            let before =
+                remembers(journal, remembered).map(|it| Remembered { incarnation: 32, ..it });
             let objection = Handshake { remembers: before, ..handshake() };
             let first = received(encode_one(header(0), &prepare(1)).unwrap());
             let second = received(encode_one(header(0), &objection).unwrap());

@@ -14,7 +14,7 @@ use crate::paxos::limits::{MAX_COMMAND, MAX_DATAGRAM};
 use crate::paxos::{Ballot, Decree, Instance, LeaderId, Record, Standing, Vote};
 use crate::storage::journal::Journal;
 use crate::storage::journal::disk::{DiskJournal, JournalError, create, inspect};
-use crate::storage::journal::identity::{Identity, JournalId};
+use crate::storage::journal::identity::{JournalId, Label};
 use crate::storage::journal::segment::{SEGMENT, SMALLEST_SEGMENT};
 use crate::wire::datagram::BATCH_BYTES;
 use proptest::prelude::*;
@@ -170,7 +170,7 @@ fn missing_files_and_journals_of_others_are_refused() {
         let less = open(&disk.without(&file));
         assert!(matches!(less, Err(JournalError::Damaged { .. })), "without {file}");
     }
-    let other = Identity { member: "n2/acceptor".to_owned(), ..identity() };
+    let other = Label { member: "n2/acceptor".to_owned(), ..identity() };
     let foreign = DiskJournal::open(Box::new(disk.clone()), &other).map(|_| ());
     let error = foreign.unwrap_err().to_string();
     assert!(error.contains("the journal of n1/acceptor, not of n2/acceptor"), "{error}");
@@ -600,7 +600,7 @@ fn a_journal_does_not_grow_as_long_as_its_history_is_trimmed() {
     drop(journal);
     let (journal, found) = open(&disk).unwrap();
     assert_eq!(memory(&found), memory(&all));
-    assert!(journal.age() > 600, "its age goes on");
+    assert!(journal.entry_count() > 600, "its age goes on");
     let first = disk.files().into_keys().find(|name| name.starts_with("journal-")).unwrap();
     assert_ne!(first, "journal-00000001");
     let lost = open(&disk.without(&first)).unwrap_err().to_string();

@@ -32,7 +32,7 @@ impl Learning {
             backlog: Vec::new(),
             machine: AnyStateMachine::new(KvStore::default()),
             setup: Arc::new(Setup {
-                reductions: Reductions::NONE.without(&[Switch::Gathering]),
+                reductions: Reductions::NONE.without(&[Switch::Batching]),
                 ..Setup::new(members, Limits::default())
             }),
         };
@@ -53,7 +53,7 @@ impl Learning {
         let ballot = Ballot { round: 1, leader: LeaderId(0) };
         for acceptor in [1, 2].map(Id::from) {
             let accepted =
-                Message::Accepted(Run::of(Vote { instance, ballot, decree: decree.clone() }));
+                Message::Accepted(Batch::of(Vote { instance, ballot, decree: decree.clone() }));
             let mut state = Cow::Owned(self.state.take().unwrap());
             self.node.on_msg(Id::from(0), &mut state, acceptor, accepted, &mut Out::new());
             self.state = Some(state.into_owned());

@@ -12,10 +12,12 @@ use crate::env::Environment;
 use crate::membership::party::Party;
 use crate::model::simulation::replay::{ReplayError, Replayed, replay};
 use crate::paxos::{
-    AcceptorId, Ballot, ClientId, Command, Decree, Instance, LeaderId, Message, Node, Record,
-    RequestId, Run, Saving, State, Storage, Timer, Vote,
+    AcceptorId, Ballot, Batch, ClientId, Command, Decree, Instance, LeaderId, Message, Node,
+    Record, RequestId, Saving, State, Storage, Timer, Vote,
 };
-use crate::storage::recording::{Block, Input, LIVES, LifeName, MOST, Recorder, RecordingError};
+use crate::storage::recording::{
+    INCARNATIONS, MOST, RecordedBlock, RecordedInput, Recorder, RecordingError, RecordingName,
+};
 use crate::wire::me::Me;
 
 const ACCEPTOR: Party = Party::Acceptor(AcceptorId(0));
@@ -26,7 +28,7 @@ struct Recordings {
     config: ClusterConfig,
 }
 
-struct Life {
+struct Incarnation {
     node: Node,
     recorder: Recorder,
     state: Cow<'static, State>,
@@ -54,11 +56,11 @@ impl Recordings {
         Recorder::begin(&Environment::system(), &self.folder, &me, most).unwrap()
     }
 
-    fn start(&self, found: &[Record], most: usize) -> Life {
+    fn start(&self, found: &[Record], most: usize) -> Incarnation {
         self.start_as(ACCEPTOR, found, most)
     }
 
-    fn start_as(&self, party: Party, found: &[Record], most: usize) -> Life {
+    fn start_as(&self, party: Party, found: &[Record], most: usize) -> Incarnation {
         let role =
             self.config.role(party, Default::default(), self.config.machine.start()).unwrap();
         let node = Node::new(role, Saving::Changes, self.config.timing.clone());
@@ -68,11 +70,11 @@ impl Recordings {
         let state = node.on_start(party.id().unwrap(), &storage, &mut out);
         recorder.note(out.iter());
         recorder.end_turn();
-        Life { node, recorder, state: Cow::Owned(state) }
+        Incarnation { node, recorder, state: Cow::Owned(state) }
     }
 
-    fn file(&self, life: u64) -> PathBuf {
-        self.folder.join(format!("n1.acceptor.{life}.recording"))
+    fn file(&self, incarnation: u64) -> PathBuf {
+        self.folder.join(format!("n1.acceptor.{incarnation}.recording"))
     }
 
     fn replay(&self) -> Result<Replayed, ReplayError> {
@@ -80,7 +82,7 @@ impl Recordings {
     }
 }
 
-impl Life {
+impl Incarnation {
     fn hear(&mut self, message: Message) {
         self.hear_from(LEADER, message);
     }
@@ -106,7 +108,7 @@ impl Life {
         for instance in instances {
             let vote = vote(instance, 1);
             let ballot = vote.ballot;
-            self.hear(Message::Accept(Run::of(vote)));
+            self.hear(Message::Accept(Batch::of(vote)));
             // The acceptor forwards this heartbeat to other leaders. Before the acceptor sends anything, the recorder
             // writes everything up to this point.
             self.hear(Message::Heartbeat { ballot, chosen: Instance(0) });
@@ -118,10 +120,10 @@ fn records(instances: std::ops::Range<u64>) -> Vec<Record> {
     instances.map(|instance| Record::Voted(vote(instance, 1))).collect()
 }
 
-fn blocks(file: &Path) -> Vec<Block> {
+fn blocks(file: &Path) -> Vec<RecordedBlock> {
     let bytes = std::fs::read(file).unwrap();
     let (mut rest, mut blocks) = (&bytes[..], Vec::new());
-    while let Some(block) = Block::next(&mut rest).unwrap() {
+    while let Some(block) = RecordedBlock::next(&mut rest).unwrap() {
         blocks.push(block);
     }
     blocks
@@ -149,7 +151,7 @@ fn a_vote_that_only_the_disk_explains_is_not_taken_on_trust() {
     let without = recordings.replay().unwrap();
     let other = Party::Leader(LeaderId(1));
     let mut leader = recordings.start_as(other, &[], MOST);
-    leader.hear_from(ACCEPTOR, Message::Accepted(Run::of(vote(6, 1))));
+    leader.hear_from(ACCEPTOR, Message::Accepted(Batch::of(vote(6, 1))));
     leader.time_out(other);
     let with = recordings.replay().unwrap();
     assert_eq!((with.failure, with.lives), (None, 3));
@@ -187,8 +189,8 @@ fn a_disk_that_has_lost_something_is_found() {
     assert!(failure.starts_with("n1/acceptor: it finds 19 records"), "{failure}");
 }
 
-/// A trimmed journal has fewer records than the acceptor has saved. The first record that is still needed must be there,
-/// even if the journal has as many records as before.
+/// A trimmed journal has fewer records than the acceptor has saved. The first record that is still needed must be
+/// there, even if the journal has as many records as before.
 #[test]
 fn only_what_is_trimmed_may_be_missing_on_disk() {
     let trimmed = Record::Trimmed(Instance(15));
@@ -200,10 +202,10 @@ fn only_what_is_trimmed_may_be_missing_on_disk() {
         ("trim", records(0..30), Some("trimmed below 15")),
     ] {
         let recordings = Recordings::new(name);
-        let mut life = recordings.start(&[], MOST);
-        life.votes(0..20);
-        life.hear(Message::Trimmed { until: Instance(15) });
-        life.hear(Message::Heartbeat { ballot: ballot(1), chosen: Instance(0) });
+        let mut incarnation = recordings.start(&[], MOST);
+        incarnation.votes(0..20);
+        incarnation.hear(Message::Trimmed { until: Instance(15) });
+        incarnation.hear(Message::Heartbeat { ballot: ballot(1), chosen: Instance(0) });
         recordings.start(&found, MOST).votes(40..41);
         let failure = recordings.replay().unwrap().failure;
         match lost {
@@ -217,12 +219,12 @@ fn only_what_is_trimmed_may_be_missing_on_disk() {
 #[test]
 fn a_step_that_the_actor_would_not_take_is_found() {
     let recordings = Recordings::new("other");
-    let mut life = recordings.start(&[], MOST);
+    let mut incarnation = recordings.start(&[], MOST);
     let prepare = Message::Prepare { ballot: ballot(5), from: Instance(0), pages: 1 };
     let src = LEADER.id().unwrap();
-    life.recorder.hear(src, &prepare);
+    incarnation.recorder.hear(src, &prepare);
     // The test records a promise request, but does not deliver it to the acceptor.
-    life.votes(0..20);
+    incarnation.votes(0..20);
     let replayed = recordings.replay().unwrap();
     let failure = replayed.failure.unwrap();
     assert!(failure.contains("it did something else when it was recorded"), "{failure}");
@@ -235,7 +237,13 @@ fn a_torn_file_is_read_to_its_last_whole_block_and_damage_is_noticed() {
     recordings.start(&[], MOST).votes(0..5);
     let (file, whole) = (recordings.file(1), std::fs::read(recordings.file(1)).unwrap());
     let all = blocks(&file);
-    assert!(matches!(all[0].inputs[..], [Input::Life(..), Input::Start(false), ..]), "{all:?}");
+    assert!(
+        matches!(
+            all[0].inputs[..],
+            [RecordedInput::Incarnation(..), RecordedInput::Start(false), ..]
+        ),
+        "{all:?}"
+    );
     for length in 0..whole.len() {
         std::fs::write(&file, &whole[..length]).unwrap();
         let read = blocks(&file);
@@ -246,7 +254,7 @@ fn a_torn_file_is_read_to_its_last_whole_block_and_damage_is_noticed() {
         damaged[at] ^= 1;
         let (mut rest, mut sound) = (&damaged[..], 0);
         let ended = loop {
-            match Block::next(&mut rest) {
+            match RecordedBlock::next(&mut rest) {
                 Ok(Some(_)) => sound += 1,
                 ended => break ended,
             }
@@ -256,7 +264,7 @@ fn a_torn_file_is_read_to_its_last_whole_block_and_damage_is_noticed() {
     }
 }
 
-/// The recording of a long life ends at the size limit, and a new recording starts with the next life.
+/// The recording of a long incarnation ends at the size limit, and a new recording starts with the next incarnation.
 #[test]
 fn a_recording_is_bounded_and_only_the_last_lives_are_kept() {
     let recordings = Recordings::new("bounded");
@@ -264,17 +272,21 @@ fn a_recording_is_bounded_and_only_the_last_lives_are_kept() {
     recordings.start(&[], SMALL).votes(0..100);
     let (length, all) = (recordings.file(1).metadata().unwrap().len(), blocks(&recordings.file(1)));
     assert!((SMALL / 2..SMALL + 64).contains(&(length as usize)), "{length}");
-    assert_eq!(all.last().unwrap().inputs, [Input::Full]);
+    assert_eq!(all.last().unwrap().inputs, [RecordedInput::Full]);
     recordings.start(&records(0..100), MOST).votes(100..110);
     assert_eq!(recordings.replay().unwrap().failure, None);
-    for _ in 0..2 * LIVES {
+    for _ in 0..2 * INCARNATIONS {
         recordings.recorder(ACCEPTOR, MOST);
     }
     let names = std::fs::read_dir(&*recordings.folder).unwrap();
     let names = names.map(|entry| entry.unwrap().file_name().into_string().unwrap());
-    let mut lives: Vec<u64> = names.map(|name| LifeName::parse(&name).unwrap().life).collect();
+    let mut lives: Vec<u64> =
+        names.map(|name| RecordingName::parse(&name).unwrap().incarnation).collect();
     lives.sort_unstable();
-    assert_eq!(lives, (2 * LIVES + 3 - LIVES..2 * LIVES + 3).collect::<Vec<_>>());
+    assert_eq!(
+        lives,
+        (2 * INCARNATIONS + 3 - INCARNATIONS..2 * INCARNATIONS + 3).collect::<Vec<_>>()
+    );
 }
 
 #[test]

@@ -14,7 +14,7 @@ use crate::paxos::{
 };
 use crate::storage::journal::Journal;
 use crate::storage::journal::disk::{DiskJournal, JournalError, create, inspect, is_made};
-use crate::storage::journal::identity::{Identity, JournalId};
+use crate::storage::journal::identity::{JournalId, Label};
 use crate::storage::journal::segment::SMALLEST_SEGMENT;
 
 const SECTOR: usize = 512;
@@ -270,15 +270,15 @@ fn a_half_made_journal_is_made_again() {
 fn each_start_makes_the_journal_older_and_changes_nothing_else() {
     let disk = Disk::default();
     make(&disk).unwrap();
-    for age in 0..3 {
+    for entry_count in 0..3 {
         let (mut journal, found) = open(&disk).unwrap();
-        assert_eq!((journal.age(), found), (age, Vec::new()));
+        assert_eq!((journal.entry_count(), found), (entry_count, Vec::new()));
         journal.mark_start().unwrap();
-        assert_eq!(journal.age(), age + 1);
+        assert_eq!(journal.entry_count(), entry_count + 1);
     }
     let disk = disk.cut_power(|_| false);
     let (mut journal, _) = open(&disk).unwrap();
-    assert_eq!(journal.age(), 3, "it is durable");
+    assert_eq!(journal.entry_count(), 3, "it is durable");
     journal.append(promised()).unwrap();
     journal.mark_start().unwrap();
     drop(journal);
@@ -334,7 +334,7 @@ fn files_of(disk: &Disk, names: &[&String]) -> BTreeMap<String, Vec<u8>> {
 fn the_journal_of_another_member_is_not_taken() {
     let disk = Disk::default();
     make(&disk).unwrap();
-    let other = Identity { member: "n2/acceptor".to_owned(), ..identity() };
+    let other = Label { member: "n2/acceptor".to_owned(), ..identity() };
     let refused = create(&mut disk.clone(), &other, SMALLEST_SEGMENT, JournalId(7));
     assert!(matches!(refused, Err(JournalError::OtherMember { .. })));
 }

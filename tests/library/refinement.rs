@@ -55,7 +55,8 @@ fn every_step_is_one_of_the_specification() {
 
 #[test]
 fn steps_of_states_that_are_alike_are_judged_once() {
-    let (all, alike) = (refines("passive", Backend::Explicit), refines("passive", Backend::Alike));
+    let (all, alike) =
+        (refines("passive", Backend::Explicit), refines("passive", Backend::Symmetry));
     assert_eq!(all.states, alike.states);
     assert!(alike.judged < all.judged);
 }
@@ -81,7 +82,8 @@ fn large_systems_are_as_specified() {
 
 #[test]
 fn stock_stateright_does_not_look_at_steps() {
-    let refused = check(system("dueling").unwrap(), Held::ToSpecification, Backend::Stock, &|_| {});
+    let refused =
+        check(system("dueling").unwrap(), Held::ToSpecification, Backend::Stateright, &|_| {});
     assert!(matches!(refused, Err(CheckError::StepsInStock("dueling"))));
 }
 

@@ -61,7 +61,7 @@ fn campaigns_during_faults_do_not_count_as_late() {
 /// Checks that one of 200 runs detects a fault.
 fn is_found(name: &str, options: &Options) -> Found {
     let mut runs = 0..200;
-    let found = Simulator::default().hunt((1, options), || runs.next().is_some());
+    let found = Simulator::default().hunt(1, options, || runs.next().is_some());
     found.unwrap_or_else(|| panic!("{name} is not found"))
 }
 
@@ -147,7 +147,7 @@ fn a_failing_run_is_made_smaller() {
     let mutant = SHELL_MUTANTS.iter().find(|mutant| mutant.name == "no-filling-up").unwrap();
     let (options, mut simulator) =
         (Options::default().with_fault(mutant.fault), Simulator::default());
-    let found = simulator.hunt((1, &options), || true).unwrap();
+    let found = simulator.hunt(1, &options, || true).unwrap();
     let mut runs = 0..40;
     let smaller = Reduction::find(&mut simulator, (found.seed, &options), || runs.next().is_some());
     let (whole, left) = (Scenario::draw(found.seed), smaller.of(found.seed));

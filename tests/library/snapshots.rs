@@ -27,7 +27,8 @@ use crate::paxos::{
 };
 use crate::storage::history_hash::Chain;
 use crate::storage::snapshots::{
-    Fetch, History, Keeper, MOST_HISTORIES, PIECE, SnapshotDir, SnapshotError, Stored, Transfer,
+    Fetch, History, MOST_HISTORIES, PIECE, SnapshotDir, SnapshotError, Snapshotter, Stored,
+    Transfer,
 };
 
 fn cluster(id: u128) -> Arc<ClusterIdentity> {
@@ -102,15 +103,15 @@ fn a_snapshot_is_read_from_a_real_disk() {
     let store = AnyStateMachine::new(KvStore::default());
     let shelf = SnapshotDir::new(&Environment::system(), scratch.path(), &cluster(7), &store);
     let stored = stored(40, 3_000_000);
-    let mut keeper = Keeper::new(shelf.clone());
-    keeper.keep(&stored.snapshot, stored.chain, Spans::default());
-    while !keeper.go_on().unwrap() {
+    let mut snapshotter = Snapshotter::new(shelf.clone());
+    snapshotter.keep(&stored.snapshot, stored.chain, Spans::default());
+    while !snapshotter.go_on().unwrap() {
         std::thread::yield_now();
     }
     assert_eq!(shelf.last().unwrap().unwrap().snapshot, stored.snapshot);
-    let Some(Transfer::Offer { until, bytes }) = keeper.offer(Instance(40)) else { panic!() };
+    let Some(Transfer::Offer { until, bytes }) = snapshotter.offer(Instance(40)) else { panic!() };
     let ask = Transfer::Ask { until, at: bytes - 7, pieces: 9 };
-    let last = keeper.hear(Id::from(1), ask, until).unwrap();
+    let last = snapshotter.hear(Id::from(1), ask, until).unwrap();
     assert!(matches!(&last[..], [Transfer::Piece { bytes, .. }] if bytes.len() == 7), "{last:?}");
 }
 
@@ -145,22 +146,22 @@ fn a_snapshot_of_another_cluster_is_refused() {
 #[test]
 fn a_snapshot_that_cannot_be_written_is_tried_again() {
     let Machine { clock, disk, shelf, .. } = machine();
-    let (mut keeper, stored) = (Keeper::new(shelf.clone()), stored(9, 100));
-    keeper.keep(&stored.snapshot, stored.chain.clone(), Spans::default());
-    assert!(keeper.has(Instance(9)) && !keeper.has(Instance(8)));
+    let (mut snapshotter, stored) = (Snapshotter::new(shelf.clone()), stored(9, 100));
+    snapshotter.keep(&stored.snapshot, stored.chain.clone(), Spans::default());
+    assert!(snapshotter.has(Instance(9)) && !snapshotter.has(Instance(8)));
     disk.fill(true);
-    assert!(!keeper.go_on().unwrap());
-    assert!(keeper.go_on().is_err());
+    assert!(!snapshotter.go_on().unwrap());
+    assert!(snapshotter.go_on().is_err());
     disk.fill(false);
-    assert!(!keeper.go_on().unwrap(), "it rests");
+    assert!(!snapshotter.go_on().unwrap(), "it rests");
     clock.pass(Duration::from_secs(11));
-    assert!(!keeper.go_on().unwrap());
-    assert!(keeper.go_on().unwrap());
+    assert!(!snapshotter.go_on().unwrap());
+    assert!(snapshotter.go_on().unwrap());
     assert_eq!(shelf.last().unwrap().unwrap().snapshot, stored.snapshot);
 }
 
 /// Lets a leader fetch a snapshot. Between two requests, the function `meanwhile` is called.
-fn fetch(giver: &mut Keeper, taker: &mut Keeper, mut meanwhile: impl FnMut()) -> Stored {
+fn fetch(giver: &mut Snapshotter, taker: &mut Snapshotter, mut meanwhile: impl FnMut()) -> Stored {
     for _ in 0..1000 {
         if let Some((_, question)) = taker.next_question(Instance(3)).unwrap() {
             for answer in giver.hear(Id::from(2), question, Instance(3)).unwrap() {
@@ -181,7 +182,7 @@ fn a_snapshot_stays_while_others_fetch_it() {
     let (from, to) = (machine(), machine());
     let old = stored(10, 500_000);
     put(&from.shelf, &old);
-    let (mut giver, mut taker) = (Keeper::new(from.shelf.clone()), Keeper::new(to.shelf));
+    let (mut giver, mut taker) = (Snapshotter::new(from.shelf.clone()), Snapshotter::new(to.shelf));
     taker.hear(Id::from(0), giver.offer(Instance(10)).unwrap(), Instance(3)).unwrap();
     let mut until = 20..;
     let fetched = fetch(&mut giver, &mut taker, || {
@@ -198,7 +199,7 @@ fn a_snapshot_stays_while_others_fetch_it() {
 #[test]
 fn a_fetch_that_is_given_up_leaves_no_file() {
     let Machine { clock, disk, shelf, .. } = machine();
-    let mut taker = Keeper::new(shelf);
+    let mut taker = Snapshotter::new(shelf);
     let offer = |until| Transfer::Offer { until: Instance(until), bytes: 9 * PIECE };
     taker.hear(Id::from(0), offer(10), Instance(3)).unwrap();
     while taker.is_fetching() {
@@ -217,7 +218,7 @@ fn a_leader_can_write_the_snapshot_that_it_fetches() {
     let (from, to) = (machine(), machine());
     let stored = stored(40, 300_000);
     put(&from.shelf, &stored);
-    let (mut giver, mut taker) = (Keeper::new(from.shelf), Keeper::new(to.shelf.clone()));
+    let (mut giver, mut taker) = (Snapshotter::new(from.shelf), Snapshotter::new(to.shelf.clone()));
     taker.hear(Id::from(0), giver.offer(Instance(40)).unwrap(), Instance(3)).unwrap();
     taker.next_question(Instance(3)).unwrap();
     put(&to.shelf, &stored);
@@ -246,7 +247,7 @@ impl Medium for FailsOnce {
 fn a_piece_that_cannot_be_written_is_requested_again() {
     let now = Instant::now();
     let file = Box::new(FailsOnce(false));
-    let mut fetch = Fetch::new((Instance(9), 7), file, Id::from(0), now);
+    let mut fetch = Fetch::new(Instance(9), 7, file, Id::from(0), now);
     assert!(fetch.next_question(now).is_some());
     assert!(fetch.add(0, &[0; 7], now).is_err());
     assert!(fetch.next_question(fetch.due()).is_some());
@@ -285,32 +286,32 @@ impl Gate {
         self.begun.1.recv_timeout(Duration::from_secs(20)).unwrap();
     }
 
-    /// Creates a keeper whose background thread is writing a snapshot, or reading a fetched one. The thread continues
-    /// for a short time, unless the gate is opened before.
-    pub(super) fn keeper(folder: &Path, reads: bool) -> (Self, Keeper) {
+    /// Creates a snapshotter whose background thread is writing a snapshot, or reading a fetched one. The thread
+    /// continues for a short time, unless the gate is opened before.
+    pub(super) fn snapshotter(folder: &Path, reads: bool) -> (Self, Snapshotter) {
         let gate = Gate::new(Duration::from_millis(100));
         let machine = AnyStateMachine::new(gate.clone());
         let shelf = SnapshotDir::new(&Environment::system(), folder, &cluster(7), &machine);
         let stored = Stored { snapshot: snapshot(5, machine), chain: Chain::default() };
-        let mut keeper = Keeper::new(shelf.clone());
+        let mut snapshotter = Snapshotter::new(shelf.clone());
         if reads {
             gate.open();
             shelf.put(&stored, None).unwrap();
             gate.await_snapshot();
-            let mut giver = Keeper::new(shelf);
+            let mut giver = Snapshotter::new(shelf);
             *RESTORED.lock().unwrap() = Some(gate.clone());
-            keeper.hear(Id::from(0), giver.offer(Instance(5)).unwrap(), Instance(3)).unwrap();
-            let (_, question) = keeper.next_question(Instance(3)).unwrap().unwrap();
+            snapshotter.hear(Id::from(0), giver.offer(Instance(5)).unwrap(), Instance(3)).unwrap();
+            let (_, question) = snapshotter.next_question(Instance(3)).unwrap().unwrap();
             for answer in giver.hear(Id::from(2), question, Instance(3)).unwrap() {
-                keeper.hear(Id::from(0), answer, Instance(3)).unwrap();
+                snapshotter.hear(Id::from(0), answer, Instance(3)).unwrap();
             }
-            assert!(keeper.next_question(Instance(3)).unwrap().is_none());
+            assert!(snapshotter.next_question(Instance(3)).unwrap().is_none());
         } else {
-            keeper.keep(&stored.snapshot, stored.chain, Spans::default());
-            assert!(!keeper.go_on().unwrap());
+            snapshotter.keep(&stored.snapshot, stored.chain, Spans::default());
+            assert!(!snapshotter.go_on().unwrap());
         }
         gate.await_snapshot();
-        (gate, keeper)
+        (gate, snapshotter)
     }
 }
 
@@ -342,19 +343,19 @@ fn a_turn_does_not_wait_for_an_earlier_snapshot() {
     let gate = Gate::new(Duration::from_secs(5));
     let machine = AnyStateMachine::new(gate.clone());
     let shelf = SnapshotDir::new(&Environment::system(), scratch.path(), &cluster(7), &machine);
-    let mut keeper = Keeper::new(shelf);
-    keeper.keep(&snapshot(3, machine.clone()), Chain::default(), Spans::default());
-    assert!(!keeper.go_on().unwrap());
+    let mut snapshotter = Snapshotter::new(shelf);
+    snapshotter.keep(&snapshot(3, machine.clone()), Chain::default(), Spans::default());
+    assert!(!snapshotter.go_on().unwrap());
     gate.await_snapshot();
-    keeper.keep(&snapshot(4, machine), Chain::default(), Spans::default());
-    assert!(!keeper.go_on().unwrap());
+    snapshotter.keep(&snapshot(4, machine), Chain::default(), Spans::default());
+    assert!(!snapshotter.go_on().unwrap());
     gate.open();
     gate.open();
-    while !keeper.go_on().unwrap() {
+    while !snapshotter.go_on().unwrap() {
         std::thread::yield_now();
     }
     assert!(gate.was_in_time());
-    assert!(keeper.offer(Instance(3)).is_none() && keeper.offer(Instance(4)).is_some());
+    assert!(snapshotter.offer(Instance(3)).is_none() && snapshotter.offer(Instance(4)).is_some());
 }
 
 /// Clients fetch backups one after another, while commands are applied. The leader keeps no more than two backups, and
@@ -362,13 +363,13 @@ fn a_turn_does_not_wait_for_an_earlier_snapshot() {
 #[test]
 fn backups_are_kept_only_while_clients_fetch_them() {
     let Machine { clock, disk, shelf, .. } = machine();
-    let mut keeper = Keeper::new(shelf.clone());
+    let mut snapshotter = Snapshotter::new(shelf.clone());
     for until in 10..20 {
-        let mut want = || keeper.back_up(Instance(until), || stored(until, 100)).unwrap();
+        let mut want = || snapshotter.back_up(Instance(until), || stored(until, 100)).unwrap();
         assert_eq!(want(), Transfer::Soon);
         let Transfer::Offer { bytes, .. } = want() else { panic!() };
         let ask = Transfer::Ask { until: Instance(until), at: 0, pieces: 1 };
-        let pieces = keeper.hear(Id::from(2), ask, Instance(until)).unwrap();
+        let pieces = snapshotter.hear(Id::from(2), ask, Instance(until)).unwrap();
         assert!(
             matches!(&pieces[..], [Transfer::Piece { bytes: it, .. }] if it.len() as u64 == bytes)
         );
@@ -376,21 +377,21 @@ fn backups_are_kept_only_while_clients_fetch_them() {
         clock.pass(Duration::from_secs(1));
     }
     // Both files were sent whole, and slower clients still fetch them.
-    let fetch_both = |keeper: &mut Keeper| {
+    let fetch_both = |snapshotter: &mut Snapshotter| {
         [18, 19].map(Instance).map(|until| {
             let ask = Transfer::Ask { until, at: 0, pieces: 1 };
-            keeper.hear(Id::from(3), ask, until).unwrap().len()
+            snapshotter.hear(Id::from(3), ask, until).unwrap().len()
         })
     };
-    assert_eq!(fetch_both(&mut keeper), [1, 1]);
-    assert_eq!(keeper.back_up(Instance(20), || stored(20, 100)), Some(Transfer::Soon));
-    assert_eq!(fetch_both(&mut keeper), [1, 1], "a later backup waits");
+    assert_eq!(fetch_both(&mut snapshotter), [1, 1]);
+    assert_eq!(snapshotter.back_up(Instance(20), || stored(20, 100)), Some(Transfer::Soon));
+    assert_eq!(fetch_both(&mut snapshotter), [1, 1], "a later backup waits");
     assert!(shelf.last().unwrap().is_none(), "a member does not start from a backup");
     clock.pass(Duration::from_secs(10));
-    keeper.go_on().unwrap();
+    snapshotter.go_on().unwrap();
     assert!(disk.files().is_empty());
     disk.fill(true);
-    let mut want = || keeper.back_up(Instance(20), || stored(20, 100)).unwrap();
+    let mut want = || snapshotter.back_up(Instance(20), || stored(20, 100)).unwrap();
     assert_eq!(want(), Transfer::Soon);
     let refused = want();
     assert!(matches!(&refused, Transfer::Failed(why) if !why.is_empty()), "{refused:?}");
@@ -456,7 +457,7 @@ proptest! {
         let stored = stored(50, bytes);
         [&from, &other].iter().for_each(|it| put(&it.shelf, &stored));
         let [mut one, mut two, mut taker] =
-            [from.shelf, other.shelf, to.shelf].map(Keeper::new);
+            [from.shelf, other.shelf, to.shelf].map(Snapshotter::new);
         let mut number = 0;
         let mut arrives = || {
             number += 1;
@@ -507,7 +508,7 @@ fn a_snapshot_keeps_the_time_of_the_log() {
 
 /// A leader with a full snapshot of a store of 2 MB, which then makes incremental snapshots.
 pub(super) struct Incremental {
-    pub(super) keeper: Keeper,
+    pub(super) snapshotter: Snapshotter,
     pub(super) last: Stored,
 }
 
@@ -515,7 +516,7 @@ impl Incremental {
     pub(super) fn new(shelf: &SnapshotDir) -> Self {
         let last = stored(1, 2_000_000);
         put(shelf, &last);
-        Incremental { keeper: Keeper::new(shelf.clone()), last }
+        Incremental { snapshotter: Snapshotter::new(shelf.clone()), last }
     }
 
     /// Applies this many puts of this size, and makes a snapshot.
@@ -529,8 +530,8 @@ impl Incremental {
         self.last.snapshot =
             Arc::new(self.last.snapshot.followed_by(&log, Retention { lease, reply_bytes }));
         self.last.chain.follow(&log, log.first_unchosen());
-        self.keeper.keep(&self.last.snapshot, self.last.chain.end(), since);
-        while !self.keeper.go_on().unwrap() {}
+        self.snapshotter.keep(&self.last.snapshot, self.last.chain.end(), since);
+        while !self.snapshotter.go_on().unwrap() {}
     }
 
     fn is_on(&self, shelf: &SnapshotDir) -> bool {
@@ -562,11 +563,13 @@ fn a_snapshot_costs_what_has_changed_and_the_files_do_not_pile_up() {
     assert!(written.values().sum::<usize>() < 21_000_000, "full snapshots would have 60 MB");
 
     // Another leader gets a full snapshot, and all decrees after it.
-    assert!(leader.keeper.decrees(Instance(5)).unwrap().is_none());
-    let Some(Transfer::Offer { until, .. }) = leader.keeper.offer(Instance(901)) else { panic!() };
+    assert!(leader.snapshotter.decrees(Instance(5)).unwrap().is_none());
+    let Some(Transfer::Offer { until, .. }) = leader.snapshotter.offer(Instance(901)) else {
+        panic!()
+    };
     assert!(until < Instance(901));
     for at in until.0..901 {
-        let decrees = leader.keeper.decrees(Instance(at)).unwrap().unwrap();
+        let decrees = leader.snapshotter.decrees(Instance(at)).unwrap().unwrap();
         assert_eq!(decrees.decrees().next(), Some(numbered_put(at, 10_000)));
     }
 }
@@ -584,15 +587,15 @@ fn a_damaged_increment_is_named_or_gives_the_right_state() {
             "byte {at}"
         );
         disk.corrupt(&name, |bytes| bytes.truncate(at));
-        assert!(Keeper::new(shelf.clone()).decrees(Instance(1)).is_err(), "{at} bytes");
+        assert!(Snapshotter::new(shelf.clone()).decrees(Instance(1)).is_err(), "{at} bytes");
         disk.corrupt(&name, |bytes| bytes.clone_from(&whole));
     }
 
     // A leader that needs these decrees gets a new full snapshot instead.
     disk.corrupt(&name, Vec::clear);
-    assert!(leader.keeper.decrees(Instance(1)).is_err());
+    assert!(leader.snapshotter.decrees(Instance(1)).is_err());
     assert!(matches!(
-        leader.keeper.offer(Instance(2)),
+        leader.snapshotter.offer(Instance(2)),
         Some(Transfer::Offer { until: Instance(2), .. })
     ));
     assert!(leader.is_on(&shelf));
@@ -617,18 +620,18 @@ fn after_a_missing_file_the_next_snapshot_is_a_full_one() {
 fn the_histories_of_frequent_changes_are_bounded() {
     let kept = |room| {
         let Machine { shelf, environment, .. } = machine();
-        let mut keeper = Keeper::new(shelf);
+        let mut snapshotter = Snapshotter::new(shelf);
         for at in 0..100 {
             let (mut decrees, Stored { snapshot, chain }) = (Spans::default(), stored(at + 1, 1));
             decrees.insert(Instance(at), (), &[Decree::Noop].into_iter().collect());
-            keeper.keep(&snapshot, chain, Spans::default());
-            keeper.keep_history(History { decrees, applied: Vec::new(), room });
-            while !keeper.go_on().unwrap() {}
+            snapshotter.keep(&snapshot, chain, Spans::default());
+            snapshotter.keep_history(History { decrees, applied: Vec::new(), room });
+            while !snapshotter.go_on().unwrap() {}
         }
         let folder = environment.look_at_folder(Path::new("/data"));
         let files = folder.names().unwrap().into_iter().filter(|it| it.starts_with("history-"));
         let bytes: u64 = files.map(|it| folder.length(&it).unwrap()).sum();
-        (100 - keeper.history(Instance(0)).unwrap().unwrap().first.0, bytes)
+        (100 - snapshotter.history(Instance(0)).unwrap().unwrap().first.0, bytes)
     };
     assert_eq!(kept(u64::MAX).0, MOST_HISTORIES as u64);
     let (histories, bytes) = kept(1_000);

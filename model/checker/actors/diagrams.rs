@@ -59,7 +59,7 @@ fn search_here<A: Checkable<State: Eq, Storage: Eq> + Clone, C: Sync>(
             let end =
                 End::Memory(format!("states of {actor}: {cores}; distinct messages: {messages}"));
             let findings = check.properties.iter().map(|_| Finding::None { has_judged: true });
-            return Ok(Report::new(check, (0, symbolic.bytes(), end), findings.collect()));
+            return Ok(Report::new(check, 0, symbolic.bytes(), end, findings.collect()));
         }
         Err(error) => return Err(error.into()),
     };
@@ -104,7 +104,7 @@ fn search_here<A: Checkable<State: Eq, Storage: Eq> + Clone, C: Sync>(
         });
     }
     judge_closures(check, &runs, &mut findings);
-    Ok(Report::new(check, (states, symbolic.bytes(), End::Exhausted), findings))
+    Ok(Report::new(check, states, symbolic.bytes(), End::Exhausted, findings))
 }
 
 /// Judges the closures along the runs that the facts have found.

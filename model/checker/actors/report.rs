@@ -122,8 +122,8 @@ pub struct Outcome {
 #[must_use = "a property may have failed: call assert_properties or holds"]
 #[non_exhaustive]
 pub struct Report {
-    /// The number of distinct states that were judged; `u128::MAX` if there are even more, and 0 if a search on diagrams
-    /// did not finish.
+    /// The number of distinct states that were judged; `u128::MAX` if there are even more, and 0 if a search on
+    /// diagrams did not finish.
     pub states: u128,
     /// Why the search ended.
     pub end: End,
@@ -177,7 +177,9 @@ impl Finding {
 impl Report {
     pub(super) fn new<A: Checkable, C, H: History>(
         check: &ActorCheck<A, C, H>,
-        (states, bytes, end): (u128, usize, End),
+        states: u128,
+        bytes: usize,
+        end: End,
         findings: Vec<Finding>,
     ) -> Self {
         let (mut outcomes, mut trusts_a_closure, mut has_example) = (Vec::new(), false, false);

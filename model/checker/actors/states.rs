@@ -123,7 +123,7 @@ pub(super) fn search<A: Checkable, C: Sync, H: History>(
     let states = search.inside.iter().filter(|inside| **inside).count() as u128;
     let findings = (0..check.properties.len()).map(|place| search.finding(place));
     let findings = findings.collect::<Result<_, _>>()?;
-    Ok(Report::new(check, (states, search.bytes(), end), findings))
+    Ok(Report::new(check, states, search.bytes(), end, findings))
 }
 
 impl<'c, A: Checkable, C: Sync, H: History> Search<'c, A, C, H> {

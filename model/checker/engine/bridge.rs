@@ -10,9 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use stateright::actor::Actor;
 use stateright::{Expectation, Model, Path, Property};
 
+use super::local_states::{LocalStateId, Start, Steps};
 use super::observe::{Monitor, Remember};
 use super::run::{Run, RunStep};
-use super::situations::{SituationId, Start, Steps};
 use super::universe::{CheckableActor, Event, MessageId, Stimulus, Universe, UniverseError};
 
 pub trait Words<A: Actor>: Send + Sync {
@@ -39,7 +39,7 @@ pub trait Words<A: Actor>: Send + Sync {
 }
 
 pub struct Seen {
-    id: SituationId,
+    id: LocalStateId,
     /// A hash that depends only on the content of the local configuration, not on the ids in this universe.
     fingerprint: u64,
     sent: Vec<MessageId>,
@@ -55,7 +55,7 @@ pub struct BridgeState<F> {
 #[derive(Clone, PartialEq)]
 pub struct BridgeStep {
     pub step: RunStep,
-    after: SituationId,
+    after: LocalStateId,
     text: Arc<str>,
 }
 
@@ -160,13 +160,13 @@ impl<A: CheckableActor, O: Remember<A>> Bridge<A, O> {
 }
 
 impl<A: CheckableActor, O: Remember<A>> Inner<A, O> {
-    fn seen(&mut self, words: &dyn Words<A>, actor: usize, id: SituationId) -> Arc<Seen> {
+    fn seen(&mut self, words: &dyn Words<A>, actor: usize, id: LocalStateId) -> Arc<Seen> {
         if let Some(Some(known)) = self.seen[actor].get(id as usize) {
             return Arc::clone(known);
         }
-        let situation = self.steps.situations().get(actor, id);
-        let fingerprint = situation.fingerprint(&self.universe, actor);
-        let sets = situation.sent.iter().flat_map(|set| self.universe.members(*set));
+        let local_state = self.steps.local_states().get(actor, id);
+        let fingerprint = local_state.fingerprint(&self.universe, actor);
+        let sets = local_state.sent.iter().flat_map(|set| self.universe.members(*set));
         let sent: Vec<MessageId> = sets.copied().collect();
         let text = self.in_words(words, actor, id, &sent);
         let seen = Arc::new(Seen { id, fingerprint, sent, text });
@@ -180,10 +180,10 @@ impl<A: CheckableActor, O: Remember<A>> Inner<A, O> {
         &self,
         words: &dyn Words<A>,
         actor: usize,
-        id: SituationId,
+        id: LocalStateId,
         sent: &[MessageId],
     ) -> String {
-        let core = self.steps.situations().get(actor, id).core;
+        let core = self.steps.local_states().get(actor, id).core;
         let (state, storage) = self.universe.view(actor, core);
         let state = state.map_or_else(|| "down".to_owned(), |state| format!("{state:#?}"));
         let storage = storage.map_or_else(|| "nothing".to_owned(), |s| format!("{s:#?}"));
@@ -204,7 +204,7 @@ impl<A: CheckableActor, O: Remember<A>> Inner<A, O> {
     fn state(
         &mut self,
         words: &dyn Words<A>,
-        ids: &[SituationId],
+        ids: &[LocalStateId],
         before: Option<&BridgeState<O::Fact>>,
     ) -> BridgeState<O::Fact> {
         let actors = ids.iter().enumerate();
@@ -214,7 +214,7 @@ impl<A: CheckableActor, O: Remember<A>> Inner<A, O> {
         let remembering = |held: &&mut Held<A, O>| held.2.observer().remembers();
         for Held(.., watch) in self.held.iter_mut().filter(remembering) {
             let mut facts =
-                |ids: &[SituationId]| watch.facts(&self.universe, &self.steps.in_full(ids));
+                |ids: &[LocalStateId]| watch.facts(&self.universe, &self.steps.in_full(ids));
             let (then, now) = (before_ids.as_deref().map(&mut facts), facts(ids));
             let news = watch.news(then, now, &remembered);
             if !news.is_empty() {
@@ -226,7 +226,7 @@ impl<A: CheckableActor, O: Remember<A>> Inner<A, O> {
 }
 
 impl<F> BridgeState<F> {
-    fn ids(&self) -> Vec<SituationId> {
+    fn ids(&self) -> Vec<LocalStateId> {
         self.actors.iter().map(|seen| seen.id).collect()
     }
 }

@@ -16,9 +16,9 @@ use petgraph::graph::{DiGraph, NodeIndex};
 use rustc_hash::FxBuildHasher;
 use stateright::actor::Actor;
 
+use super::local_states::{State, Steps};
 use super::observe::{Monitor, Observer};
 use super::run::{Run, RunStep};
-use super::situations::{State, Steps};
 use super::universe::{CheckableActor, Stimulus, Universe, UniverseError};
 
 /// A lasso: a fair run that never reaches the goal.

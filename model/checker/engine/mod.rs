@@ -17,7 +17,7 @@
 //! | [`universe`] | actors, messages and cores as integers; the steps between cores; crashes and the disk |
 //! | [`observe`] | the facts of states and steps, and the judgement of observers |
 //! | [`run`], [`replay`] | runs step by step, and their replay on the actors themselves |
-//! | [`situations`] | local configurations as integers, their successors, and the steps to these successors |
+//! | [`local_states`] | local configurations as integers, their successors, and the steps to these successors |
 //! | [`explicit`] | visits reachable states one by one, as machine words |
 //! | [`symmetry`] | symmetry reduction: permutations of actors |
 //! | [`liveness`] | checks that every fair run reaches a goal |
@@ -36,10 +36,10 @@ pub mod bridge;
 pub mod diagram;
 pub mod explicit;
 pub mod liveness;
+pub mod local_states;
 pub mod observe;
 pub mod replay;
 pub mod run;
-pub mod situations;
 pub mod swarm;
 pub mod symbolic;
 pub mod symmetry;

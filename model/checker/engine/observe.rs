@@ -273,14 +273,14 @@ impl<A: CheckableActor, O: Observer<A>> Monitor<A, O> {
 
     /// Returns the facts of a local configuration: the facts of its core, and the facts of every message that the actor
     /// has sent.
-    pub fn situation(
+    pub fn local_state(
         &mut self,
         universe: &Universe<A>,
         actor: usize,
-        situation: &LocalConfiguration,
+        local_state: &LocalConfiguration,
     ) -> FactsId {
-        let mut all = self.core(universe, actor, situation.core);
-        for set in &situation.sent {
+        let mut all = self.core(universe, actor, local_state.core);
+        for set in &local_state.sent {
             let more = self.sent(universe, *set);
             all = self.union(all, more);
         }
@@ -289,8 +289,8 @@ impl<A: CheckableActor, O: Observer<A>> Monitor<A, O> {
 
     pub fn facts(&mut self, universe: &Universe<A>, state: &[&LocalConfiguration]) -> FactsId {
         let mut all = NO_FACTS;
-        for (actor, situation) in state.iter().enumerate() {
-            let shown = self.situation(universe, actor, situation);
+        for (actor, local_state) in state.iter().enumerate() {
+            let shown = self.local_state(universe, actor, local_state);
             all = self.union(all, shown);
         }
         all
@@ -299,8 +299,8 @@ impl<A: CheckableActor, O: Observer<A>> Monitor<A, O> {
     pub fn finds_in(&mut self, universe: &Universe<A>, state: &[&LocalConfiguration]) -> bool {
         let judged = if self.observer.looks_at() == Scope::EachActor {
             let mut judged = Judged::Nothing;
-            for (actor, situation) in state.iter().enumerate() {
-                let shown = self.situation(universe, actor, situation);
+            for (actor, local_state) in state.iter().enumerate() {
+                let shown = self.local_state(universe, actor, local_state);
                 judged = judged.max(self.judged(shown));
             }
             judged

@@ -121,9 +121,9 @@ pub(super) fn cuts_of_start<A: CheckableActor>(
     universe: &mut Universe<A>,
     state: &[LocalConfiguration],
 ) -> Result<Vec<Option<usize>>, UniverseError> {
-    let cut = |(actor, situation): (usize, &LocalConfiguration)| {
+    let cut = |(actor, local_state): (usize, &LocalConfiguration)| {
         let starts = starts(universe, actor).into_iter();
-        let mut same = starts.filter(|(start, _)| start == situation);
+        let mut same = starts.filter(|(start, _)| start == local_state);
         same.next().map(|(_, cut)| cut).ok_or(UniverseError::LostRun)
     };
     state.iter().enumerate().map(cut).collect()

@@ -7,9 +7,9 @@ use std::hash::BuildHasher;
 use rustc_hash::FxBuildHasher;
 use stateright::actor::Actor;
 
+use super::local_states::{LocalStateId, Start, State, Steps};
 use super::observe::{FactsId, Monitor, Remember};
 use super::run::{Run, RunStep};
-use super::situations::{SituationId, Start, State, Steps};
 use super::universe::{CheckableActor, Stimulus, Universe, UniverseError};
 
 /// Which random walks to take. Each walk depends only on the seed and on the walk's own number, so several machines can
@@ -33,7 +33,7 @@ pub struct Swarmed {
     /// The number of walks that ended early because no step was possible.
     pub ended: u64,
     /// The fingerprints of all distinct local configurations that the walks have reached.
-    pub situations: BTreeSet<u64>,
+    pub local_states: BTreeSet<u64>,
     /// For each observer, the number of the first walk in which the observer found something, and the run to that
     /// finding.
     pub found: Vec<Option<(u64, Run)>>,
@@ -68,14 +68,14 @@ pub const CRASH_ONE_IN: u32 = 32;
 /// The rarest timer is among the possible steps once in two to this power.
 const RAREST: u32 = 8;
 
-fn is_crash((step, _): &(RunStep, SituationId)) -> bool {
+fn is_crash((step, _): &(RunStep, LocalStateId)) -> bool {
     step.cut.is_some() || step.stimulus == Stimulus::Crash
 }
 
 pub fn any_step(
     random: &mut fastrand::Rng,
-    steps: Vec<(RunStep, SituationId)>,
-) -> Option<(RunStep, SituationId)> {
+    steps: Vec<(RunStep, LocalStateId)>,
+) -> Option<(RunStep, LocalStateId)> {
     let (crashes, others): (Vec<_>, Vec<_>) = steps.into_iter().partition(is_crash);
     let crash = others.is_empty() || random.u32(..CRASH_ONE_IN) == 0;
     random.choice(if crash && !crashes.is_empty() { crashes } else { others })
@@ -86,7 +86,7 @@ struct Walker<'u, A: Actor, O: Remember<A>> {
     watches: &'u mut [Monitor<A, O>],
     starts: Vec<Start>,
     steps: Steps,
-    visited: BTreeSet<(usize, SituationId)>,
+    visited: BTreeSet<(usize, LocalStateId)>,
     swarmed: Swarmed,
 }
 
@@ -131,10 +131,10 @@ impl<A: CheckableActor, O: Remember<A>> Walker<'_, A, O> {
     /// each timer of each actor has a pace of its own, as in swarm testing (Groce et al., 2012).
     fn with_fewer_timeouts(
         &self,
-        all: Vec<(RunStep, SituationId)>,
+        all: Vec<(RunStep, LocalStateId)>,
         walk: (u64, u64),
         random: &mut fastrand::Rng,
-    ) -> Vec<(RunStep, SituationId)> {
+    ) -> Vec<(RunStep, LocalStateId)> {
         let mut fewer = all.clone();
         fewer.retain(|(RunStep { actor, stimulus, .. }, _)| {
             let timer = (walk, actor, self.universe.fingerprint(*actor, *stimulus));
@@ -171,8 +171,8 @@ impl<A: CheckableActor, O: Remember<A>> Walker<'_, A, O> {
 
     fn fingerprint(&mut self) {
         for (actor, id) in &self.visited {
-            let situation = self.steps.situations().get(*actor, *id);
-            self.swarmed.situations.insert(situation.fingerprint(self.universe, *actor));
+            let local_state = self.steps.local_states().get(*actor, *id);
+            self.swarmed.local_states.insert(local_state.fingerprint(self.universe, *actor));
         }
     }
 }

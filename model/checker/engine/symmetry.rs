@@ -7,8 +7,8 @@ use rustc_hash::FxHashMap;
 use stateright::actor::Actor;
 
 use super::explicit::states::{Layout, Word};
+use super::local_states::{LocalStateId, LocalStates, State};
 use super::run::LocalConfiguration;
-use super::situations::{SituationId, Situations, State};
 use super::universe::{CheckableActor, CoreId, SetId, Universe};
 
 /// Applies permutations of actors to states, storages and messages. The argument `places` contains the new place of
@@ -61,15 +61,15 @@ impl<'s, A: CheckableActor> Group<'s, A> {
         universe: &mut Universe<A>,
         element: usize,
         actor: usize,
-        situation: &LocalConfiguration,
+        local_state: &LocalConfiguration,
     ) -> LocalConfiguration {
         let Element { places, cores, sets } = &mut self.elements[element];
         let symmetry = self.symmetry;
         let core = *cores
-            .entry((actor, situation.core))
-            .or_insert_with(|| universe.core_image(actor, situation.core, places, symmetry));
-        let mut sent = situation.sent.clone();
-        for (to, set) in situation.sent.iter().enumerate() {
+            .entry((actor, local_state.core))
+            .or_insert_with(|| universe.core_image(actor, local_state.core, places, symmetry));
+        let mut sent = local_state.sent.clone();
+        for (to, set) in local_state.sent.iter().enumerate() {
             let image = sets.entry(*set);
             sent[places[to]] = *image.or_insert_with(|| universe.set_image(*set, places, symmetry));
         }
@@ -80,7 +80,7 @@ impl<'s, A: CheckableActor> Group<'s, A> {
 /// A permutation of actors, with the new place of each actor and the images of the actor's local configurations.
 struct Way {
     places: Vec<usize>,
-    images: Vec<Vec<SituationId>>,
+    images: Vec<Vec<LocalStateId>>,
 }
 
 /// All permutations of the group except the identity.
@@ -101,17 +101,17 @@ impl Images {
     pub(super) fn complete<A: CheckableActor>(
         &mut self,
         universe: &mut Universe<A>,
-        situations: &mut Situations,
+        local_states: &mut LocalStates,
         group: &mut Group<'_, A>,
     ) {
         loop {
             let mut new = false;
             for (element, way) in (1..).zip(&mut self.0) {
                 for (actor, images) in way.images.iter_mut().enumerate() {
-                    for id in images.len()..situations.len(actor) {
-                        let situation = situations.get(actor, id as SituationId).clone();
-                        let image = group.image(universe, element, actor, &situation);
-                        images.push(situations.number(universe, way.places[actor], image));
+                    for id in images.len()..local_states.len(actor) {
+                        let local_state = local_states.get(actor, id as LocalStateId).clone();
+                        let image = group.image(universe, element, actor, &local_state);
+                        images.push(local_states.number(universe, way.places[actor], image));
                         new = true;
                     }
                 }
@@ -142,7 +142,7 @@ impl Images {
 
     /// Returns the lowest image of a state that is given as a list of ids, not as a machine word. The lowest list of
     /// ids and the lowest machine word may belong to different images.
-    pub(super) fn lowest_state(&self, state: &[SituationId]) -> Vec<SituationId> {
+    pub(super) fn lowest_state(&self, state: &[LocalStateId]) -> Vec<LocalStateId> {
         let mut lowest = state.to_vec();
         let mut image = state.to_vec();
         for way in &self.0 {
@@ -171,7 +171,7 @@ impl Images {
 }
 
 impl Way {
-    fn apply(&self, state: &[SituationId], image: &mut [SituationId]) {
+    fn apply(&self, state: &[LocalStateId], image: &mut [LocalStateId]) {
         for (actor, id) in state.iter().enumerate() {
             image[self.places[actor]] = self.images[actor][*id as usize];
         }

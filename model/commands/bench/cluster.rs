@@ -14,7 +14,7 @@ use crate::model::commands::output_file::NewFile;
 use crate::model::lab::bench::{Bench, Report, run as measure};
 use crate::model::lab::processes::ExperimentError;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Measure clusters on this machine: puts per second, latencies, and the cost of a put.
 ///
@@ -170,7 +170,7 @@ fn benches(args: &Args) -> Vec<Bench> {
                     value: usize::from(value),
                     keys: KEYS,
                     rate: args.rate,
-                    patience: PATIENCE,
+                    patience: TIMEOUT,
                 };
                 all.push(Bench { load, members, data: data.clone() });
             }
@@ -294,5 +294,5 @@ fn draw(clusters: &[Report]) -> Result<String, Box<dyn std::error::Error>> {
             ],
         },
     ];
-    plot(&panels, 2, (480, 310), &label)
+    plot(&panels, 2, 480, 310, &label)
 }

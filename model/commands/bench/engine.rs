@@ -177,5 +177,5 @@ fn draw(engine: &[Measured]) -> Result<String, Box<dyn std::error::Error>> {
             .into(),
     });
     let panels: Vec<Panel<'_>> = states.chain(seconds).collect();
-    plot(&panels, dimensions.len(), (260, 310), &u32::to_string)
+    plot(&panels, dimensions.len(), 260, 310, &u32::to_string)
 }

@@ -21,7 +21,8 @@ pub(super) struct Panel<'a> {
 pub(super) fn plot(
     panels: &[Panel<'_>],
     columns: usize,
-    (width, height): (u32, u32),
+    width: u32,
+    height: u32,
     name: &dyn Fn(&u32) -> String,
 ) -> Result<String, Box<dyn Error>> {
     let rows = panels.len().div_ceil(columns.max(1));

@@ -101,7 +101,7 @@ pub struct Report {
 }
 
 /// The time without an answer after which a cluster counts as stuck.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// The minimum number of commands that the cluster must acknowledge between two rounds.
 const BETWEEN: usize = 20;
 
@@ -147,8 +147,8 @@ impl Chaos {
 
     /// Runs the experiment like [`run`](Chaos::run), but also calls a judge that the caller provides. The judge is
     /// called after each round with the number of completed rounds, and with `None` after all members have ended. If
-    /// the judge finds a problem, the judge returns a description of the problem. The judge may propose commands through
-    /// clients of its own.
+    /// the judge finds a problem, the judge returns a description of the problem. The judge may propose commands
+    /// through clients of its own.
     pub fn run_with(
         &self,
         program: Program,
@@ -158,8 +158,8 @@ impl Chaos {
         self.run_among(program, workload, judge, true)
     }
 
-    /// Runs the experiment with a judge that proposes no commands. Then each command in the logs must come from a client
-    /// of the experiment.
+    /// Runs the experiment with a judge that proposes no commands. Then each command in the logs must come from a
+    /// client of the experiment.
     pub(crate) fn run_alone(
         &self,
         program: Program,
@@ -197,8 +197,7 @@ impl Chaos {
             }
         }
         let (folder, config) = (scratch.path().to_owned(), experiment.cluster.config().clone());
-        let mut report =
-            experiment.conclude((workload, has_others), (self.seed, problem, folder))?;
+        let mut report = experiment.conclude(workload, has_others, self.seed, problem, folder)?;
         report.problem = report.problem.or_else(|| judge(None, &config));
         if !report.holds() {
             scratch.keep();
@@ -271,7 +270,7 @@ impl Experiment {
     /// something goes wrong in the round.
     fn round(&mut self, round: &Round) -> Result<Option<String>, ExperimentError> {
         if !self.answers(BETWEEN, |_| true) {
-            return Ok(Some(format!("no {BETWEEN} answers within {PATIENCE:?}")));
+            return Ok(Some(format!("no {BETWEEN} answers within {TIMEOUT:?}")));
         }
         let primary = self.status_client.primary(Duration::from_secs(1))?;
         let mut kills = round.kills.clone();
@@ -321,7 +320,7 @@ impl Experiment {
             copy(&data, &self.cluster.folder().join("older")).map_err(copied())?;
             let age = self.entries(victim);
             self.cluster.start(victim)?;
-            let deadline = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + TIMEOUT;
             while self.entries(victim) < age + OLDER {
                 if Instant::now() >= deadline {
                     return Ok(Some(format!("{victim} does not vote any more")));
@@ -350,7 +349,7 @@ impl Experiment {
         }
         let said = self.cluster.log(victim).len();
         self.cluster.start_by(victim, name, mistake == Mistake::MadeAnew)?;
-        let refused = self.cluster.ends(victim, PATIENCE)?;
+        let refused = self.cluster.ends(victim, TIMEOUT)?;
         let words = self.cluster.log(victim).split_off(said);
         self.cluster.kill(victim)?;
         replace(&aside, &data).and_then(|()| fs::remove_dir_all(&aside)).map_err(copied())?;
@@ -401,7 +400,7 @@ impl Experiment {
         if count > 1 {
             while self.load.acknowledged.try_recv().is_ok() {}
         }
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let mut left = count;
         while left > 0 {
             match self.load.acknowledged.recv_deadline(deadline) {
@@ -415,17 +414,20 @@ impl Experiment {
     /// Stops the clients, waits until all leaders have the whole log, and judges the answers.
     fn conclude(
         self,
-        (workload, has_others): (&impl Workload, bool),
-        (seed, problem, folder): (u64, Option<String>, PathBuf),
+        workload: &impl Workload,
+        has_others: bool,
+        seed: u64,
+        problem: Option<String>,
+        folder: PathBuf,
     ) -> Result<Report, ExperimentError> {
         let Experiment { mut cluster, status_client, log_reader, load, tally, .. } = self;
         let asked = load.finish()?;
-        let level = status_client.wait_until_level(PATIENCE)?;
+        let level = status_client.wait_until_level(TIMEOUT)?;
         let leaders = status_client.members().iter().filter(|asked| asked.part == RoleKind::Leader);
         let told: Result<Vec<_>, StatusError> =
-            leaders.map(|leader| status_client.history(leader, PATIENCE)).collect();
+            leaders.map(|leader| status_client.history(leader, TIMEOUT)).collect();
         let silent =
-            status_client.status(PATIENCE / 4)?.iter().filter(|status| status.is_none()).count();
+            status_client.status(TIMEOUT / 4)?.iter().filter(|status| status.is_none()).count();
         let ended = cluster.first_end()?;
         drop(cluster);
         let unread = told.as_ref().err().map(ToString::to_string);

@@ -190,7 +190,7 @@ fn found<'a>(
 /// The pause of a client after each answer, which keeps the log of a long experiment short.
 const REST: Duration = Duration::from_millis(1);
 /// If a request gets no answer for this long, its outcome counts as unknown.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Acknowledged {
@@ -281,8 +281,8 @@ impl<W: Workload> Worker<W> {
         let command = self.workload.command(self.number, number, &mut draw);
         let (since, asked) = (Instant::now(), self.now());
         let outcome = match self.workload.is_read(&command) {
-            true => self.client.read(&command, PATIENCE)?,
-            false => self.client.propose(&command, PATIENCE)?,
+            true => self.client.read(&command, TIMEOUT)?,
+            false => self.client.propose(&command, TIMEOUT)?,
         };
         let answered = self.now();
         if let Outcome::Done(done) = &outcome {

@@ -2,11 +2,11 @@
 
 use super::{BASIC, REDUCED, SYSTEM, campaigner};
 use crate::model::paxos::system::{Bounds, LeaderBounds, System};
-use crate::paxos::Switch::{Announcements, Audits, DistinguishedLearner, Nacks, Upkeep};
+use crate::paxos::Switch::{AcceptorRepair, Audits, BroadcastCommits, DistinguishedLearner, Nacks};
 use crate::paxos::{Quorums, Timer};
 
 const AUDITED: Bounds = Bounds {
-    reductions: BASIC.with(&[DistinguishedLearner, Upkeep, Audits]).without(&[Nacks]),
+    reductions: BASIC.with(&[DistinguishedLearner, AcceptorRepair, Audits]).without(&[Nacks]),
     ..REDUCED
 };
 
@@ -37,7 +37,7 @@ pub(super) static AUDIT: [System; 2] = [
         bounds: Bounds {
             leaders: &[beating(&[1, 2], 1), campaigner(&[2, 3], 1), beating(&[1, 2, 3], 0)],
             page: 1,
-            reductions: AUDITED.reductions.with(&[Announcements]),
+            reductions: AUDITED.reductions.with(&[BroadcastCommits]),
             ..AUDITED
         },
         also: &["a command is chosen", RIGHT],

@@ -3,12 +3,12 @@
 use super::reads::{FRESH, NO_LOGS, ONE_LEARNS, RIVALS};
 use super::{ALONE, BASIC, NO_CLIENTS, REDUCED, SYSTEM, campaigner};
 use crate::model::paxos::system::{Bounds, LeaderBounds, LeftOut, System};
-use crate::paxos::Switch::{Candidacies, DistinguishedLearner, QuorumChecks, Upkeep};
+use crate::paxos::Switch::{AcceptorRepair, Candidacies, DistinguishedLearner, QuorumChecks};
 use crate::paxos::{Quorums, Start, Timer};
 
 const CHECKED: Bounds = Bounds {
     patience: 0,
-    reductions: BASIC.with(&[DistinguishedLearner, Candidacies, Upkeep, QuorumChecks]),
+    reductions: BASIC.with(&[DistinguishedLearner, Candidacies, AcceptorRepair, QuorumChecks]),
     ..REDUCED
 };
 

@@ -22,8 +22,8 @@ mod reads;
 pub use self::protocol::LARGEST;
 use super::system::{Bounds, ClientBounds, Crashes, Effort, LeaderBounds, LeftOut, System};
 use crate::paxos::Switch::{
-    Announcements, Audits, Blocks, Candidacies, DistinguishedLearner, Gathering, Nacks,
-    QuorumChecks, Upkeep,
+    AcceptorRepair, Audits, Batching, Blocks, BroadcastCommits, Candidacies, DistinguishedLearner,
+    Nacks, QuorumChecks,
 };
 use crate::paxos::limits::MOST_READS;
 use crate::paxos::{LeaderId, Quorums, Reductions, Start, Timer};
@@ -101,10 +101,10 @@ pub(crate) const BASE: Bounds = Bounds {
 /// Paxos with refusals, in which all leaders learn from the votes.
 pub(crate) const BASIC: Reductions = Reductions::NONE.without(&[
     DistinguishedLearner,
-    Announcements,
+    BroadcastCommits,
     Candidacies,
-    Upkeep,
-    Gathering,
+    AcceptorRepair,
+    Batching,
     Blocks,
     QuorumChecks,
     Audits,

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::model::paxos::system::{Bounds, ClientBounds, Crashes, Effort, LeaderBounds, System};
 use crate::paxos::Switch::{
-    Announcements, Blocks, Candidacies, DistinguishedLearner, Gathering, Nacks, Upkeep,
+    AcceptorRepair, Batching, Blocks, BroadcastCommits, Candidacies, DistinguishedLearner, Nacks,
 };
 use crate::paxos::{LeaderId, Quorums, Start, Timer};
 
@@ -639,7 +639,7 @@ pub(super) static UPKEEP: [System; 14] = [
         about: "acceptors pass heartbeats on, and are asked to vote for what was chosen without them",
         bounds: Bounds {
             leaders: &[elector(&[1, 2, 3], 1), elector(&[1, 2, 3], 1)],
-            reductions: BASIC.with(&[DistinguishedLearner, Upkeep]),
+            reductions: BASIC.with(&[DistinguishedLearner, AcceptorRepair]),
             ..REDUCED
         },
         also: &["a command is chosen", "an acceptor makes up for a vote"],
@@ -652,7 +652,7 @@ pub(super) static UPKEEP: [System; 14] = [
         bounds: Bounds {
             leaders: &[elector(&[1, 2], 1), campaigner(&[2, 3], 1)],
             page: 1,
-            reductions: BASIC.with(&[DistinguishedLearner, Upkeep, Announcements]),
+            reductions: BASIC.with(&[DistinguishedLearner, AcceptorRepair, BroadcastCommits]),
             ..REDUCED
         },
         also: &["a command is chosen", "two primaries at once"],
@@ -666,7 +666,7 @@ pub(super) static UPKEEP: [System; 14] = [
             leaders: &[elector(&[1, 2], 1), elector(&[1, 2], 0)],
             acceptors: 2,
             quorums: &Quorums::Sizes { phase1: 2, phase2: 1 },
-            reductions: BASIC.with(&[Upkeep]).without(&[Nacks]),
+            reductions: BASIC.with(&[AcceptorRepair]).without(&[Nacks]),
             ..REDUCED
         },
         also: &["a command is chosen", "an acceptor makes up for a vote"],
@@ -701,7 +701,7 @@ pub(super) static UPKEEP: [System; 14] = [
             acceptors: 1,
             instances: 3,
             clients: &[ClientBounds { commands: 2, at_once: 2, ..CLIENT }],
-            reductions: BASIC.with(&[Gathering]),
+            reductions: BASIC.with(&[Batching]),
             ..REDUCED
         },
         also: &["a command is chosen", "a request is answered"],
@@ -720,7 +720,7 @@ pub(super) static UPKEEP: [System; 14] = [
             acceptors: 1,
             instances: 3,
             clients: &[ClientBounds { commands: 2, at_once: 2, ..CLIENT }],
-            reductions: BASIC.with(&[DistinguishedLearner, Announcements, Gathering, Blocks]),
+            reductions: BASIC.with(&[DistinguishedLearner, BroadcastCommits, Batching, Blocks]),
             ..REDUCED
         },
         also: &["a command is chosen", "a request is answered"],
@@ -735,7 +735,7 @@ pub(super) static UPKEEP: [System; 14] = [
             leaders: &[elector(&[1, 2, 3], 2), elector(&[1, 2, 3], 1)],
             instances: 2,
             page: 1,
-            reductions: BASIC.with(&[DistinguishedLearner, Announcements]).without(&[Nacks]),
+            reductions: BASIC.with(&[DistinguishedLearner, BroadcastCommits]).without(&[Nacks]),
             ..REDUCED
         },
         also: &["a command is chosen", "two primaries at once", "a primary steps down"],
@@ -748,7 +748,7 @@ pub(super) static UPKEEP: [System; 14] = [
         bounds: Bounds {
             leaders: &[campaigner(&[1, 2, 3], 1), campaigner(&[1, 2, 3], 1), campaigner(&[], 0)],
             page: 1,
-            reductions: BASIC.with(&[DistinguishedLearner, Announcements]).without(&[Nacks]),
+            reductions: BASIC.with(&[DistinguishedLearner, BroadcastCommits]).without(&[Nacks]),
             ..REDUCED
         },
         also: &["a command is chosen"],

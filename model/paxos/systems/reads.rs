@@ -4,7 +4,7 @@ use super::{
     BASIC, CLIENT, NO_CLIENTS, NONE_FINAL, NONE_OVER, NONE_TRUE, REDUCED, SYSTEM, campaigner,
 };
 use crate::model::paxos::system::{Bounds, ClientBounds, Close, Crashes, Epochs, LeftOut, System};
-use crate::paxos::Switch::{DistinguishedLearner, Gathering, Nacks};
+use crate::paxos::Switch::{Batching, DistinguishedLearner, Nacks};
 use crate::paxos::{Quorums, Timer};
 
 pub(super) const FRESH: &str = "reads see all that was applied";
@@ -99,7 +99,7 @@ pub(super) static READS: [System; 7] = [
             clients: &[READER, READER],
             waiting_reads: 2,
             polls: 2,
-            reductions: RIVALS.reductions.with(&[Gathering]),
+            reductions: RIVALS.reductions.with(&[Batching]),
             ..RIVALS
         },
         also: &[FRESH, CHOSEN],

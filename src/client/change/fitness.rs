@@ -2,15 +2,15 @@
 //! change names, and whether that role has room for the state.
 
 use crate::client::census::Census;
-use crate::membership::Post;
+use crate::membership::MemberRole;
 use crate::membership::party::Party;
-use crate::wire::greeting::Greeting;
+use crate::wire::gossip::GossipMessage;
 use crate::wire::trial::{Findings, Room, Trial};
 
 /// A leader has a snapshot that it has fetched on disk while it writes its own.
 const SNAPSHOTS: u64 = 2;
 
-fn findings(answer: &Greeting) -> Option<&Findings> {
+fn findings(answer: &GossipMessage) -> Option<&Findings> {
     match &answer.trial {
         Some(Trial::Found(findings)) => Some(findings),
         _ => None,
@@ -20,17 +20,17 @@ fn findings(answer: &Greeting) -> Option<&Findings> {
 /// The roles of other members that answer, with their findings. Roles of 0.1.2 have none.
 fn others<'c>(
     census: &'c Census,
-    new: &'c Post,
-) -> impl Iterator<Item = (&'c Post, Option<&'c Findings>)> {
-    let others = census.membership.active().filter(|post| post.member != new.member);
-    others.filter_map(|post| Some((post, findings(census.of(post)?))))
+    new: &'c MemberRole,
+) -> impl Iterator<Item = (&'c MemberRole, Option<&'c Findings>)> {
+    let others = census.membership.active().filter(|role| role.member != new.member);
+    others.filter_map(|role| Some((role, findings(census.of(role)?))))
 }
 
 /// Names a role whose probes do not arrive at this one.
-pub(super) fn unreached(census: &Census, new: &Post) -> Option<String> {
+pub(super) fn unreached(census: &Census, new: &MemberRole) -> Option<String> {
     let own = findings(census.of(new)?)?;
     let is_recent = matches!(census.trial, Some(Trial::Ask { number, .. }) if number == own.number);
-    let has_arrived = |from: &Post| is_recent && own.reached_by.contains(&from.name());
+    let has_arrived = |from: &MemberRole| is_recent && own.reached_by.contains(&from.name());
     let (other, _) =
         others(census, new).find(|(other, findings)| findings.is_some() && !has_arrived(other))?;
     Some(format!(
@@ -46,19 +46,19 @@ pub(super) fn unreached(census: &Census, new: &Post) -> Option<String> {
 /// True if this member answers the tool, and its acceptor does not answer the primary.
 pub(super) fn is_cut_off(census: &Census, member: &str) -> bool {
     let Some(Findings { silent, .. }) = census.primary().and_then(findings) else { return false };
-    let is_silent = |post: &Post| silent.iter().any(|it| Party::Acceptor(*it) == post.party);
-    let mut own = census.membership.acceptors().filter(|post| post.member == member);
-    own.any(|post| is_silent(post) && census.of(post).is_some())
+    let is_silent = |role: &MemberRole| silent.iter().any(|it| Party::Acceptor(*it) == role.party);
+    let mut own = census.membership.acceptors().filter(|role| role.member == member);
+    own.any(|role| is_silent(role) && census.of(role).is_some())
 }
 
 /// Names a member that is too old to take part in the trial of this role.
-pub(super) fn untried<'c>(census: &'c Census, new: &'c Post) -> Option<&'c str> {
+pub(super) fn untried<'c>(census: &'c Census, new: &'c MemberRole) -> Option<&'c str> {
     let mut all = others(census, new).chain([(new, census.of(new).and_then(findings))]);
-    all.find(|(_, findings)| findings.is_none()).map(|(post, _)| &*post.member)
+    all.find(|(_, findings)| findings.is_none()).map(|(role, _)| &*role.member)
 }
 
 /// Says what a new leader lacks to hold the state.
-pub(super) fn cramped(census: &Census, new: &Post) -> Option<String> {
+pub(super) fn cramped(census: &Census, new: &MemberRole) -> Option<String> {
     let (own, primary) = (findings(census.of(new)?)?, findings(census.primary()?)?);
     let lack = lack(own.room, primary.state.filter(|_| new.is_leader())?, primary.room)?;
     Some(format!("{} cannot hold the state: {lack}. Say --force if you know better", new.member))

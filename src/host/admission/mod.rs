@@ -3,19 +3,19 @@
 //!
 //! A member cannot detect by itself that its disk was lost or replaced by an older copy. After the loss of its disk,
 //! the member looks like a new member. An older copy of a journal looks like an intact journal. Each role remembers the
-//! journals of all other roles and the ages of these journals ([`Peers`]), and reports them in handshakes. A role stops
-//! before it sends any protocol message if a peer remembers a different journal for this role, or more entries than the
-//! journal has.
+//! journals of all other roles and the entry counts of these journals ([`Peers`]), and reports them in handshakes. A
+//! role stops before it sends any protocol message if a peer remembers a different journal for this role, or more
+//! entries than the journal has.
 //!
-//! Each start of a role begins a new **life**, which has a name of 128 random bits. A handshake contains the number of
-//! entries that the sender's journal had when its life began. If a peer remembers a larger number of entries from an
-//! earlier life, then entries are missing, even if the journal has since grown past that number.
+//! Each start of a role begins a new **incarnation**, which has a name of 128 random bits. A handshake contains the
+//! number of entries that the sender's journal had when its incarnation began. If a peer remembers a larger number of
+//! entries from an earlier incarnation, then entries are missing, even if the journal has since grown past that number.
 //!
 //! # When a role may take part
 //!
 //! A role takes part in the protocol only after enough roles of other members have confirmed its journal. **Without
-//! enough confirmations, the role does not take part, however long it waits.** A confirmation counts only if it names the
-//! role's current life.
+//! enough confirmations, the role does not take part, however long it waits.** A confirmation counts only if it names
+//! the role's current incarnation.
 //!
 //! - **At the first start of a role**, more than half of the roles of other members must have saved the id of its
 //!   journal, and must not remember a different journal for the new role. Any two majorities have a role in common, so
@@ -43,14 +43,14 @@
 //! # Changes of members
 //!
 //! Roles shake hands only if they know the same epoch, and forget the journals that it has replaced. A role that joins
-//! is named by the id of its journal, so it follows the rule for later starts. A founder's first start is only confirmed
-//! by founders, because later members may never have met its lost journal.
+//! is named by the id of its journal, so it follows the rule for later starts. A founder's first start is only
+//! confirmed by founders, because later members may never have met its lost journal.
 //!
 //! # Limits
 //!
-//! - Every datagram contains the age of the sender's journal. A role remembers the highest journal age that it has
-//!   received from another role, but only if the sender has sent a handshake in the same life. The role saves this age
-//!   within [`LAG`](crate::storage::journal::peers::LAG), or at an orderly stop.
+//! - Every datagram contains the entry count of the sender's journal. A role remembers the highest journal entry count
+//!   that it has received from another role, but only if the sender has sent a handshake in the same incarnation. The
+//!   role saves this entry count within [`LAG`](crate::storage::journal::peers::LAG), or at an orderly stop.
 //! - A copy that was made after the last start lacks only the entries since then. Peers that were away when these
 //!   entries were written cannot tell that they are missing. The role can take part if no peer that remembers the
 //!   missing entries answers in time. Such a peer objects when it comes back, but the messages that the role has sent
@@ -73,7 +73,7 @@ use super::stop::Stop;
 use super::view::View;
 use crate::env::rate_limit::RateLimit;
 use crate::membership::party::Party;
-use crate::membership::{Membership, Post, Stage};
+use crate::membership::{MemberRole, Membership, Stage};
 use crate::paxos::DiskId;
 use crate::storage::journal::identity::JournalId;
 use crate::storage::journal::peers::{Peers, Remembered};
@@ -92,10 +92,10 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The journal of a role, as it was when the role started.
 #[derive(Clone, Copy, Debug)]
-pub struct Opened {
+pub struct OpenedJournal {
     pub journal: JournalId,
-    /// The name of the role's new life: 128 random bits.
-    pub life: u128,
+    /// The name of the role's new incarnation: 128 random bits.
+    pub incarnation: u128,
     /// The number of entries that the journal had at the start.
     pub began: u64,
 }
@@ -103,7 +103,7 @@ pub struct Opened {
 /// Decides when a role may take part in the protocol, and whether it must stop.
 #[derive(Debug)]
 pub struct Admission {
-    own: Opened,
+    own: OpenedJournal,
     peers: Peers,
     others: BTreeMap<Party, Other>,
     /// The last epoch that the role knows.
@@ -120,7 +120,7 @@ pub struct Admission {
     sibling: Option<(String, Arc<AtomicBool>)>,
     /// The time at which the role next checks whether the journal of its sibling is confirmed.
     glances_at: Option<Instant>,
-    /// The age that a peer must remember to confirm the journal; 0 until the start has made the journal older.
+    /// The entry count that a peer must remember to confirm the journal; 0 until the start has made the journal older.
     announced: u64,
     /// True once the role takes part. Other threads read it, too.
     takes_part: Arc<AtomicBool>,
@@ -137,7 +137,8 @@ pub struct Admission {
 struct Other {
     name: String,
     disk: DiskId,
-    /// True if the other role has confirmed this role's journal in this life, and the other role's journal is intact.
+    /// True if the other role has confirmed this role's journal in this incarnation, and the other role's journal is
+    /// intact.
     confirmed: bool,
     heard: Heard,
     /// The name of the other role's state machine, if it is not the state machine of this role's member.
@@ -151,9 +152,9 @@ enum Heard {
     Nothing,
     /// The other role has the remembered journal, and no entry is missing.
     Sound {
-        /// The current life of the other role.
-        life: u128,
-        /// The number of entries that its journal had when this life began.
+        /// The current incarnation of the other role.
+        incarnation: u128,
+        /// The number of entries that its journal had when this incarnation began.
         began: u64,
     },
     /// The other role's journal is not the remembered one, or is an older copy of it.
@@ -161,10 +162,10 @@ enum Heard {
 }
 
 impl Other {
-    fn new(post: &Post) -> Self {
+    fn new(role: &MemberRole) -> Self {
         Other {
-            name: post.name(),
-            disk: post.disk,
+            name: role.name(),
+            disk: role.disk,
             confirmed: false,
             heard: Heard::Nothing,
             machine: None,
@@ -176,7 +177,7 @@ impl Admission {
     /// Creates the admission for the role `me`. The members in `without` will never answer.
     pub fn new(
         me: Party,
-        own: Opened,
+        own: OpenedJournal,
         peers: Peers,
         without: &BTreeSet<String>,
         now: Instant,
@@ -184,8 +185,8 @@ impl Admission {
         let founding = Membership::from(peers.cluster());
         let others = founding
             .active()
-            .filter(|post| post.party != me)
-            .map(|post| (post.party, Other::new(post)))
+            .filter(|role| role.party != me)
+            .map(|role| (role.party, Other::new(role)))
             .collect();
         let first = own.began == 0 && !peers.joined();
         let rule = Rule::new(first, me, founding, without);
@@ -218,11 +219,11 @@ impl Admission {
     /// Continues with these members, among which this role has the place `me`.
     fn follow(&mut self, me: Party, membership: &Membership, now: Instant) {
         let mut before = std::mem::take(&mut self.others);
-        for post in membership.needed().filter(|post| post.party != me) {
+        for listed in membership.needed().filter(|listed| listed.party != me) {
             let same = before
-                .remove(&post.party)
-                .filter(|it| (&it.name, it.disk) == (&post.name(), post.disk));
-            self.others.insert(post.party, same.unwrap_or_else(|| Other::new(post)));
+                .remove(&listed.party)
+                .filter(|it| (&it.name, it.disk) == (&listed.name(), listed.disk));
+            self.others.insert(listed.party, same.unwrap_or_else(|| Other::new(listed)));
         }
         if membership.epoch.number != self.epoch && !self.takes_part() {
             // The peers that know most have ignored the handshakes so far, and must get their chance to object.
@@ -233,7 +234,7 @@ impl Admission {
             self.peers.retain(|role, journal| {
                 [DiskId::FOUNDER, DiskId(journal.0)]
                     .iter()
-                    .any(|disk| membership.post(role, *disk).is_some())
+                    .any(|disk| membership.role(role, *disk).is_some())
             });
         }
         if !self.rule.first_time {
@@ -310,14 +311,14 @@ impl Admission {
         Some(format!("{name} runs the state machine {machine}, and not {}", self.peers.machine()))
     }
 
-    /// Lets the role take part if enough peers have confirmed its journal, which has this age. The decision is saved
-    /// before the call returns.
-    fn decide(&mut self, age: u64, now: Instant) -> Result<Decision, Stop> {
+    /// Lets the role take part if enough peers have confirmed its journal, which has this entry count. The decision is
+    /// saved before the call returns.
+    fn decide(&mut self, entry_count: u64, now: Instant) -> Result<Decision, Stop> {
         if self.takes_part() {
             return Ok(Decision::TakePart);
         }
         if self.marks {
-            (self.marks, self.announced, self.asks_at) = (false, age, now);
+            (self.marks, self.announced, self.asks_at) = (false, entry_count, now);
             self.others.values_mut().for_each(|other| other.confirmed = false);
         } else {
             let is_confirmed = self.silent().next().is_none();
@@ -406,19 +407,19 @@ impl Admission {
         self.others.get(&from).is_none_or(|other| other.heard != Heard::Unsound)
     }
 
-    /// The tag of this role's current life, which is in the header of each datagram that the role sends.
-    pub(super) fn life(&self) -> u32 {
-        tag(self.own.life)
+    /// The tag of this role's current incarnation, which is in the header of each datagram that the role sends.
+    pub(super) fn incarnation(&self) -> u32 {
+        tag(self.own.incarnation)
     }
 
-    /// Stores the age of another role's journal; each datagram from that role contains this age in its header. If the
-    /// sender has not sent a handshake in its current life, the age is ignored, and the next handshakes also go to the
-    /// sender.
-    fn note(&mut self, from: Party, life: u32, age: u64, now: Instant) {
+    /// Stores the entry count of another role's journal; each datagram from that role contains this entry count in its
+    /// header. If the sender has not sent a handshake in its current incarnation, the entry count is ignored, and the
+    /// next handshakes also go to the sender.
+    fn note(&mut self, from: Party, incarnation: u32, entry_count: u64, now: Instant) {
         let Some(other) = self.others.get_mut(&from) else { return };
         match other.heard {
-            Heard::Sound { life: greeted, began } if tag(greeted) == life => {
-                self.peers.note(&other.name, (greeted, began), age, now);
+            Heard::Sound { incarnation: greeted, began } if tag(greeted) == incarnation => {
+                self.peers.note(&other.name, (greeted, began), entry_count, now);
             }
             Heard::Sound { .. } => other.confirmed = false,
             Heard::Nothing | Heard::Unsound => {}
@@ -445,12 +446,12 @@ impl Admission {
         other.into_iter().for_each(|other| other.confirmed = false);
     }
 
-    /// Handles a handshake from another role, whose journal has this age. Returns the answer, if any. An error means
-    /// that this role must stop.
+    /// Handles a handshake from another role, whose journal has this entry count. Returns the answer, if any. An error
+    /// means that this role must stop.
     fn hear(
         &mut self,
         from: Party,
-        age: u64,
+        entry_count: u64,
         handshake: &Handshake,
         now: Instant,
     ) -> Result<Answer, Stop> {
@@ -465,33 +466,35 @@ impl Admission {
             if known.journal != self.own.journal {
                 return Err(Stop::Lost { role, peer });
             }
-            if known.life != self.own.life && known.age > self.own.began {
-                let (remembered, found) = (known.age, self.own.began);
+            if known.incarnation != self.own.incarnation && known.entry_count > self.own.began {
+                let (remembered, found) = (known.entry_count, self.own.began);
                 return Err(Stop::WentBack { role, peer, remembered, found });
             }
         }
         if !counts {
             return Ok(Answer::Nothing);
         }
-        let Handshake { journal, life, began, .. } = *handshake;
-        let known = self.peers.remember(&peer, Remembered { journal, life, age });
+        let Handshake { journal, incarnation, began, .. } = *handshake;
+        let known = self.peers.remember(&peer, Remembered { journal, incarnation, entry_count });
         let known = known.map_err(Stop::Journal)?;
-        let sound = known.journal == journal && (known.life == life || began >= known.age);
+        let sound = known.journal == journal
+            && (known.incarnation == incarnation || began >= known.entry_count);
         if sound {
-            self.peers.note(&peer, (life, began), age, now);
+            self.peers.note(&peer, (incarnation, began), entry_count, now);
         } else if self.warnings.allows(now) {
             tracing::warn!(
                 "{peer} has journal {journal}, of {began} entries when it started, and is known to have \
                  {} of {}: its disk is lost or is an older copy; nothing that it says is believed",
                 known.journal,
-                known.age,
+                known.entry_count,
             );
         }
         other.machine = None;
-        other.heard = if sound { Heard::Sound { life, began } } else { Heard::Unsound };
-        // A handshake that names an earlier life may be late, and the peer may know more by now.
-        let is_fresh = |known: &Remembered| known.life == self.own.life;
-        let knows = handshake.remembers.filter(is_fresh).is_some_and(|it| it.age >= self.announced);
+        other.heard = if sound { Heard::Sound { incarnation, began } } else { Heard::Unsound };
+        // A handshake that names an earlier incarnation may be late, and the peer may know more by now.
+        let is_fresh = |known: &Remembered| known.incarnation == self.own.incarnation;
+        let knows =
+            handshake.remembers.filter(is_fresh).is_some_and(|it| it.entry_count >= self.announced);
         other.confirmed = sound && (other.confirmed || knows);
         let confirmed = other.confirmed;
         // A role must learn that its journal is refused, even if the role expects no answer.
@@ -511,8 +514,15 @@ impl Admission {
     }
 
     fn handshake(&self, to: &str, asks: bool) -> Handshake {
-        let Opened { journal, life, began } = self.own;
-        Handshake { epoch: self.epoch, journal, life, began, remembers: self.peers.of(to), asks }
+        let OpenedJournal { journal, incarnation, began } = self.own;
+        Handshake {
+            epoch: self.epoch,
+            journal,
+            incarnation,
+            began,
+            remembers: self.peers.of(to),
+            asks,
+        }
     }
 }
 
@@ -527,22 +537,22 @@ impl Admission {
         stage.is_some()
     }
 
-    /// Notes the age in a header. Returns false if the sender's journal is lost, or is an older copy.
+    /// Notes the entry count in a header. Returns false if the sender's journal is lost, or is an older copy.
     pub(super) fn trusts(&mut self, header: &Header, view: View<'_>) -> bool {
         self.look_at_members(view);
-        self.note(header.from, header.life, header.age, view.now);
+        self.note(header.from, header.incarnation, header.entry_count, view.now);
         self.is_sound(header.from)
     }
 
     pub(super) fn on_handshake(
         &mut self,
-        &Header { from, age, .. }: &Header,
+        &Header { from, entry_count, .. }: &Header,
         handshake: &Handshake,
         view: View<'_>,
         out: &mut Outbox,
     ) -> Result<(), Stop> {
         let answer = match self.look_at_members(view) {
-            true => self.hear(from, age, handshake, view.now)?,
+            true => self.hear(from, entry_count, handshake, view.now)?,
             false => Answer::Rejected,
         };
         match (answer, from.id()) {
@@ -553,10 +563,11 @@ impl Admission {
         Ok(())
     }
 
-    /// Sends the handshakes that are due, and returns true if the role takes part. `age` is that of its journal.
+    /// Sends the handshakes that are due, and returns true if the role takes part. `entry_count` is that of its
+    /// journal.
     pub(super) fn poll(
         &mut self,
-        age: u64,
+        entry_count: u64,
         view: View<'_>,
         out: &mut Outbox,
     ) -> Result<bool, Stop> {
@@ -573,7 +584,7 @@ impl Admission {
                 Err(_) => {}
             }
         }
-        let decision = self.decide(age, view.now)?;
+        let decision = self.decide(entry_count, view.now)?;
         out.marks_start = decision == Decision::MarkStart;
         for (to, handshake) in if out.marks_start { Vec::new() } else { self.due(view.now) } {
             to.id().into_iter().for_each(|to| out.send(to, Parcel::Handshake(handshake.clone())));
@@ -585,7 +596,8 @@ impl Admission {
         view.me.since.and(self.due_at())
     }
 
-    /// Saves the ages of the peers' journals. After an orderly stop, this role thus detects any older copy of them.
+    /// Saves the entry counts of the peers' journals. After an orderly stop, this role thus detects any older copy of
+    /// them.
     pub(super) fn on_stop(&mut self) {
         if let Err(error) = self.peers.save_now() {
             tracing::warn!("{UNSAVED}: {error}");
@@ -595,9 +607,10 @@ impl Admission {
 
 const UNSAVED: &str = "cannot save how old the others' journals are";
 
-/// The bits of a life's name that every header contains, which are enough to distinguish two lives of a role.
-fn tag(life: u128) -> u32 {
-    life as u32
+/// The bits of an incarnation's name that every header contains, which are enough to distinguish two incarnations of a
+/// role.
+fn tag(incarnation: u128) -> u32 {
+    incarnation as u32
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -638,7 +651,7 @@ impl Rule {
         membership: Membership,
         without: &BTreeSet<String>,
     ) -> Self {
-        let own = membership.needed().find(|post| post.party == me).map(|post| post.member.clone());
+        let own = membership.needed().find(|role| role.party == me).map(|role| role.member.clone());
         Rule { first_time, membership, own, excused: without.clone() }
     }
 
@@ -654,24 +667,29 @@ impl Rule {
 
     /// The roles that have not confirmed the journal; empty if enough roles have confirmed.
     fn missing(&self, confirmed: impl Fn(Party) -> bool) -> Vec<Party> {
-        let (own, mut others): (Vec<&Post>, Vec<&Post>) =
-            self.membership.active().partition(|post| Some(&post.member) == self.own.as_ref());
-        others.retain(|post| !self.excused.contains(&post.member));
-        let silent: Vec<&Post> =
-            others.iter().copied().filter(|post| !confirmed(post.party)).collect();
+        let (own, mut others): (Vec<&MemberRole>, Vec<&MemberRole>) =
+            self.membership.active().partition(|role| Some(&role.member) == self.own.as_ref());
+        others.retain(|role| !self.excused.contains(&role.member));
+        let silent: Vec<&MemberRole> =
+            others.iter().copied().filter(|role| !confirmed(role.party)).collect();
         let enough = match self.first_time {
             true => 2 * silent.len() < others.len(),
             false => self.is_enough_again(&own, &others, &silent),
         };
-        silent.iter().filter(|_| !enough).map(|post| post.party).collect()
+        silent.iter().filter(|_| !enough).map(|role| role.party).collect()
     }
 
     /// Decides whether a role that has run before has enough answers.
-    fn is_enough_again(&self, own: &[&Post], others: &[&Post], silent: &[&Post]) -> bool {
-        let is_whole = |post: &&Post| silent.iter().all(|it| it.member != post.member);
-        let answered: Vec<&Post> = others.iter().copied().filter(is_whole).collect();
-        let leaders = |posts: &[&Post]| posts.iter().filter(|post| post.is_leader()).count();
-        let acceptors = |posts: &[&Post]| posts.len() - leaders(posts);
+    fn is_enough_again(
+        &self,
+        own: &[&MemberRole],
+        others: &[&MemberRole],
+        silent: &[&MemberRole],
+    ) -> bool {
+        let is_whole = |role: &&MemberRole| silent.iter().all(|it| it.member != role.member);
+        let answered: Vec<&MemberRole> = others.iter().copied().filter(is_whole).collect();
+        let leaders = |roles: &[&MemberRole]| roles.iter().filter(|role| role.is_leader()).count();
+        let acceptors = |roles: &[&MemberRole]| roles.len() - leaders(roles);
         let (phase1, phase2) = self.membership.sizes();
         let beside = phase1.min(phase2).saturating_sub(acceptors(own));
         let alone = phase1.max(phase2) <= 1 && leaders(own) > 0 && acceptors(own) > 0;

@@ -1,8 +1,8 @@
 //! Admission together with a change of members, as a system whose states are all visited.
 //!
-//! Three founders, which may have met before, run the real [`Admission`] on a network that loses, repeats and reorders. Each learns of
-//! the next epoch at any time, or never. The third founder restarts: from its disk, with new journals, or from an older
-//! copy. Only the links of this founder carry handshakes.
+//! Three founders, which may have met before, run the real [`Admission`] on a network that loses, repeats and reorders.
+//! Each learns of the next epoch at any time, or never. The third founder restarts: from its disk, with new journals,
+//! or from an older copy. Only the links of this founder carry handshakes.
 
 use std::borrow::Cow;
 use std::hash::{Hash, Hasher};
@@ -17,7 +17,7 @@ use crate::model::checker::engine::observe::{Judged, Observer};
 use crate::model::checker::engine::universe::{Faults, Universe};
 use crate::model::simulation::disk::Disk;
 use crate::paxos::AcceptorId;
-use crate::storage::journal::identity::Identity;
+use crate::storage::journal::identity::Label;
 use crate::tests::common::identity_of;
 use crate::tests::hosted::exhaust;
 
@@ -40,7 +40,7 @@ enum Event {
     StartFromCopy,
 }
 
-/// A handshake, with the age of its sender's journal.
+/// A handshake, with the entry count of its sender's journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Datagram(u64, Handshake);
 
@@ -104,9 +104,9 @@ enum Sign {
 struct Running {
     admission: Admission,
     disk: Disk,
-    age: u64,
+    entry_count: u64,
     lives: u128,
-    /// The disk, the age and the epoch before the last start.
+    /// The disk, the entry count and the epoch before the last start.
     copy: Option<(Disk, u64, u32)>,
     /// True once all members of the copy's epoch have heard of the last start.
     is_known: bool,
@@ -119,11 +119,20 @@ impl Role {
         self.parties[self.actor]
     }
 
-    fn start(&self, (disk, age, epoch): (Disk, u64, u32), journal: u128, lives: u128) -> Running {
+    fn start(
+        &self,
+        (disk, entry_count, epoch): (Disk, u64, u32),
+        journal: u128,
+        lives: u128,
+    ) -> Running {
         let member = self.cluster.role_name(self.party());
-        let identity = Identity { cluster: ClusterIdentity::clone(&self.cluster), member };
+        let identity = Label { cluster: ClusterIdentity::clone(&self.cluster), member };
         let peers = Peers::open(Box::new(disk.clone()), &identity).unwrap();
-        let opened = Opened { journal: JournalId(journal), life: 10 * journal + lives, began: age };
+        let opened = OpenedJournal {
+            journal: JournalId(journal),
+            incarnation: 10 * journal + lives,
+            began: entry_count,
+        };
         let mut admission = Admission::new(self.party(), opened, peers, &BTreeSet::new(), *NOW);
         if self.actor == JOINS {
             admission = admission.joining();
@@ -132,7 +141,7 @@ impl Role {
             admission.follow(self.party(), &self.next, *NOW);
         }
         let (is_known, is_wrong, is_refused) = Default::default();
-        Running { admission, disk, age, lives, copy: None, is_known, is_wrong, is_refused }
+        Running { admission, disk, entry_count, lives, copy: None, is_known, is_wrong, is_refused }
     }
 
     /// Handles one input as a host does, and returns the handshakes to send.
@@ -142,15 +151,15 @@ impl Role {
         // The replaced disk ends when it learns of the epoch.
         if it.is_refused
             || it.is_wrong && takes_part
-            || self.next.post(it.admission.peers.member(), DiskId::FOUNDER).is_none()
+            || self.next.role(it.admission.peers.member(), DiskId::FOUNDER).is_none()
                 && self.actor != JOINS
                 && it.admission.epoch > 0
         {
             return sent;
         }
         match input {
-            Input::Heard(from, Datagram(age, handshake)) => {
-                match it.admission.hear(*from, *age, handshake, *NOW) {
+            Input::Heard(from, Datagram(entry_count, handshake)) => {
+                match it.admission.hear(*from, *entry_count, handshake, *NOW) {
                     Ok(Answer::Handshake(answer)) => sent.push((*from, answer)),
                     Ok(_) => {}
                     Err(_) => it.is_refused = true,
@@ -165,7 +174,7 @@ impl Role {
                 it.admission.peers.retain(|_, _| !self.forgets || self.actor == RESTARTS);
             }
             Input::Event(Event::Restart) if is_right && it.lives == 1 => {
-                let stored = || (it.disk.copy(), it.age, it.admission.epoch);
+                let stored = || (it.disk.copy(), it.entry_count, it.admission.epoch);
                 *it = Running { copy: Some(stored()), ..self.start(stored(), journal, 2) };
             }
             Input::Event(Event::StartAnew) if is_right && it.lives == 1 => {
@@ -182,7 +191,7 @@ impl Role {
             Input::Event(_) => {}
         }
         if !it.is_refused {
-            admit(&mut it.admission, &mut it.age, *NOW);
+            admit(&mut it.admission, &mut it.entry_count, *NOW);
         }
         it.is_known |= it.copy.as_ref().is_some_and(|(.., epoch)| *epoch == it.admission.epoch)
             && it.admission.takes_part()
@@ -195,7 +204,8 @@ impl Role {
         let (mut it, mut sent) =
             (self.start(Default::default(), self.actor as u128 + 1, 1), Vec::new());
         inputs.iter().for_each(|input| sent = self.handle(&mut it, input));
-        let Running { admission, disk, age, lives, copy, is_known, is_wrong, is_refused } = it;
+        let Running { admission, disk, entry_count, lives, copy, is_known, is_wrong, is_refused } =
+            it;
         let Admission { own, peers, others, epoch, rule, announced, .. } = &admission;
         let (takes_part, files) =
             (admission.takes_part(), |disk: &Disk| (self.actor == RESTARTS).then(|| disk.files()));
@@ -203,10 +213,19 @@ impl Role {
             self.cluster.roles().map(|(it, ..)| peers.of(&self.cluster.role_name(it))).collect();
         let contents = format!(
             "{own:?} {others:?} {known:?} {:?} {:?}",
-            (epoch, rule.first_time, announced, takes_part, age, is_known, is_wrong, is_refused),
+            (
+                epoch,
+                rule.first_time,
+                announced,
+                takes_part,
+                entry_count,
+                is_known,
+                is_wrong,
+                is_refused
+            ),
             (
                 files(&disk).filter(|_| lives == 1),
-                copy.map(|(disk, age, epoch)| (files(&disk), age, epoch))
+                copy.map(|(disk, entry_count, epoch)| (files(&disk), entry_count, epoch))
             ),
         );
         let sign = match (is_wrong, is_refused, takes_part) {
@@ -217,7 +236,7 @@ impl Role {
             (false, false, true) if lives > 1 && *epoch > 0 => Some(Sign::RestartedInNextEpoch),
             _ => None,
         };
-        let sent = sent.into_iter().map(|(to, handshake)| (to, Datagram(age, handshake)));
+        let sent = sent.into_iter().map(|(to, handshake)| (to, Datagram(entry_count, handshake)));
         (State { inputs, contents, sign }, sent.collect())
     }
 
@@ -288,7 +307,7 @@ fn roles(replaces: bool, forgets: bool) -> Vec<Role> {
     let mut next = Membership::from(&*cluster);
     next.epoch.number = 1;
     if replaces {
-        (next.posts[1].disk, next.posts[1].since) = (DiskId(JOINS as u128 + 1), 1);
+        (next.roles[1].disk, next.roles[1].since) = (DiskId(JOINS as u128 + 1), 1);
     }
     let places = [0, 1, 2].into_iter().chain(replaces.then_some(1));
     let parties: Arc<[Party]> = places.map(|place| Party::Acceptor(AcceptorId(place))).collect();

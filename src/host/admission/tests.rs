@@ -4,16 +4,16 @@ use super::*;
 use crate::compat::HostError;
 use crate::env::folder::Directory;
 use crate::env::{Random, SystemRandom};
-use crate::membership::identity::{ClusterId, ClusterIdentity, MemberRoles};
+use crate::membership::identity::{ClusterId, ClusterIdentity, Founder};
 use crate::paxos::{AcceptorId, LeaderId};
-use crate::storage::journal::identity::Identity;
+use crate::storage::journal::identity::Label;
 use crate::wire::{Header, encode_one, open};
 use proptest::prelude::*;
 use std::path::PathBuf;
 
 /// A cluster with this many members, each with a leader and an acceptor.
 fn cluster(members: usize) -> ClusterIdentity {
-    let member = |n| MemberRoles { name: format!("n{n}"), leader: true, acceptor: true };
+    let member = |n| Founder { name: format!("n{n}"), leader: true, acceptor: true };
     ClusterIdentity {
         id: ClusterId(1),
         name: "test".to_owned(),
@@ -34,17 +34,17 @@ struct Disks {
 
 struct Up {
     admission: Admission,
-    age: u64,
+    entry_count: u64,
 }
 
-/// Whether a role takes part. Its journal has this age, and grows as a host would let it.
-pub(super) fn admit(admission: &mut Admission, age: &mut u64, now: Instant) -> bool {
-    let decision = admission.decide(*age, now).unwrap();
+/// Whether a role takes part. Its journal has this entry count, and grows as a host would let it.
+pub(super) fn admit(admission: &mut Admission, entry_count: &mut u64, now: Instant) -> bool {
+    let decision = admission.decide(*entry_count, now).unwrap();
     if decision != Decision::MarkStart {
         return decision == Decision::TakePart;
     }
-    *age += 1;
-    admit(admission, age, now)
+    *entry_count += 1;
+    admit(admission, entry_count, now)
 }
 
 impl Disks {
@@ -70,15 +70,15 @@ impl Disks {
         std::fs::read(self.path(role).join("peers")).unwrap()
     }
 
-    /// Starts a role with a journal of this age.
-    fn start(&self, role: Party, journal: u128, age: u64, without: &[&str]) -> Up {
+    /// Starts a role with a journal of this entry count.
+    fn start(&self, role: Party, journal: u128, entry_count: u64, without: &[&str]) -> Up {
         let (cluster, member) = (self.cluster.clone(), self.cluster.role_name(role));
         let folder = Directory::look(&self.path(role));
-        let peers = Peers::open(Box::new(folder), &Identity { cluster, member }).unwrap();
+        let peers = Peers::open(Box::new(folder), &Label { cluster, member }).unwrap();
         let without = without.iter().map(|name| (*name).to_owned()).collect();
-        let life = SystemRandom.unique().unwrap();
-        let opened = Opened { journal: JournalId(journal), life, began: age };
-        Up { admission: Admission::new(role, opened, peers, &without, Instant::now()), age }
+        let incarnation = SystemRandom.unique().unwrap();
+        let opened = OpenedJournal { journal: JournalId(journal), incarnation, began: entry_count };
+        Up { admission: Admission::new(role, opened, peers, &without, Instant::now()), entry_count }
     }
 }
 
@@ -88,10 +88,10 @@ impl Drop for Disks {
     }
 }
 
-/// The tag of the last life in which the role `other` has sent a handshake; 0 if there is none.
-fn life_of(hearer: &Up, other: Party) -> u32 {
+/// The tag of the last incarnation in which the role `other` has sent a handshake; 0 if there is none.
+fn incarnation_of(hearer: &Up, other: Party) -> u32 {
     match hearer.admission.others[&other].heard {
-        Heard::Sound { life, .. } => tag(life),
+        Heard::Sound { incarnation, .. } => tag(incarnation),
         _ => 0,
     }
 }
@@ -117,9 +117,9 @@ fn meet(from: Party, up: &mut Roles) -> Result<(), Stop> {
     let due = up.get_mut(&from).unwrap().admission.due(now);
     let mut said: Vec<_> = due.into_iter().map(|(to, it)| (from, to, it)).collect();
     while let Some((from, to, handshake)) = said.pop() {
-        let age = up[&from].age;
+        let entry_count = up[&from].entry_count;
         let Some(hearer) = up.get_mut(&to) else { continue };
-        match hearer.admission.hear(from, age, &handshake, now)? {
+        match hearer.admission.hear(from, entry_count, &handshake, now)? {
             Answer::Handshake(answer) => said.push((to, from, answer)),
             Answer::Nothing => {}
             Answer::Rejected => panic!("{handshake:?} was rejected"),
@@ -129,8 +129,8 @@ fn meet(from: Party, up: &mut Roles) -> Result<(), Stop> {
 }
 
 fn takes_part(up: &mut Roles, role: Party) -> bool {
-    let Up { admission, age } = up.get_mut(&role).unwrap();
-    admit(admission, age, later())
+    let Up { admission, entry_count } = up.get_mut(&role).unwrap();
+    admit(admission, entry_count, later())
 }
 
 /// Starts all roles of these members with empty journals, and exchanges their handshakes.
@@ -227,8 +227,8 @@ fn has_run(name: &str) -> Disks {
     }
     for (role, other) in &mut up {
         if *role != acceptor(1) {
-            let life = life_of(other, acceptor(1));
-            other.admission.note(acceptor(1), life, 100, later());
+            let incarnation = incarnation_of(other, acceptor(1));
+            other.admission.note(acceptor(1), incarnation, 100, later());
             other.admission.peers.save_now().unwrap();
         }
     }
@@ -252,12 +252,14 @@ fn a_later_start_needs_a_quorum() {
     assert!(takes_part(&mut up, acceptor(1)));
 }
 
-/// Starts both roles of n1 with journals of these ages. Returns how their handshakes end.
-fn restart_n1(disks: &Disks, up: &mut Roles, ages: [u64; 2]) -> [Result<bool, Stop>; 2] {
+/// Starts both roles of n1 with journals of these entry counts. Returns how their handshakes end.
+fn restart_n1(disks: &Disks, up: &mut Roles, entry_counts: [u64; 2]) -> [Result<bool, Stop>; 2] {
     let roles = [leader(1), acceptor(1)];
     // The roles of a copy agree with each other, so only other members can object.
-    let mut both =
-        [disks.start(roles[0], 1, ages[0], &[]), disks.start(roles[1], FIRST, ages[1], &[])];
+    let mut both = [
+        disks.start(roles[0], 1, entry_counts[0], &[]),
+        disks.start(roles[1], FIRST, entry_counts[1], &[]),
+    ];
     Admission::together(both.iter_mut().map(|role| &mut role.admission));
     let mut both: Roles = roles.into_iter().zip(both).collect();
     let mut turn = |role| {
@@ -307,12 +309,13 @@ fn the_right_disk_is_admitted_after_a_copy_was_refused() {
 /// journal is.
 #[test]
 fn a_role_remembered_with_another_journal_stops() {
-    for (first, age) in [(leader(2), 0), (leader(2), 7), (acceptor(1), 0), (acceptor(1), 7)] {
-        let disks = has_run(&format!("lost-{first}-{age}"));
+    for (first, entry_count) in [(leader(2), 0), (leader(2), 7), (acceptor(1), 0), (acceptor(1), 7)]
+    {
+        let disks = has_run(&format!("lost-{first}-{entry_count}"));
         disks.lose(acceptor(1));
         let mut up = Roles::from([
             (leader(2), disks.start(leader(2), 2, 0, &[])),
-            (acceptor(1), disks.start(acceptor(1), 77, age, &[])),
+            (acceptor(1), disks.start(acceptor(1), 77, entry_count, &[])),
         ]);
         let error = HostError::from(meet(first, &mut up).unwrap_err()).to_string();
         let wanted = "n1/acceptor has run before with another journal (n2/leader remembers it)";
@@ -328,19 +331,20 @@ fn a_role_remembered_with_another_journal_stops() {
 
 #[test]
 fn a_role_whose_journal_lacks_one_entry_stops() {
-    for (age, sound) in [(1, false), (99, false), (100, true), (101, true)] {
-        let disks = has_run(&format!("back-{age}"));
+    for (entry_count, sound) in [(1, false), (99, false), (100, true), (101, true)] {
+        let disks = has_run(&format!("back-{entry_count}"));
         let mut up = Roles::from([
             (leader(2), disks.start(leader(2), 2, 5, &[])),
-            (acceptor(1), disks.start(acceptor(1), FIRST, age, &[])),
+            (acceptor(1), disks.start(acceptor(1), FIRST, entry_count, &[])),
         ]);
         let met = meet(leader(2), &mut up);
         match met {
-            Ok(()) => assert!(sound, "{age}"),
+            Ok(()) => assert!(sound, "{entry_count}"),
             Err(error) => {
                 let error = HostError::from(error).to_string();
-                let wanted =
-                    format!("a journal of {age} entries, and n2/leader remembers that it had 100");
+                let wanted = format!(
+                    "a journal of {entry_count} entries, and n2/leader remembers that it had 100"
+                );
                 assert!(!sound && error.contains(&wanted), "{error}");
                 assert!(error.contains("an older copy, such as a backup"), "{error}");
             }
@@ -355,24 +359,25 @@ fn an_older_copy_is_detected_even_if_it_has_grown() {
         (leader(2), disks.start(leader(2), 2, 5, &[])),
         (acceptor(1), disks.start(acceptor(1), FIRST, 99, &[])),
     ]);
-    up.get_mut(&acceptor(1)).unwrap().age = 500;
+    up.get_mut(&acceptor(1)).unwrap().entry_count = 500;
     let error = HostError::from(meet(leader(2), &mut up).unwrap_err()).to_string();
     assert!(error.contains("began with a journal of 99 entries"), "{error}");
 }
 
-/// A peer that restarts accepts a journal that has grown in the meantime, in the same life or in a later life.
+/// A peer that restarts accepts a journal that has grown in the meantime, in the same incarnation or in a later
+/// incarnation.
 #[test]
 fn a_journal_that_has_grown_is_sound() {
     let disks = has_run("sound");
-    let one = |age| (acceptor(1), disks.start(acceptor(1), FIRST, age, &[]));
+    let one = |entry_count| (acceptor(1), disks.start(acceptor(1), FIRST, entry_count, &[]));
     let two = || (leader(2), disks.start(leader(2), 2, 5, &[]));
     let mut up = Roles::from([one(100), two()]);
     meet(leader(2), &mut up).unwrap();
-    for age in [150, 200] {
-        up.get_mut(&acceptor(1)).unwrap().age = age;
+    for entry_count in [150, 200] {
+        up.get_mut(&acceptor(1)).unwrap().entry_count = entry_count;
         let hearer = up.get_mut(&leader(2)).unwrap();
-        let life = life_of(hearer, acceptor(1));
-        hearer.admission.note(acceptor(1), life, age, later());
+        let incarnation = incarnation_of(hearer, acceptor(1));
+        hearer.admission.note(acceptor(1), incarnation, entry_count, later());
         up.get_mut(&leader(2)).unwrap().admission.peers.save_now().unwrap();
         up.extend([two()]);
         meet(leader(2), &mut up).unwrap();
@@ -390,11 +395,12 @@ fn an_unsound_peer_confirms_nothing() {
     let disks = has_run("witness");
     let mut up = Roles::from([(acceptor(1), disks.start(acceptor(1), FIRST, 100, &[]))]);
     for (role, journal) in [(leader(2), 2), (acceptor(2), 5)] {
-        let remembers = Some(Remembered { journal: JournalId(FIRST), life: 9, age: 7 });
+        let remembers =
+            Some(Remembered { journal: JournalId(FIRST), incarnation: 9, entry_count: 7 });
         let one = |journal| Handshake {
             epoch: 0,
             journal: JournalId(journal),
-            life: 8,
+            incarnation: 8,
             began: 0,
             remembers,
             asks: false,
@@ -464,16 +470,15 @@ fn where_nobody_remembers_nobody_notices() {
 
 fn handshakes() -> impl Strategy<Value = Handshake> {
     let journals = || (0..3u128).prop_map(JournalId);
-    let remembers = (journals(), 0..3u128, 0..4u64).prop_map(|(journal, life, age)| Remembered {
-        journal,
-        life,
-        age,
-    });
+    let remembers =
+        (journals(), 0..3u128, 0..4u64).prop_map(|(journal, incarnation, entry_count)| {
+            Remembered { journal, incarnation, entry_count }
+        });
     let rest = (0..3u128, 0..5u64, proptest::option::of(remembers), any::<bool>());
-    (journals(), rest).prop_map(|(journal, (life, began, remembers, asks))| Handshake {
+    (journals(), rest).prop_map(|(journal, (incarnation, began, remembers, asks))| Handshake {
         epoch: 0,
         journal,
-        life,
+        incarnation,
         began,
         remembers,
         asks,
@@ -486,11 +491,11 @@ proptest! {
     #[test]
     fn frames_round_trip(
         handshake in handshakes(),
-        (journal, life, age) in any::<(u128, u128, u64)>(),
+        (journal, incarnation, entry_count) in any::<(u128, u128, u64)>(),
     ) {
         let journal = JournalId(journal);
-        let remembers = Some(Remembered { journal, life, age });
-        let handshake = Handshake { journal, life, began: age, remembers, ..handshake };
+        let remembers = Some(Remembered { journal, incarnation, entry_count });
+        let handshake = Handshake { journal, incarnation, began: entry_count, remembers, ..handshake };
         let bytes = encode_one(Header::NOBODYS, &handshake).unwrap();
         let opened = open(&bytes).unwrap();
         prop_assert_eq!(opened.message::<Handshake>().unwrap(), handshake);
@@ -499,7 +504,7 @@ proptest! {
 }
 
 /// A role can handle random handshakes from any sender: it rejects strangers, keeps the remembered journal, and never
-/// lowers the remembered age.
+/// lowers the remembered entry count.
 #[test]
 fn any_handshake_is_handled() {
     let disks = Disks::new("any", 1);
@@ -508,27 +513,28 @@ fn any_handshake_is_handled() {
     let mut runner = proptest::test_runner::TestRunner::new(config);
     let me = std::cell::RefCell::new(me.admission);
     let journal = JournalId(2);
-    let known = Remembered { journal, life: 1, age: 1 };
+    let known = Remembered { journal, incarnation: 1, entry_count: 1 };
     me.borrow_mut().peers.remember("n1/acceptor", known).unwrap();
     let others =
         prop_oneof![Just(acceptor(1)), Just(acceptor(2)), Just(leader(1)), Just(Party::Client)];
-    let law = |(from, age, handshake): (Party, u64, Handshake)| {
+    let law = |(from, entry_count, handshake): (Party, u64, Handshake)| {
         let mut me = me.borrow_mut();
         let before = me.peers.of("n1/acceptor").unwrap();
-        let heard = me.hear(from, age, &handshake, later());
+        let heard = me.hear(from, entry_count, &handshake, later());
         let may = from == acceptor(1);
-        // No peer remembers this role's current life.
+        // No peer remembers this role's current incarnation.
         let refused =
-            handshake.remembers.is_some_and(|it| it.journal != JournalId(1) || it.age > 2);
+            handshake.remembers.is_some_and(|it| it.journal != JournalId(1) || it.entry_count > 2);
         match heard {
             Ok(Answer::Rejected) => prop_assert!(!may),
             Ok(_) => prop_assert!(may && !refused),
             Err(_) => prop_assert!(may && refused),
         }
         let after = me.peers.of("n1/acceptor").unwrap();
-        prop_assert!(after.journal == journal && after.age >= before.age);
+        prop_assert!(after.journal == journal && after.entry_count >= before.entry_count);
         let sound = handshake.journal == journal
-            && (handshake.life == before.life || handshake.began >= before.age);
+            && (handshake.incarnation == before.incarnation
+                || handshake.began >= before.entry_count);
         if may && !refused {
             prop_assert_eq!(me.is_sound(acceptor(1)), sound);
         }
@@ -537,8 +543,8 @@ fn any_handshake_is_handled() {
     runner.run(&(others, 0..5u64, handshakes()), law).unwrap();
 }
 
-/// A role stores the age of a peer's journal only if the peer has sent a handshake in its current life, and only for
-/// the remembered journal.
+/// A role stores the entry count of a peer's journal only if the peer has sent a handshake in its current incarnation,
+/// and only for the remembered journal.
 #[test]
 fn ages_are_noted_only_for_the_remembered_journal() {
     let disks = has_run("noted");
@@ -546,26 +552,31 @@ fn ages_are_noted_only_for_the_remembered_journal() {
         (leader(2), disks.start(leader(2), 2, 0, &[])),
         (acceptor(1), disks.start(acceptor(1), FIRST, 100, &[])),
     ]);
-    let known = |up: &Roles| up[&leader(2)].admission.peers.of("n1/acceptor").unwrap().age;
-    let life = up[&acceptor(1)].admission.life();
-    let note = |up: &mut Roles, life, age| {
-        up.get_mut(&leader(2)).unwrap().admission.note(acceptor(1), life, age, later());
+    let known = |up: &Roles| up[&leader(2)].admission.peers.of("n1/acceptor").unwrap().entry_count;
+    let incarnation = up[&acceptor(1)].admission.incarnation();
+    let note = |up: &mut Roles, incarnation, entry_count| {
+        up.get_mut(&leader(2)).unwrap().admission.note(
+            acceptor(1),
+            incarnation,
+            entry_count,
+            later(),
+        );
     };
-    note(&mut up, life, 500);
+    note(&mut up, incarnation, 500);
     assert_eq!(known(&up), 100, "nothing was heard of its journal yet");
     meet(leader(2), &mut up).unwrap();
-    note(&mut up, life, 500);
+    note(&mut up, incarnation, 500);
     assert_eq!(known(&up), 500);
 
     // The acceptor starts again. Its votes arrive, but the network has lost its handshake.
     up.insert(acceptor(1), disks.start(acceptor(1), FIRST, 510, &[]));
-    let life = up[&acceptor(1)].admission.life();
-    note(&mut up, life, 517);
+    let incarnation = up[&acceptor(1)].admission.incarnation();
+    note(&mut up, incarnation, 517);
     assert_eq!(known(&up), 500, "that life has not greeted");
     assert!(!up[&leader(2)].admission.others[&acceptor(1)].confirmed, "it is asked again");
     meet(acceptor(1), &mut up).unwrap();
     assert!(up[&leader(2)].admission.is_sound(acceptor(1)), "it is no older copy");
-    note(&mut up, life, 520);
+    note(&mut up, incarnation, 520);
     assert_eq!(known(&up), 520);
 }
 
@@ -575,12 +586,9 @@ fn clusters(members: usize) -> Vec<ClusterIdentity> {
     let mut all = Vec::new();
     for layout in 0..3usize.pow(members as u32) {
         let roles = |n: usize| layout / 3usize.pow(n as u32) % 3;
-        let member = |n| MemberRoles {
-            name: format!("n{n}"),
-            leader: roles(n) != 1,
-            acceptor: roles(n) != 0,
-        };
-        let members: Vec<MemberRoles> = (0..members).map(member).collect();
+        let member =
+            |n| Founder { name: format!("n{n}"), leader: roles(n) != 1, acceptor: roles(n) != 0 };
+        let members: Vec<Founder> = (0..members).map(member).collect();
         let acceptors = members.iter().filter(|member| member.acceptor).count();
         for phase1 in 1..=acceptors {
             for phase2 in acceptors + 1 - phase1..=acceptors {
@@ -629,8 +637,7 @@ fn a_later_start_waits_for_no_more_than_the_cluster_needs() {
 
 #[test]
 fn leaders_do_not_count_as_acceptors() {
-    let member =
-        |name: &str, leader, acceptor| MemberRoles { name: name.to_owned(), leader, acceptor };
+    let member = |name: &str, leader, acceptor| Founder { name: name.to_owned(), leader, acceptor };
     let leaders = (0..3).map(|n| member(&format!("l{n}"), true, false));
     let acceptors = (0..3).map(|n| member(&format!("a{n}"), false, true));
     let members = leaders.chain(acceptors).collect();

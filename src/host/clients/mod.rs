@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 use ahash::{AHashMap, AHashSet};
 use stateright::actor::Id;
 
-use self::waiting::{Request, Waiting};
+use self::waiting::{Waiting, WaitingRequest};
 use self::window::Window;
-use super::outbox::{Outbox, TimerChange};
+use super::outbox::{Outbox, TimerOrder};
 use super::view::View;
 use crate::machine::kv::KvStore;
 use crate::paxos::limits::{MOST_READS, WINDOW_BYTES};
@@ -122,8 +122,8 @@ impl Quota {
     }
 }
 
-/// Refuses the requests that a quota does not allow, and returns the others. A refusal leaves the outcome unknown, so it
-/// is safe for a repeated request too.
+/// Refuses the requests that a quota does not allow, and returns the others. A refusal leaves the outcome unknown, so
+/// it is safe for a repeated request too.
 #[inline]
 pub fn within_quota<'a>(
     src: Id,
@@ -144,7 +144,7 @@ pub fn within_quota<'a>(
 
 impl Clients {
     /// Shrinks what a simulated load is too light to fill: the window, and the queue of requests.
-    #[cfg(all(feature = "check", feature = "lab"))]
+    #[cfg(feature = "full")]
     pub fn narrow(&mut self) {
         (self.is_narrow, self.commands.waiting) = (true, Waiting::short(8));
     }
@@ -209,7 +209,7 @@ impl Clients {
     }
 
     /// Removes the waiting requests for which the leader has room.
-    pub fn release(&mut self, view: View<'_>) -> Vec<(Id, Request)> {
+    pub fn release(&mut self, view: View<'_>) -> Vec<(Id, WaitingRequest)> {
         let mut released = Vec::new();
         for (is_read, passed) in [(false, self.commands.passed), (true, self.reads.passed)] {
             let mut room = self.room(is_read, passed, view);
@@ -227,11 +227,12 @@ impl Clients {
     /// The primary proposes them as soon as a block is decided, or after [`LINGER`].
     pub fn pace(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = view.leader() else { return };
-        self.window.look(view.now, view.end(), leader.unanswered(false));
+        let (commands, bytes) = leader.unanswered(false);
+        self.window.look(view.now, view.end(), commands, bytes);
         if let Some(timer) =
             out.timers.get_mut(&Timer::Propose).filter(|_| leader.open_blocks() >= BUSY)
         {
-            *timer = TimerChange::Start(LINGER);
+            *timer = TimerOrder::Start(LINGER);
         }
     }
 

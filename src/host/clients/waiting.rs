@@ -21,11 +21,11 @@ const REQUEST: usize = 256;
 const ABANDONED: Duration = Duration::from_secs(3);
 
 /// A request, and the quota of its sender.
-pub type Request = (Command, Option<Arc<Quota>>);
+pub type WaitingRequest = (Command, Option<Arc<Quota>>);
 
 #[derive(Debug)]
 pub(super) struct Waiting {
-    queue: FairQueue<Id, Request>,
+    queue: FairQueue<Id, WaitingRequest>,
     /// When each request in the queue has last arrived. Repetitions take no room.
     arrived: AHashMap<(Id, RequestId), Instant>,
 }
@@ -38,7 +38,7 @@ impl Default for Waiting {
 
 impl Waiting {
     /// A queue for only this many requests.
-    #[cfg(all(feature = "check", feature = "lab"))]
+    #[cfg(feature = "full")]
     pub(super) fn short(items: usize) -> Self {
         Waiting { queue: FairQueue::new(Amount { items, ..ROOM }), arrived: AHashMap::new() }
     }
@@ -65,7 +65,7 @@ impl Waiting {
         waits
     }
 
-    pub(super) fn pop(&mut self, now: Instant) -> Option<(Id, Request)> {
+    pub(super) fn pop(&mut self, now: Instant) -> Option<(Id, WaitingRequest)> {
         loop {
             let (src, request) = self.queue.pop()?;
             if self.arrived.remove(&(src, request.0.id)).is_some_and(|at| now < at + ABANDONED) {

@@ -44,12 +44,7 @@ impl Default for Window {
 
 impl Window {
     /// Takes note of the number of chosen instances, and of the number and the size of the commands in flight.
-    pub(super) fn look(
-        &mut self,
-        now: Instant,
-        chosen: Instance,
-        (commands, bytes): (usize, usize),
-    ) {
+    pub(super) fn look(&mut self, now: Instant, chosen: Instance, commands: usize, bytes: usize) {
         if let Some((since, sampled, _)) = self.sample.take_if(|(.., end)| *end <= chosen) {
             let took = now.saturating_duration_since(since).max(Duration::from_micros(1));
             let (samples, time) = (self.samples.0 + 1, self.samples.1 + took);
@@ -76,14 +71,15 @@ impl Window {
 mod tests {
     use super::*;
 
-    /// The windows of a primary that always has commands, on a link with these round trips and this many bytes a second.
+    /// The windows of a primary that always has commands, on a link with these round trips and this many bytes a
+    /// second.
     fn windows(round_trip: fn(u64) -> u64, rate: f64) -> Vec<usize> {
         let (mut window, mut now) = (Window::default(), Instant::now());
         let round = |at| {
-            window.look(now, Instance(at), (1, window.bytes));
+            window.look(now, Instance(at), 1, window.bytes);
             now += Duration::from_micros(round_trip(at))
                 .max(Duration::from_secs_f64(window.bytes as f64 / rate));
-            window.look(now, Instance(at + 1), (0, 0));
+            window.look(now, Instance(at + 1), 0, 0);
             window.bytes
         };
         (0..4 * u64::from(SAMPLES)).map(round).collect()
@@ -104,7 +100,7 @@ mod tests {
         let (mut window, start) = (Window::default(), Instant::now());
         let looks = [(0, 0, 1), (1, 0, 2), (50, 1, 1), (51, 2, 0), (52, 2, 1), (102, 3, 0)];
         for (millis, chosen, commands) in looks {
-            window.look(start + Duration::from_millis(millis), Instance(chosen), (commands, LEAST));
+            window.look(start + Duration::from_millis(millis), Instance(chosen), commands, LEAST);
         }
         assert!(window.bytes > 3 * LEAST, "{window:?}");
     }

@@ -1,11 +1,11 @@
 //! Keeps a host's [`Membership`] up to date, and proposes Closes.
 //!
-//! A host learns of an epoch from its own actor, or from a [`Greeting`]. It greets each role until that role has the
-//! same stage. It also greets one role in turn each second, so a removed member finds out although nobody knows its
+//! A host learns of an epoch from its own actor, or from a [`GossipMessage`]. It greets each role until that role has
+//! the same stage. It also greets one role in turn each second, so a removed member finds out although nobody knows its
 //! address any more.
 //!
-//! Greetings name the newest version of the protocol that their sender speaks. Once all roles speak a newer version
-//! than their epoch, the primary closes the epoch, and the next one has that version.
+//! Gossip messages name the newest version of the protocol that their sender speaks. Once all roles speak a newer
+//! version than their epoch, the primary closes the epoch, and the next one has that version.
 
 mod trials;
 
@@ -22,14 +22,14 @@ use crate::env::folder::Folder;
 use crate::env::rate_limit::RateLimit;
 use crate::membership::names::Names;
 use crate::membership::party::Party;
-use crate::membership::{Membership, Post, Stage};
+use crate::membership::{MemberRole, Membership, Stage};
 use crate::paxos::{AcceptorId, Command, DiskId, Epoch, LeaderId, Stance, State};
 use crate::storage::epoch;
-use crate::wire::greeting::Greeting;
+use crate::wire::gossip::GossipMessage;
 use crate::wire::me::Me;
 use crate::wire::trial::{Findings, Room, Trial};
 
-/// The time between two rounds of greetings. It begins with `SOON` after each change, and doubles up to `RARELY`.
+/// The time between two rounds of gossip messages. It begins with `SOON` after each change, and doubles up to `RARELY`.
 const SOON: Duration = Duration::from_millis(25);
 const RARELY: Duration = Duration::from_secs(1);
 
@@ -69,7 +69,7 @@ pub struct Gossip {
     seeds: Vec<Party>,
     trials: Trials,
     primary: Option<LeaderId>,
-    greets_at: Instant,
+    sends_at: Instant,
     interval: Duration,
     rounds: usize,
     warnings: RateLimit,
@@ -91,7 +91,7 @@ impl Gossip {
             seeds: Vec::new(),
             trials: Trials::default(),
             primary: None,
-            greets_at: now,
+            sends_at: now,
             interval: SOON,
             rounds: 0,
         }
@@ -103,7 +103,7 @@ impl Gossip {
     }
 
     pub(super) fn deadline(&self) -> Instant {
-        self.greets_at
+        self.sends_at
     }
 }
 
@@ -144,8 +144,8 @@ impl Gossip {
     pub(super) fn adopt(&mut self, membership: Membership, view: View<'_>) -> Result<Me, Stop> {
         let (me, role, epoch) = (view.me, view.me.name(), membership.epoch.number);
         // A disk that was removed and named again may have another place, under which its old votes must not count.
-        let named = membership.post(&role, self.disk);
-        let own = named.filter(|post| me.since.is_none_or(|since| since == post.since));
+        let named = membership.role(&role, self.disk);
+        let own = named.filter(|listed| me.since.is_none_or(|since| since == listed.since));
         if own.is_none() && self.was_named(me) {
             // With the file, the next start is refused even if nobody answers.
             if named.is_none() {
@@ -156,7 +156,7 @@ impl Gossip {
         if membership.version > me.speaks {
             return Err(Stop::OldProtocol { version: membership.version, speaks: me.speaks });
         }
-        (self.greets_at, self.interval) = (view.now, SOON);
+        (self.sends_at, self.interval) = (view.now, SOON);
         self.seeds = self.observer.iter_mut().flat_map(|it| it.on_members(&membership)).collect();
         self.trials.on_members();
         self.versions.clear();
@@ -172,14 +172,14 @@ impl Gossip {
             );
         }
         let (party, since) =
-            (own.map_or(me.party(), |post| post.party), own.map(|post| post.since));
+            (own.map_or(me.party(), |listed| listed.party), own.map(|listed| listed.since));
         let mut me = me.clone().with_members(party, membership);
         me.since = since;
         Ok(me)
     }
 
-    fn greeting(&self, view: View<'_>) -> Greeting {
-        Greeting {
+    fn gossip_message(&self, view: View<'_>) -> GossipMessage {
+        GossipMessage {
             role: view.me.name(),
             disk: self.disk,
             machine: view.me.running().machine.clone(),
@@ -187,28 +187,29 @@ impl Gossip {
             stage: view.membership().stage(),
             reached: reached(view.state).filter(|_| view.takes_part).map(|(epoch, _)| epoch.number),
             is_primary: view.is_primary(),
-            ..Greeting::default()
+            ..GossipMessage::default()
         }
     }
 
     /// Tells the members to a client that names an earlier epoch.
     pub(super) fn update_client(&self, client: SocketAddr, view: View<'_>, out: &mut Outbox) {
         let epoch = Some(view.membership().epoch.clone());
-        out.answer(client, Parcel::Greeting(Greeting { epoch, ..self.greeting(view) }));
+        out.answer(client, Parcel::Gossip(GossipMessage { epoch, ..self.gossip_message(view) }));
     }
 
-    /// Handles a greeting whose news the role has adopted. `silent` gives the acceptors that do not answer this leader.
+    /// Handles a gossip message whose news the role has adopted. `silent` gives the acceptors that do not answer this
+    /// leader.
     pub(super) fn hear(
         &mut self,
         address: SocketAddr,
         from: Party,
-        heard: &Greeting,
+        heard: &GossipMessage,
         silent: impl FnOnce() -> Vec<(AcceptorId, u64)>,
         view: View<'_>,
         out: &mut Outbox,
     ) {
         let membership = view.membership();
-        let sender = membership.post(&heard.role, heard.disk);
+        let sender = membership.role(&heard.role, heard.disk);
         let trial = match &heard.trial {
             // A probe is no answer to this role, so it must not count among the roles that this one hears.
             Some(Trial::Probe(number)) => {
@@ -224,22 +225,27 @@ impl Gossip {
         {
             submit_close(&heard.close, view, out);
         }
-        if let Some(sender) = sender.map(|post| post.party) {
+        if let Some(sender) = sender.map(|role| role.party) {
             let stage = self.stages.entry(sender).or_default();
             *stage = heard.stage.max(*stage);
             self.versions.extend(heard.reached.map(|_| (sender, heard.speaks)));
         }
-        // The role with the earlier stage gets the epoch in the next greeting or the one after, and that ends it.
+        // The role with the earlier stage gets the epoch in the next gossip message or the one after, and that ends it.
         if heard.asks || heard.stage != membership.stage() && heard.epoch.is_none() {
-            let is_heard = |post: &&Post| {
-                from == Party::Client && !view.takes_part && self.stages.contains_key(&post.party)
+            let is_heard = |role: &&MemberRole| {
+                from == Party::Client && !view.takes_part && self.stages.contains_key(&role.party)
             };
-            let hears = membership.needed().filter(is_heard).map(Post::name).collect();
+            let hears = membership.needed().filter(is_heard).map(MemberRole::name).collect();
             let epoch = (heard.stage < membership.stage()).then(|| membership.epoch.clone());
-            let answer =
-                Greeting { epoch, hears, trial, token: heard.token, ..self.greeting(view) };
+            let answer = GossipMessage {
+                epoch,
+                hears,
+                trial,
+                token: heard.token,
+                ..self.gossip_message(view)
+            };
             // It goes to the source address, because this role may not know the sender.
-            out.answer(address, Parcel::Greeting(answer));
+            out.answer(address, Parcel::Gossip(answer));
         }
         self.upgrade(view, out);
     }
@@ -253,7 +259,8 @@ impl Gossip {
         view: View<'_>,
         out: &mut Outbox,
     ) -> Option<Trial> {
-        let probe = Greeting { trial: Some(Trial::Probe(number)), ..self.greeting(view) };
+        let probe =
+            GossipMessage { trial: Some(Trial::Probe(number)), ..self.gossip_message(view) };
         let observer = self.observer.as_mut()?;
         let place = || observer.on_trial(view.membership(), addresses);
         for to in self.trials.on_ask(addresses, view.now, place).into_iter().filter_map(Party::id) {
@@ -273,9 +280,9 @@ impl Gossip {
     /// Submits the newest version that all roles speak, if it is newer than the version of the epoch.
     fn upgrade(&mut self, view: View<'_>, out: &mut Outbox) {
         let membership = view.membership();
-        let others = membership.active().filter(|post| post.party != view.me.party());
+        let others = membership.active().filter(|role| role.party != view.me.party());
         let versions =
-            others.map(|post| self.versions.get(&post.party).copied().unwrap_or_default());
+            others.map(|role| self.versions.get(&role.party).copied().unwrap_or_default());
         let version = versions.fold(view.me.speaks, u8::min);
         if may_upgrade(view)
             && version > membership.version
@@ -286,7 +293,7 @@ impl Gossip {
         }
     }
 
-    /// Reports another primary, and sends the greetings that are due.
+    /// Reports another primary, and sends the gossip messages that are due.
     pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
         let (membership, now) = (view.membership(), view.now);
         let primary = view.leader().and_then(|leader| match leader.stance() {
@@ -299,7 +306,7 @@ impl Gossip {
         {
             observer.on_primary(primary.map(|primary| Names::of(membership).leader(primary)));
         }
-        if now < self.greets_at {
+        if now < self.sends_at {
             return;
         }
         if self.trials.expire(now)
@@ -325,19 +332,19 @@ impl Gossip {
             );
         }
         self.greet(view, out);
-        (self.greets_at, self.interval) = (now + self.interval, RARELY.min(2 * self.interval));
+        (self.sends_at, self.interval) = (now + self.interval, RARELY.min(2 * self.interval));
         self.versions.clear();
     }
 
     /// Greets the roles that may lack the last stage, and one more in turn.
     fn greet(&self, view: View<'_>, out: &mut Outbox) {
         let (membership, me, is_recent) = (view.membership(), view.me, self.interval < RARELY);
-        let posts = membership
-            .posts
+        let roles = membership
+            .roles
             .iter()
             .filter(|it| is_recent || !it.is_leaving || !membership.is_released);
-        let others: Vec<Party> = posts
-            .map(|post| post.party)
+        let others: Vec<Party> = roles
+            .map(|role| role.party)
             .filter(|it| *it != me.party() || me.since.is_none())
             .collect();
         let in_turn = others.get(self.rounds % others.len().max(1));
@@ -347,7 +354,7 @@ impl Gossip {
                 || self.stages.get(other) < Some(&membership.stage())
         };
         for to in others.iter().filter(is_due).chain(&self.seeds).filter_map(|it| it.id()) {
-            out.send(to, Parcel::Greeting(Greeting { asks: true, ..self.greeting(view) }));
+            out.send(to, Parcel::Gossip(GossipMessage { asks: true, ..self.gossip_message(view) }));
         }
     }
 

@@ -34,14 +34,15 @@ impl Replication {
         Replication { references, shared, paged_at: None }
     }
 
-    /// Looks at a message before the actor gets it. Returns false if the actor must not ask for decrees in answer to it.
+    /// Looks at a message before the actor gets it. Returns false if the actor must not ask for decrees in answer to
+    /// it.
     ///
     /// A leader that is behind asks after each answer, and also at each heartbeat, in case an answer is lost. On a slow
     /// link, the repeated answers would leave no room for new ones.
     #[inline]
     pub fn hear(&mut self, message: &mut Message, view: View<'_>) -> bool {
         match (message.parts(), view.state) {
-            ((epoch, Message::Accept(run)), _) => self.shared.lock().proposals.add(epoch, run),
+            ((epoch, Message::Accept(batch)), _) => self.shared.lock().proposals.add(epoch, batch),
             ((_, Message::Trimmed { .. }), State::Acceptor(acceptor)) => {
                 self.shared.lock().hold_back(message, acceptor);
             }

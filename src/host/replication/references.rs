@@ -1,9 +1,9 @@
-//! Sends a run without its decrees if the addressee's member has them already.
+//! Sends a batch without its decrees if the addressee's member has them already.
 //!
 //! A ballot proposes only one decree in each instance, so an epoch, a ballot and a range of instances identify the
 //! decrees. The
-//! receiving host restores the very message that the sending actor has made. If it lacks the decrees, the message counts
-//! as lost. So the actors see only a network that delays and loses messages, as in their models.
+//! receiving host restores the very message that the sending actor has made. If it lacks the decrees, the message
+//! counts as lost. So the actors see only a network that delays and loses messages, as in their models.
 //!
 //! | message | from, to | where the receiving host finds the decrees |
 //! | --- | --- | --- |
@@ -19,11 +19,11 @@ use std::ops::Range;
 use stateright::actor::Id;
 
 use super::shared::Shared;
-use crate::membership::Post;
+use crate::membership::MemberRole;
 use crate::membership::party::Party;
 use crate::paxos::limits::{MAX_DATAGRAM, WINDOW_BYTES};
 use crate::paxos::spans::{Spans, span};
-use crate::paxos::{Ballot, Block, Instance, Message, Run, leader};
+use crate::paxos::{Ballot, Batch, Block, Instance, Message, leader};
 use crate::wire::me::Me;
 use crate::wire::reference::Reference;
 
@@ -41,21 +41,21 @@ const RANGES: usize = 32;
 pub struct Proposals((u32, Ballot), Spans);
 
 impl Proposals {
-    pub fn add(&mut self, epoch: u32, run: &Run) {
+    pub fn add(&mut self, epoch: u32, batch: &Batch) {
         let Proposals(ballot, spans) = self;
-        if (epoch, run.ballot) > *ballot {
-            (*ballot, *spans) = ((epoch, run.ballot), Spans::default());
+        if (epoch, batch.ballot) > *ballot {
+            (*ballot, *spans) = ((epoch, batch.ballot), Spans::default());
         }
-        if (epoch, run.ballot) == *ballot {
-            spans.insert(run.first, (), &run.decrees);
+        if (epoch, batch.ballot) == *ballot {
+            spans.insert(batch.first, (), &batch.decrees);
         }
         while spans.size() > PROPOSED_BYTES {
             spans.pop_first();
         }
     }
 
-    /// The run to which this reference refers; `None` unless all its decrees are here.
-    fn get(&self, Reference { epoch, ballot, instances }: Reference) -> Option<Run> {
+    /// The batch to which this reference refers; `None` unless all its decrees are here.
+    fn get(&self, Reference { epoch, ballot, instances }: Reference) -> Option<Batch> {
         let Proposals(highest, spans) = self;
         let blocks = || spans.spans(instances.clone()).map(|(.., block)| block);
         let is_whole = |block: &Block| span(instances.start, block) == instances;
@@ -63,7 +63,7 @@ impl Proposals {
         if !is_whole(&decrees) {
             decrees = spans.page(instances.clone(), MAX_DATAGRAM);
         }
-        is_whole(&decrees).then_some(Run { ballot, first: instances.start, decrees })
+        is_whole(&decrees).then_some(Batch { ballot, first: instances.start, decrees })
     }
 }
 
@@ -96,7 +96,7 @@ struct Follower {
     /// The latest votes of that acceptor, in order of arrival.
     votes: VecDeque<Reference>,
     /// The chosen blocks that are not announced yet, in order, and their total size in bytes.
-    waiting: VecDeque<Run>,
+    waiting: VecDeque<Batch>,
     bytes: usize,
     /// The end of all blocks that have ever waited.
     end: Instance,
@@ -105,18 +105,18 @@ struct Follower {
 impl References {
     pub fn new(me: &Me) -> Self {
         let membership = me.membership();
-        let beside = |leader: &Post| {
+        let beside = |leader: &MemberRole| {
             membership.acceptors().find(|it| it.member == leader.member).map(|it| it.party)
         };
         let mut references = References { epoch: membership.epoch.number, ..References::default() };
-        for post in membership.active().filter(|post| post.is_leader()) {
-            match post.party.id().filter(|_| post.party != me.party()) {
+        for role in membership.active().filter(|role| role.is_leader()) {
+            match role.party.id().filter(|_| role.party != me.party()) {
                 Some(id) => references.followers.push(Follower {
                     id,
-                    acceptor: beside(post),
+                    acceptor: beside(role),
                     ..Follower::default()
                 }),
-                None => references.own_acceptor = beside(post),
+                None => references.own_acceptor = beside(role),
             }
         }
         references
@@ -161,7 +161,7 @@ impl References {
         shared: &Shared,
     ) -> Option<Vec<Message>> {
         let epoch = reference.epoch;
-        let (runs, message): (Vec<Run>, fn(Run) -> Message) = match (from, leader) {
+        let (batches, message): (Vec<Batch>, fn(Batch) -> Message) = match (from, leader) {
             (Party::Acceptor(_), Some(leader)) => {
                 self.on_votes(from, &reference);
                 if epoch != leader.epoch().number {
@@ -170,12 +170,12 @@ impl References {
                 (leader.proposed(reference.ballot, reference.instances), Message::Accepted)
             }
             (Party::Leader(sender), _) if sender == reference.ballot.leader => {
-                let run = shared.lock().proposals.get(reference);
-                (Vec::from_iter(run), if leader.is_some() { chosen } else { Message::Accept })
+                let batch = shared.lock().proposals.get(reference);
+                (Vec::from_iter(batch), if leader.is_some() { chosen } else { Message::Accept })
             }
             _ => return None,
         };
-        Some(runs.into_iter().map(|run| message(run).in_epoch(epoch)).collect())
+        Some(batches.into_iter().map(|batch| message(batch).in_epoch(epoch)).collect())
     }
 
     #[inline]
@@ -183,14 +183,14 @@ impl References {
         let (epoch, message) = message.parts();
         match message {
             _ if epoch != self.epoch => Route::Whole,
-            Message::Accepted(run) if Party::of(to) == Party::Leader(run.ballot.leader) => {
-                Route::Reference(Reference::of(self.epoch, run))
+            Message::Accepted(batch) if Party::of(to) == Party::Leader(batch.ballot.leader) => {
+                Route::Reference(Reference::of(self.epoch, batch))
             }
-            Message::Accept(run) => self.route_proposal(Party::of(to), run, shared),
+            Message::Accept(batch) => self.route_proposal(Party::of(to), batch, shared),
             Message::Chosen { first, decrees, until } if span(*first, decrees).end == *until => {
                 self.route_chosen(
                     to,
-                    Run { ballot: self.proposed.0, first: *first, decrees: decrees.clone() },
+                    Batch { ballot: self.proposed.0, first: *first, decrees: decrees.clone() },
                     shared,
                 )
             }
@@ -198,24 +198,27 @@ impl References {
         }
     }
 
-    fn route_proposal(&mut self, to: Party, run: &Run, shared: &Shared) -> Route {
-        if (run.ballot, run.first) < self.proposed || self.own_acceptor.is_some_and(|own| own != to)
+    fn route_proposal(&mut self, to: Party, batch: &Batch, shared: &Shared) -> Route {
+        if (batch.ballot, batch.first) < self.proposed
+            || self.own_acceptor.is_some_and(|own| own != to)
         {
             return Route::Whole;
         }
-        self.proposed = (run.ballot, run.end());
-        shared.lock().proposals.add(self.epoch, run);
-        self.own_acceptor.map_or(Route::Whole, |_| Route::Reference(Reference::of(self.epoch, run)))
+        self.proposed = (batch.ballot, batch.end());
+        shared.lock().proposals.add(self.epoch, batch);
+        self.own_acceptor
+            .map_or(Route::Whole, |_| Route::Reference(Reference::of(self.epoch, batch)))
     }
 
-    fn route_chosen(&mut self, to: Id, run: Run, shared: &Shared) -> Route {
-        let follower = self.followers.iter_mut().find(|it| it.id == to && run.first >= it.end);
+    fn route_chosen(&mut self, to: Id, batch: Batch, shared: &Shared) -> Route {
+        let follower = self.followers.iter_mut().find(|it| it.id == to && batch.first >= it.end);
         // Other decrees than this leader's may have been chosen, under a higher ballot.
-        let is_own =
-            || shared.lock().proposals.get(Reference::of(self.epoch, &run)).as_ref() == Some(&run);
+        let is_own = || {
+            shared.lock().proposals.get(Reference::of(self.epoch, &batch)).as_ref() == Some(&batch)
+        };
         let Some(follower) = follower.filter(|_| is_own()) else { return Route::Whole };
-        (follower.end, follower.bytes) = (run.end(), follower.bytes + run.decrees.size());
-        follower.waiting.push_back(run);
+        (follower.end, follower.bytes) = (batch.end(), follower.bytes + batch.decrees.size());
+        follower.waiting.push_back(batch);
         Route::Later
     }
 
@@ -225,14 +228,15 @@ impl References {
         for follower in self.followers.iter_mut().filter(|it| all || it.bytes >= ANNOUNCED_BYTES) {
             let Follower { id, acceptor, votes, waiting, bytes, .. } = follower;
             let last = votes.back().map(|last| (last.ballot, last.instances.end));
-            let may_vote = |run: &Run| acceptor.is_some() && last < Some((run.ballot, run.end()));
-            while let Some(run) =
-                waiting.pop_front_if(|run| all || *bytes > WAITING_BYTES || !may_vote(run))
+            let may_vote =
+                |batch: &Batch| acceptor.is_some() && last < Some((batch.ballot, batch.end()));
+            while let Some(batch) =
+                waiting.pop_front_if(|batch| all || *bytes > WAITING_BYTES || !may_vote(batch))
             {
-                *bytes -= run.decrees.size();
-                let reference = Some(Reference::of(self.epoch, &run));
+                *bytes -= batch.decrees.size();
+                let reference = Some(Reference::of(self.epoch, &batch));
                 let reference = reference.filter(|it| has_voted(votes, it));
-                due.push((*id, chosen(run).in_epoch(self.epoch), reference));
+                due.push((*id, chosen(batch).in_epoch(self.epoch), reference));
             }
         }
         due
@@ -245,8 +249,8 @@ fn has_voted(votes: &VecDeque<Reference>, of: &Reference) -> bool {
     votes.iter().rev().any(|it| it.ballot == of.ballot && covers(it))
 }
 
-fn chosen(run: Run) -> Message {
-    Message::Chosen { first: run.first, until: run.end(), decrees: run.decrees }
+fn chosen(batch: Batch) -> Message {
+    Message::Chosen { first: batch.first, until: batch.end(), decrees: batch.decrees }
 }
 
 #[cfg(all(test, feature = "full"))]
@@ -260,15 +264,15 @@ mod tests {
     const LEADERS: [Party; 2] = [Party::Leader(LeaderId(0)), Party::Leader(LeaderId(1))];
     const ACCEPTORS: [Party; 2] = [Party::Acceptor(AcceptorId(0)), Party::Acceptor(AcceptorId(1))];
 
-    /// The decrees of a run have 16 KiB each, and differ from round to round.
-    fn run(round: u8, instances: Range<u64>) -> Run {
+    /// The decrees of a batch have 16 KiB each, and differ from round to round.
+    fn batch(round: u8, instances: Range<u64>) -> Batch {
         let command = |acknowledged| Command {
             id: Default::default(),
             acknowledged,
             payload: vec![round; 16 << 10].into(),
         };
         let ballot = Ballot { round: round.into(), leader: LeaderId(0) };
-        Run {
+        Batch {
             ballot,
             first: Instance(instances.start),
             decrees: instances.map(command).map(Decree::Command).collect(),
@@ -280,39 +284,45 @@ mod tests {
         (References::new(&Me::new(LEADERS[0], Arc::new(cluster))), Shared::default())
     }
 
-    fn propose((primary, shared): &mut (References, Shared), run: &Run) -> [Route; 2] {
-        ACCEPTORS.map(|to| primary.route(to.id().unwrap(), &Message::Accept(run.clone()), shared))
+    fn propose((primary, shared): &mut (References, Shared), batch: &Batch) -> [Route; 2] {
+        ACCEPTORS.map(|to| primary.route(to.id().unwrap(), &Message::Accept(batch.clone()), shared))
     }
 
-    fn announce((primary, shared): &mut (References, Shared), run: Run) -> Route {
-        primary.route(LEADERS[1].id().unwrap(), &chosen(run), shared)
+    fn announce((primary, shared): &mut (References, Shared), batch: Batch) -> Route {
+        primary.route(LEADERS[1].id().unwrap(), &chosen(batch), shared)
     }
 
     #[test]
     fn a_reference_gives_all_decrees_of_its_own_ballot_or_nothing() {
         let mut proposals = Proposals::default();
-        for seen in [run(1, 0..4), run(2, 0..2), run(2, 2..3), run(1, 3..4), run(2, 4..5)] {
+        for seen in [batch(1, 0..4), batch(2, 0..2), batch(2, 2..3), batch(1, 3..4), batch(2, 4..5)]
+        {
             proposals.add(0, &seen);
         }
-        for known in [run(2, 0..2), run(2, 1..2), run(2, 1..3)] {
+        for known in [batch(2, 0..2), batch(2, 1..2), batch(2, 1..3)] {
             assert_eq!(proposals.get(Reference::of(0, &known)), Some(known));
         }
-        for unknown in
-            [run(1, 0..2), run(3, 0..2), run(2, 3..4), run(2, 2..5), run(2, 3..5), run(2, 1..1)]
-        {
+        for unknown in [
+            batch(1, 0..2),
+            batch(3, 0..2),
+            batch(2, 3..4),
+            batch(2, 2..5),
+            batch(2, 3..5),
+            batch(2, 1..1),
+        ] {
             assert_eq!(proposals.get(Reference::of(0, &unknown)), None, "{unknown}");
         }
     }
 
     #[test]
     fn repeated_messages_and_the_decrees_of_other_ballots_go_whole() {
-        let (mut primary, own) = (primary(), run(1, 0..1));
+        let (mut primary, own) = (primary(), batch(1, 0..1));
         assert_eq!(
             propose(&mut primary, &own),
             [Route::Reference(Reference::of(0, &own)), Route::Whole]
         );
         assert_eq!(propose(&mut primary, &own), [Route::Whole, Route::Whole]);
-        assert_eq!(announce(&mut primary, run(2, 0..1)), Route::Whole);
+        assert_eq!(announce(&mut primary, batch(2, 0..1)), Route::Whole);
         assert_eq!(announce(&mut primary, own.clone()), Route::Later);
         assert_eq!(announce(&mut primary, own), Route::Whole);
     }
@@ -322,11 +332,11 @@ mod tests {
         let mut primary = primary();
         let mut are_references = Vec::new();
         for at in 0..1_000 {
-            propose(&mut primary, &run(1, at..at + 1));
-            announce(&mut primary, run(1, at..at + 1));
+            propose(&mut primary, &batch(1, at..at + 1));
+            announce(&mut primary, batch(1, at..at + 1));
             are_references.extend(primary.0.due(false).iter().map(|it| it.2.is_some()));
             if at < 20 && at != 3 {
-                primary.0.on_votes(ACCEPTORS[1], &Reference::of(0, &run(1, at..at + 1)));
+                primary.0.on_votes(ACCEPTORS[1], &Reference::of(0, &batch(1, at..at + 1)));
             }
         }
         assert!(

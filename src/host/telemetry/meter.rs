@@ -66,7 +66,7 @@ impl Histogram {
 pub(super) struct Meter {
     pub(super) totals: Totals,
     ballot: Ballot,
-    /// The open runs under that ballot: the end and the length of each, and when it was proposed.
+    /// The open batches under that ballot: the end and the length of each, and when it was proposed.
     open: VecDeque<(Instance, u64, Instant)>,
     proposed: Instance,
 }
@@ -87,9 +87,9 @@ impl Meter {
                 self.totals.campaigns += 1;
                 self.open.clear();
             }
-            Message::Accept(run) if run.first >= self.proposed => {
-                self.proposed = run.end();
-                self.open.push_back((run.end(), run.decrees.len() as u64, now));
+            Message::Accept(batch) if batch.first >= self.proposed => {
+                self.proposed = batch.end();
+                self.open.push_back((batch.end(), batch.decrees.len() as u64, now));
             }
             _ => {}
         }

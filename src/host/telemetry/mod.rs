@@ -18,7 +18,7 @@ use super::outbox::{Input, Tally};
 use super::view::View;
 use crate::env::counters::Counters;
 use crate::env::rate_limit::RateLimit;
-use crate::membership::Post;
+use crate::membership::MemberRole;
 use crate::membership::party::Party;
 use crate::net::udp::Network;
 use crate::paxos::{AcceptorId, Message, Panic, Timer};
@@ -85,8 +85,8 @@ impl Telemetry {
         }
     }
 
-    /// `replays` is true if the turn may have applied commands from before the start, and `is_fetching` if a snapshot is
-    /// arriving from another leader.
+    /// `replays` is true if the turn may have applied commands from before the start, and `is_fetching` if a snapshot
+    /// is arriving from another leader.
     pub(super) fn end_turn(&mut self, replays: bool, is_fetching: bool, view: View<'_>) {
         let Some(leader) = view.leader() else { return };
         self.monitor.look(leader, view.lag.behind(view.end()), is_fetching, view.now);
@@ -145,9 +145,9 @@ impl Telemetry {
             return;
         };
         let membership = view.membership();
-        let peer = |post: &Post| {
-            let answers = noticed.silent.iter().all(|(it, _)| Party::Acceptor(*it) != post.party);
-            (post.member.clone(), answers)
+        let peer = |listed: &MemberRole| {
+            let answers = noticed.silent.iter().all(|(it, _)| Party::Acceptor(*it) != listed.party);
+            (listed.member.clone(), answers)
         };
         *last = Some(Reading {
             at: view.now,

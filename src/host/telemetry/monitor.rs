@@ -13,7 +13,7 @@ use stateright::actor::Id;
 use crate::env::rate_limit::RateLimit;
 use crate::membership::names::Names;
 use crate::membership::party::Party;
-use crate::membership::{Membership, Post};
+use crate::membership::{MemberRole, Membership};
 use crate::paxos::leader::State;
 use crate::paxos::{AcceptorId, Ballot, Instance, LeaderId, Message, Stance};
 use crate::wire::me::Me;
@@ -104,9 +104,9 @@ impl Monitor {
         if self.epoch.replace(membership.epoch.number) == Some(membership.epoch.number) {
             return;
         }
-        let peer = |post: &Post| Peer {
-            party: post.party,
-            name: post.name(),
+        let peer = |role: &MemberRole| Peer {
+            party: role.party,
+            name: role.name(),
             owes_since: None,
             reasons: 0,
             silent: false,

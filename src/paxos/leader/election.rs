@@ -20,7 +20,7 @@ use crate::paxos::storage::Record;
 
 /// One page of a promise, from [`Message::Promise`].
 #[derive(Debug)]
-pub(crate) struct Page {
+pub(crate) struct PromisePage {
     pub(crate) from: Instance,
     pub(crate) votes: Vec<Vote>,
     pub(crate) next: Option<Instance>,
@@ -135,9 +135,10 @@ impl Leader {
     pub(crate) fn on_promise(
         &self,
         state: &mut State,
-        (src, acceptor): (Id, AcceptorId),
+        src: Id,
+        acceptor: AcceptorId,
         ballot: Ballot,
-        Page { from, votes, next, end }: Page,
+        PromisePage { from, votes, next, end }: PromisePage,
         step: &mut Step,
     ) {
         let State { stance: Stance::Candidate(candidate), learner, .. } = state else { return };
@@ -149,8 +150,8 @@ impl Leader {
             return;
         }
         let before = learner.first_unchosen();
-        for run in runs_of(&votes) {
-            learner.count(acceptor, &run, u64::MAX, &self.setup.members, step.rules);
+        for batch in runs_of(&votes) {
+            learner.count(acceptor, &batch, u64::MAX, &self.setup.members, step.rules);
         }
         (step.rules.adopt)(&mut candidate.adopted, votes);
         let request = pages.next_request(end, learner, self.setup.limits.pages);
@@ -325,7 +326,7 @@ impl Leader {
         let chosen = state.learner.first_unchosen();
         let heartbeat = Message::Heartbeat { ballot: primary.ballot, chosen };
         step.broadcast(self.others(), &heartbeat);
-        if self.setup.has(Switch::Upkeep) {
+        if self.setup.has(Switch::AcceptorRepair) {
             let (ballot, chosen) = (primary.ballot, self.vouched(state, step.rules));
             self.send_to_acceptors(&Message::Heartbeat { ballot, chosen }, step);
         }
@@ -338,7 +339,8 @@ impl Leader {
     pub(crate) fn on_heartbeat(
         &self,
         state: &mut State,
-        (src, peer): (Id, LeaderId),
+        src: Id,
+        peer: LeaderId,
         ballot: Ballot,
         chosen: Instance,
         step: &mut Step,

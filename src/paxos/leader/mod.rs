@@ -28,15 +28,15 @@ use self::contact::{Contact, PreVote};
 use self::pending::PendingRequests;
 use self::promise_pages::PromisePages;
 use self::reads::Reads;
-use self::snapshot::Snapshots;
+use self::snapshot::KnownSnapshots;
 use super::block::Block;
 use super::executor::Executor;
 use super::learner::Learner;
 use super::limits::{Limits, WINDOW_BYTES};
 use super::machine::AnyStateMachine;
 use super::message::{
-    Ballot, ClientId, Command, CommandRef, Decree, DecreeRef, Instance, LeaderId, Message, Refusal,
-    RequestId, Run, RunsBuilder, runs,
+    Ballot, Batch, BatchesBuilder, ClientId, Command, CommandRef, Decree, DecreeRef, Instance,
+    LeaderId, Message, Refusal, RequestId, batches,
 };
 use super::node::{Step, Timer};
 use super::quorum::{AcceptorId, AcceptorSet};
@@ -84,7 +84,7 @@ pub struct State {
     pub(super) learner: Learner,
     /// Invariant: the executor has executed exactly the chosen decrees in the learner's prefix.
     pub(super) executor: Executor,
-    pub(super) snapshots: Snapshots,
+    pub(super) snapshots: KnownSnapshots,
     /// Invariant: between two steps, this is the executor's epoch.
     pub(super) seated: Seated<Leader>,
 }
@@ -135,7 +135,7 @@ pub struct Primary {
     pub(super) contact: Contact,
     pub(super) unannounced: Unannounced,
     /// Whether a higher ballot has chosen another decree than this primary has proposed. Only
-    /// [upkeep](Switch::Upkeep) depends on it, so it stays false without upkeep.
+    /// [upkeep](Switch::AcceptorRepair) depends on it, so it stays false without upkeep.
     pub(super) is_outvoted: bool,
     /// The instance of the last Close that this primary has proposed. Later proposals would be
     /// void, so new commands wait for the next epoch.
@@ -270,11 +270,11 @@ impl State {
     }
 
     /// The open proposals that this leader has made under this ballot in these instances.
-    pub fn proposed(&self, ballot: Ballot, instances: Range<Instance>) -> Vec<Run> {
+    pub fn proposed(&self, ballot: Ballot, instances: Range<Instance>) -> Vec<Batch> {
         match &self.stance {
             Stance::Primary(primary) if primary.ballot == ballot => {
                 let open = primary.open.spans(instances);
-                open.map(|(first, (), decrees)| Run { ballot, first, decrees }).collect()
+                open.map(|(first, (), decrees)| Batch { ballot, first, decrees }).collect()
             }
             _ => Vec::new(),
         }
@@ -356,7 +356,7 @@ impl Leader {
             pre_vote: None,
             learner: Learner::default(),
             executor: Executor::new(self.machine.clone()),
-            snapshots: Snapshots::default(),
+            snapshots: KnownSnapshots::default(),
             seated: Seated::default(),
         };
         state.recall(storage);
@@ -413,11 +413,11 @@ impl Leader {
             (Err(reason), _) => Err(reason),
             (Ok(()), Stance::Candidate(Candidate { pending, .. }))
             | (Ok(()), Stance::Primary(Primary { pending, .. })) => {
-                pending.take(src, command, (&state.executor, must_wait), &self.setup)
+                pending.take(src, command, &state.executor, must_wait, &self.setup)
             }
         };
         match taken {
-            Ok(()) if !self.setup.has(Switch::Gathering) => self.propose(state, step),
+            Ok(()) if !self.setup.has(Switch::Batching) => self.propose(state, step),
             Ok(()) if matches!(state.stance, Stance::Primary(_)) => step.set(Timer::Propose),
             Ok(()) => {}
             Err(reason) => step.send(src, Message::Refused { id, reason }),
@@ -451,14 +451,14 @@ impl Leader {
             true => (self.setup.block, WINDOW_BYTES.saturating_sub(primary.open.size())),
             false => (limits.run, usize::MAX),
         };
-        let mut runs =
-            RunsBuilder::new(bytes, step.rules.continues, primary.pending.builder(bytes));
+        let mut batches =
+            BatchesBuilder::new(bytes, step.rules.continues, primary.pending.builder(bytes));
         let (first, mut close) = (learner.first_unchosen(), primary.close);
         while primary.next < reach && room > 0 && close < Some(first) {
             let (instance, ballot) = (primary.next, primary.ballot);
             let mut open = |decree: DecreeRef<'_>| {
                 room = room.saturating_sub(Decree::size_of(decree));
-                runs.push(instance, ballot, decree);
+                batches.push(instance, ballot, decree);
                 if decree.is_some_and(|command| command.is_close()) {
                     close = Some(instance);
                 }
@@ -475,9 +475,9 @@ impl Leader {
             primary.next = instance.next();
         }
         primary.close = close;
-        for run in runs.finish() {
-            primary.open.insert(run.first, (), &run.decrees);
-            self.send_to_acceptors(&Message::Accept(run), step);
+        for batch in batches.finish() {
+            primary.open.insert(batch.first, (), &batch.decrees);
+            self.send_to_acceptors(&Message::Accept(batch), step);
         }
         if learner.first_unchosen().0 >= limits.instances {
             for command in std::mem::take(&mut primary.pending.waiting).iter() {
@@ -488,33 +488,34 @@ impl Leader {
         self.serve_reads(state, step);
     }
 
-    /// Groups resent proposals into runs. The runs are short, because the network has lost longer ones.
-    fn runs<'a>(
+    /// Groups resent proposals into batches. The batches are short, because the network has lost longer ones.
+    fn batches<'a>(
         &self,
         ballot: Ballot,
         proposals: impl Iterator<Item = (Instance, DecreeRef<'a>)>,
         step: &Step,
-    ) -> Vec<Run> {
+    ) -> Vec<Batch> {
         let proposals = proposals.map(|(instance, decree)| (instance, ballot, decree));
-        runs(proposals, self.setup.limits.run, step.rules.continues)
+        batches(proposals, self.setup.limits.run, step.rules.continues)
     }
 
-    /// Phase 2b: an acceptor has voted for the decrees of a run.
+    /// Phase 2b: an acceptor has voted for the decrees of a batch.
     pub(super) fn on_accepted(
         &self,
         state: &mut State,
         acceptor: AcceptorId,
-        run: &Run,
+        batch: &Batch,
         step: &mut Step,
     ) {
-        self.on_sign_of_life(state, run.ballot, step);
-        self.on_contact(state, acceptor, run.ballot, step);
+        self.on_sign_of_life(state, batch.ballot, step);
+        self.on_contact(state, acceptor, batch.ballot, step);
         let before = state.learner.first_unchosen();
         let Setup { members, limits, .. } = &*self.setup;
-        state.learner.count(acceptor, run, limits.window, members, step.rules);
-        let is_undecided = state.learner.unknown(run.instances()).next() == Some(run.instances());
+        state.learner.count(acceptor, batch, limits.window, members, step.rules);
+        let is_undecided =
+            state.learner.unknown(batch.instances()).next() == Some(batch.instances());
         if !is_undecided {
-            self.close_proposals(state, run.instances());
+            self.close_proposals(state, batch.instances());
             self.advance(state, before, step);
         }
     }
@@ -529,7 +530,7 @@ impl Leader {
             for (from, (), proposed) in primary.open.spans(span(first, &chosen)) {
                 let chosen = chosen.slice(places(first, &span(from, &proposed)));
                 if chosen != proposed {
-                    primary.is_outvoted = self.setup.has(Switch::Upkeep);
+                    primary.is_outvoted = self.setup.has(Switch::AcceptorRepair);
                     let lost =
                         proposed.iter().zip(chosen.iter()).filter(|(own, other)| own != other);
                     for command in lost.filter_map(|(own, _)| own) {
@@ -551,14 +552,14 @@ impl Leader {
         'log: for (first, decrees) in learner.blocks(before..learner.first_unchosen()) {
             for (instance, decree) in first.number((step.rules.executed)(&decrees).iter()) {
                 if let Some(command) = (step.rules.command_of)(decree) {
-                    if executor.execute((instance, command), log, retention, step.rules) {
+                    if executor.execute(instance, command, log, retention, step.rules) {
                         break 'log;
                     }
                     if let Some(pending) = stance.pending_mut() {
                         pending.answer(command.id, executor.verdict(command.id), step);
                     }
                 }
-                snapshots.executed((instance, decree), executor, &self.setup, step);
+                snapshots.executed(instance, decree, executor, &self.setup, step);
             }
         }
         if state.is_closed() {
@@ -599,10 +600,10 @@ impl Leader {
         }
         for (acceptor, id) in self.acceptors() {
             let missing = stalled.iter().filter(|(_, _, voters)| !voters.contains(acceptor));
-            for run in
-                self.runs(primary.ballot, missing.map(|(at, decree, _)| (*at, *decree)), step)
+            for batch in
+                self.batches(primary.ballot, missing.map(|(at, decree, _)| (*at, *decree)), step)
             {
-                step.send(id, Message::Accept(run));
+                step.send(id, Message::Accept(batch));
             }
         }
         primary.stall.below = primary.next;
@@ -614,7 +615,7 @@ impl Leader {
     fn announce_chosen(&self, state: &mut State, before: Instance, step: &mut Step) {
         let learner = &state.learner;
         let Stance::Primary(Primary { unannounced, .. }) = &mut state.stance else { return };
-        if !self.setup.has(Switch::Announcements) {
+        if !self.setup.has(Switch::BroadcastCommits) {
             return;
         }
         if self.setup.has(Switch::Blocks) {
@@ -648,7 +649,8 @@ impl Leader {
         &self,
         state: &State,
         src: Id,
-        (from, until): (Instance, Instance),
+        from: Instance,
+        until: Instance,
         step: &mut Step,
     ) {
         if let Some(snapshot) = state.snapshots.kept().filter(|_| from < state.learner.trimmed()) {
@@ -670,7 +672,8 @@ impl Leader {
         &self,
         state: &State,
         src: Id,
-        (from, until): (Instance, Instance),
+        from: Instance,
+        until: Instance,
         step: &mut Step,
     ) {
         let Stance::Primary(primary) = &state.stance else { return };
@@ -679,8 +682,8 @@ impl Leader {
         }
         let limit = self.setup.limits.resend;
         let decrees = (step.rules.page)(&state.learner, from, until, limit);
-        for run in self.runs(primary.ballot, from.number(decrees.iter()), step) {
-            step.send(src, Message::Accept(run));
+        for batch in self.batches(primary.ballot, from.number(decrees.iter()), step) {
+            step.send(src, Message::Accept(batch));
         }
     }
 
@@ -691,7 +694,9 @@ impl Leader {
         &self,
         state: &mut State,
         src: Id,
-        (first, decrees, until): (Instance, Block, Instance),
+        first: Instance,
+        decrees: Block,
+        until: Instance,
         step: &mut Step,
     ) {
         let before = state.learner.first_unchosen();

@@ -33,7 +33,8 @@ impl PendingRequests {
         &mut self,
         client: Id,
         command: CommandRef<'_>,
-        (executor, must_wait): (&Executor, bool),
+        executor: &Executor,
+        must_wait: bool,
         Setup { limits, store, .. }: &Setup,
     ) -> Result<(), Refusal> {
         let new = match self.in_flight.entry(command.id) {

@@ -105,7 +105,7 @@ impl Leader {
             reads.queries.push_back(query);
             reads.clients.push_back(src);
             (reads.bytes, reads.gathered) = (reads.bytes + bytes, reads.gathered + 1);
-            if self.setup.has(Switch::Gathering) {
+            if self.setup.has(Switch::Batching) {
                 step.set(Timer::Propose)
             } else {
                 self.serve_reads(state, step)
@@ -140,7 +140,7 @@ impl Leader {
         };
         let mut weight = 0;
         while let Some(poll) = reads.polls.front_mut().filter(is_ready) {
-            if self.setup.has(Switch::Gathering) && weight >= STEP_WEIGHT {
+            if self.setup.has(Switch::Batching) && weight >= STEP_WEIGHT {
                 return step.set(Timer::Propose);
             }
             poll.reads -= 1;
@@ -194,7 +194,8 @@ impl Acceptor {
         &self,
         state: &acceptor::State,
         src: Id,
-        (ballot, poll): (Ballot, u64),
+        ballot: Ballot,
+        poll: u64,
         step: &mut Step,
     ) {
         match (step.rules.may_confirm)(state.promised(), ballot) {

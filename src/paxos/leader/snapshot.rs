@@ -80,7 +80,7 @@ impl Snapshot {
         let mut executor = Executor::after(self);
         for (instance, decree) in log.chosen().skip_while(|(instance, _)| *instance < self.until) {
             if let Some(command) = decree {
-                executor.execute((instance, command), |at| log.get(at)?, retention, &PAXOS);
+                executor.execute(instance, command, |at| log.get(at)?, retention, &PAXOS);
             }
         }
         executor.snapshot(self.until.max(log.known_until()), &PAXOS)
@@ -89,7 +89,7 @@ impl Snapshot {
 
 /// What a leader knows about its own snapshots, and about those of other leaders.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Snapshots {
+pub struct KnownSnapshots {
     /// The last durable snapshot; `None` before the first snapshot.
     kept: Option<Arc<Snapshot>>,
     /// The snapshot that is being written to disk.
@@ -105,10 +105,14 @@ pub struct Snapshots {
     others: BTreeMap<LeaderId, Instance>,
 }
 
-impl Snapshots {
+impl KnownSnapshots {
     /// Returns the state after a restart with this snapshot on disk.
     fn found(kept: &Arc<Snapshot>) -> Self {
-        Snapshots { before: kept.until, kept: Some(Arc::clone(kept)), ..Snapshots::default() }
+        KnownSnapshots {
+            before: kept.until,
+            kept: Some(Arc::clone(kept)),
+            ..KnownSnapshots::default()
+        }
     }
 
     pub fn kept(&self) -> Option<&Arc<Snapshot>> {
@@ -150,7 +154,8 @@ impl Snapshots {
     #[inline]
     pub(crate) fn executed(
         &mut self,
-        (instance, decree): (Instance, DecreeRef<'_>),
+        instance: Instance,
+        decree: DecreeRef<'_>,
         executor: &mut Executor,
         setup: &Setup,
         step: &mut Step,
@@ -201,11 +206,11 @@ impl State {
         if let Some(last) = snapshots.max_by_key(|snapshot| snapshot.until) {
             self.learner = Learner::after(last.until);
             self.executor = Executor::after(last);
-            self.snapshots = Snapshots::found(last);
+            self.snapshots = KnownSnapshots::found(last);
         }
     }
 
-    pub fn snapshots(&self) -> &Snapshots {
+    pub fn snapshots(&self) -> &KnownSnapshots {
         &self.snapshots
     }
 

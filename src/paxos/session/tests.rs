@@ -221,7 +221,7 @@ impl World {
         });
         let before = self.executor.applied().len();
         let retention = (PAXOS.retention)(&LIMITS(), &crate::paxos::leader::Stance::Follower(None));
-        self.executor.execute((instance, command.view()), |_| None, retention, &PAXOS);
+        self.executor.execute(instance, command.view(), |_| None, retention, &PAXOS);
         if self.executor.applied().len() > before && command.id.client != stranger {
             assert!(self.applied.insert(name(command.id)), "{command} is applied twice");
         }

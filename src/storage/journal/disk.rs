@@ -17,7 +17,7 @@ use thiserror::Error;
 use tracing::warn;
 
 use super::identity::{
-    Bound, FIRST, IDENTITY, Identity, JournalId, Label, Listing, Owner, SEGMENTS, bind, new_label,
+    Bound, FIRST, IDENTITY, JournalId, Label, LabelFile, Listing, Owner, SEGMENTS, bind, new_label,
     read_label, segment_name, write_label,
 };
 use super::peers::has_joined;
@@ -104,7 +104,7 @@ impl DiskJournal {
     /// remains of a torn batch are cleared.
     pub fn open(
         mut folder: Box<dyn Folder>,
-        identity: &Identity,
+        identity: &Label,
     ) -> Result<(Self, Recovered), JournalError> {
         let read = read(&*folder, Some(identity))?;
         clear_up(&mut *folder, identity, &read)?;
@@ -169,7 +169,7 @@ impl DiskJournal {
 
     /// True if this journal knows about its files what `opened` has just read from them. A power cut may have brought
     /// deleted segments back.
-    #[cfg(all(feature = "check", feature = "lab"))]
+    #[cfg(feature = "full")]
     pub(crate) fn agrees_with(&self, opened: &DiskJournal) -> bool {
         let end = |it: &DiskJournal| (it.next, it.open.number, it.open.end, it.open.last);
         end(self) == end(opened)
@@ -223,7 +223,7 @@ impl DiskJournal {
             false => segment::payloads(&again, segment::MOST_PAYLOAD).map_err(io::Error::other)?,
         };
         for Payload { bytes: payload, .. } in first.iter().chain(payloads) {
-            segment::encode_entry(&self.owner, (self.next, batch), payload, &mut bytes);
+            segment::encode_entry(&self.owner, self.next, batch, payload, &mut bytes);
             self.next += 1;
         }
         if cfg!(debug_assertions) {
@@ -303,7 +303,7 @@ impl DiskJournal {
 
 /// Deletes unfinished files, and makes the names of all other files durable. The last process may have ended before it
 /// made the names of its files durable.
-fn clear_up(folder: &mut dyn Folder, identity: &Identity, read: &Read) -> Result<(), JournalError> {
+fn clear_up(folder: &mut dyn Folder, identity: &Label, read: &Read) -> Result<(), JournalError> {
     let foreign = &read.listing.foreign;
     if !foreign.is_empty() {
         let (member, files) = (&identity.member, foreign.join(", "));
@@ -342,7 +342,7 @@ impl Open {
     fn seal(&mut self, owner: &[u8], next: &mut u64) -> io::Result<()> {
         let mut bytes = Vec::with_capacity(SEAL);
         for payload in segment::payloads(&[], segment::MOST_PAYLOAD).map_err(io::Error::other)? {
-            segment::encode_entry(owner, (*next, *next), &payload.bytes, &mut bytes);
+            segment::encode_entry(owner, *next, *next, &payload.bytes, &mut bytes);
         }
         *next += 1;
         self.write(&bytes)
@@ -372,7 +372,7 @@ impl Journal for DiskJournal {
         self.append(vec![START])
     }
 
-    fn age(&self) -> u64 {
+    fn entry_count(&self) -> u64 {
         self.next - FIRST
     }
 
@@ -392,7 +392,7 @@ impl Journal for DiskJournal {
         Some(JournalStats {
             bytes: (self.sealed.len() + 1) as u64 * self.size as u64,
             used: self.sealed.len() as u64 * self.size as u64 + self.open.end as u64,
-            entries: self.age(),
+            entries: self.entry_count(),
             syncs: self.syncs,
             late_segments: self.ahead.late,
             ..JournalStats::default()
@@ -408,33 +408,34 @@ impl Journal for DiskJournal {
 /// already have saved its id.
 pub fn create(
     folder: &mut dyn Folder,
-    identity: &Identity,
+    identity: &Label,
     segment: usize,
     id: JournalId,
 ) -> Result<(), JournalError> {
-    create_as(folder, identity, segment, (id, false))
+    create_as(folder, identity, segment, id, false)
 }
 
 /// Like [`create`], for a role that joins a running cluster. Any complete journal is kept, even if it has been in use.
 pub fn create_to_join(
     folder: &mut dyn Folder,
-    identity: &Identity,
+    identity: &Label,
     segment: usize,
     id: JournalId,
 ) -> Result<(), JournalError> {
-    if list(folder)?.identity { Ok(()) } else { create_as(folder, identity, segment, (id, true)) }
+    if list(folder)?.identity { Ok(()) } else { create_as(folder, identity, segment, id, true) }
 }
 
 fn create_as(
     folder: &mut dyn Folder,
-    identity: &Identity,
+    identity: &Label,
     segment: usize,
-    (id, joins): (JournalId, bool),
+    id: JournalId,
+    joins: bool,
 ) -> Result<(), JournalError> {
     if is_made(folder, identity)? {
         return folder.sync().map_err(at("the data directory"));
     }
-    let label = Label { joins, ..new_label(identity, segment, id)? };
+    let label = LabelFile { joins, ..new_label(identity, segment, id)? };
     let first = segment_name(FIRST);
     let file = folder.make(SPARE).and_then(|file| Filling::new(file, segment).at_once());
     let position = Position { number: FIRST, first: FIRST, oldest: FIRST };
@@ -447,7 +448,7 @@ fn create_as(
 
 /// True if the folder has a complete journal of a member that has never run. False if the folder has no journal, or an
 /// unfinished one. Returns an error if the member has run before, or if the journal belongs to another role or cluster.
-pub fn is_made(folder: &dyn Folder, identity: &Identity) -> Result<bool, JournalError> {
+pub fn is_made(folder: &dyn Folder, identity: &Label) -> Result<bool, JournalError> {
     let listing = list(folder)?;
     if listing.identity {
         let unused = read(folder, Some(identity))?.is_unused() && !has_joined(folder);
@@ -498,7 +499,7 @@ pub struct Inspected {
 /// result may show damage that the next call no longer finds.
 pub fn inspect(folder: &dyn Folder) -> Result<Inspected, JournalError> {
     let read = read(folder, None)?;
-    let Label { member, segment, cluster, .. } = read.owner.label.clone();
+    let LabelFile { member, segment, cluster, .. } = read.owner.label.clone();
     let cluster = match (&read.owner.cluster, cluster) {
         (Some(cluster), _) => cluster.called(),
         (None, Bound::InWords(words)) => words,
@@ -512,7 +513,7 @@ pub fn inspect(folder: &dyn Folder) -> Result<Inspected, JournalError> {
 /// Reads the records of this role, and the id of its disk, without changing anything.
 pub fn records(
     folder: &dyn Folder,
-    identity: &Identity,
+    identity: &Label,
 ) -> Result<(Vec<Record>, DiskId), JournalError> {
     let read = read(folder, Some(identity))?;
     let disk = disk_id(read.owner.label.id, read.owner.label.joins);
@@ -528,7 +529,7 @@ fn list(folder: &dyn Folder) -> Result<Listing, JournalError> {
 }
 
 /// Reads a journal without changing anything. If `expected` is given, the journal must belong to that role.
-fn read(folder: &dyn Folder, expected: Option<&Identity>) -> Result<Read, JournalError> {
+fn read(folder: &dyn Folder, expected: Option<&Label>) -> Result<Read, JournalError> {
     let listing = list(folder)?;
     if listing.is_empty() {
         return Err(JournalError::Missing);

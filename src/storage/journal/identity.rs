@@ -28,7 +28,7 @@ use crate::storage::snapshots::{PREFIX as SNAPSHOT, is_snapshot, is_temporary};
 
 /// The role that a journal belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct Label {
     /// The cluster of the role.
     pub cluster: ClusterIdentity,
     /// The name of the role, such as "n1/leader".
@@ -66,7 +66,7 @@ const VERSION: u32 = 3;
 
 /// The contents of the file `identity`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Label {
+pub(super) struct LabelFile {
     pub(super) cluster: Bound,
     pub(super) member: String,
     /// The size of a segment, in bytes.
@@ -126,9 +126,9 @@ impl BadText {
     }
 }
 
-impl Label {
+impl LabelFile {
     pub(super) fn encode(&self) -> String {
-        let Label { cluster, member, segment, id, joins } = self;
+        let LabelFile { cluster, member, segment, id, joins } = self;
         let rest = format!("member {member}\nsegment {segment}\nid {id}\n");
         seal(&match cluster {
             Bound::InWords(words) => format!("{TITLE} 1\ncluster {words}\n{rest}"),
@@ -139,7 +139,7 @@ impl Label {
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, BadText> {
         let (version, text) = unseal(bytes, TITLE, VERSION)?;
-        Label::parse(text, version).ok_or(BadText::Damaged)
+        LabelFile::parse(text, version).ok_or(BadText::Damaged)
     }
 
     fn parse(text: &str, version: u32) -> Option<Self> {
@@ -153,7 +153,7 @@ impl Label {
         let member = value("member")?.to_owned();
         let segment = value("segment")?.parse().ok().filter(|size| SEGMENTS.contains(size))?;
         let id = value("id")?.parse().ok()?;
-        Some(Label { cluster, member, segment, id, joins: version >= 3 })
+        Some(LabelFile { cluster, member, segment, id, joins: version >= 3 })
     }
 }
 
@@ -203,15 +203,15 @@ fn open_seal(bytes: &[u8]) -> Option<&str> {
 
 /// Creates the label for a new journal, whose segments have this size in bytes.
 pub(super) fn new_label(
-    identity: &Identity,
+    identity: &Label,
     segment: usize,
     id: JournalId,
-) -> Result<Label, JournalError> {
+) -> Result<LabelFile, JournalError> {
     if !(SMALLEST_SEGMENT..=*SEGMENTS.end()).contains(&segment) {
         return Err(JournalError::SegmentSize(segment));
     }
-    let Identity { cluster, member } = identity;
-    Ok(Label {
+    let Label { cluster, member } = identity;
+    Ok(LabelFile {
         cluster: Bound::To(cluster.digest()),
         member: member.clone(),
         segment,
@@ -222,7 +222,7 @@ pub(super) fn new_label(
 
 /// Writes the label of a journal. A folder becomes a journal only with its label, so callers must write all other files
 /// first.
-pub(super) fn write_label(folder: &mut dyn Folder, label: &Label) -> Result<(), JournalError> {
+pub(super) fn write_label(folder: &mut dyn Folder, label: &LabelFile) -> Result<(), JournalError> {
     folder.replace(IDENTITY, label.encode().as_bytes()).map_err(at(IDENTITY))
 }
 
@@ -245,7 +245,7 @@ pub(super) fn bind_if_unbound(
 pub(super) struct Owner {
     /// The bytes of the file `identity`, which every checksum of the journal includes.
     pub(super) bytes: Vec<u8>,
-    pub(super) label: Label,
+    pub(super) label: LabelFile,
     /// The contents of the file `cluster`, or `None` if the file is missing or unreadable. For a journal of version 1,
     /// the contents are also `None` until this program has added the file.
     pub(super) cluster: Option<ClusterIdentity>,
@@ -255,10 +255,10 @@ pub(super) struct Owner {
 pub(super) fn read_label(
     folder: &dyn Folder,
     listing: &Listing,
-    expected: Option<&Identity>,
+    expected: Option<&Label>,
 ) -> Result<Owner, JournalError> {
     let bytes = folder.read(IDENTITY, MAX_TEXT).map_err(at(IDENTITY))?;
-    let label = Label::decode(&bytes).map_err(|bad| bad.of(IDENTITY))?;
+    let label = LabelFile::decode(&bytes).map_err(|bad| bad.of(IDENTITY))?;
     let cluster = match read_cluster(folder, listing) {
         // From version 2 on the file `identity` decides, and `cluster` is only for display.
         Err(error) if matches!(label.cluster, Bound::InWords(_)) => return Err(error),
@@ -286,9 +286,9 @@ fn read_cluster(
 
 /// Checks that a journal belongs to this role of this cluster.
 fn check(
-    label: &Label,
+    label: &LabelFile,
     cluster: Option<&ClusterIdentity>,
-    expected: &Identity,
+    expected: &Label,
 ) -> Result<(), JournalError> {
     let differences = match cluster {
         Some(found) => ClusterIdentity::differences(found, &expected.cluster),
@@ -428,23 +428,25 @@ mod tests {
 
     use super::*;
     use crate::env::folder::Directory;
-    use crate::membership::identity::{ClusterId, MemberRoles};
+    use crate::membership::identity::{ClusterId, Founder};
     use crate::storage::journal::disk::{DiskJournal, create};
     use crate::storage::journal::peers::Peers;
     use crate::storage::journal::segment::{self, Position};
 
-    fn labels() -> impl Strategy<Value = Label> {
+    fn labels() -> impl Strategy<Value = LabelFile> {
         let bound = prop_oneof![
             "[a-z]{1,9} \\([a-z]{1,9}, lease [0-9]{1,9}\\)".prop_map(Bound::InWords),
             any::<[u8; 16]>().prop_map(|digest| Bound::To(ClusterDigest(digest))),
         ];
         let member = "[a-zA-Z0-9_-]{1,32}/(leader|acceptor)";
-        (bound, member, SEGMENTS, any::<u128>()).prop_map(|(cluster, member, segment, id)| Label {
-            joins: matches!(cluster, Bound::To(_)) && id % 2 == 0,
-            cluster,
-            member,
-            segment,
-            id: JournalId(id),
+        (bound, member, SEGMENTS, any::<u128>()).prop_map(|(cluster, member, segment, id)| {
+            LabelFile {
+                joins: matches!(cluster, Bound::To(_)) && id % 2 == 0,
+                cluster,
+                member,
+                segment,
+                id: JournalId(id),
+            }
         })
     }
 
@@ -455,13 +457,13 @@ mod tests {
         fn what_is_written_is_read(label in labels()) {
             let text = label.encode();
             prop_assert!(text.len() <= MAX_TEXT);
-            prop_assert_eq!(Label::decode(text.as_bytes()), Ok(label));
+            prop_assert_eq!(LabelFile::decode(text.as_bytes()), Ok(label));
         }
 
         #[test]
         fn no_text_panics(text in "(synod journal [0-9]\n)?(cluster a\n)?(\\PC{0,9}\n){0,5}") {
-            let _ = Label::decode(text.as_bytes());
-            prop_assert!(Label::decode(seal(&text).as_bytes()).is_err());
+            let _ = LabelFile::decode(text.as_bytes());
+            prop_assert!(LabelFile::decode(seal(&text).as_bytes()).is_err());
         }
     }
 
@@ -473,9 +475,9 @@ mod tests {
             ("synod journal 4\nblake 00\n".to_owned(), 4),
             ("synod journal 4294967295\n".to_owned(), u32::MAX),
         ] {
-            assert_eq!(Label::decode(text.as_bytes()), newer(version), "{text}");
+            assert_eq!(LabelFile::decode(text.as_bytes()), newer(version), "{text}");
         }
-        assert_eq!(Label::decode(b"synod journal 7\n\xff\xfe\0"), newer(7));
+        assert_eq!(LabelFile::decode(b"synod journal 7\n\xff\xfe\0"), newer(7));
         for text in [
             "synod journal 3",
             "synod journal 0\n",
@@ -487,7 +489,7 @@ mod tests {
             "synod journal 2\nblake 00\n",
         ] {
             for text in [text.to_owned(), seal(text)] {
-                assert_eq!(Label::decode(text.as_bytes()), Err(BadText::Damaged), "{text}");
+                assert_eq!(LabelFile::decode(text.as_bytes()), Err(BadText::Damaged), "{text}");
             }
         }
     }
@@ -501,7 +503,7 @@ mod tests {
             let mut bytes = label.encode().into_bytes();
             let bit = bit.index(bytes.len() * 8);
             bytes[bit / 8] ^= 1 << (bit % 8);
-            prop_assert_eq!(Label::decode(&bytes), Err(BadText::Damaged));
+            prop_assert_eq!(LabelFile::decode(&bytes), Err(BadText::Damaged));
         }
     }
 
@@ -513,12 +515,12 @@ mod tests {
         for (segment, sound) in
             [(1023, false), (1024, true), (1 << 30, true), ((1 << 30) + 1, false)]
         {
-            assert_eq!(Label::decode(label(segment).as_bytes()).is_ok(), sound, "{segment}");
+            assert_eq!(LabelFile::decode(label(segment).as_bytes()).is_ok(), sound, "{segment}");
         }
     }
 
     fn cluster(id: u128) -> ClusterIdentity {
-        let member = MemberRoles { name: "n1".to_owned(), leader: true, acceptor: true };
+        let member = Founder { name: "n1".to_owned(), leader: true, acceptor: true };
         ClusterIdentity {
             id: ClusterId(id << 96),
             name: "test".to_owned(),
@@ -539,7 +541,7 @@ mod tests {
         let (cluster, member) =
             (Bound::InWords("test (kv, lease 7)".to_owned()), "n1/leader".to_owned());
         let label =
-            Label { cluster, member, segment: 4096, id: JournalId(5), joins: false }.encode();
+            LabelFile { cluster, member, segment: 4096, id: JournalId(5), joins: false }.encode();
         assert!(label.contains("synod journal 1\ncluster test (kv, lease 7)\n"), "{label}");
         let mut bytes =
             segment::head(label.as_bytes(), Position { number: 1, first: 1, oldest: 1 });
@@ -553,7 +555,7 @@ mod tests {
     fn a_journal_of_version_1_is_bound_to_the_cluster_that_admits_its_role() {
         let path = version_1("binds");
         let open = |cluster| {
-            let identity = Identity { cluster, member: "n1/leader".to_owned() };
+            let identity = Label { cluster, member: "n1/leader".to_owned() };
             DiskJournal::open(Box::new(Directory::lock(&path).unwrap()), &identity)
                 .map(|(it, _)| it.id())
         };
@@ -585,7 +587,7 @@ mod tests {
     fn a_wrongly_bound_journal_of_version_1_starts_without_its_files_cluster_and_peers() {
         let path = version_1("wrong-file");
         let start = |cluster| -> Result<(), String> {
-            let identity = Identity { cluster, member: "n1/leader".to_owned() };
+            let identity = Label { cluster, member: "n1/leader".to_owned() };
             let lock = Box::new(Directory::lock(&path).unwrap());
             DiskJournal::open(lock, &identity).map_err(|error| error.to_string())?;
             let peers = Peers::open(Box::new(Directory::look(&path)), &identity);
@@ -606,7 +608,7 @@ mod tests {
     fn a_journal_opens_without_its_file_cluster_but_not_for_others() {
         let path = std::env::temp_dir().join(format!("synod-words-{}", std::process::id()));
         fs::create_dir_all(&path).unwrap();
-        let identity = |cluster| Identity { cluster, member: "n1/leader".to_owned() };
+        let identity = |cluster| Label { cluster, member: "n1/leader".to_owned() };
         let lock = || Directory::lock(&path).unwrap();
         create(&mut lock(), &identity(cluster(1)), SMALLEST_SEGMENT, JournalId(1)).unwrap();
         let open = |cluster| DiskJournal::open(Box::new(lock()), &identity(cluster)).map(|_| ());

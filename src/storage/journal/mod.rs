@@ -29,15 +29,16 @@ pub trait Journal: Send {
     /// nothing.
     fn append(&mut self, records: Vec<Record>) -> io::Result<()>;
 
-    /// Increases the journal's age by appending one durable entry, which contains nothing that the role needs. A copy
-    /// from before the start of a role is then an older copy, even if the role saves nothing else.
+    /// Increases the journal's entry count by appending one durable entry, which contains nothing that the role needs.
+    /// A copy from before the start of a role is then an older copy, even if the role saves nothing else.
     fn mark_start(&mut self) -> io::Result<()> {
         Ok(())
     }
 
-    /// The age of the journal, which is the number of entries ever written to it; 0 if the journal is not on disk. The
-    /// age of a journal never decreases, so a journal with a lower age than its peers remember must be an older copy.
-    fn age(&self) -> u64 {
+    /// The entry count of the journal, which is the number of entries ever written to it; 0 if the journal is not on
+    /// disk. The entry count of a journal never decreases, so a journal with a lower entry count than its peers
+    /// remember must be an older copy.
+    fn entry_count(&self) -> u64 {
         0
     }
 

@@ -1,17 +1,17 @@
-//! Remembers the ids and ages of the other roles' journals, in a small text file beside the role's own journal.
+//! Remembers the ids and entry counts of the other roles' journals, in a small text file beside the role's own journal.
 //!
 //! A member that has lost its disk cannot know that it has run before. A member that runs from an older copy of its
 //! disk cannot know that entries are missing. The peers of a member remember its journal, and report in the
 //! [`handshake`](crate::host::admission) what they remember.
 //!
-//! The remembered journal of a role changes only with an epoch, and its age never decreases. The size of the file depends only on
-//! the number of members. Before a role confirms the journal of another role, it saves the id of that journal. New ages
-//! of journals are saved later, within [`LAG`].
+//! The remembered journal of a role changes only with an epoch, and its entry count never decreases. The size of the
+//! file depends only on the number of members. Before a role confirms the journal of another role, it saves the id of
+//! that journal. New entry counts of journals are saved later, within [`LAG`].
 //!
 //! | version | contents |
 //! | --- | --- |
 //! | 1 | the ids of journals |
-//! | 2 | also the lives and ages of journals |
+//! | 2 | also the incarnations and entry counts of journals |
 //! | 3 | also the name of the state machine, if the member runs another one than the configuration file names |
 
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ use thiserror::Error;
 
 use super::disk::advice;
 use super::identity::{
-    BadText, Bound, Identity, JournalId, MAX_TEXT, PEERS as FILE, bind_if_unbound, seal, unseal,
+    BadText, Bound, JournalId, Label, MAX_TEXT, PEERS as FILE, bind_if_unbound, seal, unseal,
 };
 use crate::env::folder::Folder;
 use crate::membership::identity::ClusterIdentity;
@@ -73,9 +73,9 @@ const TITLE: &str = "synod peers";
 /// The newest version of the file's format.
 const VERSION: u32 = 3;
 
-/// The maximum time until a new age is written to the file system. After a power cut, the ages in the file may be out
-/// of date by more than this time, because file systems delay the renaming of files. Each write of the file costs one
-/// disk sync, in addition to the disk syncs of the journal.
+/// The maximum time until a new entry count is written to the file system. After a power cut, the entry counts in the
+/// file may be out of date by more than this time, because file systems delay the renaming of files. Each write of the
+/// file costs one disk sync, in addition to the disk syncs of the journal.
 pub const LAG: Duration = Duration::from_secs(2);
 
 /// True if the role has ever taken part. The result is also true if the file exists but cannot be read.
@@ -95,11 +95,11 @@ pub fn check_machine(folder: &dyn Folder, machine: &str) -> Result<(), PeersErro
 #[derive(Debug)]
 pub struct Peers {
     folder: Box<dyn Folder>,
-    owner: Identity,
+    owner: Label,
     /// The name of the state machine that the role's member runs.
     machine: String,
     known: Known,
-    /// The time at which new ages of the peers' journals must be saved; `None` if all ages are saved.
+    /// The time at which new entry counts of the peers' journals must be saved; `None` if all entry counts are saved.
     save_at: Option<Instant>,
 }
 
@@ -107,10 +107,10 @@ pub struct Peers {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Remembered {
     pub journal: JournalId,
-    /// The last known life of the journal's role; 0 if the file was written by version 1.
-    pub life: u128,
-    /// The highest known age of the journal, in any life.
-    pub age: u64,
+    /// The last known incarnation of the journal's role; 0 if the file was written by version 1.
+    pub incarnation: u128,
+    /// The highest known entry count of the journal, in any incarnation.
+    pub entry_count: u64,
 }
 
 /// The contents of the file about remembered journals.
@@ -130,7 +130,7 @@ struct Known {
 impl Peers {
     /// Reads which journals the role `owner` remembers. If there is no file, the role remembers no journals. The
     /// argument `folder` must be the folder of the role's own journal, and the caller must have locked this folder.
-    pub fn open(mut folder: Box<dyn Folder>, owner: &Identity) -> Result<Self, PeersError> {
+    pub fn open(mut folder: Box<dyn Folder>, owner: &Label) -> Result<Self, PeersError> {
         let cluster = Bound::To(owner.cluster.digest());
         let known = match folder.read(FILE, MAX_TEXT) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -211,14 +211,24 @@ impl Peers {
         Ok(self.of(peer).unwrap_or(heard))
     }
 
-    /// Stores the life of another role, and the age of its journal, which was `began` at the start of this life. The
-    /// first entry of a life is saved at the next call of [`save`](Peers::save), and everything else within [`LAG`].
-    pub fn note(&mut self, peer: &str, (life, began): (u128, u64), age: u64, now: Instant) {
+    /// Stores the incarnation of another role, and the entry count of its journal, which was `began` at the start of
+    /// this incarnation. The first entry of an incarnation is saved at the next call of [`save`](Peers::save), and
+    /// everything else within [`LAG`].
+    pub fn note(
+        &mut self,
+        peer: &str,
+        (incarnation, began): (u128, u64),
+        entry_count: u64,
+        now: Instant,
+    ) {
         let Some(known) = self.known.peers.get_mut(peer) else { return };
-        if (known.life, known.age) != (life, known.age.max(age)) {
-            let is_new_start = known.age <= began && began < age;
+        if (known.incarnation, known.entry_count)
+            != (incarnation, known.entry_count.max(entry_count))
+        {
+            let is_new_start = known.entry_count <= began && began < entry_count;
             let due = if is_new_start { now } else { now + LAG };
-            (known.life, known.age) = (life, known.age.max(age));
+            (known.incarnation, known.entry_count) =
+                (incarnation, known.entry_count.max(entry_count));
             self.save_at = Some(self.save_at.map_or(due, |at| at.min(due)));
         }
     }
@@ -227,8 +237,8 @@ impl Peers {
         self.save_at
     }
 
-    /// Saves new ages of the peers' journals if a save is due. Returns true if they were saved. After an error, the
-    /// next attempt follows after [`LAG`].
+    /// Saves new entry counts of the peers' journals if a save is due. Returns true if they were saved. After an error,
+    /// the next attempt follows after [`LAG`].
     pub fn save(&mut self, now: Instant) -> io::Result<bool> {
         if self.save_at.is_none_or(|at| at > now) {
             return Ok(false);
@@ -239,7 +249,7 @@ impl Peers {
         Ok(true)
     }
 
-    /// Saves new ages of the peers' journals immediately. They are durable when the call returns.
+    /// Saves new entry counts of the peers' journals immediately. They are durable when the call returns.
     pub fn save_now(&mut self) -> io::Result<()> {
         if self.save_at.is_some() { self.change(|_| ()) } else { Ok(()) }
     }
@@ -275,10 +285,10 @@ impl Known {
                 "{TITLE} 3\ncluster {digest}\nmember {member}\nmachine {machine}\njoined {joined}\n"
             ),
         };
-        for (peer, Remembered { journal, life, age }) in peers {
+        for (peer, Remembered { journal, incarnation, entry_count }) in peers {
             text.push_str(&match cluster {
                 Bound::InWords(_) => format!("peer {peer} {journal}\n"),
-                Bound::To(_) => format!("peer {peer} {journal} {life:032x} {age}\n"),
+                Bound::To(_) => format!("peer {peer} {journal} {incarnation:032x} {entry_count}\n"),
             });
         }
         seal(&text)
@@ -307,14 +317,17 @@ impl Known {
         let peer = |line: &str| {
             let mut words = line.strip_prefix("peer ")?.split(' ');
             let (name, journal) = (words.next()?.to_owned(), words.next()?.parse().ok()?);
-            let (life, age) = match in_words {
+            let (incarnation, entry_count) = match in_words {
                 true => (0, 0),
                 false => {
-                    let life = u128::from_str_radix(words.next()?, 16).ok()?;
-                    (life, words.next()?.parse().ok()?)
+                    let incarnation = u128::from_str_radix(words.next()?, 16).ok()?;
+                    (incarnation, words.next()?.parse().ok()?)
                 }
             };
-            words.next().is_none().then_some((name, Remembered { journal, life, age }))
+            words
+                .next()
+                .is_none()
+                .then_some((name, Remembered { journal, incarnation, entry_count }))
         };
         let peers = lines.map(peer).collect::<Option<_>>()?;
         Some(Known { cluster, member, machine, joined, peers })
@@ -335,8 +348,13 @@ mod tests {
     }
 
     fn knowledge(most: usize) -> impl Strategy<Value = Known> {
-        let peer = (any::<u128>(), any::<u128>(), any::<u64>())
-            .prop_map(|(journal, life, age)| Remembered { journal: JournalId(journal), life, age });
+        let peer = (any::<u128>(), any::<u128>(), any::<u64>()).prop_map(
+            |(journal, incarnation, entry_count)| Remembered {
+                journal: JournalId(journal),
+                incarnation,
+                entry_count,
+            },
+        );
         let peers = proptest::collection::btree_map(names(), peer, 0..=most);
         let machine = proptest::option::of("[a-zA-Z0-9_-]{1,32}");
         (any::<[u8; 16]>(), names(), machine, any::<bool>(), peers).prop_map(
@@ -377,7 +395,7 @@ mod tests {
         }
     }
 
-    fn owner(member: &str) -> Identity {
+    fn owner(member: &str) -> Label {
         let cluster = ClusterIdentity {
             id: ClusterId(1),
             name: "test".to_owned(),
@@ -388,7 +406,7 @@ mod tests {
             begins: None,
             members: Vec::new(),
         };
-        Identity { cluster, member: member.to_owned() }
+        Label { cluster, member: member.to_owned() }
     }
 
     fn folder(name: &str) -> PathBuf {
@@ -398,8 +416,8 @@ mod tests {
         path
     }
 
-    fn at(journal: u128, life: u128, age: u64) -> Remembered {
-        Remembered { journal: JournalId(journal), life, age }
+    fn at(journal: u128, incarnation: u128, entry_count: u64) -> Remembered {
+        Remembered { journal: JournalId(journal), incarnation, entry_count }
     }
 
     #[test]

@@ -314,7 +314,8 @@ impl Payload {
 /// payload must have at most [`MOST_PAYLOAD`] bytes.
 pub(super) fn encode_entry(
     owner: &[u8],
-    (sequence, batch): (u64, u64),
+    sequence: u64,
+    batch: u64,
     payload: &[u8],
     out: &mut Vec<u8>,
 ) {
@@ -541,7 +542,7 @@ mod tests {
     fn entries(records: &[Record], most: usize) -> Vec<u8> {
         let mut bytes = Vec::new();
         for (at, payload) in (1..).zip(payloads(records, most).unwrap()) {
-            encode_entry(OWNER, (at, 1), &payload.bytes, &mut bytes);
+            encode_entry(OWNER, at, 1, &payload.bytes, &mut bytes);
         }
         bytes
     }
@@ -598,7 +599,7 @@ mod tests {
     fn an_entry_that_cannot_be_decoded_is_not_damage() {
         let found = |payload: &[u8]| {
             let mut bytes = Vec::new();
-            encode_entry(OWNER, (1, 1), payload, &mut bytes);
+            encode_entry(OWNER, 1, 1, payload, &mut bytes);
             decode_entry(OWNER, &bytes, 0)
         };
         assert!(matches!(found(&[0]), Found::Entry(..)));

@@ -2,8 +2,8 @@
 //!
 //! A change is released by a snapshot, however short the log is, and acceptors then delete their votes. So a leader
 //! first writes the decrees since its last snapshot to a file `history-FIRST-END`. It reads these files for `synod log`
-//! and for new leaders, and deletes them once a snapshot is due by the limit `snapshot`. None is ever due if changes come
-//! more often, so it also deletes the oldest files when all together exceed that limit, or number more than
+//! and for new leaders, and deletes them once a snapshot is due by the limit `snapshot`. None is ever due if changes
+//! come more often, so it also deletes the oldest files when all together exceed that limit, or number more than
 //! [`MOST_HISTORIES`].
 //!
 //! The format is that of an [increment], whose chunks also list the instances that were applied.
@@ -66,7 +66,7 @@ impl SnapshotDir {
             let place = |of: Instance| applied.partition_point(|it| *it < of);
             applied.get(place(instances.start)..place(instances.end)).unwrap_or_default()
         };
-        self.write_file((Form::Written, end), Some(progress), 0, |out| {
+        self.write_file(Form::Written, end, Some(progress), 0, |out| {
             increment::write(self, decrees, among, out)
         })?;
         let mut folder = self.folder();

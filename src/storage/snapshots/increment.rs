@@ -79,7 +79,8 @@ pub(super) fn write<N: Serialize>(
     write(&[table.as_flattened().as_flattened(), &(table.len() as u32).to_le_bytes()].concat())
 }
 
-/// Reads the decrees from this instance to the end of its chunk, and the chunk's note. The result has at least one decree.
+/// Reads the decrees from this instance to the end of its chunk, and the chunk's note. The result has at least one
+/// decree.
 pub(super) fn read_from<N: DeserializeOwned>(
     (folder, name): (&dyn Folder, &str),
     cluster: ClusterDigest,
@@ -88,20 +89,20 @@ pub(super) fn read_from<N: DeserializeOwned>(
     use SnapshotError::Damaged;
     let number = |bytes: &[u8]| bytes.try_into().ok().map(u32::from_le_bytes);
     let version =
-        read(folder, name, (0, HEAD))?.strip_prefix(MAGIC).and_then(number).ok_or(Damaged)?;
+        read(folder, name, 0, HEAD)?.strip_prefix(MAGIC).and_then(number).ok_or(Damaged)?;
     if version > VERSION {
         return Err(SnapshotError::Newer(version));
     }
     let end = folder.length(name)?.saturating_sub(4);
-    let count = number(&read(folder, name, (end, end + 4))?);
+    let count = number(&read(folder, name, end, end + 4)?);
     let count = count.filter(|count| *count <= MOST_CHUNKS).ok_or(Damaged)?;
-    let table = read(folder, name, (end.checked_sub(16 * u64::from(count)).ok_or(Damaged)?, end))?;
+    let table = read(folder, name, end.checked_sub(16 * u64::from(count)).ok_or(Damaged)?, end)?;
     let rows =
         table.as_chunks().0.as_chunks().0.iter().map(|row: &[_; 2]| row.map(u64::from_le_bytes));
     let rows = rows.take_while(|[first, _]| *first <= from.0);
     let offsets = rows
         .fold((HEAD, HEAD), |(_, start), [_, size]| (start, start + size.min(2 * CHUNK as u64)));
-    let chunk = read(folder, name, offsets)?;
+    let chunk = read(folder, name, offsets.0, offsets.1)?;
     let (checksum, chunk) = chunk.split_first_chunk().ok_or(Damaged)?;
     if *checksum != crc(&[&cluster.0, chunk]).to_le_bytes() {
         return Err(Damaged);

@@ -8,10 +8,10 @@
 //! temporary name, synced to disk, and then renamed. Each snapshot file ends with a digest of all its bytes, and a
 //! reader checks this digest before it uses anything else.
 //!
-//! **Architecture invariant: the number of files is limited.** A leader keeps its last two snapshots, one older snapshot
-//! while others fetch it, the snapshots that it is writing and fetching, and two snapshots for backups while clients
-//! fetch them. It keeps the increments after the oldest of its snapshots, and a [history] for each of the last changes
-//! of members since the last snapshot that was due.
+//! **Architecture invariant: the number of files is limited.** A leader keeps its last two snapshots, one older
+//! snapshot while others fetch it, the snapshots that it is writing and fetching, and two snapshots for backups while
+//! clients fetch them. It keeps the increments after the oldest of its snapshots, and a [history] for each of the last
+//! changes of members since the last snapshot that was due.
 //!
 //! **Architecture invariant: a turn of the leader never waits for a background thread.** The leader waits only at
 //! shutdown, so that no thread uses the folder after the folder is unlocked.
@@ -48,10 +48,10 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// The maximum number of snapshots for backups. While one client fetches a snapshot, the leader can write the next one.
 const MOST_BACKUPS: usize = 2;
 
-/// Writes a leader's snapshots, and fetches snapshots from other leaders, in the background. By default, a keeper has
-/// no folder, and no snapshot becomes durable.
+/// Writes a leader's snapshots, and fetches snapshots from other leaders, in the background. By default, a snapshotter
+/// has no folder, and no snapshot becomes durable.
 #[derive(Debug, Default)]
-pub struct Keeper {
+pub struct Snapshotter {
     dir: Option<SnapshotDir>,
     /// The snapshot that must be written next, and the decrees since the last one if an increment is enough.
     next: Option<(Stored, Arc<Spans>)>,
@@ -167,18 +167,18 @@ impl<V, E> Drop for Background<V, E> {
     }
 }
 
-impl Keeper {
+impl Snapshotter {
     pub fn new(dir: SnapshotDir) -> Self {
-        Keeper { dir: Some(dir), ..Keeper::default() }
+        Snapshotter { dir: Some(dir), ..Snapshotter::default() }
     }
 
-    /// Tells the keeper which snapshot the leader has found at its start.
+    /// Tells the snapshotter which snapshot the leader has found at its start.
     pub fn after(mut self, last: Option<Stored>) -> Self {
         self.compaction.last = last;
         self
     }
 
-    #[cfg(all(feature = "check", feature = "lab"))]
+    #[cfg(feature = "full")]
     pub fn narrow(&mut self) {
         self.dir.iter_mut().for_each(|dir| dir.least_chunks = 3);
     }
@@ -189,7 +189,7 @@ impl Keeper {
     }
 
     /// Starts to write a snapshot, together with the hash chain at the end of the snapshot. If an earlier snapshot is
-    /// still unfinished, the keeper gives up the earlier snapshot.
+    /// still unfinished, the snapshotter gives up the earlier snapshot.
     ///
     /// `since` has the decrees since the last durable snapshot if an increment is enough, and is empty otherwise.
     pub fn keep(&mut self, snapshot: &Arc<Snapshot>, chain: Chain, since: Spans) {
@@ -210,8 +210,8 @@ impl Keeper {
         self.dir.as_ref().map_or(Ok(None), |dir| dir.history(from))
     }
 
-    /// Continues to write the snapshot. Returns true once the snapshot is durable. After an error, the keeper tries
-    /// again later.
+    /// Continues to write the snapshot. Returns true once the snapshot is durable. After an error, the snapshotter
+    /// tries again later.
     pub fn go_on(&mut self) -> io::Result<bool> {
         self.remove_backups();
         let Some(dir) = &self.dir else { return Ok(false) };
@@ -220,7 +220,7 @@ impl Keeper {
         if let Some((until, writing)) = &self.writing {
             let (until, Some(written)) = (*until, writing.result()) else { return Ok(false) };
             self.writing = None;
-            // The result does not matter if the keeper has given up this snapshot.
+            // The result does not matter if the snapshotter has given up this snapshot.
             if self.has(until) {
                 let is_full_due =
                     written.inspect_err(|_| self.rests_until = Some(now + RETRY_AFTER))?;
@@ -323,7 +323,7 @@ impl Keeper {
 
     /// Reads some trimmed decrees from this instance on; `None` if no increment or history has this instance.
     ///
-    /// If no full snapshot covers the instance either, a file is damaged or lost, and the keeper writes a new one.
+    /// If no full snapshot covers the instance either, a file is damaged or lost, and the snapshotter writes a new one.
     pub fn decrees(&mut self, from: Instance) -> Result<Option<Block>, SnapshotError> {
         let Some(dir) = &self.dir else { return Ok(None) };
         let decrees = match dir.decrees(from) {
@@ -396,7 +396,7 @@ impl Keeper {
                     None => {}
                 }
                 self.incoming = None;
-                let fetch = Fetch::new((until, bytes), dir.begin(until)?, from, now);
+                let fetch = Fetch::new(until, bytes, dir.begin(until)?, from, now);
                 self.incoming = Some(Incoming::Fetch(fetch));
             }
             _ => {}
@@ -420,8 +420,8 @@ impl Keeper {
         })
     }
 
-    /// The next request to another leader, if one is due. The argument `known` is the first instance whose chosen decree
-    /// this leader does not know. If the leader has learned everything in the snapshot, the fetch ends.
+    /// The next request to another leader, if one is due. The argument `known` is the first instance whose chosen
+    /// decree this leader does not know. If the leader has learned everything in the snapshot, the fetch ends.
     pub fn next_question(&mut self, known: Instance) -> io::Result<Option<(Id, Transfer)>> {
         let Some((dir, Incoming::Fetch(fetch))) = self.dir.as_ref().zip(self.incoming.as_mut())
         else {
@@ -512,8 +512,8 @@ pub enum Transfer {
         #[serde(with = "serde_bytes")]
         bytes: Vec<u8>,
     },
-    /// The leader lacks a part of the history that the client wants. The field is the first instance whose chosen decree
-    /// the leader does not know.
+    /// The leader lacks a part of the history that the client wants. The field is the first instance whose chosen
+    /// decree the leader does not know.
     Behind(Instance),
     /// The leader cannot make the snapshot, for this reason.
     Failed(String),
@@ -545,12 +545,7 @@ pub struct Fetch {
 }
 
 impl Fetch {
-    pub fn new(
-        (until, bytes): (Instance, u64),
-        file: Box<dyn Medium>,
-        from: Id,
-        now: Instant,
-    ) -> Self {
+    pub fn new(until: Instance, bytes: u64, file: Box<dyn Medium>, from: Id, now: Instant) -> Self {
         let (at, asked, beyond) = (0, 0, BTreeSet::new());
         Fetch { until, bytes, file, from, at, beyond, asked, pieces: 1, wait: FIRST_WAIT, due: now }
     }

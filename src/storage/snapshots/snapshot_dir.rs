@@ -47,8 +47,8 @@ const SYNCED_BYTES: usize = 256 << 10;
 /// the journals on the same disk, but the old state stays in memory for longer.
 const REST_FACTOR: u32 = 1;
 
-/// The number of snapshots to keep: the last snapshot and the previous snapshot. One older snapshot stays for as long as
-/// another leader fetches it.
+/// The number of snapshots to keep: the last snapshot and the previous snapshot. One older snapshot stays for as long
+/// as another leader fetches it.
 const SNAPSHOTS_KEPT: usize = 2;
 
 /// A file counts as being fetched for this time after the last request for a piece. The time is longer than the longest
@@ -288,7 +288,7 @@ impl SnapshotDir {
             return self.put(stored, Some(progress)).map(|()| false);
         }
         // The log grows in memory until the increment is durable, so there are no pauses.
-        self.write_file((Form::Written, until), Some(progress), 0, |out| {
+        self.write_file(Form::Written, until, Some(progress), 0, |out| {
             increment::write(self, decrees, |_| (), out)
         })?;
         folder.rename(&Form::Written.name(until), &increment::name(&(first..until)))?;
@@ -409,7 +409,7 @@ impl SnapshotDir {
         progress: Option<&Progress>,
     ) -> io::Result<()> {
         let rest = if progress.is_some() { REST_FACTOR } else { 0 };
-        self.write_file((form, stored.snapshot.until), progress, rest, |out| {
+        self.write_file(form, stored.snapshot.until, progress, rest, |out| {
             write(&self.cluster, stored, out)
         })
     }
@@ -417,7 +417,8 @@ impl SnapshotDir {
     /// Writes what `encode` produces. After each piece, the call pauses `rest` times as long as the piece took.
     pub(super) fn write_file(
         &self,
-        (form, until): (Form, Instance),
+        form: Form,
+        until: Instance,
         progress: Option<&Progress>,
         rest: u32,
         encode: impl FnOnce(&mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()>,
@@ -584,16 +585,16 @@ impl SnapshotFile {
             return Err(SnapshotError::Damaged);
         };
         let mut of_all = blake3::Hasher::new();
-        let state = read(&*folder, name, (0, begins))?;
+        let state = read(&*folder, name, 0, begins)?;
         of_all.update(&state);
         let (mut of_machine, mut at) = (blake3::Hasher::new(), begins);
         while at < end {
-            let part = read(&*folder, name, (at, end.min(at + READ_BYTES as u64)))?;
+            let part = read(&*folder, name, at, end.min(at + READ_BYTES as u64))?;
             of_all.update(&part);
             of_machine.update(&part);
             at += part.len() as u64;
         }
-        if read(&*folder, name, (end, end + DIGEST as u64))? != of_all.finalize().as_bytes() {
+        if read(&*folder, name, end, end + DIGEST as u64)? != of_all.finalize().as_bytes() {
             return Err(SnapshotError::Damaged);
         }
         let rest = &mut state.get(HEAD..).unwrap_or_default();
@@ -693,7 +694,8 @@ impl SnapshotFile {
 pub(super) fn read(
     folder: &dyn Folder,
     name: &str,
-    (from, to): (u64, u64),
+    from: u64,
+    to: u64,
 ) -> Result<Vec<u8>, SnapshotError> {
     let length = usize::try_from(to - from).map_err(io::Error::other)?;
     let bytes = folder.read_part(name, from, length)?;
@@ -713,7 +715,7 @@ impl Pieces<'_> {
         let (from, end) = (self.at, self.file.machine.1);
         let to = from.checked_add(length).filter(|to| *to <= end).ok_or(SnapshotError::Damaged)?;
         self.at = to;
-        read(&*self.file.folder, &self.file.name, (from, to))
+        read(&*self.file.folder, &self.file.name, from, to)
     }
 
     fn piece(&mut self) -> Result<Vec<u8>, SnapshotError> {

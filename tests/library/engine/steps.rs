@@ -281,17 +281,17 @@ fn steps_that_change_no_fact_are_not_judged() {
     assert_eq!(explored(&seen, &[]).judged, 0);
 }
 
-fn simple_of(universe: &Universe<Toy>, actor: usize, situation: &LocalConfiguration) -> Simple {
-    let (state, saved) = universe.view(actor, situation.core);
-    let sets = situation.sent.iter().enumerate();
+fn simple_of(universe: &Universe<Toy>, actor: usize, local_state: &LocalConfiguration) -> Simple {
+    let (state, saved) = universe.view(actor, local_state.core);
+    let sets = local_state.sent.iter().enumerate();
     let sent = sets.flat_map(|(to, set)| {
         universe.members(*set).iter().map(move |message| (to, *universe.message(*message).2))
     });
     Simple {
         state: state.copied(),
-        timer: universe.timers(actor, situation.core).count() > 0,
+        timer: universe.timers(actor, local_state.core).count() > 0,
         saved: saved.copied(),
-        crashes: universe.crashes(actor, situation.core),
+        crashes: universe.crashes(actor, local_state.core),
         sent: sent.collect(),
     }
 }
@@ -307,7 +307,7 @@ fn what_of(universe: &Universe<Toy>, actor: usize, stimulus: Stimulus) -> What {
 
 /// The test uses the set of all states, and the set of states with a wanted fact.
 #[test]
-fn the_situations_of_an_actor_are_those_in_the_states_of_a_set() {
+fn the_local_states_of_an_actor_are_those_in_the_states_of_a_set() {
     let cases = (toys(), wanted());
     let [many, few] = of_many(300, cases, |((toys, crashes, total), wanted)| {
         let simple = simple_search(&toys, &crashes, total, 10_000);
@@ -318,7 +318,7 @@ fn the_situations_of_an_actor_are_those_in_the_states_of_a_set() {
             let mut symbolic = Symbolic::with_order(&mut drawn, order);
             let reach = symbolic.reach().unwrap();
             let goal = symbolic.select(reach, &mut Monitor::new(wanted.clone()));
-            let lists = [reach, goal].map(|set| [0, 1, 2].map(|a| symbolic.situations(set, a)));
+            let lists = [reach, goal].map(|set| [0, 1, 2].map(|a| symbolic.local_states(set, a)));
             let [all, met] = &lists;
             fewer |= (0..3).any(|actor| !met[actor].is_empty() && met[actor] != all[actor]);
             for actor in 0..3 {
@@ -349,9 +349,9 @@ fn all_alone(
     simple: &BTreeMap<Vec<Simple>, usize>,
     actor: usize,
 ) -> Vec<(Simple, What, Simple)> {
-    let mut situations: BTreeMap<&Simple, BTreeSet<_>> = BTreeMap::new();
+    let mut local_states: BTreeMap<&Simple, BTreeSet<_>> = BTreeMap::new();
     for state in simple.keys() {
-        situations.entry(&state[actor]).or_default().extend(simple_heard(state, actor));
+        local_states.entry(&state[actor]).or_default().extend(simple_heard(state, actor));
     }
     let steps = |(now, heard): (&Simple, BTreeSet<_>)| {
         let may_crash = now.crashes < crashes[actor].min(total);
@@ -359,7 +359,7 @@ fn all_alone(
         let steps = simple_steps_alone(&toys[actor], now, &heard, may_crash).into_iter();
         steps.map(|(what, after)| (now.clone(), what, after)).collect::<Vec<_>>()
     };
-    situations.into_iter().flat_map(steps).collect()
+    local_states.into_iter().flat_map(steps).collect()
 }
 
 /// The search for steps does not change the decision diagrams.
@@ -374,14 +374,14 @@ fn steps_alone_are_found_as_by_a_simple_search() {
             let mut drawn = universe(&toys, &crashes, total);
             let mut symbolic = Symbolic::with_order(&mut drawn, order);
             let reach = symbolic.reach().unwrap();
-            let before = [0, 1, 2].map(|actor| symbolic.situations(reach, actor));
+            let before = [0, 1, 2].map(|actor| symbolic.local_states(reach, actor));
             let mut alone = Vec::new();
             for actor in 0..3 {
                 let mut watch = Monitor::new(wanted.clone());
                 alone.push(symbolic.finds_alone(reach, actor, &mut watch).unwrap());
             }
             // The search also includes situations that occur in no reachable state.
-            prop_assert_eq!(before, [0, 1, 2].map(|actor| symbolic.situations(reach, actor)));
+            prop_assert_eq!(before, [0, 1, 2].map(|actor| symbolic.local_states(reach, actor)));
             prop_assert!(symbolic.reach().unwrap() == reach);
             for (actor, alone) in alone.into_iter().enumerate() {
                 let steps = all_alone(&toys, &crashes, total, &simple, actor);
@@ -393,18 +393,18 @@ fn steps_alone_are_found_as_by_a_simple_search() {
                     let (now, after) = facts(now, after);
                     wanted.matches(&now, &now, &after)
                 };
-                let Some((situation, stimulus)) = alone.found else {
+                let Some((local_state, stimulus)) = alone.found else {
                     prop_assert!(!steps.iter().any(|(now, _, after)| matches(now, after)));
                     prop_assert_eq!(alone.judged, judged);
                     continue;
                 };
                 any = true;
                 prop_assert!((1..=judged).contains(&alone.judged));
-                let situation = simple_of(&drawn, actor, &situation);
+                let local_state = simple_of(&drawn, actor, &local_state);
                 // The simple search treats a step that a crash interrupts as a crash.
                 let what = what_of(&drawn, actor, stimulus);
                 let same = |(now, other, _): &&(Simple, What, Simple)| {
-                    *now == situation && (*other == what || *other == What::Crash)
+                    *now == local_state && (*other == what || *other == What::Crash)
                 };
                 prop_assert!(steps.iter().filter(same).any(|(now, _, after)| matches(now, after)));
             }

@@ -23,10 +23,10 @@ use crate::model::simulation::disk::Disk;
 use crate::paxos::{Message, Record, StateMachine};
 use crate::status::{Report, StatusRequest};
 use crate::storage::journal::disk::{JournalError, create, inspect};
-use crate::storage::journal::identity::{Identity, JournalId};
+use crate::storage::journal::identity::{JournalId, Label};
 use crate::storage::journal::segment::SMALLEST_SEGMENT;
 use crate::wire::fragments::{Assembly, LEAST_PATH, cut};
-use crate::wire::greeting::Greeting;
+use crate::wire::gossip::GossipMessage;
 use crate::wire::notice::Notice;
 use crate::wire::reference::Reference;
 use crate::wire::{Framed, HEADER, Header, WireError, encode_one, open};
@@ -308,7 +308,7 @@ fn targets(samples: &Samples) -> Vec<Target> {
         framed::<Notice>("notice", 40, &samples.notices),
         bare("greeting", 40, &greetings(), |mut bytes| {
             let known = Membership::from(&super::common::identity().cluster);
-            Read::of(Greeting::take(&mut bytes).ok().and_then(|it| it.news(&known)))
+            Read::of(GossipMessage::take(&mut bytes).ok().and_then(|it| it.news(&known)))
         }),
         part(&samples.messages),
         // An empty store needs memory too.
@@ -433,7 +433,7 @@ fn part(samples: &[Message]) -> Target {
         assembly.add(from, &open(&first).unwrap(), now).unwrap();
         match open(bytes).and_then(|opened| assembly.add(from, &opened, now)) {
             Ok(_) => Read::Accepted,
-            Err(WireError::Part | WireError::Short(_)) => Read::Refused,
+            Err(WireError::Fragment | WireError::Short(_)) => Read::Refused,
             Err(_) => Read::Outside,
         }
     };
@@ -449,15 +449,15 @@ fn votes(messages: &[Message]) -> Vec<Reference> {
     votes.collect()
 }
 
-/// Greetings that tell of the next epoch.
-fn greetings() -> [Greeting; 2] {
+/// Gossip messages that tell of the next epoch.
+fn greetings() -> [GossipMessage; 2] {
     let members = [("n1", true, true), ("n2", true, false), ("n3", false, true)];
     let founding = Membership::from(&super::common::identity_of(&members));
     let epoch = founding.after(&founding.close().unwrap()).map(|next| next.epoch);
-    [false, true].map(|is_released| Greeting {
+    [false, true].map(|is_released| GossipMessage {
         stage: (1, is_released),
         epoch: epoch.clone(),
-        ..Greeting::default()
+        ..GossipMessage::default()
     })
 }
 
@@ -541,7 +541,7 @@ fn entry(owner: &[u8], payload: &[u8]) -> Vec<u8> {
 
 fn empty_journal() -> Memory {
     let cluster = identity(&mut fastrand::Rng::with_seed(1));
-    let identity = Identity { cluster, member: "A1".to_owned() };
+    let identity = Label { cluster, member: "A1".to_owned() };
     let mut disk = Disk::default();
     create(&mut disk, &identity, SMALLEST_SEGMENT, JournalId(7)).unwrap();
     Memory(disk.files())

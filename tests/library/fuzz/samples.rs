@@ -3,12 +3,12 @@
 use crate::env::counters::Counts;
 use crate::host::handshake::Handshake;
 use crate::machine::kv::{KvCommand, KvReply};
-use crate::membership::identity::{ClusterId, ClusterIdentity, MemberRoles};
+use crate::membership::identity::{ClusterId, ClusterIdentity, Founder};
 use crate::net::udp::Network;
 use crate::paxos::limits::{MAX_COMMAND, MAX_DATAGRAM, PAGE};
 use crate::paxos::{
-    AcceptorId, Answer, Ballot, ClientId, Command, Decree, Done, Epoch, Instance, LeaderId,
-    Message, Record, Refusal, RequestId, Run, Vote,
+    AcceptorId, Answer, Ballot, Batch, ClientId, Command, Decree, Done, Epoch, Instance, LeaderId,
+    Message, Record, Refusal, RequestId, Vote,
 };
 use crate::status::{
     AcceptorStatus, LeaderStatus, Noticed, Page, Report, RoleStatus, SlowDisk, Status,
@@ -167,12 +167,12 @@ fn message(random: &mut Rng) -> Message {
                 end: maybe(random, instance),
             }
         }
-        6 => Message::Accept(Run {
+        6 => Message::Accept(Batch {
             ballot: one,
             first: from,
             decrees: list(random, 40, decree).into_iter().collect(),
         }),
-        7 => Message::Accepted(Run::of(vote(random))),
+        7 => Message::Accepted(Batch::of(vote(random))),
         8 => Message::Nack { ballot: one, promised: two },
         9 => Message::Heartbeat { ballot: one, chosen: from },
         10 => Message::CatchUp { from, until },
@@ -300,16 +300,17 @@ fn journal_id(random: &mut Rng) -> JournalId {
 
 fn handshake(random: &mut Rng) -> Handshake {
     let remembered = |random: &mut Rng| {
-        let (journal, life, age) = (journal_id(random), random.u128(..), number(random));
-        Remembered { journal, life, age }
+        let (journal, incarnation, entry_count) =
+            (journal_id(random), random.u128(..), number(random));
+        Remembered { journal, incarnation, entry_count }
     };
     let (journal, remembers) = (journal_id(random), maybe(random, remembered));
-    let (life, began) = (random.u128(..), number(random));
-    Handshake { epoch: 0, journal, life, began, remembers, asks: random.bool() }
+    let (incarnation, began) = (random.u128(..), number(random));
+    Handshake { epoch: 0, journal, incarnation, began, remembers, asks: random.bool() }
 }
 
 pub(crate) fn identity(random: &mut Rng) -> ClusterIdentity {
-    let member = |random: &mut Rng| MemberRoles {
+    let member = |random: &mut Rng| Founder {
         name: text(random),
         leader: random.bool(),
         acceptor: random.bool(),

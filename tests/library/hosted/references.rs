@@ -1,8 +1,8 @@
 //! Leaders and acceptors with a member's settings, behind the real [`References`] and the real
 //! [`hold_back`](Common::hold_back).
 //!
-//! The two roles of a member share memory. Here each has a copy, and sends it to the other after each change. That allows
-//! all that two threads can do, and more: a copy may be late, lost, or come again.
+//! The two roles of a member share memory. Here each has a copy, and sends it to the other after each change. That
+//! allows all that two threads can do, and more: a copy may be late, lost, or come again.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -106,7 +106,7 @@ impl Hosted {
         host.common = common.clone();
     }
 
-    fn deliver(&self, host: &mut Host, (id, src): (Id, Id), message: Message, out: &mut Out<Node>) {
+    fn deliver(&self, host: &mut Host, id: Id, src: Id, message: Message, out: &mut Out<Node>) {
         let mut actor = Cow::Borrowed(&host.actor);
         self.node.on_msg(id, &mut actor, src, message, out);
         host.actor = actor.into_owned();
@@ -154,7 +154,7 @@ impl Actor for Hosted {
                 if let Message::Accept(run) = &message {
                     shared.lock().proposals.add(0, run);
                 }
-                self.deliver(host, (id, src), message, out);
+                self.deliver(host, id, src, message, out);
             }),
             Packet::Reference(mut reference, sent) => self.step(state, out, |host, shared, out| {
                 if self.mutant == Some(Mutant::Widened) {
@@ -163,7 +163,7 @@ impl Actor for Hosted {
                 let (from, leader) = (self.parties[usize::from(src)], host.actor.as_leader());
                 for message in host.references.restore(from, reference, leader, shared).unwrap() {
                     host.has_forged |= !is_part_of(&message, &sent);
-                    self.deliver(host, (id, src), message, out);
+                    self.deliver(host, id, src, message, out);
                 }
             }),
         }
@@ -319,7 +319,7 @@ impl System {
 
 const BOTH: [(&str, bool, bool); 3] = [("n1", true, true), ("n2", true, true), ("n3", true, true)];
 
-const fn keeper(bounds: LeaderBounds) -> LeaderBounds {
+const fn snapshotter(bounds: LeaderBounds) -> LeaderBounds {
     LeaderBounds { timers: &[Timer::Heartbeat, Timer::Snapshot], ..bounds }
 }
 
@@ -356,8 +356,11 @@ fn references_stand_for_votes_of_earlier_ballots() {
 /// The two other leaders are enough to trim.
 #[test]
 fn an_acceptor_waits_for_the_snapshot_of_its_own_member() {
-    const LEADERS: &[LeaderBounds] =
-        &[keeper(founder(&[1], 1)), keeper(follower(&[], &[])), keeper(follower(&[], &[]))];
+    const LEADERS: &[LeaderBounds] = &[
+        snapshotter(founder(&[1], 1)),
+        snapshotter(follower(&[], &[])),
+        snapshotter(follower(&[], &[])),
+    ];
     let bounds = Bounds { leaders: LEADERS, acceptors: 1, snapshot: 1, ..BASE };
     let system =
         System { bounds, members: &[("n1", true, false), ("n2", true, false), ("n3", true, true)] };
@@ -367,7 +370,8 @@ fn an_acceptor_waits_for_the_snapshot_of_its_own_member() {
 
 #[test]
 fn an_acceptor_waits_for_the_others_if_its_own_member_is_ahead() {
-    const LEADERS: &[LeaderBounds] = &[keeper(founder(&[1], 2)), keeper(follower(&[], &[]))];
+    const LEADERS: &[LeaderBounds] =
+        &[snapshotter(founder(&[1], 2)), snapshotter(follower(&[], &[]))];
     let bounds =
         Bounds { leaders: LEADERS, acceptors: 1, instances: 2, window: 1, snapshot: 1, ..BASE };
     let system = System { bounds, members: &[("n1", true, true), ("n2", true, false)] };

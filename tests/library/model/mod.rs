@@ -58,7 +58,7 @@ fn passes(system: &'static System, backend: Backend) -> Report {
             Verdict::LeftOut(_) => left_out && looked == 0,
             Verdict::NotLookedAt(_) => {
                 let of_runs = matches!(property.kind, Kind::AlwaysWithHistory | Kind::Eventually);
-                backend == Backend::Stock && of_runs && looked == 0
+                backend == Backend::Stateright && of_runs && looked == 0
             }
             Verdict::Fails | Verdict::Vacuous => false,
         };
@@ -79,7 +79,7 @@ fn exhaust(name: &str) -> Report {
         assert_eq!(passes(system, Backend::Explicit).states, symbolic.states);
     }
     if system.stock.is_some_and(|states| states <= VISITED_BY_STOCK) {
-        passes(system, Backend::Stock);
+        passes(system, Backend::Stateright);
     }
     symbolic
 }
@@ -329,12 +329,12 @@ fn the_walks_with_all_features_reach_all_of_them() {
 /// together are all reachable states.
 #[test]
 fn states_that_differ_only_in_the_names_of_acceptors_are_visited_once() {
-    let report = passes(system("passive").unwrap(), Backend::Alike);
+    let report = passes(system("passive").unwrap(), Backend::Symmetry);
     let visited = report.visited.unwrap();
     assert!(visited * 6 >= 431_984 && visited * 5 < 431_984, "{visited}");
     for name in ["quorums-that-do-not-meet", "one-vote-is-enough"] {
         let mutant = mutant(name).unwrap();
-        let [alike, all] = [Backend::Alike, Backend::Symbolic].map(|backend| {
+        let [alike, all] = [Backend::Symmetry, Backend::Symbolic].map(|backend| {
             let trace = catch(mutant, backend, &|_| {}).unwrap().trace;
             trace.unwrap_or_else(|| panic!("{name} is not caught by {}", backend.name()))
         });
@@ -344,7 +344,7 @@ fn states_that_differ_only_in_the_names_of_acceptors_are_visited_once() {
     // In these systems, acceptors are not symmetric. Either a leader asks only some of them, or a leader can crash
     // after it has sent a message to only one of them.
     for name in ["dueling", "leader-crashes"] {
-        let refused = check(system(name).unwrap(), Held::ToProperties, Backend::Alike, &|_| {});
+        let refused = check(system(name).unwrap(), Held::ToProperties, Backend::Symmetry, &|_| {});
         assert!(matches!(refused, Err(CheckError::NotAlike(other)) if other == name));
     }
 }
@@ -364,7 +364,7 @@ fn no_example_is_trivial() {
     systems().flat_map(|s| s.also).for_each(|name| assert!(names.contains(name), "{name}"));
 }
 
-const EACH: [Backend; 3] = [Backend::Symbolic, Backend::Explicit, Backend::Stock];
+const EACH: [Backend; 3] = [Backend::Symbolic, Backend::Explicit, Backend::Stateright];
 
 /// Creates a copy of a system that leaves out exactly these properties.
 fn leaving_out(name: &str, left_out: &'static [LeftOut]) -> &'static System {

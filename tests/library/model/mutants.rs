@@ -43,7 +43,7 @@ fn caught_by_stock(name: &str, steps: usize) {
     if stock.is_none() || steps > SHORT || mutant.machine != DiskModel::Sound {
         return;
     }
-    let trace = catch(mutant, Backend::Stock, &|_| {}).unwrap().trace.unwrap();
+    let trace = catch(mutant, Backend::Stateright, &|_| {}).unwrap().trace.unwrap();
     // If a crash interrupts a step, stock Stateright counts two steps: the step and the crash.
     assert!((steps..=steps + 1).contains(&trace.steps.len()), "{trace}");
 }

@@ -104,7 +104,7 @@ impl Bench {
     /// the last vote.
     pub(crate) fn hear_votes(&mut self, votes: usize, vote: &Vote) -> Sent {
         (0..votes)
-            .for_each(|n| drop(self.hear(acceptor(n), Message::Accepted(Run::of(vote.clone())))));
+            .for_each(|n| drop(self.hear(acceptor(n), Message::Accepted(Batch::of(vote.clone())))));
         self.sent.clone()
     }
 
@@ -161,7 +161,7 @@ impl Bench {
 
 /// Leaders campaign without a pre-vote or an announcement, and propose each command alone and at once.
 pub(crate) const PLAIN: Reductions = Reductions::NONE.without(&[
-    Switch::Gathering,
+    Switch::Batching,
     Switch::Blocks,
     Switch::Candidacies,
     Switch::QuorumChecks,
@@ -225,11 +225,11 @@ pub(crate) fn page(ballot: Ballot, from: u64, votes: &[Vote], next: Option<u64>)
 }
 
 pub(crate) fn accept(ballot: Ballot, instance: u64, decree: Decree) -> Message {
-    Message::Accept(Run::of(vote(ballot, instance, decree)))
+    Message::Accept(Batch::of(vote(ballot, instance, decree)))
 }
 
 pub(crate) fn accepted(ballot: Ballot, instance: u64, decree: Decree) -> Message {
-    Message::Accepted(Run::of(vote(ballot, instance, decree)))
+    Message::Accepted(Batch::of(vote(ballot, instance, decree)))
 }
 
 pub(crate) fn nack(ballot: Ballot, promised: Ballot) -> Message {

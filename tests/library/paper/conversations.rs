@@ -244,8 +244,8 @@ impl<'a> Words<'a> {
         Vote { ballot: self.ballot(), instance: self.instance(), decree: self.decrees().remove(0) }
     }
 
-    fn run(&mut self) -> Run {
-        Run {
+    fn run(&mut self) -> Batch {
+        Batch {
             ballot: self.ballot(),
             first: self.instance(),
             decrees: self.decrees().into_iter().collect(),

@@ -39,9 +39,9 @@ fn votes() -> impl Strategy<Value = Vote> {
 }
 
 /// Generates runs, which have the decrees of one to three consecutive instances.
-fn runs() -> impl Strategy<Value = Run> {
+fn runs() -> impl Strategy<Value = Batch> {
     (ballots(), 0u64..6, prop::collection::vec(decrees(), 1..4)).prop_map(
-        |(ballot, first, decrees)| Run {
+        |(ballot, first, decrees)| Batch {
             ballot,
             first: Instance(first),
             decrees: decrees.into_iter().collect(),

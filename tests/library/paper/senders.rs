@@ -114,7 +114,7 @@ fn no_forged_number_makes_an_actor_panic() {
         let client_id = ClientId { lease_start: Instance(one), ..client_id };
         let id = RequestId { client: client_id, sequence: other };
         let run =
-            |ballot| Run { ballot, first: Instance(one), decrees: two.iter().cloned().collect() };
+            |ballot| Batch { ballot, first: Instance(one), decrees: two.iter().cloned().collect() };
         let theirs = ballot(u32::MAX, 0);
         let forged = [
             (client(0), Message::Request(Command { id, acknowledged: other, ..command(0) })),

@@ -20,9 +20,9 @@ use rustc_hash::FxBuildHasher;
 use stateright::actor::Actor;
 
 use self::states::{Batches, Layout, Store, Word};
+use super::local_states::{Gap, LocalStateId, LocalStates, State};
 use super::observe::{FactsId, Judged, Lookup, Monitor, NO_FACTS, Observer, Scope, StepFacts};
 use super::run::{LocalConfiguration, Run, run_through};
-use super::situations::{Gap, SituationId, Situations, State};
 use super::symmetry::{Group, Images, Symmetry};
 use super::universe::{CheckableActor, Universe, UniverseError};
 
@@ -81,14 +81,14 @@ pub fn explore_up_to<A: CheckableActor, O: Observer<A>>(
     until: Until,
     mut progress: impl FnMut(usize),
 ) -> Result<Explored, UniverseError> {
-    let mut situations = Situations::new(universe.actors().len());
-    let short = Search::<A, O, u64>::new(universe, watches, symmetry, &mut situations);
+    let mut local_states = LocalStates::new(universe.actors().len());
+    let short = Search::<A, O, u64>::new(universe, watches, symmetry, &mut local_states);
     match short.run(until, &mut progress) {
         Err(Stop::Universe(error)) => return Err(error),
         Ok(explored) => return Ok(explored),
         Err(Stop::TooWide(_)) => {}
     }
-    let long = Search::<A, O, u128>::new(universe, watches, symmetry, &mut situations);
+    let long = Search::<A, O, u128>::new(universe, watches, symmetry, &mut local_states);
     long.run(until, &mut progress).map_err(|stop| match stop {
         Stop::Universe(error) => error,
         Stop::TooWide(bits) => UniverseError::TooWide { bits, most: <u128 as Word>::BITS },
@@ -101,7 +101,7 @@ type Layer<W> = Vec<Vec<W>>;
 struct Search<'u, A: Actor, O: Observer<A>, W> {
     universe: &'u mut Universe<A>,
     watches: &'u mut [Monitor<A, O>],
-    situations: &'u mut Situations,
+    local_states: &'u mut LocalStates,
     /// The facts of each local configuration, indexed by observer, actor and local configuration.
     facts: Vec<Vec<Vec<FactsId>>>,
     /// For each actor and local configuration, the id of the combined facts for all observers of steps.
@@ -119,7 +119,7 @@ impl<'u, A: CheckableActor, O: Observer<A>, W: Word> Search<'u, A, O, W> {
         universe: &'u mut Universe<A>,
         watches: &'u mut [Monitor<A, O>],
         symmetry: Option<&'u dyn Symmetry<A>>,
-        situations: &'u mut Situations,
+        local_states: &'u mut LocalStates,
     ) -> Self {
         let actors = universe.actors().len();
         let facts = watches.iter().map(|_| vec![Vec::new(); actors]).collect();
@@ -131,7 +131,7 @@ impl<'u, A: CheckableActor, O: Observer<A>, W: Word> Search<'u, A, O, W> {
         Search {
             universe,
             watches,
-            situations,
+            local_states,
             facts,
             views,
             different_views,
@@ -183,7 +183,7 @@ impl<'u, A: CheckableActor, O: Observer<A>, W: Word> Search<'u, A, O, W> {
     }
 
     fn start(&mut self) -> Result<(), Stop> {
-        let starts = self.situations.starts(self.universe);
+        let starts = self.local_states.starts(self.universe);
         self.note_images();
         self.note_facts();
         self.make_room()?;
@@ -215,7 +215,7 @@ impl<'u, A: CheckableActor, O: Observer<A>, W: Word> Search<'u, A, O, W> {
                 return Ok((counts, found));
             }
             for gap in pass.gaps {
-                self.situations.fill(self.universe, gap);
+                self.local_states.fill(self.universe, gap);
             }
             for (watch, one, two) in pass.unions {
                 let union = self.watches[watch].union(one, two);
@@ -239,16 +239,16 @@ impl<'u, A: CheckableActor, O: Observer<A>, W: Word> Search<'u, A, O, W> {
 
     fn note_images(&mut self) {
         if let Some(group) = &mut self.group {
-            self.images.complete(self.universe, self.situations, group);
+            self.images.complete(self.universe, self.local_states, group);
         }
     }
 
     fn note_facts(&mut self) {
         for (watch, facts) in self.watches.iter_mut().zip(&mut self.facts) {
             for (actor, facts) in facts.iter_mut().enumerate() {
-                for id in facts.len()..self.situations.len(actor) {
-                    let situation = self.situations.get(actor, id as SituationId);
-                    facts.push(watch.situation(self.universe, actor, situation));
+                for id in facts.len()..self.local_states.len(actor) {
+                    let local_state = self.local_states.get(actor, id as LocalStateId);
+                    facts.push(watch.local_state(self.universe, actor, local_state));
                     watch.judged(facts[id]);
                 }
             }
@@ -256,7 +256,7 @@ impl<'u, A: CheckableActor, O: Observer<A>, W: Word> Search<'u, A, O, W> {
         let at_steps: Vec<usize> =
             (0..self.watches.len()).filter(|watch| self.looks_at_steps(*watch)).collect();
         for (actor, views) in self.views.iter_mut().enumerate() {
-            for id in views.len()..self.situations.len(actor) {
+            for id in views.len()..self.local_states.len(actor) {
                 let view = at_steps.iter().map(|watch| self.facts[*watch][actor][id]).collect();
                 views.push(self.different_views.insert_full(view).0 as ViewId);
             }
@@ -274,10 +274,10 @@ impl<'u, A: CheckableActor, O: Observer<A>, W: Word> Search<'u, A, O, W> {
         if self.layout.bits() > W::BITS {
             return Err(Stop::TooWide(self.layout.bits()));
         }
-        if self.layout.holds((0..actors).map(|actor| self.situations.len(actor))) {
+        if self.layout.holds((0..actors).map(|actor| self.local_states.len(actor))) {
             return Ok(false);
         }
-        let wider = Layout::new((0..actors).map(|actor| self.situations.len(actor)));
+        let wider = Layout::new((0..actors).map(|actor| self.local_states.len(actor)));
         if wider.bits() > W::BITS {
             return Err(Stop::TooWide(wider.bits()));
         }
@@ -313,7 +313,7 @@ impl<'u, A: CheckableActor, O: Observer<A>, W: Word> Search<'u, A, O, W> {
         let processors = thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let judges = (0..self.watches.len()).any(|watch| self.looks_at_steps(watch));
         let reader = Reader {
-            situations: &*self.situations,
+            local_states: &*self.local_states,
             facts: &self.facts,
             views: judges.then_some(&*self.views),
             layout: &self.layout,
@@ -362,7 +362,7 @@ type Place<S> = (S, Option<Edge>);
 type Found<S> = Vec<Option<Place<S>>>;
 
 /// A step from a known state: the acting actor, and the actor's new local configuration.
-type Edge = (usize, SituationId);
+type Edge = (usize, LocalStateId);
 
 impl Counts {
     fn and(self, other: Self) -> Self {
@@ -376,7 +376,7 @@ impl Counts {
 
 struct Pass<W> {
     /// A buffer for one state, which is reused to save allocations.
-    state: Vec<SituationId>,
+    state: Vec<LocalStateId>,
     /// A buffer for the steps from this state, which is reused to save allocations. The buffer contains only steps that
     /// add facts.
     edges: Vec<Edge>,
@@ -403,7 +403,7 @@ struct Pass<W> {
 type ViewId = u32;
 
 struct Reader<'s, W> {
-    situations: &'s Situations,
+    local_states: &'s LocalStates,
     facts: &'s [Vec<Vec<FactsId>>],
     /// For each actor and local configuration, the id of the combined facts, or `None` if no observer judges steps.
     views: Option<&'s [Vec<ViewId>]>,
@@ -424,14 +424,14 @@ impl<W: Word> Reader<'_, W> {
         let mut state = std::mem::take(&mut pass.state);
         self.layout.unpack(word, &mut state);
         let mut complete = self.look(word, &state, watches, pass);
-        let left = self.situations.crashes_left(&state, self.budget).unwrap_or_default();
+        let left = self.local_states.crashes_left(&state, self.budget).unwrap_or_default();
         // Most systems have no crashes. This check runs for every step, so it first tests whether crashes are possible
         // at all.
         let within =
-            |actor, now, next| self.budget == 0 || self.situations.within(left, actor, now, next);
+            |actor, now, next| self.budget == 0 || self.local_states.within(left, actor, now, next);
         let mut edges = std::mem::take(&mut pass.edges);
         let mut steps = 0;
-        self.situations.successors(&state, |actor, list| match list {
+        self.local_states.successors(&state, |actor, list| match list {
             Err(gap) => {
                 complete = false;
                 pass.gaps.insert(gap);
@@ -468,7 +468,7 @@ impl<W: Word> Reader<'_, W> {
     fn look(
         &self,
         word: W,
-        state: &[SituationId],
+        state: &[LocalStateId],
         watches: &[Lookup<'_>],
         pass: &mut Pass<W>,
     ) -> bool {
@@ -502,7 +502,7 @@ impl<W: Word> Reader<'_, W> {
     fn judge(
         &self,
         word: W,
-        state: &[SituationId],
+        state: &[LocalStateId],
         edges: &[Edge],
         watches: &[Lookup<'_>],
         pass: &mut Pass<W>,
@@ -538,7 +538,7 @@ impl<W: Word> Reader<'_, W> {
     fn all_facts(
         &self,
         number: usize,
-        state: &[SituationId],
+        state: &[LocalStateId],
         watch: Lookup<'_>,
         pass: &mut Pass<W>,
     ) -> Option<FactsId> {
@@ -632,7 +632,8 @@ impl<A: CheckableActor, O: Observer<A>, W: Word> Search<'_, A, O, W> {
             states.push(next);
         }
         let in_full = |state: &State| {
-            let each = |(actor, id): (usize, &SituationId)| self.situations.get(actor, *id).clone();
+            let each =
+                |(actor, id): (usize, &LocalStateId)| self.local_states.get(actor, *id).clone();
             state.iter().enumerate().map(each).collect()
         };
         let states: Vec<Vec<LocalConfiguration>> = states.iter().map(in_full).collect();
@@ -646,9 +647,9 @@ impl<A: CheckableActor, O: Observer<A>, W: Word> Search<'_, A, O, W> {
         for target in images.iter().skip(1) {
             let Some(now) = states.last().cloned() else { break };
             let target = self.images.lowest_state(target);
-            let successors = self.situations.successors_of(self.universe, &now);
+            let successors = self.local_states.successors_of(self.universe, &now);
             self.note_images();
-            let after = |(actor, id): (usize, SituationId)| {
+            let after = |(actor, id): (usize, LocalStateId)| {
                 let mut next = now.clone();
                 next[actor] = id;
                 next
@@ -663,8 +664,8 @@ impl<A: CheckableActor, O: Observer<A>, W: Word> Search<'_, A, O, W> {
     fn leads_to(&self, from: W, target: W) -> bool {
         let state = self.layout.state(from);
         let mut leads = false;
-        self.situations.successors(&state, |actor, list| {
-            let into = |id: &SituationId| {
+        self.local_states.successors(&state, |actor, list| {
+            let into = |id: &LocalStateId| {
                 let next = self.layout.replace(from, actor, state[actor], *id);
                 self.images.lowest(&self.layout, next).0
             };

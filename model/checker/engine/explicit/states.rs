@@ -6,7 +6,7 @@
 use std::hash::Hash;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::model::checker::engine::situations::{SituationId, State};
+use crate::model::checker::engine::local_states::{LocalStateId, State};
 
 pub trait Word: Copy + Ord + Hash + Send + Sync + std::fmt::Debug {
     /// The number of bits of the word that can be used. One bit of the word stays unused, so that no state has the same
@@ -16,9 +16,9 @@ pub trait Word: Copy + Ord + Hash + Send + Sync + std::fmt::Debug {
     const NONE: Self;
     const ZERO: Self;
     /// Shifts `value` left by `shift` bits, and returns the XOR of the word and the shifted value.
-    fn flip(self, shift: u32, value: SituationId) -> Self;
+    fn flip(self, shift: u32, value: LocalStateId) -> Self;
     /// Reads `width` bits of the word, starting at bit `shift`.
-    fn get(self, shift: u32, width: u32) -> SituationId;
+    fn get(self, shift: u32, width: u32) -> LocalStateId;
     fn mix(self) -> u64;
 }
 
@@ -35,12 +35,12 @@ impl Word for u64 {
     const NONE: u64 = u64::MAX;
     const ZERO: u64 = 0;
 
-    fn flip(self, shift: u32, value: SituationId) -> u64 {
+    fn flip(self, shift: u32, value: LocalStateId) -> u64 {
         self ^ (u64::from(value) << shift)
     }
 
-    fn get(self, shift: u32, width: u32) -> SituationId {
-        ((self >> shift) & ((1 << width) - 1)) as SituationId
+    fn get(self, shift: u32, width: u32) -> LocalStateId {
+        ((self >> shift) & ((1 << width) - 1)) as LocalStateId
     }
 
     fn mix(self) -> u64 {
@@ -53,12 +53,12 @@ impl Word for u128 {
     const NONE: u128 = u128::MAX;
     const ZERO: u128 = 0;
 
-    fn flip(self, shift: u32, value: SituationId) -> u128 {
+    fn flip(self, shift: u32, value: LocalStateId) -> u128 {
         self ^ (u128::from(value) << shift)
     }
 
-    fn get(self, shift: u32, width: u32) -> SituationId {
-        ((self >> shift) & ((1 << width) - 1)) as SituationId
+    fn get(self, shift: u32, width: u32) -> LocalStateId {
+        ((self >> shift) & ((1 << width) - 1)) as LocalStateId
     }
 
     fn mix(self) -> u64 {
@@ -76,30 +76,30 @@ pub struct Layout {
 impl Layout {
     /// Creates a layout for actors with these numbers of local configurations. Each field has room for at least twice
     /// the given number of local configurations.
-    pub fn new(situations: impl Iterator<Item = usize>) -> Self {
+    pub fn new(local_states: impl Iterator<Item = usize>) -> Self {
         let mut shift = 0;
         let field = |count: usize| {
             let width = usize::BITS - count.leading_zeros() + 1;
             shift += width;
             (shift - width, width)
         };
-        Layout { fields: situations.map(field).collect() }
+        Layout { fields: local_states.map(field).collect() }
     }
 
     pub fn bits(&self) -> u32 {
         self.fields.last().map_or(0, |(shift, width)| shift + width)
     }
 
-    pub fn holds(&self, situations: impl Iterator<Item = usize>) -> bool {
-        self.fields.iter().zip(situations).all(|((_, width), count)| count <= 1 << width)
+    pub fn holds(&self, local_states: impl Iterator<Item = usize>) -> bool {
+        self.fields.iter().zip(local_states).all(|((_, width), count)| count <= 1 << width)
     }
 
-    pub fn pack<W: Word>(&self, state: &[SituationId]) -> W {
+    pub fn pack<W: Word>(&self, state: &[LocalStateId]) -> W {
         let fields = self.fields.iter().zip(state);
         fields.fold(W::ZERO, |word, ((shift, _), id)| word.flip(*shift, *id))
     }
 
-    pub fn unpack<W: Word>(&self, word: W, state: &mut Vec<SituationId>) {
+    pub fn unpack<W: Word>(&self, word: W, state: &mut Vec<LocalStateId>) {
         state.clear();
         state.extend(self.fields.iter().map(|(shift, width)| word.get(*shift, *width)));
     }
@@ -109,7 +109,13 @@ impl Layout {
     }
 
     /// Returns the machine word of the state in which one actor's local configuration has changed from `old` to `new`.
-    pub fn replace<W: Word>(&self, word: W, actor: usize, old: SituationId, new: SituationId) -> W {
+    pub fn replace<W: Word>(
+        &self,
+        word: W,
+        actor: usize,
+        old: LocalStateId,
+        new: LocalStateId,
+    ) -> W {
         word.flip(self.fields[actor].0, old ^ new)
     }
 }

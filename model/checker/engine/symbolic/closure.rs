@@ -152,7 +152,7 @@ impl<'s, A: CheckableActor> Closure<'s, A> {
         let rest = self.list(rest);
         edges.all(|(core, child)| {
             let mut lands =
-                |outcomes| self.lands(states, (core, child), outcomes, Step::NONE.needs, budget);
+                |outcomes| self.lands(states, core, child, outcomes, Step::NONE.needs, budget);
             heard.iter().all(|message| lands(universe.known_hear(core, *message)))
                 && (before.is_some() || lands(universe.known_alone(actor, core)))
                 && budget
@@ -188,7 +188,8 @@ impl<'s, A: CheckableActor> Closure<'s, A> {
         both
     }
 
-    /// True if the addressee of a message stays within each of these sets, wherever the set itself has sent the message.
+    /// True if the addressee of a message stays within each of these sets, wherever the set itself has sent the
+    /// message.
     fn delivers_within(&mut self, sets: &[(Node, u8)], message: MessageId) -> bool {
         let (universe, diagram, offers) = (self.universe, self.diagram, self.offers);
         let is_sent = |states| offers.in_set(states).of(message) != Offered::Nowhere;
@@ -199,7 +200,7 @@ impl<'s, A: CheckableActor> Closure<'s, A> {
                     *known.entry(core).or_insert_with(|| universe.known_hear(core, message));
                 matches!(outcomes, Some([]))
                     || !is_sent(below)
-                    || self.lands(*states, (core, below), outcomes, message, *budget)
+                    || self.lands(*states, core, below, outcomes, message, *budget)
             })
         })
     }
@@ -208,7 +209,8 @@ impl<'s, A: CheckableActor> Closure<'s, A> {
     fn lands(
         &mut self,
         states: Node,
-        (core, from): (CoreId, Node),
+        core: CoreId,
+        from: Node,
         outcomes: Option<&[Outcome]>,
         needs: MessageId,
         budget: u8,

@@ -45,7 +45,7 @@ impl<A: CheckableActor> Symbolic<'_, A> {
             })?;
         } else {
             let (mut shown, mut known) = (Diagram::default(), vec![EMPTY; self.diagram.numbers()]);
-            let small = self.shown(states, (watch, &mut facts), &mut shown, &mut known);
+            let small = self.shown(states, watch, &mut facts, &mut shown, &mut known);
             gather(&shown, small, |_, so_far, (more, child)| {
                 let all = watch.union(so_far, more);
                 judged.extend((child == END).then_some(all));
@@ -61,7 +61,8 @@ impl<A: CheckableActor> Symbolic<'_, A> {
     fn shown<O: Observer<A>>(
         &self,
         states: Node,
-        (watch, facts): (&mut Monitor<A, O>, &mut FactsOfValues),
+        watch: &mut Monitor<A, O>,
+        facts: &mut FactsOfValues,
         shown: &mut Diagram,
         known: &mut [Node],
     ) -> Node {
@@ -71,7 +72,7 @@ impl<A: CheckableActor> Symbolic<'_, A> {
         if known[states as usize] == EMPTY {
             let (begun, variable) = (shown.begin(), self.diagram.variable(states));
             for (value, child) in self.diagram.edges(states) {
-                let below = self.shown(*child, (watch, facts), shown, known);
+                let below = self.shown(*child, watch, facts, shown, known);
                 shown.push(facts.get(self, variable, *value, watch), below);
             }
             known[states as usize] = shown.finish_united(begun, variable);
@@ -366,7 +367,7 @@ pub struct Alone {
 }
 
 impl<A: CheckableActor> Symbolic<'_, A> {
-    pub fn situations(&self, states: Node, actor: usize) -> Vec<LocalConfiguration> {
+    pub fn local_states(&self, states: Node, actor: usize) -> Vec<LocalConfiguration> {
         let block = self.block[actor];
         // A diagram of the outboxes without the blocks below them, so that states that differ only in the lower blocks
         // are merged.
@@ -452,15 +453,15 @@ impl<A: CheckableActor> Symbolic<'_, A> {
         watch: &mut Monitor<A, O>,
     ) -> Result<Alone, UniverseError> {
         let mut alone = Alone { judged: 0, found: None };
-        for situation in self.situations(states, actor) {
-            for stimulus in self.universe.own_stimuli(actor, situation.core) {
-                self.judge(actor, &situation, stimulus, watch, &mut alone);
+        for local_state in self.local_states(states, actor) {
+            for stimulus in self.universe.own_stimuli(actor, local_state.core) {
+                self.judge(actor, &local_state, stimulus, watch, &mut alone);
             }
         }
         for message in self.heard(states, actor) {
             let offered = self.filter(states, message);
-            for situation in self.situations(offered, actor) {
-                self.judge(actor, &situation, Stimulus::Hear(message), watch, &mut alone);
+            for local_state in self.local_states(offered, actor) {
+                self.judge(actor, &local_state, Stimulus::Hear(message), watch, &mut alone);
             }
         }
         self.universe.healthy()?;
@@ -470,7 +471,7 @@ impl<A: CheckableActor> Symbolic<'_, A> {
     fn judge<O: Observer<A>>(
         &mut self,
         actor: usize,
-        situation: &LocalConfiguration,
+        local_state: &LocalConfiguration,
         stimulus: Stimulus,
         watch: &mut Monitor<A, O>,
         alone: &mut Alone,
@@ -478,16 +479,16 @@ impl<A: CheckableActor> Symbolic<'_, A> {
         if alone.found.is_some() {
             return;
         }
-        let before = watch.situation(self.universe, actor, situation);
-        for Outcome { core, sent } in self.universe.outcomes(actor, situation.core, stimulus) {
-            let after = situation.follow(self.universe, core, sent);
-            let after = watch.situation(self.universe, actor, &after);
+        let before = watch.local_state(self.universe, actor, local_state);
+        for Outcome { core, sent } in self.universe.outcomes(actor, local_state.core, stimulus) {
+            let after = local_state.follow(self.universe, core, sent);
+            let after = watch.local_state(self.universe, actor, &after);
             if before != after {
                 alone.judged += 1;
                 let judged = watch.judged_step((before, before, after));
                 watch.look(u64::from(judged.is_something()));
                 if judged.is_found() {
-                    alone.found = Some((situation.clone(), stimulus));
+                    alone.found = Some((local_state.clone(), stimulus));
                     return;
                 }
             }

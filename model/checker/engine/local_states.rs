@@ -2,10 +2,10 @@
 //! configuration in tables.
 //!
 //! A local configuration is an actor's core together with every message that the actor has sent. Some names in the code
-//! call a local configuration a *situation*. The result of a delivery depends on two integers: the receiver's local
+//! call a local configuration a *local state*. The result of a delivery depends on two integers: the receiver's local
 //! configuration, and the set of messages from the sender to the receiver.
 //!
-//! [`Situations`] returns only the successors of a state, without the steps to them, and is fast. [`Steps`] also
+//! [`LocalStates`] returns only the successors of a state, without the steps to them, and is fast. [`Steps`] also
 //! returns the stimulus for each successor, for searches that need the stimulus.
 
 use std::hash::Hash;
@@ -17,10 +17,10 @@ use super::run::{LocalConfiguration, RunStep, cut, starts, stimuli};
 use super::universe::{CheckableActor, NOTHING, Outcome, SetId, Stimulus, Universe};
 
 /// The id of a local configuration. Each actor numbers its own local configurations from 0.
-pub type SituationId = u32;
+pub type LocalStateId = u32;
 
 /// A state: a local configuration for each actor.
-pub type State = Box<[SituationId]>;
+pub type State = Box<[LocalStateId]>;
 
 /// An initial state, and for each actor the number of commands that it performed before it crashed during its start
 /// (`None` if it did not crash).
@@ -41,14 +41,14 @@ type Index<T> = IndexSet<T, FxBuildHasher>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Gap {
     /// The missing entry is about this actor's timers, crashes and recovery.
-    Alone(usize, SituationId),
+    Alone(usize, LocalStateId),
     /// The missing entry is about the delivery of these messages to this actor.
-    Hears(usize, SituationId, MailId),
+    Hears(usize, LocalStateId, MailId),
 }
 
 #[derive(Default)]
 struct Table {
-    situations: Index<LocalConfiguration>,
+    local_states: Index<LocalConfiguration>,
     crashes: Vec<u8>,
     /// The messages that the actor has sent, indexed by local configuration and addressee.
     sent: Vec<Box<[MailId]>>,
@@ -57,39 +57,39 @@ struct Table {
     hears: Vec<Vec<ListId>>,
 }
 
-pub struct Situations {
+pub struct LocalStates {
     tables: Vec<Table>,
-    lists: Index<Box<[SituationId]>>,
+    lists: Index<Box<[LocalStateId]>>,
 }
 
-impl Situations {
+impl LocalStates {
     pub fn new(actors: usize) -> Self {
         let table = || Table { mail: [NOTHING].into_iter().collect(), ..Table::default() };
         let lists = [Box::default()].into_iter().collect();
-        Situations { tables: (0..actors).map(|_| table()).collect(), lists }
+        LocalStates { tables: (0..actors).map(|_| table()).collect(), lists }
     }
 
     pub fn len(&self, actor: usize) -> usize {
-        self.tables[actor].situations.len()
+        self.tables[actor].local_states.len()
     }
 
-    pub fn get(&self, actor: usize, id: SituationId) -> &LocalConfiguration {
-        &self.tables[actor].situations[id as usize]
+    pub fn get(&self, actor: usize, id: LocalStateId) -> &LocalConfiguration {
+        &self.tables[actor].local_states[id as usize]
     }
 
-    pub fn crashes(&self, actor: usize, id: SituationId) -> u8 {
+    pub fn crashes(&self, actor: usize, id: LocalStateId) -> u8 {
         self.tables[actor].crashes[id as usize]
     }
 
     /// Returns the number of crashes that are still allowed in this state, or `None` if the state exceeds the crash
     /// budget.
-    pub fn crashes_left(&self, state: &[SituationId], budget: u8) -> Option<u8> {
-        let each = |(actor, id): (usize, &SituationId)| self.crashes(actor, *id);
+    pub fn crashes_left(&self, state: &[LocalStateId], budget: u8) -> Option<u8> {
+        let each = |(actor, id): (usize, &LocalStateId)| self.crashes(actor, *id);
         state.iter().enumerate().map(each).try_fold(budget, u8::checked_sub)
     }
 
     /// True if at most `left` crashes are needed for the step between these local configurations.
-    pub fn within(&self, left: u8, actor: usize, now: SituationId, next: SituationId) -> bool {
+    pub fn within(&self, left: u8, actor: usize, now: LocalStateId, next: LocalStateId) -> bool {
         self.crashes(actor, next) - self.crashes(actor, now) <= left
     }
 
@@ -97,10 +97,10 @@ impl Situations {
         &mut self,
         universe: &Universe<A>,
         actor: usize,
-        situation: LocalConfiguration,
-    ) -> SituationId {
-        let (core, sent) = (situation.core, situation.sent.clone());
-        let (number, new) = self.tables[actor].situations.insert_full(situation);
+        local_state: LocalConfiguration,
+    ) -> LocalStateId {
+        let (core, sent) = (local_state.core, local_state.sent.clone());
+        let (number, new) = self.tables[actor].local_states.insert_full(local_state);
         if new {
             let to_mail =
                 |(to, set): (usize, &SetId)| self.tables[to].mail.insert_full(*set).0 as MailId;
@@ -111,15 +111,15 @@ impl Situations {
             table.alone.push(UNKNOWN);
             table.hears.push(Vec::new());
         }
-        number as SituationId
+        number as LocalStateId
     }
 
     pub fn starts<A: CheckableActor>(&mut self, universe: &mut Universe<A>) -> Vec<Start> {
-        let mut all: Vec<(Vec<SituationId>, Vec<Option<usize>>)> = vec![Default::default()];
+        let mut all: Vec<(Vec<LocalStateId>, Vec<Option<usize>>)> = vec![Default::default()];
         for actor in 0..universe.actors().len() {
             let mut more = Vec::new();
-            for (situation, cut) in starts(universe, actor) {
-                let id = self.number(universe, actor, situation);
+            for (local_state, cut) in starts(universe, actor) {
+                let id = self.number(universe, actor, local_state);
                 more.extend(all.iter().cloned().map(|(mut state, mut cuts)| {
                     state.push(id);
                     cuts.push(cut);
@@ -137,8 +137,8 @@ impl Situations {
     /// `each` with a description of the gap instead of the successors.
     pub fn successors(
         &self,
-        state: &[SituationId],
-        mut each: impl FnMut(usize, Result<&[SituationId], Gap>),
+        state: &[LocalStateId],
+        mut each: impl FnMut(usize, Result<&[LocalStateId], Gap>),
     ) {
         for (actor, id) in state.iter().enumerate() {
             let table = &self.tables[actor];
@@ -156,7 +156,7 @@ impl Situations {
         }
     }
 
-    fn list(&self, list: ListId) -> Option<&[SituationId]> {
+    fn list(&self, list: ListId) -> Option<&[LocalStateId]> {
         (list != UNKNOWN).then(|| &*self.lists[list as usize])
     }
 
@@ -164,8 +164,8 @@ impl Situations {
     pub fn successors_of<A: CheckableActor>(
         &mut self,
         universe: &mut Universe<A>,
-        state: &[SituationId],
-    ) -> Vec<(usize, SituationId)> {
+        state: &[LocalStateId],
+    ) -> Vec<(usize, LocalStateId)> {
         loop {
             let (mut next, mut gaps) = (Vec::new(), Vec::new());
             self.successors(state, |actor, list| match list {
@@ -208,11 +208,11 @@ impl Situations {
         &mut self,
         universe: &mut Universe<A>,
         actor: usize,
-        id: SituationId,
+        id: LocalStateId,
         now: &LocalConfiguration,
         outcomes: Vec<Outcome>,
     ) -> ListId {
-        let mut next: Vec<SituationId> = Vec::with_capacity(outcomes.len());
+        let mut next: Vec<LocalStateId> = Vec::with_capacity(outcomes.len());
         for Outcome { core, sent } in outcomes {
             let after = now.follow(universe, core, sent);
             next.push(self.number(universe, actor, after));
@@ -225,21 +225,21 @@ impl Situations {
 }
 
 pub struct Steps {
-    situations: Situations,
-    outcomes: FxHashMap<(usize, SituationId, Stimulus), Box<[SituationId]>>,
+    local_states: LocalStates,
+    outcomes: FxHashMap<(usize, LocalStateId, Stimulus), Box<[LocalStateId]>>,
 }
 
 impl Steps {
     pub fn new(actors: usize) -> Self {
-        Steps { situations: Situations::new(actors), outcomes: FxHashMap::default() }
+        Steps { local_states: LocalStates::new(actors), outcomes: FxHashMap::default() }
     }
 
-    pub fn situations(&self) -> &Situations {
-        &self.situations
+    pub fn local_states(&self) -> &LocalStates {
+        &self.local_states
     }
 
     pub fn starts<A: CheckableActor>(&mut self, universe: &mut Universe<A>) -> Vec<Start> {
-        self.situations.starts(universe)
+        self.local_states.starts(universe)
     }
 
     /// Returns the possible steps in this state. Each step comes with the new local configuration of the actor that
@@ -247,16 +247,17 @@ impl Steps {
     pub fn next<A: CheckableActor>(
         &mut self,
         universe: &mut Universe<A>,
-        state: &[SituationId],
-    ) -> Vec<(RunStep, SituationId)> {
+        state: &[LocalStateId],
+    ) -> Vec<(RunStep, LocalStateId)> {
         let mut steps = Vec::new();
-        let left = self.situations.crashes_left(state, universe.crash_budget()).unwrap_or_default();
+        let left =
+            self.local_states.crashes_left(state, universe.crash_budget()).unwrap_or_default();
         for (actor, id) in state.iter().copied().enumerate() {
-            let all = state.iter().enumerate().map(|(actor, id)| self.situations.get(actor, *id));
+            let all = state.iter().enumerate().map(|(actor, id)| self.local_states.get(actor, *id));
             for stimulus in stimuli(universe, all, actor) {
                 let outcomes = self.outcomes(universe, actor, id, stimulus).to_vec();
                 for (place, after) in outcomes.iter().copied().enumerate() {
-                    if after != id && self.situations.within(left, actor, id, after) {
+                    if after != id && self.local_states.within(left, actor, id, after) {
                         let cut = cut(place, outcomes.len());
                         steps.push((RunStep { actor, stimulus, cut }, after));
                     }
@@ -270,22 +271,22 @@ impl Steps {
         &mut self,
         universe: &mut Universe<A>,
         actor: usize,
-        id: SituationId,
+        id: LocalStateId,
         what: Stimulus,
-    ) -> &[SituationId] {
+    ) -> &[LocalStateId] {
         if !self.outcomes.contains_key(&(actor, id, what)) {
-            let now = self.situations.get(actor, id).clone();
+            let now = self.local_states.get(actor, id).clone();
             let mut after = Vec::new();
             for outcome in universe.outcomes(actor, now.core, what) {
                 let then = now.follow(universe, outcome.core, outcome.sent);
-                after.push(self.situations.number(universe, actor, then));
+                after.push(self.local_states.number(universe, actor, then));
             }
             self.outcomes.insert((actor, id, what), after.into());
         }
         self.outcomes.get(&(actor, id, what)).map_or(&[], |after| after)
     }
 
-    pub fn in_full(&self, state: &[SituationId]) -> Vec<&LocalConfiguration> {
-        state.iter().enumerate().map(|(actor, id)| self.situations.get(actor, *id)).collect()
+    pub fn in_full(&self, state: &[LocalStateId]) -> Vec<&LocalConfiguration> {
+        state.iter().enumerate().map(|(actor, id)| self.local_states.get(actor, *id)).collect()
     }
 }

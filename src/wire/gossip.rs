@@ -1,4 +1,4 @@
-//! Greetings spread the members of an epoch.
+//! Gossip messages spread the members of an epoch.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,10 +10,10 @@ use crate::paxos::{DiskId, Epoch};
 
 /// What a role or an operator's tool says about itself, and about the cluster's members.
 ///
-/// A greeting is addressed to whoever listens at an address, so its header names no role. Its format is the same in all
-/// versions, except that later versions may append fields.
+/// A gossip message is addressed to whoever listens at an address, so its header names no role. Its format is the same
+/// in all versions, except that later versions may append fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Greeting {
+pub struct GossipMessage {
     /// The name of the sender's role; empty for a tool.
     pub role: String,
     pub disk: DiskId,
@@ -41,8 +41,8 @@ pub struct Greeting {
     pub trial: Option<Trial>,
 }
 
-impl Greeting {
-    /// The membership that this greeting tells of, if it is later than the known one.
+impl GossipMessage {
+    /// The membership that this gossip message tells of, if it is later than the known one.
     pub fn news(&self, known: &Membership) -> Option<Membership> {
         let (number, is_released) = Some(self.stage).filter(|stage| *stage > known.stage())?;
         let epoch = [&known.epoch].into_iter().chain(&self.epoch).find(|it| it.number == number)?;
@@ -50,8 +50,8 @@ impl Greeting {
     }
 }
 
-impl Framed for Greeting {
-    const KIND: Kind = Kind::Greeting;
+impl Framed for GossipMessage {
+    const KIND: Kind = Kind::Gossip;
 
     fn write(&self, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         match self.trial {
@@ -62,7 +62,7 @@ impl Framed for Greeting {
 
     fn take(bytes: &mut &[u8]) -> Result<Self, DecodeError> {
         let bytes = &mut std::mem::take(bytes);
-        let greeting = codec::take(bytes)?;
-        Ok(Greeting { trial: codec::take(bytes).unwrap_or_default(), ..greeting })
+        let gossip_message = codec::take(bytes)?;
+        Ok(GossipMessage { trial: codec::take(bytes).unwrap_or_default(), ..gossip_message })
     }
 }
