@@ -14,8 +14,9 @@ use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
 
+use crate::system::children;
 use crate::system::files::{create_private_folder, is_own};
-use crate::system::process::{self, Signalled};
+use crate::system::signals::{Signalled, on_signals};
 
 /// The child processes and folders that must be gone when this process has ended. When a signal ends the process, the
 /// thread that handles the signal locks this list and never unlocks it. While the list is locked, no thread can add
@@ -64,7 +65,7 @@ impl Killable {
     /// sends no signal.
     fn end(&mut self) -> io::Result<ExitStatus> {
         if self.group && !self.gone {
-            process::kill_group(&self.child);
+            children::kill_group(&self.child);
         }
         self.child.kill()?;
         self.gone = true;
@@ -83,7 +84,7 @@ impl ChildProcess {
     /// the child alone, without the rest of its process group. To end the child and its group, callers use
     /// [`kill`](ChildProcess::kill), or drop this value.
     pub fn start_group(command: &mut Command) -> io::Result<Self> {
-        process::lead_group(command);
+        children::lead_group(command);
         Self::spawn(command, true)
     }
 
@@ -118,7 +119,7 @@ impl ChildProcess {
     /// Pauses or continues the child, unless the child has ended.
     pub fn set_paused(&self, is_paused: bool) -> io::Result<()> {
         self.with(|child| match child.try_wait()? {
-            None => process::set_paused(child, is_paused),
+            None => children::set_paused(child, is_paused),
             Some(_) => Ok(()),
         })
     }
@@ -146,7 +147,7 @@ impl Drop for ChildProcess {
 pub fn obey_parent(mut obey: impl FnMut(&str) + Send + 'static) -> io::Result<()> {
     // If the parent has already ended, the kernel sends no signal, but the standard input has ended too, so the thread
     // below ends this process.
-    if let Err(error) = process::end_with_parent() {
+    if let Err(error) = children::end_with_parent() {
         tracing::debug!(%error, "the kernel will not say that the parent is gone");
     }
     let listen = move || {
@@ -159,7 +160,7 @@ pub fn obey_parent(mut obey: impl FnMut(&str) + Send + 'static) -> io::Result<()
 /// After this call, SIGINT and SIGTERM kill all child processes and remove all temporary folders before they end this
 /// process.
 pub fn end_on_signals() {
-    let listening = process::on_signals(false, |request| {
+    let listening = on_signals(false, |request| {
         if let Signalled::End(signal) = request {
             end_by(signal);
         }

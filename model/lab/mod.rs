@@ -7,7 +7,9 @@
 //! - `processes` and `member` run each member as a child process.
 //! - `cleanup` ends child processes and removes temporary folders, however this process ends.
 
+#[cfg(feature = "full")]
 pub(crate) mod bench;
+#[cfg(feature = "full")]
 pub(crate) mod burst;
 pub(crate) mod chaos;
 pub(crate) mod cleanup;

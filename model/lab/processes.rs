@@ -20,7 +20,7 @@ use crate::config::{ClusterConfig, ConfigError};
 use crate::load::LoadError;
 use crate::machine::kv::TooLong;
 use crate::member::{Member, MemberError};
-use crate::system::process::processor_time;
+use crate::system::children::processor_time;
 use crate::system::require_unix;
 
 /// The reason why the cluster of an experiment could not be set up.

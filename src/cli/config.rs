@@ -11,7 +11,6 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 
-use super::bytes::for_shell;
 use super::init::{PORT, address};
 use crate::config::{Address, ClusterConfig, MAX_FILE, MemberConfig, check_name};
 use crate::wire::keys::Keyring;
@@ -82,7 +81,9 @@ impl ConfigFile {
 
     /// The option as text, for printed commands that the user can copy. The text is empty if the printed commands work
     /// without the option `--config`.
+    #[cfg(feature = "full")]
     pub(crate) fn option(&self) -> String {
+        use super::bytes::for_shell;
         match self.path.to_str() {
             Some(USUAL) if std::env::var_os("SYNOD_CONFIG").is_none() => String::new(),
             _ => format!(" --config {}", for_shell(self.path.display())),

@@ -14,7 +14,7 @@ use crate::config::ClusterConfig;
 use crate::member::{Conditions, FailedRole, Member, MemberError, RunningRole};
 use crate::membership::VERSION;
 use crate::net::lossy::Losses;
-use crate::system::process::{Signalled, on_signals};
+use crate::system::signals::{Signalled, on_signals};
 
 /// Run one member of a cluster until it gets SIGTERM or SIGINT.
 ///

@@ -7,6 +7,7 @@ pub mod backup;
 pub mod census;
 pub mod change;
 mod confirmation;
+#[cfg(feature = "operator")]
 pub mod cursor;
 pub mod driver;
 pub mod health;

@@ -3,9 +3,8 @@
 //! A key is accepted as soon as it is in the file, is used for sending from the time `from`, and counts no more from the
 //! time `until`. So a new file can be copied to all machines, in any order, before anything changes.
 
-use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::num::NonZeroU64;
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +15,6 @@ use toml::Spanned;
 use toml::value::{Date, Datetime, Offset, Time};
 
 use super::{ConfigError, MAX_FILE, check_name};
-use crate::env::Environment;
 use crate::system::files;
 use crate::wire::keys::{Access, Key, Keys, Quota};
 
@@ -43,7 +41,9 @@ pub struct KeyEntry {
 }
 
 impl KeyEntry {
+    #[cfg(feature = "operator")]
     pub fn draw(name: &str, access: Access, from: Option<SystemTime>) -> io::Result<Self> {
+        use crate::env::Environment;
         let mut secret = [0; 32];
         for half in secret.as_chunks_mut().0 {
             *half = Environment::system().unique()?.to_le_bytes();
@@ -103,6 +103,7 @@ fn instant(written: &Datetime) -> Option<SystemTime> {
 
 impl KeyFile {
     /// A new key for each role, named after it.
+    #[cfg(feature = "operator")]
     pub fn draw(from: Option<SystemTime>) -> io::Result<Self> {
         let entries = [Access::Member, Access::Writer, Access::Reader]
             .map(|it| KeyEntry::draw(it.name(), it, from));
@@ -114,12 +115,14 @@ impl KeyFile {
 
     /// Gives a successor to each key with this name, or to all. Senders switch after `overlap`, and the old keys count for
     /// as long again.
+    #[cfg(feature = "operator")]
     pub fn rotate(
         &mut self,
         name: Option<&str>,
         now: SystemTime,
         overlap: Duration,
     ) -> io::Result<()> {
+        use std::collections::BTreeMap;
         let (mut successors, end) = (BTreeMap::new(), now + 2 * overlap);
         for old in self
             .entries
@@ -278,6 +281,8 @@ impl KeyFile {
     /// Replaces the file at once, and keeps its owner and mode. Only its owner can read a new file.
     #[cfg(feature = "operator")]
     pub fn write(&self, path: &Path) -> io::Result<()> {
+        use crate::env::Environment;
+        use std::io::Write;
         let (text, path) =
             (self.to_toml(), path.canonicalize().or_else(|_| std::path::absolute(path))?);
         KeyFile::parse(text.as_bytes()).map_err(|error| io::Error::other(error.what))?;

@@ -2,11 +2,9 @@
 
 use std::fmt;
 use std::io;
-use std::path::Path;
 
-use super::key_file::KEY_FILE;
-use super::{Address, BEGINS, ClusterConfig};
-use crate::membership::identity::{ClusterId, StateDigest};
+use super::{Address, ClusterConfig};
+use crate::membership::identity::ClusterId;
 use crate::membership::party::ROLE_KINDS;
 use crate::paxos::{Limits, Quorums, Timing};
 
@@ -131,7 +129,13 @@ pub(super) fn quoted(text: impl fmt::Display) -> String {
 }
 
 /// Changes the configuration so that the cluster begins with the given state of a state machine.
-pub fn begin_with(text: &str, machine: &str, state: StateDigest) -> String {
+#[cfg(feature = "operator")]
+pub fn begin_with(
+    text: &str,
+    machine: &str,
+    state: crate::membership::identity::StateDigest,
+) -> String {
+    use super::BEGINS;
     let begins = format!(
         "machine = \"{machine}\"\n\
          # The state that the cluster begins with. It is in {BEGINS} beside this file.\n\
@@ -141,7 +145,9 @@ pub fn begin_with(text: &str, machine: &str, state: StateDigest) -> String {
 }
 
 /// Names the key file in a configuration, for programs that know its text and not its folder.
-pub fn with_key_file(text: &str, path: &Path) -> String {
+#[cfg(feature = "operator")]
+pub fn with_key_file(text: &str, path: &std::path::Path) -> String {
+    use super::key_file::KEY_FILE;
     let line = format!(
         "\n# The secret keys, unless {KEY_FILE} is beside this file.\nkey_file = {}\n\n",
         quoted(path.display())

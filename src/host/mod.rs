@@ -401,6 +401,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
     }
 
+    #[cfg(feature = "full")]
     pub fn state(&self) -> &State {
         self.core.view().state
     }

@@ -15,7 +15,6 @@ use super::replication::shared::{Common, Shared};
 use super::snapshots::Snapshots;
 use super::submitter::Submitter;
 use super::view::{Soundness, View};
-use crate::env::Environment;
 use crate::membership::party::Party;
 use crate::paxos::{Instance, Storage};
 use crate::status::{Concerns, Report, StatusRequest};
@@ -53,7 +52,8 @@ pub struct LeaderServices {
 
 impl<A, J> Prepared<A, J> {
     /// Prepares a role without a folder, which has saved nothing yet.
-    pub fn new(me: Me, actor: A, journal: J, environment: &Environment) -> Self {
+    #[cfg(feature = "operator")]
+    pub fn new(me: Me, actor: A, journal: J, environment: &crate::env::Environment) -> Self {
         let leader = matches!(me.party(), Party::Leader(_)).then(|| LeaderServices {
             clients: Clients::default(),
             submitter: Submitter::new(environment, None),

@@ -116,6 +116,7 @@ impl ValueReply {
 }
 
 /// The indexes of [`KvCommand::Get`] and [`KvCommand::Put`] in their enum.
+#[cfg(any(feature = "operator", feature = "lab"))]
 pub(crate) const GET: u8 = 0;
 pub(crate) const PUT: u8 = 1;
 

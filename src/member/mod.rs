@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Select, TryRecvError};
+use crossbeam_channel::{Receiver, TryRecvError};
 use thiserror::Error;
 
 use self::events::{Event, Follower};
@@ -267,7 +267,9 @@ impl Member {
     }
 
     /// Stops the member when a role ends by itself or `interrupt` receives a message. Returns the failed roles.
+    #[cfg(any(feature = "operator", feature = "lab"))]
     pub(crate) fn run_until<T>(self, interrupt: &Receiver<T>) -> Vec<FailedRole> {
+        use crossbeam_channel::Select;
         let mut select = Select::new();
         select.recv(interrupt);
         for ended in self.ended() {
@@ -463,6 +465,7 @@ impl<'a> Installation<'a> {
     }
 
     /// Sets the size of each segment in new journals, in bytes.
+    #[cfg(feature = "full")]
     pub fn with_segments(self, segment: usize) -> Self {
         Installation { segment, ..self }
     }

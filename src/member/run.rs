@@ -46,7 +46,9 @@ pub struct Running {
 #[derive(Clone, Debug)]
 pub struct Probe {
     pub counters: Arc<Counters>,
+    #[cfg_attr(not(feature = "operator"), allow(dead_code))]
     pub reading: LastReading,
+    #[cfg_attr(not(feature = "operator"), allow(dead_code))]
     pub socket: Weak<Udp>,
 }
 
@@ -155,6 +157,7 @@ impl Running {
         Arc::clone(&self.probe.counters)
     }
 
+    #[cfg(feature = "operator")]
     pub(crate) fn probe(&self) -> Probe {
         self.probe.clone()
     }

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::Membership;
 use super::party::Party;
-use crate::paxos::{Ballot, Decree, Instance, LeaderId, Record, Vote};
+use crate::paxos::{Ballot, Decree, Instance, LeaderId};
 
 /// Replaces the protocol's names by the members' names from the configuration file, for display: for example `L2` by
 /// `n2`, and the ballot `3.L2` by `3.n2`. A role without a configured name keeps the protocol's name.
@@ -39,23 +39,29 @@ impl Names {
     }
 
     /// A record for display, with one item for each of its votes.
-    pub fn records(&self, record: &Record) -> Vec<NamedRecord> {
+    #[cfg(feature = "operator")]
+    pub fn records(&self, record: &crate::paxos::Record) -> Vec<NamedRecord> {
+        use crate::paxos::Vote;
         let voted = |Vote { instance, ballot, decree }| NamedRecord::Voted {
             instance,
             ballot: self.ballot(ballot),
             decree: Decree::shown(decree.view()),
         };
         match record {
-            Record::Round(round) => vec![NamedRecord::Round(*round)],
-            Record::Promised(ballot) => vec![NamedRecord::Promised(self.ballot(*ballot))],
-            Record::Voted(_) | Record::VotedBatch(_) => record.votes().map(voted).collect(),
-            Record::Trimmed(until) => vec![NamedRecord::Trimmed(*until)],
-            Record::Snapshot(snapshot) => vec![NamedRecord::Snapshot(snapshot.until)],
-            Record::In(_, inner) => self.records(inner),
-            Record::Began(epoch) => {
+            crate::paxos::Record::Round(round) => vec![NamedRecord::Round(*round)],
+            crate::paxos::Record::Promised(ballot) => {
+                vec![NamedRecord::Promised(self.ballot(*ballot))]
+            }
+            crate::paxos::Record::Voted(_) | crate::paxos::Record::VotedBatch(_) => {
+                record.votes().map(voted).collect()
+            }
+            crate::paxos::Record::Trimmed(until) => vec![NamedRecord::Trimmed(*until)],
+            crate::paxos::Record::Snapshot(snapshot) => vec![NamedRecord::Snapshot(snapshot.until)],
+            crate::paxos::Record::In(_, inner) => self.records(inner),
+            crate::paxos::Record::Began(epoch) => {
                 vec![NamedRecord::Began { epoch: epoch.number, at: epoch.begin }]
             }
-            Record::Released(epoch) => vec![NamedRecord::Released(*epoch)],
+            crate::paxos::Record::Released(epoch) => vec![NamedRecord::Released(*epoch)],
         }
     }
 }
@@ -76,6 +82,7 @@ impl fmt::Display for NamedBallot {
 
 /// A record with the names of leaders, for display.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(not(feature = "operator"), allow(dead_code))]
 pub enum NamedRecord {
     /// A leader has started to use this round.
     Round(u32),
@@ -125,6 +132,7 @@ mod tests {
     use super::*;
     use crate::membership::identity::{ClusterId, ClusterIdentity, Founder};
     use crate::paxos::AcceptorId;
+    use crate::paxos::Record;
 
     #[test]
     fn leaders_and_acceptors_have_the_names_in_the_file() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use stateright::actor::Id;
 
-use super::message::{ClientId, LeaderId, Message, RequestId};
+use super::message::{ClientId, Message, RequestId};
 use super::node::{Step, Timer};
 use super::session::{Asking, Outcome, Session, Settled};
 use super::setup::Setup;
@@ -70,9 +70,10 @@ impl Script {
 impl Client {
     /// Creates a client that has a lease from the start. The client proposes `commands` commands,
     /// with at most `window` of them unanswered at a time.
+    #[cfg(feature = "operator")]
     pub fn new(
         number: u128,
-        first: LeaderId,
+        first: super::message::LeaderId,
         commands: u64,
         window: u64,
         setup: Arc<Setup>,

@@ -65,9 +65,8 @@ pub mod succession;
 
 pub use acceptor::Acceptor;
 pub use block::Block;
-pub use client::{Client, Script};
 pub use epoch::{DiskId, Epoch, Participant, Roster};
-pub use executor::{Done, Executor, Retention};
+pub use executor::{Done, Retention};
 pub use invariants::{Checks, Invariants, holds};
 pub use leader::snapshot::Snapshot;
 pub use leader::{Leader, Stance, Start};
@@ -79,7 +78,18 @@ pub use message::{
 };
 pub use node::{Node, Role, State, Timer, Timing};
 pub use quorum::{AcceptorId, AcceptorSet, MAX_ACCEPTORS, Members, MembersError, Quorums};
-pub use rules::{Adopted, PAXOS, Paxos, Rulebook, Rules};
-pub use session::{AfterRefusal, Asking, Handle, Outcome, Rejected, Session, Settled, Unknown};
-pub use setup::{Reductions, Setup, Switch};
+pub use session::{Asking, Handle, Outcome, Rejected, Session, Settled, Unknown};
+pub use setup::Setup;
 pub use storage::{Record, Saving, Standing, Storage};
+
+#[cfg(any(feature = "operator", feature = "check"))]
+pub use client::Client;
+// Mutants and reduced systems replace parts of the protocol.
+#[cfg(feature = "check")]
+pub use {
+    client::Script,
+    executor::Executor,
+    rules::{Adopted, PAXOS, Paxos, Rulebook, Rules},
+    session::AfterRefusal,
+    setup::{Reductions, Switch},
+};

@@ -221,6 +221,7 @@ impl Session {
 
     /// Returns the same session with a lease that starts at instance 0, for clients that exist from
     /// the start.
+    #[cfg(any(feature = "operator", feature = "check"))]
     pub fn open_from_the_start(self) -> Self {
         Session { lease: Lease::Held(Instance(0)), ..self }
     }

@@ -93,10 +93,12 @@ pub struct Reductions {
 impl Reductions {
     pub const NONE: Reductions = Reductions { off: 0 };
 
+    #[cfg(feature = "check")]
     pub const fn without(self, switches: &[Switch]) -> Self {
         Reductions { off: self.off | bits(switches) }
     }
 
+    #[cfg(feature = "check")]
     pub const fn with(self, switches: &[Switch]) -> Self {
         Reductions { off: self.off & !bits(switches) }
     }
@@ -107,11 +109,13 @@ impl Reductions {
     }
 
     /// The switches that are off, in words.
+    #[cfg(feature = "check")]
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         NAMES.into_iter().filter(move |(switch, _)| !self.keeps(*switch)).map(|(_, name)| name)
     }
 }
 
+#[cfg(feature = "check")]
 pub const NAMES: [(Switch, &str); Switch::Audits as usize + 1] = [
     (Switch::DistinguishedLearner, "a distinguished learner"),
     (Switch::BroadcastCommits, "announcements"),
@@ -124,6 +128,7 @@ pub const NAMES: [(Switch, &str); Switch::Audits as usize + 1] = [
     (Switch::Audits, "audits"),
 ];
 
+#[cfg(feature = "check")]
 const fn bits(switches: &[Switch]) -> u16 {
     match switches {
         [] => 0,

@@ -166,6 +166,7 @@ impl Chain {
         HistoryDigest::of(&self.since)
     }
 
+    #[cfg(feature = "operator")]
     pub fn of(history: &Learner) -> HistoryDigest {
         let mut chain = Chain::default();
         chain.follow(history, history.first_unchosen());

@@ -39,7 +39,7 @@ pub fn let_read(locked: &File) {
 
 #[cfg(unix)]
 mod imp {
-    use std::os::unix::fs::{FileExt, MetadataExt, fchown};
+    use std::os::unix::fs::{FileExt, MetadataExt};
 
     use super::*;
 
@@ -65,7 +65,9 @@ mod imp {
     }
 
     /// Gives a file the owner and the mode of another.
+    #[cfg(feature = "operator")]
     pub fn copy_access(from: &fs::Metadata, to: &File) -> io::Result<()> {
+        use std::os::unix::fs::fchown;
         fchown(to, Some(from.uid()), Some(from.gid()))?;
         to.set_permissions(from.permissions())
     }

@@ -3,9 +3,13 @@
 //!
 //! `docs/machines.md` says what works on which system, and how that is checked.
 
+#[cfg(feature = "lab")]
+pub mod children;
 pub mod files;
-#[cfg(any(feature = "operator", feature = "lab"))]
+#[cfg(feature = "operator")]
 pub mod process;
+#[cfg(any(feature = "operator", feature = "lab"))]
+pub mod signals;
 pub mod sockets;
 
 use std::io;

@@ -10,7 +10,7 @@ use super::common::{Cluster as Members, Temporary};
 use crate::client::Client;
 use crate::client::backup::{Backup, BackupError};
 use crate::client::status_client::StatusClient;
-use crate::demo::{Cluster, Config, DemoReport, DemoMember, Runtime, run};
+use crate::demo::{Cluster, Config, DemoMember, DemoReport, Runtime, run};
 use crate::machine::kv::{KvCommand, KvReply, KvStore};
 use crate::member::Member;
 use crate::membership::identity::ClusterIdentity;

@@ -18,7 +18,7 @@ use crate::model::commands::in_parallel;
 use crate::model::lab::cleanup::ChildProcess;
 use crate::proof::smt::{Answer, Query};
 use crate::proof::spec::specifications;
-use crate::system::process::has_ended_well;
+use crate::system::children::has_ended_well;
 
 /// Creates all queries: the queries of the proof, and one query for each change to the specification.
 pub(super) fn queries(progress: bool) -> Result<Vec<Query>, ProveError> {

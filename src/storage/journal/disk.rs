@@ -17,7 +17,7 @@ use thiserror::Error;
 use tracing::warn;
 
 use super::identity::{
-    Bound, FIRST, IDENTITY, JournalId, Label, LabelFile, Listing, Owner, SEGMENTS, bind, new_label,
+    FIRST, IDENTITY, JournalId, Label, LabelFile, Listing, Owner, SEGMENTS, bind, new_label,
     read_label, segment_name, write_label,
 };
 use super::peers::has_joined;
@@ -480,6 +480,7 @@ pub struct Recovered {
 
 /// The result of [`inspect`].
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(not(any(feature = "operator", feature = "lab")), allow(dead_code))]
 pub struct Inspected {
     /// The role that the journal belongs to, such as "n1/leader".
     pub member: String,
@@ -497,7 +498,9 @@ pub struct Inspected {
 
 /// Reads the journal of any member without changing anything. If a node is writing to the journal at the same time, the
 /// result may show damage that the next call no longer finds.
+#[cfg(any(feature = "operator", feature = "lab"))]
 pub fn inspect(folder: &dyn Folder) -> Result<Inspected, JournalError> {
+    use super::identity::Bound;
     let read = read(folder, None)?;
     let LabelFile { member, segment, cluster, .. } = read.owner.label.clone();
     let cluster = match (&read.owner.cluster, cluster) {

@@ -31,7 +31,9 @@ use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 
 pub use self::beginning::BEGINNING;
-pub use self::history::{Excerpt, History, MOST_HISTORIES};
+#[cfg(feature = "full")]
+pub use self::history::MOST_HISTORIES;
+pub use self::history::{Excerpt, History};
 use self::snapshot_dir::{Form, Progress};
 pub use self::snapshot_dir::{
     PREFIX, SnapshotDir, SnapshotError, SnapshotFile, Stored, is_snapshot, is_temporary,
