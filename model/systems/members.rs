@@ -192,7 +192,7 @@ pub(super) static MEMBERS: [System; 13] = [
         },
         also: &[ANSWERED, TRIMS, "a session has expired"],
         left_out: &[],
-        states: 3_980_748_020,
+        states: 6_030_838_132,
         ..SYSTEM
     },
     System {
