@@ -164,6 +164,19 @@ fn repeated_requests_do_not_fill_the_queue_with_ticks() {
 }
 
 #[test]
+fn the_repetitions_that_pile_up_during_a_stall_get_few_replies() {
+    let mut primary = Primary::new(Limits::default());
+    primary.request(0..1);
+    primary.vote(ACCEPTOR, BALLOT, 0..1);
+    primary.sent.take();
+    let id = RequestId { client: ClientId::original(0), sequence: 0 };
+    let request = Message::Request(Command { id, acknowledged: 0, payload: [].into() });
+    let header = Me::new(Party::Client, Arc::new(primary.config.identity())).header(LEADER, 0);
+    primary.host.turn(&mut vec![received(encode_one(header, &request).unwrap()); 200]).unwrap();
+    assert_eq!(primary.said().filter(|it| matches!(it, Message::Reply { .. })).count(), 2);
+}
+
+#[test]
 fn the_window_has_a_limit_in_bytes() {
     let mut primary = Primary::new(Limits::default());
     for client in (0..300).map(ClientId::original) {

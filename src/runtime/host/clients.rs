@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use ahash::AHashMap;
+use ahash::{AHashMap, AHashSet};
 use stateright::actor::{Id, Out};
 
 use super::waiting::Waiting;
@@ -15,7 +15,7 @@ use super::{Effects, Host, HostedActor};
 use crate::machine::kv::KvStore;
 use crate::paxos::limits::{MOST_READS, WINDOW_BYTES};
 use crate::paxos::log_time::LEASE_TIME;
-use crate::paxos::{CommandRef, Message, Refusal, StoreFull, leader};
+use crate::paxos::{CommandRef, Message, Refusal, RequestId, StoreFull, leader};
 use crate::runtime::identity::Party;
 use crate::runtime::journal::Journal;
 use crate::runtime::keys::Quota;
@@ -60,6 +60,23 @@ struct Line {
     /// The number of requests that the leader has got in this turn. Repeated and refused ones take no place in the
     /// window, but they cost time.
     passed: usize,
+    /// The first request of each frame in this turn.
+    firsts: AHashSet<(Id, RequestId)>,
+}
+
+impl Line {
+    fn begin_turn(&mut self) {
+        self.passed = 0;
+        self.firsts.clear();
+    }
+
+    /// Whether a frame that begins with this request may go to the leader without waiting.
+    ///
+    /// While a leader stalls, clients repeat their requests many times, and each repetition would get a reply. So a
+    /// repeated frame takes the way through the queue, which keeps each request once.
+    fn is_open_to(&mut self, src: Id, first: RequestId) -> bool {
+        self.waiting.is_empty() && self.firsts.insert((src, first))
+    }
 }
 
 impl Clients {
@@ -83,7 +100,9 @@ impl Clients {
     }
 
     pub(super) fn begin_turn(&mut self, now: Instant) {
-        (self.now, self.commands.passed, self.reads.passed) = (now, 0, 0);
+        self.now = now;
+        self.commands.begin_turn();
+        self.reads.begin_turn();
         self.spent.clear();
     }
 
@@ -204,9 +223,10 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         requests: &[CommandRef<'_>],
         effects: &mut Effects,
     ) {
-        let is_read = requests.first().is_some_and(|it| it.id.is_read());
+        let Some(first) = requests.first().map(|it| it.id) else { return };
+        let is_read = first.is_read();
         let line = self.clients.line(is_read);
-        let (is_first, passed) = (line.waiting.is_empty(), line.passed);
+        let (is_first, passed) = (line.is_open_to(src, first), line.passed);
         let mut room = self.room(is_read, passed);
         let fitting = requests.iter().take_while(|it| is_first && room.take(it.payload)).count();
         let (at_once, later) = requests.split_at(fitting);
