@@ -1,7 +1,7 @@
 //! A proof by induction that a chosen value stays chosen. The proof covers any number of acceptors, quorums, ballots,
 //! instances and values. The proof uses first-order logic.
 //!
-//! The proof does not depend on the code that runs, but `model/refinement` checks that each step of the code is a step
+//! The proof does not depend on the code that runs, but `model/paxos/refinement` checks that each step of the code is a step
 //! of the specification.
 //!
 //! | module | what it holds |
@@ -15,6 +15,12 @@
 //! | [`sensitivity`] | checks that every part of the specification is needed, and that faults are found |
 //! | [`smt`] | obligations for other solvers, as SMT-LIB 2 |
 //! | `pump` | a separate proof: loom scenarios of the message pump, compiled for tests only |
+//!
+//! **Architecture invariant: the proof imports nothing from the crate, except for the pump.** So running code cannot
+//! influence it. The specification names the code behind each guard, and a test checks that this code exists.
+//!
+//! **Architecture invariant: no proof uses the extra axioms about ballots, which only keep counterexamples realistic.**
+//! In a query for other solvers, the expected answer appears only in a comment.
 
 pub mod chain;
 pub mod countermodel;

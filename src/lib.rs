@@ -15,6 +15,7 @@
 #![doc = include_str!("../examples/embedded.rs")]
 //! ```
 
+// Architecture invariant: outside its tests, `src` has no `unwrap`, `expect`, `panic` or indexing.
 #![cfg_attr(
     not(test),
     warn(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)

@@ -1,4 +1,9 @@
 //! Runs the checks of systems and mutants, and reports the results.
+//!
+//! **Architecture invariant: a check passes only if it has visited all states, and their number is the expected one.**
+//!
+//! **Architecture invariant: a property passes only if it has judged a state, or the system leaves it out with a
+//! reason.**
 
 use std::time::Instant;
 

@@ -1,5 +1,7 @@
 //! Creates the Markdown page about the scope of the checks. The page lists the checked systems with their bounds, and
 //! the systems that were not checked.
+//!
+//! **Architecture invariant: `model/SCOPE.md` is generated from the systems and their measured results.**
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

@@ -29,6 +29,9 @@
 //! | [`coverage`] | the share of a system's states that the simulator reaches |
 //! | [`cost`] | processor time for each command, in a cluster without faults |
 //! | [`replay`] | recordings of real members, judged in the same way |
+//!
+//! **Architecture invariant: faults lie in the simulator's disks, its network and its wrapper of the actor.** The
+//! product's only switch for a fault drops datagrams: `Conditions::losses`, or `synod node --faults`.
 
 mod backups;
 mod carrier;

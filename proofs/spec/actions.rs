@@ -54,8 +54,8 @@ fn submit() -> Action {
 
 const RULES: &str = "src/paxos/rules.rs";
 const ACCEPTOR: &str = "src/paxos/acceptor.rs";
-const ELECTION: &str = "src/paxos/election.rs";
-const LEADER: &str = "src/paxos/leader.rs";
+const ELECTION: &str = "src/paxos/leader/election.rs";
+const LEADER: &str = "src/paxos/leader/mod.rs";
 const LEARNER: &str = "src/paxos/learner.rs";
 
 fn promise() -> Action {

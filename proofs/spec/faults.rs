@@ -1,5 +1,5 @@
 //! Versions of the specification with a single fault. For each faulty version of the specification, the proof of the
-//! invariant must fail. The mutants in `model/mutants.rs` show that the same faults in the code lead to two different
+//! invariant must fail. The mutants in `model/paxos/mutants.rs` show that the same faults in the code lead to two different
 //! chosen values.
 
 use super::vocabulary::*;

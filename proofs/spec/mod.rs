@@ -4,7 +4,7 @@
 //! relations of a state only grow, since a message may be delivered at any time, any number of times, in any order, or
 //! never. Loss, duplication, delay and reordering of messages need no separate steps in the specification. Crashes need
 //! no separate steps, since volatile memory is not part of the specification's state. After a crash, an actor must
-//! still send only true statements, and `model/refinement` checks that the real actors do so.
+//! still send only true statements, and `model/paxos/refinement` checks that the real actors do so.
 //!
 //! The deletion of old votes needs no separate step, because a promise may omit instances. The relation `tells` lists
 //! the instances on which a promise reports. If an acceptor has deleted its votes in an instance, its promises no

@@ -1,5 +1,5 @@
 //! The sorts, relations and variables of the specification. The table in [`crate::paxos`] maps the terms of the
-//! specification to the code, and `model/refinement` derives their values from the running actors.
+//! specification to the code, and `model/paxos/refinement` derives their values from the running actors.
 
 use crate::proof::logic::{Relation, Sort, Var};
 

@@ -4,6 +4,8 @@
 //! and the log's disk may be full. So the lines wait in a bounded queue, and one thread writes them. Lines that do not
 //! fit into the queue, or that cannot be written, are counted, and the log contains their number once it can be written
 //! again.
+//!
+//! **Architecture invariant: logging never blocks a member.**
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::VecDeque;

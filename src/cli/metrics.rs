@@ -1,4 +1,7 @@
 //! Serves the metrics of a member over HTTP, as OpenMetrics text.
+//!
+//! HTTP is spoken by hand: there is one path and no body, and [`tcp`] bounds the connections, which `tiny_http` cannot.
+//! `hyper` could, but would add several crates to the operator's program.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

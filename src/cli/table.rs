@@ -7,6 +7,8 @@
 //! | they fit with texts wrapped between words | a row has several lines |
 //! | they fit without some columns, which may be left out | the last line names these columns |
 //! | they do not fit | each row is a block with one line for each cell |
+//!
+//! Crates for tables, such as `comfy-table`, split long words, and have neither of the last two forms.
 
 use std::fmt;
 use std::io::{self, IsTerminal};

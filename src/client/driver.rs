@@ -1,10 +1,13 @@
 //! Connects client sessions to the network.
 //!
 //! Any number of sessions share one socket. The driver sends the messages of all sessions, passes answers to them, runs
-//! their timers, and reports the outcomes. The client's part of the protocol is in [`Session`], which is model-checked.
+//! their timers, and reports the outcomes.
 //!
 //! One thread calls [`turn`](Driver::turn) in a loop. The driver sends and receives only while [`turn`](Driver::turn)
 //! runs.
+//!
+//! **Architecture invariant: only [`Session`] decides what a client concludes from an answer or from silence.** The
+//! driver only measures how long it has waited, so the model checks the logic of `synod put`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;

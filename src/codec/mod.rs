@@ -13,6 +13,9 @@
 //!
 //! The encoding of each element of a sequence must have at least one byte, which is true for all
 //! types that the project encodes.
+//!
+//! **Architecture invariant: every value that can be encoded can be decoded, and no length is
+//! trusted.**
 
 pub(crate) mod fields;
 mod untrusted;

@@ -3,6 +3,9 @@
 //! By default, the operating system provides time, randomness, files and threads. A simulator provides its own
 //! environment. In a simulated environment, the same code runs in one thread and in virtual time, and a seed reproduces
 //! each run.
+//!
+//! **Architecture invariant: members and clients take time, randomness and files only from here.**
+//! `tests/program/house.rs` lists the few files that call the operating system directly.
 
 pub mod counters;
 pub mod folder;

@@ -9,6 +9,9 @@
 //!
 //! **Architecture invariant: save, then send, then set timers.** [`Host::commit`] sends a message only after all
 //! records of the steps so far are durable. If the journal fails, the host stops before it sends anything.
+//!
+//! **Architecture invariant: datagrams come before timers.** A timer that runs out while the journal is written fires
+//! in the next turn. So a leader with a slow disk hears a waiting heartbeat, and does not campaign needlessly.
 
 pub mod actor;
 pub mod admission;
@@ -123,8 +126,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         host.commit().map(|()| host)
     }
 
-    /// Handles the datagrams first, and then the timers that had run out when the turn began. So a heartbeat that
-    /// arrives while the turn saves records is handled before the election timer.
+    /// Handles the datagrams first, and then the timers that had run out when the turn began.
     fn take_turn(&mut self, datagrams: &mut Vec<Datagram>, began: Instant) -> Result<(), Stop> {
         self.inbound.begin_turn();
         self.services.begin_turn(self.core.view(), &mut self.outbox);

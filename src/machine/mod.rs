@@ -1,5 +1,8 @@
 //! The state machines that come with the crate: the key-value store in [`kv`], and [`Ledger`].
 //! Users can implement [`StateMachine`] for state machines of their own.
+//!
+//! If a state machine is full, the primary refuses to propose commands that may make it larger. So the result of a
+//! chosen command does not depend on the limit, and members may have different limits.
 
 pub mod batch;
 mod expiry;

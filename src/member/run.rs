@@ -32,6 +32,7 @@ use crate::wire::datagram::Datagram;
 pub const QUEUE: usize = 4 * 1024;
 
 /// A running role, which stops when this value is dropped; the drop waits until the role has ended.
+#[cfg_attr(not(feature = "operator"), allow(dead_code))]
 pub struct Running {
     address: SocketAddr,
     probe: Probe,
@@ -46,9 +47,7 @@ pub struct Running {
 #[derive(Clone, Debug)]
 pub struct Probe {
     pub counters: Arc<Counters>,
-    #[cfg_attr(not(feature = "operator"), allow(dead_code))]
     pub reading: LastReading,
-    #[cfg_attr(not(feature = "operator"), allow(dead_code))]
     pub socket: Weak<Udp>,
 }
 

@@ -10,8 +10,10 @@
 //!
 //! Clients know only the name of the state machine in the configuration file, but an embedding program may run a state
 //! machine with another name. So a member has two identities, which differ in this name: one for clients, journals and
-//! snapshots, and one for the datagrams between members (`Me::running`). Members with different state machines ignore
-//! each other like members of different clusters, and never take part together.
+//! snapshots, and one for the datagrams between members (`Me::running`).
+//!
+//! **Architecture invariant: members whose state machines have different names never take part together.** They ignore
+//! each other like members of different clusters.
 
 use std::fmt;
 use std::io;

@@ -7,6 +7,8 @@ use serde::Serialize;
 use super::Membership;
 use super::party::Party;
 use crate::paxos::{Ballot, Decree, Instance, LeaderId};
+#[cfg(feature = "operator")]
+use crate::paxos::{Record, Vote};
 
 /// Replaces the protocol's names by the members' names from the configuration file, for display: for example `L2` by
 /// `n2`, and the ballot `3.L2` by `3.n2`. A role without a configured name keeps the protocol's name.
@@ -40,28 +42,25 @@ impl Names {
 
     /// A record for display, with one item for each of its votes.
     #[cfg(feature = "operator")]
-    pub fn records(&self, record: &crate::paxos::Record) -> Vec<NamedRecord> {
-        use crate::paxos::Vote;
+    pub fn records(&self, record: &Record) -> Vec<NamedRecord> {
         let voted = |Vote { instance, ballot, decree }| NamedRecord::Voted {
             instance,
             ballot: self.ballot(ballot),
             decree: Decree::shown(decree.view()),
         };
         match record {
-            crate::paxos::Record::Round(round) => vec![NamedRecord::Round(*round)],
-            crate::paxos::Record::Promised(ballot) => {
+            Record::Round(round) => vec![NamedRecord::Round(*round)],
+            Record::Promised(ballot) => {
                 vec![NamedRecord::Promised(self.ballot(*ballot))]
             }
-            crate::paxos::Record::Voted(_) | crate::paxos::Record::VotedBatch(_) => {
-                record.votes().map(voted).collect()
-            }
-            crate::paxos::Record::Trimmed(until) => vec![NamedRecord::Trimmed(*until)],
-            crate::paxos::Record::Snapshot(snapshot) => vec![NamedRecord::Snapshot(snapshot.until)],
-            crate::paxos::Record::In(_, inner) => self.records(inner),
-            crate::paxos::Record::Began(epoch) => {
+            Record::Voted(_) | Record::VotedBatch(_) => record.votes().map(voted).collect(),
+            Record::Trimmed(until) => vec![NamedRecord::Trimmed(*until)],
+            Record::Snapshot(snapshot) => vec![NamedRecord::Snapshot(snapshot.until)],
+            Record::In(_, inner) => self.records(inner),
+            Record::Began(epoch) => {
                 vec![NamedRecord::Began { epoch: epoch.number, at: epoch.begin }]
             }
-            crate::paxos::Record::Released(epoch) => vec![NamedRecord::Released(*epoch)],
+            Record::Released(epoch) => vec![NamedRecord::Released(*epoch)],
         }
     }
 }
@@ -132,7 +131,6 @@ mod tests {
     use super::*;
     use crate::membership::identity::{ClusterId, ClusterIdentity, Founder};
     use crate::paxos::AcceptorId;
-    use crate::paxos::Record;
 
     #[test]
     fn leaders_and_acceptors_have_the_names_in_the_file() {

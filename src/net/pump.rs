@@ -6,10 +6,13 @@
 //! wakes, and even a long turn does not block reading. The third thread runs a turn when a timer has run out.
 //!
 //! Waking a thread costs more than a short turn. So a pump may also have a single reader, which takes all datagrams that
-//! have arrived before it runs the next turn.
+//! have arrived before it runs the next turn. Leaders have one, unless the system grants less than 4 MiB as buffer.
 //!
-//! The pump handles every datagram that it puts into the queue. If the queue has no room for a sender, the pump drops the
-//! datagram and counts it as dropped.
+//! **Architecture invariant: every datagram is either queued, or dropped and counted.** Every queued datagram is
+//! handled, unless the member has failed.
+//!
+//! **Architecture invariant: only one thread at a time runs the actor.** If a thread of the pump ends, for whatever
+//! reason, the others stop too.
 //!
 //! The pump is generic over [`Threads`], so that `proofs/pump` can run the same code under loom.
 

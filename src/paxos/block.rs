@@ -15,6 +15,10 @@
 //!
 //! All numbers are little-endian. Heads have a fixed size, so finding any part of a block takes
 //! constant time.
+//!
+//! **Architecture invariant: what an actor does depends only on the decrees, not on their division
+//! into blocks.** The only exception is that a primary announces each chosen block in a message of
+//! its own. So a new primary may adopt any part of a block.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;

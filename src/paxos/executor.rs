@@ -3,11 +3,14 @@
 //! # Sessions
 //!
 //! Leaders remember the requests of each client in a session, so that a repeated request is not applied again. The
-//! number of sessions and their size in bytes are limited. What a leader forgets depends only on the chosen decrees and
-//! on limits that all members share, so all leaders forget the same things at the same instance. (Ongaro's dissertation
-//! on Raft, 6.3: servers diverge if they do not agree on when a session expires.)
+//! number of sessions and their size in bytes are limited.
 //!
-//! A lease lasts a number of instances, and also [some time](super::log_time).
+//! **Architecture invariant: what a leader forgets depends only on the log, and on limits that all members share.** So
+//! all leaders forget the same things at the same instance. (Ongaro's dissertation on Raft, 6.3: servers diverge if
+//! they do not agree on when a session expires.)
+//!
+//! A lease lasts a number of instances, and also [some time](super::log_time). It begins at an instance that the
+//! client asks the primary for, so a very old request cannot open an expired session again.
 //!
 //! | what is forgotten | when | then |
 //! | --- | --- | --- |

@@ -1,4 +1,11 @@
 //! The state machine that applies the chosen commands, and its recovery from panics.
+//!
+//! A command that panics has no effect, but counts as applied. To undo it, a leader clones an
+//! earlier state and applies the later commands again, so it need not copy the state before each
+//! command.
+//!
+//! **Architecture invariant: the active version of a state machine depends only on the log.** A
+//! command that only a primary can propose activates a new one, and snapshots contain it.
 
 mod defaults;
 mod skipped;

@@ -1,7 +1,7 @@
 //! The protocol: Multi-Paxos as pure, deterministic actors.
 //!
-//! The protocol uses no sockets, threads, clocks, files, codecs or randomness. The result of every step depends only on
-//! the state, and on one message or timer.
+//! **Architecture invariant: the protocol uses no socket, thread, clock, file, codec, randomness or hash order.** The
+//! result of every step depends only on the state, and on one message or timer.
 //!
 //! [`Node`] is one member, in the role of a [`Leader`], an [`Acceptor`] or a [`Client`]. Each role has a function
 //! `on_<message>` for almost every message that it receives. [`Rules`] contains the decisions that safety and progress

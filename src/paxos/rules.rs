@@ -2,8 +2,10 @@
 //! gives its source.
 //!
 //! The rules are in one place so that a reader can compare them with the papers, and so that the
-//! model checker can show what happens if a rule is wrong. Every running node uses [`PAXOS`]: see
-//! [`Rulebook`].
+//! model checker can show what happens if a rule is wrong.
+//!
+//! **Architecture invariant: a host cannot run a mutant.** The [`Rulebook`] is part of a node's
+//! type, and hosts accept only that of [`PAXOS`].
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,6 +6,12 @@
 //! A request waits until the session has a lease and room in its window. The request gets its name
 //! when it is first sent, and keeps the name when it is sent again, so its command is applied at
 //! most once.
+//!
+//! **Architecture invariant: no two requests have the same name.** A resent request keeps its name
+//! and its content.
+//!
+//! **Architecture invariant: a sent request counts as rejected only if no leader can have taken
+//! it.** If one leader refuses a request, another may still have an earlier copy.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! The settings of a role. [`Setup::new`] makes those of members, of the demo and of checked systems.
+//!
+//! **Architecture invariant: what a system leaves out of the protocol is in its [`Reductions`].** A
+//! member has none.
 
 use stateright::actor::Id;
 

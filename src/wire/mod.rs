@@ -19,6 +19,12 @@
 //! All numbers are little-endian. Decoding malformed bytes results in an error, but never in a panic. All kinds of
 //! frames have the same header, so a receiver knows the sender, the addressee, the cluster and the kind before it
 //! decodes the contents.
+//!
+//! **Architecture invariant: members recognise each other by the header, and never by the source address.** That
+//! address matters only for clients.
+//!
+//! **Architecture invariant: every byte from outside is hostile.** A datagram with one wrong bit is dropped and
+//! counted, and all sizes in it have limits.
 
 pub mod authenticator;
 pub mod datagram;

@@ -1,6 +1,6 @@
 //! Tests of members that refuse to start, and of clients that the cluster refuses. The tests check the error messages
-//! and exit codes that users see. The tests of the underlying rules are in `src/runtime/handshake`,
-//! `src/runtime/identity` and `tests/library/recovery.rs`.
+//! and exit codes that users see. The tests of the underlying rules are in `src/host/admission`,
+//! `src/membership/identity.rs` and `tests/library/recovery.rs`.
 
 use std::fs;
 use std::os::unix::fs::symlink;

@@ -1,4 +1,4 @@
-//! Tests of `synod status` with a real cluster. The tests in `src/cluster/health.rs` cover all other verdicts.
+//! Tests of `synod status` with a real cluster. The tests in `src/client/health.rs` cover all other verdicts.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};

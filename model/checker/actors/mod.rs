@@ -9,6 +9,11 @@
 //! | `diagrams` | the search on decision diagrams, for a network that repeats |
 //! | `run` | plays a run on the model itself, and tells it in words, as a page and as a test |
 //! | `report` | verdicts and errors |
+//!
+//! **Architecture invariant: the search state by state has exactly the states and steps of the `ActorModel`.** Tests
+//! compare both on random models, and `.ci/stateright` on Stateright's examples.
+//!
+//! **Architecture invariant: a run counts only after the `ActorModel` itself has played it.**
 
 #![allow(clippy::indexing_slicing, reason = "numbers index the tables that handed them out")]
 

@@ -26,6 +26,11 @@
 //! | [`symbolic`] | computes all reachable states at once, using decision diagrams |
 //! | [`weight`] | the memory that values take, for limits |
 //! | [`bridge`] | the same states for Stateright's own checkers and its Explorer |
+//!
+//! **Architecture invariant: one function determines all states that can follow a state.** A run is shown only after it
+//! has been repeated with the actors themselves.
+//!
+//! **Architecture invariant: both back ends find exactly the states that a simple search finds.**
 
 #![allow(
     clippy::indexing_slicing,

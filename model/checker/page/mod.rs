@@ -3,6 +3,8 @@
 //!
 //! The page sends its questions to the server from which it was loaded. If the page was opened from a folder, without a
 //! server, the page runs the same engine as WebAssembly.
+//!
+//! **Architecture invariant: the page judges nothing, and only shows the verdicts of the properties.**
 
 use super::story::Story;
 

@@ -13,9 +13,10 @@
 //!
 //! # When a role may take part
 //!
-//! A role takes part in the protocol only after enough roles of other members have confirmed its journal. **Without
-//! enough confirmations, the role does not take part, however long it waits.** A confirmation counts only if it names
-//! the role's current incarnation.
+//! A role takes part in the protocol only after enough roles of other members have confirmed its journal. A
+//! confirmation counts only if it names the role's current incarnation.
+//!
+//! **Architecture invariant: without enough confirmations, a role does not take part, however long it waits.**
 //!
 //! - **At the first start of a role**, more than half of the roles of other members must have saved the id of its
 //!   journal, and must not remember a different journal for the new role. Any two majorities have a role in common, so

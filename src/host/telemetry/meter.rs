@@ -12,32 +12,21 @@ use crate::status::{Noticed, RoleStatus};
 pub type LastReading = Arc<Mutex<Option<Reading>>>;
 
 #[derive(Clone, Debug)]
+#[cfg_attr(not(feature = "operator"), allow(dead_code))]
 pub struct Reading {
-    #[cfg_attr(not(feature = "operator"), allow(dead_code))]
     pub at: Instant,
-    #[cfg_attr(not(feature = "operator"), allow(dead_code))]
     pub takes_part: bool,
-    #[cfg_attr(not(feature = "operator"), allow(dead_code))]
     pub role: RoleStatus,
-    #[cfg_attr(not(feature = "operator"), allow(dead_code))]
     pub noticed: Noticed,
     /// The acceptors, each with true unless this leader finds it silent.
-    #[cfg_attr(not(feature = "operator"), allow(dead_code))]
     pub peers: Vec<(String, bool)>,
-    #[cfg_attr(not(feature = "operator"), allow(dead_code))]
     pub epoch: u32,
     /// The version of the epoch, and the newest that this program speaks.
-    #[cfg_attr(not(feature = "operator"), allow(dead_code))]
     pub versions: (u8, u8),
-    #[cfg_attr(not(feature = "operator"), allow(dead_code))]
     pub lag: u64,
-    #[cfg_attr(not(feature = "operator"), allow(dead_code))]
     pub has_quorum: bool,
-    #[cfg_attr(not(feature = "operator"), allow(dead_code))]
     pub journal_bytes: u64,
-    #[cfg_attr(not(feature = "operator"), allow(dead_code))]
     pub tally: Tally,
-    #[cfg_attr(not(feature = "operator"), allow(dead_code))]
     pub totals: Totals,
 }
 

@@ -1,4 +1,13 @@
 //! Elections: phase 1, heartbeats, the handover to another leader, and stepping down.
+//!
+//! A candidate announces its campaign as long as acceptors tell it something new, and a leader that
+//! hears of a campaign does not start one. A candidate that learns nothing new gives up, and waits
+//! for a random time, which may grow with each failure. It does not ask about instances that it
+//! knows to be chosen, so a new campaign uses what a failed one has learned. Nor does a new primary
+//! propose these again, so a restart of the whole cluster writes almost nothing.
+//!
+//! Acceptors forward the primary's heartbeats, and votes for its proposals are signs of life too.
+//! So two leaders that cannot reach each other do not keep deposing each other.
 
 use std::collections::BTreeMap;
 

@@ -9,6 +9,10 @@
 //! | [`pending`], [`command_queue`] | the requests that wait |
 //! | [`reads`] | reads without a log entry |
 //! | [`snapshot`] | snapshots, and the trimming of the log |
+//!
+//! If an acceptor has missed decrees that are chosen, the primary proposes them again under its own
+//! ballot. It stops doing so once one of its own proposals has lost, so that its ballot never has
+//! two decrees in one instance.
 
 pub mod command_queue;
 pub mod contact;

@@ -1,4 +1,7 @@
 //! The pages of one acceptor's promise, as a candidate receives them.
+//!
+//! Pages may arrive in any order, because each names its instances. A candidate asks for several at
+//! a time, and doubles their number until one is lost.
 
 use std::collections::BTreeMap;
 

@@ -9,6 +9,8 @@
 //! That quorum meets every phase-1 quorum, so no higher ballot had proposed anything when the read
 //! arrived. All that was chosen then is below the index. This includes a Close, and a primary that
 //! applies a Close answers no more reads. Nothing is saved, and no clock is involved.
+//!
+//! A lease would save the round trip, but safety would then rest on clocks.
 
 use std::collections::VecDeque;
 

@@ -13,6 +13,8 @@
 //! Every checksum in the journal includes the bytes of the file `identity`, so this file never changes. A journal of
 //! version 1 has no file `cluster`: this program adds the file when the role takes part, and the journal belongs to the
 //! role's cluster from then on.
+//!
+//! The label is written last. A journal without one was never finished, and `synod node --new` creates it anew.
 
 use std::fmt;
 use std::io;

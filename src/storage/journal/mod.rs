@@ -8,6 +8,12 @@
 //! | [`identity`] | the label, which says to which role a journal belongs, and the names of a journal's files |
 //! | [`peers`] | what a role remembers about the journals of other members |
 //! | [`folder`] | the interface to the file system |
+//!
+//! **Architecture invariant: a journal makes its system calls one after the other.** So tests can kill the process, or
+//! cut the power, between any two of them.
+//!
+//! **Architecture invariant: every file begins with its type and version, which are read before any checksum.** So a
+//! file of a newer version is reported as newer, and not as damaged.
 
 pub mod disk;
 pub mod identity;

@@ -15,6 +15,8 @@
 //!
 //! **Architecture invariant: a turn of the leader never waits for a background thread.** The leader waits only at
 //! shutdown, so that no thread uses the folder after the folder is unlocked.
+//!
+//! The actor does not know of backups, so a backup does not change how much of the log the members keep.
 
 mod beginning;
 mod history;

@@ -1,6 +1,6 @@
 //! Systems with the code of hosts in them: whatever a host decides that matters to the protocol.
 //!
-//! `admission.rs` needs private fields, so it is a module of `runtime::handshake`.
+//! The system of admission needs private fields, so it is a module of `host::admission`.
 
 mod references;
 

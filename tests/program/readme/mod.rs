@@ -227,7 +227,7 @@ fn output_that_is_shown_fits_80_columns() {
 /// Every link to another page, to a source file or to a heading must have an existing target.
 #[test]
 fn links_lead_somewhere() {
-    let others = ["CHANGELOG.md", "proofs/README.md", "model/SCOPE.md"];
+    let others = ["CHANGELOG.md", "CONTRIBUTING.md", "proofs/README.md", "model/SCOPE.md"];
     let others = others.iter().map(|name| ((*name).to_owned(), read(name)));
     let mut followed = 0;
     for (name, page) in pages().into_iter().chain(others) {
