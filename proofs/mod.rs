@@ -1,8 +1,8 @@
 //! A proof by induction that a chosen value stays chosen. The proof covers any number of acceptors, quorums, ballots,
 //! instances and values. The proof uses first-order logic.
 //!
-//! The proof does not depend on the code that runs, but `model/paxos/refinement` checks that each step of the code is a step
-//! of the specification.
+//! The proof does not depend on the code that runs, but `model/paxos/refinement` checks that each step of the code is a
+//! step of the specification.
 //!
 //! | module | what it holds |
 //! | --- | --- |

@@ -1,6 +1,6 @@
 //! Versions of the specification with a single fault. For each faulty version of the specification, the proof of the
-//! invariant must fail. The mutants in `model/paxos/mutants.rs` show that the same faults in the code lead to two different
-//! chosen values.
+//! invariant must fail. The mutants in `model/paxos/mutants.rs` show that the same faults in the code lead to two
+//! different chosen values.
 
 use super::vocabulary::*;
 use super::{Action, Change, Effect, Specification, paxos};

@@ -43,8 +43,7 @@ pub(super) struct Args {
     #[arg(long)]
     new: bool,
     /// If there are no journals, create them, and wait until `synod member add` or `synod member replace` names them.
-    /// Unlike
-    /// --new, this option is safe at every start.
+    /// Unlike --new, this option is safe at every start.
     #[arg(long, conflicts_with = "new")]
     join: bool,
     #[command(flatten)]

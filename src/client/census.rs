@@ -99,7 +99,7 @@ impl Census {
             is_sent |= !close.is_empty();
             let (stage, token) = (self.membership.stage(), self.token.wrapping_add(index as u64));
             let trial = self.trial.clone();
-            let gossip_message = GossipMessage {
+            let gossip = GossipMessage {
                 stage,
                 token,
                 close,
@@ -109,7 +109,7 @@ impl Census {
             };
             self.net.send(
                 stand_in(index),
-                &encode_one(self.net.me().header(Party::Client, 0), &gossip_message)?,
+                &encode_one(self.net.me().header(Party::Client, 0), &gossip)?,
             );
         }
         if self.primary().is_none() {
@@ -151,8 +151,8 @@ impl Census {
         if !self.net.me().is_meant(&opened.header) {
             return Ok(());
         }
-        if let Ok(gossip_message) = opened.message() {
-            self.on_gossip_message(gossip_message, now);
+        if let Ok(gossip) = opened.message() {
+            self.on_gossip(gossip, now);
         }
         if self.confirmation.hear(&opened) {
             self.follow_up().map_err(io::Error::other)?;
@@ -160,17 +160,17 @@ impl Census {
         Ok(())
     }
 
-    fn on_gossip_message(&mut self, gossip_message: GossipMessage, now: Instant) {
-        if let Some(membership) = gossip_message.news(&self.membership) {
+    fn on_gossip(&mut self, gossip: GossipMessage, now: Instant) {
+        if let Some(membership) = gossip.news(&self.membership) {
             self.include(
                 membership.needed().filter_map(|role| self.config.address(role)).collect(),
             );
             self.membership = membership;
         }
         if let Some((_, answer)) =
-            self.answers.get_mut(gossip_message.token.wrapping_sub(self.token) as usize)
+            self.answers.get_mut(gossip.token.wrapping_sub(self.token) as usize)
         {
-            *answer = Some((now, gossip_message));
+            *answer = Some((now, gossip));
         }
     }
 

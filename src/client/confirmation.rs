@@ -4,8 +4,7 @@
 //! answer to the one before:
 //!
 //! 1. It sends an empty [read](crate::paxos::leader::reads). A primary answers once a quorum has confirmed its ballot,
-//! and it has
-//!    applied all that was chosen before. A state machine without reads refuses the read, but no earlier than that.
+//!    and it has applied all that was chosen before. A state machine without reads refuses the read, but no earlier.
 //! 2. It greets that leader, which tells its members.
 //! 3. It asks that leader where its history ends.
 //!
@@ -80,13 +79,13 @@ impl Confirmation {
         let Some(Witness { leader, owes, .. }) = self.witness else { return Ok(None) };
         let question = match owes {
             Owed::Members => {
-                let gossip_message = GossipMessage {
+                let gossip = GossipMessage {
                     stage,
                     token: self.token,
                     asks: true,
                     ..GossipMessage::default()
                 };
-                encode_one(me.header(Party::Client, 0), &gossip_message)?
+                encode_one(me.header(Party::Client, 0), &gossip)?
             }
             Owed::End => encode_one(me.header(leader, 0), &StatusRequest::Log(self.page()))?,
             Owed::Nothing => return Ok(None),

@@ -323,9 +323,9 @@ impl Driver {
         }
         let now = self.now();
         if opened.kind == Kind::Gossip
-            && let Ok(gossip_message) = opened.message()
+            && let Ok(gossip) = opened.message()
         {
-            self.net.follow(&gossip_message);
+            self.net.follow(&gossip);
             let leaders = self.net.leaders();
             self.sessions.iter_mut().for_each(|driven| driven.session.set_leaders(leaders));
             // The next frames need a new header.

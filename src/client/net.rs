@@ -189,9 +189,9 @@ impl Net {
     }
 
     /// Continues with the members in a gossip message, if they are those of a later epoch.
-    pub(crate) fn follow(&self, gossip_message: &GossipMessage) {
+    pub(crate) fn follow(&self, gossip: &GossipMessage) {
         let mut members = self.members();
-        if let Some(later) = gossip_message.news(&members) {
+        if let Some(later) = gossip.news(&members) {
             self.place(
                 later
                     .active()

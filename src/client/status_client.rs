@@ -194,10 +194,10 @@ impl StatusClient {
     #[cfg(feature = "operator")]
     pub(crate) fn watch_members(&self) -> Result<Membership, StatusError> {
         let latest = self.latest().clone();
-        let gossip_message =
+        let gossip =
             GossipMessage { stage: latest.stage(), asks: true, ..GossipMessage::default() };
-        let gossip_message = encode_one(self.net.me().header(Party::Client, 0), &gossip_message)?;
-        self.members.iter().for_each(|asked| _ = self.net.send(asked.party, &gossip_message));
+        let gossip = encode_one(self.net.me().header(Party::Client, 0), &gossip)?;
+        self.members.iter().for_each(|asked| _ = self.net.send(asked.party, &gossip));
         Ok(latest)
     }
 

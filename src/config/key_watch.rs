@@ -69,8 +69,8 @@ impl ClusterConfig {
     /// Without this call, they use `key_file` of the configuration file. Members prefer `cluster.keys` in their folder.
     ///
     /// Change addresses with [`set_address`](Self::set_address). If you replace all of them in another way, call this
-    /// again. Otherwise, a member takes the key file that this process
-    /// has last set for the cluster, and a client has no key, and logs a warning.
+    /// again. Otherwise, a member takes the key file that this process has last set for the cluster, and a client has
+    /// no key, and logs a warning.
     pub fn set_key_file(&mut self, path: &Path) {
         self.tell_of_keys(|source| source.given = Some(path.into()));
     }
@@ -282,6 +282,19 @@ mod tests {
         }
         assert!(!needs_keys(&plain, &folder) && plain.store_limit().is_none());
         assert_eq!(moved(plain).client_keys().unwrap().read().own, None);
+    }
+
+    #[test]
+    fn a_new_address_keeps_the_settings() {
+        use crate::membership::party::{ROLE_KINDS, RoleKind};
+        let (mut config, key_file): (ClusterConfig, _) =
+            (sample().parse().unwrap(), "/nowhere/a.keys");
+        config.set_key_file(Path::new(key_file));
+        let address: crate::Address = "10.0.0.7:9".parse().unwrap();
+        assert!(ROLE_KINDS.iter().all(|kind| config.set_address("n1", *kind, address.clone())));
+        assert!(!config.set_address("n4", RoleKind::Leader, address.clone()));
+        assert_eq!(config.members[0].acceptor, Some(address));
+        assert_eq!(config.settings().keys.unwrap().given.as_deref(), Some(Path::new(key_file)));
     }
 
     #[test]

@@ -61,6 +61,7 @@ use crate::paxos::{CommandRef, Message, State, Timer};
 use crate::status::{Concerns, Noticed, Report, RoleStatus, Status, StatusRequest};
 use crate::storage::journal::Journal;
 use crate::wire::datagram::Datagram;
+use crate::wire::gossip::GossipMessage;
 use crate::wire::keys::Quota;
 use crate::wire::me::Me;
 use crate::wire::{Header, Kind};
@@ -203,17 +204,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                     (false, _) => out.reject(from, &Kind::Transfer),
                 }
             }
-            (Content::Gossip(gossip_message), _) => {
-                self.adopt(
-                    gossip_message.news(view.membership()).filter(|_| from != Party::Client),
-                )?;
-                let (view, out) = (self.core.view(), &mut self.outbox);
-                let silent = || self.telemetry.silent(view.now);
-                let gossip = self.services.gossip.iter_mut();
-                gossip.for_each(|it| {
-                    it.hear(datagram.from, from, &gossip_message, silent, view, out)
-                });
-            }
+            (Content::Gossip(heard), _) => self.on_gossip(datagram, from, &heard)?,
             (Content::Handshake(handshake), Some(admission)) => {
                 self.telemetry.on_answer(from);
                 admission.on_handshake(&header, &handshake, view, out)?;
@@ -223,6 +214,17 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             (Content::Foreign(Kind::Handshake), Some(admission)) => admission.on_foreign(from),
             (Content::Notice(_) | Content::Foreign(_), _) => {}
         }
+        Ok(())
+    }
+
+    fn on_gossip(&mut self, by: &Datagram, from: Party, heard: &GossipMessage) -> Result<(), Stop> {
+        self.adopt(heard.news(self.core.me.membership()).filter(|_| from != Party::Client))?;
+        let (view, out) = (self.core.view(), &mut self.outbox);
+        let silent = || self.telemetry.silent(view.now);
+        self.services
+            .gossip
+            .iter_mut()
+            .for_each(|it| it.hear(by.from, from, heard, silent, view, out));
         Ok(())
     }
 
@@ -434,3 +436,6 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         self.core.into_state()
     }
 }
+
+#[cfg(all(test, feature = "full"))]
+mod tests;

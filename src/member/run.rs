@@ -32,7 +32,6 @@ use crate::wire::datagram::Datagram;
 pub const QUEUE: usize = 4 * 1024;
 
 /// A running role, which stops when this value is dropped; the drop waits until the role has ended.
-#[cfg_attr(not(feature = "operator"), allow(dead_code))]
 pub struct Running {
     address: SocketAddr,
     probe: Probe,
@@ -45,6 +44,7 @@ pub struct Running {
 
 /// What another thread can see of a role. It does not keep the socket open.
 #[derive(Clone, Debug)]
+#[cfg_attr(not(feature = "operator"), allow(dead_code))]
 pub struct Probe {
     pub counters: Arc<Counters>,
     pub reading: LastReading,

@@ -210,9 +210,9 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
         self.size()
     }
 
-    /// Whether this command may make the state larger. Once the state has reached
-    /// the limit `store`, primaries refuse such commands. Commands that read
-    /// or delete should return false, so that clients can make room.
+    /// Whether this command may make the state larger. Once the state has reached the limit
+    /// `store`, primaries refuse such commands. Commands that read or delete should return false,
+    /// so that clients can make room.
     fn may_grow(&self, _command: &[u8]) -> bool {
         defaults::note(Method::MayGrow);
         true

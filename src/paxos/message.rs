@@ -540,8 +540,8 @@ pub enum Refusal {
 pub struct StoreFull {
     /// The size of the state machine, in bytes.
     pub bytes: u64,
-    /// The maximum size of the state machine, in bytes: see
-    /// `store` under `[limits]` in the cluster's file.
+    /// The maximum size of the state machine, in bytes: see `store` under `[limits]` in the
+    /// cluster's file.
     pub limit: u64,
     /// True if both numbers are those of the quota of the client's key. Outside its prefix, the limit is 0.
     pub is_quota: bool,

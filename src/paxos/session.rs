@@ -195,10 +195,9 @@ pub struct Session {
     /// sequence number.
     next: u64,
     /// The number of requests that do not use a sequence number of this client, because they are
-    /// reads, were resumed or were refused at once.
-    /// They have separate handles: ordinary handles would leave
-    /// gaps in the sequence numbers, and a leader refuses a request whose sequence number is far
-    /// ahead.
+    /// reads, were resumed or were refused at once. They have separate handles: ordinary handles
+    /// would leave gaps in the sequence numbers, and a leader refuses a request whose sequence
+    /// number is far ahead.
     apart: u64,
     /// The requests that were never sent, in order. An entry without a command only reserves a
     /// name.

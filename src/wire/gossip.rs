@@ -62,7 +62,7 @@ impl Framed for GossipMessage {
 
     fn take(bytes: &mut &[u8]) -> Result<Self, DecodeError> {
         let bytes = &mut std::mem::take(bytes);
-        let gossip_message = codec::take(bytes)?;
-        Ok(GossipMessage { trial: codec::take(bytes).unwrap_or_default(), ..gossip_message })
+        let message = codec::take(bytes)?;
+        Ok(GossipMessage { trial: codec::take(bytes).unwrap_or_default(), ..message })
     }
 }

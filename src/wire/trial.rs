@@ -60,12 +60,12 @@ mod tests {
     fn a_trial_follows_the_fields_of_0_1_2_and_needs_the_key_of_a_member() {
         let trial = Some(Trial::Ask { number: 1, addresses: vec!["node4:7101".to_owned()] });
         let plain = GossipMessage { asks: true, ..GossipMessage::default() };
-        for gossip_message in [plain.clone(), GossipMessage { trial, ..plain.clone() }] {
-            let frame = encode_one(Header::NOBODYS, &gossip_message).unwrap();
+        for gossip in [plain.clone(), GossipMessage { trial, ..plain.clone() }] {
+            let frame = encode_one(Header::NOBODYS, &gossip).unwrap();
             let frame = open(&frame).unwrap();
-            assert_eq!(frame.message::<GossipMessage>().unwrap(), gossip_message);
+            assert_eq!(frame.message::<GossipMessage>().unwrap(), gossip);
             assert_eq!(codec::take::<GossipMessage>(&mut frame.body()).unwrap(), plain);
-            assert_eq!(Access::Writer.permits(&frame), gossip_message.trial.is_none());
+            assert_eq!(Access::Writer.permits(&frame), gossip.trial.is_none());
         }
     }
 }

@@ -134,6 +134,43 @@ impl StateMachine for Touchy {
     }
 }
 
+/// A state machine whose newest version is `NEWEST`. In version N, each command adds N to the sum. The reply contains
+/// the version and the sum.
+#[derive(Clone, Default)]
+pub(crate) struct Sum<const NEWEST: u32> {
+    version: u32,
+    sum: u64,
+}
+
+impl<const NEWEST: u32> StateMachine for Sum<NEWEST> {
+    fn name() -> Option<&'static str> {
+        Some("sum")
+    }
+
+    fn version() -> u32 {
+        NEWEST
+    }
+
+    fn upgrade(&mut self, version: u32) {
+        assert!(version <= NEWEST);
+        self.version = version;
+    }
+
+    fn apply(&mut self, _: &[u8]) -> Vec<u8> {
+        self.sum += u64::from(self.version);
+        [&self.version.to_le_bytes()[..], &self.sum.to_le_bytes()].concat()
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        self.sum.to_le_bytes().to_vec()
+    }
+
+    fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
+        let sum = snapshot.try_into().map_err(|_| RestoreError::new("not eight bytes"))?;
+        Ok(Sum { version: 0, sum: u64::from_le_bytes(sum) })
+    }
+}
+
 pub(crate) fn environment(clock: &VirtualClock, seed: u64) -> Environment {
     let (clock, random) = (Arc::new(clock.clone()), Arc::new(Seeded::new(seed)));
     Environment::new(clock, random, Arc::new(SystemFiles))

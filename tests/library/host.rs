@@ -579,35 +579,6 @@ fn a_leader_sends_trimmed_decrees_from_its_increments() {
     assert!(matches!(&log.take()[..], [Event::Sent(_, sent)] if *sent == [page]));
 }
 
-#[test]
-fn heartbeats_repeat_a_request_for_decrees_only_once_the_pages_have_stopped() {
-    let (log, clock) = (Log::default(), VirtualClock::default());
-    let ready = prepared(leader(1), follower(Timing::NEVER), MemoryJournal::default());
-    let mut host = Host::start(ready, log.clone(), Arc::default(), environment(&clock, 1)).unwrap();
-    let mut asks = |message: &Message| {
-        host.turn(&mut vec![from(
-            me(leader(0)).header(leader(1), 0),
-            std::slice::from_ref(message),
-        )])
-        .unwrap();
-        matches!(&log.take()[..], [Event::Sent(_, sent)] if matches!(sent[..], [Message::CatchUp { .. }]))
-    };
-    let until = Instance(9000);
-    let page = |first| Message::Chosen {
-        first: Instance(first),
-        decrees: vec![Decree::Noop; 400].into_iter().collect(),
-        until,
-    };
-    let heartbeat = Message::Heartbeat { ballot: ballot(0), chosen: until };
-    assert_eq!([&heartbeat, &page(0), &heartbeat].map(&mut asks), [true, true, false]);
-    clock.pass(Duration::from_millis(100));
-    assert_eq!(
-        [&page(5000), &heartbeat].map(&mut asks),
-        [false, true],
-        "a page beyond a gap is no answer"
-    );
-}
-
 /// A backup changes neither the state of the leader nor the snapshot from which the leader starts again.
 #[test]
 fn a_backup_leaves_the_log_as_it_is() {

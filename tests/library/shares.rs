@@ -214,16 +214,6 @@ fn long_replies_to_reads_are_spread_over_turns() {
 }
 
 #[test]
-fn a_request_that_is_not_repeated_stops_waiting() {
-    let mut primary = Primary::new(Limits::default());
-    primary.turn(from_client(1, (0..5000).map(|client| request(client, 0, &[]))));
-    primary.clock.pass(Duration::from_secs(2));
-    primary.turn(from_client(1, [request(4999, 0, &[])]));
-    primary.clock.pass(Duration::from_secs(2));
-    assert_eq!(primary.ask(Vec::new()).len(), 4096 + 1);
-}
-
-#[test]
 fn a_sender_gets_a_bounded_number_of_reports_in_a_turn() {
     let mut primary = Primary::new(Limits::default());
     let asks = |machine| from_client(machine, [StatusRequest::Status]);

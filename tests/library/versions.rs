@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::RecvTimeoutError;
 
-use super::common::{Cluster, Temporary, three_members};
+use super::common::{Cluster, Sum, Temporary, three_members};
 use crate::client::Client;
 use crate::client::status_client::StatusClient;
 use crate::config::ClusterConfig;
@@ -16,43 +16,6 @@ use crate::paxos::{Answer, AnyStateMachine, Done, Outcome, RestoreError, StateMa
 use crate::status::{RoleStatus, Status};
 
 const WITHIN: Duration = Duration::from_secs(60);
-
-/// A state machine whose newest version is `NEWEST`. In version N, each command adds N to the sum. The reply contains
-/// the version and the sum.
-#[derive(Clone, Default)]
-struct Sum<const NEWEST: u32> {
-    version: u32,
-    sum: u64,
-}
-
-impl<const NEWEST: u32> StateMachine for Sum<NEWEST> {
-    fn name() -> Option<&'static str> {
-        Some("sum")
-    }
-
-    fn version() -> u32 {
-        NEWEST
-    }
-
-    fn upgrade(&mut self, version: u32) {
-        assert!(version <= NEWEST);
-        self.version = version;
-    }
-
-    fn apply(&mut self, _: &[u8]) -> Vec<u8> {
-        self.sum += u64::from(self.version);
-        [&self.version.to_le_bytes()[..], &self.sum.to_le_bytes()].concat()
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        self.sum.to_le_bytes().to_vec()
-    }
-
-    fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
-        let sum = snapshot.try_into().map_err(|_| RestoreError::new("not eight bytes"))?;
-        Ok(Sum { version: 0, sum: u64::from_le_bytes(sum) })
-    }
-}
 
 /// The instance of a command, with the version and the sum in its answer.
 type Told = (u64, u32, u64);

@@ -178,7 +178,7 @@ impl Gossip {
         Ok(me)
     }
 
-    fn gossip_message(&self, view: View<'_>) -> GossipMessage {
+    fn own_message(&self, view: View<'_>) -> GossipMessage {
         GossipMessage {
             role: view.me.name(),
             disk: self.disk,
@@ -194,7 +194,7 @@ impl Gossip {
     /// Tells the members to a client that names an earlier epoch.
     pub(super) fn update_client(&self, client: SocketAddr, view: View<'_>, out: &mut Outbox) {
         let epoch = Some(view.membership().epoch.clone());
-        out.answer(client, Parcel::Gossip(GossipMessage { epoch, ..self.gossip_message(view) }));
+        out.answer(client, Parcel::Gossip(GossipMessage { epoch, ..self.own_message(view) }));
     }
 
     /// Handles a gossip message whose news the role has adopted. `silent` gives the acceptors that do not answer this
@@ -237,13 +237,8 @@ impl Gossip {
             };
             let hears = membership.needed().filter(is_heard).map(MemberRole::name).collect();
             let epoch = (heard.stage < membership.stage()).then(|| membership.epoch.clone());
-            let answer = GossipMessage {
-                epoch,
-                hears,
-                trial,
-                token: heard.token,
-                ..self.gossip_message(view)
-            };
+            let answer =
+                GossipMessage { epoch, hears, trial, token: heard.token, ..self.own_message(view) };
             // It goes to the source address, because this role may not know the sender.
             out.answer(address, Parcel::Gossip(answer));
         }
@@ -259,8 +254,7 @@ impl Gossip {
         view: View<'_>,
         out: &mut Outbox,
     ) -> Option<Trial> {
-        let probe =
-            GossipMessage { trial: Some(Trial::Probe(number)), ..self.gossip_message(view) };
+        let probe = GossipMessage { trial: Some(Trial::Probe(number)), ..self.own_message(view) };
         let observer = self.observer.as_mut()?;
         let place = || observer.on_trial(view.membership(), addresses);
         for to in self.trials.on_ask(addresses, view.now, place).into_iter().filter_map(Party::id) {
@@ -354,7 +348,7 @@ impl Gossip {
                 || self.stages.get(other) < Some(&membership.stage())
         };
         for to in others.iter().filter(is_due).chain(&self.seeds).filter_map(|it| it.id()) {
-            out.send(to, Parcel::Gossip(GossipMessage { asks: true, ..self.gossip_message(view) }));
+            out.send(to, Parcel::Gossip(GossipMessage { asks: true, ..self.own_message(view) }));
         }
     }
 

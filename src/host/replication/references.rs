@@ -1,9 +1,8 @@
 //! Sends a batch without its decrees if the addressee's member has them already.
 //!
 //! A ballot proposes only one decree in each instance, so an epoch, a ballot and a range of instances identify the
-//! decrees. The
-//! receiving host restores the very message that the sending actor has made. If it lacks the decrees, the message
-//! counts as lost. So the actors see only a network that delays and loses messages, as in their models.
+//! decrees. The receiving host restores the very message that the sending actor has made. If it lacks the decrees, the
+//! message counts as lost. So the actors see only a network that delays and loses messages, as in their models.
 //!
 //! | message | from, to | where the receiving host finds the decrees |
 //! | --- | --- | --- |

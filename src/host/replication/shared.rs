@@ -1,8 +1,8 @@
 //! What the leader and the acceptor of one member know of each other.
 //!
 //! With this knowledge a host changes messages of the protocol, in two ways: it restores
-//! [references](super::references), and it [holds back](Common::hold_back) trim points. The systems in `tests/library/hosted`
-//! check both with this very code.
+//! [references](super::references), and it [holds back](Common::hold_back) trim points. The systems in
+//! `tests/library/hosted` check both with this very code.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -1,5 +1,5 @@
-//! Submits what a primary proposes by itself: [ticks](crate::paxos::log_time) with the cluster's [time](steady), what the
-//! state machine says is [due](crate::StateMachine::due), and [new versions](rollout) of the state machine.
+//! Submits what a primary proposes by itself: [ticks](crate::paxos::log_time) with the cluster's [time](steady), what
+//! the state machine says is [due](crate::StateMachine::due), and [new versions](rollout) of the state machine.
 
 pub mod clock_file;
 mod rollout;

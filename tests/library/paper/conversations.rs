@@ -89,11 +89,7 @@ fn converse(text: &str) -> String {
     said
 }
 
-fn start(line: &str) -> Bench {
-    let (name, options) = line.split_once(' ').unwrap_or((line, ""));
-    let option =
-        |key: &str| options.split(' ').find_map(|it| it.strip_prefix(key)?.strip_prefix('='));
-    let count = |key, default| option(key).map_or(default, number);
+fn settings(options: &str) -> (Limits, Reductions) {
     let (mut limits, mut reductions) = (Limits { run: 0, ..Limits::default() }, bench::PLAIN);
     for word in options.split_whitespace() {
         let switch =
@@ -120,6 +116,15 @@ fn start(line: &str) -> Bench {
             _ => panic!("'{word}' is no option"),
         }
     }
+    (limits, reductions)
+}
+
+fn start(line: &str) -> Bench {
+    let (name, options) = line.split_once(' ').unwrap_or((line, ""));
+    let option =
+        |key: &str| options.split(' ').find_map(|it| it.strip_prefix(key)?.strip_prefix('='));
+    let count = |key, default| option(key).map_or(default, number);
+    let (limits, reductions) = settings(options);
     let sets =
         |sets: [[u8; 2]; 2]| sets.map(|set| set.map(AcceptorId).into_iter().collect()).to_vec();
     let quorums = match option("quorums").map(|it| it.split_once(',')) {
@@ -244,12 +249,20 @@ impl<'a> Words<'a> {
         Vote { ballot: self.ballot(), instance: self.instance(), decree: self.decrees().remove(0) }
     }
 
-    fn run(&mut self) -> Batch {
+    fn batch(&mut self) -> Batch {
         Batch {
             ballot: self.ballot(),
             first: self.instance(),
             decrees: self.decrees().into_iter().collect(),
         }
+    }
+
+    fn promise(&mut self) -> Message {
+        let (ballot, from) = (self.ballot(), self.0.pop_front_if(|it| it.parse::<u64>().is_ok()));
+        let votes: Vec<Vote> =
+            std::iter::from_fn(|| self.takes("voted").then(|| self.vote())).collect();
+        let next = self.takes("more").then(|| self.instance());
+        Message::Promise { ballot, from: Instance(from.map_or(0, number)), votes, next, end: next }
     }
 
     fn records(mut self) -> Storage {
@@ -286,22 +299,9 @@ impl<'a> Words<'a> {
                     pages: self.0.drain(..).next().map_or(1, number) as u32,
                 }
             }
-            "Promise" => {
-                let (ballot, from) =
-                    (self.ballot(), self.0.pop_front_if(|it| it.parse::<u64>().is_ok()));
-                let votes: Vec<Vote> =
-                    std::iter::from_fn(|| self.takes("voted").then(|| self.vote())).collect();
-                let next = self.takes("more").then(|| self.instance());
-                Message::Promise {
-                    ballot,
-                    from: Instance(from.map_or(0, number)),
-                    votes,
-                    next,
-                    end: next,
-                }
-            }
-            "Accept" => Message::Accept(self.run()),
-            "Accepted" => Message::Accepted(self.run()),
+            "Promise" => self.promise(),
+            "Accept" => Message::Accept(self.batch()),
+            "Accepted" => Message::Accepted(self.batch()),
             "Nack" => {
                 Message::Nack { ballot: self.ballot(), promised: (self.word(), self.ballot()).1 }
             }

@@ -1,0 +1,221 @@
+//! Tests each service by itself, beside a real leader, but without a host, a journal or a network.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use stateright::actor::Id;
+
+use super::clients::Clients;
+use super::core::Core;
+use super::divergence::Divergence;
+use super::gossip::Gossip;
+use super::outbox::{Input, Outbox, Parcel};
+use super::replication::Replication;
+use super::snapshots::Snapshots;
+use super::stop::Stop;
+use super::submitter::Submitter;
+use super::view::{Soundness, View};
+use crate::config::ClusterConfig;
+use crate::membership::VERSION;
+use crate::membership::party::Party;
+use crate::model::simulation::disk::Disk;
+use crate::model::simulation::environment::VirtualClock;
+use crate::paxos::machine::Skipped;
+use crate::paxos::*;
+use crate::status::{Panics, Report, StatusRequest, Versions};
+use crate::storage::recording::Recorder;
+use crate::storage::snapshots::Transfer;
+use crate::tests::common::{Sum, Touchy, environment};
+use crate::wire::gossip::GossipMessage;
+use crate::wire::me::Me;
+
+const BALLOT: Ballot = Ballot { round: 1, leader: LeaderId(0) };
+const PEERS: [Party; 2] = [Party::Leader(LeaderId(1)), Party::Leader(LeaderId(2))];
+
+/// The first of three leaders. Its acceptors vote as soon as they are asked.
+struct Bench {
+    core: Core<Node>,
+    out: Outbox,
+    clock: VirtualClock,
+}
+
+impl Bench {
+    fn follower(machine: impl StateMachine) -> Self {
+        let config: ClusterConfig =
+            ClusterConfig::sample("three", 3, 7101).unwrap().parse().unwrap();
+        let (party, clock) = (Party::Leader(BALLOT.leader), VirtualClock::default());
+        let role = config.role(party, Default::default(), AnyStateMachine::new(machine)).unwrap();
+        let actor = Node::new(role, Saving::Changes, config.timing.clone());
+        let me = Me::new(party, Arc::new(config.identity()));
+        let mut core = Core::start(actor, me, &None, Recorder::default(), environment(&clock, 1));
+        core.take_part(false, &mut Outbox::default());
+        Bench { core, out: Outbox::default(), clock }
+    }
+
+    fn primary(machine: impl StateMachine) -> Self {
+        let mut bench = Bench::follower(machine);
+        bench.step(Input::Timer(Timer::Election));
+        assert!(bench.core.view().is_primary());
+        bench.core.end_turn().unwrap();
+        bench.out = Outbox::default();
+        bench
+    }
+
+    fn step(&mut self, input: Input<'_>) {
+        self.core.step(input, &mut self.out);
+        let is_to_acceptor = |(to, _): &mut _| matches!(Party::of(*to), Party::Acceptor(_));
+        for (acceptor, message) in Vec::from_iter(self.out.messages.extract_if(.., is_to_acceptor))
+        {
+            let answer = match message {
+                Message::Confirm { ballot, poll } => Message::Confirmed { ballot, poll },
+                Message::Prepare { ballot, from, .. } => {
+                    Message::Promise { ballot, from, votes: Vec::new(), next: None, end: None }
+                }
+                Message::Accept(batch) => Message::Accepted(batch),
+                _ => continue,
+            };
+            self.step(Input::Message(acceptor, answer));
+        }
+    }
+
+    fn pass(&mut self, millis: u64) {
+        self.clock.pass(Duration::from_millis(millis));
+        self.core.read_clock();
+    }
+
+    /// Calls a service, and returns what it has put into an empty outbox.
+    fn call(&self, service: impl FnOnce(View<'_>, &mut Outbox)) -> Outbox {
+        let mut out = Outbox::default();
+        service(self.core.view(), &mut out);
+        out
+    }
+}
+
+fn client() -> Id {
+    Id::from(1)
+}
+
+fn command(client: u128) -> Command {
+    let id = RequestId { client: ClientId::original(client), sequence: 0 };
+    Command { id, acknowledged: 0, payload: [].into() }
+}
+
+fn parcels(out: Outbox) -> Vec<Parcel> {
+    out.parcels.into_iter().map(|(_, parcel)| parcel).collect()
+}
+
+#[test]
+fn clients_wait_for_room_only_as_long_as_they_repeat_their_requests() {
+    let (mut bench, mut clients) = (Bench::primary(Sum::<1>::default()), Clients::default());
+    let commands = Vec::from_iter((0..5000).map(command));
+    let requests = Vec::from_iter(commands.iter().map(Command::view));
+    let (at_once, later) = clients.split(client(), &requests, bench.core.view());
+    assert_eq!((at_once.len(), later.len()), (4096, 904));
+    assert!(clients.keep(client(), later, None, bench.core.view()));
+    assert!(clients.release(bench.core.view()).is_empty(), "the turn has had its share");
+    bench.pass(2000);
+    clients.keep(client(), &later[903..], None, bench.core.view());
+    bench.pass(2000);
+    clients.begin_turn();
+    let released = clients.release(bench.core.view());
+    assert!(released.iter().map(|(_, (it, _))| it).eq(&commands[4999..]));
+}
+
+#[test]
+fn the_submitter_activates_the_newest_version_that_all_leaders_have_named_in_one_poll() {
+    let mut bench = Bench::primary(Sum::<3>::default());
+    let mut submitter = Submitter::new(bench.core.view().environment, None);
+    let mut poll = |newest: &[u32]| {
+        for (peer, newest) in PEERS.into_iter().zip(newest.iter().copied()) {
+            let report = Report::Versions(Some(Versions { newest, active: 1 }));
+            submitter.on_report(peer, &report, bench.core.view());
+        }
+        bench.pass(500);
+        let mut out = bench.call(|view, out| submitter.poll(1, view, out));
+        out.inputs.drain(..).for_each(|input| bench.step(input));
+        assert_eq!(parcels(out), [(); 2].map(|()| Parcel::StatusRequest(StatusRequest::Versions)));
+        bench.step(Input::Timer(Timer::Propose));
+        bench.core.view().leader().unwrap().executor().machine().active()
+    };
+    assert_eq!([poll(&[]), poll(&[3]), poll(&[3, 1]), poll(&[3, 2])], [0, 0, 1, 2]);
+}
+
+#[test]
+fn replication_repeats_a_request_for_decrees_only_once_the_pages_have_stopped() {
+    let (mut bench, mut replication) =
+        (Bench::follower(Sum::<1>::default()), Replication::default());
+    let (until, decrees) = (Instance(9000), Block::from_iter(vec![Decree::Noop; 400]));
+    let page = |first| Message::Chosen { first: Instance(first), decrees: decrees.clone(), until };
+    let heartbeat = || Message::Heartbeat { ballot: BALLOT, chosen: until };
+    let mut may_ask = |bench: &Bench, mut it| replication.hear(&mut it, bench.core.view());
+    assert_eq!(
+        [heartbeat(), page(0), heartbeat()].map(|it| may_ask(&bench, it)),
+        [true, true, false]
+    );
+    bench.pass(100);
+    may_ask(&bench, page(5000));
+    assert!(may_ask(&bench, heartbeat()), "a page beyond a gap is no answer");
+}
+
+#[test]
+fn snapshots_give_no_backup_of_a_state_that_is_in_doubt_or_differs() {
+    let mut bench = Bench::primary(Sum::<1>::default());
+    bench.step(Input::Message(client(), Message::Request(command(1))));
+    bench.step(Input::Timer(Timer::Propose));
+    let answer =
+        |state, below| {
+            let want = Transfer::Want(Instance(below));
+            parcels(bench.call(|view, out| {
+                Snapshots::default().on_transfer(client(), want, state, view, out)
+            }))
+        };
+    assert_eq!(answer(Soundness::Sound, 2), [Parcel::Transfer(Transfer::Behind(Instance(1)))]);
+    assert_eq!(answer(Soundness::Doubted(Instance(0)), 2), [Parcel::Transfer(Transfer::Soon)]);
+    let refusal = answer(Soundness::Differs(Instance(0)), 0);
+    assert!(matches!(refusal[..], [Parcel::Transfer(Transfer::Failed(_))]), "{refusal:?}");
+}
+
+#[test]
+fn divergence_holds_the_reply_to_a_panic_until_the_other_leaders_have_panicked_too() {
+    for (have_panicked, state) in
+        [(true, Soundness::Sound), (false, Soundness::Differs(Instance(0)))]
+    {
+        let mut bench = Bench::primary(Touchy::new(|_| true));
+        let mut divergence = Divergence::open(Box::new(Disk::default())).unwrap();
+        bench.step(Input::Message(client(), Message::Request(command(1))));
+        bench.step(Input::Timer(Timer::Propose));
+        let mut replies = |divergence: &mut Divergence| {
+            divergence.poll(bench.core.view(), &mut bench.out);
+            bench.out.messages.iter().any(|(_, it)| matches!(it, Message::Reply { .. }))
+        };
+        assert!(!replies(&mut divergence));
+        assert_eq!(divergence.soundness(), Soundness::Doubted(Instance(0)));
+        let mut skipped = Skipped::default();
+        skipped.instances.extend(have_panicked.then_some(Instance(0)));
+        let panics = Panics { skipped, end: Instance(1), finals: [].into(), differs: false };
+        PEERS.into_iter().for_each(|peer| divergence.hear(peer, panics.clone()));
+        assert_eq!((replies(&mut divergence), divergence.soundness()), (have_panicked, state));
+    }
+}
+
+#[test]
+fn gossip_upgrades_once_all_roles_speak_the_next_version_and_stops_a_role_that_does_not() {
+    let mut bench = Bench::primary(Sum::<1>::default());
+    bench.core.me.speaks = VERSION + 1;
+    let mut gossip = Gossip::new(Box::new(Disk::default()), DiskId::FOUNDER, bench.core.view().now);
+    let (address, roles) = (([10, 0, 0, 1], 9).into(), bench.core.me.membership().roles.clone());
+    let mut closes = Vec::new();
+    for role in &roles[1..] {
+        assert!(closes.is_empty(), "{} has not spoken yet", role.name());
+        let (speaks, reached, disk) = (VERSION + 1, Some(0), role.disk);
+        let told = GossipMessage { role: role.name(), disk, speaks, reached, ..Default::default() };
+        let out =
+            bench.call(|view, out| gossip.hear(address, role.party, &told, Vec::new, view, out));
+        closes.extend(out.inputs);
+    }
+    closes.into_iter().chain([Input::Timer(Timer::Propose)]).for_each(|input| bench.step(input));
+    let next = Gossip::news_of_actor(bench.core.view()).unwrap();
+    assert_eq!((next.epoch.number, next.version), (1, VERSION + 1));
+    bench.core.me.speaks = VERSION;
+    assert!(matches!(gossip.adopt(next, bench.core.view()), Err(Stop::OldProtocol { .. })));
+}
