@@ -3,6 +3,8 @@
 //! A run means the same as one message for each decree, so it may arrive in parts. A trim point may arrive
 //! [lowered](crate::runtime::shared). Chosen decrees and snapshots may come from the sender's disk; the judge of steps
 //! compares them with the votes.
+//!
+//! News of members is judged in the same way: a host may know only a stage that some actor has reached.
 
 use std::hash::BuildHasher;
 
@@ -10,8 +12,9 @@ use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 use stateright::actor::Id;
 
 use super::Failure;
-use crate::paxos::{Instance, Message};
+use crate::paxos::{Instance, Message, State};
 use crate::runtime::identity::Party;
+use crate::runtime::membership::Stage;
 
 /// The messages of some steps of one actor.
 #[derive(Debug, Default)]
@@ -44,9 +47,30 @@ pub(super) struct Carrier {
     sent: FxHashSet<u64>,
     /// The highest trim point that each role has sent in each epoch.
     trimmed: FxHashMap<(Id, u32), Instance>,
+    /// The latest stage of any actor.
+    reached: Stage,
 }
 
 impl Carrier {
+    /// Operators switch former members off once a host says that their epoch is released.
+    pub(super) fn judge_stage(
+        &mut self,
+        by: Id,
+        actor: &State,
+        host: Stage,
+    ) -> Result<(), Failure> {
+        let own = match actor {
+            State::Leader(leader) => (leader.epoch().number, leader.is_released()),
+            State::Acceptor(acceptor) => (acceptor.epoch().number, false),
+            State::Client(_) => return Ok(()),
+        };
+        self.reached = self.reached.max(own).max((0, true));
+        let (by, (epoch, is_released)) = (Party::of(by), host);
+        let news = if is_released { "is released" } else { "has begun" };
+        let early = || format!("the host of {by} knows before any actor that epoch {epoch} {news}");
+        (host <= self.reached).then_some(()).ok_or_else(|| Failure::new(early()))
+    }
+
     /// Takes the messages of this role out of `traffic`.
     pub(super) fn judge(&mut self, by: Id, traffic: &mut Traffic) -> Result<(), Failure> {
         for message in traffic.sent.drain(..) {

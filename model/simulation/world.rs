@@ -350,6 +350,7 @@ impl<'s> World<'s> {
         let (sent, record) = (running.end.take_sent(), running.record.clone());
         running.end.has_never_waited()?;
         let by = running.host.party().id().unwrap_or_default();
+        self.carrier.judge_stage(by, running.host.state(), running.host.membership().stage())?;
         let next = deadline.map(|at| member.global(at)).filter(|_| !has_more);
         let next = next.map_or(now + took, |at| at.max(now + took));
         self.turns += 1;
