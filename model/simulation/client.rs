@@ -23,9 +23,6 @@ use crate::machine::kv::{Bytes, KvCommand};
 use crate::paxos::{Asking, ClientId, Handle, Invariants, Outcome, RequestId, Session};
 use crate::runtime::environment::{Clock, Environment};
 
-/// The time that a client waits for an answer while there are faults.
-const PATIENCE: Duration = Duration::from_secs(10);
-
 /// On average, one in this many commands is hostile to the state machine.
 const HOSTILE: u64 = 100;
 
@@ -68,7 +65,8 @@ pub(super) struct Client {
     /// The number of commands that the client may have issued by now, while there are faults.
     allowed: u64,
     asks_at: Time,
-    patience: Duration,
+    /// The time that the client waits for an answer.
+    pub(super) patience: Duration,
     /// The number of commands that the client has issued since the faults ended; `None` while there are faults.
     last: Option<u64>,
     /// The number of commands that the client issued after the faults had ended, but that the cluster did not execute.
@@ -176,7 +174,7 @@ impl Client {
             asked: 0,
             allowed: 0,
             asks_at,
-            patience: PATIENCE,
+            patience: Duration::ZERO,
             last: None,
             undone: 0,
             exchanges: Vec::new(),

@@ -139,6 +139,8 @@ pub struct Load {
     pub locks: bool,
 }
 
+const PATIENCE: Duration = Duration::from_secs(10);
+
 /// Chooses a random number from a range, so that each order of magnitude is equally likely.
 pub(super) fn magnitude(random: &mut Rng, least: u64, most: u64) -> u64 {
     let (low, high) = ((least.max(1) as f64).ln(), (most.max(1) as f64).ln());
@@ -320,6 +322,15 @@ impl Scenario {
         self.faults.iter().any(|it| matches!(it.fault, Fault::Mistake(..) | Fault::Flip(_)))
     }
 
+    /// The time that clients wait for an answer while there are faults. In one run of ten it is about as short as a
+    /// round trip or an election, so that many requests are given up.
+    pub(super) fn patience(&self) -> Duration {
+        match self.seed % 10 {
+            0 => micros(&mut Rng::with_seed(self.seed ^ 0x91fe), 1_000, 1_000_000),
+            _ => PATIENCE,
+        }
+    }
+
     pub fn changes_members(seed: u64) -> bool {
         seed % 3 == 2
     }
@@ -378,6 +389,7 @@ impl Scenario {
             ("datagrams changed on their way", network.spoiled > 0),
             ("values over 1,000 bytes", load.value > 1_000),
             ("a client of another cluster", self.has_stranger),
+            ("clients that give up soon", self.patience() < PATIENCE),
             ("backups", self.backups.is_some()),
             ("keys", self.uses.keys),
             ("a client that must not write", self.uses.intruder.is_some()),

@@ -40,6 +40,7 @@ impl World<'_> {
         });
         let (seed, clients) = (scenario.seed, clients.collect::<Result<_, _>>()?);
         self.clients = clients;
+        self.clients.iter_mut().for_each(|client| client.patience = scenario.patience());
         self.backups = scenario.backups.map(|full| {
             let full = self.members.get(full).into_iter().flat_map(Member::disks);
             full.for_each(|(_, disk)| disk.refuse_snapshots(true));
