@@ -1,8 +1,8 @@
 //! Admission together with a change of members, as a system whose states are all visited.
 //!
-//! Three founders, which may have met before, run the real [`Admission`] on a network that loses, repeats and reorders. Each learns of
-//! the next epoch at any time, or never. The third founder restarts: from its disk, with new journals, or from an older
-//! copy. Only the links of this founder carry handshakes.
+//! Three founders, which may have met before, run the real [`Admission`] on a network that loses, repeats and reorders.
+//! Each learns of the next epoch at any time, or never. The third founder restarts: from its disk, with new journals, or
+//! from an older copy. Only the links of this founder carry handshakes.
 
 use std::borrow::Cow;
 use std::hash::{Hash, Hasher};
@@ -97,6 +97,7 @@ enum Sign {
     WrongDiskTakesPart,
     WrongDiskIsRefused,
     RightDiskIsRefused,
+    WaitsForNobody,
     RestartedInNextEpoch,
     Joined,
 }
@@ -120,7 +121,8 @@ impl Role {
     }
 
     fn start(&self, (disk, age, epoch): (Disk, u64, u32), journal: u128, lives: u128) -> Running {
-        let member = self.cluster.role_name(self.party());
+        let member =
+            self.cluster.role_name(self.parties[if self.actor == JOINS { 1 } else { self.actor }]);
         let identity = Identity { cluster: ClusterIdentity::clone(&self.cluster), member };
         let peers = Peers::open(Box::new(disk.clone()), &identity).unwrap();
         let opened = Opened { journal: JournalId(journal), life: 10 * journal + lives, began: age };
@@ -215,6 +217,9 @@ impl Role {
             (false, true, _) => Some(Sign::RightDiskIsRefused),
             (false, false, true) if self.actor == JOINS => Some(Sign::Joined),
             (false, false, true) if lives > 1 && *epoch > 0 => Some(Sign::RestartedInNextEpoch),
+            (false, false, false) if !rule.first_time && others.values().all(|it| it.confirmed) => {
+                Some(Sign::WaitsForNobody)
+            }
             _ => None,
         };
         let sent = sent.into_iter().map(|(to, handshake)| (to, Datagram(age, handshake)));
@@ -281,17 +286,31 @@ impl Observer<Role> for Sign {
     }
 }
 
-/// The next epoch keeps all disks, or replaces that of the second founder.
-fn roles(replaces: bool, forgets: bool) -> Vec<Role> {
+/// What the next epoch changes.
+#[derive(Clone, Copy, PartialEq)]
+enum Change {
+    /// Only addresses.
+    Move,
+    /// The disk of the second founder.
+    Replace,
+    /// The first two founders go, and a new disk gets a place that no founder has had.
+    Exchange,
+}
+
+fn roles(change: Change, forgets: bool) -> Vec<Role> {
     let cluster =
         Arc::new(identity_of(&[("n1", false, true), ("n2", false, true), ("n3", false, true)]));
     let mut next = Membership::from(&*cluster);
     next.epoch.number = 1;
-    if replaces {
+    if change != Change::Move {
         (next.posts[1].disk, next.posts[1].since) = (DiskId(JOINS as u128 + 1), 1);
     }
-    let places = [0, 1, 2].into_iter().chain(replaces.then_some(1));
-    let parties: Arc<[Party]> = places.map(|place| Party::Acceptor(AcceptorId(place))).collect();
+    if change == Change::Exchange {
+        next.posts[1].party = Party::Acceptor(AcceptorId(3));
+        next.posts.remove(0);
+    }
+    let joins = next.posts.iter().filter(|it| it.since == 1).map(|it| it.party);
+    let parties: Arc<[Party]> = cluster.roles().map(|(party, ..)| party).chain(joins).collect();
     let role = |actor| Role {
         actor,
         cluster: cluster.clone(),
@@ -304,8 +323,8 @@ fn roles(replaces: bool, forgets: bool) -> Vec<Role> {
 }
 
 /// The system in which the founders have met.
-fn universe(replaces: bool, forgets: bool) -> Universe<Role> {
-    let mut roles = roles(replaces, forgets);
+fn universe(change: Change, forgets: bool) -> Universe<Role> {
+    let mut roles = roles(change, forgets);
     meet(&mut roles[..JOINS]);
     Universe::new(roles, Faults::NONE).unwrap()
 }
@@ -328,6 +347,7 @@ fn check(universe: Universe<Role>, examples: &[Sign]) -> String {
     exhaust(universe, |all| {
         all.never("a lost disk or an older copy never takes part", Sign::WrongDiskTakesPart);
         all.never("a sound disk is never refused", Sign::RightDiskIsRefused);
+        all.never("a role that all members have confirmed takes part", Sign::WaitsForNobody);
         examples.iter().for_each(|sign| assert!(all.finds(*sign), "{sign:?} is not reached"));
         all.count().to_string()
     })
@@ -335,14 +355,17 @@ fn check(universe: Universe<Role>, examples: &[Sign]) -> String {
 
 #[test]
 fn only_one_journal_of_a_founder_takes_part_however_few_it_has_met() {
-    let strangers = Universe::new(roles(false, false), Faults::NONE).unwrap();
+    let strangers = Universe::new(roles(Change::Move, false), Faults::NONE).unwrap();
     assert_eq!(check(strangers, &[Sign::WrongDiskIsRefused]), "86803111");
 }
 
 #[test]
 fn only_sound_disks_take_part_while_a_member_moves() {
     assert_eq!(
-        check(universe(false, false), &[Sign::WrongDiskIsRefused, Sign::RestartedInNextEpoch]),
+        check(
+            universe(Change::Move, false),
+            &[Sign::WrongDiskIsRefused, Sign::RestartedInNextEpoch]
+        ),
         "3792"
     );
 }
@@ -351,7 +374,7 @@ fn only_sound_disks_take_part_while_a_member_moves() {
 fn only_sound_disks_take_part_while_a_member_is_replaced() {
     assert_eq!(
         check(
-            universe(true, false),
+            universe(Change::Replace, false),
             &[Sign::WrongDiskIsRefused, Sign::RestartedInNextEpoch, Sign::Joined]
         ),
         "2676088"
@@ -359,6 +382,12 @@ fn only_sound_disks_take_part_while_a_member_is_replaced() {
 }
 
 #[test]
+fn only_sound_disks_take_part_while_the_other_founders_leave() {
+    let examples = [Sign::WrongDiskIsRefused, Sign::RestartedInNextEpoch, Sign::Joined];
+    assert_eq!(check(universe(Change::Exchange, false), &examples), "403064");
+}
+
+#[test]
 fn roles_must_remember_journals_across_a_change() {
-    assert!(exhaust(universe(false, true), |all| all.finds(Sign::WrongDiskTakesPart)));
+    assert!(exhaust(universe(Change::Move, true), |all| all.finds(Sign::WrongDiskTakesPart)));
 }
