@@ -50,7 +50,8 @@ pub(super) static SESSIONS: [System; 13] = [
             }],
             ..ONE
         },
-        also: &[ASKED, REJECTED, UNKNOWN],
+        // Only a request that is given up ends the first lease here.
+        also: &[ASKED, REJECTED, UNKNOWN, LATE],
         left_out: &[],
         states: 3_297_444,
         ..SYSTEM

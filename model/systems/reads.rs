@@ -5,7 +5,7 @@ use super::{
 };
 use crate::model::system::{Bounds, ClientBounds, Close, Crashes, Epochs, LeftOut, System};
 use crate::paxos::Switch::{DistinguishedLearner, Gathering, Nacks};
-use crate::paxos::{Quorums, Timer};
+use crate::paxos::{LeaderId, Quorums, Timer};
 
 pub(super) const FRESH: &str = "reads see all that was applied";
 const SEES: &str = "a read sees a command";
@@ -40,7 +40,7 @@ pub(super) const RIVALS: Bounds = Bounds {
     ..REDUCED
 };
 
-pub(super) static READS: [System; 7] = [
+pub(super) static READS: [System; 8] = [
     System {
         name: "deposed",
         about: "a client reads from a primary that may be deposed, and does not know it",
@@ -81,6 +81,22 @@ pub(super) static READS: [System; 7] = [
         also: &[FRESH, SEES],
         left_out: FIRST_PROPOSES,
         states: 9_475,
+        ..SYSTEM
+    },
+    System {
+        name: "read-inherited",
+        about: "a client reads from a new primary that has found more votes than its window holds",
+        bounds: Bounds {
+            leaders: &[campaigner(&[1, 2], 2), campaigner(&[2, 3], 0)],
+            acceptors: 3,
+            instances: 2,
+            window: 1,
+            clients: &[ClientBounds { first: LeaderId(1), ..READER }],
+            ..RIVALS
+        },
+        also: &[FRESH, SEES],
+        left_out: NO_CLIENTS,
+        states: 335_385,
         ..SYSTEM
     },
     System {
