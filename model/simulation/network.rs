@@ -322,8 +322,9 @@ impl Link for End {
         self.open(Datagram::new(from, bytes.to_vec()))
     }
 
-    fn quota(&self) -> Option<Arc<Quota>> {
-        self.0.quota.clone()
+    /// An intruder ignores what its key allows.
+    fn rights(&self) -> (Access, Option<Arc<Quota>>) {
+        (Access::Member, self.0.quota.clone())
     }
 
     /// Returns without waiting, because only the simulator advances the time.

@@ -138,7 +138,7 @@ impl Change {
         mut progress: impl FnMut(&str),
     ) -> Result<MemberList, ChangeError> {
         let census = Net::new(config)
-            .and_then(|net| net.may(Access::Member).and_then(|()| Census::new(config, net)));
+            .and_then(|net| net.may(Access::Member).and_then(|_| Census::new(config, net)));
         let census = census.map_err(|error| Refused(StatusError::from(error).to_string()))?;
         let mut changing = Changing::new(self.clone(), census, within);
         loop {

@@ -60,6 +60,7 @@ pub enum ClientError {
     Ended(String),
 }
 
+/// [`ClientError`] is released and cannot gain a variant, so the refusal of a key is an `io::Error` without a code.
 pub(super) fn blame(error: &io::Error) -> &'static str {
     let is_of_key =
         error.kind() == io::ErrorKind::PermissionDenied && error.raw_os_error().is_none();
@@ -199,12 +200,7 @@ impl Driver {
         if self.sessions.get(key.0).is_some_and(|driven| driven.alarm.is_some_and(|at| at <= now)) {
             self.run_timers()?;
         }
-        let mut handle = Handle(0);
-        self.step(key, now, |session, asking| {
-            handle = session.propose(payload, asking);
-            Some((handle, deadline))
-        })?;
-        Ok(handle)
+        self.begin(key, now, deadline, |session, asking| session.propose(payload, asking))
     }
 
     /// Sends a read, in a session that proposes nothing.
@@ -215,12 +211,7 @@ impl Driver {
         query: Arc<[u8]>,
         deadline: Instant,
     ) -> Result<Handle, ClientError> {
-        let mut handle = Handle(0);
-        self.step(key, now, |session, asking| {
-            handle = session.read(query, asking);
-            Some((handle, deadline))
-        })?;
-        Ok(handle)
+        self.begin(key, now, deadline, |session, asking| session.read(query, asking))
     }
 
     /// Sends a request of an earlier client again, under the old name of the request. If this session is already
@@ -232,12 +223,7 @@ impl Driver {
         deadline: Instant,
     ) -> Result<Handle, ClientError> {
         let now = self.run_timers()?;
-        let mut handle = Handle(0);
-        self.step(key, now, |session, asking| {
-            handle = session.resume(id, payload, asking);
-            Some((handle, deadline))
-        })?;
-        Ok(handle)
+        self.begin(key, now, deadline, |session, asking| session.resume(id, payload, asking))
     }
 
     /// Starts to reserve a name for a new request, and returns the session that reserves the name. If the session has
@@ -247,12 +233,24 @@ impl Driver {
     /// reserved name gets its own client, and no later request can acknowledge it.
     pub(crate) fn name(&mut self, deadline: Instant) -> Result<(SessionKey, Handle), ClientError> {
         let (key, now) = (self.naming_session()?, self.now());
+        Ok((key, self.begin(key, now, deadline, |session, asking| session.name(asking))?))
+    }
+
+    /// Lets a session begin a request, which is given up at the deadline.
+    #[inline]
+    fn begin(
+        &mut self,
+        key: SessionKey,
+        now: Instant,
+        deadline: Instant,
+        request: impl FnOnce(&mut Session, &mut Asking) -> Handle,
+    ) -> Result<Handle, ClientError> {
         let mut handle = Handle(0);
         self.step(key, now, |session, asking| {
-            handle = session.name(asking);
+            handle = request(session, asking);
             Some((handle, deadline))
         })?;
-        Ok((key, handle))
+        Ok(handle)
     }
 
     /// Finds or opens an idle session for a client that has not sent any request.

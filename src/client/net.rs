@@ -39,14 +39,9 @@ pub(crate) trait Link: Debug + Send + Sync {
         Some(Datagram::new(from, bytes.to_vec()))
     }
 
-    /// The role of the client's key, if it has one.
-    fn access(&self) -> Option<Access> {
-        None
-    }
-
-    /// The quota of the client's key, if it has one.
-    fn quota(&self) -> Option<Arc<Quota>> {
-        None
+    /// What the client's key allows, and its quota. A client without a key may try everything.
+    fn rights(&self) -> (Access, Option<Arc<Quota>>) {
+        (Access::Member, None)
     }
 
     #[cfg(feature = "operator")]
@@ -90,13 +85,10 @@ impl Link for Socket {
         self.udp.admit(from, bytes)
     }
 
-    fn access(&self) -> Option<Access> {
-        self.udp.keyring().read().own.map(|key| key.access)
-    }
-
-    fn quota(&self) -> Option<Arc<Quota>> {
+    fn rights(&self) -> (Access, Option<Arc<Quota>>) {
         let keys = self.udp.keyring().read();
-        keys.quotas.get(&keys.own?.id).cloned()
+        keys.own
+            .map_or((Access::Member, None), |own| (own.access, keys.quotas.get(&own.id).cloned()))
     }
 
     #[cfg(feature = "operator")]
@@ -221,12 +213,15 @@ impl Net {
     /// A number that no other client has.
     pub(crate) fn client_number(&self) -> io::Result<u128> {
         let random = self.environment.unique()?;
-        Ok(self.link.quota().map_or(random, |quota| quota.client_number(random)))
+        Ok(self.link.rights().1.map_or(random, |quota| quota.client_number(random)))
     }
 
-    /// Refuses at once what members would drop.
-    pub(crate) fn may(&self, needed: Access) -> io::Result<()> {
-        let Some(own) = self.link.access().filter(|own| *own < needed) else { return Ok(()) };
+    /// Refuses at once what members would drop. Returns the quota of the client's key.
+    pub(crate) fn may(&self, needed: Access) -> io::Result<Option<Arc<Quota>>> {
+        let (own, quota) = self.link.rights();
+        if own >= needed {
+            return Ok(quota);
+        }
         let words = format!(
             "this needs the key of a {}, and the key file has that of a {}",
             needed.name(),
@@ -237,8 +232,10 @@ impl Net {
 
     /// Refuses at once a command that the primary would refuse because of this client's key.
     pub(crate) fn may_send(&self, command: &[u8]) -> io::Result<()> {
-        self.may(Access::Writer)?;
-        match self.link.quota().filter(|it| !KvStore::writes_only(it.prefix.as_bytes(), command)) {
+        match self
+            .may(Access::Writer)?
+            .filter(|it| !KvStore::writes_only(it.prefix.as_bytes(), command))
+        {
             Some(quota) => Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
                 format!("this client may write only below '{}'", quota.prefix.escape_debug()),

@@ -17,6 +17,8 @@ use ahash::AHashMap;
 use socket2::{Domain, SockRef, Socket, Type};
 
 use super::pump::Received;
+use super::udp::canonical;
+use crate::env::rate_limit::RateLimit;
 use crate::system::sockets::{dropped, share_port};
 
 /// What a datagram takes of a buffer apart from its content, in bytes.
@@ -45,6 +47,9 @@ pub(super) struct Floods {
     reads: AtomicUsize,
     /// The lane that is read next comes first.
     lanes: Mutex<VecDeque<Lane>>,
+    /// False until the first lane is opened. Spares the datagrams of all other sockets the lock.
+    had_lanes: AtomicBool,
+    warnings: Mutex<RateLimit>,
     /// The drops at lanes that are closed. Invariant: changes only while `lanes` is locked.
     dropped_before: AtomicU64,
 }
@@ -69,7 +74,7 @@ impl Floods {
     }
 
     pub(super) fn has_lanes(&self) -> bool {
-        !self.lanes().is_empty()
+        self.had_lanes.load(Ordering::Relaxed) && !self.lanes().is_empty()
     }
 
     /// Whether the next read goes to the lanes.
@@ -147,6 +152,12 @@ impl Floods {
         socket.connect(&from.into())?;
         let socket = Arc::new(socket.into());
         lanes.push_back(Lane { from, to, socket, backlog: 0, busy_at: now });
+        self.had_lanes.store(true, Ordering::Relaxed);
+        drop(lanes);
+        if self.warnings.lock().unwrap_or_else(PoisonError::into_inner).allows(now) {
+            let (from, to) = (canonical(from), canonical(to));
+            tracing::warn!(event = "drops", "{from} floods {to}, and is served after all others");
+        }
         Ok(true)
     }
 

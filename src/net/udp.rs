@@ -64,7 +64,7 @@ pub struct Udp {
     patience: Mutex<Duration>,
     authenticator: Authenticator,
     floods: Floods,
-    /// The limits for refusals that the socket sends, and for warnings about keys and floods.
+    /// The limits for refusals that the socket sends, and for warnings about keys.
     limits: Mutex<(RateLimit, RateLimit)>,
     /// The numbers of datagrams that the authenticator has dropped.
     pub unauthenticated: Counter,
@@ -347,19 +347,8 @@ impl Udp {
                 to.set_scope_id(link);
             }
         }
-        let (now, flood) = (SystemClock.now(), canonical(came.addr));
-        match self.floods.open(&self.socket, came.addr, to, now) {
-            Ok(true)
-                if self.limits.lock().unwrap_or_else(PoisonError::into_inner).1.allows(now) =>
-            {
-                let to = SocketAddr::new(to.ip().to_canonical(), to.port());
-                tracing::warn!(
-                    event = "drops",
-                    "{flood} floods {to}, and is served after all others"
-                );
-            }
-            Ok(_) => {}
-            Err(error) => tracing::debug!(%error, %flood, "cannot set a flood apart"),
+        if let Err(error) = self.floods.open(&self.socket, came.addr, to, SystemClock.now()) {
+            tracing::debug!(%error, flood = %came.addr, "cannot set a flood apart");
         }
     }
 

@@ -1,7 +1,7 @@
 //! Systems whose leaders lead and campaign only while they hear a quorum.
 
 use super::reads::{FRESH, NO_LOGS, ONE_LEARNS, RIVALS};
-use super::{ALONE, BASIC, NO_CLIENTS, REDUCED, SYSTEM, campaigner};
+use super::{ALONE, BASIC, REDUCED, SYSTEM, campaigner};
 use crate::model::paxos::system::{Bounds, LeaderBounds, LeftOut, System};
 use crate::paxos::Switch::{AcceptorRepair, Candidacies, DistinguishedLearner, QuorumChecks};
 use crate::paxos::{Quorums, Start, Timer};
@@ -16,12 +16,7 @@ const fn idle(property: &'static str) -> LeftOut {
     LeftOut { property, why: "the primary is idle, and proposes nothing" }
 }
 
-const IDLE: &[LeftOut] = &[
-    NO_CLIENTS[0],
-    NO_CLIENTS[1],
-    NO_CLIENTS[2],
-    NO_CLIENTS[3],
-    NO_CLIENTS[4],
+const IDLE: &[LeftOut] = no_clients_and![
     ALONE,
     idle("one value per instance"),
     idle("only what is chosen is learned"),
@@ -53,12 +48,7 @@ const fn of_ballots(property: &'static str) -> LeftOut {
     LeftOut { property, why: "only one leader campaigns, under one ballot" }
 }
 
-const ONE_BALLOT: &[LeftOut] = &[
-    NO_CLIENTS[0],
-    NO_CLIENTS[1],
-    NO_CLIENTS[2],
-    NO_CLIENTS[3],
-    NO_CLIENTS[4],
+const ONE_BALLOT: &[LeftOut] = no_clients_and![
     NO_LOGS,
     of_ballots("promises bind"),
     of_ballots("abstentions are final"),

@@ -1,8 +1,6 @@
 //! Systems whose members change.
 
-use super::{
-    ALONE, BASIC, NO_CLIENTS, NONE_REJECTED, NONE_UNKNOWN, REDUCED, RETRYING, SYSTEM, campaigner,
-};
+use super::{ALONE, BASIC, NONE_REJECTED, NONE_UNKNOWN, REDUCED, RETRYING, SYSTEM, campaigner};
 use crate::model::paxos::system::{Bounds, Close, Crashes, Epochs, LeaderBounds, LeftOut, System};
 use crate::paxos::Switch::{DistinguishedLearner, Nacks};
 use crate::paxos::{Start, Timer};
@@ -61,8 +59,7 @@ const SLEPT: Bounds = Bounds {
     ..ONE
 };
 
-const ONE_LEADER: &[LeftOut] =
-    &[NO_CLIENTS[0], NO_CLIENTS[1], NO_CLIENTS[2], NO_CLIENTS[3], NO_CLIENTS[4], ALONE];
+const ONE_LEADER: &[LeftOut] = no_clients_and![ALONE];
 
 pub(super) static EPOCHS: [System; 13] = [
     System {

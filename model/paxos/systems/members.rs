@@ -3,8 +3,8 @@
 //! The states multiply with each acceptor that is asked, so most of these systems ask one or two.
 
 use super::{
-    ALONE, BASE, CLIENT, NO_CLIENTS, NONE_BIND, NONE_FINAL, NONE_OVER, NONE_REJECTED, NONE_TRUE,
-    NONE_UNKNOWN, RETRYING, SYSTEM, campaigner, follower, founder,
+    ALONE, BASE, CLIENT, NONE_BIND, NONE_FINAL, NONE_OVER, NONE_REJECTED, NONE_TRUE, NONE_UNKNOWN,
+    RETRYING, SYSTEM, campaigner, follower, founder,
 };
 use crate::model::paxos::system::{
     Bounds, ClientBounds, Close, Crashes, Effort, Epochs, LeaderBounds, LeftOut, System,
@@ -119,15 +119,7 @@ pub(super) static MEMBERS: [System; 13] = [
             ..TICKING
         },
         also: &[CHOSEN],
-        left_out: &[
-            NO_CLIENTS[0],
-            NO_CLIENTS[1],
-            NO_CLIENTS[2],
-            NO_CLIENTS[3],
-            NO_CLIENTS[4],
-            NONE_FINAL,
-            NONE_TRUE,
-        ],
+        left_out: no_clients_and![NONE_FINAL, NONE_TRUE,],
         states: 13_794_088,
         ..SYSTEM
     },
@@ -164,17 +156,7 @@ pub(super) static MEMBERS: [System; 13] = [
             ..BASE
         },
         also: &[TRIMS],
-        left_out: &[
-            NO_CLIENTS[0],
-            NO_CLIENTS[1],
-            NO_CLIENTS[2],
-            NO_CLIENTS[3],
-            NO_CLIENTS[4],
-            NONE_BIND,
-            NONE_FINAL,
-            NONE_TRUE,
-            NONE_OVER,
-        ],
+        left_out: no_clients_and![NONE_BIND, NONE_FINAL, NONE_TRUE, NONE_OVER,],
         states: 209_230_681_340_964,
         ..SYSTEM
     },
@@ -265,12 +247,7 @@ pub(super) static MEMBERS: [System; 13] = [
             ..TICKING
         },
         also: &[DECIDES],
-        left_out: &[
-            NO_CLIENTS[0],
-            NO_CLIENTS[1],
-            NO_CLIENTS[2],
-            NO_CLIENTS[3],
-            NO_CLIENTS[4],
+        left_out: no_clients_and![
             of_commands("nothing is applied twice"),
             of_commands("every chosen command is applied"),
         ],

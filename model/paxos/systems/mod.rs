@@ -11,6 +11,14 @@
 //! | `contact` | leaders that hear no quorum |
 //! | `audit` | acceptors that correct their votes |
 
+/// The properties that a system without clients leaves out, and these too.
+macro_rules! no_clients_and {
+    ($($more:expr),+ $(,)?) => {{
+        use super::NO_CLIENTS as ALL;
+        &[ALL[0], ALL[1], ALL[2], ALL[3], ALL[4], $($more),+]
+    }};
+}
+
 mod audit;
 mod clients;
 mod contact;

@@ -5,7 +5,7 @@ use super::{
 };
 use crate::model::paxos::system::{Bounds, ClientBounds, Close, Crashes, Epochs, LeftOut, System};
 use crate::paxos::Switch::{Batching, DistinguishedLearner, Nacks};
-use crate::paxos::{Quorums, Timer};
+use crate::paxos::{LeaderId, Quorums, Timer};
 
 pub(super) const FRESH: &str = "reads see all that was applied";
 const SEES: &str = "a read sees a command";
@@ -13,19 +13,9 @@ const CHOSEN: &str = "a command is chosen";
 
 pub(super) const NO_LOGS: LeftOut =
     LeftOut { property: "equal logs, equal histories", why: "only one leader learns anything" };
-pub(super) const ONE_LEARNS: &[LeftOut] =
-    &[NO_CLIENTS[0], NO_CLIENTS[1], NO_CLIENTS[2], NO_CLIENTS[3], NO_CLIENTS[4], NO_LOGS];
+pub(super) const ONE_LEARNS: &[LeftOut] = no_clients_and![NO_LOGS];
 
-const FIRST_PROPOSES: &[LeftOut] = &[
-    NO_CLIENTS[0],
-    NO_CLIENTS[1],
-    NO_CLIENTS[2],
-    NO_CLIENTS[3],
-    NO_CLIENTS[4],
-    NONE_FINAL,
-    NONE_TRUE,
-    NONE_OVER,
-];
+const FIRST_PROPOSES: &[LeftOut] = no_clients_and![NONE_FINAL, NONE_TRUE, NONE_OVER,];
 
 /// Reads once, at any time, from the first leader.
 const READER: ClientBounds =
@@ -40,7 +30,7 @@ pub(super) const RIVALS: Bounds = Bounds {
     ..REDUCED
 };
 
-pub(super) static READS: [System; 7] = [
+pub(super) static READS: [System; 8] = [
     System {
         name: "deposed",
         about: "a client reads from a primary that may be deposed, and does not know it",
@@ -81,6 +71,22 @@ pub(super) static READS: [System; 7] = [
         also: &[FRESH, SEES],
         left_out: FIRST_PROPOSES,
         states: 9_475,
+        ..SYSTEM
+    },
+    System {
+        name: "read-inherited",
+        about: "a client reads from a new primary that has found more votes than its window holds",
+        bounds: Bounds {
+            leaders: &[campaigner(&[1, 2], 2), campaigner(&[2, 3], 0)],
+            acceptors: 3,
+            instances: 2,
+            window: 1,
+            clients: &[ClientBounds { first: LeaderId(1), ..READER }],
+            ..RIVALS
+        },
+        also: &[FRESH, SEES],
+        left_out: NO_CLIENTS,
+        states: 335_385,
         ..SYSTEM
     },
     System {
