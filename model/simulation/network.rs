@@ -28,7 +28,7 @@ use crate::storage::snapshots::Transfer;
 use crate::wire::authenticator::{Authenticator, room, untagged};
 use crate::wire::datagram::Datagram;
 use crate::wire::fragments::Assembly;
-use crate::wire::keys::Quota;
+use crate::wire::keys::{Access, Quota};
 use crate::wire::me::Me;
 use crate::wire::reference::Reference;
 use crate::wire::{Framed, Kind, encode_one, open};
