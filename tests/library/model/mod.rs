@@ -175,6 +175,7 @@ systems! {
     deposed: "deposed";
     deposed_flexible: "deposed-flexible";
     read_redirected: "read-redirected";
+    read_inherited: "read-inherited";
     read_twice: "read-twice";
     reads_gathered: "reads-gathered";
     read_and_crash: "read-and-crash";
