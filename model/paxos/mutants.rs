@@ -1,6 +1,6 @@
 //! Mutants are versions of the protocol with a single fault, which the checks must detect.
 //!
-//! Each mutant replaces one or two rules of [`PAXOS`](crate::paxos::PAXOS), or the model of the disk. Each mutant is a
+//! Each mutant replaces one or two rules of [`PAXOS`], or the model of the disk. Each mutant is a
 //! separate [`Rulebook`], and the rulebook is part of a node's type, so the runtime cannot run a node with a fault. The
 //! mutants are grouped by the origin of their faults; see [`ORIGINS`].
 

@@ -15,6 +15,7 @@ use super::Failure;
 use crate::membership::Stage;
 use crate::membership::party::Party;
 use crate::paxos::{Instance, Message, State};
+use crate::wire::me::Me;
 
 /// The messages of some steps of one actor.
 #[derive(Debug, Default)]
@@ -53,22 +54,17 @@ pub(super) struct Carrier {
 
 impl Carrier {
     /// Operators switch former members off once a host says that their epoch is released.
-    pub(super) fn judge_stage(
-        &mut self,
-        by: Id,
-        actor: &State,
-        host: Stage,
-    ) -> Result<(), Failure> {
+    pub(super) fn judge_stage(&mut self, host: &Me, actor: &State) -> Result<(), Failure> {
         let own = match actor {
             State::Leader(leader) => (leader.epoch().number, leader.is_released()),
             State::Acceptor(acceptor) => (acceptor.epoch().number, false),
             State::Client(_) => return Ok(()),
         };
         self.reached = self.reached.max(own).max((0, true));
-        let (by, (epoch, is_released)) = (Party::of(by), host);
+        let (by, (epoch, is_released)) = (host.party(), host.membership().stage());
         let news = if is_released { "is released" } else { "has begun" };
         let early = || format!("the host of {by} knows before any actor that epoch {epoch} {news}");
-        (host <= self.reached).then_some(()).ok_or_else(|| Failure::new(early()))
+        ((epoch, is_released) <= self.reached).then_some(()).ok_or_else(|| Failure::new(early()))
     }
 
     /// Takes the messages of this role out of `traffic`.

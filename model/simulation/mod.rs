@@ -25,7 +25,7 @@
 //! | `ending` | the judge of progress, and of the answers to clients |
 //! | [`trace`] | the trace of a run, in words or as a story for the explorer's page |
 //! | [`environment`], [`disk`], `network` | virtual time, randomness, disks, datagrams |
-//! | [`mutants`] | faults outside the protocol, which the simulator must find |
+//! | [`mod@mutants`] | faults outside the protocol, which the simulator must find |
 //! | [`coverage`] | the share of a system's states that the simulator reaches |
 //! | [`cost`] | processor time for each command, in a cluster without faults |
 //! | [`replay`] | recordings of real members, judged in the same way |

@@ -349,12 +349,8 @@ impl<'s> World<'s> {
         running.count_spins(count == 0 && deadline.is_some_and(|at| at <= local))?;
         let (sent, record) = (running.end.take_sent(), running.record.clone());
         running.end.has_never_waited()?;
-        let by = running.host.me().party().id().unwrap_or_default();
-        self.carrier.judge_stage(
-            by,
-            running.host.state(),
-            running.host.me().membership().stage(),
-        )?;
+        let by = running.host.me().id();
+        self.carrier.judge_stage(running.host.me(), running.host.state())?;
         let next = deadline.map(|at| member.global(at)).filter(|_| !has_more);
         let next = next.map_or(now + took, |at| at.max(now + took));
         self.turns += 1;

@@ -263,7 +263,7 @@ pub struct Done {
     pub answer: Answer,
 }
 
-/// The part of [`Limits`](super::Limits) that limits how much leaders remember about clients.
+/// The part of [`Limits`] that limits how much leaders remember about clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
     /// The number of instances for which leaders remember a client. Leaders remember a client for this many instances

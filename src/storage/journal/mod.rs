@@ -7,7 +7,6 @@
 //! | [`segment`] | the format of a journal's segments and entries |
 //! | [`identity`] | the label, which says to which role a journal belongs, and the names of a journal's files |
 //! | [`peers`] | what a role remembers about the journals of other members |
-//! | [`folder`] | the interface to the file system |
 //!
 //! **Architecture invariant: a journal makes its system calls one after the other.** So tests can kill the process, or
 //! cut the power, between any two of them.
