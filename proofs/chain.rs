@@ -246,7 +246,7 @@ fn of_the_release() -> Vec<Action> {
         guard(
             "they have it on disk",
             "all of this majority have a durable snapshot up to the trim point",
-            &[(RULES, "fn trim_point("), (RULES, "kept: Snapshots::kept_until")],
+            &[(RULES, "fn trim_point("), (RULES, "kept: KnownSnapshots::kept_until")],
             forall([L, J], (AMONG.of([L, S]) & BEFORE.of([J, I])).implies(KEPT.of([L, J]))),
         ),
     ];

@@ -81,7 +81,7 @@ fn promise() -> Action {
                 "where the acceptor says that it has not voted, it has not: it reports its last \
                  vote, and that is the highest (PMS 2.2, phase 1b)",
                 &[
-                    (ACCEPTOR, "self.promised = self.promised.max(run.ballot);"),
+                    (ACCEPTOR, "self.promised = self.promised.max(batch.ballot);"),
                     (RULES, "recall: |storage| storage.map_or_else("),
                 ],
                 forall([I, X], ABSTAIN.of([I, X]).implies(forall([V], !VOTED.of([N, X, I, V])))),
@@ -223,7 +223,7 @@ fn accept() -> Action {
                 "an acceptor votes for what the ballot's owner has asked it to (PMS 2.2, phase 2b)",
                 &[(
                     "src/paxos/node.rs",
-                    "members.owns(src, run.ballot) && run.is_within(limits.instances)",
+                    "members.owns(src, batch.ballot) && batch.is_within(limits.instances)",
                 )],
                 PROPOSED.of([B, I, V]),
             ),

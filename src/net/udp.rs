@@ -37,7 +37,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_millis(250);
 /// While some address [floods](super::floods) the socket, a waiting thread looks for its datagrams at this interval.
 const LANE_TIMEOUT: Duration = Duration::from_millis(1);
 
-/// A UDP socket, which sends frames in [parts] if they are larger than the network path allows.
+/// A UDP socket, which sends a frame in [fragments](crate::wire::fragments) if the network path needs that.
 ///
 /// **Architecture invariant: no send waits.** If the operating system has no room for a datagram, the send fails. For
 /// some seconds, the operating system keeps datagrams to a machine that is off, and counts them against the socket that

@@ -24,14 +24,20 @@ pub(super) fn sources(paths: &[&str]) -> Vec<(PathBuf, String)> {
     found
 }
 
+/// True for a file in `src` that only tests compile.
+fn is_test(path: &Path) -> bool {
+    path.ends_with("tests.rs") || path.ends_with("admission/system.rs")
+}
+
 /// Removes comments and the module of unit tests from the text of a file.
 pub(super) fn code(text: &str) -> String {
-    let tests = [
-        "#[cfg(test)]\nmod ",
-        "#[cfg(test)]\npub(super) mod ",
-        "#[cfg(all(test, feature = \"full\"))]\nmod ",
-    ];
-    let body = tests.iter().fold(text, |text, tests| text.split(tests).next().unwrap_or_default());
+    let begins_tests = |(at, _): &(usize, &str)| {
+        let mut lines = text[at + 1..].lines();
+        lines.next().is_some_and(|it| it.contains("(test"))
+            && lines.next().is_some_and(|it| it.split(' ').any(|word| word == "mod"))
+    };
+    let body =
+        text.match_indices("\n#[cfg(").find(begins_tests).map_or(text, |(at, _)| &text[..at]);
     body.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
 }
 
@@ -127,8 +133,7 @@ const EDGES: [&str; 7] = [
 fn whatever_runs_takes_time_and_chance_from_its_environment() {
     let mut edges = Vec::new();
     for (path, text) in sources(&OF_MEMBERS) {
-        let path = path.to_string_lossy().into_owned();
-        let is_test = path.ends_with("/tests.rs") || path.ends_with("admission/system.rs");
+        let (is_test, path) = (is_test(&path), path.to_string_lossy().into_owned());
         let found = offences(&text, &OUTSIDE);
         if is_test || found.is_empty() {
             continue;
@@ -158,7 +163,8 @@ fn no_fault_can_be_switched_on_where_nodes_run() {
     for (path, text) in
         sources(&[&OF_MEMBERS[..], &["src/load.rs", "src/demo", "src/cli", "model/lab"]].concat())
     {
-        assert_eq!(offences(&text, &forbidden), [""; 0], "{}", path.display());
+        let found = offences(&text, &forbidden);
+        assert!(found.is_empty() || is_test(&path), "{}: {found:?}", path.display());
     }
 }
 

@@ -22,8 +22,9 @@ const LAYERS: &[&[&str]] = &[
     &["model::commands"],
 ];
 
-/// The only file of the product that names a check: it puts the command line together.
-const MAIN: &str = "cli";
+/// The only imports of checks in the product: the command line has their commands, and the option `--faults`.
+const EXCEPTIONS: [&str; 2] =
+    ["cli imports model::commands", "cli::node imports model::lab::member"];
 
 const SERVICES: [&str; 8] = [
     "host::admission",
@@ -130,13 +131,17 @@ fn layer(module: &str) -> (usize, &'static str) {
 #[test]
 fn each_folder_imports_only_lower_ones() {
     let is_check = |module: &str| is_in(module, "model") || is_in(module, "proof");
-    for (module, imports) in Imports::of_project().0.iter().filter(|(module, _)| *module != MAIN) {
-        for other in imports {
+    let mut upwards = Vec::new();
+    for (module, imports) in &Imports::of_project().0 {
+        let is_below = |other: &&String| {
             let (own, below) = (layer(module), layer(other));
-            assert!(own == below || below.0 < own.0, "{module} imports {other}");
-            assert!(is_check(module) || !is_check(other), "{module} imports the check {other}");
-        }
+            (own == below || below.0 < own.0) && (is_check(module) || !is_check(other))
+        };
+        upwards.extend(
+            imports.iter().filter(|it| !is_below(it)).map(|it| format!("{module} imports {it}")),
+        );
     }
+    assert_eq!(upwards, EXCEPTIONS);
 }
 
 #[test]
