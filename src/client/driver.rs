@@ -98,7 +98,7 @@ pub(crate) struct Driver {
     /// For each session with a running timer, the time at which the driver next checks the session's timers. The driver
     /// may check the timers too early, but never too late.
     alarms: BTreeSet<(Instant, SessionKey)>,
-    outbox: Outbox,
+    frames: OpenFrames,
     ended: VecDeque<EndedRequest>,
     named: VecDeque<(SessionKey, Handle, RequestId)>,
     /// The sessions that reserve names for requests.
@@ -131,7 +131,7 @@ impl Driver {
             numbers: Table::default(),
             resumed: BTreeMap::new(),
             alarms: BTreeSet::new(),
-            outbox: Outbox::default(),
+            frames: OpenFrames::default(),
             ended: VecDeque::new(),
             named: VecDeque::new(),
             naming: Vec::new(),
@@ -328,7 +328,7 @@ impl Driver {
             self.sessions.iter_mut().for_each(|driven| driven.session.set_leaders(leaders));
             // The next frames need a new header.
             self.flush(now);
-            self.outbox = Outbox::default();
+            self.frames = OpenFrames::default();
         }
         for message in opened.messages().unwrap_or_default() {
             let Some(key) = self.session_for(&message) else { continue };
@@ -382,7 +382,7 @@ impl Driver {
             {
                 self.resumed.insert(command.id, key);
             }
-            self.outbox.push(&self.net, key, *leader, message)
+            self.frames.push(&self.net, key, *leader, message)
         });
         asking.sends.clear();
         queued?;
@@ -463,7 +463,7 @@ impl Driver {
     fn flush(&mut self, now: Instant) {
         let mut cut_off = Vec::new();
         let (sessions, retry_timeout) = (&mut self.sessions, &self.retry_timeout);
-        self.outbox.flush(&self.net, |key, is_sent| {
+        self.frames.flush(&self.net, |key, is_sent| {
             let Some(driven) = sessions.get_mut(key.0) else { return };
             match (std::mem::replace(&mut driven.is_cut_off, !is_sent), is_sent) {
                 (_, false) => {
@@ -480,7 +480,7 @@ impl Driver {
 
 /// Messages that wait to be sent, collected in one frame for each leader.
 #[derive(Debug, Default)]
-struct Outbox(BTreeMap<LeaderId, Outgoing>);
+struct OpenFrames(BTreeMap<LeaderId, Outgoing>);
 
 #[derive(Debug)]
 struct Outgoing {
@@ -491,7 +491,7 @@ struct Outgoing {
     is_sent: bool,
 }
 
-impl Outbox {
+impl OpenFrames {
     /// Adds a message to the leader's frame, and sends the frame if it is full.
     fn push(
         &mut self,

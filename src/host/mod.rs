@@ -139,7 +139,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 self.commit()?;
             }
         }
-        self.propose();
+        self.complete_requests();
         self.commit()?;
 
         self.admit()?;
@@ -285,7 +285,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     }
 
     /// A primary gathers the requests of a turn. It now adds those that have waited and its own, and proposes them.
-    fn propose(&mut self) {
+    fn complete_requests(&mut self) {
         let waiting = self.services.leader.as_mut().map(|it| it.clients.release(self.core.view()));
         for (src, (request, quota)) in waiting.unwrap_or_default() {
             self.pass(src, &[request.view()], quota.as_deref());

@@ -26,7 +26,7 @@ const LAYERS: &[&[&str]] = &[
 const EXCEPTIONS: [&str; 2] =
     ["cli imports model::commands", "cli::node imports model::lab::member"];
 
-const SERVICES: [&str; 8] = [
+const SERVICES: &[&str] = &[
     "host::admission",
     "host::clients",
     "host::divergence",
@@ -147,8 +147,10 @@ fn each_folder_imports_only_lower_ones() {
 #[test]
 fn a_service_knows_neither_another_nor_the_host() {
     let imports = Imports::of_project();
-    for service in SERVICES {
-        for other in SERVICES.into_iter().chain(["host::core", "host::inbound", "host::outbound"]) {
+    for &service in SERVICES {
+        for other in
+            SERVICES.iter().copied().chain(["host::core", "host::inbound", "host::outbound"])
+        {
             assert!(
                 other == service || !imports.reaches(service, other),
                 "{service} reaches {other}"

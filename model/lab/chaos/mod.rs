@@ -183,7 +183,7 @@ impl Chaos {
         let status_client = StatusClient::new(cluster.config()).map_err(ClientError::from)?;
         let log_reader = LogReader::begin(cluster.config())?;
         let load = Load::start(cluster.config(), self.clients, workload, self.seed)?;
-        let tally = Tally::default();
+        let tally = Disturbances::default();
         let mut experiment =
             Experiment { cluster, roster, file, status_client, log_reader, load, tally };
         let mut random = Rng::with_seed(self.seed);
@@ -246,7 +246,7 @@ fn of_others(exchanges: &[Exchange], histories: &[History]) -> Vec<Exchange> {
 }
 
 #[derive(Default)]
-struct Tally {
+struct Disturbances {
     rounds: u64,
     kills: u64,
     pauses: u64,
@@ -262,7 +262,7 @@ struct Experiment {
     status_client: StatusClient,
     log_reader: LogReader,
     load: Load,
-    tally: Tally,
+    tally: Disturbances,
 }
 
 impl Experiment {
@@ -455,7 +455,7 @@ impl Experiment {
         let problems: Vec<String> =
             problems.into_iter().flatten().chain(judged.problems()).collect();
         let problem = (!problems.is_empty()).then(|| problems.join("; "));
-        let Tally { rounds, kills, pauses, cuts, mistakes, failovers } = tally;
+        let Disturbances { rounds, kills, pauses, cuts, mistakes, failovers } = tally;
         Ok(Report {
             rounds,
             kills,

@@ -43,7 +43,7 @@ const FACTOR: u64 = 384;
 const FIRST: u64 = 1024;
 
 #[derive(Default)]
-struct Tally {
+struct Readings {
     accepted: AtomicU64,
     refused: AtomicU64,
     /// The number of inputs that did not reach the decoder.
@@ -53,7 +53,7 @@ struct Tally {
 }
 
 /// Decodes these bytes. Returns an error if the decoder panics, or allocates too much memory.
-fn judge(target: &Target, bytes: &[u8], tally: &Tally) -> Result<Read, String> {
+fn judge(target: &Target, bytes: &[u8], tally: &Readings) -> Result<Read, String> {
     let mut read = None;
     let info = allocation_counter::measure(|| {
         read = catch_unwind(AssertUnwindSafe(|| (target.read)(bytes))).ok();
@@ -79,7 +79,7 @@ fn judge(target: &Target, bytes: &[u8], tally: &Tally) -> Result<Read, String> {
 }
 
 /// Decodes random inputs. From time to time, calls `told` with the number of inputs since the last call.
-fn fuzz(targets: &[Target], tallies: &[Tally], seed: u64, count: u64, told: impl Fn(u64)) {
+fn fuzz(targets: &[Target], tallies: &[Readings], seed: u64, count: u64, told: impl Fn(u64)) {
     let mut random = fastrand::Rng::with_seed(seed);
     let mutators: Vec<Mutator> = targets.iter().map(|it| Mutator::new(&it.bodies)).collect();
     let all: u32 = targets.iter().map(|target| target.weight).sum();
@@ -109,7 +109,7 @@ fn wanted() -> Option<u64> {
 #[test]
 fn no_bytes_make_a_decoder_panic_or_allocate_more_than_they_hold() {
     let targets = targets(&samples(1));
-    let tallies: Vec<Tally> = targets.iter().map(|_| Tally::default()).collect();
+    let tallies: Vec<Readings> = targets.iter().map(|_| Readings::default()).collect();
     let count = wanted().unwrap_or(200_000);
     let threads = std::thread::available_parallelism().unwrap().get() as u64;
     let (start, done) = (Instant::now(), AtomicU64::new(0));
@@ -145,7 +145,7 @@ fn no_bytes_make_a_decoder_panic_or_allocate_more_than_they_hold() {
 fn valid_bytes_are_accepted() {
     for target in targets(&samples(2)) {
         for body in &target.bodies {
-            let read = judge(&target, &(target.wrap)(body), &Tally::default());
+            let read = judge(&target, &(target.wrap)(body), &Readings::default());
             assert_eq!(read, Ok(Read::Accepted), "{}", target.name);
         }
     }
@@ -166,7 +166,7 @@ fn a_decoder_that_believes_a_length_is_caught() {
         let caught = |lies: &[u64]| {
             let small = target.bodies.iter().filter(|body| body.len() < 300);
             let tries = small.flat_map(|body| every_claim(body, lies));
-            let mut errors = tries.filter_map(|it| judge(target, &it, &Tally::default()).err());
+            let mut errors = tries.filter_map(|it| judge(target, &it, &Readings::default()).err());
             errors.next().unwrap_or_default()
         };
         let allocates = caught(&[1 << 20, 1 << 24]);
@@ -174,7 +174,7 @@ fn a_decoder_that_believes_a_length_is_caught() {
     }
     let ends = |target: &Target| {
         let get = [&[0, 0xfd][..], &LIES[LIES.len() - 1].to_le_bytes()].concat();
-        judge(target, &get, &Tally::default()).unwrap_err()
+        judge(target, &get, &Readings::default()).unwrap_err()
     };
     assert!(ends(&old[0]).contains("a panic: command of 10 bytes"), "ten bytes ended a leader");
 }
