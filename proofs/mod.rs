@@ -22,13 +22,19 @@
 //! **Architecture invariant: no proof uses the extra axioms about ballots, which only keep counterexamples realistic.**
 //! In a query for other solvers, the expected answer appears only in a comment.
 
+#[cfg(feature = "full")]
 pub mod chain;
+#[cfg(feature = "full")]
 pub mod countermodel;
+#[cfg(feature = "full")]
 pub mod ground;
 pub mod logic;
+#[cfg(feature = "full")]
 pub mod obligation;
 #[cfg(test)]
 mod pump;
+#[cfg(feature = "full")]
 pub mod sensitivity;
+#[cfg(feature = "full")]
 pub mod smt;
 pub mod spec;

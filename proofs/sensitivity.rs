@@ -5,15 +5,9 @@ use std::fmt;
 
 use super::countermodel::Countermodel;
 use super::ground::{Outcome, Problem, ProofError, prove};
-use super::logic::{Element, Sort};
 use super::obligation::Obligation;
 use super::spec::faults::{FAULTS, Fault};
-use super::spec::vocabulary::{BALLOT, INSTANCE, NODE, QUORUM1, QUORUM2, VALUE};
 use super::spec::{Specification, specifications};
-
-/// The maximum number of elements of each sort in countermodels of changed specifications.
-pub const SMALL: [(Sort, Element); 6] =
-    [(NODE, 3), (BALLOT, 3), (INSTANCE, 1), (VALUE, 2), (QUORUM1, 2), (QUORUM2, 2)];
 
 /// A change to the specification after which the proof must fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

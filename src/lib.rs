@@ -63,7 +63,6 @@ pub mod internals;
 #[doc(inline)]
 pub use model::lab;
 #[cfg(any(feature = "operator", feature = "lab"))]
-#[cfg_attr(not(feature = "operator"), allow(dead_code, reason = "experiments name its error"))]
 mod load;
 mod machine;
 #[cfg(not(target_family = "wasm"))]
@@ -72,7 +71,6 @@ mod member;
 mod membership;
 #[cfg(any(feature = "check", feature = "lab"))]
 #[path = "../model/mod.rs"]
-#[cfg_attr(not(feature = "full"), allow(dead_code, reason = "only the commands use all of it"))]
 mod model;
 #[cfg(not(target_family = "wasm"))]
 mod net;
@@ -86,12 +84,11 @@ mod wire;
 #[cfg(feature = "page")]
 #[doc(hidden)]
 pub mod page {
-    pub use crate::model::explorer::reply;
+    pub use crate::model::explorer::questions::reply;
 }
 mod paxos;
 #[cfg(feature = "check")]
 #[path = "../proofs/mod.rs"]
-#[cfg_attr(not(feature = "full"), allow(dead_code, reason = "only the commands use all of it"))]
 mod proof;
 mod queue_map;
 #[cfg(not(target_family = "wasm"))]

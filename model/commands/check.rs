@@ -585,9 +585,11 @@ fn show_compared(system: &System, sides: &[Checked], words: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::explorer::{Aim, Answer, Place, Question, answer};
+    use crate::model::explorer::Place;
+    use crate::model::explorer::aim::Aim;
+    use crate::model::explorer::questions::{Answer, Question, answer};
+    use crate::model::paxos::catch::catch;
     use crate::model::paxos::check::check;
-    use crate::model::paxos::hunt::catch;
 
     fn checked(system: &'static System) -> Checked {
         Checked::new(&check(system, Held::ToProperties, Backend::Explicit, &|_| {}).unwrap())

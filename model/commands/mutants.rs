@@ -8,8 +8,9 @@ use super::check::Choice;
 use super::in_parallel;
 use crate::cli::output::{Bars, Exit, Verdict, fail_by, grouped, json, say, table, warn};
 use crate::model::paxos::backend::{Backend, Held};
+use crate::model::paxos::catch::{catch, catch_by_specification};
 use crate::model::paxos::error::CheckError;
-use crate::model::paxos::hunt::{Hunt, catch, catch_by_specification};
+use crate::model::paxos::hunt::Hunt;
 use crate::model::paxos::mutants::{Mutant, Strays, mutants};
 
 /// Add one fault after another to the protocol, and check that a property detects it.

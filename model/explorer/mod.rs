@@ -1,36 +1,42 @@
 //! The explorer shows runs of a system as pictures, and lets users continue them step by step.
 //!
-//! The explorer's page sends a [`Question`], and the function [`answer`] answers it. Neither the page nor the engine
+//! The explorer's page sends a question, and the engine answers it. Neither the page nor the engine
 //! stores anything between two questions, so a link contains everything that is needed to show a view. The explorer
 //! replays every run on the actors themselves before the page shows it, and judges each property in the displayed
 //! state.
 //!
 //! | file | what it holds |
 //! | --- | --- |
-//! | this file | questions and answers; the catalogue of systems, faults and the proof |
+//! | this file | a place in a run, and the replay of saved runs |
+//! | `questions` | questions and answers; the catalogue of systems, faults and the proof |
 //! | `code` | the code that stands for a step in a link |
-//! | `position` | a position in a run, with the possible next steps and searches from this position |
+//! | `position` | a position in a run, with the possible next steps |
+//! | `search`, `aim` | searches from a position, and what the page may search for |
 //! | `story`, `countermodel` | a run or a countermodel, step by step, as the page shows it |
 //! | `picture` | pictures of leaders, acceptors and clients |
 
+#[cfg(any(feature = "full", feature = "page"))]
+pub mod aim;
 mod code;
+#[cfg(feature = "full")]
 mod countermodel;
 mod picture;
 mod position;
+#[cfg(any(feature = "full", feature = "page"))]
+pub mod questions;
+pub mod search;
 mod story;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-pub use self::position::Aim;
-use self::position::{Found, Position};
+use self::position::Position;
 use super::checker::story::Story;
 use super::paxos::error::CheckError;
-use super::paxos::mutants::{Mutant, ORIGINS, SOUND, mutant, mutants};
+use super::paxos::mutants::{Mutant, SOUND, mutant, mutants};
 use super::paxos::properties::Kind;
 use super::paxos::system::System;
-use super::paxos::systems::{system, systems};
-use crate::proof::spec::paxos;
+use super::paxos::systems::system;
 
 /// A place in a run of a system, which stands for the state that the run has reached there.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,44 +49,6 @@ pub struct Place {
     /// The codes of the run's steps, separated by points.
     #[serde(default)]
     pub run: String,
-}
-
-/// A question that the explorer's page can ask.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(tag = "ask", rename_all = "kebab-case")]
-pub enum Question {
-    /// The question: which systems, faults and actions of the specification exist?
-    Catalogue,
-    /// The question: what has happened up to this place?
-    Story {
-        /// The place up to which to show the run.
-        #[serde(flatten)]
-        at: Place,
-        /// True if the run must also be checked against the proved specification.
-        #[serde(default)]
-        refinement: bool,
-    },
-    /// The question: what can still happen from this place?
-    Search {
-        /// The place at which the search starts.
-        #[serde(flatten)]
-        at: Place,
-        /// What the search looks for.
-        aim: Aim,
-    },
-}
-
-/// An answer to a question of the explorer's page.
-#[derive(Debug, Serialize)]
-#[serde(untagged)]
-#[allow(clippy::large_enum_variant, reason = "it is written out at once")]
-pub enum Answer {
-    /// The systems, the faults and the actions of the specification.
-    Catalogue(Catalogue),
-    /// A run of a system, step by step.
-    Story(Story),
-    /// The result of a search.
-    Found(Found),
 }
 
 /// The reason why a question has no answer.
@@ -103,22 +71,6 @@ pub enum ExploreError {
 }
 
 impl Place {
-    /// The fragment of the page's address that opens the run to this place at its start.
-    pub fn link(&self, refinement: bool) -> String {
-        let Place { system, fault, run } = self;
-        let parts = [("system", system.as_str()), ("fault", fault), ("run", run)];
-        let parts = parts.iter().filter(|(_, value)| !value.is_empty());
-        let mut parts: Vec<String> = parts.map(|(name, value)| format!("{name}={value}")).collect();
-        parts.extend((!run.is_empty()).then(|| "step=0".to_owned()));
-        parts.extend(refinement.then(|| "proof=1".to_owned()));
-        if parts.is_empty() { String::new() } else { format!("#{}", parts.join("&")) }
-    }
-
-    /// Searches for a shortest run from this place to the aim of the search.
-    pub fn search(&self, aim: &Aim) -> Result<Found, ExploreError> {
-        Position::of(self)?.search(aim)
-    }
-
     /// Creates the story of the run up to this place. For the last state of the run, the story also judges goals that
     /// must stay reachable.
     fn story(&self, refinement: bool) -> Result<Story, ExploreError> {
@@ -154,15 +106,6 @@ impl Place {
         }
         mutant(&self.fault).ok_or_else(|| ExploreError::Unknown("fault", self.fault.clone()))
     }
-}
-
-/// Answers a question of the explorer's page.
-pub fn answer(question: &Question) -> Result<Answer, ExploreError> {
-    Ok(match question {
-        Question::Catalogue => Answer::Catalogue(Catalogue::new()),
-        Question::Story { at, refinement } => Answer::Story(at.story(*refinement)?),
-        Question::Search { at, aim } => Answer::Found(at.search(aim)?),
-    })
 }
 
 /// A run that was replayed, and that violates no property.
@@ -238,86 +181,5 @@ fn replayed(system: &str, fault: Option<&str>, run: &str) -> Result<Story, Explo
             Err(ExploreError::Unknown("possible step", code.to_owned()))
         }
         _ => Ok(story),
-    }
-}
-
-/// Answers a question that is given as JSON, and returns the answer as JSON.
-pub fn reply(question: &[u8]) -> Result<Vec<u8>, ExploreError> {
-    Ok(serde_json::to_vec(&answer(&serde_json::from_slice(question)?)?)?)
-}
-
-/// The catalogue of all systems, faults, and actions of the specification.
-#[derive(Debug, Serialize)]
-pub struct Catalogue {
-    systems: Vec<Entry>,
-    /// The faults, grouped by their origin.
-    origins: Vec<(&'static str, Vec<Fault>)>,
-    actions: Vec<Action>,
-}
-
-#[derive(Debug, Serialize)]
-struct Entry {
-    name: &'static str,
-    about: &'static str,
-    bounds: String,
-    states: String,
-}
-
-#[derive(Debug, Serialize)]
-struct Fault {
-    name: &'static str,
-    about: &'static str,
-    system: &'static str,
-    property: &'static str,
-}
-
-#[derive(Debug, Serialize)]
-struct Action {
-    name: &'static str,
-    about: &'static str,
-    guards: Vec<Guard>,
-}
-
-/// A guard of an action, with the lines of code that enforce the guard.
-#[derive(Debug, Serialize)]
-struct Guard {
-    name: &'static str,
-    about: &'static str,
-    upheld: Vec<(&'static str, &'static str)>,
-}
-
-impl Catalogue {
-    /// Creates the whole catalogue.
-    pub fn new() -> Self {
-        let system = |system: &'static System| Entry {
-            name: system.name,
-            about: system.about,
-            bounds: system.bounds.to_string(),
-            states: system.states.to_string(),
-        };
-        let fault = |fault: &'static Mutant| Fault {
-            name: fault.name,
-            about: fault.fault,
-            system: fault.system,
-            property: fault.property,
-        };
-        let guard = |guard: &crate::proof::spec::Guard| Guard {
-            name: guard.named.name,
-            about: guard.named.words,
-            upheld: guard.upheld.to_vec(),
-        };
-        let actions = paxos().actions.into_iter().map(|action| Action {
-            name: action.name,
-            about: action.words,
-            guards: action.guards.iter().map(guard).collect(),
-        });
-        Catalogue {
-            systems: systems().map(system).collect(),
-            origins: ORIGINS
-                .iter()
-                .map(|(from, all)| (*from, all.iter().map(fault).collect()))
-                .collect(),
-            actions: actions.collect(),
-        }
     }
 }

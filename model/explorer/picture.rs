@@ -120,6 +120,7 @@ impl Picture {
         }
     }
 
+    #[cfg(feature = "full")]
     pub fn is_up(&self) -> bool {
         let (Picture::Leader { up, .. }
         | Picture::Acceptor { up, .. }
@@ -144,6 +145,7 @@ impl Picture {
     }
 
     /// Returns an acceptor's votes, or the decrees that a leader knows to be chosen.
+    #[cfg(feature = "full")]
     pub fn cells(&mut self) -> &mut [Cell] {
         match self {
             Picture::Leader { chosen: cells, .. } | Picture::Acceptor { votes: cells, .. } => cells,

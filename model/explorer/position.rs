@@ -4,21 +4,13 @@
 //! states. If the protocol has changed since a link was made, the run stops at the first step of the link that is
 //! no longer possible.
 
-use num_bigint::BigUint;
-use serde::{Deserialize, Serialize};
-
 use super::code::Spelling;
 use super::{ExploreError, Place};
 use crate::model::checker::engine::run::{LocalConfiguration, Run, RunStep, cut, starts, stimuli};
-use crate::model::checker::engine::symbolic::Symbolic;
 use crate::model::checker::engine::universe::{Event, Outcome, Universe};
-use crate::model::paxos::backend::Backend;
 use crate::model::paxos::error::CheckError;
-use crate::model::paxos::hunt::{Sought, Strayed, search_in, stray};
 use crate::model::paxos::mutants::Mutant;
-use crate::model::paxos::properties::{Kind, Property};
-use crate::model::paxos::property_observer::watch;
-use crate::model::paxos::system::{Effort, System};
+use crate::model::paxos::system::System;
 use crate::paxos::{Members, Node};
 
 pub(super) struct Position {
@@ -180,113 +172,5 @@ impl Position {
             starts.push(Outcome { core: own.core, sent });
         }
         self.universe.begin_with(starts.into_iter());
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Aim {
-    /// The search looks for a violation of any property of states.
-    Wrong,
-    /// The search looks for the goal that the system must always be able to reach, or, if there is no such goal, for
-    /// the system's first example.
-    Right,
-    /// The search looks for a state or a step that the proved specification does not allow.
-    Stray,
-    /// The search looks for a violation or an example of the property with this name, as `synod check` does.
-    Property(String),
-}
-
-#[derive(Debug, Serialize)]
-pub struct Found {
-    /// The codes of a whole run from the start to the finding, or `None` if the search found nothing.
-    pub run: Option<String>,
-    pub steps: usize,
-    pub property: &'static str,
-    /// The number of visited states. If the search found nothing, the number includes all states that are reachable
-    /// from the current position.
-    states: String,
-}
-
-impl Position {
-    pub(super) fn search(mut self, aim: &Aim) -> Result<Found, ExploreError> {
-        if self.system.effort == Effort::Never {
-            return Err(ExploreError::TooLarge(self.system.name));
-        }
-        self.search_from_here();
-        let of_kind = |kind: Kind| self.system.properties().filter(move |p| p.kind == kind);
-        let meant: Vec<_> = match aim {
-            Aim::Wrong => of_kind(Kind::Always).collect(),
-            Aim::Right => {
-                let goals = of_kind(Kind::AlwaysReachable).chain(of_kind(Kind::Sometimes));
-                goals.take(1).collect()
-            }
-            Aim::Stray => return self.search_for_stray(),
-            Aim::Property(name) => return self.search_for(name),
-        };
-        Ok(self.search_for_any(&meant)?)
-    }
-
-    /// True if the system can reach a state in which the property finds something.
-    pub(super) fn reaches(mut self, property: &'static Property) -> Result<bool, CheckError> {
-        self.search_from_here();
-        Ok(self.search_for_any(&[property])?.run.is_some())
-    }
-
-    fn search_for_any(mut self, properties: &[&'static Property]) -> Result<Found, CheckError> {
-        let mut monitors: Vec<_> = properties
-            .iter()
-            .map(|property| watch(property, &self.members, &self.universe))
-            .collect();
-        let mut symbolic = Symbolic::new(&mut self.universe);
-        let reach = symbolic.reach()?;
-        let states = symbolic.count(reach);
-        let mut best: Option<(Run, &'static Property)> = None;
-        for (property, monitor) in properties.iter().zip(&mut monitors) {
-            if symbolic.finds(reach, monitor) {
-                let run = symbolic.shortest(monitor, &mut |_| {})?.unwrap_or_default();
-                let is_better = |(other, _): &(Run, _)| run.steps.len() < other.steps.len();
-                if best.as_ref().is_none_or(is_better) {
-                    best = Some((run, property));
-                }
-            }
-        }
-        let found = best.map(|(run, property)| (codes(&self.universe, &run), property));
-        Ok(Found::new(&self.codes, found, &states))
-    }
-
-    fn search_for_stray(mut self) -> Result<Found, ExploreError> {
-        let Strayed { property, run, states, .. } =
-            stray(&mut self.universe, &self.members, &|_| {})?;
-        let found = run.map(|run| (codes(&self.universe, &run), property));
-        Ok(Found::new(&self.codes, found, &states.into()))
-    }
-
-    fn search_for(self, name: &str) -> Result<Found, ExploreError> {
-        let property = self.system.properties().find(|property| property.name == name);
-        let property =
-            property.ok_or_else(|| ExploreError::Unknown("property", name.to_owned()))?;
-        let Position { system, universe, members, codes: before, .. } = self;
-        let universe = (system, universe, &members);
-        let Sought { bridge, run, states, .. } =
-            search_in(universe, property, Backend::Symbolic, &|_| {})?;
-        let found =
-            run.map(|run| (bridge.with_universe(|universe| codes(universe, &run)), property));
-        Ok(Found::new(&before, found, &states))
-    }
-}
-
-impl Found {
-    fn new(
-        before: &[String],
-        found: Option<(Vec<String>, &'static Property)>,
-        states: &BigUint,
-    ) -> Self {
-        let states = states.to_string();
-        let Some((more, property)) = found else {
-            return Found { run: None, steps: 0, property: "", states };
-        };
-        let run = Some([before, &more].concat().join("."));
-        Found { run, steps: more.len(), property: property.name, states }
     }
 }

@@ -16,6 +16,7 @@ use std::thread;
 
 use crate::system::children;
 use crate::system::files::{create_private_folder, is_own};
+#[cfg(feature = "full")]
 use crate::system::signals::{Signalled, on_signals};
 
 /// The child processes and folders that must be gone when this process has ended. When a signal ends the process, the
@@ -83,6 +84,7 @@ impl ChildProcess {
     /// Starts a child process that leads a process group and does not call [`obey_parent`]. Callers must not wait for
     /// the child alone, without the rest of its process group. To end the child and its group, callers use
     /// [`kill`](ChildProcess::kill), or drop this value.
+    #[cfg(feature = "full")]
     pub fn start_group(command: &mut Command) -> io::Result<Self> {
         children::lead_group(command);
         Self::spawn(command, true)
@@ -106,6 +108,7 @@ impl ChildProcess {
         act(&mut self.lock().child)
     }
 
+    #[cfg(feature = "full")]
     pub fn take_stdin(&mut self) -> Option<ChildStdin> {
         self.stdin.take()
     }
@@ -159,6 +162,7 @@ pub fn obey_parent(mut obey: impl FnMut(&str) + Send + 'static) -> io::Result<()
 
 /// After this call, SIGINT and SIGTERM kill all child processes and remove all temporary folders before they end this
 /// process.
+#[cfg(feature = "full")]
 pub fn end_on_signals() {
     let listening = on_signals(false, |request| {
         if let Signalled::End(signal) = request {
@@ -171,6 +175,7 @@ pub fn end_on_signals() {
 }
 
 /// Kills all child processes, removes all folders, and then lets the signal end this process.
+#[cfg(feature = "full")]
 fn end_by(signal: i32) {
     let mut left = left();
     for child in left.children.drain(..).filter_map(|child| child.upgrade()) {

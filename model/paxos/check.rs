@@ -10,9 +10,9 @@ use std::time::Instant;
 use num_bigint::BigUint;
 use stateright::HasDiscoveries;
 
-use super::acceptor_symmetry::symmetry_for;
 use super::backend::{Backend, Held};
 use super::error::CheckError;
+use super::explicit::{check_explicit, of_all_runs};
 use super::features::{Matrix, of_core, of_message};
 use super::hunt::hunt;
 #[cfg(test)]
@@ -25,12 +25,9 @@ use super::stock;
 use super::system::{Effort, System};
 #[cfg(test)]
 use super::systems::system;
-use super::trace::Trace;
 use crate::model::checker::engine::diagram::{EMPTY, Node as Set};
-use crate::model::checker::engine::explicit::{Until, explore_up_to};
 use crate::model::checker::engine::observe::{Monitor, Scope};
 use crate::model::checker::engine::symbolic::{Alone, Symbolic};
-use crate::model::checker::engine::symmetry::Symmetry;
 use crate::model::checker::engine::universe::{DiskModel, Universe};
 use crate::paxos::{Members, Node, Paxos, Reductions, Role, Rulebook};
 
@@ -124,64 +121,6 @@ fn check_stock(
         outcomes,
         ..Report::new(system, Backend::Stateright, finished.unique_states.into())
     })
-}
-
-pub(super) fn check_explicit(
-    system: &'static System,
-    held: &[&'static Property],
-    backend: Backend,
-    progress: &dyn Fn(&BigUint),
-) -> Result<Report, CheckError> {
-    let (mut universe, members) = system.universe(&Paxos, DiskModel::Sound)?;
-    let now = |property: &&Property| matches!(property.kind, Kind::Always | Kind::Sometimes);
-    let (now, of_runs): (Vec<&'static Property>, Vec<_>) = held.iter().copied().partition(now);
-    let watch = |property: &&'static Property| watch(property, &members, &universe);
-    let mut watches: Vec<_> = now.iter().map(watch).collect();
-    let watched_steps = held.iter().any(|property| property.looks_at() == Scope::Steps);
-    let symmetry = symmetry_for(system, backend)?;
-    let symmetry = symmetry.as_ref().map(|symmetry| symmetry as &dyn Symmetry<Node>);
-    let until = Until::Exhausted;
-    let explored =
-        explore_up_to(&mut universe, &mut watches, symmetry, until, |n| progress(&n.into()))?;
-    let mut outcomes = Vec::new();
-    let looked = watches.iter().map(Monitor::looked);
-    for ((property, run), looked) in now.into_iter().zip(explored.found).zip(looked) {
-        let holds = run.is_some() == (property.kind == Kind::Sometimes);
-        let shows = run.filter(|_| property.kind == Kind::Always);
-        let trace = shows.map(|run| Trace::of_run(system, &universe, &members, &run, property));
-        outcomes.push(Outcome::new(system, property, holds, looked, trace.transpose()?));
-    }
-    for property in of_runs {
-        outcomes.push(of_all_runs(system, &Paxos, DiskModel::Sound, property, progress)?);
-    }
-    Ok(Report {
-        visited: Some(explored.states),
-        steps: Some(explored.steps),
-        judged: watched_steps.then_some(explored.judged),
-        depth: Some(explored.depth),
-        complete: explored.exhausted,
-        outcomes,
-        ..Report::new(system, backend, explored.with_images.into())
-    })
-}
-
-/// Judges a property of whole runs, which needs a separate search.
-fn of_all_runs<R: Rulebook>(
-    system: &'static System,
-    rulebook: &R,
-    machine: DiskModel,
-    property: &'static Property,
-    progress: &dyn Fn(&BigUint),
-) -> Result<Outcome, CheckError> {
-    let hunt = hunt(system, rulebook, machine, property, Backend::Symbolic, progress)?;
-    // Remembered facts can split a state into several states, but never merge states, so a complete search finds at
-    // least `system.states` states.
-    let few =
-        property.kind == Kind::AlwaysWithHistory && hunt.states < BigUint::from(system.states);
-    if few && hunt.trace.is_none() {
-        return Err(CheckError::Unfinished(property.name));
-    }
-    Ok(Outcome::new(system, property, hunt.trace.is_none(), hunt.looked, hunt.trace))
 }
 
 /// Visits every reachable state of a mutant's system, using decision diagrams.

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use thiserror::Error;
 
 use super::backend::Backend;
-use super::check::check_explicit;
 use super::error::CheckError;
+use super::explicit::check_explicit;
 use super::facts::{Fact, Facts, Topic};
 use super::properties::{Find, Judge, Kind, Property};
 use super::report::{Outcome, Report, Verdict};

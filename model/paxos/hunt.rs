@@ -10,13 +10,12 @@ use stateright::{Expectation, HasDiscoveries, Model};
 use super::acceptor_symmetry::symmetry_for;
 use super::backend::Backend;
 use super::error::CheckError;
-use super::mutants::Mutant;
-use super::properties::{Kind, Property, property};
+use super::properties::{Kind, Property};
 use super::property_observer::{PropertyObserver, watch};
+#[cfg(any(feature = "full", feature = "page"))]
 use super::refinement::{STATES, STEPS};
 use super::stock::{self, StockHunt};
 use super::system::System;
-use super::systems::system;
 use super::trace::{InWords, Trace};
 use crate::model::checker::engine::bridge::Bridge;
 use crate::model::checker::engine::explicit::{Until, explore_up_to};
@@ -29,6 +28,7 @@ use crate::model::checker::engine::universe::{DiskModel, Universe};
 use crate::paxos::{Members, Node, Rulebook};
 
 #[derive(Debug)]
+#[cfg_attr(not(feature = "full"), allow(dead_code, reason = "commands print these fields"))]
 pub struct Hunt {
     pub system: &'static System,
     pub property: &'static Property,
@@ -134,6 +134,7 @@ pub(crate) fn search_in<R: Rulebook>(
 }
 
 /// Prepares a system for Stateright's Explorer, with all properties that Stateright can judge.
+#[cfg(feature = "full")]
 pub fn explorable<R: Rulebook>(
     system: &'static System,
     rulebook: &R,
@@ -235,29 +236,19 @@ fn throughout<R: Rulebook>(
     Ok((run, finished.unique_states.into()))
 }
 
-pub fn catch(
-    mutant: &'static Mutant,
-    backend: Backend,
-    progress: &dyn Fn(&BigUint),
-) -> Result<Hunt, CheckError> {
-    let system = system(mutant.system).ok_or(mutant.misnamed(mutant.system))?;
-    let property = property(mutant.property).ok_or(mutant.misnamed(mutant.property))?;
-    if backend == Backend::Stateright && mutant.machine != DiskModel::Sound {
-        return Err(CheckError::NotInStock(mutant.name));
-    }
-    hunt(system, &mutant, mutant.machine, property, backend, progress)
-}
-
 /// The first state or step that the specification does not allow, and the property that this state or step violates.
 /// The specification and its checks are described in [`refinement`](super::refinement). If the specification allows all
 /// states and steps, the field `property` contains the first of the checked properties.
+#[cfg(any(feature = "full", feature = "page"))]
 pub(crate) struct Strayed {
     pub property: &'static Property,
     pub run: Option<Run>,
     pub states: usize,
+    #[cfg_attr(not(feature = "full"), allow(dead_code))]
     pub looked: u64,
 }
 
+#[cfg(any(feature = "full", feature = "page"))]
 pub(crate) fn stray<R: Rulebook>(
     universe: &mut Universe<Node<R>>,
     members: &Members,
@@ -272,18 +263,4 @@ pub(crate) fn stray<R: Rulebook>(
     let looked = watches.get(place).map_or(0, Monitor::looked);
     let run = explored.found.into_iter().flatten().next();
     Ok(Strayed { property, run, states: explored.states, looked })
-}
-
-pub fn catch_by_specification(
-    mutant: &'static Mutant,
-    progress: &dyn Fn(&BigUint),
-) -> Result<Hunt, CheckError> {
-    let start = Instant::now();
-    let system = system(mutant.system).ok_or(mutant.misnamed(mutant.system))?;
-    let (mut universe, members) = system.universe(&mutant, mutant.machine)?;
-    let Strayed { property, run, states, looked } = stray(&mut universe, &members, progress)?;
-    let in_words = |run| Trace::of_run(system, &universe, &members, &run, property);
-    let trace = run.map(in_words).transpose()?;
-    let (states, elapsed) = (states.into(), start.elapsed());
-    Ok(Hunt { system, property, trace, states, looked, elapsed })
 }

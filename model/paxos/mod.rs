@@ -21,11 +21,16 @@
 
 pub mod acceptor_symmetry;
 pub mod backend;
+#[cfg(feature = "full")]
+pub mod catch;
+#[cfg(feature = "full")]
 pub mod check;
 pub mod custom;
 mod epochs;
 pub mod error;
+mod explicit;
 pub mod facts;
+#[cfg(feature = "full")]
 pub mod features;
 pub mod findings;
 pub mod hunt;
@@ -35,9 +40,11 @@ pub mod properties;
 pub mod property_observer;
 pub mod refinement;
 pub mod report;
+#[cfg(feature = "full")]
 pub mod scope;
 pub mod stock;
 pub mod system;
 pub mod systems;
 pub mod trace;
+#[cfg(feature = "full")]
 pub mod walk;

@@ -33,6 +33,7 @@ impl PropertyObserver {
         PropertyObserver { property, members: members.clone(), roles, insists, place: None }
     }
 
+    #[cfg(feature = "full")]
     pub fn at(self, place: Place) -> Self {
         PropertyObserver { place: Some(place), ..self }
     }

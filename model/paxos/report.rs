@@ -8,12 +8,14 @@ use num_bigint::BigUint;
 use serde::{Deserialize, Serialize};
 
 use super::backend::Backend;
+#[cfg(feature = "full")]
 use super::features::Matrix;
 use super::properties::Property;
 use super::system::System;
 use super::trace::Trace;
 
 #[derive(Debug)]
+#[cfg_attr(not(feature = "full"), allow(dead_code, reason = "commands print these fields"))]
 pub struct Report {
     pub system: &'static System,
     pub backend: Backend,
@@ -31,6 +33,7 @@ pub struct Report {
     pub nodes: Option<usize>,
     pub peak_nodes: Option<usize>,
     /// The features that meet. Only checks of quick systems with a member's settings fill it, on decision diagrams.
+    #[cfg(feature = "full")]
     pub matrix: Matrix,
     pub elapsed: Duration,
     /// True if the back end visited every reachable state. A check that did not visit every reachable state proves
@@ -46,6 +49,7 @@ pub struct Outcome {
     /// The number of states or steps in which the property had something to judge. With decision diagrams, this field
     /// counts distinct sets of facts. For details of the count, see
     /// [`Monitor::looked`](crate::model::checker::engine::observe::Monitor::looked).
+    #[cfg_attr(not(feature = "full"), allow(dead_code))]
     pub looked: u64,
     pub counterexample: Option<Trace>,
 }
@@ -71,6 +75,7 @@ pub enum Verdict {
 }
 
 impl Verdict {
+    #[cfg(feature = "full")]
     pub fn is_failure(&self) -> bool {
         matches!(self, Verdict::Fails | Verdict::Vacuous)
     }
@@ -106,6 +111,7 @@ impl Outcome {
         Outcome { property, verdict, looked, counterexample }
     }
 
+    #[cfg(feature = "full")]
     pub(super) fn not_looked_at(property: &'static Property, why: &'static str) -> Self {
         let verdict = Verdict::NotLookedAt(why.into());
         Outcome { property, verdict, looked: 0, counterexample: None }
@@ -124,6 +130,7 @@ impl Report {
             depth: None,
             nodes: None,
             peak_nodes: None,
+            #[cfg(feature = "full")]
             matrix: Matrix::default(),
             elapsed: Duration::ZERO,
             complete: true,
@@ -134,11 +141,13 @@ impl Report {
     /// True if the check visited every state, found the expected number of states, and found no property that fails.
     /// Each property must also have had something to judge, unless the definition of the system leaves the property
     /// out.
+    #[cfg(feature = "full")]
     pub fn passes(&self) -> bool {
         let fails = |outcome: &Outcome| outcome.verdict.is_failure();
         self.complete && self.as_expected() && !self.outcomes.iter().any(fails)
     }
 
+    #[cfg(feature = "full")]
     pub fn expected(&self) -> Option<BigUint> {
         match self.backend {
             Backend::Stateright => self.system.stock.map(BigUint::from),
@@ -148,6 +157,7 @@ impl Report {
         }
     }
 
+    #[cfg(feature = "full")]
     pub fn as_expected(&self) -> bool {
         self.expected().as_ref() == Some(&self.states)
     }

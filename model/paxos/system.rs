@@ -7,16 +7,19 @@ use serde::Serialize;
 use stateright::actor::{Id, model_timeout};
 
 use super::error::CheckError;
-use super::facts::{Place, Topic};
+#[cfg(feature = "full")]
+use super::facts::Place;
+use super::facts::Topic;
 use super::properties::{Kind, PROPERTIES, Property};
 use crate::machine::Machine;
 use crate::machine::kv::KvCommand;
 use crate::model::checker::engine::universe::{DiskModel, Faults, Universe};
+#[cfg(feature = "full")]
+use crate::paxos::Ballot;
 use crate::paxos::{
-    Acceptor, AcceptorId, AnyStateMachine, Ballot, Client, ClientId, Command, DiskId, Instance,
-    Leader, LeaderId, Limits, Members, MembersError, Node, Participant, Quorums, Reductions,
-    RequestId, Role, Roster, Rulebook, Saving, Script, Session, Setup, Start, Storage, Switch,
-    Timer, Timing,
+    Acceptor, AcceptorId, AnyStateMachine, Client, ClientId, Command, DiskId, Instance, Leader,
+    LeaderId, Limits, Members, MembersError, Node, Participant, Quorums, Reductions, RequestId,
+    Role, Roster, Rulebook, Saving, Script, Session, Setup, Start, Storage, Switch, Timer, Timing,
 };
 use crate::text::counted;
 
@@ -168,8 +171,10 @@ pub struct System {
     pub left_out: &'static [LeftOut],
     /// The number of the system's reachable states. A check fails if it finds a different number of reachable states.
     pub states: u128,
+    #[cfg_attr(not(any(feature = "full", feature = "page")), allow(dead_code))]
     pub effort: Effort,
     /// The number of the system's states in stock Stateright, or `None` if stock Stateright cannot visit all states.
+    #[cfg_attr(not(feature = "full"), allow(dead_code))]
     pub stock: Option<u64>,
 }
 
@@ -372,6 +377,7 @@ impl Bounds {
 
     /// Returns all places at which something can be proposed, where a place is a ballot of a leader together with an
     /// instance.
+    #[cfg(feature = "full")]
     pub fn places(&self) -> Vec<Place> {
         let leaders = (0..self.leaders.len() as u16).map(LeaderId);
         let rounds = 1..=self.rounds;

@@ -19,13 +19,18 @@
 //! | `faults` | faulty versions of the specification, for which the proof must fail |
 
 pub(super) mod actions;
+#[cfg(feature = "full")]
 pub mod faults;
 pub(super) mod invariant;
 pub mod vocabulary;
 
+#[cfg(feature = "full")]
 use std::collections::BTreeSet;
 
-use super::logic::{Element, Formula, Relation, Sort, Structure, Valuation, Var};
+use self::vocabulary::{BALLOT, INSTANCE, NODE, QUORUM1, QUORUM2, VALUE};
+use super::logic::{Element, Formula, Relation, Sort, Var};
+#[cfg(feature = "full")]
+use super::logic::{Structure, Valuation};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Named {
@@ -56,6 +61,7 @@ pub struct Change {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     Adds,
+    #[cfg_attr(not(feature = "full"), allow(dead_code))]
     Drops,
 }
 
@@ -91,7 +97,12 @@ pub struct Specification {
     pub small: &'static [(Sort, Element)],
 }
 
+/// The maximum number of elements of each sort in countermodels of changed specifications.
+pub const SMALL: [(Sort, Element); 6] =
+    [(NODE, 3), (BALLOT, 3), (INSTANCE, 1), (VALUE, 2), (QUORUM1, 2), (QUORUM2, 2)];
+
 /// The specifications of one epoch and of the chain of epochs. No name occurs in both.
+#[cfg(feature = "full")]
 pub fn specifications() -> [Specification; 2] {
     [paxos(), super::chain::chain()]
 }
@@ -105,7 +116,7 @@ pub fn paxos() -> Specification {
         actions: actions::actions(),
         invariant: invariant::invariant(),
         safety: invariant::safety(),
-        small: &super::sensitivity::SMALL,
+        small: &SMALL,
     }
 }
 
@@ -147,6 +158,7 @@ impl Specification {
 impl Change {
     /// Creates the statement that the relation holds between the variables `args` after the change. The argument `held`
     /// is the statement that the relation held between the variables `args` before the change.
+    #[cfg(feature = "full")]
     pub fn after(&self, held: &Formula, args: &[Var]) -> Formula {
         let value = |var| {
             let place = self.vars.iter().position(|other| *other == var);
@@ -164,6 +176,7 @@ impl Action {
     /// Returns the weakest precondition of `formula` for this action (Dijkstra, "Guarded commands", 1975). The action's
     /// parameters are constants in the result. All changes are made at the same time, so each change depends only on
     /// the state before the action.
+    #[cfg(feature = "full")]
     pub fn before(&self, formula: &Formula) -> Formula {
         let vars = self.changes.iter().flat_map(|change| &change.vars).chain(&self.parameters);
         let mut used = vars.map(|var| var.index).max().unwrap_or(0);
@@ -185,6 +198,7 @@ impl Action {
         self.guards.iter().find(|guard| !met(guard))
     }
 
+    #[cfg(feature = "full")]
     pub fn perform(&self, state: &Structure, values: &Valuation) -> Structure {
         let mut after = state.clone();
         for change in &self.changes {

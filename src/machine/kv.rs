@@ -116,7 +116,7 @@ impl ValueReply {
 }
 
 /// The indexes of [`KvCommand::Get`] and [`KvCommand::Put`] in their enum.
-#[cfg(any(feature = "operator", feature = "lab"))]
+#[cfg(feature = "operator")]
 pub(crate) const GET: u8 = 0;
 pub(crate) const PUT: u8 = 1;
 

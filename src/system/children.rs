@@ -3,13 +3,17 @@
 //! On Windows, children end when their standard input closes.
 
 use std::io;
-use std::process::{Child, Command};
+use std::process::Child;
+#[cfg(feature = "full")]
+use std::process::Command;
 use std::time::Duration;
 
 pub use imp::*;
 
 #[cfg(unix)]
 mod imp {
+
+    #[cfg(feature = "full")]
     use std::os::unix::process::CommandExt;
 
     use rustix::process::{self, Pid, Signal};
@@ -30,6 +34,7 @@ mod imp {
     }
 
     /// Makes the child lead a group, so that [`kill_group`] ends its own children too.
+    #[cfg(feature = "full")]
     pub fn lead_group(command: &mut Command) {
         command.process_group(0);
     }
@@ -73,6 +78,7 @@ mod imp {
     }
 
     /// Groups are not killed here, so what the child starts may outlive it.
+    #[cfg(feature = "full")]
     pub fn lead_group(_: &mut Command) {}
 
     pub fn kill_group(_: &Child) {}

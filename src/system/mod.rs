@@ -8,7 +8,7 @@ pub mod children;
 pub mod files;
 #[cfg(feature = "operator")]
 pub mod process;
-#[cfg(any(feature = "operator", feature = "lab"))]
+#[cfg(feature = "operator")]
 pub mod signals;
 pub mod sockets;
 

@@ -2,9 +2,9 @@
 
 use crate::model::checker::page::page_with_stories;
 use crate::model::checker::story::{Frame, Held, Message, Picture, Story, Verdict};
-use crate::model::explorer::{
-    Aim, Answer, ExploreError, Place, Question, ReplayedRunError, answer, replay_run, reply,
-};
+use crate::model::explorer::aim::Aim;
+use crate::model::explorer::questions::{Answer, Question, answer, reply};
+use crate::model::explorer::{ExploreError, Place, ReplayedRunError, replay_run};
 use crate::model::paxos::mutants::mutants;
 use crate::model::paxos::properties::{Kind, property};
 use crate::model::paxos::systems::system;

@@ -3,9 +3,10 @@
 
 use crate::model::checker::engine::universe::DiskModel;
 use crate::model::paxos::backend::{Backend, Held};
+use crate::model::paxos::catch::catch_by_specification;
 use crate::model::paxos::check::{check, check_mutant};
 use crate::model::paxos::error::CheckError;
-use crate::model::paxos::hunt::{catch_by_specification, hunt};
+use crate::model::paxos::hunt::hunt;
 use crate::model::paxos::mutants::{Mutant, Strays, mutant, mutants};
 use crate::model::paxos::refinement::{self, ALONE, STATES, STEPS};
 use crate::model::paxos::report::{Report, Verdict};

@@ -45,6 +45,7 @@ pub mod local_states;
 pub mod observe;
 pub mod replay;
 pub mod run;
+#[cfg(feature = "full")]
 pub mod swarm;
 pub mod symbolic;
 pub mod symmetry;

@@ -12,6 +12,7 @@ use super::story::Story;
 const DOCUMENT: &str = include_str!("page.html");
 
 /// The script that runs the engine in a browser.
+#[cfg(feature = "full")]
 pub const ENGINE: &str = include_str!("engine.js");
 
 /// Creates the explorer's page as one HTML document.
@@ -32,6 +33,7 @@ pub fn page() -> String {
 }
 
 /// Creates the page for a folder that also contains the engine, which the page then loads.
+#[cfg(feature = "full")]
 pub fn page_with_engine() -> String {
     page().replacen("<html ", "<html data-engine=\"engine.js\" ", 1)
 }

@@ -7,11 +7,11 @@ use super::{
     RETRYING, SYSTEM, campaigner, follower, founder,
 };
 use crate::model::paxos::system::{
-    Bounds, ClientBounds, Close, Crashes, Effort, Epochs, LeaderBounds, LeftOut, System,
+    Bounds, ClientBounds, Close, Crashes, Epochs, LeaderBounds, LeftOut, System,
 };
 use crate::paxos::Timer::{self, Election, Handover, Heartbeat, Idle, Resend, Snapshot};
 
-const CHOSEN: &str = "a command is chosen";
+pub(super) const CHOSEN: &str = "a command is chosen";
 const ANSWERED: &str = "a request is answered";
 const DECIDES: &str = "the next epoch decides";
 const TRIMS: &str = "an acceptor trims";
@@ -37,14 +37,18 @@ const WRITER_AND_READER: ClientBounds = ClientBounds { commands: 1, ..READER };
 const LISTENER: LeaderBounds = follower(&[], &[]);
 
 /// The first leader closes epoch 0 before it proposes anything else.
-const CLOSE: Close =
+pub(super) const CLOSE: Close =
     Close { by: &[1], after: 0, number: 1, leaders: &[1, 2], acceptors: &[1], lost: &[] };
 
-const fn founded(leaders: usize, acceptors: usize, closes: &'static [Close]) -> Option<Epochs> {
+pub(super) const fn founded(
+    leaders: usize,
+    acceptors: usize,
+    closes: &'static [Close],
+) -> Option<Epochs> {
     Some(Epochs { leaders, acceptors, closes })
 }
 
-const fn crash_of(who: &'static [&'static str]) -> Crashes {
+pub(super) const fn crash_of(who: &'static [&'static str]) -> Crashes {
     Crashes { who, total: 1 }
 }
 
@@ -295,56 +299,3 @@ pub(super) static MEMBERS: [System; 13] = [
 ];
 
 const TOO_LATE: &str = "the client's lease ends before its command is chosen";
-
-const ALL: &[u8] = &[1, 2, 3, 4];
-
-const ELECTOR: LeaderBounds = LeaderBounds { commands: 1, ..follower(ALL, &[Election]) };
-
-/// The largest system with a member's settings that was exhausted.
-pub(super) const LARGEST: System = System {
-    name: "member-crashes",
-    about: "two leaders with a member's settings are elected by four acceptors, and any acceptor crashes",
-    bounds: Bounds {
-        leaders: &[ELECTOR, ELECTOR],
-        acceptors: 4,
-        crashes: crash_of(&["A1", "A2", "A3", "A4"]),
-        ..BASE
-    },
-    also: &[CHOSEN, "a primary steps down", "a recovered acceptor votes"],
-    states: 1_836_542_281_465_041,
-    effort: Effort::Minutes,
-    ..SYSTEM
-};
-
-const RESTLESS: LeaderBounds = LeaderBounds {
-    commands: 1,
-    ticks: &[0, 30_000],
-    ..follower(ALL, &[Election, Heartbeat, Resend, Handover, Snapshot])
-};
-
-const RESTLESS_CLIENT: ClientBounds =
-    ClientBounds { commands: 2, reads: 2, timers: &[Timer::Retry, Idle], ..CLIENT };
-
-/// All features at once, for random walks.
-pub(super) const EVERYTHING: Bounds = Bounds {
-    leaders: &[RESTLESS, RESTLESS, RESTLESS],
-    acceptors: 4,
-    instances: 8,
-    window: 2,
-    lease: 6,
-    reply_bytes: 2,
-    snapshot: 2,
-    rounds: 6,
-    page: 1,
-    pages: 4,
-    polls: 4,
-    waiting_reads: 2,
-    clients: &[RESTLESS_CLIENT, ClientBounds { at_once: 2, ..RESTLESS_CLIENT }],
-    crashes: Crashes { who: &["L1", "L2", "L3", "A1", "A2", "A3", "A4"], total: 4 },
-    epochs: founded(
-        2,
-        3,
-        &[Close { by: &[1, 2], after: 2, leaders: &[1, 2, 3], acceptors: &[1, 2, 4], ..CLOSE }],
-    ),
-    ..BASE
-};

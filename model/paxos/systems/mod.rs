@@ -2,7 +2,7 @@
 //!
 //! | file | what it holds |
 //! | --- | --- |
-//! | this file | shared bounds; systems to measure growth; systems that only random walks explore |
+//! | this file | shared bounds |
 //! | `members` | systems with a member's settings, in which every pair of features meets |
 //! | `protocol` | leaders and acceptors: campaigns, crashes, quorums, promises in pages, announced campaigns |
 //! | `clients` | clients that retry, give up or are forgotten; leaders that make snapshots |
@@ -10,6 +10,8 @@
 //! | `reads` | reads without a log entry |
 //! | `contact` | leaders that hear no quorum |
 //! | `audit` | acceptors that correct their votes |
+//! | `large` | the largest systems, and those that only random walks explore |
+//! | `growth` | systems that measure how the number of states grows |
 
 /// The properties that a system without clients leaves out, and these too.
 macro_rules! no_clients_and {
@@ -23,20 +25,30 @@ mod audit;
 mod clients;
 mod contact;
 mod epochs;
+#[cfg(feature = "full")]
+mod growth;
+#[cfg(feature = "full")]
+mod large;
 mod members;
 mod protocol;
 mod reads;
 
-pub use self::protocol::LARGEST;
+#[cfg(feature = "full")]
+pub use self::{
+    growth::{GRID, Point},
+    large::{LARGE, LARGEST, measured_system},
+};
 use super::system::{Bounds, ClientBounds, Crashes, Effort, LeaderBounds, LeftOut, System};
+#[cfg(feature = "full")]
+use crate::paxos::Switch::Nacks;
 use crate::paxos::Switch::{
     AcceptorRepair, Audits, Batching, Blocks, BroadcastCommits, Candidacies, DistinguishedLearner,
-    Nacks, QuorumChecks,
+    QuorumChecks,
 };
 use crate::paxos::limits::MOST_READS;
 use crate::paxos::{LeaderId, Quorums, Reductions, Start, Timer};
 
-/// All systems that the checker explores completely, but for [`LARGEST`].
+/// All systems that the checker explores completely, but for the largest.
 pub fn systems() -> impl Iterator<Item = &'static System> {
     let first = protocol::SMALL.iter().chain(&protocol::FULL).chain(&clients::SESSIONS);
     first
@@ -51,12 +63,6 @@ pub fn systems() -> impl Iterator<Item = &'static System> {
 
 pub fn system(name: &str) -> Option<&'static System> {
     systems().find(|system| system.name == name)
-}
-
-/// Finds the system with this name. The function also finds systems that serve only for measurements.
-pub fn measured_system(name: &str) -> Option<&'static System> {
-    let measured = || GRID.iter().map(|point| &point.system);
-    systems().chain(&LARGEST).chain(measured()).find(|system| system.name == name)
 }
 
 /// A leader that campaigns at once, submits its own commands, and has no timers.
@@ -186,165 +192,3 @@ pub(super) const CLIENT: ClientBounds = ClientBounds {
 };
 
 pub(super) const RETRYING: ClientBounds = ClientBounds { timers: &[Timer::Retry], ..CLIENT };
-
-#[derive(Debug)]
-pub struct Point {
-    pub dimension: &'static str,
-    pub value: u32,
-    /// The system that is measured for this value of the bound. For systems that serve only to measure growth, the
-    /// expected number of states is not fixed.
-    pub system: System,
-}
-
-const fn point(dimension: &'static str, value: u32, name: &'static str, bounds: Bounds) -> Point {
-    let about = "one bound grows, all others stay";
-    let (states, effort, stock) = (0, Effort::Minutes, None);
-    let (also, left_out) = (&[], NO_CLIENTS);
-    let system = System { name, about, bounds, also, left_out, states, effort, stock };
-    Point { dimension, value, system }
-}
-
-const ALL: &[u8] = &[1, 2, 3];
-const ONE: LeaderBounds = campaigner(ALL, 1);
-const AGAIN: LeaderBounds = LeaderBounds { timers: &[Timer::Election], ..ONE };
-const QUIET: Bounds = Bounds { reductions: BASIC.without(&[Nacks]), ..REDUCED };
-const TWO: Bounds = Bounds { leaders: &[ONE, ONE], ..QUIET };
-const ACCEPTORS: &[&str] = &["A1", "A2", "A3"];
-
-const fn with_acceptors(leaders: &'static [LeaderBounds], acceptors: u8) -> Bounds {
-    Bounds { leaders, acceptors, ..QUIET }
-}
-
-const fn with_crashes(total: u8) -> Bounds {
-    Bounds { crashes: Crashes { who: ACCEPTORS, total }, ..TWO }
-}
-
-/// Systems that serve to measure how the number of states, the time and the memory grow. Each system differs from the
-/// central system in at most one bound. The central system has two leaders with one command each, three acceptors, one
-/// round and no crashes.
-pub static GRID: [Point; 16] = [
-    point("leaders", 1, "leaders-1", Bounds { leaders: &[ONE], ..QUIET }),
-    point("leaders", 2, "leaders-2", TWO),
-    point("leaders", 3, "leaders-3", Bounds { leaders: &[ONE, ONE, ONE], ..QUIET }),
-    point(
-        "acceptors",
-        2,
-        "acceptors-2",
-        with_acceptors(&[campaigner(&[1, 2], 1), campaigner(&[1, 2], 1)], 2),
-    ),
-    point("acceptors", 3, "acceptors-3", TWO),
-    point(
-        "acceptors",
-        4,
-        "acceptors-4",
-        with_acceptors(&[campaigner(&[1, 2, 3, 4], 1), campaigner(&[1, 2, 3, 4], 1)], 4),
-    ),
-    point(
-        "acceptors",
-        5,
-        "acceptors-5",
-        with_acceptors(&[campaigner(&[1, 2, 3, 4, 5], 1), campaigner(&[1, 2, 3, 4, 5], 1)], 5),
-    ),
-    point("rounds", 1, "rounds-1", Bounds { leaders: &[AGAIN, AGAIN], acceptors: 3, ..QUIET }),
-    point("rounds", 2, "rounds-2", Bounds { leaders: &[AGAIN, AGAIN], rounds: 2, ..QUIET }),
-    point("commands", 0, "commands-0", Bounds { leaders: &[campaigner(ALL, 0), ONE], ..QUIET }),
-    point("commands", 1, "commands-1", TWO),
-    point(
-        "commands",
-        2,
-        "commands-2",
-        Bounds { leaders: &[campaigner(ALL, 2), ONE], instances: 2, ..QUIET },
-    ),
-    point("crashes", 0, "crashes-0", TWO),
-    point("crashes", 1, "crashes-1", with_crashes(1)),
-    point("crashes", 2, "crashes-2", with_crashes(2)),
-    point("crashes", 3, "crashes-3", with_crashes(3)),
-];
-
-const RESTLESS: LeaderBounds = LeaderBounds {
-    ticks: &[],
-    start: Start::Follow,
-    asks: &[1, 2, 3],
-    commands: 1,
-    timers: &[Timer::Election, Timer::Heartbeat, Timer::Resend],
-    joins: true,
-};
-
-/// The properties to check in addition to all properties of kind `Always`.
-const LOOKED_FOR: [&str; 6] = [
-    "a command is chosen",
-    "a request is answered",
-    "a primary steps down",
-    "a recovered acceptor votes",
-    "what was chosen stays chosen",
-    "clients see one order",
-];
-
-/// Systems that have too many states to visit them all, so only random walks explore them.
-pub static LARGE: [System; 3] = [
-    System {
-        name: "everything",
-        about: "three leaders, clients that retry, resending, small windows, crashes of everybody",
-        bounds: Bounds {
-            leaders: &[RESTLESS, RESTLESS, RESTLESS],
-            instances: 5,
-            window: 2,
-            lease: 3,
-            reply_bytes: 2,
-            rounds: 4,
-            clients: &[
-                ClientBounds { commands: 2, ..RETRYING },
-                ClientBounds { first: LeaderId(2), ..RETRYING },
-            ],
-            crashes: Crashes { who: &["L1", "L2", "L3", "A1", "A2", "A3"], total: 4 },
-            ..REDUCED
-        },
-        also: &LOOKED_FOR,
-        left_out: &[],
-        states: 0,
-        effort: Effort::Never,
-        stock: None,
-    },
-    System {
-        name: "everything-flexible",
-        about: "the same with four acceptors, of which two choose",
-        bounds: Bounds {
-            leaders: &[
-                LeaderBounds { asks: &[1, 2, 3, 4], ..RESTLESS },
-                LeaderBounds { asks: &[1, 2, 3, 4], ..RESTLESS },
-                LeaderBounds { asks: &[1, 2, 3, 4], ..RESTLESS },
-            ],
-            acceptors: 4,
-            quorums: &Quorums::Sizes { phase1: 3, phase2: 2 },
-            instances: 4,
-            window: 2,
-            rounds: 4,
-            clients: &[ClientBounds { commands: 2, ..RETRYING }],
-            crashes: Crashes { who: &["L1", "L2", "L3", "A1", "A2", "A3", "A4"], total: 4 },
-            ..REDUCED
-        },
-        also: &LOOKED_FOR,
-        left_out: &[],
-        states: 0,
-        effort: Effort::Never,
-        stock: None,
-    },
-    System {
-        name: "member-everything",
-        about: "a member's settings, and all features at once",
-        bounds: members::EVERYTHING,
-        also: &[
-            "a request is answered",
-            "the next epoch decides",
-            "an acceptor trims",
-            "a read sees a command",
-            "what was chosen stays chosen",
-            "clients see one order",
-            "reads see all that was applied",
-        ],
-        left_out: &[],
-        states: 0,
-        effort: Effort::Never,
-        stock: None,
-    },
-];

@@ -523,38 +523,6 @@ pub(super) static FULL: [System; 22] = [
     },
 ];
 
-/// The largest systems that were exhausted. They are checked only if they are named.
-pub static LARGEST: [System; 3] = [
-    super::members::LARGEST,
-    System {
-        name: "five-acceptors-crashes",
-        about: "two leaders ask five acceptors, with heartbeats, refusals, and two crashes of any acceptors",
-        bounds: Bounds {
-            leaders: &[elector(&[1, 2, 3, 4, 5], 1), elector(&[1, 2, 3, 4, 5], 1)],
-            acceptors: 5,
-            crashes: Crashes { who: &["A1", "A2", "A3", "A4", "A5"], total: 2 },
-            ..REDUCED
-        },
-        also: &["a command is chosen", "a primary steps down", "a recovered acceptor votes"],
-        states: 1_466_084_214_058_405,
-        effort: Effort::Minutes,
-        ..SYSTEM
-    },
-    System {
-        name: "two-rounds-refused-all",
-        about: "two rounds each, heartbeats and refusals; each leader asks each acceptor",
-        bounds: Bounds {
-            leaders: &[elector(&[1, 2, 3], 1), elector(&[1, 2, 3], 1)],
-            rounds: 2,
-            ..REDUCED
-        },
-        also: &["a command is chosen", "two primaries at once", "a primary steps down"],
-        states: 35_449_226_804_052_537,
-        effort: Effort::Minutes,
-        ..SYSTEM
-    },
-];
-
 /// Systems in which promises consist of several pages, or in which leaders and acceptors send more messages than are
 /// needed for safety.
 pub(super) static UPKEEP: [System; 14] = [

@@ -5,7 +5,9 @@ use std::cell::RefCell;
 use serde_json::Value;
 
 use crate::model::checker::story::{Cell, Picture, Story};
-use crate::model::explorer::{Aim, Answer, Place, Question, answer};
+use crate::model::explorer::Place;
+use crate::model::explorer::aim::Aim;
+use crate::model::explorer::questions::{Answer, Question, answer};
 
 /// The lessons and the notation, as the page reads them.
 pub fn all() -> Value {

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use crate::model::checker::engine::universe::DiskModel;
 use crate::model::paxos::backend::Backend;
-use crate::model::paxos::hunt::{Hunt, catch, hunt};
+use crate::model::paxos::catch::catch;
+use crate::model::paxos::hunt::{Hunt, hunt};
 use crate::model::paxos::mutants::{Mutant, SOUND, mutant, mutants};
 use crate::model::paxos::properties::{Kind, PROPERTIES, property};
 use crate::model::paxos::system::{Bounds, ClientBounds, Effort, LeaderBounds, System};

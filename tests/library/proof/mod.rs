@@ -13,7 +13,8 @@ use crate::proof::logic::{
     Formula, Relation, Sort, Structure, Valuation, Var, equal, exists, forall,
 };
 use crate::proof::obligation::{Moment, Obligation};
-use crate::proof::sensitivity::{Row, SMALL, Without, sensitivity};
+use crate::proof::sensitivity::{Row, Without, sensitivity};
+use crate::proof::spec::SMALL;
 use crate::proof::spec::faults::FAULTS;
 use crate::proof::spec::vocabulary::*;
 use crate::proof::spec::{Action, Change, Effect, paxos, specifications};

@@ -20,11 +20,15 @@
 //! | `closure` | the check that no step leads out of a set |
 //! | `moves` | one step, forwards and backwards, and the messages sent in the states of a set |
 //! | `judge` | the states and steps in which an observer finds something, and shortest runs to them |
+//! | `alone` | the steps of one actor, whatever the states of the others |
 //! | `pairs` | the marks that some state has together |
 
+#[cfg(feature = "full")]
+mod alone;
 mod closure;
 mod judge;
 mod moves;
+#[cfg(feature = "full")]
 mod pairs;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,9 +41,11 @@ use num_bigint::BigUint;
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 use stateright::actor::Actor;
 
+#[cfg(feature = "full")]
+pub use self::alone::Alone;
 use self::closure::{Closure, Shared};
-pub use self::judge::Alone;
 use self::moves::Offers;
+#[cfg(feature = "full")]
 pub use self::pairs::Marks;
 use super::diagram::{Cache, Diagram, EMPTY, END, Node, Value, Variable};
 use super::universe::{
@@ -166,6 +172,7 @@ impl<'u, A: CheckableActor> Symbolic<'u, A> {
         self.universe
     }
 
+    #[cfg(feature = "full")]
     pub fn diagram(&self) -> &Diagram {
         &self.diagram
     }

@@ -1,4 +1,4 @@
-//! Puts load on a running cluster: many clients put values, and the latencies are measured.
+//! The clients of a load, and what they measure.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
-use thiserror::Error;
 
+use super::LoadError;
 use crate::client::driver::{ClientError, Driver, EndedRequest, SessionKey};
 use crate::client::net::Net;
 use crate::codec::fields::Writer;
@@ -93,23 +93,6 @@ impl Latency {
             max: histogram.max(),
         }
     }
-}
-
-#[derive(Debug, Error)]
-pub enum LoadError {
-    /// A client could not be created, or its socket has failed.
-    #[error(transparent)]
-    Client(#[from] ClientError),
-    #[error(transparent)]
-    TooLong(#[from] TooLong),
-    #[error("cannot measure latencies: {0}")]
-    Histogram(#[from] hdrhistogram::CreationError),
-    #[error(
-        "no primary has answered within {0:?}, so nothing was asked for; synod status says who is up"
-    )]
-    NoPrimary(Duration),
-    #[error("a client has panicked, which is a fault of synod")]
-    Panicked,
 }
 
 /// The measurements of all clients.

@@ -1,0 +1,39 @@
+//! Looks for the run in which a mutant does harm.
+
+use super::backend::Backend;
+use super::error::CheckError;
+use super::hunt::{Hunt, Strayed, hunt, stray};
+use super::mutants::Mutant;
+use super::properties::property;
+use super::systems::system;
+use super::trace::Trace;
+use crate::model::checker::engine::universe::DiskModel;
+use num_bigint::BigUint;
+use std::time::Instant;
+
+pub fn catch(
+    mutant: &'static Mutant,
+    backend: Backend,
+    progress: &dyn Fn(&BigUint),
+) -> Result<Hunt, CheckError> {
+    let system = system(mutant.system).ok_or(mutant.misnamed(mutant.system))?;
+    let property = property(mutant.property).ok_or(mutant.misnamed(mutant.property))?;
+    if backend == Backend::Stateright && mutant.machine != DiskModel::Sound {
+        return Err(CheckError::NotInStock(mutant.name));
+    }
+    hunt(system, &mutant, mutant.machine, property, backend, progress)
+}
+
+pub fn catch_by_specification(
+    mutant: &'static Mutant,
+    progress: &dyn Fn(&BigUint),
+) -> Result<Hunt, CheckError> {
+    let start = Instant::now();
+    let system = system(mutant.system).ok_or(mutant.misnamed(mutant.system))?;
+    let (mut universe, members) = system.universe(&mutant, mutant.machine)?;
+    let Strayed { property, run, states, looked } = stray(&mut universe, &members, progress)?;
+    let in_words = |run| Trace::of_run(system, &universe, &members, &run, property);
+    let trace = run.map(in_words).transpose()?;
+    let (states, elapsed) = (states.into(), start.elapsed());
+    Ok(Hunt { system, property, trace, states, looked, elapsed })
+}
