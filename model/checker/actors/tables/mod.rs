@@ -326,12 +326,12 @@ impl<'m, A: Checkable, C, H: History> Tables<'m, A, C, H> {
         for place in 0..self.lists[sends as usize].len() {
             self.record(row, self.lists[sends as usize][place], false)?;
         }
-        self.role(row, sends);
+        self.post(row, sends);
         Ok(())
     }
 
     /// Puts a list of messages into their mailboxes.
-    fn role(&mut self, row: &mut [u32], sends: u32) {
+    fn post(&mut self, row: &mut [u32], sends: u32) {
         if !self.parcels.contains_key(&sends) {
             let mut parcels = BTreeMap::<usize, Vec<u32>>::new();
             for message in &self.lists[sends as usize] {

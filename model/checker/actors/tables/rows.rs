@@ -32,7 +32,7 @@ impl<A: Checkable, C, H: History> Tables<'_, A, C, H> {
         }
         let all = envelopes(&state.network).map(|it| self.message(it.to_cloned_msg())).collect();
         let all = self.list(all);
-        self.role(&mut row, all);
+        self.post(&mut row, all);
         row[self.history()] = self.scale.number(&mut self.histories, Same(state.history.clone()));
         row[self.history() + 1] = match &state.network {
             Network::UnorderedDuplicating(_, Some(last)) => self.message(last.clone()),
