@@ -265,6 +265,10 @@ impl World<'_> {
                 self.replace(member, &older);
             }
             Fault::Mistake(_, Mistake::Emptied) => self.empty(member),
+            // The only founder asks nobody, and its file is the first one.
+            Fault::Mistake(0, Mistake::MadeAnew) if self.config.members.len() == 1 => {
+                trial.is_made = false;
+            }
             Fault::Mistake(_, Mistake::MadeAnew) => {
                 self.empty(member);
                 is_new = true;

@@ -490,6 +490,13 @@ impl<'a> Installation<'a> {
                 "{name} is not a founder of this cluster: call `Member::join`"
             )));
         }
+        // Only founders confirm a founder's first start. This one has nobody to ask, and would begin a second log.
+        if self.cluster.members.len() == 1 && self.config.epoch() > 0 {
+            let name = &self.member.name;
+            return Err(MemberError::Unknown(format!(
+                "{name} has founded this cluster alone, so it has run before: call `Member::join`"
+            )));
+        }
         let mut folders = Vec::new();
         for (kind, _) in self.roles() {
             let path = self.path(kind);

@@ -54,6 +54,19 @@ fn replace_n3(cluster: &Cluster, members: &mut Vec<Member>) {
     cluster.done(&["member", "replace", "n3"]);
 }
 
+#[test]
+fn the_only_founder_is_not_new_once_its_cluster_has_grown() {
+    let (cluster, n2) = (Cluster::of("only-founder", "1"), places());
+    let members = [Member::start(&cluster, "n1", &Log::new()), join(&cluster, "n2", &n2)];
+    cluster.done(&with(&["member", "add", "n2"], &n2));
+    let file = cluster.done(&["member", "list", "--file"]);
+    cluster.edit(|_| file);
+    drop(members);
+    fs::remove_dir_all(cluster.data("n1")).unwrap();
+    let refused = cluster.cannot_start(&["n1", "--new", CONFIG[0], CONFIG[1]], 2);
+    assert!(refused.contains("it has run before: start it with --join"), "{refused}");
+}
+
 /// Translates addresses as a router does, and passes only some datagrams on to a member.
 struct Router {
     outside: Vec<String>,

@@ -49,11 +49,15 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn new(name: &str) -> Self {
+        Self::of(name, "3")
+    }
+
+    pub(crate) fn of(name: &str, members: &str) -> Self {
         let cluster = Cluster { folder: Folder::new(name) };
         let port = free_ports(16).unwrap()[0].to_string();
-        let made = cluster.synod(&["init", "test", "--port", &port]);
+        let made = cluster.synod(&["init", "test", "--port", &port, "--members", members]);
         assert!(made.status.success(), "{}", err(&made));
-        assert!(out(&made).contains("synod node n3 --config test/cluster.toml"));
+        assert!(out(&made).contains(&format!("synod node n{members} --config test/cluster.toml")));
         cluster
     }
 
