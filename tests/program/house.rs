@@ -161,7 +161,7 @@ fn no_fault_can_be_switched_on_where_nodes_run() {
         "model::simulation",
     ];
     for (path, text) in
-        sources(&[&OF_MEMBERS[..], &["src/load.rs", "src/demo", "src/cli", "model/lab"]].concat())
+        sources(&[&OF_MEMBERS[..], &["src/load", "src/demo", "src/cli", "model/lab"]].concat())
     {
         let found = offences(&text, &forbidden);
         assert!(found.is_empty() || is_test(&path), "{}: {found:?}", path.display());
