@@ -190,6 +190,11 @@ pub struct Session {
     /// Leases that start before this instance have ended, and the client does not accept them
     /// again.
     floor: Instance,
+    /// The instance after the last command that the client knows to be done.
+    done_until: Instance,
+    /// True once a full store has refused a command. The log never sees its sequence number, so the
+    /// client must not go on under a lease that the log has seen, or may yet see.
+    has_skipped: bool,
     /// The next handle, which is also the sequence number of its request. Invariant: this number
     /// only grows, even under a new lease, so no two requests have the same client number and
     /// sequence number.
@@ -216,6 +221,8 @@ impl Session {
             window: window.max(1),
             lease: Lease::Closed,
             floor: Instance(0),
+            done_until: Instance(0),
+            has_skipped: false,
             next: 0,
             apart: 0,
             waiting: VecDeque::new(),
@@ -449,6 +456,11 @@ impl Session {
     #[inline]
     fn settle(&mut self, id: RequestId, outcome: Outcome, asking: &mut Asking) {
         if let Some(Sent { handle, .. }) = self.sent.remove(&id) {
+            if let Outcome::Done(done) = &outcome
+                && !id.is_read()
+            {
+                self.done_until = self.done_until.max(done.instance.next());
+            }
             asking.settled.push(Settled { handle, id: Some(id), outcome });
         }
     }
@@ -470,8 +482,8 @@ impl Session {
         if reason == Refusal::Expired && self.leave(id.client) {
             self.floor = id.client.lease_start.next();
         }
-        // The log never sees this sequence number, so under the same lease it would count against the window.
         if matches!(reason, Refusal::StoreFull(_)) {
+            self.has_skipped = true;
             self.leave(id.client);
         }
         match (asking.rules.refused)(reason) {
@@ -502,6 +514,12 @@ impl Session {
     /// comes from an old answer, or from a leader that had missed many decrees.
     fn on_opened(&mut self, client: ClientId) {
         let is_opening = matches!(self.lease, Lease::Opening { .. });
+        let unanswered = self.sent.key_from(&RequestId { client, sequence: 0 });
+        let is_used = client.lease_start < self.done_until
+            || unanswered.is_some_and(|it| it.client == client);
+        if self.has_skipped && is_used {
+            return;
+        }
         if is_opening && client.number == self.number && client.lease_start >= self.floor {
             self.floor = client.lease_start;
             self.lease = Lease::Held(client.lease_start);

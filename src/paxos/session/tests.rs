@@ -9,6 +9,7 @@ use super::*;
 use crate::paxos::executor::Executor;
 use crate::paxos::limits::Limits;
 use crate::paxos::message::StoreFull;
+use crate::paxos::{Answer, Done};
 
 const LEADERS: u16 = 3;
 const LIMITS: fn() -> Limits = || Limits { lease: 4, client_window: 3, ..Limits::default() };
@@ -409,6 +410,30 @@ fn what_is_not_sent_under_its_own_name_leaves_no_gap_in_the_sequences() {
     let sent = asking.sends.into_iter().next().map(|(_, message)| message);
     let Some(Message::Request(command)) = sent else { panic!("{sent:?}") };
     assert_eq!(command.id.sequence, id.sequence + 1);
+}
+
+/// A primary gives the same lease for as long as its log has not grown.
+#[test]
+fn after_a_full_store_no_lease_is_taken_that_the_log_may_know() {
+    let mut session = session(1);
+    let client = |start| ClientId { lease_start: Instance(start), number: 1 };
+    let hear = |session: &mut Session, message| {
+        session.on_message(LeaderId(0), message, &mut Asking::default());
+        session.client()
+    };
+    let id = |sequence| RequestId { client: client(5), sequence };
+    let reason = Refusal::StoreFull(StoreFull { bytes: 1, limit: 1, is_quota: false });
+    for _ in 0..4 {
+        session.propose([1][..].into(), &mut Asking::default());
+    }
+    assert_eq!(hear(&mut session, Message::Opened(client(5))), Some(client(5)));
+    assert_eq!(hear(&mut session, Message::Refused { id: id(0), reason }), None);
+    assert_eq!(hear(&mut session, Message::Opened(client(5))), None, "a command is unanswered");
+    let done = Done { instance: Instance(5), position: 0, answer: Answer::Panicked };
+    hear(&mut session, Message::Reply { id: id(1), done });
+    hear(&mut session, Message::Refused { id: id(2), reason });
+    assert_eq!(hear(&mut session, Message::Opened(client(5))), None, "a command is done");
+    assert_eq!(hear(&mut session, Message::Opened(client(6))), Some(client(6)));
 }
 
 /// The client accepts an answer to `Open` only while it waits for a lease, and only if the new
