@@ -16,6 +16,7 @@ use super::replay::{Replay, Replayed};
 use super::scenario::{self, Fault};
 use super::store::may_write;
 use super::trace::TraceLevel;
+use super::watcher::Watcher;
 use super::world::World;
 use crate::env::Environment;
 use crate::membership::party::Party;
@@ -37,20 +38,27 @@ const MOST_CAMPAIGNS: u32 = 8;
 /// The interval between two checks of the cluster's recovery.
 const EVERY: Duration = Duration::from_millis(50);
 
+const WATCHER_BEHIND: &str = "a watcher has not come to the end of the log";
+
 impl World<'_> {
     /// Runs until the cluster has recovered, and judges the answers to all clients.
     pub(super) fn end_well(&mut self) -> Result<(), Failure> {
         self.go_on(self.calm)?;
         self.serve_despite_faults()?;
         let patience = self.patience();
-        let limit = self.now + patience;
+        let mut limit = self.now + patience;
         loop {
+            let seen = self.watcher.as_ref().map(Watcher::seen);
             self.go_on(self.now + EVERY)?;
             if !self.all_take_part() || self.change().is_some() {
                 // If a quorum needs the slowest member, no leader stays primary until that member takes part.
                 self.late_rounds.clear();
             }
             let Some(missing) = self.missing() else { break };
+            // A watcher reads one page in a round trip, so a long log takes its time.
+            if missing == WATCHER_BEHIND && self.watcher.as_ref().map(Watcher::seen) > seen {
+                limit = self.now + patience;
+            }
             if self.now > limit {
                 let waited = patience.as_secs();
                 let what = format!("{waited} s after the last fault, {missing}");
@@ -254,7 +262,7 @@ impl World<'_> {
             return Some(words.to_owned());
         }
         if self.watcher.as_ref().is_some_and(|watcher| watcher.seen() < end) {
-            return Some("a watcher has not come to the end of the log".to_owned());
+            return Some(WATCHER_BEHIND.to_owned());
         }
         let has_timers =
             |it: &leader::State| !it.executor().machine().due(u64::MAX / 2, 1).is_empty();
