@@ -1,5 +1,7 @@
 //! What the page may search for.
 
+use serde::Deserialize;
+
 use super::ExploreError;
 use super::position::{Position, codes};
 use super::search::Found;
@@ -7,7 +9,6 @@ use crate::model::paxos::backend::Backend;
 use crate::model::paxos::hunt::{Sought, Strayed, search_in, stray};
 use crate::model::paxos::properties::Kind;
 use crate::model::paxos::system::Effort;
-use serde::Deserialize;
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]

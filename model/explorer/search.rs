@@ -1,13 +1,14 @@
 //! Searches for a shortest run from a position.
 
+use num_bigint::BigUint;
+use serde::Serialize;
+
 use super::position::{Position, codes};
 use crate::model::checker::engine::run::Run;
 use crate::model::checker::engine::symbolic::Symbolic;
 use crate::model::paxos::error::CheckError;
 use crate::model::paxos::properties::Property;
 use crate::model::paxos::property_observer::watch;
-use num_bigint::BigUint;
-use serde::Serialize;
 
 #[derive(Debug, Serialize)]
 pub struct Found {

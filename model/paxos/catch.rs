@@ -1,5 +1,9 @@
 //! Looks for the run in which a mutant does harm.
 
+use std::time::Instant;
+
+use num_bigint::BigUint;
+
 use super::backend::Backend;
 use super::error::CheckError;
 use super::hunt::{Hunt, Strayed, hunt, stray};
@@ -8,8 +12,6 @@ use super::properties::property;
 use super::systems::system;
 use super::trace::Trace;
 use crate::model::checker::engine::universe::DiskModel;
-use num_bigint::BigUint;
-use std::time::Instant;
 
 pub fn catch(
     mutant: &'static Mutant,

@@ -1,5 +1,7 @@
 //! Checks a system state by state.
 
+use num_bigint::BigUint;
+
 use super::acceptor_symmetry::symmetry_for;
 use super::backend::Backend;
 use super::error::CheckError;
@@ -14,7 +16,6 @@ use crate::model::checker::engine::observe::{Monitor, Scope};
 use crate::model::checker::engine::symmetry::Symmetry;
 use crate::model::checker::engine::universe::DiskModel;
 use crate::paxos::{Node, Paxos, Rulebook};
-use num_bigint::BigUint;
 
 pub(super) fn check_explicit(
     system: &'static System,

@@ -112,14 +112,12 @@ impl Reductions {
     }
 
     /// The switches that are off, in words.
-    #[cfg(feature = "check")]
     #[cfg(feature = "full")]
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         NAMES.into_iter().filter(move |(switch, _)| !self.keeps(*switch)).map(|(_, name)| name)
     }
 }
 
-#[cfg(feature = "check")]
 #[cfg(feature = "full")]
 pub const NAMES: [(Switch, &str); Switch::Audits as usize + 1] = [
     (Switch::DistinguishedLearner, "a distinguished learner"),

@@ -12,7 +12,6 @@ pub use imp::*;
 
 #[cfg(unix)]
 mod imp {
-
     #[cfg(feature = "full")]
     use std::os::unix::process::CommandExt;
 

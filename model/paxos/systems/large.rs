@@ -62,6 +62,8 @@ const LOOKED_FOR: [&str; 6] = [
     "clients see one order",
 ];
 
+const WALKED: System = System { also: &LOOKED_FOR, left_out: &[], effort: Effort::Never, ..SYSTEM };
+
 /// Systems that have too many states to visit them all, so only random walks explore them.
 pub static LARGE: [System; 3] = [
     System {
@@ -81,11 +83,7 @@ pub static LARGE: [System; 3] = [
             crashes: Crashes { who: &["L1", "L2", "L3", "A1", "A2", "A3"], total: 4 },
             ..REDUCED
         },
-        also: &LOOKED_FOR,
-        left_out: &[],
-        states: 0,
-        effort: Effort::Never,
-        stock: None,
+        ..WALKED
     },
     System {
         name: "everything-flexible",
@@ -105,11 +103,7 @@ pub static LARGE: [System; 3] = [
             crashes: Crashes { who: &["L1", "L2", "L3", "A1", "A2", "A3", "A4"], total: 4 },
             ..REDUCED
         },
-        also: &LOOKED_FOR,
-        left_out: &[],
-        states: 0,
-        effort: Effort::Never,
-        stock: None,
+        ..WALKED
     },
     System {
         name: "member-everything",
@@ -124,10 +118,7 @@ pub static LARGE: [System; 3] = [
             "clients see one order",
             "reads see all that was applied",
         ],
-        left_out: &[],
-        states: 0,
-        effort: Effort::Never,
-        stock: None,
+        ..WALKED
     },
 ];
 

@@ -1,5 +1,9 @@
 //! Judges the steps of one actor, whatever the states of the others are.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use rustc_hash::{FxHashMap, FxHashSet};
+
 use super::Symbolic;
 use crate::model::checker::engine::diagram::{Diagram, END, Node};
 use crate::model::checker::engine::observe::{Monitor, Observer};
@@ -7,8 +11,6 @@ use crate::model::checker::engine::run::LocalConfiguration;
 use crate::model::checker::engine::universe::{
     CheckableActor, CoreId, MessageId, NOTHING, Outcome, Stimulus, UniverseError,
 };
-use rustc_hash::{FxHashMap, FxHashSet};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The result of judging the steps of one actor while ignoring the states of the other actors.
 #[derive(Clone, Debug, PartialEq, Eq)]
