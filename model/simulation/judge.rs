@@ -341,7 +341,7 @@ impl Judge {
             before.extend(self.told(ballot, at));
         }
         let case = Case { before, now };
-        let judged = self.cases.judge(case, at, &place.decrees);
+        let judged = self.cases.judge(&case, at, &place.decrees);
         judged.map_err(|broken| Failure::of(at, broken))?;
         if let Some(place) = self.places.get_mut(&at)
             && !matches!(now, Act::Told(..))
@@ -419,6 +419,9 @@ struct Case {
 
 const STATES: usize = 4;
 
+/// The maximum number of ballots at one instance. A structure of the specification has at most 255 elements of a sort.
+const MOST_BALLOTS: usize = 120;
+
 /// The properties that the simulator checks for each step: the properties of steps, and the properties of the state
 /// after the step.
 pub(super) fn judged() -> impl Iterator<Item = &'static Property> {
@@ -490,36 +493,25 @@ fn stand_in(name: Name) -> Decree {
 }
 
 impl Case {
-    /// Renumbers the rounds in a case, so that they count from 1 without gaps. The function also returns the original
-    /// rounds, in order.
-    fn in_few_rounds(mut self) -> (Case, Vec<u32>) {
+    fn ballots(&self) -> Vec<Ballot> {
         let all = self.before.iter().chain([&self.now]).flat_map(Act::ballots);
-        let rounds: BTreeSet<u32> = all.map(|ballot| ballot.round).filter(|it| *it > 0).collect();
-        let rounds: Vec<u32> = rounds.into_iter().collect();
-        let renumbered = |ballot: Ballot| {
-            let place = rounds.binary_search(&ballot.round).map_or(0, |place| place as u32 + 1);
-            Ballot { round: place, ..ballot }
+        let all: BTreeSet<Ballot> = all.filter(|ballot| ballot.round > 0).collect();
+        all.into_iter().collect()
+    }
+
+    /// Replaces the ballots of the case by the lowest ones that keep their order, and leave an unused ballot below each.
+    /// The unused one stands for all that nobody has used there.
+    fn in_low_ballots(&self, ballots: &[Ballot], leaders: usize) -> Case {
+        let low = |ballot: Ballot| {
+            let Ok(place) = ballots.binary_search(&ballot) else { return ballot };
+            let number = 2 * place + 1;
+            let leader = LeaderId((number % leaders) as u16);
+            Ballot { round: (number / leaders) as u32 + 1, leader }
         };
-        self.renumber(renumbered);
-        self.before.sort_unstable();
-        self.before.dedup();
-        (self, rounds)
-    }
-
-    fn renumber(&mut self, renumbered: impl Fn(Ballot) -> Ballot) {
-        for act in self.before.iter_mut().chain([&mut self.now]) {
-            *act = act.under(&renumbered);
-        }
-    }
-
-    /// Restores the original rounds of a case, which `in_few_rounds` has replaced.
-    fn in_rounds(mut self, rounds: &[u32]) -> Case {
-        self.renumber(|ballot| {
-            let place = (ballot.round as usize).checked_sub(1);
-            let round = place.and_then(|place| rounds.get(place)).copied().unwrap_or_default();
-            Ballot { round, ..ballot }
-        });
-        self
+        let mut before: Vec<Act> = self.before.iter().map(|act| act.under(low)).collect();
+        before.sort_unstable();
+        before.dedup();
+        Case { before, now: self.now.under(low) }
     }
 }
 
@@ -540,10 +532,15 @@ impl Cases {
     }
 
     /// Judges a case at the instance `at`, where `decrees` lists the decrees by number. The function describes
-    /// violations with the rounds and decrees of the run, not with the renumbered ones of the case.
-    fn judge(&mut self, case: Case, at: Instance, decrees: &[Decree]) -> Result<(), Vec<Broken>> {
-        let (case, rounds) = case.in_few_rounds();
-        let members = &self.members;
+    /// violations with the ballots and decrees of the run, unless these ballots are too high for a structure.
+    fn judge(&mut self, whole: &Case, at: Instance, decrees: &[Decree]) -> Result<(), Vec<Broken>> {
+        let (members, ballots) = (&self.members, whole.ballots());
+        if ballots.len() > MOST_BALLOTS {
+            let words =
+                format!("{} ballots meet here, and it can judge {MOST_BALLOTS}", ballots.len());
+            return Err(vec![("the judge follows the run", words)]);
+        }
+        let case = whole.in_low_ballots(&ballots, members.leaders().len());
         let judge = |case: &Case, most| violations(members, case, (Instance(0), &stand_in), most);
         let holds = self.judged.get(&case).copied().unwrap_or_else(|| {
             let holds = judge(&case, 1).is_empty();
@@ -557,8 +554,11 @@ impl Cases {
             let place = usize::from(name).checked_sub(1);
             place.and_then(|place| decrees.get(place)).cloned().unwrap_or(Decree::Noop)
         };
-        let whole = case.clone().in_rounds(&rounds);
-        let broken = violations(members, &whole, (at, &named), usize::MAX);
+        let round = ballots.last().map_or(0, |last| last.round as usize);
+        let broken = match round * members.leaders().len() <= 2 * MOST_BALLOTS {
+            true => violations(members, whole, (at, &named), usize::MAX),
+            false => Vec::new(),
+        };
         Err(if broken.is_empty() { judge(&case, usize::MAX) } else { broken })
     }
 }
@@ -609,7 +609,7 @@ mod tests {
         };
         let decrees = [stand_in(1)];
         let mut judge = |before: &[Act], now| {
-            cases.judge(Case { before: before.to_vec(), now }, Instance(0), &decrees)
+            cases.judge(&Case { before: before.to_vec(), now }, Instance(0), &decrees)
         };
         for round in [1, 7] {
             let (all, vote) = (all(round), Act::Voted(first, ballot(round), 1));
@@ -621,7 +621,26 @@ mod tests {
             );
             assert!(judge(&all[..5], vote).unwrap_err()[0].0.contains("vote as specified"));
         }
-        assert_eq!(cases.judged.len(), 4, "rounds are told apart by their order only");
+        assert_eq!(cases.judged.len(), 4, "ballots are told apart by their order only");
+    }
+
+    /// Each of nine leaders could use each round, which would be more ballots than a structure holds.
+    #[test]
+    fn many_campaigns_for_one_instance_are_judged_or_refused() {
+        let (leaders, acceptor) = ((0..9).map(Id::from).collect(), AcceptorId(0));
+        let mut cases =
+            Cases::new(Members::new(leaders, vec![Id::from(9)], Quorums::Majority).unwrap());
+        let mut judge = |rounds: u32, told: Option<(Ballot, Name)>| {
+            let mut before = vec![Act::Submitted(1), Act::Proposed(ballot(1), 1)];
+            before.push(Act::Voted(acceptor, ballot(1), 1));
+            before.extend((2..=rounds).map(|round| Act::Promised(acceptor, ballot(round))));
+            before.extend(told.map(|vote| Act::Told(acceptor, ballot(rounds), Some(vote))));
+            let case = Case { before, now: Act::Proposed(ballot(rounds), 1) };
+            cases.judge(&case, Instance(0), &[stand_in(1)]).map_err(|broken| broken[0].0)
+        };
+        assert_eq!(judge(40, Some((ballot(1), 1))), Ok(()));
+        assert_eq!(judge(40, None), Err("leaders propose as specified"));
+        assert_eq!(judge(121, Some((ballot(1), 1))), Err("the judge follows the run"));
     }
 
     /// The primary has no recording, and a follower learns from it what is chosen. The votes of the acceptors are
