@@ -324,6 +324,18 @@ impl Client {
         self.exchanges.push(Exchange { client, command, asked, answered, id, told });
     }
 
+    /// The requests that still wait for their outcome, as exchanges.
+    pub(super) fn unsettled(&self) -> impl Iterator<Item = Exchange> {
+        self.open.values().map(|Request { command, asked, name, .. }| Exchange {
+            client: self.number,
+            command: command.clone(),
+            asked: asked.as_nanos() as u64,
+            answered: u64::MAX,
+            id: *name,
+            told: Told::Unknown,
+        })
+    }
+
     fn rest(&mut self, now: Time) {
         let rest = if self.last.is_some() { Duration::ZERO } else { self.load.rest };
         self.asks_at = now + rest.mul_f64(self.random.f64());

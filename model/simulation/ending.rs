@@ -48,7 +48,7 @@ impl World<'_> {
         let patience = self.patience();
         let mut limit = self.now + patience;
         loop {
-            let seen = self.watcher.as_ref().map(Watcher::seen);
+            let (seen, end) = (self.watcher.as_ref().map(Watcher::seen), self.ledger.end());
             self.go_on(self.now + EVERY)?;
             if !self.all_take_part() || self.change().is_some() {
                 // If a quorum needs the slowest member, no leader stays primary until that member takes part.
@@ -57,6 +57,11 @@ impl World<'_> {
             let Some(missing) = self.missing() else { break };
             // A watcher reads one page in a round trip, so a long log takes its time.
             if missing == WATCHER_BEHIND && self.watcher.as_ref().map(Watcher::seen) > seen {
+                limit = self.now + patience;
+            }
+            // A primary decides the history one window at a time. Where phase 1 has not found its votes, it gets on by
+            // one window with each heartbeat.
+            if end.0 < self.scenario.past && self.ledger.end() > end {
                 limit = self.now + patience;
             }
             if self.now > limit {
@@ -351,9 +356,12 @@ impl World<'_> {
             }
             None => (None, strangers),
         };
+        // The run does not wait for an intruder.
+        let unsettled: Vec<Exchange> = intruder.into_iter().flat_map(Client::unsettled).collect();
         let (allowed, forbidden): (Vec<&Exchange>, Vec<_>) = intruder
             .iter()
             .flat_map(|client| &client.exchanges)
+            .chain(&unsettled)
             .partition(|it| may_read(it) || is_tenant(it));
         let mut forbidden = strangers.iter().flat_map(|client| &client.exchanges).chain(forbidden);
         if let Some(Exchange { told, .. }) = forbidden.find(|it| matches!(it.told, Told::Done(_))) {
