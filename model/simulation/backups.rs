@@ -173,6 +173,8 @@ impl BackupClient {
         census.greet(&[])?;
         while self.end.has_news() {
             census.listen()?;
+            // News of other members make the next round due, and a census does not listen beyond that.
+            census.greet(&[])?;
         }
         if let Some(confirmed) = census.confirmed() {
             // The census has put its own addresses into the book of the shared socket.
