@@ -231,14 +231,17 @@ impl<'s> World<'s> {
     }
 
     pub(super) fn go_on(&mut self, until: Time) -> Result<(), Failure> {
+        // An acceptor that is behind gets its votes again with each heartbeat, until all fragments of one arrive.
+        let has_fragments = self.scenario.load.value > self.scenario.network.mtu;
+        let most = if has_fragments { 4 * MOST_UNDER_WAY } else { MOST_UNDER_WAY };
         while let Some(next) = self.events.first_entry()
             && next.key().0 <= until
         {
             let ((at, _), event) = next.remove_entry();
             self.now = at;
             self.under_way = self.under_way.max(self.events.len());
-            if self.under_way > MOST_UNDER_WAY {
-                let words = format!("{MOST_UNDER_WAY} datagrams are under way: they are ever more");
+            if self.under_way > most {
+                let words = format!("{most} datagrams are under way: they are ever more");
                 return Err(Failure::new(words).at(at));
             }
             self.happen(event).map_err(|failure| failure.at(at))?;
