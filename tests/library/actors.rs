@@ -5,13 +5,15 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use stateright::Expectation::{Always, Eventually, Sometimes};
 use stateright::Model;
 use stateright::actor::{
-    Actor, ActorModel, ActorModelState, Envelope, Id, LossyNetwork, Network, Out, model_timeout,
+    Actor, ActorModel, ActorModelAction, ActorModelState, Envelope, Id, LossyNetwork, Network, Out,
+    model_timeout,
 };
 use stateright::util::HashableHashMap;
 
@@ -149,21 +151,55 @@ fn is_goal<H>(state: &State<H>) -> bool {
 }
 
 /// What a plain search says of an `Eventually` property: the length of a shortest run that ends without the goal, and
-/// whether a cycle avoids the goal.
+/// whether a fair run without an end avoids the goal. The latter is Emerson and Lei's fixpoint, not a search for
+/// components.
 fn without_goal(model: &ToyModel<u8>) -> (Option<usize>, bool) {
     let states = plain_search(model, |state| !is_goal(state)).unwrap();
-    let next: HashMap<_, _> =
-        states.keys().map(|state| (state, successors(model, state))).collect();
-    let ends =
-        states.iter().filter(|(state, _)| next[state].is_empty()).map(|(_, depth)| *depth).min();
-    let mut left: HashSet<_> = states.keys().collect();
+    let numbers: HashMap<_, _> = states.keys().zip(0..).collect();
+    let duty = |action| match action {
+        ActorModelAction::Drop(_) | ActorModelAction::Crash(_) => None,
+        ActorModelAction::SelectRandom { actor, key, .. } => Some(format!("{actor:?} {key}")),
+        action => Some(format!("{action:?}")),
+    };
+    let steps = |state| -> Vec<(Option<String>, Option<usize>)> {
+        let all = model.next_steps(state).into_iter();
+        let inside = all.filter(|(_, next)| Model::within_boundary(model, next));
+        inside.map(|(action, next)| (duty(action), numbers.get(&next).copied())).collect()
+    };
+    let next: Vec<_> = states.keys().map(steps).collect();
+    let ends = states
+        .values()
+        .zip(&next)
+        .filter(|(_, next)| next.iter().all(|(duty, _)| duty.is_none()))
+        .map(|(depth, _)| *depth)
+        .min();
+    let duties: BTreeSet<_> = next.iter().flatten().map(|(duty, _)| duty).chain([&None]).collect();
+    let mut left = vec![true; next.len()];
     loop {
-        let stays = |state: &&&State<u8>| next[**state].iter().any(|after| left.contains(after));
-        let fewer: HashSet<_> = left.iter().filter(stays).copied().collect();
-        if fewer.len() == left.len() {
-            return (ends, !left.is_empty());
+        let before = left.clone();
+        for duty in &duties {
+            // The states that can go on to a step that does the duty, or that begins where it is impossible.
+            let mut pays = vec![false; next.len()];
+            let can_pay = |pays: &[bool], state: usize| {
+                let is_free = duty.is_none() || next[state].iter().all(|(it, _)| it != *duty);
+                let stays = next[state]
+                    .iter()
+                    .filter_map(|(it, to)| Some((it, to.filter(|to| left[*to])?)));
+                left[state] && stays.into_iter().any(|(it, to)| is_free || it == *duty || pays[to])
+            };
+            loop {
+                let new: Vec<_> =
+                    (0..next.len()).filter(|it| !pays[*it] && can_pay(&pays, *it)).collect();
+                if new.is_empty() {
+                    break;
+                }
+                new.into_iter().for_each(|it| pays[it] = true);
+            }
+            left = pays;
         }
-        left = fewer;
+        if left == before {
+            return (ends, left.contains(&true));
+        }
     }
 }
 
@@ -215,9 +251,11 @@ fn states_and_verdicts_are_those_of_the_model_on_each_network() {
         prop_assert_eq!(length(&report, "not rare"), nearest(is_rare));
         prop_assert_eq!(length(&report, "history"), nearest(|state| state.history == 2));
         prop_assert_eq!(length(&report, "by facts"), length(&report, "history"));
-        prop_assert_eq!(length(&report, "goal"), ends);
-        let goal = report.verdict("goal").unwrap();
-        prop_assert_eq!(*goal == Verdict::Holds, ends.is_none() && !loops);
+        let has_cycle = report.discovery("goal").is_some_and(|run| !run.cycle().is_empty());
+        prop_assert_eq!(length(&report, "goal").filter(|_| !has_cycle), ends);
+        prop_assert_eq!(has_cycle, ends.is_none() && loops);
+        prop_assert_eq!(report.verdict("goal") == Some(&Verdict::Holds), ends.is_none() && !loops);
+        verdicts.borrow_mut().extend(has_cycle.then(|| "a cycle".to_owned()));
         for outcome in &report.outcomes {
             verdicts.borrow_mut().insert(format!(
                 "{} {:.5}",
@@ -242,14 +280,9 @@ fn states_and_verdicts_are_those_of_the_model_on_each_network() {
         Ok(())
     });
     outcome.unwrap();
-    for seen in [
-        "not rare holds",
-        "not rare FAILS",
-        "history holds",
-        "goal holds",
-        "goal FAILS",
-        "goal UNDEC",
-    ] {
+    for seen in
+        ["not rare holds", "not rare FAILS", "history holds", "goal holds", "goal FAILS", "a cycle"]
+    {
         assert!(verdicts.borrow().contains(seen), "no model has '{seen}'");
     }
 }
@@ -650,4 +683,92 @@ mod printed {
         }));
         replay_below_2();
     }
+}
+
+/// Actor 0 asks actor 1 whenever its timer fires, and is done once it has an answer. If `wavers`, actor 1 has a timer
+/// too, by which it stops listening and begins again.
+#[derive(Clone)]
+struct Asker {
+    wavers: bool,
+}
+
+impl Actor for Asker {
+    type State = bool;
+    type Msg = ();
+    type Timer = ();
+    type Random = ();
+    type Storage = ();
+
+    fn on_start(&self, id: Id, _: &Option<()>, out: &mut Out<Self>) -> bool {
+        if id == 0.into() || self.wavers {
+            out.set_timer((), model_timeout());
+        }
+        id == 1.into()
+    }
+
+    fn on_msg(&self, id: Id, state: &mut Cow<'_, bool>, from: Id, (): (), out: &mut Out<Self>) {
+        match (usize::from(id), **state) {
+            (0, _) => *state.to_mut() = true,
+            (_, true) => out.send(from, ()),
+            _ => {}
+        }
+    }
+
+    fn on_timeout(&self, id: Id, state: &mut Cow<'_, bool>, (): &(), out: &mut Out<Self>) {
+        match usize::from(id) {
+            0 => out.send(1.into(), ()),
+            _ => *state.to_mut() ^= true,
+        }
+        out.set_timer((), model_timeout());
+    }
+}
+
+#[test]
+fn what_stays_possible_happens_and_what_can_starve_is_shown_with_its_cycle() {
+    let check = |wavers, loses| {
+        let model = ActorModel::new((), ()).actors(vec![Asker { wavers }; 2]).lossy_network(loses);
+        ActorCheck::of(model.property(Eventually, "answered", |_, state| *state.actor_states[0]))
+    };
+    check(false, LossyNetwork::No).run().unwrap().assert_properties();
+    for (check, step) in [
+        (check(true, LossyNetwork::No), "actor 1 times out"),
+        (check(false, LossyNetwork::Yes), "the network loses"),
+    ] {
+        let report = check.run().unwrap();
+        let run = report.discovery("answered").unwrap();
+        assert!(run.cycle().iter().any(|it| it.starts_with(step)), "{report}");
+        assert!(report.to_string().contains("These steps can repeat for ever:"), "{report}");
+        assert_eq!(check.replay(run.steps()).unwrap().violated, ["answered"]);
+        assert_eq!(check.replay(&run.steps()[..run.steps().len() - 1]).unwrap().violated, [""; 0]);
+    }
+    // This cycle puts off a delivery that stays possible.
+    let unfair = check(false, LossyNetwork::No).replay(&["actor 0 times out: ()"; 3]).unwrap();
+    assert_eq!((unfair.played, unfair.violated.len()), (3, 0));
+}
+
+#[test]
+fn a_search_ends_at_its_limit_of_time() {
+    let endless = || check_of(COUNTS).max_memory(usize::MAX).max_time(Duration::from_millis(20));
+    says(&answers(endless), "UNDECIDED: the search reached the limit of time");
+}
+
+#[test]
+fn a_crash_that_would_help_need_not_happen() {
+    struct Restarted;
+    impl Actor for Restarted {
+        type State = bool;
+        type Msg = ();
+        type Timer = ();
+        type Random = ();
+        type Storage = ();
+
+        fn on_start(&self, _: Id, saved: &Option<()>, out: &mut Out<Self>) -> bool {
+            out.save(());
+            saved.is_some()
+        }
+    }
+    let model = ActorModel::new((), ()).actor(Restarted).max_crashes(1);
+    let model = model.property(Eventually, "restarted", |_, state| *state.actor_states[0]);
+    let report = ActorCheck::of(model).run().unwrap();
+    assert_eq!(length(&report, "restarted"), Some(0), "{report}");
 }

@@ -11,7 +11,7 @@ use num_bigint::BigUint;
 use stateright::Expectation;
 use stateright::actor::{Id, LossyNetwork, Network};
 
-use super::report::{End, Error, Finding, Report};
+use super::report::{End, Error, Finding, LATE, Report};
 use super::run::{confirm, leaves_boundary, name, not_repeated};
 use super::tables::Action;
 use super::{ActorCheck, Checkable};
@@ -56,11 +56,10 @@ fn search_here<A: Checkable<State: Eq, Storage: Eq> + Clone, C: Sync>(
         Err(UniverseError::Full { actor, cores, messages }) => {
             let [cores, messages] = [cores, messages].map(grouped);
             let actor = name(&check.model, actor.into());
-            let end =
-                End::Memory(format!("states of {actor}: {cores}; distinct messages: {messages}"));
-            let findings = check.properties.iter().map(|_| Finding::None { has_judged: true });
-            return Ok(Report::new(check, 0, symbolic.bytes(), end, findings.collect()));
+            let sizes = format!("states of {actor}: {cores}; distinct messages: {messages}");
+            return Ok(unfinished(check, symbolic.bytes(), End::Memory(sizes)));
         }
+        Err(UniverseError::Late) => return Ok(unfinished(check, symbolic.bytes(), End::Time)),
         Err(error) => return Err(error.into()),
     };
     let states = symbolic.count(reach).try_into().unwrap_or(u128::MAX);
@@ -90,6 +89,7 @@ fn search_here<A: Checkable<State: Eq, Storage: Eq> + Clone, C: Sync>(
             }
             Some(watch) => match symbolic.shortest(watch, &mut |_| ()) {
                 Err(UniverseError::Full { .. }) => Finding::Unknown(TOO_FAR),
+                Err(UniverseError::Late) => Finding::Unknown(LATE),
                 run => {
                     let run = actions(symbolic.universe(), &run?.ok_or(UniverseError::LostRun)?);
                     let finding = match confirm(check, place, &run)? {
@@ -105,6 +105,11 @@ fn search_here<A: Checkable<State: Eq, Storage: Eq> + Clone, C: Sync>(
     }
     judge_closures(check, &runs, &mut findings);
     Ok(Report::new(check, states, symbolic.bytes(), End::Exhausted, findings))
+}
+
+fn unfinished<A: Checkable, C>(check: &ActorCheck<A, C>, bytes: usize, end: End) -> Report {
+    let findings = check.properties.iter().map(|_| Finding::None { has_judged: true });
+    Report::new(check, 0, bytes, end, findings.collect())
 }
 
 /// Judges the closures along the runs that the facts have found.
@@ -143,7 +148,7 @@ fn universe<A: Checkable<State: Eq, Storage: Eq> + Clone, C>(
     let faults =
         Faults { crashes: vec![1; model.actors.len()], total, at_once: true, ..Faults::default() };
     let mut universe = Universe::new(model.actors.clone(), faults)?;
-    universe.bound(check.within.clone(), check.most_bytes);
+    universe.bound(check.within.clone(), check.most_bytes, check.deadline());
     Ok(universe)
 }
 

@@ -6,6 +6,7 @@
 //! | `property` | properties as closures over a state, and as facts of its parts |
 //! | `tables` | the parts of states as numbers, and the model's steps between them |
 //! | `states` | the search state by state, for every model |
+//! | `fairness` | `Eventually` properties: runs that end without them, and fair cycles |
 //! | `diagrams` | the search on decision diagrams, for a network that repeats |
 //! | `run` | plays a run on the model itself, and tells it in words, as a page and as a test |
 //! | `report` | verdicts and errors |
@@ -18,6 +19,7 @@
 #![allow(clippy::indexing_slicing, reason = "numbers index the tables that handed them out")]
 
 mod diagrams;
+mod fairness;
 mod property;
 mod report;
 mod run;
@@ -29,7 +31,7 @@ use std::fmt::Debug;
 use std::hash::Hash;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use stateright::Expectation;
 use stateright::actor::{Actor, ActorModel, Id};
@@ -72,7 +74,7 @@ impl<H: Clone + Debug + Hash + PartialEq + Send + Sync> History for H {}
 
 type Search<A, C, H> = fn(&ActorCheck<A, C, H>) -> Result<Report, Error>;
 
-/// An exhaustive check of a Stateright model.
+/// An exhaustive check of a Stateright `ActorModel`. A plain `Model` is not taken.
 ///
 /// The model says what it says to Stateright: actors, network, loss, crashes, history, boundary and properties.
 /// `docs/actors.md` tells how to move a model over, and how to make its check fast.
@@ -119,6 +121,7 @@ pub struct ActorCheck<A: Checkable, C = (), H: History = ()> {
     within: Option<Within<A>>,
     most_steps: usize,
     most_bytes: usize,
+    most_time: Duration,
     stops_at_failure: bool,
     progress: Box<dyn Fn(u128) + Send + Sync>,
     search: Search<A, C, H>,
@@ -138,6 +141,7 @@ impl<A: Checkable, C: Sync, H: History> ActorCheck<A, C, H> {
             within: None,
             most_steps: usize::MAX,
             most_bytes: 1_000_000_000,
+            most_time: Duration::MAX,
             stops_at_failure: false,
             progress: Box::new(|_| ()),
             search: states::search,
@@ -193,6 +197,13 @@ impl<A: Checkable, C: Sync, H: History> ActorCheck<A, C, H> {
         self
     }
 
+    /// Ends the search after about this time; there is no limit by default. What is open by then is undecided. The
+    /// search looks at the time between batches of some thousand states, so slow closures make it late.
+    pub fn max_time(mut self, time: Duration) -> Self {
+        self.most_time = time;
+        self
+    }
+
     /// Ends a search state by state as soon as an `Always` property fails. Other properties may remain undecided.
     pub fn stop_at_failure(mut self) -> Self {
         self.stops_at_failure = true;
@@ -233,6 +244,12 @@ impl<A: Checkable, C: Sync, H: History> ActorCheck<A, C, H> {
     /// The model panics, or its initial state is outside the boundary.
     pub fn replay(&self, steps: &[impl AsRef<str>]) -> Result<Replayed, Error> {
         unless_it_panics(|| run::replay(self, steps))
+    }
+}
+
+impl<A: Checkable, C, H: History> ActorCheck<A, C, H> {
+    fn deadline(&self) -> Option<Instant> {
+        Instant::now().checked_add(self.most_time)
     }
 }
 

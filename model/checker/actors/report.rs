@@ -84,7 +84,11 @@ pub enum End {
     Steps(usize),
     /// It has reached the memory limit. The text tells the sizes of its tables.
     Memory(String),
+    /// It has reached the [limit of time](ActorCheck::max_time).
+    Time,
 }
+
+pub(super) const LATE: &str = "the search reached the limit of time";
 
 /// The verdict on one property.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -113,7 +117,7 @@ pub struct Outcome {
     /// The verdict.
     pub verdict: Verdict,
     /// A shortest counterexample, or a shortest example of a `Sometimes` property. A shorter one may exist for a
-    /// closure on diagrams, and for an `Eventually` property if the search was cut off.
+    /// closure on diagrams, and for an `Eventually` property whose run has a [cycle](Run::cycle), or was cut off.
     pub run: Option<Run>,
 }
 
@@ -144,7 +148,7 @@ pub(super) enum Finding {
     None {
         has_judged: bool,
     },
-    /// Every run satisfies an `Eventually` property.
+    /// Every fair run satisfies an `Eventually` property.
     Always,
     Unknown(&'static str),
 }
@@ -157,6 +161,7 @@ impl Finding {
             (Finding::Run(_) | Finding::Always, _) => Verdict::Holds,
             (Finding::Unknown(why), _) => Verdict::Undecided(why),
             (_, End::Memory(_)) => Verdict::Undecided("the search reached the memory limit"),
+            (_, End::Time) => Verdict::Undecided(LATE),
             (_, End::Decided) => Verdict::Undecided("the search stopped at a failure"),
             (_, End::Steps(_)) if is_sometimes => {
                 Verdict::Undecided("no run within max_steps has it")
@@ -264,6 +269,7 @@ impl fmt::Display for Report {
             End::Exhausted => write!(f, "all that are reachable"),
             End::Decided => write!(f, "the search stopped at what it had found"),
             End::Steps(steps) => write!(f, "all within {}", counted(steps, "step")),
+            End::Time => write!(f, "NOT FINISHED, the limit of time is reached"),
             End::Memory(sizes) => write!(
                 f,
                 "NOT FINISHED, the memory limit is reached\n  {sizes}\n  If one of these grows without end, bound it \
@@ -275,6 +281,9 @@ impl fmt::Display for Report {
         for Outcome { name, expectation, verdict, run } in &self.outcomes {
             write!(f, "\n  {:<10}  {name:<width$}  {verdict}", kind(expectation))?;
             match run {
+                Some(run) if !run.cycle().is_empty() => {
+                    write!(f, " in a cycle of {}", counted(run.cycle().len(), "step"))?;
+                }
                 Some(run) => write!(f, " after {}", counted(run.steps().len(), "step"))?,
                 None if *verdict == Verdict::Fails => write!(f, ": no state has it")?,
                 None => {}

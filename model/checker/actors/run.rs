@@ -7,6 +7,7 @@ use std::sync::Arc;
 use stateright::actor::{ActorModel, ActorModelState, Envelope, Id, Network};
 use stateright::{Expectation, Model};
 
+use super::fairness::{DutyOf, duty};
 use super::report::{Error, kind};
 use super::tables::{Action, envelopes};
 use super::{ActorCheck, Checkable, History};
@@ -19,6 +20,8 @@ pub struct Run {
     property: &'static str,
     is_example: bool,
     steps: Vec<String>,
+    /// The number of steps before the cycle, or of all steps.
+    stem: usize,
     story: Arc<Story>,
 }
 
@@ -28,7 +31,8 @@ pub struct Run {
 pub struct Replayed {
     /// The number of steps that were played. The step after them, if there is one, is not possible in this model.
     pub played: usize,
-    /// The `Always` properties that a state violates, and the `Eventually` properties that the run ends without.
+    /// The `Always` properties that a state violates, and the `Eventually` properties that the run ends without, or
+    /// that it avoids in a fair cycle.
     pub violated: Vec<&'static str>,
     /// The `Sometimes` and `Eventually` properties that a state satisfies.
     pub reached: Vec<&'static str>,
@@ -38,6 +42,12 @@ impl Run {
     /// Each step in words. [`ActorCheck::replay`] takes them.
     pub fn steps(&self) -> &[String] {
         &self.steps
+    }
+
+    /// The last steps, if they lead back to where they began. A fair run can repeat them for ever, and so never
+    /// satisfies an `Eventually` property. Empty for all other runs.
+    pub fn cycle(&self) -> &[String] {
+        &self.steps[self.stem..]
     }
 
     /// The explorer's page for this run: one HTML document that needs no server.
@@ -77,6 +87,9 @@ impl fmt::Display for Run {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Story { actors, frames, .. } = &*self.story;
         for (number, frame) in frames.iter().enumerate() {
+            if number == self.stem + 1 {
+                writeln!(f, "  These steps can repeat for ever:")?;
+            }
             writeln!(
                 f,
                 "{number:>4}. {}",
@@ -192,6 +205,14 @@ struct Player<'c, A: Checkable, C, H: History> {
     messages: usize,
     /// The bytes of the texts in the frames.
     told: usize,
+    /// The states before each step, for as long as an `Eventually` property is open.
+    passed: Vec<Passed<A, H>>,
+}
+
+struct Passed<A: Checkable, H> {
+    state: ActorModelState<A, H>,
+    possible: Vec<DutyOf<A>>,
+    done: Option<DutyOf<A>>,
 }
 
 impl<'c, A: Checkable, C, H: History> Player<'c, A, C, H> {
@@ -205,6 +226,7 @@ impl<'c, A: Checkable, C, H: History> Player<'c, A, C, H> {
             flying: BTreeMap::new(),
             messages: 0,
             told: 0,
+            passed: Vec::new(),
         };
         player.show(Frame::default());
         Ok(player)
@@ -223,8 +245,29 @@ impl<'c, A: Checkable, C, H: History> Player<'c, A, C, H> {
             .filter(|state| is_inside(self.check, state))
     }
 
-    fn has_ended(&self) -> bool {
-        self.actions().into_iter().all(|action| self.after(action).is_none())
+    /// The duties that are possible now. A run may end where there is none.
+    fn duties(&self) -> Vec<DutyOf<A>> {
+        let possible = self.actions().into_iter().filter(|it| self.after(it.clone()).is_some());
+        possible.filter_map(duty::<A>).collect()
+    }
+
+    /// The step after which a fair cycle begins that leads to the current state, if there is one.
+    fn cycle(&self) -> Option<usize> {
+        let stem = self.passed.iter().position(|it| it.state == self.state)?;
+        let cycle = &self.passed[stem..];
+        let is_owed = |duty| {
+            cycle.iter().all(|it| it.possible.contains(duty) && it.done.as_ref() != Some(duty))
+        };
+        (!cycle[0].possible.iter().any(is_owed)).then_some(stem)
+    }
+
+    /// Notes the current state and the step that leaves it.
+    fn pass(&mut self, action: &Action<A>) {
+        let mut each = self.check.properties.iter().zip(&self.found);
+        if each.any(|(it, found)| it.expectation == Expectation::Eventually && found.is_none()) {
+            let (possible, done) = (self.duties(), duty::<A>(action.clone()));
+            self.passed.push(Passed { state: self.state.clone(), possible, done });
+        }
     }
 
     /// Takes the first possible step that `is_meant`. Returns false if there is none.
@@ -233,6 +276,7 @@ impl<'c, A: Checkable, C, H: History> Player<'c, A, C, H> {
         let Some((state, action)) = meant.find_map(|it| Some((self.after(it.clone())?, it))) else {
             return false;
         };
+        self.pass(&action);
         let mut frame = Frame { event: words(&self.check.model, &action), ..Frame::default() };
         let actor = match action {
             Action::<A>::Drop(envelope) => {
@@ -305,7 +349,9 @@ impl<'c, A: Checkable, C, H: History> Player<'c, A, C, H> {
     /// True if the run so far violates a property, or is an example of a `Sometimes` property.
     fn shows(&self, place: usize) -> bool {
         match self.check.properties[place].expectation {
-            Expectation::Eventually => self.found[place].is_none() && self.has_ended(),
+            Expectation::Eventually => {
+                self.found[place].is_none() && (self.duties().is_empty() || self.cycle().is_some())
+            }
             Expectation::Always | Expectation::Sometimes => self.found[place].is_some(),
         }
     }
@@ -339,7 +385,9 @@ pub(super) fn confirm<A: Checkable, C, H: History>(
     actions: &[Action<A>],
 ) -> Result<Option<Run>, Error> {
     let (mut player, mut actions) = (Player::new(check)?, actions.iter());
-    while !player.shows(place) {
+    let is_eventually = check.properties[place].expectation == Expectation::Eventually;
+    // To look for a cycle after each step would take quadratic time.
+    while is_eventually && actions.len() > 0 || !player.shows(place) {
         if !actions.next().is_some_and(|action| player.step(|possible| possible == action)) {
             return Ok(None);
         }
@@ -354,6 +402,8 @@ pub(super) fn confirm<A: Checkable, C, H: History>(
         proved: false,
     });
     let is_example = property.expectation == Expectation::Sometimes;
+    let last = player.frames.len() - 1;
+    let stem = is_eventually.then(|| player.cycle()).flatten().unwrap_or(last);
     let mut story = Story {
         system: property.name.to_owned(),
         about: if is_example { "an example" } else { "a counterexample" }.to_owned(),
@@ -364,11 +414,17 @@ pub(super) fn confirm<A: Checkable, C, H: History>(
         frames: player.frames,
         ..Story::default()
     };
-    if property.expectation == Expectation::Eventually {
-        story.violate(property.name, "no step is possible, and it has not happened".to_owned());
+    if is_eventually {
+        let words = match stem + 1 {
+            first if first > last => "no step is possible, and it has not happened".to_owned(),
+            first => {
+                format!("it has not happened, and the steps from {first} on can repeat for ever")
+            }
+        };
+        story.violate(property.name, words);
     }
     let steps = story.frames.iter().skip(1).map(|frame| frame.event.clone()).collect();
-    Ok(Some(Run { property: property.name, is_example, steps, story: Arc::new(story) }))
+    Ok(Some(Run { property: property.name, is_example, steps, stem, story: Arc::new(story) }))
 }
 
 pub(super) fn replay<A: Checkable, C, H: History>(

@@ -1,7 +1,8 @@
 //! Visits the states of a user's model one by one, breadth first.
 //!
 //! One thread computes steps, which are looked up in tables. All threads judge the new states, because the model's
-//! closures take most of the time. States are compared whole, not by fingerprints, and no result depends on timing.
+//! closures take most of the time. States are compared whole, not by fingerprints, and only `max_time` makes a result
+//! depend on timing.
 
 use std::any::Any;
 use std::hash::BuildHasher;
@@ -12,12 +13,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use hashbrown::hash_table::{Entry, HashTable};
-use rustc_hash::FxBuildHasher;
+use indexmap::IndexSet;
+use rustc_hash::{FxBuildHasher, FxHashMap};
 use stateright::Expectation;
 use stateright::actor::ActorModelState;
 
+use super::fairness::{DutyOf, States, duty, without_goal};
 use super::property::{Condition, FactObserver};
-use super::report::{End, Error, Finding, Report};
+use super::report::{End, Error, Finding, LATE, Report};
 use super::run::{self, name, words};
 use super::tables::{Action, Event, Stop, Tables};
 use super::{ActorCheck, Checkable, History};
@@ -108,6 +111,9 @@ struct Search<'c, A: Checkable, C, H: History> {
     expanded: usize,
     watched: Vec<Watched<'c, A, H>>,
     threads: usize,
+    duties: IndexSet<DutyOf<A>, FxBuildHasher>,
+    duty_of: FxHashMap<Event, u32>,
+    deadline: Option<Instant>,
     /// The state that is being expanded or judged, for the report of a panic.
     at: usize,
 }
@@ -147,7 +153,26 @@ impl<'c, A: Checkable, C: Sync, H: History> Search<'c, A, C, H> {
         });
         let (watched, inside) = (watched.collect(), Vec::new());
         let threads = thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        Ok(Search { check, tables, start, rows, inside, expanded: 0, watched, threads, at: 0 })
+        let (duties, duty_of, deadline) =
+            (IndexSet::default(), FxHashMap::default(), check.deadline());
+        Ok(Search {
+            check,
+            tables,
+            start,
+            rows,
+            inside,
+            expanded: 0,
+            watched,
+            threads,
+            duties,
+            duty_of,
+            deadline,
+            at: 0,
+        })
+    }
+
+    fn is_late(&self) -> bool {
+        self.deadline.is_some_and(|it| Instant::now() >= it)
     }
 
     fn bytes(&self) -> usize {
@@ -180,6 +205,7 @@ impl<'c, A: Checkable, C: Sync, H: History> Search<'c, A, C, H> {
             while self.expanded < layer_end
                 && self.rows.len() < self.inside.len() + BATCH
                 && !self.is_full()
+                && !self.is_late()
             {
                 self.at = self.expanded;
                 match self.expand(&mut row, &mut next) {
@@ -226,7 +252,7 @@ impl<'c, A: Checkable, C: Sync, H: History> Search<'c, A, C, H> {
                 name(&self.check.model, actor.into())
             )))
         } else {
-            None
+            self.is_late().then_some(End::Time)
         }
     }
 
@@ -281,15 +307,11 @@ impl<'c, A: Checkable, C: Sync, H: History> Search<'c, A, C, H> {
         all
     }
 
-    /// The actions that lead from the start to a state, by way of `parent`.
-    fn actions(
-        &mut self,
-        mut state: usize,
-        parent: impl Fn(&Rows, usize) -> u32,
-    ) -> Vec<Action<A>> {
+    /// The actions that lead from the start to a state.
+    fn actions(&mut self, mut state: usize) -> Vec<Action<A>> {
         let mut actions = Vec::new();
         while state != 0 {
-            let before = parent(&self.rows, state) as usize;
+            let before = self.rows.parents[state] as usize;
             let step = self.successors(before).into_iter().find(|(_, next)| *next == state);
             actions.extend(step.map(|(event, _)| self.tables.action(event)));
             state = before;
@@ -301,7 +323,7 @@ impl<'c, A: Checkable, C: Sync, H: History> Search<'c, A, C, H> {
     /// The run to the state that is being looked at, and the step that is being tried there.
     fn steps_so_far(&mut self) -> Vec<String> {
         let last = self.tables.trying.map(|event| self.tables.action(event));
-        let actions = self.actions(self.at, |rows, state| rows.parents[state]);
+        let actions = self.actions(self.at);
         actions.into_iter().chain(last).map(|action| words(&self.check.model, &action)).collect()
     }
 
@@ -313,7 +335,7 @@ impl<'c, A: Checkable, C: Sync, H: History> Search<'c, A, C, H> {
                 Err(finding) => return Ok(finding),
             }
         } else if let Some(state) = found {
-            self.actions(state, |rows, state| rows.parents[state])
+            self.actions(state)
         } else {
             return Ok(Finding::None { has_judged: has_judged || facts.is_none() });
         };
@@ -321,51 +343,45 @@ impl<'c, A: Checkable, C: Sync, H: History> Search<'c, A, C, H> {
         run.map(Finding::Run).ok_or_else(|| run::not_repeated(self.check, &actions))
     }
 
-    /// Returns a shortest run that ends without ever satisfying an `Eventually` property, or else what is known.
+    /// The number of the duty that an event does, or 0.
+    fn duty(&mut self, event: Event) -> u32 {
+        *self.duty_of.entry(event).or_insert_with(|| {
+            duty::<A>(self.tables.action(event))
+                .map_or(0, |it| self.duties.insert_full(it).0 as u32 + 1)
+        })
+    }
+
+    /// Returns a run that never satisfies an `Eventually` property, or else what is known.
     fn without_goal(&mut self, place: usize) -> Result<Vec<Action<A>>, Finding> {
         let satisfied = std::mem::take(&mut self.watched[place].satisfied);
-        let (mut parents, mut entries) = (vec![0; self.rows.len()], vec![0u32; self.rows.len()]);
-        let mut reached: Vec<u32> = (!satisfied[0]).then_some(0).into_iter().collect();
-        let mut next = 0;
-        while let Some(state) = reached.get(next).map(|state| *state as usize) {
-            next += 1;
-            if state >= self.expanded {
-                continue;
-            }
-            let successors = self.successors(state);
-            if successors.is_empty() {
-                return Ok(self.actions(state, |_, state| parents[state]));
-            }
-            for (_, after) in successors.into_iter().filter(|(_, after)| !satisfied[*after]) {
-                entries[after] += 1;
-                if entries[after] == 1 && after != 0 {
-                    parents[after] = state as u32;
-                    reached.push(after as u32);
-                }
-            }
+        // A search that has used up its time still gets a small graph.
+        self.deadline = self.deadline.map(|it| it.max(Instant::now() + self.check.most_time / 8));
+        let steps = without_goal(self, &satisfied).map_err(Finding::Unknown)?;
+        let (mut actions, mut state) = (Vec::new(), 0);
+        for (duty, after) in steps.ok_or(Finding::Always)? {
+            let mut all = self.successors(state).into_iter();
+            let step = all.find(|(event, next)| *next == after && self.duty(*event) == duty);
+            actions.extend(step.map(|(event, _)| self.tables.action(event)));
+            state = after;
         }
-        if reached.iter().any(|state| *state as usize >= self.expanded) {
-            return Err(Finding::Unknown("some runs were cut off before they satisfied it"));
+        Ok(actions)
+    }
+}
+
+impl<A: Checkable, C: Sync, H: History> States for Search<'_, A, C, H> {
+    fn steps(&mut self, state: usize) -> Option<Vec<(u32, usize)>> {
+        let all = (state < self.expanded).then(|| self.successors(state))?;
+        Some(all.into_iter().map(|(event, after)| (self.duty(event), after)).collect())
+    }
+
+    fn limit(&self, bytes: usize) -> Option<&'static str> {
+        if self.is_late() {
+            return Some(LATE);
         }
-        // Removes states that nothing leads to. What remains lies on a cycle, or behind one.
-        let mut free: Vec<usize> =
-            (!satisfied[0] && entries[0] == 0).then_some(0).into_iter().collect();
-        let mut left = reached.len();
-        while let Some(state) = free.pop() {
-            left -= 1;
-            for (_, after) in
-                self.successors(state).into_iter().filter(|(_, after)| !satisfied[*after])
-            {
-                entries[after] -= 1;
-                free.extend((entries[after] == 0).then_some(after));
-            }
-        }
-        Err(match left {
-            0 => Finding::Always,
-            _ => Finding::Unknown(
-                "no run ends without it, but a run can go round in a cycle without it, and fairness is not modelled",
-            ),
-        })
+        // A search that has filled its memory still gets a small graph, which has the shortest runs.
+        let room =
+            self.check.most_bytes.saturating_sub(self.bytes()).max(self.check.most_bytes / 8);
+        (bytes > room).then_some("the search for a cycle reached the memory limit")
     }
 }
 

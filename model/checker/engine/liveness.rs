@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use indexmap::IndexSet;
+use indexmap::{IndexMap, IndexSet};
 use petgraph::algo::kosaraju_scc;
 use petgraph::graph::{DiGraph, NodeIndex};
 use rustc_hash::FxBuildHasher;
@@ -168,16 +168,18 @@ impl Graph {
             .map(|states| Trap { states })
     }
 
+    /// The fair actions that are possible in a state.
+    fn duties(&self, state: u32) -> BTreeSet<Action> {
+        let actions = self.edges[state as usize].iter().map(|(action, _)| *action);
+        actions.filter(|action| self.fair[*action as usize]).collect()
+    }
+
     fn allows_fair_run(&self, part: &[u32]) -> bool {
         let inside = |state: &u32| part.binary_search(state).is_ok();
-        let possible = |state: &u32| -> BTreeSet<Action> {
-            let actions = self.edges[*state as usize].iter().map(|(action, _)| *action);
-            actions.filter(|action| self.fair[*action as usize]).collect()
-        };
         // The fair actions that are possible in every state of this part.
-        let mut owed = possible(&part[0]);
+        let mut owed = self.duties(part[0]);
         for state in part.iter().skip(1) {
-            let here = possible(state);
+            let here = self.duties(*state);
             owed.retain(|action| here.contains(action));
         }
         for state in part {
@@ -188,6 +190,65 @@ impl Graph {
             }
         }
         owed.is_empty()
+    }
+}
+
+impl Trap {
+    /// The edges from a state that stay in the trap.
+    fn edges(&self, graph: &Graph, from: u32) -> impl Iterator<Item = (Action, u32)> {
+        let all = graph.edges[from as usize].iter().copied();
+        all.filter(|(_, to)| self.states.binary_search(to).is_ok())
+    }
+
+    /// A cycle from the first state that a fair run may repeat for ever: each fair action is taken on the way, or is
+    /// impossible somewhere.
+    pub fn cycle(&self, graph: &Graph) -> Vec<(Action, u32)> {
+        let (start, mut cycle) = (self.states[0], Vec::new());
+        let mut owed = graph.duties(start);
+        loop {
+            let at = cycle.last().map_or(start, |(_, state)| *state);
+            if owed.is_empty() && at == start && !cycle.is_empty() {
+                return cycle;
+            }
+            let pays = |(action, to): (Action, u32)| match owed.is_empty() {
+                true => to == start,
+                false => owed.contains(&action) || !owed.is_subset(&graph.duties(to)),
+            };
+            let Some(path) = self.path(graph, at, pays) else { return cycle };
+            for (action, to) in &path {
+                let there = graph.duties(*to);
+                owed.retain(|it| it != action && there.contains(it));
+            }
+            cycle.extend(path);
+        }
+    }
+
+    /// A shortest path within the trap whose last edge `is_wanted`.
+    fn path(
+        &self,
+        graph: &Graph,
+        from: u32,
+        is_wanted: impl Fn((Action, u32)) -> bool,
+    ) -> Option<Vec<(Action, u32)>> {
+        // Each state, with the place of the state before it, and the action from there.
+        let mut found = IndexMap::<_, _, FxBuildHasher>::from_iter([(from, (0, 0))]);
+        for place in 0.. {
+            let state = *found.get_index(place)?.0;
+            for (action, to) in self.edges(graph, state) {
+                if is_wanted((action, to)) {
+                    let (mut path, mut place) = (vec![(action, to)], place);
+                    while place > 0 {
+                        let (state, (before, action)) = found.get_index(place)?;
+                        path.push((*action, *state));
+                        place = *before;
+                    }
+                    path.reverse();
+                    return Some(path);
+                }
+                found.entry(to).or_insert((place, action));
+            }
+        }
+        None
     }
 }
 
@@ -252,5 +313,7 @@ mod tests {
         let edges: &[&[(Action, u32)]] =
             &[&[(1, 1), (1, 2), (2, 3), (3, 3)], &[(1, 0), (2, 3)], &[(1, 0), (3, 3)], &[]];
         assert_eq!(trap(edges, &[3]), Some(vec![0, 1, 2]));
+        let graph = graph(edges, &[3]);
+        assert_eq!(graph.trap().unwrap().cycle(&graph), [(1, 1), (1, 0), (1, 2), (1, 0)]);
     }
 }

@@ -12,6 +12,7 @@ use std::hash::{BuildHasher, Hash};
 use std::iter::successors;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::time::Instant;
 
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use stateright::actor::{Actor, Command, Id, Out};
@@ -126,6 +127,7 @@ pub struct Universe<A: Actor> {
     /// The memory that the tables take, and the most that they and a search may take.
     scale: Scale,
     most_bytes: usize,
+    deadline: Option<Instant>,
     failure: Option<UniverseError>,
 }
 
@@ -156,6 +158,7 @@ impl<A: CheckableActor> Universe<A> {
             within: None,
             scale: Scale::default(),
             most_bytes: usize::MAX,
+            deadline: None,
             failure: None,
         };
         for actor in 0..universe.actors.len() {
@@ -168,9 +171,14 @@ impl<A: CheckableActor> Universe<A> {
         Ok(universe)
     }
 
-    /// Sets a boundary for later steps, and a limit for the memory of later searches on diagrams.
-    pub fn bound(&mut self, within: Option<Within<A>>, most_bytes: usize) {
-        (self.within, self.most_bytes) = (within, most_bytes);
+    /// Sets a boundary for later steps, and limits for the memory and the time of later searches on diagrams.
+    pub fn bound(
+        &mut self,
+        within: Option<Within<A>>,
+        most_bytes: usize,
+        deadline: Option<Instant>,
+    ) {
+        (self.within, self.most_bytes, self.deadline) = (within, most_bytes, deadline);
     }
 
     /// True if a search may go on that takes this much memory of its own. Otherwise [`Universe::healthy`] says why not.
@@ -179,6 +187,9 @@ impl<A: CheckableActor> Universe<A> {
             let cores = self.tables.iter().map(|table| table.cores.len()).enumerate();
             let (actor, cores) = cores.max_by_key(|(_, cores)| *cores).unwrap_or_default();
             self.fail::<()>(UniverseError::Full { actor, cores, messages: self.messages.len() });
+        }
+        if self.deadline.is_some_and(|it| Instant::now() >= it) {
+            self.fail::<()>(UniverseError::Late);
         }
         if self.scale.is_crowded && self.most_bytes < usize::MAX {
             let (actor, what) = ("the system".to_owned(), "values with the same hash");
@@ -397,6 +408,18 @@ impl<A: CheckableActor> Universe<A> {
         }
         let reaction = self.react(actor, stimulus, before.state);
         reaction.map_or_else(Vec::new, |reaction| self.perform(actor, before, &reaction))
+    }
+
+    /// The numbers of the timers that a step starts or restarts. The step must have been taken.
+    #[cfg(any(feature = "full", feature = "page"))]
+    pub fn timers_started(&self, actor: usize, core: CoreId, stimulus: Stimulus) -> Vec<u32> {
+        let table = &self.tables[actor];
+        let LocalState { state, storage, .. } = table.cores[core as usize];
+        let key = (stimulus, if stimulus == Stimulus::Recover { storage } else { state });
+        let effects = table.reactions.get(&key).into_iter().flatten().flat_map(|it| &it.effects);
+        effects
+            .filter_map(|it| if let Effect::Set(timer) = it { Some(*timer) } else { None })
+            .collect()
     }
 
     fn start(&mut self, actor: usize, before: LocalState) -> Vec<Outcome> {
@@ -733,6 +756,8 @@ impl Faults {
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum UniverseError {
+    #[error("the search reached the limit of time")]
+    Late,
     #[error("{actor} is not deterministic: the same {input} led to two different outcomes")]
     NotDeterministic {
         actor: String,
