@@ -100,6 +100,8 @@ mod tcp;
 #[path = "../tests/library/mod.rs"]
 mod tests;
 mod text;
+#[cfg(any(feature = "operator", feature = "check"))]
+mod web;
 
 #[cfg(not(target_family = "wasm"))]
 pub use self::{

@@ -54,6 +54,8 @@ pub enum Report {
     Clocks(Clocks),
     /// Precedes [`Report::Noticed`] if there are any. Clients before 0.1.3 drop it.
     Concerns(Concerns),
+    /// Precedes [`Report::Noticed`] of a leader that has done any. Clients before 0.1.3 drop it.
+    Work(Work),
 }
 
 /// The versions of a leader's state machine.
@@ -172,6 +174,27 @@ pub struct Noticed {
     /// Travels in a report of its own.
     #[serde(skip)]
     pub(crate) concerns: Concerns,
+    /// Travels in a report of its own.
+    #[serde(skip)]
+    pub(crate) work: Work,
+}
+
+/// What a leader has done as the primary since its start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Work {
+    pub reads: u64,
+    pub commits: u64,
+    /// The time from proposal to answer of all commits together, in microseconds.
+    pub commit_us: u64,
+}
+
+impl Noticed {
+    /// The reports that carry all of it.
+    pub(crate) fn reports(self) -> impl Iterator<Item = Report> {
+        let concerns = (self.concerns != Concerns::default()).then(|| self.concerns.clone());
+        let work = (self.work != Work::default()).then_some(Report::Work(self.work));
+        concerns.map(Report::Concerns).into_iter().chain(work).chain([Report::Noticed(self)])
+    }
 }
 
 /// What is amiss with a leader's state or its time.

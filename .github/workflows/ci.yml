@@ -36,3 +36,27 @@ jobs:
       - run: cargo build --locked --release
       - run: .ci/smoke target/release/synod.exe
       - run: target/release/synod.exe prove
+
+  # The explorer without a server. The repository's settings must name GitHub Actions as the source of its pages.
+  pages:
+    if: github.event_name == 'push' && github.ref == 'refs/heads/main'
+    needs: linux
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    concurrency: pages
+    permissions:
+      contents: read
+      pages: write
+      id-token: write
+    environment:
+      name: github-pages
+      url: ${{ steps.publish.outputs.page_url }}
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup update stable
+      - run: .ci/page site
+      - uses: actions/upload-pages-artifact@v3
+        with:
+          path: site
+      - id: publish
+        uses: actions/deploy-pages@v4

@@ -9,6 +9,7 @@
 //! | --- | --- |
 //! | this file | a place in a run, and the replay of saved runs |
 //! | `questions` | questions and answers; the catalogue of systems, faults and the proof |
+//! | `live` | the living cluster of the first page |
 //! | `code` | the code that stands for a step in a link |
 //! | `position` | a position in a run, with the possible next steps |
 //! | `search`, `aim` | searches from a position, and what the page may search for |
@@ -20,6 +21,8 @@ pub mod aim;
 mod code;
 #[cfg(feature = "full")]
 mod countermodel;
+#[cfg(any(feature = "full", feature = "page"))]
+pub mod live;
 mod picture;
 mod position;
 #[cfg(any(feature = "full", feature = "page"))]
@@ -36,7 +39,7 @@ use super::paxos::error::CheckError;
 use super::paxos::mutants::{Mutant, SOUND, mutant, mutants};
 use super::paxos::properties::Kind;
 use super::paxos::system::System;
-use super::paxos::systems::system;
+use super::paxos::systems::{LIVE, system};
 
 /// A place in a run of a system, which stands for the state that the run has reached there.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,9 +61,7 @@ pub enum ExploreError {
     #[error("there is no {0} named '{1}': the link is of another version, or was changed")]
     Unknown(&'static str, String),
     /// The system has too many states for a search.
-    #[error(
-        "the states of '{0}' are too many to be searched; `synod check {0}` walks through it at random"
-    )]
+    #[error("the states of '{0}' are too many to be searched")]
     TooLarge(&'static str),
     /// The check that would answer the question could not be run.
     #[error(transparent)]
@@ -97,7 +98,9 @@ impl Place {
     }
 
     fn system(&self) -> Result<&'static System, ExploreError> {
-        system(&self.system).ok_or_else(|| ExploreError::Unknown("system", self.system.clone()))
+        let live = (self.system == LIVE.name).then_some(&LIVE);
+        live.or_else(|| system(&self.system))
+            .ok_or_else(|| ExploreError::Unknown("system", self.system.clone()))
     }
 
     fn fault(&self) -> Result<&'static Mutant, ExploreError> {

@@ -3,12 +3,10 @@
 
 use std::ops::Range;
 
-use crate::model::checker::engine::replay::Replayed;
 use crate::model::checker::story::{Cell, Picture};
 use crate::model::paxos::findings::Choice;
 use crate::paxos::{
-    Ballot, Decree, Instance, Node, Outcome, Record, Role, Rulebook, Settled, State, Storage, Vote,
-    leader,
+    Ballot, Decree, Instance, Outcome, Record, Role, Settled, State, Storage, Vote, leader,
 };
 
 impl Cell {
@@ -28,11 +26,11 @@ fn cell(instance: Instance, ballot: Option<Ballot>, decree: &Decree) -> Cell {
 }
 
 impl Picture {
-    pub fn of<R: Rulebook>(role: &Role, actor: &Replayed<Node<R>>) -> Self {
-        match (&actor.state, role) {
+    pub fn of(role: &Role, state: Option<&State>, storage: Option<&Storage>) -> Self {
+        match (state, role) {
             (Some(state), _) => Self::of_state(state, &(Instance(0)..Instance(u64::MAX))),
             (None, Role::Leader(_)) => Self::no_leader(),
-            (None, Role::Acceptor(_)) => match actor.storage() {
+            (None, Role::Acceptor(_)) => match storage {
                 Some(disk) => Self::of_disk(disk),
                 None => Self::no_acceptor(),
             },

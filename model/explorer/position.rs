@@ -4,10 +4,12 @@
 //! states. If the protocol has changed since a link was made, the run stops at the first step of the link that is
 //! no longer possible.
 
+use rustc_hash::FxHashMap;
+
 use super::code::Spelling;
 use super::{ExploreError, Place};
 use crate::model::checker::engine::run::{LocalConfiguration, Run, RunStep, cut, starts, stimuli};
-use crate::model::checker::engine::universe::{Event, Outcome, Universe};
+use crate::model::checker::engine::universe::{Event, Outcome, Stimulus, Universe};
 use crate::model::paxos::error::CheckError;
 use crate::model::paxos::mutants::Mutant;
 use crate::model::paxos::system::System;
@@ -22,7 +24,8 @@ pub(super) struct Position {
     pub codes: Vec<String>,
     /// The number of steps that were left out: the first impossible step of the link, and all steps after it.
     pub left: usize,
-    state: Vec<LocalConfiguration>,
+    pub state: Vec<LocalConfiguration>,
+    whole_codes: FxHashMap<(usize, Stimulus), String>,
 }
 
 pub(super) struct Possible {
@@ -62,6 +65,7 @@ impl Position {
             codes: Vec::new(),
             left: 0,
             state: Vec::new(),
+            whole_codes: FxHashMap::default(),
         };
         for actor in 0..actors {
             let whole =
@@ -113,9 +117,25 @@ impl Position {
         let is_meant = |Possible { code: current, step, event, .. }: &Possible| {
             current == code || Spelling::First.code(step.actor, event, step.cut) == code
         };
-        let Some(next) = self.possible().into_iter().find(is_meant) else { return false };
+        // Most steps are whole, and then only one stimulus has to be tried.
+        let whole = self.whole_step(code).map(|(actor, it)| self.possible_by(actor, it));
+        let next = whole.into_iter().flatten().find(is_meant);
+        let Some(next) = next.or_else(|| self.possible().into_iter().find(is_meant)) else {
+            return false;
+        };
         self.take(next);
         true
+    }
+
+    /// The actor and the stimulus of the step with this code, if no crash cuts it.
+    fn whole_step(&mut self, code: &str) -> Option<(usize, Stimulus)> {
+        let Position { universe, state, whole_codes, .. } = self;
+        let of =
+            |actor| stimuli(universe, state.iter(), actor).into_iter().map(move |it| (actor, it));
+        (0..state.len()).flat_map(of).find(|&(actor, it)| {
+            let spell = || Spelling::Current.code(actor, &universe.describe(actor, it), None);
+            whole_codes.entry((actor, it)).or_insert_with(spell) == code
+        })
     }
 
     fn take(&mut self, next: Possible) {
@@ -132,30 +152,30 @@ impl Position {
     }
 
     pub fn possible(&mut self) -> Vec<Possible> {
-        let (mut all, now) = (Vec::new(), self.state.clone());
+        let of = |actor| {
+            stimuli(&self.universe, self.state.iter(), actor).into_iter().map(move |it| (actor, it))
+        };
+        let all: Vec<_> = (0..self.state.len()).flat_map(of).collect();
+        all.into_iter().flat_map(|(actor, it)| self.possible_by(actor, it)).collect()
+    }
+
+    /// The steps that a stimulus may cause: the whole one, and those that a crash cuts.
+    fn possible_by(&mut self, actor: usize, stimulus: Stimulus) -> Vec<Possible> {
+        let Some(own) = self.state.get(actor).cloned() else { return Vec::new() };
         let (before, budget) = (self.crashes(), self.universe.crash_budget());
-        for (actor, own) in now.iter().enumerate() {
-            for stimulus in stimuli(&self.universe, now.iter(), actor) {
-                let outcomes = self.universe.outcomes(actor, own.core, stimulus);
-                let all_outcomes = outcomes.len();
-                for (place, outcome) in outcomes.into_iter().enumerate() {
-                    let of_own = |core| u32::from(self.universe.crashes(actor, core));
-                    if before + of_own(outcome.core) - of_own(own.core) > u32::from(budget) {
-                        continue;
-                    }
-                    let after = own.follow(&mut self.universe, outcome.core, outcome.sent);
-                    let cut = cut(place, all_outcomes);
-                    let event = self.universe.describe(actor, stimulus);
-                    let (step, matters) = (RunStep { actor, stimulus, cut }, after != *own);
-                    all.push(Possible {
-                        code: Spelling::Current.code(actor, &event, cut),
-                        step,
-                        event,
-                        matters,
-                        after,
-                    });
-                }
+        let outcomes = self.universe.outcomes(actor, own.core, stimulus);
+        let mut all = Vec::new();
+        for (place, outcome) in outcomes.iter().enumerate() {
+            let of_own = |core| u32::from(self.universe.crashes(actor, core));
+            if before + of_own(outcome.core) - of_own(own.core) > u32::from(budget) {
+                continue;
             }
+            let after = own.follow(&mut self.universe, outcome.core, outcome.sent);
+            let (cut, event) =
+                (cut(place, outcomes.len()), self.universe.describe(actor, stimulus));
+            let (step, matters) = (RunStep { actor, stimulus, cut }, after != own);
+            let code = Spelling::Current.code(actor, &event, cut);
+            all.push(Possible { code, step, event, matters, after });
         }
         all
     }

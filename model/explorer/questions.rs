@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::aim::Aim;
+use super::live::{Film, Visit};
 use super::position::Position;
 use super::search::Found;
 use super::{ExploreError, Place};
@@ -35,6 +36,8 @@ pub enum Question {
         /// What the search looks for.
         aim: Aim,
     },
+    /// The question: what does the living cluster do in this span of time?
+    Live(Visit),
 }
 
 /// An answer to a question of the explorer's page.
@@ -48,6 +51,8 @@ pub enum Answer {
     Story(Story),
     /// The result of a search.
     Found(Found),
+    /// A span of the living cluster's time.
+    Film(Film),
 }
 
 impl Place {
@@ -75,6 +80,7 @@ pub fn answer(question: &Question) -> Result<Answer, ExploreError> {
         Question::Catalogue => Answer::Catalogue(Catalogue::new()),
         Question::Story { at, refinement } => Answer::Story(at.story(*refinement)?),
         Question::Search { at, aim } => Answer::Found(at.search(aim)?),
+        Question::Live(visit) => Answer::Film(visit.film()?),
     })
 }
 

@@ -44,6 +44,8 @@ impl Story {
             });
             let explained = explains.judge(replay, actor).found().unwrap_or_default();
             let nodes = universe.actors().iter().zip(&replay.actors);
+            let pictures =
+                nodes.map(|(node, it)| Picture::of(node.role(), it.state.as_ref(), it.storage()));
             let code = frames.len().checked_sub(1).and_then(|step| codes.get(in_start + step));
             frames.push(Frame {
                 at: None,
@@ -58,7 +60,7 @@ impl Story {
                 saved,
                 sent: messages(&replay.sent, before),
                 gone: Vec::new(),
-                actors: nodes.map(|(node, actor)| Picture::of(node.role(), actor)).collect(),
+                actors: pictures.collect(),
                 chosen: chosen(members, explains.facts()).iter().map(Cell::of_choice).collect(),
                 verdicts: verdicts.collect(),
                 explained: explained.lines().map(str::to_owned).collect(),

@@ -1,6 +1,6 @@
-//! Serves the metrics of a member over HTTP, as OpenMetrics text.
+//! Serves the metrics of a member over HTTP, as OpenMetrics text, and the page that shows its cluster.
 //!
-//! HTTP is spoken by hand: there is one path and no body, and [`tcp`] bounds the connections, which `tiny_http` cannot.
+//! HTTP is spoken by hand: no request has a body, and [`tcp`] bounds the connections, which `tiny_http` cannot.
 //! `hyper` could, but would add several crates to the operator's program.
 
 use std::net::SocketAddr;
@@ -16,6 +16,8 @@ use prometheus_client::registry::Registry;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
+use super::dashboard::Dashboard;
+use crate::config::ClusterConfig;
 use crate::host::telemetry::meter::{Histogram, Reading};
 use crate::member::Member;
 use crate::member::run::Probe;
@@ -23,6 +25,7 @@ use crate::status::{LeaderStatus, RoleStatus};
 use crate::system::files::free_bytes;
 use crate::system::process::resident_bytes;
 use crate::tcp::{self, Seat};
+use crate::web;
 
 /// Connections must not take the file descriptors that the journal needs.
 const CONNECTIONS: (usize, &str) =
@@ -30,13 +33,18 @@ const CONNECTIONS: (usize, &str) =
 const TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_REQUEST: u64 = 16 * 1024;
 
+const OK: &str = "200 OK";
+/// The page may load nothing from elsewhere.
+const HEADERS: &str = "Content-Security-Policy: default-src 'self'; img-src data:\r\nX-Content-Type-Options: nosniff\r\n\
+                       Cache-Control: no-store\r\nConnection: close";
+
 pub(super) fn serve(
     address: SocketAddr,
-    cluster: &str,
+    config: &ClusterConfig,
     member: &Member,
     data: PathBuf,
 ) -> io::Result<SocketAddr> {
-    let labels = [("cluster", cluster), ("member", member.name())];
+    let labels = [("cluster", &*config.cluster), ("member", member.name())];
     let mut registry = Registry::with_prefix_and_labels(
         "synod",
         labels.into_iter().map(|(name, it)| (name.into(), it.to_owned().into())),
@@ -44,36 +52,47 @@ pub(super) fn serve(
     let roles =
         member.roles().iter().map(|role| (role.kind.name(), role.running.probe())).collect();
     registry.register_collector(Box::new(Metrics { roles, data }));
-    let registry = Arc::new(registry);
+    let served = Arc::new((registry, Dashboard::start(config.clone(), member.name().to_owned())?));
     tcp::serve(address, CONNECTIONS, move |stream, seat| {
-        let answered = answer(stream, seat, Arc::clone(&registry));
+        let answered = answer(stream, seat, Arc::clone(&served));
         async { tokio::time::timeout(TIMEOUT, answered).await? }
     })
     .map(|server| server.address)
 }
 
-async fn answer(mut stream: TcpStream, seat: Seat, registry: Arc<Registry>) -> io::Result<()> {
-    let (mut lines, mut body) =
-        (BufReader::new((&mut stream).take(MAX_REQUEST)).lines(), String::new());
+async fn answer(
+    mut stream: TcpStream,
+    seat: Seat,
+    served: Arc<(Registry, Dashboard)>,
+) -> io::Result<()> {
+    let mut lines = BufReader::new((&mut stream).take(MAX_REQUEST)).lines();
     let request = lines.next_line().await?.unwrap_or_default();
     while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
     seat.keep();
     let mut words = request.split([' ', '?']);
     let (method, path) = (words.next(), words.next());
-    let (status, kind) = if let (Some("GET" | "HEAD"), Some("/metrics")) = (method, path) {
-        text::encode(&mut body, &registry).map_err(io::Error::other)?;
-        ("200 OK", "application/openmetrics-text; version=1.0.0; charset=utf-8")
-    } else {
-        body.push_str("Only GET /metrics is served here.\n");
-        ("404 Not Found", "text/plain")
+    let (registry, dashboard) = &*served;
+    let (status, kind, body) = match path.filter(|_| matches!(method, Some("GET" | "HEAD"))) {
+        Some("/metrics") => {
+            let mut body = String::new();
+            text::encode(&mut body, registry).map_err(io::Error::other)?;
+            (OK, "application/openmetrics-text; version=1.0.0", body)
+        }
+        Some("/") => (OK, "text/html", web::DASHBOARD.to_owned()),
+        Some("/page.css") => (OK, "text/css", web::STYLE.to_owned()),
+        Some("/page.js") => (OK, "text/javascript", [web::SCRIPT, web::DASHBOARD_SCRIPT].concat()),
+        Some("/page.json") => (OK, "application/json", dashboard.json()),
+        _ => (
+            "404 Not Found",
+            "text/plain",
+            "Only GET / and GET /metrics are served here.\n".to_owned(),
+        ),
     };
     let head = format!(
-        "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\nConnection: close",
+        "HTTP/1.1 {status}\r\nContent-Type: {kind}; charset=utf-8\r\nContent-Length: {}\r\n{HEADERS}",
         body.len()
     );
-    if method == Some("HEAD") {
-        body.clear();
-    }
+    let body = if method == Some("HEAD") { "" } else { &body };
     stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await
 }
 

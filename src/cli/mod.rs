@@ -3,8 +3,10 @@
 mod auth;
 pub(crate) mod bytes;
 pub(crate) mod config;
+mod dashboard;
 mod demo;
 mod gateway;
+mod help;
 mod init;
 mod inspect;
 mod kv;
@@ -16,6 +18,7 @@ mod member;
 mod metrics;
 mod node;
 pub(crate) mod output;
+mod rates;
 mod recover;
 mod snapshot;
 mod status;
@@ -34,13 +37,14 @@ use output::{EXIT_CODES, Exit, Verdict, fail, fail_by};
 use crate::model::commands;
 use crate::system::require_unix;
 
-/// A replicated log with Multi-Paxos. The code that runs is also the code that is model-checked.
+/// A replicated log with Multi-Paxos, whose model-checked code is the code that runs.
 #[derive(Debug, Parser)]
 #[command(version, propagate_version = true, after_help = "Logs: SYNOD_LOG=debug synod demo")]
 struct Cli {
-    /// The log level: off, error, warn, info, debug or trace. The default is the level in SYNOD_LOG. If SYNOD_LOG is
-    /// not set, the default is info for `synod node`, off for `synod simulate` and `synod explore`, and warn for all
-    /// other commands.
+    /// off, error, warn, info, debug or trace.
+    ///
+    /// The default is the level in SYNOD_LOG. Without it, the default is info for `synod node`, off for
+    /// `synod simulate` and `synod explore`, and warn for all other commands.
     #[arg(long, global = true, value_name = "LEVEL")]
     log: Option<String>,
     /// The format of the log.
@@ -95,7 +99,7 @@ impl Command {
 /// The definition of the whole command line. Each help text ends with the exit codes, and the values of options may be
 /// negative numbers.
 pub(crate) fn command() -> clap::Command {
-    complete(Cli::command())
+    complete(help::grouped(Cli::command()))
 }
 
 fn complete(command: clap::Command) -> clap::Command {
@@ -180,7 +184,7 @@ struct ManpagesArgs {
 
 fn write_manpages(ManpagesArgs { folder }: &ManpagesArgs) -> Exit {
     let written =
-        std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(command(), folder));
+        std::fs::create_dir_all(folder).and_then(|()| help::write_manpages(command(), folder));
     written.map(|()| Verdict::Holds).map_err(|error| {
         fail(format_args!("cannot write into {}: {error}", folder.display()), Verdict::NotDone)
     })

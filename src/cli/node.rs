@@ -64,7 +64,8 @@ pub(super) struct Args {
     /// results. The folder keeps the last eight runs, with at most 256 MiB for each run of a role.
     #[arg(long, value_name = "FOLDER")]
     record: Option<PathBuf>,
-    /// Serve metrics for Prometheus at this address, under /metrics. A port alone is on 127.0.0.1.
+    /// Serve metrics for Prometheus at this address, under /metrics, and a page that shows the cluster under /. A port
+    /// alone is on 127.0.0.1.
     #[arg(long, value_name = "ADDRESS", value_parser = listen_at)]
     metrics: Option<std::net::SocketAddr>,
     /// For experiments: read commands from the standard input. The command `n2 100` drops all messages from member n2
@@ -145,11 +146,12 @@ pub(super) fn run(args: &Args) -> Exit {
     })?;
     member.roles().iter().for_each(|role| introduce(&args.name, role));
     if let (Some(at), Ok(own)) = (args.metrics, config.member(&args.name)) {
-        let served = metrics::serve(at, &config.cluster, &member, base.join(&own.data));
+        let served = metrics::serve(at, &config, &member, base.join(&own.data));
         let at = served.map_err(|error| {
             fail(format_args!("cannot serve metrics at {at}: {error}"), Verdict::Fails)
         })?;
         announce(format_args!("{}: metrics at http://{at}/metrics", args.name));
+        announce(format_args!("{}: the cluster is shown at http://{at}/", args.name));
     }
     Ok(wait(&signals, member))
 }

@@ -1,7 +1,7 @@
 //! `synod status`: shows the health of a running cluster, and the state of each member.
 
 use std::io::{self, IsTerminal};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Parser;
 use serde::Serialize;
@@ -9,9 +9,10 @@ use serde_json::Value;
 
 use super::config::ConfigFile;
 use super::output::{Exit, Verdict, fail, fail_by, grouped, is_lost, json, say, table, warn};
+use super::rates::{RateMeter, Rates};
 use super::table::{columns, wrap};
 use crate::client::census::MemberList;
-use crate::client::health::{Health, State};
+use crate::client::health::{Finding, Health, State};
 use crate::client::status_client::{Endpoint, Found, Place, StatusClient, StatusError};
 use crate::config::ClusterConfig;
 use crate::membership::names::Names;
@@ -34,7 +35,8 @@ pub(super) struct Args {
     /// Wait at most this many seconds for answers.
     #[arg(long, default_value_t = 1.0, value_parser = super::config::seconds)]
     timeout: f64,
-    /// Show the status again after every SECONDS seconds, until interrupted.
+    /// Show the status again after every SECONDS seconds, until interrupted, with rates. On a terminal it has colours,
+    /// unless NO_COLOR is set.
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2",
         value_parser = super::config::seconds)]
     watch: Option<f64>,
@@ -49,6 +51,9 @@ struct Json<'a> {
     #[serde(flatten)]
     health: &'a Health,
     members: Vec<Row<'a>>,
+    /// Only with `--watch`, from the second line on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rates: Option<Rates>,
 }
 
 #[derive(Serialize)]
@@ -68,26 +73,28 @@ struct Row<'a> {
 pub(super) fn run(args: &Args) -> Exit {
     let file = args.file.read_for_client().map_err(fail_by(Verdict::BadUse))?;
     let mut config = file.clone();
-    let within = Duration::from_secs_f64(args.timeout);
+    let (within, mut meter) = (Duration::from_secs_f64(args.timeout), RateMeter::default());
     loop {
         config = config.current();
         let status_client = StatusClient::new(&config).map_err(StatusError::from);
         let status_client = status_client.map_err(fail_by(Verdict::NotDone))?;
         let checkup = status_client.check_up(within).map_err(fail_by(Verdict::NotDone))?;
         let (health, found) = (checkup.health(&config), &checkup.found);
+        let rates = meter.measure(&checkup, Instant::now());
         if args.json {
             let names = Names::of(&config.listed());
             let members = found
                 .iter()
                 .map(|found| Row::new(found, checkup.noticed.get(&found.0.party), &names))
                 .collect();
-            json(&Json { cluster: &config.cluster, health: &health, members });
+            json(&Json { cluster: &config.cluster, health: &health, members, rates });
         } else if status_client.is_refused() && found.iter().all(|(_, it)| *it == Found::Silence) {
             let words = "cannot tell: the members ask for a valid key. Name one with --key-file";
             return Err(fail(words, Verdict::Fails));
         } else {
-            let text = text(&config, &health, found);
             let drawn = args.watch.is_some() && io::stdout().is_terminal();
+            let colours = drawn && std::env::var_os("NO_COLOR").is_none_or(|it| it.is_empty());
+            let text = text(&config, &health, found, rates, colours);
             // Overwrites the last output. Moves the cursor to the upper left corner, and clears the rest of each line
             // and of the screen.
             say(match drawn {
@@ -151,16 +158,42 @@ fn named(status: &Status, noticed: Option<&Noticed>, names: &Names) -> Value {
     value
 }
 
-fn text(config: &ClusterConfig, health: &Health, found: &[Place]) -> String {
-    let mut lines = vec![format!("{} is {}", config.cluster, health.verdict.name())];
+/// Puts the colour of a state around a text.
+fn paint(text: &str, state: State) -> String {
+    let colour = match state {
+        State::Healthy => 32,
+        State::Degraded => 33,
+        State::Down | State::Inconsistent => 31,
+    };
+    format!("\u{1b}[{colour}m{text}\u{1b}[m")
+}
+
+fn text(
+    config: &ClusterConfig,
+    health: &Health,
+    found: &[Place],
+    rates: Option<Rates>,
+    colours: bool,
+) -> String {
+    let paint = |text: &str, state| if colours { paint(text, state) } else { text.to_owned() };
+    let mut lines =
+        vec![format!("{} is {}", config.cluster, paint(health.verdict.name(), health.verdict))];
     let width = columns().unwrap_or(usize::MAX);
-    for finding in &health.findings {
-        let (mark, next) =
-            if finding.state == State::Healthy { ("  ", "  ") } else { ("! ", "  ") };
-        let wrapped = wrap(&finding.words, width.saturating_sub(mark.len()));
-        let marks = std::iter::once(mark).chain(std::iter::repeat(next));
-        lines.extend(marks.zip(wrapped).map(|(mark, line)| format!("{mark}{line}")));
+    for Finding { state, words, .. } in &health.findings {
+        for (number, line) in wrap(words, width.saturating_sub(2)).into_iter().enumerate() {
+            lines.push(match (state, number) {
+                (State::Healthy, _) => format!("  {line}"),
+                (_, 0) => paint(&format!("! {line}"), *state),
+                _ => paint(&format!("  {line}"), *state),
+            });
+        }
     }
+    lines.extend(
+        rates
+            .iter()
+            .flat_map(|it| wrap(&it.to_string(), width.saturating_sub(2)))
+            .map(|it| format!("  {it}")),
+    );
     let names = Names::of(&config.listed());
     format!("{}\n\n{}\n\n{}", lines.join("\n"), leaders(found, &names), acceptors(found, &names))
 }

@@ -18,6 +18,7 @@ use crate::membership::party::{Party, ROLE_KINDS, RoleKind};
 use crate::paxos::{Decree, Instance, LeaderId};
 use crate::status::{
     Concerns, LeaderStatus, Noticed, Page, Report, RoleStatus, Status, StatusRequest, Versions,
+    Work,
 };
 use crate::storage::history_hash::HistoryDigest;
 use crate::wire::gossip::GossipMessage;
@@ -106,12 +107,18 @@ pub(super) fn ends(found: &[Place]) -> BTreeSet<Instance> {
     found.iter().filter_map(end).filter(|end| *end > Instance(0)).collect()
 }
 
+fn answering_leaders(found: &[Place]) -> Vec<&Endpoint> {
+    let up = found.iter().filter(|(_, found)| matches!(found, Found::Up(_)));
+    up.map(|(asked, _)| asked).filter(|asked| asked.part == RoleKind::Leader).collect()
+}
+
 #[derive(Debug, Default)]
 struct Heard {
     reports: BTreeMap<Party, Report>,
     /// The answers to [`StatusRequest::Noticed`], which the client sends together with [`StatusRequest::Status`].
     noticed: BTreeMap<Party, Noticed>,
     concerns: BTreeMap<Party, Concerns>,
+    work: BTreeMap<Party, Work>,
     /// For each role at whose address another process has answered, a description of this process.
     strangers: BTreeMap<Party, String>,
 }
@@ -227,7 +234,8 @@ impl StatusClient {
     pub fn check_up(&self, within: Duration) -> Result<Checkup, StatusError> {
         let (found, noticed) = self.ask_everybody(within)?;
         let found: Vec<Place> = self.members.iter().cloned().zip(found).collect();
-        let digests = |at| Ok((at, self.digests(at, &found, within)?));
+        let mut leaders = answering_leaders(&found);
+        let digests = |at| Ok((at, self.ask_for_digests(at, &mut leaders, within)?));
         let digests = ends(&found).into_iter().map(digests).collect::<Result<_, StatusError>>()?;
         Ok(Checkup { found, noticed, digests })
     }
@@ -240,6 +248,9 @@ impl StatusClient {
         let mut heard = self.ask(StatusRequest::Status, &everybody, within)?;
         for (party, concerns) in std::mem::take(&mut heard.concerns) {
             heard.noticed.entry(party).or_default().concerns = concerns;
+        }
+        for (party, work) in std::mem::take(&mut heard.work) {
+            heard.noticed.entry(party).or_default().work = work;
         }
         let mut found = |asked: &Endpoint| match heard.reports.remove(&asked.party) {
             Some(Report::Status(status)) => Found::Up(status),
@@ -256,10 +267,18 @@ impl StatusClient {
         found: &[(Endpoint, Found)],
         within: Duration,
     ) -> Result<BTreeMap<Party, HistoryDigest>, StatusError> {
-        let up = found.iter().filter(|(_, found)| matches!(found, Found::Up(_)));
-        let leaders = up.map(|(asked, _)| asked).filter(|asked| asked.part == RoleKind::Leader);
-        let leaders: Vec<&Endpoint> = leaders.collect();
-        let heard = self.ask(StatusRequest::Digest(at), &leaders, within)?;
+        self.ask_for_digests(at, &mut answering_leaders(found), within)
+    }
+
+    /// Removes the leaders that do not answer, so that a check-up waits only once for each.
+    fn ask_for_digests(
+        &self,
+        at: Instance,
+        leaders: &mut Vec<&Endpoint>,
+        within: Duration,
+    ) -> Result<BTreeMap<Party, HistoryDigest>, StatusError> {
+        let heard = self.ask(StatusRequest::Digest(at), leaders, within)?;
+        leaders.retain(|asked| heard.of(asked.party));
         let digest = |(party, report)| match report {
             Report::Digest(_, digest) => Some((party, digest?)),
             _ => None,
@@ -494,6 +513,8 @@ impl StatusClient {
                     heard.noticed.insert(asked.party, noticed);
                 } else if let Report::Concerns(concerns) = report {
                     heard.concerns.insert(asked.party, concerns);
+                } else if let Report::Work(work) = report {
+                    heard.work.insert(asked.party, work);
                 } else if answers(request, &report) {
                     heard.strangers.remove(&asked.party);
                     heard.reports.insert(asked.party, report);

@@ -58,7 +58,7 @@ use crate::membership::party::Party;
 use crate::net::pump::Turn;
 use crate::net::udp::Transport;
 use crate::paxos::{CommandRef, Message, State, Timer};
-use crate::status::{Concerns, Noticed, Report, RoleStatus, Status, StatusRequest};
+use crate::status::{Noticed, Report, RoleStatus, Status, StatusRequest};
 use crate::storage::journal::Journal;
 use crate::wire::datagram::Datagram;
 use crate::wire::gossip::GossipMessage;
@@ -370,11 +370,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 waits_for: self.services.waits_for(view),
             })),
             StatusRequest::Noticed => {
-                if noticed.concerns != Concerns::default() {
-                    self.outbox
-                        .send(to, Parcel::Report(Report::Concerns(noticed.concerns.clone())));
-                }
-                Report::Noticed(noticed)
+                return noticed.reports().for_each(|it| self.outbox.send(to, Parcel::Report(it)));
             }
             _ => return self.services.answer(to, request, view, &mut self.outbox),
         };

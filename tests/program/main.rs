@@ -1,6 +1,7 @@
 //! Tests of the program from outside, with real processes, sockets and disks.
 
 mod auth;
+mod browser;
 mod budget;
 mod changes;
 mod check;
@@ -10,6 +11,7 @@ mod gateway;
 mod house;
 mod inspect;
 mod layers;
+mod live;
 mod members;
 mod monitoring;
 mod network;

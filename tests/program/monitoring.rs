@@ -1,31 +1,93 @@
-//! Tests of metrics and logs. `.ci/alerts` tests the alert rules.
+//! Tests of a member's page, metrics and logs. `.ci/alerts` tests the alert rules.
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::TcpStream;
+use std::time::{Duration, Instant};
 
+use serde_json::{Value, json};
 use synod::lab::free_ports;
 
+use crate::browser::{Browser, PHONE, has_no_errors, has_one_scroll_area, text};
 use crate::common::{Cluster, Log, Member, wait_until};
 
+fn get(port: u16, path: &str) -> String {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    write!(stream, "GET {path} HTTP/1.1\r\n\r\n").unwrap();
+    std::io::read_to_string(stream).unwrap().split_once("\r\n\r\n").unwrap().1.to_owned()
+}
+
 fn scrape(port: &u16) -> String {
-    let (mut stream, mut text) = (TcpStream::connect(("127.0.0.1", *port)).unwrap(), String::new());
-    stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").unwrap();
-    stream.read_to_string(&mut text).unwrap();
+    let text = get(*port, "/metrics");
     assert!(text.ends_with("# EOF\n"), "{text}");
     text
 }
 
-#[test]
-fn metrics_count_what_happens_and_the_log_is_json_at_any_level() {
-    let (cluster, log, ports) = (Cluster::new("metrics"), Log::new(), free_ports(3).unwrap());
+fn start(cluster: &Cluster, log: &Log) -> (Vec<Member>, Vec<u16>) {
+    let ports = free_ports(3).unwrap();
     let start = |(name, port): (&'static str, &u16)| {
         let mut command = cluster.node(name);
         command.args(["--metrics", &port.to_string(), "--log-format", "json"]);
-        let member = Member::spawn(name, command, &log);
+        let member = Member::spawn(name, command, log);
         log.wait_for("metrics at");
         member
     };
-    let members: Vec<Member> = ["n1", "n2", "n3"].into_iter().zip(&ports).map(start).collect();
+    (["n1", "n2", "n3"].into_iter().zip(&ports).map(start).collect(), ports)
+}
+
+#[test]
+fn each_member_shows_the_cluster_with_rates_and_without_keys_or_values() {
+    let (cluster, log) = (Cluster::new("view"), Log::new());
+    let (mut members, ports) = start(&cluster, &log);
+    let view = |port: u16| {
+        let text = get(port, "/page.json");
+        assert!(!text.contains("secret"), "{text}");
+        serde_json::from_str::<Value>(&text).unwrap()
+    };
+    for port in &ports {
+        wait_until("rates", || {
+            cluster.put("secret-key", "secret-value");
+            cluster.done(&["get", "secret-key"]);
+            let view = view(*port);
+            let has = |rate: &str| view["rates"][rate].as_f64() > Some(0.0);
+            let has_all =
+                ["commands_per_second", "reads_per_second", "commit_ms"].into_iter().all(has);
+            (view["verdict"] == "healthy" && has_all).then_some(())
+        });
+    }
+    drop(members.pop());
+    let silent = json!({ "leader": "no answer", "acceptor": "no answer" });
+    wait_until("n3 is down", || (view(ports[0])["members"][2]["roles"] == silent).then_some(()));
+}
+
+#[test]
+fn a_member_that_is_killed_turns_grey_within_two_seconds() {
+    let Some(mut page) = Browser::open("grey", PHONE) else { return };
+    let (cluster, log) = (Cluster::new("grey-cluster"), Log::new());
+    let (mut members, ports) = start(&cluster, &log);
+    let address = format!("http://127.0.0.1:{}/", ports[0]);
+    page.go(&address);
+    page.wait("document.querySelector('.member.primary') && document.querySelector('h1 .healthy')");
+    has_one_scroll_area(&mut page);
+    let is_grey = |name| format!("document.querySelector('.member.down[data-member={name}]')");
+    let killed = Instant::now();
+    drop(members.pop());
+    page.wait(&is_grey("n3"));
+    assert!(killed.elapsed() < Duration::from_secs(2), "{:?}", killed.elapsed());
+    page.suits_everybody();
+    let names = "{ const name = '<img src=x>'; \
+        drawView({ cluster: name, verdict: name, findings: [{ words: name }], members: [{ name, roles: { leader: name } }] }); \
+        [document.images.length, document.body.innerText.split(name).length > 5] }";
+    assert_eq!(page.eval(names), json!([0, true]));
+    has_no_errors(&page, &address);
+    drop(members);
+    page.wait(&is_grey("n1"));
+    assert!(text(&mut page, "#findings").contains("does not answer"));
+}
+
+#[test]
+fn metrics_count_what_happens_and_the_log_is_json_at_any_level() {
+    let (cluster, log) = (Cluster::new("metrics"), Log::new());
+    let (members, ports) = start(&cluster, &log);
     let connect = || TcpStream::connect(("127.0.0.1", ports[0])).unwrap();
     let _silent = [(); 40].map(|()| connect());
     let mut head = connect();

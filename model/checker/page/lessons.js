@@ -101,7 +101,7 @@ function drawExercise() {
     drawFoldedNotation(), hints.map(hint),
     isSolved() ? solved() : h('details', { id: 'exercises' }, h('summary', {}, 'All exercises'), drawExercises()),
     h('p', { class: 'onward' }, h('a', { id: 'free', href: linkAfresh({ system: story.system }) }, 'Free play, without a fault'),
-      h('a', { href: '#' }, 'All faults and systems')));
+      h('a', { href: '#page=faults' }, 'All faults')));
 }
 
 function drawExercises() {

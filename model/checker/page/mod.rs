@@ -7,6 +7,7 @@
 //! **Architecture invariant: the page judges nothing, and only shows the verdicts of the properties.**
 
 use super::story::Story;
+use crate::web;
 
 /// The HTML document, with placeholders for the style, the lessons and the script.
 const DOCUMENT: &str = include_str!("page.html");
@@ -18,6 +19,9 @@ pub const ENGINE: &str = include_str!("engine.js");
 /// Creates the explorer's page as one HTML document.
 pub fn page() -> String {
     let script = [
+        web::SCRIPT,
+        include_str!("film.js"),
+        include_str!("live.js"),
         include_str!("run.js"),
         include_str!("state.js"),
         include_str!("network.js"),
@@ -27,7 +31,7 @@ pub fn page() -> String {
     ]
     .concat();
     DOCUMENT
-        .replace("/*style*/", include_str!("page.css"))
+        .replace("/*style*/", &[web::STYLE, include_str!("page.css")].concat())
         .replace("/*lessons*/", include_str!("lessons.json"))
         .replace("/*script*/", &script)
 }

@@ -19,7 +19,7 @@ function place() {
   // A link may name a lesson or an exercise alone.
   const named = !at.has('system') && LESSONS[number('lesson') ?? number('exercise')];
   return {
-    system: named?.system ?? get('system'), fault: named?.fault ?? get('fault'), run: get('run'), find: get('find'),
+    system: named?.system ?? get('system'), fault: named?.fault ?? get('fault'), run: get('run'), find: get('find'), page: get('page'),
     proof: at.has('proof'), lost: get('lost').split('.').filter(Boolean).map(Number),
     ...Object.fromEntries(NUMBERS.map((name) => [name, number(name)])),
   };
@@ -167,7 +167,8 @@ function drawAsk(frame) {
     button('What can still go right?', () => search('right', 'From here on it cannot go right any more.')));
 }
 
-const mayAsk = () => !SAVED && !exercise() && (!lesson() || Boolean(guess()));
+// The living cluster has too many states for a search.
+const mayAsk = () => !SAVED && story.system !== 'cluster' && !exercise() && (!lesson() || Boolean(guess()));
 
 function drawProperties(frame) {
   const all = [
@@ -268,18 +269,28 @@ function drawStory() {
 
 const allFaults = () => catalogue.origins.flatMap(([, faults]) => faults);
 
-function drawCatalogue() {
-  const card = (to, name, about, more) => h('li', {}, h('a', { href: linkAfresh(to) }, name), h('p', {}, about), h('small', {}, more));
-  show('',
-    h('p', { class: 'about' }, 'Small clusters of the real leaders and acceptors. Deliver their messages in any order, lose them, crash whom you like; each property is judged in the state that you see, and the engine tells what can still go wrong from there.'),
-    h('h2', {}, 'Lessons in Paxos'),
+const card = (to, name, about, more) => h('li', {}, h('a', { href: linkAfresh(to) }, name), h('p', {}, about), h('small', {}, more));
+
+// The pages that list what there is to open.
+const LISTS = {
+  lessons: () => [h('h2', {}, 'Lessons in Paxos'),
     h('ol', { class: 'cards' }, LESSONS.map((it, number) => h('li', {}, h('a', { href: toLesson(number) }, `${number}. ${it.title}`)))),
-    h('details', {}, h('summary', {}, 'Exercises: play the runs by hand'), drawExercises()),
-    h('h2', {}, 'Faults, and how they show'),
+    h('details', {}, h('summary', {}, 'Exercises: play the runs by hand'), drawExercises())],
+  faults: () => [h('h2', {}, 'Faults, and how they show'),
+    h('p', { class: 'about' }, 'Each fault changes one rule of the protocol. The engine finds the shortest run in which that does harm.'),
     ...catalogue.origins.flatMap(([from, faults]) => [h('h3', {}, from),
-      h('ul', { class: 'cards' }, faults.map((fault) => card({ system: fault.system, fault: fault.name, find: fault.property }, fault.name, `${fault.about}.`, `violates '${fault.property}' in ${fault.system}`)))]),
-    h('h2', {}, 'Systems'),
-    h('ul', { class: 'cards' }, catalogue.systems.map((system) => card({ system: system.name }, system.name, `${system.about}.`, `${Number(system.states).toLocaleString('en')} states: ${system.bounds}`))));
+      h('ul', { class: 'cards' }, faults.map((fault) => card({ system: fault.system, fault: fault.name, find: fault.property }, fault.name, `${fault.about}.`, `violates '${fault.property}' in ${fault.system}`)))])],
+  systems: () => [h('h2', {}, 'Systems'),
+    h('p', { class: 'about' }, 'Small clusters of the real leaders and acceptors. Deliver their messages in any order, lose them, crash whom you like; each property is judged in the state that you see, and the engine tells what can still go wrong from there.'),
+    h('ul', { class: 'cards' }, catalogue.systems.map((system) => card({ system: system.name }, system.name, `${system.about}.`, `${Number(system.states).toLocaleString('en')} states: ${system.bounds}`)))],
+};
+
+function drawPage(name) {
+  const isList = Object.hasOwn(LISTS, name);
+  document.title = isList ? `${name} – synod` : 'synod explorer';
+  if (isList) show('', LISTS[name]());
+  else drawLive();
+  $('view').scrollTo(0, 0);
 }
 
 // Fetches the run that the address names, if it is not the one shown. False if the address has changed meanwhile.
@@ -299,13 +310,15 @@ async function fetchStory(now) {
 async function draw() {
   const now = place();
   $('tools').hidden = !now.system && !SAVED;
+  $('place').hidden = !now.system || Boolean(SAVED);
+  for (const page of $('pages').children) page.ariaCurrent = page.hash === location.hash ? 'page' : null;
   $('system').value = now.system;
   $('fault').value = now.fault;
   $('proof').checked = now.proof;
   $('proof').parentElement.style.display = lesson() || exercise() ? 'none' : '';
   try {
     if (SAVED) [story, right] = SAVED[now.story] ?? SAVED[0];
-    else if (!now.system) return drawCatalogue();
+    else if (!now.system) return drawPage(now.page);
     else if (!await fetchStory(now)) return;
     document.title = `${story.system}${story.fault ? `, ${story.fault}` : ''} – synod`;
     drawStory();
@@ -356,10 +369,10 @@ async function begin() {
   if (!SAVED) {
     catalogue = await ask({ ask: 'catalogue' });
     const options = (all, none) => [h('option', { value: '' }, none), ...all.map(({ name }) => h('option', { value: name }, name))];
-    $('system').append(...options(catalogue.systems, 'all of them'));
+    $('system').append(...options([...catalogue.systems, { name: 'cluster' }], 'none'));
     $('fault').append(...options(allFaults(), 'none'));
   }
-  for (const id of ['place', 'copy', 'test']) $(id).hidden = Boolean(SAVED);
+  for (const id of ['pages', 'copy', 'test']) $(id).hidden = Boolean(SAVED);
   $('save').hidden = location.protocol === 'file:';
   $('system').onchange = (event) => { location.hash = linkAfresh({ system: event.target.value, fault: place().fault }); };
   $('fault').onchange = (event) => {

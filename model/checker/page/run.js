@@ -1,18 +1,4 @@
-'use strict';
 // Drawing the run: one row for each step, and lifelines with the messages between them.
-
-// An element with attributes, listeners and children.
-function h(tag, attributes = {}, ...children) {
-  const svg = ['svg', 'path', 'line', 'circle'].includes(tag);
-  const element = svg ? document.createElementNS('http://www.w3.org/2000/svg', tag) : document.createElement(tag);
-  for (const [name, value] of Object.entries(attributes)) {
-    if (name.startsWith('on')) element.addEventListener(name.slice(2), value);
-    else if (value === true) element.setAttribute(name, '');
-    else if (value !== false && value != null) element.setAttribute(name, value);
-  }
-  element.append(...children.flat(Infinity).filter((child) => child != null && child !== false));
-  return element;
-}
 
 const HUES = [212, 28, 150, 285, 355, 60, 185, 320];
 
@@ -43,8 +29,8 @@ function drawCommand(name) {
 const drawBallot = (name) => h('span', { class: 'ballot', style: `--hue: ${hue(name)}` }, name);
 
 // Text in which each ballot and each command has its colour.
-function words(text) {
-  if (!isPaxos()) return text;
+function words(text, ofPaxos = isPaxos()) {
+  if (!ofPaxos) return text;
   const marked = (text, pattern, mark, rest) => text.split(pattern).map((part, place) => (place % 2 ? mark(part) : rest(part)));
   return marked(text, ballot(), drawBallot, (part) => marked(part, COMMAND, drawCommand, String));
 }

@@ -65,6 +65,25 @@ pub fn system(name: &str) -> Option<&'static System> {
     systems().find(|system| system.name == name)
 }
 
+/// The cluster that lives on the explorer's first page. Only runs of it are judged.
+pub static LIVE: System = System {
+    name: "cluster",
+    about: "three members with a member's settings, and a client",
+    bounds: Bounds {
+        leaders: &[follower(&[1, 2, 3], &[Timer::Election, Timer::Heartbeat, Timer::Resend]); 3],
+        instances: 60,
+        rounds: 1000,
+        patience: 10,
+        clients: &[ClientBounds { commands: 30, timers: &[Timer::Retry, Timer::Idle], ..CLIENT }],
+        crashes: Crashes { who: &["L1", "L2", "L3", "A1", "A2", "A3"], total: 200 },
+        ..BASE
+    },
+    also: &["what was chosen stays chosen", "clients see one order"],
+    left_out: &[],
+    effort: Effort::Never,
+    ..SYSTEM
+};
+
 /// A leader that campaigns at once, submits its own commands, and has no timers.
 pub(super) const fn campaigner(asks: &'static [u8], commands: u64) -> LeaderBounds {
     LeaderBounds { start: Start::Campaign, asks, commands, ticks: &[], timers: &[], joins: false }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::host::outbox::Tally;
 use crate::paxos::{Ballot, Instance, Message};
-use crate::status::{Noticed, RoleStatus};
+use crate::status::{Noticed, RoleStatus, Work};
 
 pub type LastReading = Arc<Mutex<Option<Reading>>>;
 
@@ -37,6 +37,13 @@ pub struct Totals {
     pub syncs: Histogram,
     /// The times from the proposal of a command until it is applied.
     pub commits: Histogram,
+}
+
+impl Totals {
+    pub(super) fn work(&self) -> Work {
+        let Histogram { counts, seconds } = &self.commits;
+        Work { reads: self.reads, commits: counts.iter().sum(), commit_us: (seconds * 1e6) as u64 }
+    }
 }
 
 /// Durations in buckets whose bounds double, from 125 microseconds to 8 seconds.

@@ -126,7 +126,8 @@ impl Telemetry {
             limit: view.setup.map_or(u64::MAX, |setup| setup.store),
         });
         let slow_disk = self.disk_watch.slow_disk(latency, view.now);
-        Noticed { slow_disk, silent: self.silent(view.now), store, ..Noticed::default() }
+        let work = self.meter.totals.work();
+        Noticed { slow_disk, silent: self.silent(view.now), store, work, ..Noticed::default() }
     }
 
     pub(super) fn is_reading_due(&self, now: Instant) -> bool {

@@ -10,6 +10,7 @@ use crate::paxos::{
     AcceptorId, Answer, Ballot, Batch, ClientId, Command, Decree, Done, Epoch, Instance, LeaderId,
     Message, Record, Refusal, RequestId, Vote,
 };
+use crate::status::Work;
 use crate::status::{
     AcceptorStatus, LeaderStatus, Noticed, Page, Report, RoleStatus, SlowDisk, Status,
     StatusRequest, StoreStatus, Versions,
@@ -245,6 +246,10 @@ fn noticed(random: &mut Rng) -> Noticed {
 }
 
 fn report(random: &mut Rng) -> Report {
+    if random.u8(..16) == 0 {
+        let [reads, commits, commit_us] = [(); 3].map(|()| number(random));
+        return Report::Work(Work { reads, commits, commit_us });
+    }
     if random.u8(..8) == 0 {
         return Report::Noticed(noticed(random));
     }

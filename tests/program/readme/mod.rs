@@ -43,7 +43,7 @@ fn pages() -> Vec<(String, String)> {
 /// entry that ends with ` ...` covers all commands with this beginning.
 const NOT_RUN: [(&str, &str); 19] = [
     ("cargo install --path . --locked", "it writes into the user's folder"),
-    ("cargo test --locked", "that is what runs this test"),
+    ("cargo test", "that is what runs this test"),
     ("synod check", "minutes; tests/library/model checks the systems that take seconds"),
     ("synod check member-crashes", "minutes; .ci/deep runs it"),
     ("synod mutants", "seconds to minutes; tests/library/model hunts for all faults"),
@@ -70,7 +70,7 @@ const NOT_RUN: [(&str, &str); 19] = [
 ];
 
 /// The beginning of commands that run the program from a checkout, without installing it.
-const IN_CHECKOUT: &str = "cargo run --locked --no-default-features --features operator -- ";
+const IN_CHECKOUT: &str = "cargo run -- ";
 
 /// Other programs that the tests run. Every system has these programs, and they do no harm in a new folder.
 const HARMLESS: [&str; 6] = ["cat", "export", "kill", "ls", "rm", "unset"];
