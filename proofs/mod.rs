@@ -14,9 +14,9 @@
 //! | [`countermodel`] | small structures in which an obligation fails, and their explanation in words |
 //! | [`sensitivity`] | checks that every part of the specification is needed, and that faults are found |
 //! | [`smt`] | obligations for other solvers, as SMT-LIB 2 |
-//! | `pump` | a separate proof: loom scenarios of the message pump, compiled for tests only |
+//! | `pump` | a separate proof: loom scenarios of the message pump, which are a test program of their own |
 //!
-//! **Architecture invariant: the proof imports nothing from the crate, except for the pump.** So running code cannot
+//! **Architecture invariant: the proof imports nothing from the crate.** So running code cannot
 //! influence it. The specification names the code behind each guard, and a test checks that this code exists.
 //!
 //! **Architecture invariant: no proof uses the extra axioms about ballots, which only keep counterexamples realistic.**
@@ -31,8 +31,6 @@ pub mod ground;
 pub mod logic;
 #[cfg(feature = "full")]
 pub mod obligation;
-#[cfg(test)]
-mod pump;
 #[cfg(feature = "full")]
 pub mod sensitivity;
 #[cfg(feature = "full")]

@@ -15,10 +15,10 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use loom::sync::{Mutex, Notify};
+use synod::End;
+use synod::internals::{Fault, Lock, Native, Pump, Sleeper, Threads};
 
 use self::scenarios::World;
-use crate::env::threads::{Fault, Lock, Native, Sleeper, Threads};
-use crate::net::pump::{End, Pump};
 
 /// The number of runs of each scenario on the operating system's threads.
 const REPEATS: usize = 300;
@@ -47,19 +47,39 @@ impl<F: Seeded> World for Loom<F> {
     }
 }
 
-/// Runs a scenario in every interleaving with at most `preemptions` preemptions.
-fn explore(name: &str, preemptions: Option<usize>, scenario: impl Fn() + Send + Sync + 'static) {
-    let runs = Arc::new(AtomicUsize::new(0));
-    let count = Arc::clone(&runs);
-    let mut builder = loom::model::Builder::new();
-    builder.preemption_bound = preemptions;
-    builder.check(move || {
-        count.fetch_add(1, Ordering::Relaxed);
-        scenario();
-    });
-    let runs = runs.load(Ordering::Relaxed);
-    println!("{name}: {runs} interleavings");
-    assert!(runs > 1, "{name} has only one interleaving: it shows nothing");
+/// Runs a scenario in every interleaving with at most `preemptions` preemptions. Returns what it has printed, as an
+/// error if it has failed.
+///
+/// Loom cannot always clean up after a failure, and two explorations in one process wait for each other whenever they
+/// map a stack. So the scenario runs in a child process, which runs this same test again.
+fn explore(
+    test: &str,
+    preemptions: Option<usize>,
+    scenario: impl Fn() + Send + Sync + 'static,
+) -> Result<String, String> {
+    const CHILD: &str = "SYNOD_UNDER_LOOM";
+    if std::env::var(CHILD).is_ok() {
+        let runs = Arc::new(AtomicUsize::new(0));
+        let count = Arc::clone(&runs);
+        let mut builder = loom::model::Builder::new();
+        builder.preemption_bound = preemptions;
+        builder.check(move || {
+            count.fetch_add(1, Ordering::Relaxed);
+            scenario();
+        });
+        let runs = runs.load(Ordering::Relaxed);
+        assert!(runs > 1, "{test} has only one interleaving: it shows nothing");
+        eprintln!("{test}: {runs} interleavings");
+        std::process::exit(0);
+    }
+    let mut child = Command::new(std::env::current_exe().unwrap());
+    let child = child.args(["--exact", test, "--nocapture"]).env(CHILD, test).output().unwrap();
+    let output = String::from_utf8_lossy(&child.stderr).into_owned();
+    if child.status.success() && output.contains(" interleavings") {
+        Ok(output)
+    } else {
+        Err(output)
+    }
 }
 
 macro_rules! scenarios {
@@ -67,7 +87,9 @@ macro_rules! scenarios {
         mod under_loom {
             use super::*;
             $(#[test] fn $scenario() {
-                explore(stringify!($scenario), $preemptions, scenarios::$scenario::<Loom<Faultless>>);
+                let test = concat!("under_loom::", stringify!($scenario));
+                let explored = explore(test, $preemptions, scenarios::$scenario::<Loom<Faultless>>);
+                print!("{}", explored.unwrap_or_else(|output| panic!("{output}")));
             })*
         }
         mod on_os_threads {
@@ -116,29 +138,15 @@ seed!(SilentEnd);
 seed!(LateAlarm);
 
 /// Asserts that loom finds an interleaving in which the scenario fails with a message that contains `words`.
-///
-/// Loom cannot always clean up after a failure, so the scenario runs in a child process. The child runs this same test
-/// again, with an environment variable that marks it as the child.
 fn assert_fails(test: &str, scenario: impl Fn() + Send + Sync + 'static, words: &str) {
-    const CHILD: &str = "SYNOD_SEEDED_FAULT";
-    if std::env::var(CHILD).is_ok() {
-        return explore(test, Some(2), scenario);
-    }
-    let child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", test.trim_start_matches("synod::"), "--nocapture"])
-        .env(CHILD, test)
-        .output()
-        .unwrap();
-    let output = String::from_utf8_lossy(&child.stderr).into_owned()
-        + &String::from_utf8_lossy(&child.stdout);
-    assert!(!child.status.success(), "the fault went unnoticed:\n{output}");
+    let output = explore(test, Some(2), scenario).expect_err("the fault went unnoticed");
     assert!(output.contains(words), "failed for another reason:\n{output}");
 }
 
 macro_rules! noticed {
     ($($test:ident: $fault:ident in $scenario:ident by $words:literal;)*) => {
         $(#[test] fn $test() {
-            assert_fails(concat!(module_path!(), "::", stringify!($test)), scenarios::$scenario::<Loom<$fault>>, $words);
+            assert_fails(stringify!($test), scenarios::$scenario::<Loom<$fault>>, $words);
         })*
     };
 }
@@ -204,7 +212,7 @@ pub(crate) const FAR: Duration = Duration::from_secs(3600);
 pub(crate) static BEGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 impl<F: Seeded> Threads for Loom<F> {
-    type Lock<V: Debug + Send + 'static> = Mutex<V>;
+    type Lock<V: Debug + Send + 'static> = LoomLock<V>;
     type Sleeper = LoomSleeper;
     type Handle<R: Send + 'static> = loom::thread::JoinHandle<R>;
 
@@ -222,13 +230,16 @@ impl<F: Seeded> Threads for Loom<F> {
     }
 }
 
-impl<V: Debug + Send + 'static> Lock<V> for Mutex<V> {
+#[derive(Debug)]
+pub(crate) struct LoomLock<V>(Mutex<V>);
+
+impl<V: Debug + Send + 'static> Lock<V> for LoomLock<V> {
     fn new(value: V) -> Self {
-        Mutex::new(value)
+        LoomLock(Mutex::new(value))
     }
 
     fn with<R>(&self, work: impl FnOnce(&mut V) -> R) -> R {
-        work(&mut self.lock().unwrap())
+        work(&mut self.0.lock().unwrap())
     }
 }
 

@@ -4,11 +4,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use synod::internals::{Datagram, Pump, Source, Threads, Turn};
+use synod::{Counters, Counts, End};
+
 use super::FAR;
-use crate::env::counters::{Counters, Counts};
-use crate::env::threads::Threads;
-use crate::net::pump::{End, Pump, Source, Turn};
-use crate::wire::datagram::Datagram;
 
 /// The environment of a scenario: its threads, and a socket that follows a script.
 pub(crate) trait World: Threads + Sized {
@@ -30,8 +29,8 @@ pub(crate) trait Scripted: Source {
 /// Defines the socket that follows a script. The definition uses the `Mutex` and the `Condvar` that are in scope.
 macro_rules! script {
     () => {
-        use crate::net::pump::{Received, Source};
         use std::io;
+        use synod::internals::{Received, Source};
 
         #[derive(Debug)]
         pub(crate) struct Script {

@@ -5,7 +5,9 @@ use std::sync::{Mutex, PoisonError};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
+/// A mutex.
 pub trait Lock<V>: Debug + Send + Sync + 'static {
+    /// Protects this value.
     fn new(value: V) -> Self;
 
     /// Calls `work` with the protected value while no other thread can access it.
@@ -15,6 +17,7 @@ pub trait Lock<V>: Debug + Send + Sync + 'static {
 /// A thread that can sleep, and that other threads can wake. As with [`std::thread::park`], the thread holds at most
 /// one wake-up token, so a wake-up that comes before the sleep is not lost, and several wake-ups count as one wake-up.
 pub trait Sleeper: Clone + Debug + Send + Sync + 'static {
+    /// The calling thread.
     fn current() -> Self;
 
     /// The current time on this thread's clock.
@@ -52,10 +55,14 @@ pub trait Threads: Debug + 'static {
     /// faults from the pump.
     const FAULT: Option<Fault> = None;
 
+    /// The mutex of these threads.
     type Lock<V: Debug + Send + 'static>: Lock<V>;
+    /// A thread, for those who wake it.
     type Sleeper: Sleeper;
+    /// A thread, for those who wait for its result.
     type Handle<R: Send + 'static>;
 
+    /// Starts a thread.
     fn spawn<R: Send + 'static>(
         name: &str,
         body: impl FnOnce() -> R + Send + 'static,

@@ -55,6 +55,7 @@ pub enum Received {
 }
 
 impl Received {
+    /// A single datagram.
     pub fn one(length: usize, from: SocketAddr) -> Self {
         Received::Datagrams { from, length, each: length }
     }
@@ -182,6 +183,7 @@ impl<T: Threads, S: Source> Pump<T, S> {
         Pump { readers: 1, ..self }
     }
 
+    /// A handle with which another thread stops the pump.
     pub fn stopper(&self) -> Stopper<T, S> {
         self.stopper.clone()
     }

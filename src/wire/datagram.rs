@@ -10,13 +10,16 @@ use crate::paxos::limits::MAX_DATAGRAM;
 /// records of the turn fit into one segment of the journal.
 pub const BATCH_BYTES: usize = 128 * MAX_DATAGRAM;
 
+/// A datagram that has arrived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Datagram {
     /// The source address of the datagram, which may be forged.
     pub from: SocketAddr,
+    /// Its contents.
     pub bytes: Vec<u8>,
     /// What the sender may do.
     pub access: Access,
+    /// The quota of the sender's key, if it has one.
     pub quota: Option<Arc<Quota>>,
 }
 

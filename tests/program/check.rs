@@ -38,6 +38,7 @@ fn row<'p>(page: &'p str, name: &str) -> Vec<&'p str> {
 /// Most checks run out of memory. The page lists these checks, and claims nothing about their systems, or about all
 /// systems together.
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_table_claims_nothing_of_checks_that_died() {
     if !IS_LINUX {
         return eprintln!("left out: macOS does not limit the memory of a process");
@@ -182,6 +183,7 @@ fn the_report_says_how_much_each_property_has_judged() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn the_report_names_the_properties_that_a_back_end_cannot_judge() {
     let stock = synod(&["check", "leader-crash", "--backend", "stock", "--json"]);
     let steps = synod(&["check", "gap", "--refinement", "--backend", "symbolic", "--json"]);
@@ -201,6 +203,42 @@ fn the_report_names_the_properties_that_a_back_end_cannot_judge() {
 fn listed_systems() -> Vec<Value> {
     let listed = synod(&["check", "--list", "--json"]);
     json(&listed)["systems"].as_array().unwrap().clone()
+}
+
+/// A check passes if it finds the expected number of states, and if no property fails or has nothing to judge.
+#[test]
+fn all_systems_that_take_seconds_are_exhausted() {
+    let quick: Vec<Value> = listed_systems().into_iter().filter(|it| it["quick"] == true).collect();
+    let names = quick.iter().map(|system| system["name"].as_str().unwrap());
+    let check = ["check", "--backend", "symbolic", "--json"];
+    let output = synod(&check.into_iter().chain(names).collect::<Vec<_>>());
+    let reports = entries(&output);
+    assert!(quick.len() >= 90 && reports.len() == quick.len(), "{}", err(&output));
+    for system in &quick {
+        let report = reports.iter().find(|it| it["name"] == system["name"]).unwrap();
+        assert_eq!(report["passes"], true, "{report}");
+        assert_eq!(report["unique_states"], system["states"], "{report}");
+        let properties = report["properties"].as_array().unwrap();
+        assert_eq!(properties.len(), system["properties"].as_array().unwrap().len(), "{report}");
+        assert!(properties.iter().any(|it| it["kind"] == "sometimes"), "{report}");
+        let left_out = system["left_out"].as_array().unwrap();
+        for property in properties {
+            let is_left_out = left_out.iter().any(|it| it["property"] == property["name"]);
+            let verdict = if is_left_out { "left out" } else { "holds" };
+            assert_eq!(property["verdict"], verdict, "{}: {property}", system["name"]);
+        }
+    }
+    assert_eq!(output.status.code(), Some(0));
+}
+
+#[test]
+fn all_mutants_are_caught() {
+    let output = synod(&["mutants", "--json"]);
+    let report = json(&output);
+    let mutants = report["mutants"].as_array().unwrap();
+    assert!(mutants.len() >= 70, "{report}");
+    mutants.iter().for_each(|mutant| assert_eq!(mutant["caught"], true, "{mutant}"));
+    assert_eq!(output.status.code(), Some(0));
 }
 
 #[test]

@@ -343,6 +343,7 @@ impl Running {
 /// If a command cannot write its output, it reports an error with a specific exit code. If the reader has closed the
 /// pipe, this is not an error. The test runs all commands, so each new command must be added to `cheap`.
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn every_command_says_that_its_output_is_lost_and_lets_its_reader_go_away() {
     let mut running = Running::start("output");
     for line in ["check swarm gap --walks 2 --steps 9 --output part.json", "snapshot save saved"] {

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 pub(super) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -183,13 +182,10 @@ fn the_manual_names_every_command() {
     let pages = pages.filter(|page| page.extension().is_some_and(|extension| extension == "md"));
     let pages = pages.chain([root().join("README.md")]);
     let manual: String = pages.map(|page| fs::read_to_string(page).unwrap()).collect();
-    let help = Command::new(env!("CARGO_BIN_EXE_synod")).arg("--help").output().unwrap();
-    let help = String::from_utf8(help.stdout).unwrap();
-    let (_, listed) = help.split_once("Commands:\n").unwrap();
-    let (listed, _) = listed.split_once("\n\n").unwrap();
-    let names = listed.lines().filter_map(|line| line.split_whitespace().next());
-    let names: Vec<&str> = names.filter(|name| *name != "help").collect();
-    assert!(names.len() >= 20, "{help}");
+    let program = synod::internals::command();
+    let shown = program.get_subcommands().filter(|command| !command.is_hide_set());
+    let names: Vec<&str> = shown.map(clap::Command::get_name).collect();
+    assert!(names.len() >= 20, "{names:?}");
     assert_eq!(unnamed(&manual, &names), [""; 0], "these are not in the manual");
     assert_eq!(unnamed("`synod nodes`, `synod put`", &["node", "put"]), ["node"]);
     assert!(manual.contains("`synod --help`"), "the manual says where all commands are listed");
@@ -205,6 +201,9 @@ fn unnamed<'n>(page: &str, names: &[&'n str]) -> Vec<&'n str> {
     names.iter().filter(|name| !shows(name)).copied().collect()
 }
 
+/// The only way to leave a test out of a plain `cargo test`.
+const LONG: &str = "#[ignore = \"long: .ci/run runs it\"]";
+
 /// No test may be disabled, unfinished, or dependent on a fixed waiting time.
 #[test]
 fn no_test_is_skipped_or_sleeps() {
@@ -213,6 +212,13 @@ fn no_test_is_skipped_or_sleeps() {
     // This file names what it forbids.
     files.retain(|(path, _)| !path.ends_with(file!()));
     for (path, text) in files {
+        let is_of_program = path.parent().is_some_and(|folder| folder.ends_with("tests/program"));
+        let text = if is_of_program { text.replace(LONG, "") } else { text };
         assert_eq!(offences(&text, &forbidden), [""; 0], "{}", path.display());
+    }
+    let gate = fs::read_to_string(root().join(".ci/run")).unwrap();
+    for rest in ["cargo test --locked --lib\n", "cargo test --locked --test program -- --ignored\n"]
+    {
+        assert!(gate.contains(rest), "{rest}");
     }
 }

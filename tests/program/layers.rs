@@ -12,7 +12,7 @@ const LAYERS: &[&[&str]] = &[
     &["membership", "model::paxos"],
     &["wire", "model::explorer"],
     &["storage", "net"],
-    &["status", "compat", "proof::pump"],
+    &["status", "compat"],
     &["host", "config"],
     &["member", "client"],
     &["load", "gateway"],
@@ -72,7 +72,8 @@ impl Imports {
         let mut files: BTreeMap<_, _> =
             sources(&["src", "model", "proofs"]).into_iter().map(module).collect();
         let outside = ["lib", "main", "internals", "model", "host::admission::system"];
-        files.retain(|name, _| !outside.contains(&&**name) && !name.ends_with("::tests"));
+        let is_test = |name: &str| name.ends_with("::tests") || name.starts_with("proof::pump");
+        files.retain(|name, _| !outside.contains(&&**name) && !is_test(name));
         Imports::of(&files)
     }
 

@@ -116,6 +116,7 @@ fn a_lost_disk_is_replaced_and_is_refused_when_it_comes_back() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_change_that_would_stop_the_cluster_is_refused() {
     let (cluster, log) = (Cluster::new("refused-changes"), Log::new());
     let mut members = cluster.start(&log);

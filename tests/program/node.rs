@@ -282,6 +282,7 @@ fn deposed_on_slow_disks() -> Option<String> {
 
 /// The tests in `tests/library/elections.rs` use other disk speeds in virtual time, also with only some slow disks.
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn slow_disks_depose_no_primary() {
     if !cfg!(target_os = "linux") {
         return eprintln!("left out: syncs are made slow by a library of Linux");

@@ -28,9 +28,9 @@ pub(super) fn queries(progress: bool) -> Result<Vec<Query>, ProveError> {
 }
 
 pub(super) fn export(folder: &Path) -> Result<Verdict, ProveError> {
-    let queries = queries(true)?;
     fs::create_dir_all(folder)
         .map_err(|source| ProveError::Folder { folder: folder.to_owned(), source })?;
+    let queries = queries(true)?;
     for query in &queries {
         let file = folder.join(format!("{}.smt2", query.name));
         fs::write(&file, &query.text).map_err(|source| ProveError::File { file, source })?;

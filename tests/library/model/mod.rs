@@ -71,122 +71,29 @@ fn passes(system: &'static System, backend: Backend) -> Report {
     report
 }
 
-/// Checks a system with both back ends of the engine, which must find the same number of states. Stock Stateright
-/// counts states differently, but must reach the same verdicts.
-fn exhaust(name: &str) -> Report {
-    let system = system(name).unwrap();
-    let symbolic = passes(system, Backend::Symbolic);
-    if system.states <= VISITED {
-        assert_eq!(passes(system, Backend::Explicit).states, symbolic.states);
+/// The systems that take only seconds. The tests of the program exhaust each of them on decision diagrams.
+fn quick() -> impl Iterator<Item = &'static System> {
+    systems().filter(|system| system.effort == Effort::Seconds)
+}
+
+#[test]
+fn the_explicit_search_finds_the_same_states_as_diagrams() {
+    let small: Vec<_> = quick().filter(|system| system.states <= VISITED).collect();
+    assert!(small.len() >= 40);
+    for system in small {
+        passes(system, Backend::Explicit);
     }
-    if system.stock.is_some_and(|states| states <= VISITED_BY_STOCK) {
+}
+
+/// Stock Stateright counts states differently.
+#[test]
+fn stock_stateright_reaches_the_same_verdicts() {
+    let is_small = |system: &&System| system.stock.is_some_and(|it| it <= VISITED_BY_STOCK);
+    let small: Vec<_> = quick().filter(is_small).collect();
+    assert!(small.len() >= 3);
+    for system in small {
         passes(system, Backend::Stateright);
     }
-    symbolic
-}
-
-macro_rules! systems {
-    ($($test:ident: $name:literal;)*) => {
-        mod systems {
-            $(#[test] fn $test() { super::exhaust($name); })*
-        }
-        #[test]
-        fn every_system_is_exhausted() {
-            let tested = BTreeSet::from([$($name),*]);
-            let quick = systems().filter(|system| system.effort == Effort::Seconds);
-            let quick = quick.filter(|system| !with_a_members_settings(system));
-            assert_eq!(tested, quick.map(|system| system.name).collect());
-        }
-    };
-}
-
-systems! {
-    dueling: "dueling";
-    gap: "gap";
-    acceptor_crash: "acceptor-crash";
-    leader_crash: "leader-crash";
-    two_clients: "two-clients";
-    clients_in_turn: "clients-in-turn";
-    retry: "retry";
-    election: "election";
-    takeover: "takeover";
-    progress: "progress";
-    comeback: "comeback";
-    three_ballots: "three-ballots";
-    passive: "passive";
-    heartbeats: "heartbeats";
-    three_leaders: "three-leaders";
-    acceptor_crashes_once: "acceptor-crashes-once";
-    acceptor_crashes: "acceptor-crashes";
-    leader_crashes: "leader-crashes";
-    five_acceptors: "five-acceptors";
-    flexible: "flexible";
-    read_one_write_all: "read-one-write-all";
-    retries: "retries";
-    window: "window";
-    catch_up: "catch-up";
-    expiry: "expiry";
-    short_memory: "short-memory";
-    answers: "answers";
-    one_by_one: "one-by-one";
-    two_rounds_refused: "two-rounds-refused";
-    heartbeats_and_crashes: "heartbeats-and-crashes";
-    given_up: "given-up";
-    redirected: "redirected";
-    overloaded: "overloaded";
-    too_many_at_once: "too-many-at-once";
-    full_history: "full-history";
-    two_at_once: "two-at-once";
-    late: "late";
-    expired: "expired";
-    ticks: "ticks";
-    rests: "rests";
-    next_life: "next-life";
-    late_and_crash: "late-and-crash";
-    expiry_and_crash: "expiry-and-crash";
-    pages: "pages";
-    pages_resent: "pages-resent";
-    candidacies: "candidacies";
-    three_electors: "three-electors";
-    missed_votes: "missed-votes";
-    missed_by_one: "missed-by-one";
-    runs: "runs";
-    gathered: "gathered";
-    blocks: "blocks";
-    outvoted: "outvoted";
-    told: "told";
-    told_by_two: "told-by-two";
-    handover: "handover";
-    trimmed: "trimmed";
-    taken_on: "taken-on";
-    remembered: "remembered";
-    closed: "closed";
-    void_and_snapshot: "void-and-snapshot";
-    replaced: "replaced";
-    replaced_and_crash: "replaced-and-crash";
-    two_closes: "two-closes";
-    grown: "grown";
-    old_disk: "old-disk";
-    removed_primary: "removed-primary";
-    released: "released";
-    released_and_crashes: "released-and-crashes";
-    slept: "slept";
-    slept_and_crash: "slept-and-crash";
-    across: "across";
-    deposed: "deposed";
-    deposed_flexible: "deposed-flexible";
-    read_redirected: "read-redirected";
-    read_inherited: "read-inherited";
-    read_twice: "read-twice";
-    reads_gathered: "reads-gathered";
-    read_and_crash: "read-and-crash";
-    read_across: "read-across";
-    full_and_taken_on: "full-and-taken-on";
-    vote_beyond_the_log: "vote-beyond-the-log";
-    lost_vote: "lost-vote";
-    deaf_primary: "deaf-primary";
-    deaf_follower: "deaf-follower";
-    checked_and_read: "checked-and-read";
 }
 
 /// A member runs with no reduction, so these are the systems whose claims are about it.
@@ -246,7 +153,7 @@ fn systems_differ_from_a_member_only_in_bounds_and_in_the_reductions_that_they_n
 #[test]
 fn every_pair_of_features_meets_in_a_system_with_a_members_settings() {
     let each = systems().filter(|system| with_a_members_settings(system));
-    let each: Vec<Matrix> = each.map(|system| exhaust(system.name).matrix).collect();
+    let each: Vec<Matrix> = each.map(|system| passes(system, Backend::Symbolic).matrix).collect();
     let all = each.iter().copied().fold(Matrix::default(), Matrix::union);
     assert_eq!(all.empty_cells(), []);
     // A feature that a system only switches on does not count: `member` has blocks, but only one instance.
