@@ -38,8 +38,6 @@ const MOST_CAMPAIGNS: u32 = 8;
 /// The interval between two checks of the cluster's recovery.
 const EVERY: Duration = Duration::from_millis(50);
 
-const WATCHER_BEHIND: &str = "a watcher has not come to the end of the log";
-
 impl World<'_> {
     /// Runs until the cluster has recovered, and judges the answers to all clients.
     pub(super) fn end_well(&mut self) -> Result<(), Failure> {
@@ -47,21 +45,16 @@ impl World<'_> {
         self.serve_despite_faults()?;
         let patience = self.patience();
         let mut limit = self.now + patience;
+        let history = self.ledger.end().max(Instance(self.scenario.past));
         loop {
-            let (seen, end) = (self.watcher.as_ref().map(Watcher::seen), self.ledger.end());
+            let progress = self.progress(history);
             self.go_on(self.now + EVERY)?;
             if !self.all_take_part() || self.change().is_some() {
                 // If a quorum needs the slowest member, no leader stays primary until that member takes part.
                 self.late_rounds.clear();
             }
             let Some(missing) = self.missing() else { break };
-            // A watcher reads one page in a round trip, so a long log takes its time.
-            if missing == WATCHER_BEHIND && self.watcher.as_ref().map(Watcher::seen) > seen {
-                limit = self.now + patience;
-            }
-            // A primary decides the history one window at a time. Where phase 1 has not found its votes, it gets on by
-            // one window with each heartbeat.
-            if end.0 < self.scenario.past && self.ledger.end() > end {
+            if self.progress(history) > progress {
                 limit = self.now + patience;
             }
             if self.now > limit {
@@ -76,6 +69,13 @@ impl World<'_> {
         }
         let judged = self.verdict().and_then(|()| self.judge_disks()).and_then(|()| self.replay());
         judged.map_err(|failure| failure.at(self.now))
+    }
+
+    /// How much of the log up to `end` is decided, plus how much is watched. Both take time by the log's length: a primary
+    /// may get on by only one window with each heartbeat, and a watcher reads one page in a round trip.
+    fn progress(&self, end: Instance) -> u64 {
+        let watched = self.watcher.as_ref().map(Watcher::seen).unwrap_or_default();
+        self.ledger.end().min(end).0 + watched.min(end).0
     }
 
     /// The core must serve all clients while the other faults [stay](super::staying). Then these end too.
@@ -267,7 +267,7 @@ impl World<'_> {
             return Some(words.to_owned());
         }
         if self.watcher.as_ref().is_some_and(|watcher| watcher.seen() < end) {
-            return Some(WATCHER_BEHIND.to_owned());
+            return Some("a watcher has not come to the end of the log".to_owned());
         }
         let has_timers =
             |it: &leader::State| !it.executor().machine().due(u64::MAX / 2, 1).is_empty();
