@@ -129,10 +129,9 @@ impl Position {
 
     /// The actor and the stimulus of the step with this code, if no crash cuts it.
     fn whole_step(&mut self, code: &str) -> Option<(usize, Stimulus)> {
-        let Position { universe, state, whole_codes, .. } = self;
-        let of =
-            |actor| stimuli(universe, state.iter(), actor).into_iter().map(move |it| (actor, it));
-        (0..state.len()).flat_map(of).find(|&(actor, it)| {
+        let all = self.stimuli();
+        let Position { universe, whole_codes, .. } = self;
+        all.into_iter().find(|&(actor, it)| {
             let spell = || Spelling::Current.code(actor, &universe.describe(actor, it), None);
             whole_codes.entry((actor, it)).or_insert_with(spell) == code
         })
@@ -151,12 +150,16 @@ impl Position {
         each.map(|(actor, own)| u32::from(self.universe.crashes(actor, own.core))).sum()
     }
 
-    pub fn possible(&mut self) -> Vec<Possible> {
+    /// All that may happen next, with the actor to which it happens.
+    fn stimuli(&self) -> Vec<(usize, Stimulus)> {
         let of = |actor| {
             stimuli(&self.universe, self.state.iter(), actor).into_iter().map(move |it| (actor, it))
         };
-        let all: Vec<_> = (0..self.state.len()).flat_map(of).collect();
-        all.into_iter().flat_map(|(actor, it)| self.possible_by(actor, it)).collect()
+        (0..self.state.len()).flat_map(of).collect()
+    }
+
+    pub fn possible(&mut self) -> Vec<Possible> {
+        self.stimuli().into_iter().flat_map(|(actor, it)| self.possible_by(actor, it)).collect()
     }
 
     /// The steps that a stimulus may cause: the whole one, and those that a crash cuts.

@@ -10,7 +10,7 @@ use super::{ExploreError, Place};
 use crate::model::checker::story::Story;
 use crate::model::paxos::mutants::{Mutant, ORIGINS};
 use crate::model::paxos::system::System;
-use crate::model::paxos::systems::systems;
+use crate::model::paxos::systems::{LIVE, systems};
 use crate::proof::spec::paxos;
 
 /// A question that the explorer's page can ask.
@@ -92,7 +92,10 @@ pub fn reply(question: &[u8]) -> Result<Vec<u8>, ExploreError> {
 /// The catalogue of all systems, faults, and actions of the specification.
 #[derive(Debug, Serialize)]
 pub struct Catalogue {
+    /// The systems that can be searched.
     systems: Vec<Entry>,
+    /// The name of the living cluster's system, which has too many states for a search.
+    living: &'static str,
     /// The faults, grouped by their origin.
     origins: Vec<(&'static str, Vec<Fault>)>,
     actions: Vec<Action>,
@@ -156,6 +159,7 @@ impl Catalogue {
         });
         Catalogue {
             systems: systems().map(system).collect(),
+            living: LIVE.name,
             origins: ORIGINS
                 .iter()
                 .map(|(from, all)| (*from, all.iter().map(fault).collect()))

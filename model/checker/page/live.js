@@ -1,6 +1,6 @@
 // The first page: a cluster of the real leaders and acceptors in virtual time. The page tells the engine what the visitor
 // has done and when, and plays the film that it gets.
-/* global h, byId, ask, show, notice, words, allFaults, linkAfresh, CANVAS, STEP, middleOf, drawCluster, drawTraffic, filmOf, clusterAt, dotsAt, drawLogs */
+/* global h, byId, ask, show, notice, words, allFaults, catalogue, linkAfresh, CANVAS, STEP, middleOf, drawCluster, drawTraffic, filmOf, clusterAt, dotsAt, drawLogs */
 /* exported drawLive */
 
 /** @typedef {'send' | Record<string, number | number[]>} Act */
@@ -174,7 +174,7 @@ async function openAsRun() {
   const { fault, acts, system, film } = visit;
   const time = Math.max(0, Math.floor(visit.time));
   const { run } = system && film ? film : await ask({ ask: 'live', fault, acts, from: time, until: time });
-  location.hash = linkAfresh({ system: system || 'cluster', fault, run, step: system ? Math.floor(time / STEP) : null });
+  location.hash = linkAfresh({ system: system || catalogue.living, fault, run, step: system ? Math.floor(time / STEP) : null });
 }
 
 /**

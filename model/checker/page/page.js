@@ -167,8 +167,7 @@ function drawAsk(frame) {
     button('What can still go right?', () => search('right', 'From here on it cannot go right any more.')));
 }
 
-// The living cluster has too many states for a search.
-const mayAsk = () => !SAVED && story.system !== 'cluster' && !exercise() && (!lesson() || Boolean(guess()));
+const mayAsk = () => !SAVED && story.system !== catalogue.living && !exercise() && (!lesson() || Boolean(guess()));
 
 function drawProperties(frame) {
   const all = [
@@ -369,7 +368,7 @@ async function begin() {
   if (!SAVED) {
     catalogue = await ask({ ask: 'catalogue' });
     const options = (all, none) => [h('option', { value: '' }, none), ...all.map(({ name }) => h('option', { value: name }, name))];
-    $('system').append(...options([...catalogue.systems, { name: 'cluster' }], 'none'));
+    $('system').append(...options([...catalogue.systems, { name: catalogue.living }], 'none'));
     $('fault').append(...options(allFaults(), 'none'));
   }
   for (const id of ['pages', 'copy', 'test']) $(id).hidden = Boolean(SAVED);
