@@ -100,7 +100,8 @@ pub(super) fn write_manpages(program: Command, folder: &Path) -> io::Result<()> 
     clap_mangen::generate_to(program, folder)?;
     let path = folder.join("synod.1");
     let page = fs::read_to_string(&path)?;
-    let Some((before, rest)) = page.split_once(".SH SUBCOMMANDS\n") else { return Ok(()) };
+    let lacking = || io::Error::other("synod.1 has no list of commands");
+    let (before, rest) = page.split_once(".SH SUBCOMMANDS\n").ok_or_else(lacking)?;
     let after = rest.find(".SH ").and_then(|next| rest.get(next..)).unwrap_or_default();
     fs::write(path, [before, &list, after].concat())
 }

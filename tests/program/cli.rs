@@ -233,6 +233,29 @@ fn init_writes_no_journals_for_several_machines() {
     }
 }
 
+#[test]
+fn the_manual_page_has_the_groups_of_the_help_and_a_page_for_each_command() {
+    let folder = Folder::new("manual");
+    assert_eq!(synod(&["manpages", folder.to_str().unwrap()]).status.code(), Some(0));
+    let (page, help) = (fs::read_to_string(folder.join("synod.1")).unwrap(), synod(&["--help"]));
+    let (help, mut rest) = (out(&help), page.as_str());
+    let groups = help.split_once("\nTry it:\n").unwrap().1.split_once("`synod help").unwrap().0;
+    let mut commands = 0;
+    for line in ["Try it:"].into_iter().chain(groups.lines().filter(|line| !line.is_empty())) {
+        let expected = match line.trim_start().split_once(' ').filter(|_| line.starts_with(' ')) {
+            Some((name, summary)) => {
+                assert!(folder.join(format!("synod-{name}.1")).exists(), "{name}");
+                commands += 1;
+                format!("\\fBsynod\\-{name}\\fR(1)\n{}\n", summary.trim_start())
+            }
+            None => format!(".SH \"{}\"\n", line.trim_end_matches(':').to_uppercase()),
+        };
+        rest = rest.split_once(&expected).unwrap_or_else(|| panic!("{expected} in {page}")).1;
+    }
+    assert!(commands > 20, "{help}");
+    assert!(rest.starts_with(".SH ") && !page.contains("SUBCOMMANDS"), "{page}");
+}
+
 /// Quick ways to use each command. `RUN` stands for a new name in each run. Commands that take long, or that run until
 /// they are stopped, only show their help.
 fn cheap(command: &str) -> &'static [&'static str] {

@@ -201,7 +201,7 @@ fn unnamed<'n>(page: &str, names: &[&'n str]) -> Vec<&'n str> {
     names.iter().filter(|name| !shows(name)).copied().collect()
 }
 
-/// The only way to leave a test out of a plain `cargo test`.
+/// Leaves a test of the program out of a plain `cargo test`.
 const LONG: &str = "#[ignore = \"long: .ci/run runs it\"]";
 
 /// No test may be disabled, unfinished, or dependent on a fixed waiting time.

@@ -1,11 +1,17 @@
 //! Tests of `synod status` with a real cluster. The tests in `src/client/health.rs` cover all other verdicts.
 
-use std::io::{BufRead, BufReader};
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read};
+use std::os::unix::ffi::OsStrExt;
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
+use rustix::fs::{Mode, OFlags};
+use rustix::pty::{self, OpenptFlags};
 use serde_json::{Value, json};
 
-use crate::common::{self, CONFIG, Cluster, Log, out, wait_until};
+use crate::common::{self, CONFIG, Cluster, Log, Member, out, wait_until};
 
 /// Waits until `synod status` ends with this exit code and prints these words. Returns the output.
 fn status(cluster: &Cluster, code: i32, words: &str) -> String {
@@ -71,4 +77,83 @@ fn a_cluster_is_watched_until_the_command_is_ended() {
     // A shell can make background processes ignore SIGINT, and this test may run in such a process.
     assert!(Command::new("kill").args(["-TERM", &id]).status().unwrap().success());
     assert_eq!(watch.wait().unwrap().code(), None);
+}
+
+/// `synod status --watch` at work.
+struct Watch {
+    _process: Member,
+    output: Box<dyn BufRead>,
+}
+
+impl Watch {
+    fn command(cluster: &Cluster, more: &[&str]) -> Command {
+        cluster
+            .command(&[&["status", "--timeout", "0.5", "--watch", "0.05"], more, &CONFIG].concat())
+    }
+
+    fn start(command: Command, to: Stdio, from: impl Read + 'static) -> Self {
+        let process = Member::logging_to(command, to, Stdio::inherit());
+        Watch { _process: process, output: Box::new(BufReader::new(from)) }
+    }
+
+    fn on_terminal(command: Command) -> Self {
+        let screen = pty::openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
+        pty::grantpt(&screen).and_then(|()| pty::unlockpt(&screen)).unwrap();
+        let name = pty::ptsname(&screen, Vec::new()).unwrap();
+        let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
+        let terminal = rustix::fs::open(OsStr::from_bytes(name.as_bytes()), flags, Mode::empty());
+        Self::start(command, terminal.unwrap().into(), File::from(screen))
+    }
+
+    /// Returns the next line that is as wanted. The command prints without end, so the deadline is always looked at.
+    fn line(&mut self, is_wanted: impl Fn(&str) -> bool) -> String {
+        let deadline = Instant::now() + Duration::from_secs(30);
+        let lines = self.output.by_ref().lines().map(Result::unwrap);
+        let mut lines = lines.inspect(|line| assert!(Instant::now() < deadline, "{line}"));
+        lines.find(|line| is_wanted(line)).unwrap()
+    }
+}
+
+#[test]
+fn a_watched_cluster_shows_what_it_does_in_a_second() {
+    let cluster = Cluster::new("rates");
+    let _members = cluster.start(&Log::new());
+    cluster.put("colour", "blue");
+    let watch = |args: &[&str]| {
+        let (from, to) = std::io::pipe().unwrap();
+        Watch::start(Watch::command(&cluster, args), to.into(), from)
+    };
+    let (mut text, mut json) = (watch(&[]), watch(&["--json"]));
+    let rates = |line: &str| serde_json::from_str::<Value>(line).unwrap().get("rates").cloned();
+    assert_eq!(rates(&json.line(|_| true)), None);
+    let calm = json!({"commands_per_second": 0.0, "reads_per_second": 0.0, "commit_ms": null});
+    json.line(|line| rates(line).as_ref() == Some(&calm));
+    text.line(|line| line == "  a second: 0 commands, 0 reads");
+
+    cluster.put("colour", "red");
+    text.line(|line| line.starts_with("  a second: ") && line.contains("0 reads; a commit takes "));
+    let has =
+        |line: &str, field: &str| rates(line).is_some_and(|it| it[field].as_f64() > Some(0.0));
+    json.line(|line| has(line, "commands_per_second"));
+    cluster.done(&["get", "colour"]);
+    json.line(|line| has(line, "reads_per_second"));
+}
+
+#[test]
+fn on_a_terminal_the_verdict_has_a_colour_unless_none_is_wanted() {
+    let cluster = Cluster::new("colours");
+    let mut members = cluster.start(&Log::new());
+    let watch = |no_color: &str| {
+        let mut command = Watch::command(&cluster, &[]);
+        command.env("NO_COLOR", no_color);
+        Watch::on_terminal(command)
+    };
+    let mut coloured = watch("");
+    coloured.line(|line| line.starts_with("\u{1b}[Htest is \u{1b}[32mhealthy\u{1b}[m\u{1b}[K"));
+    drop(members.pop());
+    coloured.line(|line| line.contains("test is \u{1b}[33mdegraded\u{1b}[m"));
+    coloured.line(|line| line.starts_with("\u{1b}[33m! no answer from n3"));
+    drop(members);
+    coloured.line(|line| line.contains("test is \u{1b}[31mdown\u{1b}[m"));
+    assert_eq!(watch("1").line(|_| true), "\u{1b}[Htest is down\u{1b}[K");
 }
