@@ -46,16 +46,17 @@ impl World<'_> {
         let patience = self.patience();
         let mut limit = self.now + patience;
         let history = self.ledger.end().max(Instance(self.scenario.past));
+        let mut best = self.progress(history);
         loop {
-            let progress = self.progress(history);
             self.go_on(self.now + EVERY)?;
             if !self.all_take_part() || self.change().is_some() {
                 // If a quorum needs the slowest member, no leader stays primary until that member takes part.
                 self.late_rounds.clear();
             }
             let Some(missing) = self.missing() else { break };
-            if self.progress(history) > progress {
-                limit = self.now + patience;
+            let progress = self.progress(history);
+            if progress > best {
+                (best, limit) = (progress, self.now + patience);
             }
             if self.now > limit {
                 let waited = patience.as_secs();
@@ -71,11 +72,11 @@ impl World<'_> {
         judged.map_err(|failure| failure.at(self.now))
     }
 
-    /// How much of the log up to `end` is decided, plus how much is watched. Both take time by the log's length: a primary
-    /// may get on by only one window with each heartbeat, and a watcher reads one page in a round trip.
+    /// How far the leaders and the watcher have come in the log up to `end`. That takes time by the log's length: where
+    /// pages are lost or out of order, each may get on by only one page or window with a heartbeat.
     fn progress(&self, end: Instance) -> u64 {
-        let watched = self.watcher.as_ref().map(Watcher::seen).unwrap_or_default();
-        self.ledger.end().min(end).0 + watched.min(end).0
+        let known = self.leaders().flatten().map(|it| it.learner().first_unchosen());
+        known.chain(self.watcher.as_ref().map(Watcher::seen)).map(|it| it.min(end).0).sum()
     }
 
     /// The core must serve all clients while the other faults [stay](super::staying). Then these end too.

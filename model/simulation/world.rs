@@ -541,11 +541,14 @@ impl World<'_> {
             return Ok(());
         }
         let lacks_version = cause == Cause::OldMachine;
-        // Nobody waits for a former member when the state machine gets a new version.
-        if member.standing != Standing::Listed && (lacks_version || cause == Cause::Unknown) {
+        let was_rolled_back = lacks_version && !member.runs_old.start.is_zero();
+        // Nobody waits for a former member when the state machine gets a new version. One that is only being removed
+        // may still be needed for its Close.
+        let is_needed = member.standing == Standing::Listed
+            || member.standing == Standing::Leaving && was_rolled_back;
+        if !is_needed && (lacks_version || cause == Cause::Unknown) {
             return Ok(());
         }
-        let was_rolled_back = lacks_version && !member.runs_old.start.is_zero();
         if was_rolled_back {
             member.runs_old.end = member.runs_old.start;
         }

@@ -181,6 +181,24 @@ fn a_run_without_a_primary_for_long_can_be_sound() {
     assert!(report.failure.is_none(), "{:?}", report.failure);
 }
 
+/// One of two members is being removed, and restarts with an old program before its Close is chosen. The operator must
+/// give it the new one again.
+#[test]
+fn a_member_that_is_being_removed_is_still_needed() {
+    let options = Options::default().with_trace(TraceLevel::Words(usize::MAX));
+    let report = Simulator::default().run(&Scenario::draw(2_102_302_388), &options);
+    assert!(report.failure.is_none(), "{:?}", report.failure);
+    let mut rest = report.words.iter().skip_while(|it| !it.contains("asks for remove n1"));
+    assert!(rest.any(|it| it.contains("n1 ends: the cluster runs version 1")));
+}
+
+/// Pages overtake each other on their way to a new member, which needs longer than the judge's patience.
+#[test]
+fn a_leader_that_gets_on_is_waited_for() {
+    let report = Simulator::default().run(&Scenario::draw(2_202_601_349), &Options::default());
+    assert!(report.failure.is_none(), "{:?}", report.failure);
+}
+
 /// A trace in words has the last lines of the full description. A story has the steps that matter for the instance of
 /// the failure.
 #[test]
