@@ -13,6 +13,7 @@ use super::scenario::{Fault, Planned};
 use super::world::{Event, World};
 use super::{Failure, Time};
 use crate::config::ClusterConfig;
+use crate::membership::party::Party;
 use crate::model::lab::chaos::plan::{Mistake, OLDER, entries};
 use crate::paxos::AnyStateMachine;
 use crate::storage::journal::segment::used;
@@ -30,7 +31,8 @@ pub(super) struct OngoingMistake {
     pub(super) aside: Vec<Disk>,
     older: Vec<Disk>,
     /// True if another member was stopped before it could hear of the last start. It need not notice an older copy.
-    /// Also true if the machine has got another member since the copy.
+    /// Also true if the machine has got another member since the copy, or if the member may have been alone at the time
+    /// of the copy: it then asks nobody, and its file is too old to tell.
     pub(super) is_hidden: bool,
     /// True once the operator has made the mistake.
     is_made: bool,
@@ -108,7 +110,12 @@ impl World<'_> {
             }
             Fault::Flip(member) | Fault::Mistake(member, _) => {
                 let older = self.copies(member);
-                let (refused, aside, is_hidden, is_made) = (None, Vec::new(), false, false);
+                let acceptors =
+                    self.listed_roles().filter(|it| matches!(it.party, Party::Acceptor(_))).count();
+                let is_hidden = matches!(fault, Fault::Mistake(_, Mistake::OlderCopy))
+                    && !self.scenario.spares.is_empty()
+                    && acceptors < ENOUGH;
+                let (refused, aside, is_made) = (None, Vec::new(), false);
                 self.trial =
                     Some(OngoingMistake { member, refused, aside, older, is_hidden, is_made });
                 let lasts = self.scenario.faults.get(number).map_or(Time::ZERO, |it| it.lasts);

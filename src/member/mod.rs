@@ -1,5 +1,6 @@
 //! A member of a cluster has a leader, an acceptor or both. Each role has its own socket and its own journal.
 
+mod alone;
 pub mod events;
 mod memory;
 pub mod rescue;
@@ -16,6 +17,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, TryRecvError};
 use thiserror::Error;
 
+use self::alone::forgotten_close;
 use self::events::{Event, Follower};
 use self::memory::store_limit;
 use crate::config::{Address, BEGINS, ClusterConfig, MemberConfig, check_name};
@@ -557,6 +559,18 @@ impl<'a> Installation<'a> {
             .and_then(|peers| peers.with_machine(name))
             .map_err(|source| MemberError::Peers { path: path.clone(), source })?;
         let (disk, founding) = (journal.disk(), self.config.founding());
+        let records = recovered.storage.as_ref().map_or(&[][..], |storage| &storage.0);
+        if kind == RoleKind::Acceptor
+            && let Some(epoch) = forgotten_close(self.config, (&identity.member, disk), records)
+        {
+            let words = format!(
+                "{}: this is an older copy, such as a backup: it ends in epoch {epoch}, which it has decided \
+                 alone, and the cluster's file is of epoch {}. See docs/recovery.md",
+                path.display(),
+                self.config.epoch()
+            );
+            return Err(MemberError::Unknown(words).into());
+        }
         let party =
             founding.role(&identity.member, disk).map_or(self.party(kind), |listed| listed.party);
         let me = Me::new(party, Arc::clone(&self.cluster)).with_machine(name);

@@ -14,6 +14,7 @@ use synod::{Client, KvCommand, Outcome};
 
 use crate::common::{CONFIG, Cluster, Log, Member, err, json, out, wait_until};
 use crate::members::{all_take_part, node, refusal};
+use crate::refusals::copy;
 
 /// The options that place a member at two free ports.
 fn places() -> [String; 4] {
@@ -55,13 +56,20 @@ fn replace_n3(cluster: &Cluster, members: &mut Vec<Member>) {
 }
 
 #[test]
-fn the_only_founder_is_not_new_once_its_cluster_has_grown() {
+fn the_only_founder_is_neither_new_nor_an_older_copy_once_its_cluster_has_grown() {
     let (cluster, n2) = (Cluster::of("only-founder", "1"), places());
+    let alone = Member::start(&cluster, "n1", &Log::new());
+    cluster.done(&["put", "key", "old"]);
+    drop(alone);
+    copy(&cluster, "n1", "backup");
     let members = [Member::start(&cluster, "n1", &Log::new()), join(&cluster, "n2", &n2)];
     cluster.done(&with(&["member", "add", "n2"], &n2));
     let file = cluster.done(&["member", "list", "--file"]);
     cluster.edit(|_| file);
     drop(members);
+    copy(&cluster, "backup", "n1");
+    let refused = cluster.cannot_start(&["n1", CONFIG[0], CONFIG[1]], 2);
+    assert!(refused.contains("this is an older copy, such as a backup"), "{refused}");
     fs::remove_dir_all(cluster.data("n1")).unwrap();
     let refused = cluster.cannot_start(&["n1", "--new", CONFIG[0], CONFIG[1]], 2);
     assert!(refused.contains("it has run before: start it with --join"), "{refused}");

@@ -93,7 +93,7 @@ fn a_member_whose_file_is_wrong_is_refused() {
     has(&cluster.cannot_start(&n7, 2), &["no member 'n7'; there are n1, n2, n3"]);
 }
 
-fn copy(cluster: &Cluster, from: &str, to: &str) {
+pub(crate) fn copy(cluster: &Cluster, from: &str, to: &str) {
     let _ = fs::remove_dir_all(cluster.data(to));
     for role in ["leader", "acceptor"] {
         fs::create_dir_all(cluster.data(to).join(role)).unwrap();

@@ -59,8 +59,8 @@
 //! - If a role has sent a handshake with one journal, its peers refuse any other journal for this role, even if the
 //!   role has promised nothing with the first journal. A peer forgets all journals if its file `peers` is deleted while
 //!   the peer is down.
-//! - A member that has founded its cluster alone asks nobody at its first start. Only the epoch in its file can tell that
-//!   it has run before.
+//! - A member that is alone in the last epoch on its disk asks nobody. Only the epoch in its file can tell that it has
+//!   run before, or that the disk is an older copy.
 //! - Each member trusts the others to tell the truth.
 //!
 //! The handshake is not part of the protocol, and the actors do not notice it.
