@@ -7,4 +7,4 @@ declare function drawCommand(name: string): Element;
 declare function linkAfresh(to: object): string;
 declare function allFaults(): { name: string; about: string; system: string; property: string }[];
 declare const SHAPES: [string, number][];
-declare const catalogue: { living: string };
+declare const catalogue: { living: string; sends: number };

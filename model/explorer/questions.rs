@@ -96,6 +96,8 @@ pub struct Catalogue {
     systems: Vec<Entry>,
     /// The name of the living cluster's system, which has too many states for a search.
     living: &'static str,
+    /// The number of commands that a visitor can send. The client sends its first by itself.
+    sends: u64,
     /// The faults, grouped by their origin.
     origins: Vec<(&'static str, Vec<Fault>)>,
     actions: Vec<Action>,
@@ -160,6 +162,7 @@ impl Catalogue {
         Catalogue {
             systems: systems().map(system).collect(),
             living: LIVE.name,
+            sends: LIVE.bounds.clients.iter().map(|client| client.commands - 1).sum(),
             origins: ORIGINS
                 .iter()
                 .map(|(from, all)| (*from, all.iter().map(fault).collect()))

@@ -1,5 +1,5 @@
 // The page of a member: it shows the cluster as `synod status` finds it, and changes nothing.
-/* global h, byId, drawCluster */
+/* global h, update, drawCluster */
 
 /** @typedef {{ name: string, roles: { leader?: string, acceptor?: string }, lag: number | null, sync_us: number | null }} Row */
 /** @typedef {{ commands_per_second: number, reads_per_second: number, commit_ms: number | null }} Rates */
@@ -25,16 +25,6 @@ function asMember({ name, roles, lag }) {
   if (trouble) return { name, stance: 'troubled', note: trouble };
   if (roles.leader === 'primary' || roles.leader === 'candidate') return { name, stance: roles.leader, note: roles.leader };
   return { name, stance: 'follower', note: (lag ?? 0) >= 1000 ? `${whole(lag)} behind` : roles.leader ?? 'acceptor' };
-}
-
-/**
- * Replaces the children of an element only if they differ, so that a selection and an animation go on.
- * @param {string} id
- * @param {...Element} children
- */
-function update(id, ...children) {
-  const next = h('div', {}, children);
-  if (next.innerHTML !== byId(id).innerHTML) byId(id).replaceChildren(...children);
 }
 
 /** @param {View} view */

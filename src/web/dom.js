@@ -1,5 +1,5 @@
 'use strict';
-/* exported h, byId */
+/* exported h, byId, update */
 
 /** @typedef {Node | string | null | undefined | false} Leaf */
 /** @typedef {string | number | boolean | null | undefined | ((event: Event) => unknown)} Attribute */
@@ -33,4 +33,17 @@ function byId(id) {
   const element = document.getElementById(id);
   if (!element) throw new Error(`the page has no '${id}'`);
   return element;
+}
+
+/**
+ * Replaces the children of an element only if they differ, so that a selection, an animation and a click go on.
+ * @param {string} id
+ * @param {...(Leaf | (Leaf | Leaf[])[])} children
+ * @returns {boolean} True if they differed.
+ */
+function update(id, ...children) {
+  const next = h('div', {}, ...children);
+  if (next.innerHTML === byId(id).innerHTML) return false;
+  byId(id).replaceChildren(...next.childNodes);
+  return true;
 }

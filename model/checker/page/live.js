@@ -1,6 +1,6 @@
 // The first page: a cluster of the real leaders and acceptors in virtual time. The page tells the engine what the visitor
 // has done and when, and plays the film that it gets.
-/* global h, byId, ask, show, notice, words, allFaults, catalogue, linkAfresh, CANVAS, STEP, middleOf, drawCluster, drawTraffic, filmOf, clusterAt, dotsAt, drawLogs */
+/* global h, byId, update, ask, show, notice, words, allFaults, catalogue, linkAfresh, CANVAS, STEP, middleOf, drawCluster, drawTraffic, filmOf, clusterAt, dotsAt, drawLogs */
 /* exported drawLive */
 
 /** @typedef {'send' | Record<string, number | number[]>} Act */
@@ -11,8 +11,6 @@ const OPENING = 160000;
 const SPAN = 400000;
 /** The client sends these by itself, until the visitor does something. */
 const FIRST_COMMANDS = [0.3, 0.42, 0.6, 0.8, 1.1].map((seconds) => seconds * 1e6);
-/** The client has no more. */
-const COMMANDS = 29;
 /** The fault of "Break it" if none is switched on. */
 const USUAL_FAULT = 'quorums-that-do-not-meet';
 const USUAL_MORAL = 'Each primary asked one machine, not a majority. So the second never heard of the first command, and decided another in its place.';
@@ -52,7 +50,7 @@ async function fetchFilm() {
 /** @param {unknown} error */
 const complain = (error) => notice(error instanceof Error ? error.message : String(error));
 
-const canSend = () => visit.acts.filter(([, act]) => act === 'send').length < COMMANDS;
+const canSend = () => visit.acts.filter(([, act]) => act === 'send').length < catalogue.sends;
 
 /** @param {Act} act */
 function perform(act) {
@@ -187,19 +185,13 @@ async function openAsRun() {
 function drawMoment(film, moment, cluster, isOver) {
   const focus = document.activeElement?.id;
   byId('drawing').replaceChildren(drawCluster(cluster));
-  // A button that is replaced while it is pressed gets no click.
-  const handles = h('div', {}, !visit.system && !isOver && drawHandles(cluster));
-  if (handles.innerHTML !== byId('handles').innerHTML) {
-    byId('handles').replaceChildren(...handles.children);
-    if (focus) document.getElementById(focus)?.focus();
-  }
+  if (update('handles', !visit.system && !isOver && drawHandles(cluster)) && focus) document.getElementById(focus)?.focus();
   byId('logs').replaceChildren(drawLogs(cluster, moment, 8));
   const { violated, event } = moment;
   const isUsual = visit.system && visit.fault === USUAL_FAULT;
-  const told = h('div', {}, violated ? [h('strong', {}, `Violated: ${violated[0]}. `), isUsual ? USUAL_MORAL : words(violated[1], true)]
+  update('told', violated ? [h('strong', {}, `Violated: ${violated[0]}. `), isUsual ? USUAL_MORAL : words(violated[1], true)]
     : event != null ? words(event || 'The shortest run that breaks it:', true)
       : isOver ? 'This cluster has had its time. Start again.' : explanation(cluster));
-  if (told.innerHTML !== byId('told').innerHTML) byId('told').replaceChildren(...told.childNodes);
   byId('told').className = violated ? 'finding bad' : 'finding';
   byId('judged').textContent = violated || visit.system ? '' : `✓ ${film.properties.length} properties hold.`;
   byId('send').hidden = Boolean(visit.system) || isOver || !canSend();
