@@ -107,10 +107,7 @@ fn watch(mut config: ClusterConfig, own: &str, asked: &Receiver<()>, latest: &La
 }
 
 fn rows(checkup: &Checkup) -> Vec<Row<'_>> {
-    let end = |found: &Found| match found {
-        Found::Up(status) => Some(status.as_leader()?.first_unchosen.0),
-        Found::Stranger(_) | Found::Silence => None,
-    };
+    let end = |found: &Found| Some(found.leader()?.first_unchosen.0);
     let furthest = checkup.found.iter().filter_map(|(_, found)| end(found)).max().unwrap_or(0);
     let members = checkup.found.chunk_by(|(one, _), (other, _)| one.member == other.member);
     let mut rows = Vec::new();

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use crate::client::status_client::{Checkup, Found};
+use crate::client::status_client::Checkup;
 use crate::membership::party::Party;
 use crate::status::Work;
 use crate::text::grouped;
@@ -36,10 +36,7 @@ pub(super) struct RateMeter(VecDeque<Sample>);
 impl RateMeter {
     /// Returns `None` until two check-ups have found a leader.
     pub fn measure(&mut self, checkup: &Checkup, at: Instant) -> Option<Rates> {
-        let applied = checkup.found.iter().filter_map(|(_, found)| match found {
-            Found::Up(status) => Some(status.as_leader()?.applied),
-            Found::Stranger(_) | Found::Silence => None,
-        });
+        let applied = checkup.found.iter().filter_map(|(_, found)| Some(found.leader()?.applied));
         let work = checkup.noticed.iter().map(|(party, it)| (*party, it.work)).collect();
         self.add(Sample { at, applied: applied.max()?, work })
     }

@@ -80,6 +80,16 @@ pub enum Found {
     Silence,
 }
 
+impl Found {
+    /// The status, if a leader has answered.
+    pub(crate) fn leader(&self) -> Option<&LeaderStatus> {
+        match self {
+            Found::Up(status) => status.as_leader(),
+            Found::Stranger(_) | Found::Silence => None,
+        }
+    }
+}
+
 /// A role of a member, and the result of the status request to its address.
 pub type Place = (Endpoint, Found);
 
@@ -100,10 +110,7 @@ pub struct Checkup {
 
 /// The end of each leader's history. At each of these instances, the longer histories can be compared.
 pub(super) fn ends(found: &[Place]) -> BTreeSet<Instance> {
-    let end = |(_, found): &Place| match found {
-        Found::Up(status) => Some(status.as_leader()?.first_unchosen),
-        Found::Stranger(_) | Found::Silence => None,
-    };
+    let end = |(_, found): &Place| Some(found.leader()?.first_unchosen);
     found.iter().filter_map(end).filter(|end| *end > Instance(0)).collect()
 }
 

@@ -197,6 +197,7 @@ fn a_member_that_is_being_removed_is_still_needed() {
 fn a_leader_that_gets_on_is_waited_for() {
     let report = Simulator::default().run(&Scenario::draw(2_202_601_349), &Options::default());
     assert!(report.failure.is_none(), "{:?}", report.failure);
+    assert!(report.healed.as_secs() >= 19, "this seed is not slow any more: {:?}", report.healed);
 }
 
 /// A trace in words has the last lines of the full description. A story has the steps that matter for the instance of

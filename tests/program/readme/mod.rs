@@ -44,9 +44,9 @@ fn pages() -> Vec<(String, String)> {
 const NOT_RUN: [(&str, &str); 19] = [
     ("cargo install --path . --locked", "it writes into the user's folder"),
     ("cargo test", "that is what runs this test"),
-    ("synod check", "minutes; tests/library/model checks the systems that take seconds"),
+    ("synod check", "minutes; tests/program/check.rs checks the systems that take seconds"),
     ("synod check member-crashes", "minutes; .ci/deep runs it"),
-    ("synod mutants", "seconds to minutes; tests/library/model hunts for all faults"),
+    ("synod mutants", "seconds to minutes; tests/program/check.rs hunts for all faults"),
     ("synod mutants --refinement", "minutes; tests/library/refinement.rs"),
     ("synod prove --sensitivity", "half a minute; tests/library/proof"),
     ("synod prove --solver z3 --solver cvc5", "needs solvers that a fresh machine has not"),
