@@ -19,6 +19,7 @@ fn refusal(cluster: &Cluster, keys: &str, args: &[&str]) -> Option<String> {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_reader_cannot_write_whatever_its_file_claims_and_a_removed_key_cannot_read() {
     let (cluster, log) = (Cluster::new("roles"), Log::new());
     let _members = cluster.start(&log);
@@ -98,6 +99,7 @@ fn a_member_does_not_start_without_the_keys_that_its_file_names() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_running_cluster_gets_keys_and_changes_them_and_no_request_fails() {
     let (cluster, log) = (Cluster::new("keyed"), Log::new());
     let path = cluster.folder.join("test/cluster.keys");

@@ -138,6 +138,7 @@ fn an_address_that_only_the_operator_reaches_is_refused() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_member_that_only_the_operator_reaches_does_not_count() {
     let (cluster, log) = (Cluster::new("cut-off"), Log::new());
     let _others = ["n1", "n2"].map(|name| Member::start(&cluster, name, &log));
@@ -161,6 +162,7 @@ fn a_member_that_only_the_operator_reaches_does_not_count() {
 
 /// The state never arrives at the first new member, although it passes all checks.
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_quorum_needs_a_new_member_only_once_that_holds_the_state() {
     let (cluster, log) = (Cluster::new("two-steps"), Log::new());
     let (mut members, inside) = (cluster.start(&log), places());
@@ -183,6 +185,7 @@ fn a_quorum_needs_a_new_member_only_once_that_holds_the_state() {
 
 #[test]
 #[cfg(target_os = "linux")]
+#[ignore = "long: .ci/run runs it"]
 fn a_member_with_too_little_memory_is_refused() {
     let (cluster, log) = (Cluster::new("cramped"), Log::new());
     let (_members, at) = (cluster.start(&log), places());
@@ -197,6 +200,7 @@ fn a_member_with_too_little_memory_is_refused() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_change_does_all_that_it_is_told_or_is_refused() {
     let (cluster, log) = (Cluster::new("witness"), Log::new());
     let (_members, at) = (cluster.start(&log), places());
@@ -215,6 +219,7 @@ fn a_change_does_all_that_it_is_told_or_is_refused() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn members_say_how_to_change_addresses_that_an_epoch_has_set() {
     let (cluster, log) = (Cluster::new("readdressed"), Log::new());
     let mut members = cluster.start(&log);

@@ -212,7 +212,7 @@ fn no_test_is_skipped_or_sleeps() {
     // This file names what it forbids.
     files.retain(|(path, _)| !path.ends_with(file!()));
     for (path, text) in files {
-        let is_of_program = path.parent().is_some_and(|folder| folder.ends_with("tests/program"));
+        let is_of_program = path.ancestors().any(|folder| folder.ends_with("tests/program"));
         let text = if is_of_program { text.replace(LONG, "") } else { text };
         assert_eq!(offences(&text, &forbidden), [""; 0], "{}", path.display());
     }

@@ -220,6 +220,7 @@ impl Turmoil<'_> {
 
 /// Each round goes from three members to five and back, and ends on other machines. `.ci/deep members` sets more rounds.
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn all_machines_are_exchanged_while_anybody_is_killed() {
     let rounds: usize = std::env::var("SYNOD_ROUNDS").map_or(2, |it| it.parse().unwrap());
     let (cluster, ports) = (&Cluster::new("turmoil"), free_ports(16).unwrap());

@@ -126,6 +126,7 @@ fn wait_for_primary(log: &Log, members: &[Member]) -> &'static str {
 /// At the default log level, members log which member is the primary, which members do not answer, and whether there is
 /// a quorum. The log uses the names from the configuration file.
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_member_logs_each_change_and_nothing_in_calm() {
     let (cluster, log) = (Cluster::new("logged"), Log::new());
     let start = |name| {

@@ -173,6 +173,7 @@ impl<'a> Single<'a> {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_new_cluster_gives_higher_numbers_and_applies_no_old_request_again() {
     let cluster = Cluster::new("numbers");
     let (old, member) = Single::found(&cluster, &["init", "old"]);

@@ -200,6 +200,7 @@ fn a_copy_from_before_the_last_start_is_refused_and_the_right_disk_is_not() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_first_start_waits_for_a_missing_member_unless_it_is_named() {
     let (cluster, log) = (Cluster::new("first"), Log::new());
     let members = ["n1", "n2"].map(|name| Member::start(&cluster, name, &log));
@@ -220,6 +221,7 @@ fn a_first_start_waits_for_a_missing_member_unless_it_is_named() {
 /// A cluster has run with one member, and an operator adds a second member to the configuration file. The configuration
 /// file of another cluster has the address of the first member.
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn members_and_clients_with_another_file_are_refused() {
     let (cluster, log) = (Cluster::new("another-file"), Log::new());
     let ports = free_ports(16).unwrap();

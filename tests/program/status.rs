@@ -23,6 +23,7 @@ fn status(cluster: &Cluster, code: i32, words: &str) -> String {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn the_verdict_says_who_is_missing_and_what_that_means() {
     let cluster = Cluster::new("status");
     let mut members = cluster.start(&Log::new());

@@ -165,6 +165,7 @@ fn follow(page: &str, folder: &Folder) -> Result<String, String> {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn the_commands_of_each_page_work_from_top_to_bottom() {
     let pages = pages();
     thread::scope(|scope| {
