@@ -546,30 +546,14 @@ impl<'a> Installation<'a> {
         let (folder, identity) = (self.lock(&path)?, self.journal_identity(kind));
         let (journal, mut recovered) = DiskJournal::open(folder, &identity)
             .map_err(|source| MemberError::Journal { path: path.clone(), source })?;
-        let name = machine.name().unwrap_or(&self.cluster.machine);
-        check_name(name, "a state machine").map_err(MemberError::Unknown)?;
-        if machine.version() > 0 && name == self.cluster.machine {
-            let words = format!(
-                "a state machine with versions needs a name of its own, and not {name}: a member that runs \
-                 {name} may know no versions"
-            );
-            return Err(MemberError::Unknown(words).into());
-        }
+        let name = self.name_of(machine)?;
         let peers = Peers::open(self.environment.look_at_folder(&path), &identity)
             .and_then(|peers| peers.with_machine(name))
             .map_err(|source| MemberError::Peers { path: path.clone(), source })?;
         let (disk, founding) = (journal.disk(), self.config.founding());
-        let records = recovered.storage.as_ref().map_or(&[][..], |storage| &storage.0);
-        if kind == RoleKind::Acceptor
-            && let Some(epoch) = forgotten_close(self.config, (&identity.member, disk), records)
-        {
-            let words = format!(
-                "{}: this is an older copy, such as a backup: it ends in epoch {epoch}, which it has decided \
-                 alone, and the cluster's file is of epoch {}. See docs/recovery.md",
-                path.display(),
-                self.config.epoch()
-            );
-            return Err(MemberError::Unknown(words).into());
+        if kind == RoleKind::Acceptor {
+            let records = recovered.storage.as_ref().map_or(&[][..], |storage| &storage.0);
+            self.refuse_older_copy((&identity.member, disk), records)?;
         }
         let party =
             founding.role(&identity.member, disk).map_or(self.party(kind), |listed| listed.party);
@@ -614,6 +598,34 @@ impl<'a> Installation<'a> {
         let role =
             Prepared { me, actor, storage, journal, recorder: Recorder::default(), services };
         Ok(PreparedRole { recovered, role })
+    }
+
+    /// The name under which this state machine takes part.
+    fn name_of(&self, machine: &AnyStateMachine) -> Result<&str, MemberError> {
+        let name = machine.name().unwrap_or(&self.cluster.machine);
+        check_name(name, "a state machine").map_err(MemberError::Unknown)?;
+        if machine.version() > 0 && name == self.cluster.machine {
+            let words = format!(
+                "a state machine with versions needs a name of its own, and not {name}: a member that runs \
+                 {name} may know no versions"
+            );
+            return Err(MemberError::Unknown(words));
+        }
+        Ok(name)
+    }
+
+    fn refuse_older_copy(
+        &self,
+        acceptor: (&str, DiskId),
+        records: &[Record],
+    ) -> Result<(), MemberError> {
+        let Some(epoch) = forgotten_close(self.config, acceptor, records) else { return Ok(()) };
+        Err(MemberError::Unknown(format!(
+            "{}: this is an older copy, such as a backup: it ends in epoch {epoch}, which it has decided \
+             alone, and the cluster's file is of epoch {}. See docs/recovery.md",
+            self.path(RoleKind::Acceptor).display(),
+            self.config.epoch()
+        )))
     }
 
     /// Returns the folder of a leader's snapshots, and the last of them.
