@@ -34,12 +34,7 @@ mod tests {
     use crate::paxos::{Ballot, Command, Decree, Instance};
 
     fn founded_by(members: u16) -> ClusterConfig {
-        let member = |it: u16| {
-            let at = |role| format!("'127.0.0.1:{}'", 7000 + 2 * it + role);
-            format!("[[member]]\nname = 'n{it}'\nleader = {}\nacceptor = {}\n", at(0), at(1))
-        };
-        let members: String = (1..=members).map(member).collect();
-        format!("id = '{:032x}'\nname = 'c'\n{members}", 1).parse().unwrap()
+        ClusterConfig::sample("c", members, 7101).unwrap().parse().unwrap()
     }
 
     fn after(membership: &Membership) -> (Record, Membership) {
