@@ -200,6 +200,13 @@ fn a_leader_that_gets_on_is_waited_for() {
     assert!(report.healed.as_secs() >= 19, "this seed is not slow any more: {:?}", report.healed);
 }
 
+/// Two acceptors miss instances below and above the snapshot from which the primary restarts.
+#[test]
+fn an_acceptor_gets_the_part_of_a_gap_that_the_primary_has() {
+    let report = Simulator::default().run(&Scenario::draw(5_202_801_726), &Options::default());
+    assert!(report.failure.is_none(), "{:?}", report.failure);
+}
+
 /// A trace in words has the last lines of the full description. A story has the steps that matter for the instance of
 /// the failure.
 #[test]

@@ -178,7 +178,7 @@ pub(super) static MEMBERS: [System; 13] = [
         },
         also: &[ANSWERED, TRIMS, "a session has expired"],
         left_out: &[],
-        states: 6_030_838_132,
+        states: 6_109_402_228,
         ..SYSTEM
     },
     System {

@@ -685,7 +685,8 @@ impl Leader {
         if !(step.rules.proposes_chosen)(primary.is_outvoted) {
             return;
         }
-        let limit = self.setup.limits.resend;
+        // After a restart, the log begins at the own snapshot, which may be above the trim point.
+        let (from, limit) = (from.max(state.learner.trimmed()), self.setup.limits.resend);
         let decrees = (step.rules.page)(&state.learner, from, until, limit);
         for batch in self.batches(primary.ballot, from.number(decrees.iter()), step) {
             step.send(src, Message::Accept(batch));
