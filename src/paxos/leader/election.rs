@@ -340,6 +340,12 @@ impl Leader {
             self.send_to_acceptors(&Message::Heartbeat { ballot, chosen }, step);
         }
         self.announce_trimmed(state, step);
+        let (from, until) = (chosen, state.snapshots.trimmed());
+        if from < until && self.setup.has(Switch::QuorumChecks) {
+            // Its promises came from acceptors that lag too. The others no longer vote for what it proposes.
+            step.broadcast(self.others(), &Message::CatchUp { from, until });
+            return self.step_down(state, None, step);
+        }
         step.set(Timer::Heartbeat);
     }
 

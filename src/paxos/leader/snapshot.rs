@@ -18,6 +18,7 @@
 //! Trimming is safe. An acceptor reports nothing about trimmed instances, not even that their votes
 //! are missing, and its promise does not cover these instances. Before a candidate can become
 //! primary, it must learn from another leader which decrees were chosen in the trimmed instances.
+//! A primary that finds itself below the trim point steps down, and does the same.
 //!
 //! **Architecture invariant: an acceptor deletes only votes that the durable snapshots of a
 //! majority of leaders cover.** The property "what is trimmed is kept" checks this.

@@ -56,6 +56,18 @@ fn a_state_gets_snapshots_however_fast_it_grows() {
     assert_eq!(snapshots(1000), [2, 40]);
 }
 
+/// Acceptors that have missed the trim point can elect a leader that lacks the trimmed instances.
+#[test]
+fn a_primary_below_the_trim_point_steps_down_and_asks_for_what_it_lacks() {
+    let (until, reductions) = (Instance(9), PLAIN.with(&[Switch::QuorumChecks]));
+    let setup = Arc::new(Setup { reductions, ..Setup::clone(&three(Limits::default())) });
+    let mut bench = Bench::leader(0, Start::Campaign, setup).elected();
+    bench.hear(acceptor(2), Message::Trimmed { until });
+    let sent = bench.fire(Timer::Heartbeat);
+    assert!(sent.contains(&(leader(1), Message::CatchUp { from: Instance(0), until })));
+    assert!(!bench.is_primary());
+}
+
 /// A command that leaves the state as small as it is still makes the log longer.
 #[test]
 fn every_command_waits_while_the_log_outgrows_a_snapshot_that_is_being_written() {
