@@ -192,8 +192,9 @@ pub struct Session {
     floor: Instance,
     /// The instance after the last command that the client knows to be done.
     done_until: Instance,
-    /// True once a full store has refused a command. The log never sees its sequence number, so the
-    /// client must not go on under a lease that the log has seen, or may yet see.
+    /// True once a full store has refused a command, or the client has given one up. The log may
+    /// never see its sequence number, so the client must not go on under a lease that the log has
+    /// seen, or may yet see.
     has_skipped: bool,
     /// The next handle, which is also the sequence number of its request. Invariant: this number
     /// only grows, even under a new lease, so no two requests have the same client number and
@@ -357,6 +358,7 @@ impl Session {
                 .for_each(|id| self.settle(id, (asking.rules.given_up)(unread), asking));
             sent.map(|id| id.client)
         };
+        self.has_skipped |= handle.0 < APART && (place.is_some() || sent.is_some());
         if let Some(client) = client {
             self.leave(client);
         }

@@ -436,6 +436,24 @@ fn after_a_full_store_no_lease_is_taken_that_the_log_may_know() {
     assert_eq!(hear(&mut session, Message::Opened(client(6))), Some(client(6)));
 }
 
+/// Under the old lease, leaders would refuse the next request for ever, as too far ahead.
+#[test]
+fn after_giving_up_a_repeated_lease_is_not_taken() {
+    let (mut session, id) = asked();
+    let done = Done { instance: id.client.lease_start, position: 0, answer: Answer::Panicked };
+    session.on_message(LeaderId(0), Message::Reply { id, done }, &mut Asking::default());
+    for _ in 0..9 {
+        let handle = session.propose([1][..].into(), &mut Asking::default());
+        session.give_up(handle, &mut Asking::default());
+    }
+    session.propose([2][..].into(), &mut Asking::default());
+    let later = ClientId { lease_start: id.client.lease_start.next(), ..id.client };
+    for (opened, taken) in [(id.client, None), (later, Some(later))] {
+        session.on_message(LeaderId(0), Message::Opened(opened), &mut Asking::default());
+        assert_eq!(session.client(), taken);
+    }
+}
+
 /// The client accepts an answer to `Open` only while it waits for a lease, and only if the new
 /// lease does not start before the last lease.
 #[test]
