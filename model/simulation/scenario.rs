@@ -251,7 +251,10 @@ impl Scenario {
     fn with_panics(mut self) -> Self {
         let random = &mut Rng::with_seed(self.seed ^ 0x009a_41c5);
         let leaders = self.file.members.iter().filter(|member| member.leader.is_some()).count();
+        // A command is lost with any of its datagrams.
+        let Network { lost, spoiled, mtu, .. } = self.network;
         let is_fast = self.network.late == 0
+            && (lost + spoiled) as usize * (self.load.value / mtu) < 500
             && self.network.delay < Duration::from_millis(5)
             && self.machines.iter().all(|machine| machine.sync < SLOW / 5);
         if leaders > 1 && !self.uses.plain_store && is_fast && self.past == 0 && random.u8(..3) == 0
