@@ -5,6 +5,8 @@
 //! with a [`Client`] or a [`SharedClient`]. [`StatusClient::check_up`] reports the health of the cluster, and
 //! [`Backup`] saves its state. A [`Change`] adds, removes or replaces a member.
 //!
+//! A [`DiskMachine`] keeps its state on disk. A [`Reader`] looks at the state of the program's own member.
+//!
 //! The feature `check` adds the model checker for your state machine. The feature `lab` adds experiments on clusters,
 //! and `operator` adds the commands for members and clients. `full`, the default, adds all of it.
 //! `docs/architecture.md` describes the parts of the project.
@@ -59,9 +61,14 @@ mod host;
 #[cfg(feature = "full")]
 #[doc(hidden)]
 pub mod internals;
+/// Experiments on clusters of real processes, and with the feature `full` on simulated ones. They use the product as its
+/// users do.
 #[cfg(feature = "lab")]
-#[doc(inline)]
-pub use model::lab;
+pub mod lab {
+    pub use crate::model::lab::*;
+    #[cfg(feature = "full")]
+    pub use crate::model::simulation::own::{Simulation, SimulationFailure, SimulationReport};
+}
 #[cfg(any(feature = "operator", feature = "lab"))]
 mod load;
 mod machine;
@@ -100,6 +107,7 @@ mod tcp;
 #[path = "../tests/library/mod.rs"]
 mod tests;
 mod text;
+pub mod types;
 #[cfg(any(feature = "operator", feature = "check"))]
 mod web;
 
@@ -118,6 +126,7 @@ pub use self::{
     config::{ClusterConfig, ConfigError, MemberConfig},
     env::counters::{Counters, Counts},
     member::events::Event,
+    member::reader::{Look, LookError, Reader, Seen},
     member::rescue::{RescueError, Rescued},
     member::run::{Ended, Running},
     member::{Conditions, FailedRole, Member, MemberError, RunningRole},
@@ -125,11 +134,13 @@ pub use self::{
     membership::party::RoleKind,
     net::pump::End,
     status::{AcceptorStatus, LeaderStatus, Noticed, RoleStatus, SlowDisk, Status, StoreStatus},
+    storage::disk_machine::{DiskError, DiskMachine},
     storage::journal::disk::Recovered,
 };
 pub use machine::Machine;
 pub use machine::batch::{KvCondition, KvExpiry, KvOperation, KvResult, MAX_BATCH};
 pub use machine::kv::{KvCommand, KvReply, KvStore, MAX_ENTRY, TooLong};
+pub use paxos::limits::MAX_JOINED as LARGEST_COMMAND;
 pub use paxos::{
     AcceptorId, Answer, AnyStateMachine, Ballot, ClientId, Context, Decree, Done, Instance,
     LeaderId, Limits, Outcome, Quorums, Rejected, RequestId, RestoreError, StateMachine, StoreFull,

@@ -78,7 +78,7 @@ impl Picture {
                     }
                 }
                 Record::Trimmed(until) => trimmed = until.0,
-                Record::Round(_) | Record::Snapshot(_) => {}
+                Record::Round(_) | Record::Snapshot(_) | Record::Machine(_) => {}
             }
         }
         Picture::Acceptor { up: false, promised: promised.to_string(), votes, trimmed }

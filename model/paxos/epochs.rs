@@ -162,3 +162,18 @@ pub(super) fn next_epoch_decides(founders: &Members, facts: &Facts) -> Judged<St
         .map(|decree| Some(format!("{last} decides {}", decree.command()?)))
         .collect()
 }
+
+pub(super) fn learner_campaigns(_: &Members, facts: &Facts) -> Judged<String> {
+    let each = facts.iter().filter_map(|fact| {
+        let (number, Fact::Campaigned(ballot)) = fact.parts() else { return None };
+        let roster = facts.iter().filter_map(began).find(|it| it.number == number)?.roster()?;
+        let words = || {
+            format!(
+                "{} is a learner in epoch {number}, and campaigns under {ballot}",
+                ballot.leader
+            )
+        };
+        Some(roster.learners.contains(&ballot.leader).then(words))
+    });
+    each.collect()
+}

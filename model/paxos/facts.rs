@@ -10,7 +10,9 @@ use std::sync::Arc;
 
 use stateright::actor::Id;
 
+use super::application::Tally;
 use crate::paxos::leader::{self, Stance};
+use crate::paxos::pieces::Piece;
 use crate::paxos::{
     Acceptor, AcceptorId, Ballot, ClientId, Command, Decree, DiskId, Done, Epoch, Executor, Handle,
     Instance, Leader, LeaderId, Members, Message, Outcome, Record, Refusal, RequestId, Role,
@@ -62,6 +64,8 @@ pub enum Topic {
     Reads,
     /// The topic of [`Fact::WasTold`]. Only systems that name a property with this topic have it.
     OwnReads,
+    /// The topic of [`Fact::Holds`]. Only systems that name a property with this topic have it.
+    Machine,
     /// The topic of [`Fact::Kept`], [`Fact::Resumed`] and [`Fact::Trimmed`].
     Snapshots,
     /// The topic of [`Fact::InPrefix`] and [`Fact::Reached`].
@@ -153,6 +157,8 @@ pub enum Fact {
     InPrefix(LeaderId, Instance, Decree),
     /// The leader has applied everything before this instance, and acts in this epoch.
     Reached(LeaderId, Instance, Epoch),
+    /// The leader's state machine has these commands. Its log ends at this instance, after so many applied commands.
+    Holds(LeaderId, Tally, Instance, u64),
     Serves(AcceptorId, DiskId, Epoch),
     /// Somebody takes this later epoch to have begun.
     Began(Epoch),
@@ -304,7 +310,7 @@ fn observe_memory<'r>(
     let mut promised = Ballot::NONE;
     for record in records {
         match record {
-            Record::Round(_) | Record::Snapshot(_) => {}
+            Record::Round(_) | Record::Snapshot(_) | Record::Machine(_) => {}
             Record::In(..) | Record::Began(_) | Record::Released(_) => {}
             Record::Trimmed(until) => {
                 if topics.iter().any(|topic| matches!(topic, Topic::Voted | Topic::Snapshots)) {
@@ -372,13 +378,16 @@ fn observe_leader(topic: Topic, leader: &Leader, state: &leader::State, facts: &
                 facts.insert(Fact::Resumed(me, since));
             }
         }
-        Topic::Primary => {
-            if let (Stance::Primary(_), Some(ballot)) = (state.stance(), state.stance().ballot()) {
-                facts.insert(Fact::Primary(me, ballot));
-            }
+        Topic::Primary if matches!(state.stance(), Stance::Primary(_)) => {
+            facts.extend(state.stance().ballot().map(|ballot| Fact::Primary(me, ballot)));
         }
         Topic::Follower if matches!(state.stance(), Stance::Follower(_)) => {
             facts.insert(Fact::Follower(me));
+        }
+        Topic::Machine => {
+            let (executor, end) = (state.executor(), state.learner().first_unchosen());
+            let tally = executor.machine().downcast_ref().cloned();
+            facts.extend(tally.map(|tally| Fact::Holds(me, tally, end, executor.count())));
         }
         Topic::Neglected => {
             facts.extend(state.neglected().into_iter().map(|i| Fact::Neglected(me, i)));
@@ -423,6 +432,12 @@ fn said_by(acceptor: Option<AcceptorId>, message: &Message, topics: &[Topic]) ->
         }
         Message::Reply { id, done } if id.is_read() => {
             [shown(Topic::Reads, Some(Fact::Read(*id, done.instance))), None]
+        }
+        // A client has no outcome for the pieces before the last one.
+        Message::Request(command)
+            if Piece::decode(&command.payload).is_some_and(|it| !it.is_last()) =>
+        {
+            [shown(Topic::Submitted, Some(Fact::Submitted(command.clone()))), None]
         }
         Message::Request(command) => [
             shown(Topic::Submitted, Some(Fact::Submitted(command.clone()))),

@@ -445,7 +445,7 @@ fn dropped(facts: &Facts) -> impl Iterator<Item = (AcceptorId, Instance)> {
 pub(super) fn trimmed_but_not_kept(members: &Members, facts: &Facts) -> Judged<String> {
     let each = dropped(facts).map(|(acceptor, until)| {
         let having = kept(facts).filter(|(_, snapshot)| snapshot.until >= until);
-        let leaders: BTreeSet<LeaderId> = having.map(|(leader, _)| leader).filter(|it| members.leader(*it).is_some()).collect();
+        let leaders: BTreeSet<LeaderId> = having.map(|(leader, _)| leader).filter(|it| members.is_electable(*it)).collect();
         (leaders.len() < members.copies()).then(|| {
             let (count, needed) = (leaders.len(), members.copies());
             format!(

@@ -6,6 +6,7 @@
 //! | [`system`], [`systems`] | small clusters of the real actors, with their bounds and numbers of states |
 //! | [`facts`] | the observations on which properties are defined |
 //! | [`properties`] | what must hold or be reachable, with the predicates in [`findings`] and `linearizability` |
+//! | [`application`] | a state machine that shows what reaches it, with its predicates |
 //! | [`property_observer`] | checks states, steps and runs against one property |
 //! | [`features`] | which features meet in the states of a system |
 //! | [`mutants`] | faults that the checks must find |
@@ -20,6 +21,7 @@
 //! | [`scope`] | the page that lists what was checked, and what was not |
 
 pub mod acceptor_symmetry;
+pub mod application;
 pub mod backend;
 #[cfg(feature = "full")]
 pub mod catch;

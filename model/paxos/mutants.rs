@@ -21,7 +21,7 @@ use crate::paxos::{
 
 pub type Origin = (&'static str, &'static [Mutant]);
 
-pub static ORIGINS: [Origin; 9] = [
+pub static ORIGINS: [Origin; 10] = [
     ("The program of 2009 that this project rebuilds had them", &ORIGINAL),
     ("Disks and restarts do this to whoever trusts them", &CRASHES),
     ("Shortcuts that are easily taken", &SHORTCUTS),
@@ -31,6 +31,7 @@ pub static ORIGINS: [Origin; 9] = [
     ("Reads without a log entry", &READS),
     ("Leaders that send, and hear nothing", &CONTACT),
     ("Votes that have lost, on the last disk", &AUDIT),
+    ("What applications need", &APPLICATIONS),
 ];
 
 pub fn mutants() -> impl Iterator<Item = &'static Mutant> {
@@ -860,5 +861,69 @@ static AUDIT: [Mutant; 2] = [
         system: "vote-beyond-the-log",
         property: "all votes can still become right",
         ..SOUND
+    },
+];
+
+const ON_DISK: Mutant = Mutant {
+    system: "member-on-disk",
+    property: "a machine has each command once",
+    strays: Strays::Unseen,
+    ..SOUND
+};
+
+pub static APPLICATIONS: [Mutant; 7] = [
+    Mutant {
+        name: "follower-reads-early",
+        fault: "a follower answers a confirmed read before it has applied the log up to there",
+        rules: Rules { may_read: |_, _| true, ..PAXOS },
+        system: "member-local-read",
+        ..STALE_READ
+    },
+    Mutant {
+        name: "learner-campaigns",
+        fault: "a member that should only follow campaigns",
+        rules: Rules { stands: |_, _| true, ..PAXOS },
+        system: "member-learner",
+        property: "a learner never campaigns",
+        strays: Strays::OfEpochs,
+        ..SOUND
+    },
+    Mutant {
+        name: "learner-keeps-the-log",
+        fault: "the snapshot of a learner counts for trimming, although it may be switched off",
+        rules: Rules { keeps_a_copy: |_, _| true, ..PAXOS },
+        system: "member-learner",
+        property: "what is trimmed is kept",
+        strays: Strays::OfEpochs,
+        ..SOUND
+    },
+    Mutant {
+        name: "resigns-early",
+        fault: "a primary steps down before its successor has campaigned",
+        rules: Rules { resigns: || true, ..PAXOS },
+        system: "member-successor",
+        property: "the next epoch can begin",
+        strays: Strays::OfEpochs,
+        ..SOUND
+    },
+    Mutant {
+        name: "half-a-command",
+        fault: "the last piece of a command is applied with whatever pieces have come",
+        rules: Rules { is_joined: |_, _| true, ..PAXOS },
+        system: "member-lost-piece",
+        property: "half a command is never applied",
+        ..SOUND
+    },
+    Mutant {
+        name: "disk-ahead-applies-again",
+        fault: "after a restart, a state machine on disk gets its last command once more",
+        rules: Rules { has_command: |instance, applied| instance.next() < applied, ..PAXOS },
+        ..ON_DISK
+    },
+    Mutant {
+        name: "disk-behind-goes-on",
+        fault: "a state machine on disk goes on after the snapshot, although it has lost commands from before",
+        rules: Rules { outlasts: |_, _| true, ..PAXOS },
+        ..ON_DISK
     },
 ];

@@ -5,8 +5,10 @@
 
 use std::fmt;
 
+use super::application::{half_applied, not_once};
 use super::epochs::{
-    self, begun_wrongly, has_later, next_epoch_decides, strays_from_the_chain, void_chosen,
+    self, begun_wrongly, has_later, learner_campaigns, next_epoch_decides, strays_from_the_chain,
+    void_chosen,
 };
 use super::facts::{Fact, Facts, Topic};
 use super::findings::*;
@@ -178,7 +180,7 @@ impl Property {
 
 /// All properties of the protocol. Every system is checked against all properties of kind [`Kind::Always`]. Properties
 /// about snapshots or epochs apply only to systems that have them.
-pub static PROPERTIES: [Property; 51] = [
+pub static PROPERTIES: [Property; 54] = [
     Property::new("one value per instance", Kind::Always, &[Topic::Cast], two_values_chosen),
     Property::new(
         "only what is chosen is learned",
@@ -384,6 +386,14 @@ pub static PROPERTIES: [Property; 51] = [
         &[Topic::OwnReads],
         read_goes_back,
     ),
+    Property::new(
+        "a learner never campaigns",
+        Kind::Always,
+        &[Topic::Campaigns, Topic::Epochs],
+        learner_campaigns,
+    ),
+    Property::of_each("half a command is never applied", &[Topic::Machine], half_applied),
+    Property::of_each("a machine has each command once", &[Topic::Machine], not_once),
 ];
 
 const CHAIN: &[Topic] = &[Topic::Epochs, Topic::Cast];

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::Serialize;
 use stateright::actor::{Id, model_timeout};
 
+use super::application::{Kept, piece};
 use super::error::CheckError;
 #[cfg(feature = "full")]
 use super::facts::Place;
@@ -38,6 +39,10 @@ pub struct LeaderBounds {
     /// True if the leader sends proposals for consecutive instances in one message. If the leader sends each proposal
     /// as a separate message, the checker explores more orders of events.
     pub joins: bool,
+    /// True if the leader's own commands are the pieces of one large command.
+    pub pieces: bool,
+    /// The leaders to which it hands over by name, instead of to all.
+    pub successors: &'static [LeaderId],
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -59,6 +64,8 @@ pub struct ClientBounds {
     pub resumes: &'static [(u128, u64)],
     /// The number of reads after the commands. Each read waits for the timer `Idle`.
     pub reads: usize,
+    /// True if the leader that the client asks answers the reads from its own state.
+    pub reads_locally: bool,
 }
 
 /// The bounds of a system. The checker reaches every state within these bounds, and makes no claim beyond them.
@@ -69,6 +76,8 @@ pub struct Bounds {
     pub quorums: &'static Quorums,
     /// The state machine before the first command, or `None` for the ledger, and for the store if a client reads.
     pub machine: Option<&'static AnyStateMachine>,
+    /// Takes the place of `machine`.
+    pub tally: Option<Kept>,
     /// The number of instances in which commands can be chosen.
     pub instances: u64,
     /// The maximum number of instances in which a primary may have undecided proposals.
@@ -124,6 +133,8 @@ pub struct Close {
     pub acceptors: &'static [u16],
     /// The acceptors whose places get another disk than the one that runs in the system.
     pub lost: &'static [u16],
+    /// The leaders that only follow.
+    pub learners: &'static [u16],
 }
 
 /// Which actors may crash and recover, and how many times.
@@ -185,7 +196,10 @@ impl System {
         let concerns = move |p: &Property| {
             (has_snapshots || !p.topics.contains(&Topic::Snapshots))
                 && (has_epochs || !p.topics.contains(&Topic::Epochs))
-                && !p.topics.iter().any(|it| matches!(it, Topic::Campaigns | Topic::OwnReads))
+                && !p
+                    .topics
+                    .iter()
+                    .any(|it| matches!(it, Topic::Campaigns | Topic::OwnReads | Topic::Machine))
         };
         let held =
             move |p: &&Property| p.kind == Kind::Always && concerns(p) || also.contains(&p.name);
@@ -221,6 +235,7 @@ impl ClientBounds {
             is_original,
             resumes,
             reads,
+            reads_locally,
         } = *self;
         let reads =
             vec![KvCommand::Get { key: Vec::new() }.encode().unwrap_or_default().into(); reads];
@@ -234,7 +249,14 @@ impl ClientBounds {
         let rests = timers.contains(&Timer::Idle);
         Client {
             session: if is_original { closed.open_from_the_start() } else { closed },
-            script: Script { commands, payloads, rests, resumes: resumes.collect(), reads },
+            script: Script {
+                commands,
+                payloads,
+                rests,
+                resumes: resumes.collect(),
+                reads,
+                reads_locally,
+            },
             setup: Arc::clone(setup),
         }
     }
@@ -288,6 +310,7 @@ impl Bounds {
                 leaders,
                 acceptors,
                 quorums: Quorums::Majority,
+                learners: close.learners.iter().map(|number| LeaderId(number - 1)).collect(),
                 details: Vec::new(),
             };
             let mut command = Command::close(&roster.encode(), Instance(0));
@@ -335,7 +358,11 @@ impl Bounds {
     ) -> Result<(Vec<Node<R>>, Members), MembersError> {
         let setup = Arc::new(self.setup()?);
         let usual = if self.reads() > 0 { Machine::Kv } else { Machine::Ledger };
-        let machine = self.machine.cloned().unwrap_or_else(|| usual.start());
+        let machine = self
+            .tally
+            .map(Kept::machine)
+            .or(self.machine.cloned())
+            .unwrap_or_else(|| usual.start());
         let node = |role, timers: &[Timer]| {
             Node::with_rulebook(role, saving, timing(timers), rulebook.clone())
         };
@@ -352,6 +379,7 @@ impl Bounds {
                     limits,
                     block: setup.block.min(run),
                     disk: self.disk(i.into()),
+                    successors: bounds.successors,
                     ..Setup::clone(&setup)
                 }),
             };
@@ -409,7 +437,11 @@ fn own_commands(leader: u16, bounds: &LeaderBounds) -> Vec<Command> {
     let command = |sequence: u64| Command {
         id: RequestId { client: ClientId::original(100 + u128::from(leader)), sequence },
         acknowledged: 0,
-        payload: sequence.to_string().into_bytes().into(),
+        payload: if bounds.pieces {
+            piece(sequence)
+        } else {
+            sequence.to_string().into_bytes().into()
+        },
     };
     let ticks = bounds.ticks.iter().map(|time| Command::tick(*time, Instance(*time)));
     (0..bounds.commands).map(command).chain(ticks).collect()

@@ -137,6 +137,8 @@ pub(super) fn event_of(
                 Timer::Resend => "looks for stalled proposals",
                 Timer::Retry => "looks for requests without an answer",
                 Timer::Handover => "is about to stop",
+                Timer::HandoverTo(to) => &format!("is told to hand over to {to}"),
+                Timer::Flush => "has its state machine's changes on disk",
                 Timer::Propose => "proposes what it has gathered",
                 Timer::GiveUp => "gives up its oldest request",
                 Timer::Idle => "lets its lease go",

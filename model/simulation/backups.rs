@@ -234,7 +234,7 @@ impl Current {
             true => Ok(Claim {
                 by: "a backup".to_owned(),
                 until: file.until(),
-                applied: file.applied(),
+                applied: Some(file.applied()),
                 machine,
             }),
             false => Err(format!("a backup ends at {}, before {}", file.until(), self.known)),

@@ -56,6 +56,12 @@ impl Carrier {
     /// Operators switch former members off once a host says that their epoch is released.
     pub(super) fn judge_stage(&mut self, host: &Me, actor: &State) -> Result<(), Failure> {
         let own = match actor {
+            State::Leader(leader)
+                if leader.stance().ballot().is_some()
+                    && is_learner(host, leader.epoch().number) =>
+            {
+                return Err(Failure::new(format!("{} is a learner, and campaigns", host.name())));
+            }
             State::Leader(leader) => (leader.epoch().number, leader.is_released()),
             State::Acceptor(acceptor) => (acceptor.epoch().number, false),
             State::Client(_) => return Ok(()),
@@ -89,6 +95,12 @@ impl Carrier {
             was_sent.then_some(()).ok_or_else(|| Failure::new(forged()))
         })
     }
+}
+
+fn is_learner(host: &Me, epoch: u32) -> bool {
+    let members = host.membership();
+    members.epoch.number == epoch
+        && members.active().any(|it| it.is_learner && it.party == host.party())
 }
 
 /// A request's name stands for its command here.

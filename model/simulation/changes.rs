@@ -47,6 +47,8 @@ pub(super) struct Administrator {
     ongoing: Option<(Change, Changing)>,
     /// The change that is meant, while the ongoing one has addresses that no member reaches.
     meant: Option<Change>,
+    /// The member that has joined as a learner, and is promoted next.
+    learner: Option<MemberConfig>,
     /// The members after the last change.
     last: Option<Membership>,
     /// What the ongoing change waits for.
@@ -81,6 +83,7 @@ impl Administrator {
             machines,
             ongoing: None,
             meant: None,
+            learner: None,
             last: None,
             waits_for: String::new(),
             is_hasty: false,
@@ -91,7 +94,7 @@ impl Administrator {
     }
 
     pub(super) fn waits_for(&self) -> Option<&str> {
-        self.ongoing.as_ref().map(|_| &*self.waits_for)
+        (self.ongoing.is_some() || self.learner.is_some()).then_some(&*self.waits_for)
     }
 
     fn say(&mut self, change: Change) -> Result<(), Failure> {
@@ -162,7 +165,7 @@ impl World<'_> {
         admin.clock.set(self.now);
         let rest = Duration::from_millis(magnitude(&mut admin.random, 5, 2_000));
         if admin.ongoing.is_none() && self.now >= admin.begins_at {
-            if self.now >= self.scenario.calm {
+            if self.now >= self.scenario.calm && admin.learner.is_none() {
                 // A late gossip message may still lead a client to members that are all gone.
                 admin.last.iter().try_for_each(|last| self.give_files(last))?;
                 return Ok(Some(self.now + Duration::from_secs(1)));
@@ -188,12 +191,19 @@ impl World<'_> {
 
     /// Draws a change, and prepares the machines for it. Returns `None` if there is nothing to ask the cluster for.
     fn prepare_change(&mut self, admin: &mut Administrator) -> Result<Option<Change>, Failure> {
+        if let Some(learner) = admin.learner.take() {
+            return Ok(Some(Change::promote(&learner).with_quorums(Quorums::Majority)));
+        }
         let mut any = |standings: &[Standing]| self.any_machine(admin, standings);
         let (Some((old, member)), free) =
             (any(&[Standing::Listed]), any(&[Standing::Spare, Standing::Former]))
         else {
             return Ok(None);
         };
+        if self.scenario.uses.learners && member.leader.is_some() && admin.random.u8(..3) == 0 {
+            admin.is_hasty = false;
+            return Ok(Some(Change::hand_over(&member.name)));
+        }
         let (name, may_fail) = (member.name.clone(), !admin.is_hasty && admin.can_spare(&member));
         let roles = |it: &MemberConfig| (it.leader.is_some(), it.acceptor.is_some());
         let others = admin.file.members.iter().filter(|it| it.name != name);
@@ -203,17 +213,7 @@ impl World<'_> {
             (0..3, Some((new, machine)))
                 if admin.file.listed().acceptors().count() < MOST_ACCEPTORS =>
             {
-                // Names come back too.
-                let mut names = (1..).map(|number| format!("n{number}"));
-                let is_free = |name: &String| {
-                    self.members
-                        .iter()
-                        .all(|it| it.name != *name || it.standing < Standing::Leaving)
-                };
-                let added =
-                    MemberConfig { name: names.find(is_free).unwrap_or_default(), ..machine };
-                self.install(admin, new, &added)?;
-                admin.place(&added, |it| Change::add(it).with_quorums(Quorums::Majority))
+                self.prepare_addition(admin, new, machine)?
             }
             (3..5, _) if !is_last => {
                 self.members
@@ -248,6 +248,27 @@ impl World<'_> {
         };
         admin.is_hasty = kind < 5 && admin.random.u8(..4) == 0;
         Ok(Some(change))
+    }
+
+    fn prepare_addition(
+        &mut self,
+        admin: &mut Administrator,
+        new: usize,
+        machine: MemberConfig,
+    ) -> Result<Change, Failure> {
+        // Names come back too.
+        let mut names = (1..).map(|number| format!("n{number}"));
+        let is_free = |name: &String| {
+            self.members.iter().all(|it| it.name != *name || it.standing < Standing::Leaving)
+        };
+        let added = MemberConfig { name: names.find(is_free).unwrap_or_default(), ..machine };
+        self.install(admin, new, &added)?;
+        if self.scenario.uses.learners && added.leader.is_some() {
+            admin.learner = Some(added.clone());
+            Ok(admin.place(&added, Change::add_learner))
+        } else {
+            Ok(admin.place(&added, |it| Change::add(it).with_quorums(Quorums::Majority)))
+        }
     }
 
     fn any_machine(

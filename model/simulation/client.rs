@@ -11,7 +11,8 @@ use super::keys::Holder;
 use super::machines::command_that_panics;
 use super::mutants::ShellFault;
 use super::network::{End, Net as Network};
-use super::scenario::{Load, Time};
+use super::own::AnyWorkload;
+use super::scenario::{Load, Scenario, Time};
 use super::watched::ActiveRules;
 use crate::client::driver::{ClientError, Driver, EndedRequest, SessionKey};
 use crate::client::net::Net;
@@ -57,7 +58,10 @@ pub(super) struct Client {
     reads: SessionKey,
     /// The session as it was after the client's last turn.
     before: Option<Session>,
-    workload: StoreWorkload,
+    workload: AnyWorkload,
+    /// What the client sends beside the commands of its workload.
+    is_hostile: bool,
+    sends_pieces: bool,
     random: Rng,
     load: Load,
     open: BTreeMap<(SessionKey, Handle), Request>,
@@ -137,7 +141,7 @@ impl Client {
     pub(super) fn new(
         (number, seed): (u64, u64),
         config: &ClusterConfig,
-        load: Load,
+        &Scenario { load, uses, ref own, .. }: &Scenario,
         (network, holder, rules): (&Network, Holder, ActiveRules),
     ) -> Result<Self, ClientError> {
         let clock = VirtualClock::default();
@@ -154,7 +158,8 @@ impl Client {
         let asks_at = load.rest.mul_f64(random.f64());
         // An intruder also tries requests that take several datagrams.
         let value = if holder == Holder::Writer { load.value } else { load.value.max(4_000) };
-        let workload = StoreWorkload::new(load.keys).with_values_of(value);
+        let store = || AnyWorkload::new(StoreWorkload::new(load.keys).with_values_of(value));
+        let workload = own.as_ref().map_or_else(store, |own| own.workload.clone());
         Ok(Client {
             number,
             config: config.clone(),
@@ -168,6 +173,8 @@ impl Client {
             reads,
             before: None,
             workload,
+            is_hostile: own.is_none(),
+            sends_pieces: uses.pieces && holder == Holder::Writer,
             random,
             load,
             open: BTreeMap::new(),
@@ -252,18 +259,33 @@ impl Client {
         let random = &mut self.random;
         let mut draw = |below: u64| random.u64(..below.max(1));
         let command = match draw(HOSTILE) {
-            0 if draw(2) == 0 => FALSE_LENGTH.to_vec(),
-            0 => command_that_panics(self.number << 32 | self.asked),
+            0 if self.is_hostile && draw(2) == 0 => FALSE_LENGTH.to_vec(),
+            0 if self.is_hostile => command_that_panics(self.number << 32 | self.asked),
+            1..4 if self.sends_pieces => {
+                let words =
+                    (0..4_097 + draw(9_000)).map(|at| !(self.number << 48 | self.asked << 24 | at));
+                words.flat_map(u64::to_be_bytes).collect()
+            }
             1..LOCKING if self.load.locks => lock_command(self.number, &mut draw),
             _ => self.workload.command(self.number, self.asked, &mut draw),
         };
         let (is_named, deadline) = (draw(NAMED) == 0, self.deadline());
         let asked = match is_named {
             true => self.driver.name(deadline)?,
-            false if self.workload.is_read(&command) || is_batch_read(&command) => (
-                self.reads,
-                self.driver.read(self.clock.now(), self.reads, command.clone().into(), deadline)?,
-            ),
+            false
+                if self.workload.is_read(&command)
+                    || self.is_hostile && is_batch_read(&command) =>
+            {
+                (
+                    self.reads,
+                    self.driver.read(
+                        self.clock.now(),
+                        self.reads,
+                        command.clone().into(),
+                        deadline,
+                    )?,
+                )
+            }
             false if self.is_rude => {
                 let client = ClientId::original(self.random.u64(..).into());
                 let request = (RequestId { client, sequence: 0 }, command.clone().into());

@@ -128,7 +128,7 @@ impl World<'_> {
         let claim = |leader: &leader::State| {
             let (applied, machine) =
                 (leader.executor().count(), leader.executor().machine().clone());
-            Claim { by: "a leader".to_owned(), until: end, applied, machine }
+            Claim { by: "a leader".to_owned(), until: end, applied: Some(applied), machine }
         };
         let claims: Vec<Claim> = self.leaders().flatten().map(claim).collect();
         claims.into_iter().for_each(|claim| self.ledger.claim(claim));
@@ -272,7 +272,13 @@ impl World<'_> {
         }
         let has_timers =
             |it: &leader::State| !it.executor().machine().due(u64::MAX / 2, 1).is_empty();
-        if self.scenario.keeps_time() && self.leaders().flatten().any(has_timers) {
+        if self.has_open_looks() {
+            return Some("a reader has got no view".to_owned());
+        }
+        if self.scenario.keeps_time()
+            && self.scenario.own.is_none()
+            && self.leaders().flatten().any(has_timers)
+        {
             return Some("a lock has not expired".to_owned());
         }
         let from = self.first_at_primary();
@@ -372,7 +378,10 @@ impl World<'_> {
             self.leaders().flatten().map(|leader| self.history(leader)).collect();
         let exchanges = own.iter().flat_map(|client| &client.exchanges).chain(allowed).cloned();
         let exchanges: Vec<Exchange> = exchanges.chain(self.past.requests()).collect();
-        let judged = judge(&StoreWorkload::new(1).on(self.machine.clone()), &exchanges, &histories);
+        let judged = match &self.scenario.own {
+            Some(own) => judge(&own.workload, &exchanges, &histories),
+            None => judge(&StoreWorkload::new(1).on(self.machine.clone()), &exchanges, &histories),
+        };
         if !judged.verdict.holds() {
             let problems: Vec<String> = judged.problems().collect();
             let what = format!("what clients were told is not true: {}", problems.join("; "));
@@ -381,7 +390,8 @@ impl World<'_> {
         }
         let mut remembered = self.leaders().flatten().map(|leader| {
             let executor = leader.executor();
-            (executor.count(), executor.sessions(), executor.machine())
+            let is_in_memory = executor.machine().has_applied().is_none();
+            (executor.count(), is_in_memory.then(|| executor.sessions()))
         });
         let first = remembered.next();
         match remembered.all(|other| Some(other) == first) {

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::disk::Disk;
 use crate::env::folder::{FileSystem, Folder};
-use crate::env::{Clock, Random};
+use crate::env::{Clock, Random, SystemRandom};
 
 #[derive(Clone, Debug)]
 pub struct VirtualClock {
@@ -87,7 +87,28 @@ impl Random for Seeded {
 
 /// The disks of one machine, each stored under the path of its folder.
 #[derive(Clone, Debug, Default)]
-pub struct Disks(Arc<Mutex<BTreeMap<PathBuf, Disk>>>);
+pub struct Disks(Arc<Mutex<BTreeMap<PathBuf, Disk>>>, Arc<OnceLock<RealFolder>>);
+
+/// The folder for a state machine on disk, which opens its files by itself.
+#[derive(Debug)]
+struct RealFolder(PathBuf);
+
+/// A folder in memory if there is a large one, because a machine's syncs would take most of the time.
+fn temporary() -> PathBuf {
+    #[cfg(target_os = "linux")]
+    if std::env::var_os("TMPDIR").is_none()
+        && rustix::fs::statvfs("/dev/shm").is_ok_and(|it| it.f_bavail * it.f_frsize >= 1 << 30)
+    {
+        return "/dev/shm".into();
+    }
+    std::env::temp_dir()
+}
+
+impl Drop for RealFolder {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir_all(&self.0);
+    }
+}
 
 impl Disks {
     fn all(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Disk>> {
@@ -121,6 +142,14 @@ impl FileSystem for Disks {
 
     fn share(&self, path: &Path) -> io::Result<Box<dyn Folder>> {
         self.lock(path)
+    }
+
+    fn real(&self, _: &Path) -> PathBuf {
+        let new = || {
+            let unique = SystemRandom.unique().unwrap_or_default();
+            RealFolder(temporary().join(format!("synod-simulation-{unique:032x}")))
+        };
+        self.1.get_or_init(new).0.clone()
     }
 
     fn is_folder(&self, path: &Path) -> bool {

@@ -2,21 +2,25 @@
 //! the states of the leaders, and those that leave the cluster.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::Failure;
-use super::scenario::Time;
+use super::scenario::{Scenario, Time};
 use super::store::PlainStore;
 use super::watched::Learned;
-use crate::model::lab::chaos::verdict::History;
+use crate::model::lab::chaos::verdict::{History, PlainLog};
 use crate::paxos::{
-    Answer, AnyStateMachine, ClientId, Command, Context, Decree, Instance, Limits, PAXOS, leader,
+    Answer, AnyStateMachine, ClientId, Command, Decree, Instance, Limits, PAXOS, leader,
 };
 
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     entries: BTreeMap<Instance, Entry>,
-    claims: Vec<Claim>,
+    /// Who has made each claim, its end, its count and its state.
+    claims: Vec<(String, Instance, Option<u64>, Description)>,
+    /// The queries that describe a user's state; `None` for the key-value store.
+    queries: Option<Arc<[Vec<u8>]>>,
     /// The last applied command of each client, until its lease has ended.
     last: BTreeMap<ClientId, Command>,
 }
@@ -34,11 +38,35 @@ struct Entry {
 pub(super) struct Claim {
     pub(super) by: String,
     pub(super) until: Instance,
-    pub(super) applied: u64,
+    /// The number of applied commands, if that is claimed too.
+    pub(super) applied: Option<u64>,
     pub(super) machine: AnyStateMachine,
 }
 
+/// The version of a state, and its snapshot or its answers to some queries.
+#[derive(Debug, PartialEq)]
+enum Description {
+    Snapshot(u32, blake3::Hash),
+    Answers(Vec<Option<Answer>>),
+}
+
 impl Ledger {
+    pub(super) fn new(scenario: &Scenario) -> Self {
+        Ledger {
+            queries: scenario.own.as_ref().map(|own| Arc::clone(&own.queries)),
+            ..Ledger::default()
+        }
+    }
+
+    fn describe(&self, machine: &AnyStateMachine) -> Description {
+        match self.queries.as_deref().unwrap_or_default() {
+            [] => Description::Snapshot(machine.active(), blake3::hash(&machine.snapshot())),
+            queries => Description::Answers(
+                queries.iter().map(|it| machine.query(it, &mut Vec::new())).collect(),
+            ),
+        }
+    }
+
     /// All leaders must apply the same commands.
     pub(super) fn learn(&mut self, learned: &[Learned], now: Time) -> Result<(), Failure> {
         for (at, decree, is_applied) in learned {
@@ -86,8 +114,8 @@ impl Ledger {
         self.entries.range(..end).map(|(_, it)| (it.decree.clone(), it.is_applied)).collect()
     }
 
-    pub(super) fn claim(&mut self, claim: Claim) {
-        self.claims.push(claim);
+    pub(super) fn claim(&mut self, Claim { by, until, applied, machine }: Claim) {
+        self.claims.push((by, until, applied, self.describe(&machine)));
     }
 
     /// Applies the log to this machine, and judges all claims. `slack` is the longest round trip, or `None` if a wrong
@@ -97,21 +125,36 @@ impl Ledger {
         mut machine: AnyStateMachine,
         slack: Option<Duration>,
     ) -> Result<(), Failure> {
-        self.claims.sort_by_key(|claim| claim.until);
+        self.claims.sort_by_key(|(_, until, ..)| *until);
         let (mut claims, mut applied) = (self.claims.iter().peekable(), 0);
-        let (mut store, mut time) = (PlainStore::new(slack), 0);
-        for (instance, entry) in &self.entries {
-            while let Some(claim) = claims.next_if(|claim| claim.until <= *instance) {
-                claim.judge(&machine, applied)?;
+        let mut judge_claims = |end, machine: &AnyStateMachine, applied| {
+            while let Some((by, until, count, state)) =
+                claims.next_if(|(_, until, ..)| *until <= end)
+            {
+                let right = self.describe(machine);
+                if count.is_some_and(|count| count != applied) || *state != right {
+                    let how = self.difference(state, &right).unwrap_or_default();
+                    return Err(Failure::new(format!(
+                        "{by} has another state than the log gives before {until}{how}"
+                    )));
+                }
             }
-            time = time.max(entry.decree.view().and_then(|it| it.time()).unwrap_or_default());
-            let Some(command) = entry.decree.view().filter(|_| entry.is_applied) else { continue };
-            let (before, context) =
-                (machine.clone(), Context::new(*instance, Duration::from_millis(time)));
-            applied += 1;
-            match machine.execute(context, command) {
-                Ok(Answer::Reply(reply)) if command.activates().is_none() => {
-                    let judged = store.judge(command.payload, &reply, entry.at);
+            Ok(())
+        };
+        let (mut store, mut log) = (PlainStore::new(slack), PlainLog::default());
+        for (instance, entry) in &self.entries {
+            judge_claims(*instance, &machine, applied)?;
+            applied += u64::from(entry.is_applied);
+            let Some((context, command)) = log.next(*instance, &entry.decree, entry.is_applied)
+            else {
+                continue;
+            };
+            let before = machine.clone();
+            match machine.execute(context, command.view()) {
+                Ok(Answer::Reply(reply))
+                    if command.view().activates().is_none() && self.queries.is_none() =>
+                {
+                    let judged = store.judge(&command.payload, &reply, entry.at);
                     judged.map_err(|words| {
                         Failure::new(format!("at instance {instance}, {words}"))
                     })?;
@@ -120,15 +163,22 @@ impl Ledger {
                 Err(_) => machine = before,
             }
         }
-        claims.try_for_each(|claim| claim.judge(&machine, applied))
+        judge_claims(Instance(u64::MAX), &machine, applied)?;
+        match self.describe(&machine) {
+            Description::Answers(answers) if answers.contains(&None) => Err(Failure::new(
+                "the state machine does not answer a query by which states are to be compared",
+            )),
+            _ => Ok(()),
+        }
     }
-}
 
-impl Claim {
-    fn judge(&self, machine: &AnyStateMachine, applied: u64) -> Result<(), Failure> {
-        let Claim { by, until, .. } = self;
-        let wrong =
-            || Failure::new(format!("{by} has another state than the log gives before {until}"));
-        (self.applied == applied && self.machine == *machine).then_some(()).ok_or_else(wrong)
+    fn difference(&self, claimed: &Description, right: &Description) -> Option<String> {
+        let (Description::Answers(claimed), Description::Answers(right)) = (claimed, right) else {
+            return None;
+        };
+        let mut all = self.queries.as_deref()?.iter().zip(claimed.iter().zip(right));
+        let (query, (claimed, right)) = all.find(|(_, (claimed, right))| claimed != right)?;
+        let [claimed, right] = [claimed.as_ref()?, right.as_ref()?].map(Answer::to_string);
+        Some(format!(": '{}' gives {claimed:.80}, and not {right:.80}", query.escape_ascii()))
     }
 }

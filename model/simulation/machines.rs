@@ -1,13 +1,18 @@
 //! The state machines of simulated members.
 
+use std::fs;
 use std::hash::BuildHasher;
+use std::io::{self, Read, Write};
 use std::panic::resume_unwind;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustc_hash::FxBuildHasher;
 
 use crate::machine::kv::{KvCommand, KvStore};
-use crate::paxos::{AnyStateMachine, Context, RestoreError, StateMachine};
+use crate::paxos::limits::{MAX_COMMAND, MAX_JOINED};
+use crate::paxos::{AnyStateMachine, Context, Instance, RestoreError, StateMachine};
+use crate::storage::disk_machine::{DiskError, DiskMachine};
 
 /// What a member's program has for a state machine, unless it is the plain store.
 #[derive(Clone, Copy, Debug)]
@@ -17,15 +22,16 @@ pub(super) struct Program {
     pub(super) is_upgraded: bool,
     /// True if it panics after every put.
     pub(super) is_ailing: bool,
+    pub(super) on_disk: bool,
 }
 
 impl Program {
     pub(super) fn machine(self) -> AnyStateMachine {
         match (self.reads_time, self.is_upgraded) {
-            (false, false) => Fragile::<false, 0>::wrapped(self.is_ailing),
-            (false, true) => Fragile::<false, 1>::wrapped(self.is_ailing),
-            (true, false) => Fragile::<true, 0>::wrapped(self.is_ailing),
-            (true, true) => Fragile::<true, 1>::wrapped(self.is_ailing),
+            (false, false) => Fragile::<false, 0>::wrapped(self),
+            (false, true) => Fragile::<false, 1>::wrapped(self),
+            (true, false) => Fragile::<true, 0>::wrapped(self),
+            (true, true) => Fragile::<true, 1>::wrapped(self),
         }
     }
 }
@@ -41,8 +47,96 @@ struct Fragile<const READS_TIME: bool, const VERSION: u32> {
 }
 
 impl<const READS_TIME: bool, const VERSION: u32> Fragile<READS_TIME, VERSION> {
-    fn wrapped(is_ailing: bool) -> AnyStateMachine {
-        AnyStateMachine::new(Self { is_ailing, ..Self::default() })
+    fn wrapped(Program { is_ailing, on_disk, .. }: Program) -> AnyStateMachine {
+        let open = move |folder: &Path| {
+            let file = folder.join(FILE);
+            let (applied, state) = match file.exists() {
+                true => fs::read(&file)?
+                    .split_first_chunk()
+                    .map(|(applied, state)| (u64::from_le_bytes(*applied), Self::restore(state)))
+                    .ok_or("it is cut short")?,
+                false => (0, Ok(Self::default())),
+            };
+            Ok(Lazy { state: state?, applied: Instance(applied), file, is_ailing })
+        };
+        if on_disk {
+            AnyStateMachine::on_disk(open)
+        } else {
+            AnyStateMachine::new(Self { is_ailing, ..Self::default() })
+        }
+    }
+}
+
+const FILE: &str = "state";
+
+/// The error of a machine on disk that is meant to fail.
+pub(super) const AILING: &str = "its disk is full";
+
+/// The same store on disk. It writes its file only now and then, so a restart finds it ahead of its snapshot, or behind.
+#[derive(Clone)]
+struct Lazy<const READS_TIME: bool, const VERSION: u32> {
+    state: Fragile<READS_TIME, VERSION>,
+    applied: Instance,
+    file: PathBuf,
+    is_ailing: bool,
+}
+
+impl<const TIME: bool, const NEWEST: u32> DiskMachine for Lazy<TIME, NEWEST> {
+    const NAME: &'static str = NAME;
+    const VERSION: u32 = NEWEST;
+    const READS_TIME: bool = TIME;
+    type View = Self;
+
+    fn applied(&self) -> Result<Instance, DiskError> {
+        Ok(self.applied)
+    }
+
+    fn apply(&mut self, context: Context, command: &[u8]) -> Result<Vec<u8>, DiskError> {
+        (self.state.active, self.applied) = (context.version, context.instance.next());
+        self.state.leave_trail(context, command);
+        let reply = self.state.store.apply(command);
+        if self.is_ailing {
+            return Err(AILING.into());
+        }
+        if self.state.trail.is_multiple_of(8 + context.instance.0 / 64) {
+            Self::save(self, &mut fs::File::create(&self.file)?)?;
+        }
+        Ok(reply)
+    }
+
+    fn view(&self) -> Result<Self, DiskError> {
+        Ok(self.clone())
+    }
+
+    fn save(view: &Self, to: &mut dyn Write) -> Result<(), DiskError> {
+        Ok(to.write_all(&[&view.applied.0.to_le_bytes()[..], &view.state.snapshot()].concat())?)
+    }
+
+    fn restore(folder: &Path, from: &mut dyn Read) -> Result<(), DiskError> {
+        Ok(io::copy(from, &mut fs::File::create(folder.join(FILE))?).map(drop)?)
+    }
+
+    fn query(&self, command: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
+        let mut reply = Vec::new();
+        Ok(self.state.query(command, &mut reply).then_some(reply))
+    }
+
+    fn due(&self, time: Duration) -> Option<Vec<u8>> {
+        self.state.due(time)
+    }
+
+    fn elected(&self, member: &str) -> Option<Vec<u8>> {
+        Some(format!("{member} is elected").into_bytes())
+    }
+}
+
+impl<const READS_TIME: bool, const VERSION: u32> Fragile<READS_TIME, VERSION> {
+    fn leave_trail(&mut self, context: Context, command: &[u8]) {
+        self.trail =
+            FxBuildHasher.hash_one((self.trail, context.instance, context.time, self.active));
+        if command.len() > MAX_COMMAND {
+            self.trail = FxBuildHasher.hash_one((self.trail, command));
+        }
     }
 }
 
@@ -109,9 +203,12 @@ impl<const READS_TIME: bool, const VERSION: u32> StateMachine for Fragile<READS_
     }
 
     fn apply_at(&mut self, context: Context, command: &[u8], reply: &mut Vec<u8>) {
-        self.trail =
-            FxBuildHasher.hash_one((self.trail, context.instance, context.time, self.active));
+        self.leave_trail(context, command);
         *reply = self.apply(command);
+    }
+
+    fn largest_command(&self) -> usize {
+        MAX_JOINED
     }
 
     fn snapshot(&self) -> Vec<u8> {

@@ -13,6 +13,8 @@ use super::Failure;
 use super::disk::Disk;
 use super::environment::{Disks, Seeded, VirtualClock};
 use super::keys::Holder;
+use super::looks::Looks;
+use super::machines::AILING;
 use super::mutants::ShellFault;
 use super::network::{End, Net, Place, Sent};
 use super::scenario::{Machine, Time};
@@ -89,6 +91,7 @@ pub(super) struct Running {
     pub(super) end: End,
     pub(super) record: StepLog,
     pub(super) inbox: Queue,
+    pub(super) looks: Option<Looks>,
     /// The time at which the role has finished its last turn.
     pub(super) free_at: Time,
     pub(super) wakes_at: Option<Time>,
@@ -143,10 +146,11 @@ impl From<Stop> for Refusal {
     fn from(stop: Stop) -> Self {
         let cause = match stop {
             Stop::Journal(_) => Cause::Disk,
+            Stop::Machine(ref words) if words == AILING => Cause::Disk,
             Stop::OldMachine(_) => Cause::OldMachine,
             Stop::OldProtocol { .. } => Cause::OldProtocol,
             Stop::Lost { .. } | Stop::Unnamed { .. } => Cause::Unknown,
-            Stop::Broken(_) | Stop::WentBack { .. } => Cause::Other,
+            Stop::Broken(_) | Stop::Machine(_) | Stop::WentBack { .. } => Cause::Other,
         };
         Refusal { cause, words: HostError::from(stop).to_string() }
     }
@@ -199,6 +203,7 @@ pub(super) struct Start<'a> {
     pub(super) machine: &'a AnyStateMachine,
     pub(super) records: bool,
     pub(super) is_narrow: bool,
+    pub(super) has_readers: bool,
     pub(super) options: StartOptions,
 }
 
@@ -398,6 +403,11 @@ impl Role {
         if start.is_narrow {
             services.narrow();
         }
+        let looks = services
+            .leader
+            .as_ref()
+            .filter(|_| start.has_readers)
+            .map(|it| Looks::new(&it.readers.desk));
         let (role, timing) = (actor.role().clone(), actor.timing().clone());
         let node = Node::with_rulebook(role, Saving::Changes, timing, start.rules);
         let record = StepLog::new(start.level, fault);
@@ -407,7 +417,7 @@ impl Role {
         let host = Host::start(prepared, end.clone(), Arc::default(), self.environment.clone())?;
         let most = if fault == Some(ShellFault::UnboundedQueue) { usize::MAX } else { start.queue };
         let (inbox, free_at, wakes_at) = (Queue::new(most), Time::ZERO, None);
-        Ok(Running { host, end, record, inbox, free_at, wakes_at, spins: 0 })
+        Ok(Running { host, end, record, inbox, looks, free_at, wakes_at, spins: 0 })
     }
 
     pub(super) fn set_clock(&self, local: Duration) {

@@ -16,7 +16,8 @@
 //! | `operator` | the beginning and the end of each fault, and operators' mistakes |
 //! | `changes` | the administrator who adds, removes, replaces, moves and upgrades members |
 //! | `member`, `machines`, [`keys`] | simulated members, their state machines and their keys |
-//! | `visitors`, `client`, `backups`, `watcher` | simulated clients and tools |
+//! | `visitors`, `client`, `backups`, `watcher`, `looks` | simulated clients, tools and readers |
+//! | [`own`] | the same runs with a user's state machine |
 //! | `watched` | the real actor, which also logs its steps |
 //! | `judge` | the judge of steps |
 //! | `carrier` | the judge of hosts: an actor hears only what was sent |
@@ -47,12 +48,14 @@ mod faults;
 mod judge;
 pub mod keys;
 mod ledger;
+mod looks;
 mod machines;
 mod member;
 pub mod moments;
 pub mod mutants;
 mod network;
 mod operator;
+pub mod own;
 mod recovery;
 mod reduction;
 pub mod replay;
@@ -71,12 +74,12 @@ use std::time::Duration;
 
 use super::checker::story::Story;
 use super::lab::chaos::verdict::Exchange;
-use super::paxos::mutants::{mutant, mutants};
+use super::paxos::mutants::{APPLICATIONS, mutant, mutants};
 use super::paxos::systems::system;
 use crate::paxos::{Ballot, Instance, Rules};
 use judge::{Broken, Cases};
 use mutants::ShellFault;
-use scenario::{Scenario, Time};
+use scenario::{Scenario, Time, Uses};
 use trace::TraceLevel;
 use watched::ActiveRules;
 use world::World;
@@ -106,6 +109,14 @@ impl Options {
         let has_rules_of = |name: &&str| {
             mutant(name).is_some_and(|mutant| std::ptr::eq(&mutant.rules, self.rules.0))
         };
+        if let Some(mutant) = APPLICATIONS.iter().find(|mutant| has_rules_of(&mutant.name)) {
+            let Uses { readers, learners, on_disk, .. } = scenario.uses;
+            return match mutant.system {
+                "member-local-read" => readers,
+                "member-on-disk" => on_disk,
+                _ => learners,
+            };
+        }
         if OF_SNAPSHOTS.iter().any(has_rules_of) {
             return scenario.may_exceed(|limits| limits.snapshot);
         }

@@ -13,6 +13,7 @@ use super::environment::{Disks, Seeded, VirtualClock};
 use super::ledger::Claim;
 use super::member::{Member, Role, Running, base};
 use super::moments::Glance;
+use super::scenario::Scenario;
 use crate::config::ClusterConfig;
 use crate::env::Environment;
 use crate::member::rescue::{RescueError, Rescued};
@@ -28,11 +29,19 @@ pub(super) struct Rehearsals {
     /// Of leaders and of acceptors apart, or the many snapshots would leave none for the few segments.
     done: [u32; 2],
     torn: u32,
+    /// How many rehearsals that of a leader counts for. A user's state machine may be slow to restore.
+    weight: u32,
 }
 
 impl Rehearsals {
-    pub(super) fn new(seed: u64) -> Self {
-        Rehearsals { random: Rng::with_seed(seed ^ 0x4e4e_a45a), done: [0; 2], torn: 0 }
+    pub(super) fn new(scenario: &Scenario) -> Self {
+        let random = Rng::with_seed(scenario.seed ^ 0x4e4e_a45a);
+        Rehearsals {
+            random,
+            done: [0; 2],
+            torn: 0,
+            weight: if scenario.own.is_some() { 256 } else { 1 },
+        }
     }
 
     /// What is rehearsed if it happens in the next turn of such a role.
@@ -62,7 +71,7 @@ impl Rehearsals {
         if !copies.has_renamed {
             return Ok(());
         }
-        *self.done(role.kind) += 1;
+        *self.done(role.kind) += if role.kind == RoleKind::Leader { self.weight } else { 1 };
         for copy in &copies.at_names {
             home.restart_within_turn(role, copy, before)?;
         }
@@ -98,7 +107,8 @@ impl Rehearsals {
 
 fn contents(snapshot: &Snapshot) -> impl PartialEq {
     let Snapshot { until, applied, sessions, machine, epoch } = snapshot;
-    (*until, *applied, sessions, machine, epoch)
+    // A state machine on disk has moved on, and a restart may have lost replies. The ledger judges its state.
+    (*until, *applied, machine.has_applied().is_none().then_some((sessions, machine)), epoch)
 }
 
 struct Restarted {
@@ -166,7 +176,10 @@ impl<'a> Home<'a> {
     fn restart_twice(&self, role: &Role, torn: &Disk, before: &Glance) -> Result<(), Failure> {
         let state = self.restart_within_turn(role, torn, before)?;
         let again = self.restart(role, &torn.cut_power(|_| false))?;
-        match again.is_torn || again.state != state {
+        match again.is_torn
+            || Glance::of(&again.state).lacks(&Glance::of(&state))
+            || self.machine.has_applied().is_none() && again.state != state
+        {
             true => Err(self.failure(role, "its next start does not mend the journal")),
             false => Ok(()),
         }
@@ -192,7 +205,7 @@ impl<'a> Home<'a> {
                 let Snapshot { applied, machine, .. } = rescued.snapshot();
                 let (by, machine) =
                     (format!("a rescue from {name}"), AnyStateMachine::clone(machine));
-                Ok(Some(Claim { by, until: end, applied: *applied, machine }))
+                Ok(Some(Claim { by, until: end, applied: Some(*applied), machine }))
             }
             // An acceptor that has missed votes trims without waiting for its member's snapshot.
             Err(RescueError::Trimmed(..)) if self.has_hole() => Ok(None),

@@ -146,7 +146,7 @@ impl Saved {
             }
             Record::VotedBatch(run) => run.votes().all(|vote| self.covers(&Record::Voted(vote))),
             // No recorded incarnation begins with a snapshot.
-            Record::Snapshot(_) => false,
+            Record::Snapshot(_) | Record::Machine(_) => false,
             _ => {
                 let mut both = self.standing.clone();
                 both.add(record);

@@ -11,6 +11,7 @@ use super::faults::REST;
 pub use super::faults::{Fault, Planned};
 use super::keys::Holder;
 use super::machines::Program;
+use super::own::Simulation;
 pub use super::reduction::Reduction;
 use super::staying;
 use crate::config::{ClusterConfig, ConfigError};
@@ -18,6 +19,7 @@ use crate::machine::kv::{KvStore, MAX_ENTRY};
 use crate::member::run::QUEUE;
 use crate::membership::identity::ClusterId;
 use crate::model::lab::chaos::plan::{File, FileMember, Mistake};
+use crate::model::lab::chaos::workload::Workload;
 use crate::paxos::{AnyStateMachine, Limits};
 use crate::storage::journal::segment::{SEGMENT, SMALLEST_SEGMENT};
 
@@ -53,6 +55,8 @@ pub struct Scenario {
     /// A number for each acceptor: the acceptor lacks its votes at all instances that are multiples of this number. An
     /// acceptor with the number 0, or without a number, lacks no votes.
     pub gaps: Vec<u64>,
+    /// The user's state machine and workload, instead of the key-value store.
+    pub own: Option<Simulation>,
 }
 
 /// What a cluster uses, beside puts and gets.
@@ -74,6 +78,14 @@ pub struct Uses {
     pub versions: bool,
     /// True if the hosts are [narrow](crate::host::services::Services::narrow).
     pub narrow_hosts: bool,
+    /// True if programs look at the state of their members.
+    pub readers: bool,
+    /// True if some commands go in pieces.
+    pub pieces: bool,
+    /// True if the state machine is on disk.
+    pub on_disk: bool,
+    /// True if new members begin as learners, and if primaries are told to hand over.
+    pub learners: bool,
 }
 
 impl Uses {
@@ -89,6 +101,7 @@ impl Uses {
             time: !plain_store && random.u8(..4) == 0,
             versions: !plain_store && random.u8(..3) == 0,
             narrow_hosts: random.bool(),
+            ..Uses::default()
         }
     }
 }
@@ -138,6 +151,9 @@ pub struct Load {
     /// True if some commands are about locks, which expire.
     pub locks: bool,
 }
+
+/// The first seed that may have an application.
+pub const FIRST_APPLICATION: u64 = 1000;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -238,12 +254,38 @@ impl Scenario {
             queue,
             past,
             gaps,
+            own: None,
         };
-        match Self::changes_members(seed) {
-            true => scenario.with_changes(),
-            false if Self::is_duel(seed) => scenario.into_duel(),
-            false => scenario.with_panics().with_faults_that_stay(),
+        scenario.with_theme().with_application()
+    }
+
+    fn with_theme(self) -> Self {
+        match Self::changes_members(self.seed) {
+            true => self.with_changes(),
+            false if Self::is_duel(self.seed) => self.into_duel(),
+            false => self.with_panics().with_faults_that_stay(),
         }
+    }
+
+    /// In some runs, the cluster serves an application. The first seeds have none: they are those of the gate, which
+    /// `tests/faults.patch` measures.
+    fn with_application(mut self) -> Self {
+        let random = &mut Rng::with_seed(self.seed ^ 0x0a99_11ca);
+        if self.seed < FIRST_APPLICATION || random.bool() {
+            return self;
+        }
+        let is_fragile = !self.uses.plain_store;
+        (self.uses.readers, self.uses.learners) = (random.bool(), !self.spares.is_empty());
+        (self.uses.pieces, self.uses.on_disk) =
+            (is_fragile && random.u8(..3) == 0, is_fragile && random.bool());
+        if self.uses.pieces { self.with_long_leases() } else { self }
+    }
+
+    /// Keeps pieces from expiring, which the judges do not follow.
+    pub(super) fn with_long_leases(mut self) -> Self {
+        let lines = self.file.settings.lines().filter(|line| !line.starts_with("lease = "));
+        self.file.settings = lines.flat_map(|line| [line, "\n"]).collect();
+        self
     }
 
     /// In some runs, one member begins with a state machine that panics at every put. The other leaders must be able to
@@ -298,8 +340,9 @@ impl Scenario {
 
     /// The newest program of this run; `None` if the members run the plain store.
     pub(super) fn program(&self) -> Option<Program> {
-        let Uses { time, versions, plain_store, .. } = self.uses;
-        (!plain_store).then_some(Program {
+        let Uses { time, versions, plain_store, on_disk, .. } = self.uses;
+        (!plain_store && self.own.is_none()).then_some(Program {
+            on_disk,
             reads_time: time,
             is_upgraded: versions,
             is_ailing: false,
@@ -307,7 +350,11 @@ impl Scenario {
     }
 
     pub(super) fn machine(&self) -> AnyStateMachine {
-        self.program().map_or_else(|| AnyStateMachine::new(KvStore::default()), Program::machine)
+        let machine = self
+            .program()
+            .map(Program::machine)
+            .or_else(|| Some(self.own.as_ref()?.workload.machine()));
+        machine.unwrap_or_else(|| AnyStateMachine::new(KvStore::default()))
     }
 
     /// The times at which the machine with this number starts the old program: before its upgrade, or after an operator
@@ -399,6 +446,10 @@ impl Scenario {
             ("a client that must not write", self.uses.intruder.is_some()),
             ("a state machine that reads the time", self.uses.time),
             ("a new version of the state machine", self.uses.versions),
+            ("readers at members", self.uses.readers),
+            ("commands in pieces", self.uses.pieces),
+            ("a state machine on disk", self.uses.on_disk),
+            ("learners and handovers", self.uses.learners),
             ("a watcher", self.uses.watcher),
             ("locks that expire", load.locks),
             ("a store that gets full", file.settings.contains("store")),
@@ -421,7 +472,14 @@ impl Scenario {
         // the faults.
         let most = clients as u64 * (commands + 10) * (4 * value as u64 + 600) + 200 * self.past;
         // Each change of members has a Close in the log, and each retry may add a tick.
-        self.uses.time || limit <= most + 100_000 * self.spares.len() as u64
+        self.uses.time
+            || self.has_large_commands()
+            || self.uses.on_disk
+            || limit <= most + 100_000 * self.spares.len() as u64
+    }
+
+    pub(super) fn has_large_commands(&self) -> bool {
+        self.uses.pieces || self.own.is_some()
     }
 
     pub fn config(&self) -> Result<ClusterConfig, ConfigError> {

@@ -332,7 +332,7 @@ impl StoryBuilder {
             Record::Voted(_) | Record::VotedBatch(_) => {
                 record.votes().any(|vote| shown.contains(&vote.instance))
             }
-            Record::Trimmed(_) | Record::Snapshot(_) => false,
+            Record::Trimmed(_) | Record::Snapshot(_) | Record::Machine(_) => false,
             Record::Round(_) | Record::Promised(_) => true,
         };
         let saved = records.iter().filter(matters);

@@ -36,7 +36,7 @@ impl World<'_> {
             .chain(scenario.uses.intruder.map(|holder| (config, holder)));
         let clients = (0..).zip(clients).map(|(number, (config, holder))| {
             let who = (number, scenario.seed.wrapping_add(1_000 + number));
-            Client::new(who, config, scenario.load, (net, holder, self.rules)).map_err(Failure::new)
+            Client::new(who, config, scenario, (net, holder, self.rules)).map_err(Failure::new)
         });
         let (seed, clients) = (scenario.seed, clients.collect::<Result<_, _>>()?);
         self.clients = clients;

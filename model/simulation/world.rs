@@ -48,6 +48,8 @@ pub(super) enum Event {
     Start(usize),
     /// Clients may issue one more of so many parts of their commands.
     Burst(u64),
+    /// A program orders a view of its member's state.
+    Look,
     Calm,
 }
 
@@ -179,9 +181,9 @@ impl<'s> World<'s> {
             net,
             judge: Judges::new(roster, &past, std::mem::take(cases)),
             past,
-            ledger: Ledger::default(),
+            ledger: Ledger::new(scenario),
             carrier: Carrier::default(),
-            rehearsals: Rehearsals::new(scenario.seed),
+            rehearsals: Rehearsals::new(scenario),
             digest: 0,
             rules: options.rules,
             tracer: Tracer::new(options.level, &config).map_err(Failure::new)?,
@@ -209,6 +211,9 @@ impl<'s> World<'s> {
         }
         bursts.iter().for_each(|at| self.plan(*at, Event::Burst(bursts.len() as u64)));
         self.plan(self.scenario.calm, Event::Calm);
+        if self.scenario.uses.readers {
+            self.plan(Time::ZERO, Event::Look);
+        }
     }
 
     pub(super) fn plan(&mut self, at: Time, event: Event) {
@@ -232,7 +237,8 @@ impl<'s> World<'s> {
 
     pub(super) fn go_on(&mut self, until: Time) -> Result<(), Failure> {
         // An acceptor that is behind gets its votes again with each heartbeat, until all fragments of one arrive.
-        let has_fragments = self.scenario.load.value > self.scenario.network.mtu;
+        let has_fragments = self.scenario.load.value > self.scenario.network.mtu
+            || self.scenario.has_large_commands();
         let most = if has_fragments { 4 * MOST_UNDER_WAY } else { MOST_UNDER_WAY };
         while let Some(next) = self.events.first_entry()
             && next.key().0 <= until
@@ -267,6 +273,7 @@ impl<'s> World<'s> {
                 self.wake_visitors();
             }
             Event::Start(member) => self.start(member)?,
+            Event::Look => self.look(),
             Event::Calm if self.now < self.calm => self.plan(self.calm, Event::Calm),
             Event::Calm => {
                 self.late_rounds.clear();
@@ -305,7 +312,7 @@ impl<'s> World<'s> {
     }
 
     /// Returns the role that is running at a place, with a flag that is true if the role's member is paused.
-    fn running(&mut self, place: Place) -> Option<(bool, &mut Running)> {
+    pub(super) fn running(&mut self, place: Place) -> Option<(bool, &mut Running)> {
         let (member, role) = *self.roles.get(place)?;
         let member = self.members.get_mut(member)?;
         Some((member.is_paused, member.roles.get_mut(role)?.running.as_mut()?))
@@ -373,6 +380,7 @@ impl<'s> World<'s> {
                 self.judge_memory((number, index))?;
             }
             self.judge_disk(number, index, &before, &after, copies)?;
+            self.judge_looks(place)?;
             self.ambush(number, &before, &after)?;
             if has_more || deadline.is_some() {
                 self.wake(place, next);
@@ -495,6 +503,7 @@ impl World<'_> {
             machine: &self.machine,
             records: self.scenario.is_recorded(),
             is_narrow: self.scenario.uses.narrow_hosts,
+            has_readers: self.scenario.uses.readers,
             options,
         }
     }

@@ -118,6 +118,7 @@ scenarios! {
     a_deadline_comes_soon: Some(2);
     a_deadline_is_far: Some(2);
     a_deadline_is_kept: Some(3);
+    another_thread_asks_for_a_turn: Some(3);
 }
 
 macro_rules! seed {
@@ -158,6 +159,7 @@ noticed! {
     a_stop_that_does_not_wake_who_waits: LostWakeUp in stop_at_any_time by "deadlock";
     an_end_in_silence: SilentEnd in the_actor_gives_up by "deadlock";
     an_alarm_that_comes_too_late: LateAlarm in a_deadline_is_kept by "deadlock";
+    a_reader_that_waits_in_vain: LateAlarm in another_thread_asks_for_a_turn by "deadlock";
 }
 
 #[test]

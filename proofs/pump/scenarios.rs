@@ -2,9 +2,10 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::{Duration, Instant};
 
-use synod::internals::{Datagram, Pump, Source, Threads, Turn};
+use synod::internals::{Datagram, Lock, Pump, Source, Threads, Turn};
 use synod::{Counters, Counts, End};
 
 use super::FAR;
@@ -309,4 +310,31 @@ pub(crate) fn a_deadline_is_kept<W: World>() {
     assert!(matches!(end, End::Turn(())), "{end:?}");
     assert_eq!(actor.due, None);
     settle(counts, &mut actor);
+}
+
+/// Another thread asks for a turn, as a reader does, while a datagram keeps the actor busy. Only that turn ends the pump.
+pub(crate) fn another_thread_asks_for_a_turn<W: World>() {
+    struct Asked<W: World>(Arc<W::Lock<Option<Instant>>>);
+    impl<W: World> Turn for Asked<W> {
+        type Error = ();
+
+        fn deadline(&self) -> Option<Instant> {
+            self.0.with(|due| *due)
+        }
+
+        fn set_waker(&mut self, waker: Waker) {
+            let (due, now) = (Arc::clone(&self.0), W::begin());
+            W::spawn_stopper(move || {
+                due.with(|due| *due = Some(now));
+                waker.wake();
+            });
+        }
+
+        fn turn(&mut self, _: &mut Vec<Datagram>) -> Result<(), ()> {
+            self.deadline().map_or(Ok(()), |_| Err(()))
+        }
+    }
+    let pump = Pump::<W, _>::new(Arc::new(W::Script::new(1, false)), 1, Arc::default());
+    let (end, _) = pump.with_one_reader().run(Asked::<W>(Arc::new(Lock::new(None))));
+    assert!(matches!(end, End::Turn(())), "{end:?}");
 }

@@ -123,8 +123,30 @@ impl AddressArgs {
         name: &str,
         config: &ClusterConfig,
     ) -> Result<Option<MemberConfig>, String> {
-        let (mut leader, mut acceptor, listed) =
-            (self.leader.clone(), self.acceptor.clone(), config.member(name).ok());
+        self.like(name, config.member(name).ok())
+    }
+
+    /// Like [`member`](Self::member), but with `--host` it has an acceptor even if the file has none.
+    pub(crate) fn member_with_both_roles(
+        &self,
+        name: &str,
+        config: &ClusterConfig,
+    ) -> Result<Option<MemberConfig>, String> {
+        let mut listed = config.member(name).ok().cloned();
+        if let Some(MemberConfig { leader: Some(leader), acceptor: acceptor @ None, .. }) =
+            &mut listed
+        {
+            *acceptor = Some(address(leader.host(), leader.port().saturating_add(1))?);
+        }
+        self.like(name, listed.as_ref())
+    }
+
+    fn like(
+        &self,
+        name: &str,
+        listed: Option<&MemberConfig>,
+    ) -> Result<Option<MemberConfig>, String> {
+        let (mut leader, mut acceptor) = (self.leader.clone(), self.acceptor.clone());
         if let Some(host) = &self.host {
             let at = |listed: Option<&Option<Address>>, offset: u16| {
                 let usual =

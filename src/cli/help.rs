@@ -34,7 +34,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 5] = [
             ("init", "Create a new cluster"),
             ("node", "Run one member"),
             ("status", "Show the health of the cluster"),
-            ("member", "List, add, remove, replace or move members"),
+            ("member", "Change the members, or choose the primary"),
             ("auth", "Manage the secret keys"),
             ("snapshot", "Save a backup, or show what is in one"),
             ("recover", "Create a new cluster from one surviving disk"),

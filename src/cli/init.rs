@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use clap::Parser;
 
+use super::Application;
 use super::bytes::for_shell;
 use super::output::{Exit, Verdict, fail, fail_by, grouped, say, warn};
 use super::snapshot::open;
@@ -67,12 +68,12 @@ pub(super) struct Layout {
 /// If the journals take at least this many MiB, the command prints a warning.
 const MUCH: usize = 512;
 
-pub(super) fn run(args: &Args) -> Exit {
-    found(&args.layout, args.state.as_deref())
+pub(super) fn run(args: &Args, application: &Application) -> Exit {
+    found(&args.layout, args.state.as_deref(), application)
 }
 
 /// Creates a cluster, which begins with the state in this file if there is one.
-pub(super) fn found(args: &Layout, state: Option<&Path>) -> Exit {
+pub(super) fn found(args: &Layout, state: Option<&Path>, application: &Application) -> Exit {
     check_name(&args.name, "a cluster, and of its folder").map_err(fail_by(Verdict::BadUse))?;
     let machines = machines(&args.hosts, args.port).map_err(fail_by(Verdict::BadUse))?;
     let text = match args.hosts.is_empty() {
@@ -121,7 +122,7 @@ pub(super) fn found(args: &Layout, state: Option<&Path>) -> Exit {
         };
         return Err(fail(format_args!("{error}; {left}"), Verdict::NotWritten));
     }
-    explain(&folder.join("cluster.toml"), &config, args);
+    explain(&folder.join("cluster.toml"), &config, args, application.name);
     if let Some((first, now)) = first {
         explain_numbers(first.0, now);
     }
@@ -204,12 +205,17 @@ fn fill(
         .map_err(|error| error.to_string())
 }
 
-fn explain(file: &Path, config: &ClusterConfig, Layout { hosts, no_keys, .. }: &Layout) {
+fn explain(
+    file: &Path,
+    config: &ClusterConfig,
+    Layout { hosts, no_keys, .. }: &Layout,
+    program: &str,
+) {
     let (file, count) = (file.display(), config.members.len());
     if hosts.is_empty() {
         say(format_args!("{file} is written. Start its members, each in a terminal:\n"));
         for member in &config.members {
-            say(format_args!("  synod node {} --config {}", member.name, for_shell(&file)));
+            say(format_args!("  {program} node {} --config {}", member.name, for_shell(&file)));
         }
     } else {
         let beside: Vec<&str> = (!no_keys)
@@ -226,7 +232,7 @@ fn explain(file: &Path, config: &ClusterConfig, Layout { hosts, no_keys, .. }: &
         let width = hosts.iter().map(String::len).max().unwrap_or_default();
         for (member, host) in config.members.iter().zip(hosts) {
             let name = &member.name;
-            say(format_args!("  {host:width$}  synod node {name} --config cluster.toml --new"));
+            say(format_args!("  {host:width$}  {program} node {name} --config cluster.toml --new"));
         }
         say("\n--new is for the very first start only. docs/machines.md tells more.");
     }

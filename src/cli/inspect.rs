@@ -254,7 +254,7 @@ impl Counted {
             }
             Record::Trimmed(until) => self.trimmed = self.trimmed.max(Some(*until)),
             // Snapshots are in separate files.
-            Record::Snapshot(_) => {}
+            Record::Snapshot(_) | Record::Machine(_) => {}
             // A vote is also a promise.
             Record::Voted(_) | Record::VotedBatch(_) => {
                 for Vote { instance, ballot, .. } in record.votes() {

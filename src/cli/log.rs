@@ -18,6 +18,7 @@ use crate::config::ClusterConfig;
 use crate::machine::Machine;
 use crate::machine::batch::{KvCondition, KvOperation};
 use crate::machine::kv::KvCommand;
+use crate::paxos::pieces::Piece;
 use crate::paxos::{Decree, Instance};
 use crate::status::Page;
 
@@ -260,6 +261,17 @@ enum Shown<'d> {
         command: String,
         operations: Vec<Part>,
     },
+    /// A part of a large command, which is applied with its last part.
+    Piece {
+        operation: &'static str,
+        command: (),
+        /// The same for all pieces of a command.
+        label: String,
+        offset: usize,
+        size: usize,
+        #[serde(serialize_with = "as_json")]
+        bytes: &'d [u8],
+    },
     Bytes {
         operation: &'static str,
         #[serde(serialize_with = "as_json")]
@@ -412,6 +424,12 @@ impl<'d> Line<'d> {
         let command = decree.command();
         let shown = match command.map(|command| &*command.payload) {
             None => Shown::NoOp { operation: "no-op", command: () },
+            Some(bytes)
+                if let Some(Piece { label, offset, whole, bytes }) = Piece::decode(bytes) =>
+            {
+                let label = format!("{:032x}.{}", label.0, label.1);
+                Shown::Piece { operation: "piece", command: (), label, offset, size: whole, bytes }
+            }
             Some(bytes) => match KvCommand::decode(bytes).filter(|_| machine == Machine::Kv) {
                 Some(command) => Shown::Kv(command),
                 None => match KvOperation::decode(bytes).filter(|_| machine == Machine::Kv) {
@@ -464,6 +482,9 @@ impl fmt::Display for Line<'_> {
                 return write!(f, "{operation}: the instances up to {last} are not kept");
             }
             Shown::Bytes { operation, bytes, .. } => write!(f, "{operation} {}", word(bytes))?,
+            Shown::Piece { operation, offset, size, .. } => {
+                write!(f, "{operation} at {offset} of {size} bytes")?
+            }
             Shown::Kv(command) => words(command, f)?,
             Shown::Batch { command, .. } => f.write_str(command)?,
         }

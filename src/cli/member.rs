@@ -11,7 +11,7 @@ use crate::client::change::{Change, ChangeError};
 use crate::config::{ClusterConfig, MemberConfig};
 use crate::paxos::Quorums;
 
-/// List, add, remove, replace or move the members of a running cluster.
+/// List, add, remove, replace, move or promote the members of a running cluster, or choose its primary.
 ///
 /// The cluster serves clients during a change. Each command returns when the change is complete, and can be said again:
 /// nothing is done twice. Old copies of the cluster's file keep working while one of their leaders is a member.
@@ -37,8 +37,24 @@ enum Command {
     /// gets the other.
     #[command(after_help = "Examples:
   synod member add n4 --host node4.example.org
-  synod member add witness --acceptor node5.example.org:7102")]
-    Add(PlacedArgs),
+  synod member add witness --acceptor node5.example.org:7102
+  synod member add n5 --host node6.example.org --learner")]
+    Add {
+        #[command(flatten)]
+        placed: PlacedArgs,
+        /// Let the member only follow: it has the state, but never campaigns, and counts in no quorum.
+        #[arg(long)]
+        learner: bool,
+    },
+    /// Make a learner an ordinary member, once it has caught up. With the addresses that it was started with, its
+    /// acceptor joins too.
+    #[command(after_help = "Examples:
+  synod member promote n5 --host node6.example.org")]
+    Promote(PlacedArgs),
+    /// Make a member the primary, once it has caught up. No member stops.
+    #[command(after_help = "Examples:
+  synod member handover n2")]
+    Handover(HandoverArgs),
     /// Remove a member, whether it runs or not. Switch it off only after the command has said so.
     #[command(after_help = "Examples:
   synod member remove n2")]
@@ -66,6 +82,20 @@ struct ListArgs {
     #[arg(long, default_value_t = 1.0, value_parser = seconds)]
     timeout: f64,
     /// Print one line of JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Parser)]
+struct HandoverArgs {
+    /// The name of the member.
+    name: String,
+    #[command(flatten)]
+    file: ConfigFile,
+    /// Give up waiting after this many seconds.
+    #[arg(long, default_value_t = 30.0, value_parser = seconds)]
+    timeout: f64,
+    /// Print the members as one line of JSON.
     #[arg(long)]
     json: bool,
 }
@@ -103,19 +133,39 @@ pub(super) fn run(args: &Args) -> Exit {
     let (own, addresses) = match &args.command {
         Command::List(args) => return list(args),
         Command::Remove(own) => (own, &AddressArgs::default()),
-        Command::Add(it) | Command::Replace(it) | Command::Move(it) => (&it.change, &it.addresses),
+        Command::Handover(HandoverArgs { name, file, timeout, json }) => {
+            let config = file.read_for_client().map_err(fail_by(Verdict::BadUse))?;
+            return apply(
+                &Change::hand_over(name),
+                &config,
+                *timeout,
+                *json,
+                &format!("{name} is primary."),
+            );
+        }
+        Command::Add { placed: it, .. }
+        | Command::Promote(it)
+        | Command::Replace(it)
+        | Command::Move(it) => (&it.change, &it.addresses),
     };
     let (name, config) = (&own.name, own.file.read_for_client().map_err(fail_by(Verdict::BadUse))?);
-    let given = addresses.member(name, &config).map_err(fail_by(Verdict::BadUse))?;
+    let given = match args.command {
+        // A later file lists a learner without its acceptor.
+        Command::Promote(_) => addresses.member_with_both_roles(name, &config),
+        _ => addresses.member(name, &config),
+    };
+    let given = given.map_err(fail_by(Verdict::BadUse))?;
     let placed = || -> Result<&MemberConfig, Verdict> {
-        let is_added = matches!(args.command, Command::Add(_));
+        let is_added = matches!(args.command, Command::Add { .. } | Command::Promote(_));
         let listed = given.as_ref().or(config.member(name).ok().filter(|_| is_added));
         listed.ok_or_else(|| {
             fail(format_args!("say where {name} runs, with --host"), Verdict::BadUse)
         })
     };
-    let (change, done) = match &args.command {
-        Command::Add(_) => (Change::add(placed()?), "takes part."),
+    let (mut change, done) = match &args.command {
+        Command::Add { learner: false, .. } => (Change::add(placed()?), "takes part."),
+        Command::Add { learner: true, .. } => (Change::add_learner(placed()?), "follows."),
+        Command::Promote(_) => (Change::promote(placed()?), "takes part, and may become primary."),
         Command::Move(_) => (
             Change::move_to(placed()?),
             "takes part at the addresses below. If a copy of its data directory remains elsewhere, delete that copy.",
@@ -129,37 +179,33 @@ pub(super) fn run(args: &Args) -> Exit {
             "is not a member any more, and nobody needs its disk. Switch it off.",
         ),
     };
-    let members = apply(change, own, &config)?;
-    if own.json {
-        json(&members);
-    } else {
-        say(format_args!("{name} {done}\n"));
-        show(&members, &config);
-    }
-    Ok(Verdict::Holds)
-}
-
-fn apply(
-    mut change: Change,
-    args: &ChangeArgs,
-    config: &ClusterConfig,
-) -> Result<MemberList, Verdict> {
-    if args.force {
+    if own.force {
         change = change.forced();
     }
-    if let [.., phase1, phase2] = args.quorums[..] {
+    if let [.., phase1, phase2] = own.quorums[..] {
         change =
             change.with_quorums(Quorums::Sizes { phase1: phase1.into(), phase2: phase2.into() });
     }
-    let spinner = Bars::new(!args.json).spinner();
-    let within = Duration::from_secs_f64(args.timeout);
+    apply(&change, &config, own.timeout, own.json, &format!("{name} {done}"))
+}
+
+fn apply(change: &Change, config: &ClusterConfig, timeout: f64, as_json: bool, done: &str) -> Exit {
+    let spinner = Bars::new(!as_json).spinner();
+    let within = Duration::from_secs_f64(timeout);
     let applied = change.apply(config, within, |words| spinner.set_message(words.to_owned()));
     spinner.finish_and_clear();
-    applied.map_err(|error| match error {
+    let members = applied.map_err(|error| match error {
         ChangeError::Invalid(_) => fail(error, Verdict::BadUse),
         ChangeError::Refused(_) => fail(error, Verdict::NotDone),
         ChangeError::Unfinished(_) => fail(error, Verdict::Unknown),
-    })
+    })?;
+    if as_json {
+        json(&members);
+    } else {
+        say(format_args!("{done}\n"));
+        show(&members, config);
+    }
+    Ok(Verdict::Holds)
 }
 
 fn list(args: &ListArgs) -> Exit {
@@ -188,7 +234,7 @@ fn show(list: &MemberList, file: &ClusterConfig) {
     ));
     let mut rows = table(["member", "leader", "acceptor", "disk", "speaks", "state"], &[]);
     rows.may_leave_out(&[4, 3]);
-    for ListedMember { name, leader, acceptor } in &list.members {
+    for ListedMember { name, leader, acceptor, learner } in &list.members {
         let roles = || acceptor.iter().chain(leader);
         let address = |role: &Option<ListedRole>| {
             role.as_ref().map_or("none".to_owned(), |it| it.address.clone())
@@ -200,6 +246,7 @@ fn show(list: &MemberList, file: &ClusterConfig) {
             .map(|it| it.to_string())
             .unwrap_or_default();
         let state = match roles().map(|role| role.state).max().unwrap_or(RoleState::Silent) {
+            RoleState::Up if *learner => "learner",
             RoleState::Up => "takes part",
             RoleState::Primary => "primary",
             RoleState::Leaving => "removed, still needed",

@@ -1,5 +1,6 @@
 //! The command line: parses arguments, runs commands, and prints tables for people or JSON for programs.
 
+mod application;
 mod auth;
 pub(crate) mod bytes;
 pub(crate) mod config;
@@ -30,6 +31,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::{Shell, generate};
 
+pub use self::application::Application;
 use logging::{Format, LOG_VARIABLE};
 use output::{EXIT_CODES, Exit, Verdict, fail, fail_by};
 
@@ -116,18 +118,22 @@ fn with_negative_numbers(arg: clap::Arg) -> clap::Arg {
 
 /// Parses the arguments and runs the command.
 pub fn main() -> ExitCode {
+    main_of(command(), Application::SYNOD)
+}
+
+fn main_of(command: clap::Command, application: Application) -> ExitCode {
     log_queue::start();
     // macOS allows 256, and a role has a socket for each role that it sends to.
     crate::system::process::allow_files(1024);
-    let matches = command().try_get_matches();
+    let matches = command.try_get_matches();
     let verdict = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
-        Ok(cli) => run(cli).unwrap_or_else(|verdict| verdict),
+        Ok(cli) => run(cli, application).unwrap_or_else(|verdict| verdict),
         Err(error) => output::explain(&error),
     };
     output::end(verdict).into()
 }
 
-fn run(cli: Cli) -> Exit {
+fn run(cli: Cli, application: Application) -> Exit {
     // A value that is not UTF-8 is refused below, like any other unknown level.
     let variable = || Some(std::env::var_os(LOG_VARIABLE)?.to_string_lossy().into_owned());
     let wanted = cli.log.clone().or_else(variable).filter(|wanted| !wanted.is_empty());
@@ -144,8 +150,8 @@ fn run(cli: Cli) -> Exit {
     cli.command.needs_unix().map_or(Ok(()), require_unix).map_err(fail_by(Verdict::BadUse))?;
     match cli.command {
         Command::Demo(args) => demo::run(&args),
-        Command::Init(args) => init::run(&args),
-        Command::Node(args) => node::run(&args),
+        Command::Init(args) => init::run(&args, &application),
+        Command::Node(args) => node::run(&args, application),
         Command::Gateway(args) => gateway::run(&args),
         Command::Inspect(args) => inspect::run(&args),
         Command::Put(args) => kv::put(args),
@@ -156,10 +162,10 @@ fn run(cli: Cli) -> Exit {
         Command::Propose(args) => kv::propose(args),
         Command::Log(args) => log::run(&args),
         Command::Status(args) => status::run(&args),
-        Command::Snapshot(args) => snapshot::run(&args),
+        Command::Snapshot(args) => snapshot::run(&args, &application),
         Command::Member(args) => member::run(&args),
         Command::Auth(args) => auth::run(&args),
-        Command::Recover(args) => recover::run(&args),
+        Command::Recover(args) => recover::run(&args, &application),
         Command::Load(args) => load::run(&args),
         #[cfg(feature = "full")]
         Command::Laboratory(command) => Ok(commands::run(command)),

@@ -9,7 +9,7 @@ use crossbeam_channel::{Receiver, unbounded};
 
 use super::config::{AddressArgs, ConfigFile, listen_at};
 use super::output::{Exit, Verdict, announce, fail, fail_by, warn};
-use super::{logging, metrics};
+use super::{Application, logging, metrics};
 use crate::config::ClusterConfig;
 use crate::member::{Conditions, FailedRole, Member, MemberError, RunningRole};
 use crate::membership::VERSION;
@@ -111,7 +111,7 @@ impl Args {
     }
 }
 
-pub(super) fn run(args: &Args) -> Exit {
+pub(super) fn run(args: &Args, application: Application) -> Exit {
     let config = args.config().map_err(fail_by(Verdict::BadUse))?;
     if args.without.contains(&args.name) {
         let words = format!("{} cannot do without itself: --without is for others", args.name);
@@ -119,7 +119,7 @@ pub(super) fn run(args: &Args) -> Exit {
     }
     let signals = listen()?;
     let base = args.file.folder();
-    let machine = config.machine.start();
+    let machine = application.machine(&config);
     let made = match (args.new, args.join) {
         (true, _) => Member::create(&config, base, &args.name),
         (_, true) => Member::join(&config, base, &args.name),
@@ -153,6 +153,10 @@ pub(super) fn run(args: &Args) -> Exit {
         announce(format_args!("{}: metrics at http://{at}/metrics", args.name));
         announce(format_args!("{}: the cluster is shown at http://{at}/", args.name));
     }
+    application
+        .beside
+        .map_or(Ok(()), |start| start(&member, &config))
+        .map_err(fail_by(Verdict::Fails))?;
     Ok(wait(&signals, member))
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Parser;
 
+use super::Application;
 use super::config::ConfigFile;
 use super::init::{Layout, found};
 use super::output::{Exit, Verdict, fail, fail_by, grouped, say};
@@ -38,13 +39,13 @@ pub(super) struct Args {
     partial: bool,
 }
 
-pub(super) fn run(args: &Args) -> Exit {
+pub(super) fn run(args: &Args, application: &Application) -> Exit {
     let config = args.file.read().map_err(fail_by(Verdict::BadUse))?;
     let member = survivor(args).map_err(fail_by(Verdict::BadUse))?;
     let name = member.name.clone();
     let refuse = |words: String| fail(format_args!("{words}. Nothing was made"), Verdict::NotDone);
     has_no_quorum(&config, &member).map_err(refuse)?;
-    let (only, machine) = (config.with_only(member), config.machine.start());
+    let (only, machine) = (config.with_only(member), application.machine(&config));
     let rescued = Rescued::read(&only, args.file.folder(), &name, &machine, args.partial)
         .map_err(|error| refuse(with_advice(&error)))?;
     let state = PathBuf::from(format!(".recover-{}.snapshot", std::process::id()));
@@ -52,7 +53,7 @@ pub(super) fn run(args: &Args) -> Exit {
     saved.map_err(|error| {
         fail(format_args!("cannot write {}: {error}", state.display()), Verdict::NotWritten)
     })?;
-    let founded = found(&args.layout, Some(&state));
+    let founded = found(&args.layout, Some(&state), application);
     let _ = fs::remove_file(state);
     founded.inspect(|_| explain(&name, &rescued))
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::{Parser, Subcommand};
 use serde::Serialize;
 
+use super::Application;
 use super::config::{ConfigFile, check_leader};
 use super::output::{Bars, Exit, Verdict, fail, fail_by, grouped, json, say, table, warn};
 use super::recover::{doubts, with_advice};
@@ -121,21 +122,25 @@ struct Report {
     digest: String,
 }
 
-pub(super) fn run(args: &Args) -> Exit {
+pub(super) fn run(args: &Args, application: &Application) -> Exit {
     match &args.command {
         Command::Save(args) => save(args),
         Command::Show(args) => Ok(show(&open(&args.path)?, args.json)),
-        Command::Rescue(args) => rescue_member(args),
+        Command::Rescue(args) => rescue_member(args, application),
     }
 }
 
-fn rescue_member(RescueArgs { name, new, file, partial, json }: &RescueArgs) -> Exit {
+fn rescue_member(
+    RescueArgs { name, new, file, partial, json }: &RescueArgs,
+    application: &Application,
+) -> Exit {
     let config = file.read().map_err(fail_by(Verdict::BadUse))?;
     if new.exists() {
         return Err(fail(BackupError::Exists(new.clone()), Verdict::NotDone));
     }
-    let rescued = Rescued::read(&config, file.folder(), name, &config.machine.start(), *partial)
-        .map_err(|error| fail(with_advice(&error), Verdict::NotDone))?;
+    let rescued =
+        Rescued::read(&config, file.folder(), name, &application.machine(&config), *partial)
+            .map_err(|error| fail(with_advice(&error), Verdict::NotDone))?;
     rescued.save(&config, new).map_err(|source| {
         fail(BackupError::File { path: new.clone(), source }, Verdict::NotDone)
     })?;

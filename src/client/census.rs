@@ -16,7 +16,7 @@ use crate::config::{Address, ClusterConfig};
 use crate::env::LONGEST;
 use crate::membership::party::Party;
 use crate::membership::{MemberRole, Membership};
-use crate::paxos::{DiskId, Instance};
+use crate::paxos::{DiskId, Instance, LeaderId};
 use crate::wire::gossip::GossipMessage;
 use crate::wire::notice::Notice;
 use crate::wire::trial::Trial;
@@ -43,6 +43,10 @@ pub(crate) struct Census {
     pub(super) token: u64,
     /// What a change asks of all roles with each gossip message.
     pub(super) trial: Option<Trial>,
+    /// The leader to which primaries are told to hand over.
+    pub(super) successor: Option<LeaderId>,
+    /// The end of the primary's log at the last rounds, oldest first.
+    ends: [Option<Instance>; 3],
     confirmation: Confirmation,
     pub(crate) sends_at: Instant,
 }
@@ -59,6 +63,8 @@ impl Census {
             token: random as u64,
             confirmation: Confirmation::new((random >> 64) as u64),
             trial: None,
+            successor: None,
+            ends: Default::default(),
             sends_at: net.now(),
             net,
         };
@@ -92,6 +98,7 @@ impl Census {
             return Ok(false);
         }
         self.sends_at = self.now() + ROUND;
+        self.ends = [self.ends[1], self.ends[2], self.primary().and_then(|it| it.end)];
         let mut is_sent = false;
         for (index, (_, answer)) in self.answers.iter().enumerate() {
             let is_primary = answer.as_ref().is_some_and(|(_, answer)| answer.is_primary);
@@ -104,6 +111,7 @@ impl Census {
                 token,
                 close,
                 trial,
+                successor: self.successor.filter(|_| is_primary),
                 asks: true,
                 ..GossipMessage::default()
             };
@@ -218,6 +226,11 @@ impl Census {
         self.claim(self.role(self.confirmed()?.leader)?)
     }
 
+    /// The end of the primary's log a moment ago. A follower that is well hears of it within a heartbeat.
+    pub(super) fn earlier_end(&self) -> Option<Instance> {
+        self.ends.into_iter().flatten().next()
+    }
+
     /// True if somebody calls itself primary, and no quorum has confirmed that yet.
     pub(super) fn is_confirming(&self) -> bool {
         self.primary().is_none() && self.membership.active().any(|it| self.claim(it).is_some())
@@ -273,6 +286,7 @@ impl Census {
                     name: listed.member.clone(),
                     leader: None,
                     acceptor: None,
+                    learner: self.membership.learners().any(|it| it == listed.member),
                 });
             }
             if let Some(member) = members.iter_mut().find(|member| member.name == listed.member) {
@@ -330,6 +344,8 @@ pub struct ListedMember {
     pub leader: Option<ListedRole>,
     /// The member's acceptor, if it has one.
     pub acceptor: Option<ListedRole>,
+    /// True if the member only follows.
+    pub learner: bool,
 }
 
 /// A role of a [`ListedMember`].

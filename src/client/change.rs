@@ -6,6 +6,7 @@
 //! new member, the member's leader joins alone. Its acceptor follows in another epoch, once the leader holds the state.
 
 mod fitness;
+mod handover;
 
 use std::time::{Duration, Instant};
 
@@ -57,11 +58,15 @@ enum Verb {
     Remove,
     Replace,
     Move,
+    AddLearner,
+    Promote,
+    HandOver,
 }
 
 impl std::fmt::Display for Change {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} {}", format!("{:?}", self.verb).to_lowercase(), self.member.name)?;
+        let verb = format!("{:?}", self.verb).to_lowercase().replace("learner", " --learner");
+        write!(f, "{verb} {}", self.member.name)?;
         self.member.addresses().try_for_each(|address| write!(f, " {address}"))
     }
 }
@@ -94,6 +99,43 @@ impl Change {
     /// role gets the other.
     pub fn add(member: &MemberConfig) -> Self {
         Change::new(Verb::Add, member.clone())
+    }
+
+    /// Adds a **learner**: a member that only follows. It has the state and serves [readers](crate::Reader), but never
+    /// campaigns, and counts in no quorum. Only its leader joins. If it runs an acceptor too, that one waits.
+    ///
+    /// ```no_run
+    /// # use std::{error::Error, path::Path, time::Duration};
+    /// # use synod::*;
+    /// # fn run(config: ClusterConfig, base: &Path, machine: AnyStateMachine) -> Result<(), Box<dyn Error>> {
+    /// let n4 = MemberConfig::new("n4", "node4.example.org:7101".parse().ok(), None);
+    /// let own = config.with_member(n4.clone())?;
+    /// Member::join(&own, base, "n4")?;
+    /// let learner = Member::start(&own, base, "n4", &machine)?;
+    /// Change::add_learner(&n4).apply(&config, Duration::from_secs(60), |step| println!("{step}"))?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn add_learner(member: &MemberConfig) -> Self {
+        Change::new(Verb::AddLearner, MemberConfig { acceptor: None, ..member.clone() })
+    }
+
+    /// Makes a learner an ordinary member, once it has caught up. If `member` has an acceptor, that one joins too.
+    pub fn promote(member: &MemberConfig) -> Self {
+        Change::new(Verb::Promote, member.clone())
+    }
+
+    /// Makes this member the primary, once it has caught up. The members stay as they are, and none of them stops.
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # fn run(config: synod::ClusterConfig) -> Result<(), synod::ChangeError> {
+    /// synod::Change::hand_over("n2").apply(&config, Duration::from_secs(10), |_| {})?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn hand_over(name: &str) -> Self {
+        Change::new(Verb::HandOver, MemberConfig::new(name, None, None))
     }
 
     /// Removes a member, which need not be running. If it runs, it stops by itself.
@@ -164,16 +206,20 @@ impl Change {
         let mut next = now.draft();
         match self.verb {
             Verb::Remove if has_left => return self.has_its_quorums(now).map(|()| None),
-            Verb::Add if has_left && next.roles.iter().any(|role| role.member == *name) => {
+            Verb::Add | Verb::AddLearner
+                if has_left && next.roles.iter().any(|role| role.member == *name) =>
+            {
                 return Err(Refused(format!("the removal of {name} is not released yet")));
             }
-            Verb::Add => self.add_to(&mut next, census)?,
+            Verb::Add | Verb::AddLearner => self.add_to(&mut next, census)?,
             _ if !is_member => {
                 return Err(Invalid(unknown("member", name, now.members())));
             }
             Verb::Remove => {
                 next.roles.iter_mut().for_each(|role| role.is_leaving |= role.member == *name)
             }
+            Verb::Promote => self.promote_in(&mut next, census)?,
+            Verb::HandOver => {}
             Verb::Replace | Verb::Move => {
                 if let Some((kind, _)) = self.new_roles(now).next() {
                     return Err(Invalid(format!(
@@ -200,7 +246,7 @@ impl Change {
         next.quorums = self.quorums_for(after, now)?;
         if let Some(kind) = ROLE_KINDS
             .into_iter()
-            .find(|kind| next.active().all(|role| RoleKind::of(role) != *kind))
+            .find(|kind| next.active().all(|role| RoleKind::of(role) != *kind || role.is_learner))
         {
             return Err(Invalid(format!(
                 "{name} is the only {}: add another one first",
@@ -255,8 +301,14 @@ impl Change {
     }
 
     fn add_to(&self, next: &mut Membership, census: &Census) -> Result<(), ChangeError> {
-        let (name, number) = (&self.member.name, next.epoch.number.saturating_add(1));
-        let now = &census.membership;
+        let (name, now) = (&self.member.name, &census.membership);
+        let is_learner = now.learners().any(|it| it == name);
+        if now.members().contains(&&**name) && is_learner != (self.verb == Verb::AddLearner) {
+            return Err(Invalid(match is_learner {
+                true => format!("{name} only follows. Say: synod member promote {name}"),
+                false => format!("{name} is a member already, and more than a learner"),
+            }));
+        }
         let given =
             ROLE_KINDS.map(|kind| Some((kind.address(&self.member)?, self.role(now, kind))));
         let given = given.iter().flatten();
@@ -275,7 +327,25 @@ impl Change {
                 "{name} is a member already. For a new disk say: synod member replace {name}"
             )));
         }
-        for (kind, address) in self.new_roles(now) {
+        self.add_new_roles(next, census)
+    }
+
+    fn promote_in(&self, next: &mut Membership, census: &Census) -> Result<(), ChangeError> {
+        let name = &self.member.name;
+        let Some(leader) = next.roles.iter_mut().find(|it| it.member == *name && it.is_learner)
+        else {
+            return Ok(());
+        };
+        if !self.is_forced && !handover::has_caught_up(leader, census) {
+            return Err(Refused(format!("{name} has not caught up with the primary")));
+        }
+        leader.is_learner = false;
+        self.add_new_roles(next, census)
+    }
+
+    fn add_new_roles(&self, next: &mut Membership, census: &Census) -> Result<(), ChangeError> {
+        let (name, number) = (&self.member.name, next.epoch.number.saturating_add(1));
+        for (kind, address) in self.new_roles(&census.membership) {
             let (member, party, disk) =
                 (name.clone(), kind.free_place(next), self.answer(kind, address, census)?.disk);
             next.roles.push(MemberRole {
@@ -286,6 +356,7 @@ impl Change {
                 address: address.to_string(),
                 moved: number,
                 is_leaving: false,
+                is_learner: self.verb == Verb::AddLearner,
             });
         }
         Ok(())
@@ -412,7 +483,7 @@ impl Change {
             None => format!("Start {} first", down.join(", ")),
         };
         let (down, all) = (down.join(", "), next.members().join(", "));
-        let leaders = next.active().filter(|role| role.is_leader());
+        let leaders = next.electable();
         let words = if spare(next, is_ready).is_none() {
             format!(
                 "the cluster would stop: its members would be {all}, and it has no quorum without {down}. {advice}"
@@ -436,6 +507,12 @@ impl Change {
     fn check_trial(&self, next: &Membership, census: &Census) -> Result<(), ChangeError> {
         if let Some(words) = renewed(next).find_map(|role| fitness::unreached(census, role)) {
             return Err(Refused(words));
+        }
+        let mut learners = renewed(next).filter(|role| role.is_learner);
+        if let Some(old) = learners.find_map(|role| fitness::untried(census, role)) {
+            return Err(Refused(format!(
+                "{old} runs synod 0.1.2, which knows no learners: upgrade it first"
+            )));
         }
         let mut empty = renewed(next).filter(|role| role.since > next.epoch.number);
         let words = empty.find_map(|role| fitness::cramped(census, role)).or_else(|| {
@@ -574,7 +651,10 @@ impl Changing {
         if is_final || now >= self.deadline {
             return Err(self.failure(waits_for));
         }
-        if self.waits_for != waits_for {
+        // The first questions are still to be sent.
+        if self.waits_for != waits_for
+            && (self.census.has_answers().is_ok() || now >= self.began + SURVEY)
+        {
             progress(&waits_for);
             self.waits_for = waits_for;
         }
@@ -606,6 +686,9 @@ impl Changing {
 
     fn next(&mut self) -> Result<Next, ChangeError> {
         self.census.has_answers().map_err(|error| Refused(error.to_string()))?;
+        if self.change.verb == Verb::HandOver {
+            return self.hand_over();
+        }
         let now = &self.census.membership;
         if let Some(sent) = self.sent.take_if(|sent| sent.epoch.number < now.epoch.number) {
             let is_it = |kind| self.change.role(&sent, kind) == self.change.role(now, kind);

@@ -105,6 +105,11 @@ pub trait FileSystem: Debug + Send + Sync {
     fn share(&self, path: &Path) -> io::Result<Box<dyn Folder>>;
 
     fn is_folder(&self, path: &Path) -> bool;
+
+    /// The folder of the operating system that stands for this one, for code that opens its files by itself.
+    fn real(&self, path: &Path) -> PathBuf {
+        path.to_owned()
+    }
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -7,6 +7,7 @@
 //! **Architecture invariant: members and clients take time, randomness and files only from here.**
 //! `tests/program/house.rs` lists the few files that call the operating system directly.
 
+pub mod bell;
 pub mod counters;
 pub mod folder;
 pub mod panics;
@@ -15,7 +16,7 @@ pub mod threads;
 
 use std::fmt::Debug;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
@@ -148,6 +149,11 @@ impl Environment {
 
     pub fn share_folder(&self, path: &Path) -> io::Result<Box<dyn Folder>> {
         self.files.share(path)
+    }
+
+    /// The folder of the operating system that stands for this one, and whether its files must be synced.
+    pub fn real_folder(&self, path: &Path) -> (PathBuf, bool) {
+        (self.files.real(path), self.has_threads)
     }
 
     pub fn is_folder(&self, path: &Path) -> bool {

@@ -1,7 +1,9 @@
 //! The thread primitives that the [`pump`](crate::net::pump) uses. The loom proof replaces them with its own.
 
 use std::fmt::Debug;
+use std::sync::Arc;
 use std::sync::{Mutex, PoisonError};
+use std::task::{Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
@@ -29,6 +31,17 @@ pub trait Sleeper: Clone + Debug + Send + Sync + 'static {
 
     /// Wakes the thread, or makes its next sleep return at once.
     fn wake(&self);
+}
+
+/// Wakes this thread.
+pub fn waker(sleeper: impl Sleeper) -> Waker {
+    struct Wakes<S>(S);
+    impl<S: Sleeper> Wake for Wakes<S> {
+        fn wake(self: Arc<Self>) {
+            self.0.wake();
+        }
+    }
+    Arc::new(Wakes(sleeper)).into()
 }
 
 /// A fault that the loom proof adds to the pump on purpose, to show that the proof finds the fault.

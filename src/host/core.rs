@@ -13,6 +13,7 @@ use super::stop::Stop;
 use super::view::View;
 use crate::env::Environment;
 use crate::paxos::{Message, State, Storage};
+use crate::storage::disk_machine::OnDisk;
 use crate::storage::recording::Recorder;
 use crate::wire::me::Me;
 
@@ -120,6 +121,10 @@ impl<A: HostedActor> Core<A> {
         if let Some(leader) = self.state.as_leader() {
             let machine = leader.executor().machine();
             machine.knows(machine.active())?;
+            if let Some(machine) = OnDisk::of(machine) {
+                machine.failure().map_or(Ok(()), |words| Err(Stop::Machine(words.to_owned())))?;
+                machine.keep();
+            }
         }
         if cfg!(debug_assertions) {
             self.saved.add(&outbox.records);

@@ -107,7 +107,7 @@ impl DiskLatency {
             Timer::Resend => self.quorum(),
             Timer::Heartbeat | Timer::Propose | Timer::Handover => Duration::ZERO,
             Timer::Retry | Timer::GiveUp | Timer::Idle => Duration::ZERO,
-            Timer::Snapshot => Duration::ZERO,
+            Timer::Snapshot | Timer::HandoverTo(_) | Timer::Flush => Duration::ZERO,
         };
         start + more..end + more
     }

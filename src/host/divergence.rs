@@ -7,9 +7,9 @@
 //! The first command that two leaders have treated differently decides which of them **differs**:
 //!
 //! - The one that has panicked, because the other may have told a client that the command is done.
-//! - But the one that has applied the command, if the panic is **final**: most leaders have panicked, and nobody
-//!   objected in time. A client may have been told so. Leaders keep the final panics on disk, and skip these commands
-//!   after a restart, even if they would not panic again.
+//! - But the one that has applied the command, if the panic is **final**: most leaders have panicked, not
+//!   counting learners, and nobody objected in time. A client may have been told so. Leaders keep the final panics on
+//!   disk, and skip these commands after a restart, even if they would not panic again.
 //!
 //! A leader that differs serves nobody until it is restarted, and has replayed the log as the others did. To the
 //! protocol, all this is a network that delays and loses messages.
@@ -56,6 +56,8 @@ struct Own<'a> {
     replays: bool,
     /// The other leaders.
     peers: &'a [Party],
+    /// The leaders that are no learners.
+    electable: &'a [Party],
 }
 
 #[derive(Debug)]
@@ -246,9 +248,11 @@ impl Divergence {
             } else if awaited.is_empty() || now >= until {
                 panic.doubted_until = None;
                 self.overdue.extend(awaited);
-                let agrees = |it: &&Panics| !it.differs && it.skipped.instances.contains(at);
-                let agreeing = 1 + self.heard.values().filter(agrees).count();
-                finals.extend((panic.is_new && 2 * agreeing > 1 + own.peers.len()).then_some(*at));
+                let agrees = |it: &Panics| !it.differs && it.skipped.instances.contains(at);
+                let has_panicked =
+                    |it: &&Party| !own.peers.contains(it) || self.heard.get(it).is_some_and(agrees);
+                let agreeing = own.electable.iter().filter(has_panicked).count();
+                finals.extend((panic.is_new && 2 * agreeing > own.electable.len()).then_some(*at));
             }
         }
         self.add_finals(finals.into_iter());
@@ -348,8 +352,9 @@ impl Divergence {
             let (before, name) = (self.differs, view.me.name());
             let (skipped, peers) =
                 (executor.machine().skipped(), &Vec::from_iter(view.other_leaders()));
-            let asked =
-                self.look(&Own { skipped, end, replays: view.lag.replays(now), peers }, now);
+            let electable = &Vec::from_iter(view.membership().electable().map(|role| role.party));
+            let asked = self
+                .look(&Own { skipped, end, replays: view.lag.replays(now), peers, electable }, now);
             if let (None, Some(at)) = (before, self.differs) {
                 tracing::error!(event = "state", role = name, "{}", differs_in_words(&name, at));
             }

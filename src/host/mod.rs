@@ -26,6 +26,7 @@ mod invariants;
 mod lag;
 mod outbound;
 mod outbox;
+pub mod readers;
 pub mod replication;
 pub mod services;
 pub mod snapshots;
@@ -35,6 +36,7 @@ pub mod telemetry;
 mod view;
 
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Instant;
 
 use stateright::actor::Id;
@@ -83,6 +85,10 @@ impl<A: HostedActor, T: Transport, J: Journal> Turn for Host<A, T, J> {
 
     fn deadline(&self) -> Option<Instant> {
         self.outbound.deadline().into_iter().chain(self.services.deadline(self.core.view())).min()
+    }
+
+    fn set_waker(&mut self, waker: Waker) {
+        self.services.leader.iter().for_each(|it| it.readers.desk.set_waker(waker.clone()));
     }
 
     fn turn(&mut self, datagrams: &mut Vec<Datagram>) -> Result<(), Stop> {
@@ -252,7 +258,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             (_, _, leader) => leader.iter_mut().for_each(|it| it.snapshots.hear(src, &message)),
         }
         let (may_ask, sent) =
-            (self.services.replication.hear(&mut message, view), out.messages.len());
+            (self.services.replication.hear(src, &mut message, view), out.messages.len());
         self.step(Input::Message(src, message));
         if !may_ask {
             Replication::drop_requests(&mut self.outbox, sent);
@@ -273,6 +279,12 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
 
     fn pass(&mut self, src: Id, requests: &[CommandRef<'_>], quota: Option<&Quota>) {
         let (view, out) = (self.core.view(), &mut self.outbox);
+        // A follower has room only for the local reads of its own member.
+        if let Some(read) = requests.first().filter(|it| it.id.is_read())
+            && requests.iter().any(CommandRef::is_local_read)
+        {
+            return out.reject(Party::Client, &read.id);
+        }
         let requests = clients::within_quota(src, requests, quota, view, out);
         let Some((first, leader)) = requests.first().zip(self.services.leader.as_mut()) else {
             return;
@@ -290,7 +302,9 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         for (src, (request, quota)) in waiting.unwrap_or_default() {
             self.pass(src, &[request.view()], quota.as_deref());
         }
-        if let Some(LeaderServices { clients, submitter, .. }) = &mut self.services.leader {
+        if let Some(LeaderServices { clients, submitter, readers, .. }) = &mut self.services.leader
+        {
+            readers.poll(self.core.view(), &mut self.outbox);
             submitter.poll(clients.window_bytes(), self.core.view(), &mut self.outbox);
         }
         self.settle();
@@ -315,6 +329,10 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         if !self.services.ignores(&input, self.core.view()) {
             self.telemetry.on_input(&input, self.core.view());
             self.core.step(input, &mut self.outbox);
+            let submitter = self.services.leader.as_mut().map(|it| &mut it.submitter);
+            if let Some(command) = submitter.and_then(|it| it.on_campaign(self.core.view())) {
+                self.step(Input::Own(command));
+            }
         }
     }
 
@@ -324,6 +342,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         self.adopt(Gossip::news_of_actor(self.core.view()))?;
         let (view, out) = (self.core.view(), &mut self.outbox);
         self.services.filter(view, out);
+        self.services.deliver(view, out);
         self.telemetry.on_messages(&out.messages, view);
         self.services.route(view, out);
         let synced = self.outbound.save(out, view)?;
@@ -354,6 +373,9 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             return self.commit().and_then(|()| self.admit());
         }
         if is_admitted.unwrap_or(view.me.since.is_some()) {
+            if !self.core.view().takes_part {
+                self.services.bell.ring();
+            }
             self.core.take_part(is_admitted.is_some(), &mut self.outbox);
         }
         Ok(())

@@ -9,12 +9,14 @@ use super::clients::Clients;
 use super::divergence::Divergence;
 use super::gossip::Gossip;
 use super::outbox::{Input, Outbox, Parcel};
+use super::readers::Readers;
 use super::replication::Replication;
 use super::replication::references::References;
 use super::replication::shared::{Common, Shared};
 use super::snapshots::Snapshots;
 use super::submitter::Submitter;
 use super::view::{Soundness, View};
+use crate::env::bell::Bell;
 use crate::membership::party::Party;
 use crate::paxos::{Instance, Storage};
 use crate::status::{Concerns, Report, StatusRequest};
@@ -40,6 +42,8 @@ pub struct Services {
     pub gossip: Option<Gossip>,
     pub replication: Replication,
     pub leader: Option<LeaderServices>,
+    /// Rings when the role begins to take part.
+    pub bell: Bell,
 }
 
 #[derive(Debug)]
@@ -48,6 +52,7 @@ pub struct LeaderServices {
     pub submitter: Submitter,
     pub snapshots: Snapshots,
     pub divergence: Option<Divergence>,
+    pub readers: Readers,
 }
 
 impl<A, J> Prepared<A, J> {
@@ -59,6 +64,7 @@ impl<A, J> Prepared<A, J> {
             submitter: Submitter::new(environment, None),
             snapshots: Snapshots::default(),
             divergence: None,
+            readers: Readers::default(),
         });
         let services = Services { leader, ..Services::default() };
         Prepared { me, actor, storage: None, journal, recorder: Recorder::default(), services }
@@ -91,9 +97,9 @@ impl Services {
 
     pub fn deadline(&self, view: View<'_>) -> Option<Instant> {
         let admission = self.admission.as_ref().and_then(|it| it.deadline(view));
-        let of_leader = self.leader.as_ref().map_or([None; 3], |it| {
+        let of_leader = self.leader.as_ref().map_or([None; 4], |it| {
             let doubt = it.divergence.as_ref().and_then(Divergence::deadline);
-            [doubt, it.snapshots.deadline(), it.clients.deadline(view)]
+            [doubt, it.snapshots.deadline(), it.clients.deadline(view), it.readers.deadline(view)]
         });
         let gossip = self.gossip.as_ref().map(Gossip::deadline);
         of_leader.into_iter().chain([admission, gossip]).flatten().min()
@@ -129,6 +135,12 @@ impl Services {
         if let Some(divergence) = self.leader.as_mut().and_then(|it| it.divergence.as_mut()) {
             divergence.poll(view, out);
         }
+    }
+
+    /// Gives views to the readers of the member's own program.
+    pub fn deliver(&mut self, view: View<'_>, out: &Outbox) {
+        let state = self.soundness();
+        self.leader.iter_mut().for_each(|it| it.readers.deliver(state, view, out));
     }
 
     /// Gives the messages in the outbox the form in which they travel.

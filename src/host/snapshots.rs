@@ -209,7 +209,7 @@ impl Snapshots {
     /// The actor takes no part in a backup.
     fn back_up(&mut self, below: Instance, view: View<'_>) -> Option<Transfer> {
         let (leader, end) = (view.leader()?, view.end());
-        if end < below {
+        if end < below || leader.executor().machine().is_ahead_of(end) {
             return Some(Transfer::Behind(end));
         }
         self.snapshotter.back_up(below, || {

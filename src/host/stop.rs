@@ -10,6 +10,8 @@ use crate::paxos::Outdated;
 pub enum Stop {
     /// A record could not be made durable.
     Journal(io::Error),
+    /// A state machine on disk has failed, for this reason.
+    Machine(String),
     /// An invariant is violated, which only debug builds check.
     Broken(&'static str),
     /// The cluster runs a newer state machine than this program has.
@@ -34,6 +36,9 @@ impl From<Stop> for HostError {
     fn from(stop: Stop) -> Self {
         match stop {
             Stop::Journal(error) => HostError::Journal(error),
+            Stop::Machine(words) => HostError::Journal(io::Error::other(format!(
+                "the state machine has failed: {words}"
+            ))),
             Stop::Broken(words) => HostError::Broken(words),
             Stop::OldMachine(outdated) => HostError::outdated(outdated.to_string()),
             Stop::OldProtocol { version, speaks } => HostError::outdated(format!(

@@ -147,7 +147,8 @@ fn replication_repeats_a_request_for_decrees_only_once_the_pages_have_stopped() 
     let (until, decrees) = (Instance(9000), Block::from_iter(vec![Decree::Noop; 400]));
     let page = |first| Message::Chosen { first: Instance(first), decrees: decrees.clone(), until };
     let heartbeat = || Message::Heartbeat { ballot: BALLOT, chosen: until };
-    let mut may_ask = |bench: &Bench, mut it| replication.hear(&mut it, bench.core.view());
+    let mut may_ask =
+        |bench: &Bench, mut it| replication.hear(Id::from(1), &mut it, bench.core.view());
     assert_eq!(
         [heartbeat(), page(0), heartbeat()].map(|it| may_ask(&bench, it)),
         [true, true, false]

@@ -1,12 +1,14 @@
 //! Follows the changes of a cluster for one role: updates the addresses of its socket, and tells the embedding program.
 
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use crate::config::resolver::place;
 use crate::config::{Address, ClusterConfig};
+use crate::env::bell::Bell;
 use crate::host::gossip::Observer;
 use crate::membership::Membership;
 use crate::membership::party::Party;
@@ -29,10 +31,26 @@ pub struct Event {
     /// The member that this one takes for the primary. It may be out of date, so it cannot serve as a lock. It is
     /// always `None` at a member without a leader.
     pub primary: Option<String>,
+    /// The names of those members that only follow.
+    pub learners: Vec<String>,
+}
+
+/// What the roles of a member tell the tasks that wait for it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct News {
+    /// Rings at each event, and when a role begins to take part or ends.
+    pub(super) bell: Bell,
+    is_learner: Arc<AtomicBool>,
+}
+
+impl News {
+    pub(super) fn is_learner(&self) -> bool {
+        self.is_learner.load(Ordering::Relaxed)
+    }
 }
 
 #[derive(Debug)]
-pub(super) struct Follower {
+pub(super) struct Announcer {
     config: ClusterConfig,
     /// The name of the role, such as "n2/leader".
     role: String,
@@ -42,25 +60,28 @@ pub(super) struct Follower {
     memory: u64,
     socket: Weak<Udp>,
     last: Event,
+    news: News,
     sender: Sender<Event>,
     pub(super) events: Receiver<Event>,
 }
 
-impl Follower {
+impl Announcer {
     pub(super) fn new(
         config: &ClusterConfig,
         (role, folder): (String, PathBuf),
         memory: u64,
         socket: &Arc<Udp>,
+        news: &News,
     ) -> Self {
         let (sender, events) = bounded(KEPT);
-        Follower {
+        Announcer {
             config: config.clone(),
             role,
             folder,
             memory,
             socket: Arc::downgrade(socket),
             last: Event::default(),
+            news: news.clone(),
             sender,
             events,
         }
@@ -79,11 +100,12 @@ impl Follower {
                 let _ = self.events.try_recv();
             }
             let _ = self.sender.try_send(event);
+            self.news.bell.ring();
         }
     }
 }
 
-impl Observer for Follower {
+impl Observer for Announcer {
     fn on_members(&mut self, membership: &Membership) -> Vec<Party> {
         let (book, seeds) = self.config.address_book(membership);
         self.place(&book);
@@ -92,7 +114,10 @@ impl Observer for Follower {
             tracing::warn!(event = "epoch", role = self.role, "{words}");
         }
         let members = membership.members().into_iter().map(str::to_owned).collect();
-        self.tell(Event { epoch: membership.epoch.number, members, ..self.last.clone() });
+        let learners = membership.learners().map(str::to_owned).collect();
+        own.filter(|it| it.is_leader())
+            .inspect(|it| self.news.is_learner.store(it.is_learner, Ordering::Relaxed));
+        self.tell(Event { epoch: membership.epoch.number, members, learners, ..self.last.clone() });
         seeds
     }
 

@@ -3,6 +3,7 @@
 mod alone;
 pub mod events;
 mod memory;
+pub mod reader;
 pub mod rescue;
 pub mod run;
 mod stopped;
@@ -18,8 +19,9 @@ use crossbeam_channel::{Receiver, TryRecvError};
 use thiserror::Error;
 
 use self::alone::forgotten_close;
-use self::events::{Event, Follower};
+use self::events::{Announcer, Event, News};
 use self::memory::store_limit;
+use self::reader::Reader;
 use crate::config::{Address, BEGINS, ClusterConfig, MemberConfig, check_name};
 use crate::env::LONGEST;
 use crate::host::clients::Clients;
@@ -35,6 +37,7 @@ use crate::env::panics::{holding_panics, wrap_hook};
 use crate::host::admission::{Admission, OpenedJournal};
 use crate::host::divergence::Divergence;
 use crate::host::gossip::Gossip;
+use crate::host::readers::{Desk, Readers};
 use crate::host::services::{LeaderServices, Prepared, Services};
 use crate::host::submitter::clock_file::ClockFile;
 use crate::membership::VERSION;
@@ -48,6 +51,7 @@ use crate::paxos::{
     Acceptor, AcceptorSet, AnyStateMachine, DiskId, Leader, Limits, MAX_ACCEPTORS, Members,
     MembersError, Node, Outdated, Record, Role, Saving, Setup, Start,
 };
+use crate::storage::disk_machine::{self, Home, OnDisk};
 use crate::storage::journal::Journal;
 use crate::storage::journal::disk::{
     DiskJournal, JournalError, Recovered, advice, create, create_to_join, is_made,
@@ -74,6 +78,8 @@ pub struct Member {
     name: String,
     roles: Vec<RunningRole>,
     events: Receiver<Event>,
+    news: News,
+    desk: Option<Arc<Desk>>,
 }
 
 /// A running role of a member.
@@ -168,19 +174,25 @@ impl Member {
         let keys = config
             .member_keys(base, installation.member)
             .map_err(|error| MemberError::Unknown(error.to_string()))?;
-        let (mut roles, mut events) = (Vec::new(), None);
+        let (mut roles, mut events, mut desk, news) = (Vec::new(), None, None, News::default());
         // All sockets are open before any role starts, so that the roles receive each other's handshakes.
         for (kind, address) in installation.roles() {
             let mut prepared = installation.prepare(kind, machine, &conditions.without)?;
             let socket =
                 Arc::new(config.bind(installation.member, kind, address)?.with_keys(&keys, true));
-            prepared.role.me.speaks = speaks;
+            (prepared.role.me.speaks, prepared.role.services.bell) = (speaks, news.bell.clone());
+            desk = desk.or(prepared
+                .role
+                .services
+                .leader
+                .as_ref()
+                .map(|it| Arc::clone(&it.readers.desk)));
             if let Some(gossip) = &mut prepared.role.services.gossip {
                 let role = (format!("{name}/{}", kind.name()), installation.path(kind));
-                let follower =
-                    Follower::new(config, role, config.memory_allows(installation.member), &socket);
-                events.get_or_insert_with(|| follower.events.clone());
-                gossip.observer = Some(Box::new(follower));
+                let memory = config.memory_allows(installation.member);
+                let announcer = Announcer::new(config, role, memory, &socket, &news);
+                events.get_or_insert_with(|| announcer.events.clone());
+                gossip.observer = Some(Box::new(announcer));
             }
             roles.push((kind, prepared, socket));
         }
@@ -210,6 +222,8 @@ impl Member {
             name: name.to_owned(),
             roles,
             events: events.unwrap_or_else(crossbeam_channel::never),
+            news,
+            desk,
         })
     }
 
@@ -217,6 +231,23 @@ impl Member {
     /// never waits for the reader: it keeps the last 64 events. The channel closes when the member ends.
     pub fn events(&self) -> &Receiver<Event> {
         &self.events
+    }
+
+    /// The next of the [events](Member::events), for a task under any async runtime; `None` once the member has ended.
+    /// The future does not borrow the member, and loses no event if it is dropped.
+    pub fn next_event(&self) -> impl Future<Output = Option<Event>> + Send + use<> {
+        let (events, bell) = (self.events.clone(), self.news.bell.clone());
+        let next = move || match events.try_recv() {
+            Err(TryRecvError::Empty) => None,
+            event => Some(event.ok()),
+        };
+        async move { bell.until(next).await }
+    }
+
+    /// Lets the program look at this member's state machine. `V` is the type of the [`StateMachine`](crate::StateMachine)
+    /// itself, or the [`View`](crate::DiskMachine::View) of a `DiskMachine`.
+    pub fn reader<V>(&self) -> Reader<V> {
+        Reader::new(self.desk.as_ref())
     }
 
     /// The name of the member.
@@ -244,22 +275,42 @@ impl Member {
         let clock = Environment::system();
         let deadline = clock.now() + within.min(LONGEST);
         loop {
-            let has_ended = |role: &RunningRole| {
-                role.running.ended().try_recv() == Err(TryRecvError::Disconnected)
-            };
-            if let Some(place) = self.roles.iter().position(has_ended) {
-                let RunningRole { kind, running, .. } = self.roles.remove(place);
-                return Err(FailedRole::new(kind, running.stop()));
-            }
-            let waits = self.roles.iter().find(|role| !role.running.takes_part());
             let left = deadline.saturating_duration_since(clock.now());
-            match waits {
-                None => return Ok(true),
-                Some(_) if left.is_zero() => return Ok(false),
+            match (self.readiness(), self.roles.first()) {
+                (Some(ready), _) => return ready.map(|()| true),
                 // This returns early if the role ends.
-                Some(role) => _ = role.running.ended().recv_timeout(left.min(GLANCE)),
+                (None, Some(role)) if !left.is_zero() => {
+                    _ = role.running.ended().recv_timeout(left.min(GLANCE))
+                }
+                (None, _) => return Ok(false),
             }
         }
+    }
+
+    /// Like [`takes_part`](Member::takes_part), for a task under any async runtime, and without a limit of time.
+    pub async fn ready(&mut self) -> Result<(), FailedRole> {
+        self.news.bell.clone().until(|| self.readiness()).await
+    }
+
+    /// Waits until a role ends by itself, for a task under any async runtime. Stop the member then.
+    pub async fn failure(&mut self) -> FailedRole {
+        self.news.bell.clone().until(|| self.take_failed()).await
+    }
+
+    fn take_failed(&mut self) -> Option<FailedRole> {
+        let has_ended =
+            |role: &RunningRole| role.running.ended().try_recv() == Err(TryRecvError::Disconnected);
+        let RunningRole { kind, running, .. } =
+            self.roles.remove(self.roles.iter().position(has_ended)?);
+        Some(FailedRole::new(kind, running.stop()))
+    }
+
+    /// `None` while a role waits. The acceptor of a learner waits for a promotion, and does not count.
+    fn readiness(&mut self) -> Option<Result<(), FailedRole>> {
+        let is_spare =
+            |role: &RunningRole| role.kind == RoleKind::Acceptor && self.news.is_learner();
+        let is_ready = self.roles.iter().all(|role| role.running.takes_part() || is_spare(role));
+        self.take_failed().map(Err).or(is_ready.then_some(Ok(())))
     }
 
     /// Stops all roles, and waits until each role has handled all datagrams received so far. Returns how each role
@@ -567,37 +618,57 @@ impl<'a> Installation<'a> {
         let admission = Admission::new(party, opened, peers, without, now);
         let admission = Some(if disk == DiskId::FOUNDER { admission } else { admission.joining() });
         let gossip = Some(Gossip::new(self.environment.look_at_folder(&path), disk, now));
-        let divergence = (kind == RoleKind::Leader)
-            .then(|| Divergence::open(self.environment.look_at_folder(&path)))
-            .transpose()
-            .map_err(|source| MemberError::Folder { path: path.join(PANICS), source })?;
-        let finals = divergence.as_ref().map(Divergence::finals);
-        let machine = &machine.clone().skipping(finals.unwrap_or(&BTreeSet::new()));
-        let role = self.config.role(party, disk, machine.clone()).map_err(MemberError::from)?;
-        let actor = Node::new(role, Saving::Changes, self.config.timing.clone());
-        let mut storage = recovered.storage.take();
-        let mut recall = |record| storage.get_or_insert_default().0.push(record);
-        let leader = match kind {
+        let (machine, leader, recalled) = match kind {
             RoleKind::Leader => {
-                let (folder, last) = self.recall_snapshot(&path, machine)?;
-                last.iter().for_each(|it| recall(Record::Snapshot(Arc::clone(&it.snapshot))));
-                let clock = ClockFile::open(self.environment.look_at_folder(&path));
-                let submitter = Submitter::new(self.environment, Some(clock));
-                let (clients, snapshots) =
-                    (Clients::default(), Snapshots::new(Snapshotter::new(folder), last));
-                Some(LeaderServices { clients, submitter, snapshots, divergence })
+                let (machine, services, recalled) = self.prepare_leader(machine, opened)?;
+                (machine, Some(services), recalled)
             }
             // The state with which the cluster begins is only in snapshots, so acceptors have no votes for this state.
             RoleKind::Acceptor if self.config.begins.is_some() && disk == DiskId::FOUNDER => {
-                recall(Record::Trimmed(BEGINNING));
-                None
+                (machine.clone(), None, vec![Record::Trimmed(BEGINNING)])
             }
-            RoleKind::Acceptor => None,
+            RoleKind::Acceptor => (machine.clone(), None, Vec::new()),
         };
+        let role = self.config.role(party, disk, machine).map_err(MemberError::from)?;
+        let actor = Node::new(role, Saving::Changes, self.config.timing.clone());
+        let mut storage = recovered.storage.take();
+        recalled.into_iter().for_each(|record| storage.get_or_insert_default().0.push(record));
         let services = Services { admission, gossip, leader, ..Services::default() };
         let role =
             Prepared { me, actor, storage, journal, recorder: Recorder::default(), services };
         Ok(PreparedRole { recovered, role })
+    }
+
+    /// Returns the state machine before its first command, the services, and the records from outside the journal.
+    fn prepare_leader(
+        &self,
+        machine: &AnyStateMachine,
+        OpenedJournal { journal, incarnation, .. }: OpenedJournal,
+    ) -> Result<(AnyStateMachine, LeaderServices, Vec<Record>), StartError> {
+        let path = self.path(RoleKind::Leader);
+        let divergence = Divergence::open(self.environment.look_at_folder(&path))
+            .map_err(|source| MemberError::Folder { path: path.join(PANICS), source })?;
+        let machine = match OnDisk::of(machine) {
+            Some(unopened) => self.open_machine(unopened, journal)?,
+            None => machine.clone().skipping(divergence.finals()),
+        };
+        let (folder, last) = self.recall_snapshot(&path, &machine)?;
+        let mut records =
+            Vec::from_iter(last.iter().map(|it| Record::Snapshot(Arc::clone(&it.snapshot))));
+        let own = last.as_ref().map_or(&machine, |it| &it.snapshot.machine);
+        if let Some(on_disk) = OnDisk::of(own) {
+            on_disk.keep();
+            records.push(Record::Machine(Arc::new(own.clone())));
+        }
+        let clock = ClockFile::open(self.environment.look_at_folder(&path));
+        let services = LeaderServices {
+            clients: Clients::default(),
+            submitter: Submitter::new(self.environment, Some(clock)),
+            snapshots: Snapshots::new(Snapshotter::new(folder), last),
+            divergence: Some(divergence),
+            readers: Readers::new(incarnation),
+        };
+        Ok((OnDisk::prototype(&machine), services, records))
     }
 
     /// The name under which this state machine takes part.
@@ -628,6 +699,25 @@ impl<'a> Installation<'a> {
         )))
     }
 
+    /// Opens the state machine on disk that belongs to the leader with this journal.
+    fn open_machine(
+        &self,
+        machine: &OnDisk,
+        journal: JournalId,
+    ) -> Result<AnyStateMachine, MemberError> {
+        let path = self.base.join(&self.member.data).join(disk_machine::FOLDER);
+        let (real, syncs) = self.environment.real_folder(&path);
+        let cannot = |words| {
+            io::Error::other(format!(
+                "the state machine does not open: {words}. If its files are damaged, remove this folder: the member \
+                 fills it again"
+            ))
+        };
+        let opened = Home::open(&real, journal.0, syncs)
+            .and_then(|home| machine.open_at(home).map_err(cannot));
+        opened.map_err(|source| MemberError::Folder { path, source })
+    }
+
     /// Returns the folder of a leader's snapshots, and the last of them.
     fn recall_snapshot(
         &self,
@@ -635,7 +725,12 @@ impl<'a> Installation<'a> {
         machine: &AnyStateMachine,
     ) -> Result<(SnapshotDir, Option<Stored>), StartError> {
         let snapshots = SnapshotDir::new(self.environment, path, &self.cluster, machine);
-        let last = snapshots.last().map_err(|(file, source)| match source {
+        let last = if machine.has_applied().is_some() {
+            snapshots.resume(machine)
+        } else {
+            snapshots.last()
+        };
+        let last = last.map_err(|(file, source)| match source {
             SnapshotError::Outdated(outdated) => StartError::OldMachine(outdated),
             source => MemberError::Snapshot { path: path.join(file), source }.into(),
         })?;

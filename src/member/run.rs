@@ -12,6 +12,7 @@ use crossbeam_channel::{Receiver, bounded};
 
 use crate::compat::HostError;
 use crate::env::Environment;
+use crate::env::bell::Bell;
 use crate::env::counters::Counters;
 use crate::env::threads::Native;
 use crate::host::Host;
@@ -84,6 +85,7 @@ pub fn run<A: HostedActor, S: Source>(
         reading: Arc::clone(&reading),
         socket: Arc::downgrade(&socket),
     };
+    let bell = role.services.bell.clone();
     let start = move || {
         let mut host = Host::start(role, socket, counted, environment)?;
         host.telemetry.last_reading = Some(reading);
@@ -93,13 +95,20 @@ pub fn run<A: HostedActor, S: Source>(
     let pump = if needs_one_reader { pump.with_one_reader() } else { pump };
     let stopper = pump.stopper();
     let body = move || {
-        let ended = live(pump, start, |host| redirect_clients(host, &ear, &clock));
-        drop(alive);
-        ended
+        let _alive = (alive, RingsAtEnd(bell));
+        live(pump, start, |host| redirect_clients(host, &ear, &clock))
     };
     let thread = Some(thread::Builder::new().name(name).spawn(body)?);
     let stop = Box::new(move || stopper.stop());
     Ok(Running { address, probe, takes_part, stop, thread, ended })
+}
+
+struct RingsAtEnd(Bell);
+
+impl Drop for RingsAtEnd {
+    fn drop(&mut self) {
+        self.0.ring();
+    }
 }
 
 fn live<A: HostedActor, S: Source, J: Journal + 'static>(

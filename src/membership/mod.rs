@@ -15,7 +15,7 @@ use self::identity::ClusterIdentity;
 use self::party::Party;
 use crate::codec;
 use crate::paxos::limits::MAX_COMMAND;
-use crate::paxos::{DiskId, Epoch, Participant, Quorums, Roster};
+use crate::paxos::{DiskId, Epoch, LeaderId, Participant, Quorums, Roster};
 
 /// The version of the protocol between members. A cluster keeps the version of its epoch, so a later program must
 /// still speak this one, in frames and in files, until all members speak the next.
@@ -34,12 +34,24 @@ pub struct MemberRole {
     pub moved: u32,
     /// True if the role is removed, and only serves earlier epochs until they are released.
     pub is_leaving: bool,
+    /// True for a leader that only follows. The protocol reads this too, so a Close has it apart from the details.
+    #[serde(skip)]
+    pub is_learner: bool,
 }
 
 impl MemberRole {
     pub fn founder(member: &str, party: Party, address: String) -> Self {
         let (member, disk) = (member.to_owned(), DiskId::FOUNDER);
-        MemberRole { member, party, disk, since: 0, address, moved: 0, is_leaving: false }
+        MemberRole {
+            member,
+            party,
+            disk,
+            since: 0,
+            address,
+            moved: 0,
+            is_leaving: false,
+            is_learner: false,
+        }
     }
 
     pub fn is_leader(&self) -> bool {
@@ -80,8 +92,11 @@ impl From<&ClusterIdentity> for Membership {
 impl Membership {
     /// Reads the members from the Close of an epoch; `None` if they are malformed. Later versions may append details.
     pub fn of(epoch: &Epoch, is_released: bool) -> Option<Self> {
-        let Roster { leaders, acceptors, quorums, details, .. } = epoch.roster()?;
-        let (version, roles): (u8, Vec<MemberRole>) = codec::take(&mut &details[..]).ok()?;
+        let Roster { leaders, acceptors, quorums, learners, details, .. } = epoch.roster()?;
+        let (version, mut roles): (u8, Vec<MemberRole>) = codec::take(&mut &details[..]).ok()?;
+        for role in &mut roles {
+            role.is_learner = matches!(role.party, Party::Leader(id) if learners.contains(&id));
+        }
         let is_plain = |role: &MemberRole| {
             let mut text = role.member.bytes().chain(role.address.bytes());
             role.party != Party::Client
@@ -109,6 +124,11 @@ impl Membership {
             leaders: self.participants(true),
             acceptors: self.participants(false),
             quorums: self.quorums.clone(),
+            learners: self
+                .active()
+                .filter(|it| it.is_learner)
+                .map(|it| LeaderId(it.party.place()))
+                .collect(),
             details: codec::to_vec(&(self.version, &self.roles), MAX_COMMAND).ok()?,
         };
         Some(roster.encode()).filter(|close| self.after(close).is_some())
@@ -150,6 +170,16 @@ impl Membership {
 
     pub fn acceptors(&self) -> impl Iterator<Item = &MemberRole> {
         self.active().filter(|role| !role.is_leader())
+    }
+
+    /// The leaders that may become primary.
+    pub fn electable(&self) -> impl Iterator<Item = &MemberRole> + Clone {
+        self.active().filter(|role| role.is_leader() && !role.is_learner)
+    }
+
+    /// The names of the members that only follow.
+    pub fn learners(&self) -> impl Iterator<Item = &str> {
+        self.active().filter(|role| role.is_learner).map(|role| &*role.member)
     }
 
     /// The needed role with this name, if it has this disk.

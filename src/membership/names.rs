@@ -55,6 +55,7 @@ impl Names {
             }
             Record::Voted(_) | Record::VotedBatch(_) => record.votes().map(voted).collect(),
             Record::Trimmed(until) => vec![NamedRecord::Trimmed(*until)],
+            Record::Machine(_) => Vec::new(),
             Record::Snapshot(snapshot) => vec![NamedRecord::Snapshot(snapshot.until)],
             Record::In(_, inner) => self.records(inner),
             Record::Began(epoch) => {

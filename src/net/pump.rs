@@ -21,11 +21,12 @@ use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Instant;
 
 use super::shares::{Amount, Shares};
 use crate::env::counters::Counters;
-use crate::env::threads::{Fault, Lock, Sleeper, Threads};
+use crate::env::threads::{Fault, Lock, Sleeper, Threads, waker};
 use crate::paxos::limits::MAX_DATAGRAM;
 use crate::wire::datagram::{BATCH_BYTES, Datagram};
 
@@ -101,6 +102,9 @@ pub trait Turn {
 
     /// The time at which the actor needs a turn even if no datagram arrives.
     fn deadline(&self) -> Option<Instant>;
+
+    /// Called before the first turn. Another thread that brings the deadline forward must then use this waker.
+    fn set_waker(&mut self, _waker: Waker) {}
 
     /// Handles a batch of datagrams, and leaves the batch empty. The batch contains no datagram if the turn is due only
     /// because of the deadline.
@@ -190,15 +194,16 @@ impl<T: Threads, S: Source> Pump<T, S> {
 
     /// Runs the pump until it is stopped, the source fails, or a turn fails. Returns the actor, unless the actor
     /// panicked. All threads of the pump have ended when the call returns.
-    pub fn run<U>(self, actor: U) -> (End<U::Error>, Option<U>)
+    pub fn run<U>(self, mut actor: U) -> (End<U::Error>, Option<U>)
     where
         U: Turn<Error: Send> + Send + 'static,
     {
         let Pump { stopper, counters, queue, readers } = self;
+        let timekeeper = T::Sleeper::current();
+        actor.set_waker(waker(timekeeper.clone()));
         let (queue, free) = (Queue::new(queue), Some(Box::new(actor)));
         let mailbox = T::Lock::new(Mailbox { queue, free, failed: None, alarm: None });
-        let own =
-            Arc::new(Shared { stopper, counters, mailbox, timekeeper: T::Sleeper::current() });
+        let own = Arc::new(Shared { stopper, counters, mailbox, timekeeper });
         let reads_alone = readers == 1;
         let readers = (0..readers).map(|_| {
             let shared = Arc::clone(&own);

@@ -33,6 +33,9 @@ pub struct Script {
     pub resumes: Vec<RequestId>,
     /// The reads that follow the commands, each after a pause.
     pub reads: Vec<Arc<[u8]>>,
+    /// Whether the reads are local ones.
+    #[cfg(feature = "check")]
+    pub reads_locally: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -138,6 +141,11 @@ impl Client {
                 state.session.close(asking);
                 let read = state.asked.checked_sub(self.script.commands);
                 match read.and_then(|read| self.script.reads.get(read as usize)) {
+                    #[cfg(feature = "check")]
+                    Some(query) if self.script.reads_locally => {
+                        state.session.read_locally(query, asking);
+                        state.asked += 1;
+                    }
                     Some(query) => {
                         state.session.read(Arc::clone(query), asking);
                         state.asked += 1;

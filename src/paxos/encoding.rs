@@ -19,7 +19,7 @@ pub(super) fn inner<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     inner
 }
 
-/// For snapshots, which have files of their own. With `#[serde(skip)]`, later variants would be
+/// For snapshots and state machines, which have files of their own. With `#[serde(skip)]`, later variants would be
 /// decoded as others (serde-rs/serde#2614).
 pub(super) mod never {
     use serde::{Deserializer, Serializer, de, ser};

@@ -8,13 +8,15 @@
 //! epochs need not overlap. [`succession`](super::succession) moves the roles from epoch to epoch.
 //!
 //! ```text
-//! Close   = number of the next epoch, leaders, acceptors, quorums, details for the runtime
+//! Close   = number of the next epoch, leaders, acceptors, quorums, details for the runtime, learners
 //! seats   = their count, and for each: place, actor id, low and high half of the disk's id
 //! quorums = 0 (majorities) | 1, two sizes | 2, two lists of sets, each after its length
+//! learners = nothing | their places, their count, "learners"
 //! ```
 //!
 //! All numbers are little-endian and have 64 bits. Leaders must agree on which commands close an
-//! epoch, so this format never changes.
+//! epoch, so this format never changes. Leaders before 0.1.3 take the learners for a part of the
+//! details, and a learner for an ordinary leader, which is safe. So a Close never fails for its learners.
 
 pub mod actor_id;
 
@@ -57,6 +59,8 @@ pub struct Roster {
     pub leaders: Vec<Participant>,
     pub acceptors: Vec<Participant>,
     pub quorums: Quorums,
+    /// The leaders that only follow.
+    pub learners: Vec<LeaderId>,
     /// Names and addresses, which the protocol does not read.
     pub details: Vec<u8>,
 }
@@ -72,7 +76,8 @@ impl Roster {
         if !are_below(leaders, LeaderId::NOBODY.0) || !are_below(acceptors, MAX_ACCEPTORS as u16) {
             return None;
         }
-        Some(Members::new(ids(leaders), ids(acceptors), quorums.clone()).ok()?.at(
+        let members = Members::new(ids(leaders), ids(acceptors), quorums.clone()).ok()?;
+        Some(members.with_learners(self.learners.clone()).at(
             leaders.iter().map(|seat| LeaderId(seat.place)).collect(),
             acceptors.iter().map(|seat| AcceptorId(seat.place as u8)).collect(),
         ))
@@ -97,7 +102,14 @@ impl Roster {
                 }
             }
         }
-        words.into_iter().flat_map(u64::to_le_bytes).chain(self.details.iter().copied()).collect()
+        let mut bytes: Vec<u8> = words.into_iter().flat_map(u64::to_le_bytes).collect();
+        bytes.extend(&self.details);
+        if !self.learners.is_empty() {
+            let words =
+                self.learners.iter().map(|it| it.0.into()).chain([self.learners.len() as u64]);
+            bytes.extend(words.flat_map(u64::to_le_bytes).chain(*LEARNERS));
+        }
+        bytes
     }
 
     /// Returns `None` unless the bytes describe a safe cluster.
@@ -116,9 +128,24 @@ impl Roster {
             2 => Quorums::Sets { phase1: from.list(set)?, phase2: from.list(set)? },
             _ => return None,
         };
-        let roster = Roster { number, leaders, acceptors, quorums, details: from.0.to_vec() };
+        let (details, learners) = split_learners(from.0, &leaders).unwrap_or((from.0, Vec::new()));
+        let roster =
+            Roster { number, leaders, acceptors, quorums, learners, details: details.to_vec() };
         roster.members().map(|_| roster)
     }
+}
+
+const LEARNERS: &[u8; 8] = b"learners";
+
+/// Splits the end of a Close into details and learners; `None` unless it has learners, and some leader is none.
+fn split_learners<'a>(end: &'a [u8], leaders: &[Participant]) -> Option<(&'a [u8], Vec<LeaderId>)> {
+    let (rest, count) = end.strip_suffix(LEARNERS)?.split_last_chunk::<8>()?;
+    let count = usize::from(Words(count).take::<u16>()?);
+    let (details, places) = rest.split_at_checked(rest.len().checked_sub(8 * count)?)?;
+    let places = places.chunks(8).map(|place| Words(place).take().map(LeaderId));
+    let learners: Vec<LeaderId> = places.collect::<Option<_>>()?;
+    let is_led = leaders.iter().any(|seat| !learners.contains(&LeaderId(seat.place)));
+    (count > 0 && is_led).then_some((details, learners))
 }
 
 struct Words<'a>(&'a [u8]);
@@ -181,7 +208,14 @@ mod tests {
         let seat =
             |place, id: usize, disk| Participant { place, id: id.into(), disk: DiskId(disk) };
         let (leaders, acceptors) = (vec![seat(2, 5, 0)], vec![seat(0, 6, 7 | 8 << 64)]);
-        Roster { number: 3, leaders, acceptors, quorums, details: b"more".to_vec() }
+        Roster {
+            number: 3,
+            leaders,
+            acceptors,
+            quorums,
+            learners: Vec::new(),
+            details: b"more".to_vec(),
+        }
     }
 
     #[test]
@@ -198,6 +232,20 @@ mod tests {
             assert_eq!(roster(quorums.clone()).encode(), bytes);
             assert_eq!(Roster::decode(&bytes), Some(roster(quorums)));
         }
+    }
+
+    #[test]
+    fn learners_follow_the_details_and_never_make_a_close_fail() {
+        let mut plain = roster(Quorums::Majority);
+        plain.leaders.push(Participant { place: 4, id: 9.into(), disk: DiskId(1) });
+        let with = |places: &[u16]| Roster {
+            learners: places.iter().copied().map(LeaderId).collect(),
+            ..plain.clone()
+        };
+        assert!(with(&[4]).encode().starts_with(&plain.encode()));
+        let read = Roster::decode(&with(&[4]).encode()).unwrap();
+        assert_eq!((&read, read.members().unwrap().copies()), (&with(&[4]), 1));
+        assert_eq!(Roster::decode(&with(&[2, 4]).encode()).unwrap().learners, []);
     }
 
     #[test]

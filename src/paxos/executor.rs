@@ -30,6 +30,7 @@ use super::limits::{Limits, MAX_COMMAND, REMEMBERED};
 use super::log_time::LogTime;
 use super::machine::{Answer, AnyStateMachine, Checkpointed, Panic};
 use super::message::{ClientId, CommandRef, Instance, Message, Refusal, RequestId, StoreFull};
+use super::pieces::{INCOMPLETE, Joined, Piece, Pieces};
 use super::rules::Rules;
 use crate::queue_map::QueueMap;
 use crate::table::Table;
@@ -148,7 +149,7 @@ impl Executor {
             self.sessions.expire(instance, lease, rules);
         }
         let (id, position) = (command.id, self.count());
-        let Sessions { clients, recent, reply_bytes: kept, time, .. } = &mut self.sessions;
+        let Sessions { clients, recent, reply_bytes: kept, time, pieces, .. } = &mut self.sessions;
         let session = match clients.get_mut(&id.client) {
             Some(session) => session,
             None if (rules.may_open)(id.client, instance, time.lease_at(instance, lease)) => {
@@ -162,7 +163,16 @@ impl Executor {
         // The new reply takes over the memory of one that the client has acknowledged.
         let spare = session.answers.pop_below(&command.acknowledged).map(|done| done.answer);
         *kept -= spare.as_ref().map_or(0, Answer::reply_bytes);
-        let answer = self.machine.apply(instance, command, &self.applied, log, spare);
+        let (machine, before) = (&mut self.machine, &self.applied);
+        let answer = match Piece::decode(command.payload).map(|it| pieces.add(instance, it, rules))
+        {
+            None => machine.apply(instance, command, before, log, spare, rules),
+            Some(Joined::Whole(whole)) => {
+                machine.apply_joined(instance, command, whole, before, log, rules)
+            }
+            Some(Joined::NotYet) => Answer::Reply([].into()),
+            Some(Joined::Incomplete) => INCOMPLETE,
+        };
         *kept += answer.reply_bytes();
         *kept -= session.remember(command, Done { instance, position, answer });
         recent.push_back((instance, id));
@@ -211,7 +221,7 @@ impl Executor {
     ) -> Result<(), Refusal> {
         let client = command.id.client;
         if command.payload.len() > MAX_COMMAND {
-            return Err(Refusal::TooLarge);
+            self.admit_piece(command.payload)?;
         }
         let session = self.sessions.clients.get(&client);
         if session.is_some_and(|session| command.id.sequence < session.acknowledged) {
@@ -235,6 +245,17 @@ impl Executor {
         Ok(())
     }
 
+    /// A refusal is final, so it waits until the state machine has its newest version, which may take more.
+    #[cold]
+    fn admit_piece(&self, payload: &[u8]) -> Result<(), Refusal> {
+        let (piece, machine) = (Piece::decode(payload).ok_or(Refusal::TooLarge)?, self.machine());
+        match piece.whole <= machine.largest_command() {
+            true => Ok(()),
+            false if machine.active() < machine.version() => Err(Refusal::Overloaded),
+            false => Err(Refusal::TooLarge),
+        }
+    }
+
     /// Checks that there is memory for what a command may add to the state machine. `must_wait` says
     /// whether the log, to which every command adds, must become shorter first.
     pub(crate) fn has_memory(
@@ -244,7 +265,7 @@ impl Executor {
         limit: u64,
     ) -> Result<(), Refusal> {
         let bytes = self.machine().footprint();
-        if bytes >= limit && self.machine().may_grow(payload) {
+        if bytes >= limit && (payload.len() > MAX_COMMAND || self.machine().may_grow(payload)) {
             return Err(Refusal::StoreFull(StoreFull { bytes, limit, is_quota: false }));
         }
         if must_wait { Err(Refusal::Overloaded) } else { Ok(()) }
@@ -331,10 +352,14 @@ pub struct Sessions {
     /// Snapshot files store the time separately, because files of earlier versions do not have it.
     #[serde(skip)]
     pub time: LogTime,
+    /// The same holds for these.
+    #[serde(skip)]
+    pub pieces: Pieces,
 }
 
 impl Sessions {
     pub(crate) fn invariants(&self) -> Invariants {
+        self.pieces.invariants()?;
         let in_order = self.recent.iter().is_sorted_by(|(one, _), (next, _)| one < next);
         holds(in_order && self.bare <= self.recent.len(), "recent requests are out of order")?;
         // Most entries of `recent` are not a client's last command, and have no remembered answer.
@@ -390,6 +415,7 @@ impl Sessions {
     /// the log, so all leaders have equally many entries, and run out of memory at the same instance.
     fn tick(&mut self, instance: Instance, time: u64, lease: u64) {
         self.time.tick(instance, time, lease);
+        self.pieces.expire(instance, self.time.lease_at(instance, lease));
         if 2 * self.clients.sum(|session| session.answers.len().max(1)) > self.recent.len() {
             return;
         }

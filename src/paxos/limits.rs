@@ -3,8 +3,15 @@
 /// The maximum size of a UDP datagram over IPv4, in bytes.
 pub const MAX_DATAGRAM: usize = 65_507;
 
-/// The maximum size of a command, in bytes.
+/// The maximum size of a command that needs no pieces, in bytes.
 pub const MAX_COMMAND: usize = 32 * 1024;
+
+/// The maximum size of a command, if it goes in pieces: 2 MiB.
+pub const MAX_JOINED: usize = 2 << 20;
+
+/// The maximum number of pieces that wait for the rest of their commands: 32 MiB. It decides which commands are applied,
+/// so it never changes.
+pub const STORED_PIECES: usize = 1024;
 
 /// The maximum size of a state machine's reply, in bytes.
 pub const MAX_REPLY: usize = 32 * 1024;
@@ -42,7 +49,7 @@ pub const KEPT_BYTES: u64 = 8 << 20;
 /// plus this many bytes.
 pub const LOG_SLACK: u64 = 64 << 20;
 
-/// The maximum size of a message without its decrees and payloads, in bytes.
+/// The maximum size of a message without its decrees and payloads, and of the head of a piece, in bytes.
 const OVERHEAD: usize = 256;
 
 /// The last decree of a page may exceed the page's limit, by at most its own size.

@@ -1,32 +1,27 @@
-//! The state machine that applies the chosen commands, and its recovery from panics.
-//!
-//! A command that panics has no effect, but counts as applied. To undo it, a leader clones an
-//! earlier state and applies the later commands again, so it need not copy the state before each
-//! command.
+//! The state machine that applies the chosen commands, and its answers.
 //!
 //! **Architecture invariant: the active version of a state machine depends only on the log.** A
 //! command that only a primary can propose activates a new one, and snapshots contain it.
 
+mod any;
+mod checkpointed;
 mod defaults;
 mod skipped;
 
-use std::any::Any;
-use std::cmp::Ordering;
-use std::collections::BTreeSet;
 use std::fmt;
-use std::hash::{Hash, Hasher};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use self::defaults::{Method, runs_default};
+pub use self::any::{AnyStateMachine, AnyView, LEAST_DUE, Object};
+pub(super) use self::checkpointed::Checkpointed;
+pub use self::checkpointed::Panic;
+use self::defaults::Method;
 pub use self::skipped::{MOST_SKIPPED, Skipped};
-use super::invariants::{Invariants, holds};
-use super::limits::MAX_REPLY;
-use super::message::{CommandRef, Instance};
+use super::limits::{MAX_COMMAND, MAX_REPLY};
+use super::message::Instance;
 
 /// A replicated state machine.
 ///
@@ -66,7 +61,7 @@ use super::message::{CommandRef, Instance};
 /// snapshot is never in memory as a whole. A large state machine should implement
 /// [`size`](StateMachine::size) too, so that snapshots are not written too often, and
 /// [`may_grow`](StateMachine::may_grow), so that primaries refuse commands before the members run
-/// out of memory.
+/// out of memory. For a state that lives on disk, implement [`DiskMachine`](crate::DiskMachine) instead.
 ///
 /// ```
 /// use synod::{Answer, AnyStateMachine, RestoreError, StateMachine};
@@ -132,6 +127,43 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     /// too if one command of [`due`](StateMachine::due) may not hold all that is due.
     fn all_due(&self, time: Duration) -> impl Iterator<Item = Vec<u8>> {
         self.due(time).into_iter()
+    }
+
+    /// A command that tells the state machine of a new primary, the member with this name. That member proposes it
+    /// once it is elected, so all leaders learn of the change at the same place in the log. Commands that were waiting may
+    /// come first. The command is also proposed if the same member is elected again, and after a change of members.
+    ///
+    /// ```
+    /// # use synod::{RestoreError, StateMachine};
+    /// /// Counts the primaries.
+    /// #[derive(Clone)]
+    /// struct Terms(u8);
+    ///
+    /// impl StateMachine for Terms {
+    ///     fn elected(&self, member: &str) -> Option<Vec<u8>> {
+    ///         Some(format!("elected {member}").into_bytes())
+    ///     }
+    ///
+    ///     fn apply(&mut self, command: &[u8]) -> Vec<u8> {
+    ///         self.0 += u8::from(command.starts_with(b"elected "));
+    ///         vec![self.0]
+    ///     }
+    /// #   fn snapshot(&self) -> Vec<u8> { vec![self.0] }
+    /// #   fn restore(bytes: &[u8]) -> Result<Self, RestoreError> { Ok(Terms(bytes[0])) }
+    /// }
+    /// ```
+    fn elected(&self, _member: &str) -> Option<Vec<u8>> {
+        None
+    }
+
+    /// The size of the largest command that the state machine takes: from 32 KiB, the default, to
+    /// [`LARGEST_COMMAND`](crate::LARGEST_COMMAND). Clients send larger commands than 32 KiB in pieces, and the state
+    /// machine gets them whole.
+    ///
+    /// The result may depend only on the [`version`](StateMachine::version) that is active, and must never shrink. So in
+    /// a running cluster, it takes a new version to raise it.
+    fn largest_command(&self) -> usize {
+        MAX_COMMAND
     }
 
     /// Whether the state machine reads [`Context::time`]. If so, a primary writes the time to the
@@ -229,12 +261,14 @@ pub struct Context {
     /// goes back, and is only as exact as these clocks. It does not follow their steps, so that a
     /// duration stays that duration. See [`StateMachine::reads_time`].
     pub time: Duration,
+    /// The [version](StateMachine::version) of behaviour that the log has reached.
+    pub version: u32,
 }
 
 impl Context {
     /// Creates a context, for example for a test of a state machine.
     pub fn new(instance: Instance, time: Duration) -> Self {
-        Context { instance, time }
+        Context { instance, time, version: 0 }
     }
 }
 
@@ -278,7 +312,7 @@ pub enum Answer {
     Panicked,
     /// The command was applied, but its reply was dropped to make room for other replies: see
     /// [`Limits::reply_bytes`](super::Limits::reply_bytes). The field is the length of the reply in
-    /// bytes.
+    /// bytes, or 0 if the reply was lost in a restart of a [`DiskMachine`](crate::DiskMachine).
     NotKept(u64),
 }
 
@@ -319,7 +353,11 @@ impl Answer {
     /// Whether both answers can belong to the same command: they are equal, or they differ only
     /// because one of them has lost its reply.
     pub fn agrees_with(&self, other: &Answer) -> bool {
-        self == other || *self == other.without_reply() || self.without_reply() == *other
+        let lacks_reply_of = |one: &Answer, other: &Answer| {
+            *one == other.without_reply()
+                || *one == Answer::NotKept(0) && *other != Answer::Panicked
+        };
+        self == other || lacks_reply_of(self, other) || lacks_reply_of(other, self)
     }
 }
 
@@ -334,6 +372,7 @@ impl fmt::Display for Answer {
             Answer::Reply(bytes) => write!(f, "'{}'", bytes.escape_ascii()),
             Answer::TooLong(bytes) => write!(f, "a reply of {bytes} bytes, which is too long"),
             Answer::Panicked => f.write_str("a panic: the command has no effect"),
+            Answer::NotKept(0) => f.write_str("a reply that is not kept any more"),
             Answer::NotKept(bytes) => {
                 write!(f, "a reply of {bytes} bytes, which is not kept any more")
             }
@@ -356,584 +395,12 @@ impl StateMachine for () {
     }
 }
 
-/// A state machine of any type, and its active version. Two machines are equal if their active
-/// versions and their snapshots are equal.
-pub struct AnyStateMachine(Box<dyn Object>, u32, Omissions);
-
-/// The commands that a state lacks, or will lack. This is no part of the state.
-#[derive(Clone, Default)]
-struct Omissions {
-    skipped: Skipped,
-    /// These commands count as panics, whatever they would do now.
-    planned: BTreeSet<Instance>,
-}
-
-/// A due command counts as at least this many bytes, which bounds the number of short ones.
-pub(crate) const LEAST_DUE: usize = 4096;
-
-/// An object-safe version of [`StateMachine`].
-trait Object: Send + Sync {
-    fn apply_at(&mut self, context: Context, command: &[u8], reply: &mut Vec<u8>);
-    fn reads_time(&self) -> bool;
-    fn due(&self, time: Duration, bytes: usize) -> Vec<Vec<u8>>;
-    fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> bool;
-    fn snapshot(&self) -> Vec<u8>;
-    fn restore(&self, snapshot: &[u8]) -> Result<AnyStateMachine, RestoreError>;
-    fn pieces(&self) -> Box<dyn Iterator<Item = Vec<u8>> + '_>;
-    fn assemble(
-        &self,
-        pieces: &mut dyn Iterator<Item = Vec<u8>>,
-    ) -> Result<AnyStateMachine, RestoreError>;
-    fn size(&self) -> u64;
-    fn snapshot_interval(&self) -> u64;
-    fn name(&self) -> Option<&'static str>;
-    fn version(&self) -> u32;
-    fn upgrade(&mut self, version: u32);
-    fn footprint(&self) -> u64;
-    fn may_grow(&self, command: &[u8]) -> bool;
-    fn copy(&self) -> AnyStateMachine;
-    fn as_any(&self) -> &dyn Any;
-}
-
-impl<M: StateMachine> Object for M {
-    fn apply_at(&mut self, context: Context, command: &[u8], reply: &mut Vec<u8>) {
-        StateMachine::apply_at(self, context, command, reply);
-    }
-
-    fn reads_time(&self) -> bool {
-        M::reads_time()
-    }
-
-    fn due(&self, time: Duration, bytes: usize) -> Vec<Vec<u8>> {
-        let (mut all, mut commands, mut taken) = (self.all_due(time), Vec::new(), 0);
-        while taken < bytes
-            && let Some(command) = all.next()
-        {
-            taken += command.len().max(LEAST_DUE);
-            commands.push(command);
-        }
-        commands
-    }
-
-    fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> bool {
-        StateMachine::query(self, command, reply)
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        StateMachine::snapshot(self)
-    }
-
-    fn restore(&self, snapshot: &[u8]) -> Result<AnyStateMachine, RestoreError> {
-        M::restore(snapshot).map(AnyStateMachine::new)
-    }
-
-    fn pieces(&self) -> Box<dyn Iterator<Item = Vec<u8>> + '_> {
-        Box::new(StateMachine::pieces(self))
-    }
-
-    fn assemble(
-        &self,
-        pieces: &mut dyn Iterator<Item = Vec<u8>>,
-    ) -> Result<AnyStateMachine, RestoreError> {
-        M::assemble(pieces).map(AnyStateMachine::new)
-    }
-
-    fn size(&self) -> u64 {
-        StateMachine::size(self)
-    }
-
-    fn snapshot_interval(&self) -> u64 {
-        StateMachine::snapshot_interval(self)
-    }
-
-    fn name(&self) -> Option<&'static str> {
-        M::name()
-    }
-
-    fn version(&self) -> u32 {
-        M::version()
-    }
-
-    fn upgrade(&mut self, version: u32) {
-        StateMachine::upgrade(self, version);
-    }
-
-    fn footprint(&self) -> u64 {
-        StateMachine::footprint(self)
-    }
-
-    fn may_grow(&self, command: &[u8]) -> bool {
-        StateMachine::may_grow(self, command)
-    }
-
-    fn copy(&self) -> AnyStateMachine {
-        AnyStateMachine::new(self.clone())
-    }
-
-    fn as_any(&self) -> &dyn Any {
-        self
-    }
-}
-
-impl AnyStateMachine {
-    /// Wraps a state machine.
-    pub fn new(machine: impl StateMachine) -> Self {
-        AnyStateMachine(Box::new(machine), 0, Omissions::default())
-    }
-
-    /// Executes a command of the log: activates a version, or applies the command. After an error,
-    /// the state is undefined, and the machine must not be used again.
-    pub(crate) fn execute(
-        &mut self,
-        context: Context,
-        command: CommandRef<'_>,
-    ) -> Result<Answer, Panicked> {
-        let mut reply = Vec::new();
-        self.execute_into(context, command, &mut reply).map(|()| Answer::of(&reply, None))
-    }
-
-    #[inline]
-    fn execute_into(
-        &mut self,
-        context: Context,
-        command: CommandRef<'_>,
-        reply: &mut Vec<u8>,
-    ) -> Result<(), Panicked> {
-        // An outdated state machine applies nothing, and its leader stops before it sends anything.
-        if self.1 > 0 && self.knows(self.1).is_err() {
-            return Ok(());
-        }
-        if !self.2.planned.is_empty() && self.2.planned.contains(&context.instance) {
-            return Err(Panicked);
-        }
-        let Some(version) = command.activates() else {
-            return self.apply_at(context, command.payload, reply);
-        };
-        if version > self.1 {
-            self.1 = version;
-            if self.knows(version).is_ok() {
-                let upgrade = AssertUnwindSafe(|| self.0.upgrade(version));
-                catch_unwind(upgrade).map_err(|_| Panicked)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Applies a command. After an error, the state is undefined, and the machine must not be used
-    /// again.
-    pub fn apply(&mut self, command: &[u8]) -> Result<Answer, Panicked> {
-        self.apply_in(Context::default(), command)
-    }
-
-    pub(crate) fn apply_in(
-        &mut self,
-        context: Context,
-        command: &[u8],
-    ) -> Result<Answer, Panicked> {
-        let mut reply = Vec::new();
-        self.apply_at(context, command, &mut reply).map(|()| Answer::of(&reply, None))
-    }
-
-    #[inline]
-    fn apply_at(
-        &mut self,
-        context: Context,
-        command: &[u8],
-        reply: &mut Vec<u8>,
-    ) -> Result<(), Panicked> {
-        // Unwind safety: the caller drops a machine that has panicked.
-        catch_unwind(AssertUnwindSafe(|| self.0.apply_at(context, command, reply)))
-            .map_err(|_| Panicked)
-    }
-
-    /// Encodes the whole state.
-    pub fn snapshot(&self) -> Vec<u8> {
-        self.0.snapshot()
-    }
-
-    /// The state machine itself, if its type is `M`.
-    pub fn downcast_ref<M: StateMachine>(&self) -> Option<&M> {
-        self.0.as_any().downcast_ref()
-    }
-
-    /// Decodes a snapshot into a machine of the same type and version.
-    pub fn restored(&self, snapshot: &[u8]) -> Result<Self, RestoreError> {
-        self.0.restore(snapshot).map(|restored| restored.with_active(self.1))
-    }
-
-    /// Encodes the whole state in pieces.
-    pub fn pieces(&self) -> impl Iterator<Item = Vec<u8>> {
-        self.0.pieces()
-    }
-
-    /// Decodes the pieces of a snapshot into a machine of the same type.
-    pub fn assembled(
-        &self,
-        pieces: &mut dyn Iterator<Item = Vec<u8>>,
-    ) -> Result<Self, RestoreError> {
-        self.0.assemble(pieces).map(|assembled| assembled.skipping(&self.2.planned))
-    }
-
-    /// Lets the commands of these instances count as panics, in snapshots that this machine
-    /// assembles too.
-    pub(crate) fn skipping(mut self, instances: &BTreeSet<Instance>) -> Self {
-        self.2.planned.clone_from(instances);
-        self
-    }
-
-    pub(crate) fn skipped(&self) -> &Skipped {
-        &self.2.skipped
-    }
-
-    /// The approximate size of a snapshot, in bytes; 0 for a small state machine.
-    pub fn size(&self) -> u64 {
-        self.0.size()
-    }
-
-    /// Answers a read with the help of this buffer; `None` if the command must go through the log.
-    pub(crate) fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> Option<Answer> {
-        reply.clear();
-        match catch_unwind(AssertUnwindSafe(|| self.0.query(command, reply))) {
-            Ok(is_read) => is_read.then(|| Answer::of(reply, None)),
-            Err(_) => Some(Answer::Panicked),
-        }
-    }
-
-    /// The first commands that are due, until they have this many bytes.
-    pub(crate) fn due(&self, millis: u64, bytes: usize) -> Vec<Vec<u8>> {
-        let due = AssertUnwindSafe(|| self.0.due(Duration::from_millis(millis), bytes));
-        catch_unwind(due).unwrap_or_default()
-    }
-
-    pub(crate) fn reads_time(&self) -> bool {
-        self.0.reads_time()
-    }
-
-    pub(crate) fn snapshot_interval(&self) -> u64 {
-        self.0.snapshot_interval()
-    }
-
-    /// The name of the state machine, if it has one of its own.
-    pub fn name(&self) -> Option<&'static str> {
-        self.0.name()
-    }
-
-    /// The newest version that the state machine has.
-    pub fn version(&self) -> u32 {
-        self.0.version()
-    }
-
-    /// The version that the state machine has reached in the log.
-    pub fn active(&self) -> u32 {
-        self.1
-    }
-
-    /// Gives this version to a state machine that is new or restored.
-    pub(crate) fn with_active(mut self, version: u32) -> Self {
-        if version > 0 {
-            self.0.upgrade(version);
-        }
-        AnyStateMachine(self.0, version, self.2)
-    }
-
-    /// Returns an error if the state machine is older than this version.
-    pub(crate) fn knows(&self, active: u32) -> Result<(), Outdated> {
-        let (name, newest) = (self.name().unwrap_or("the state machine"), self.version());
-        if active <= newest { Ok(()) } else { Err(Outdated { name, active, newest }) }
-    }
-
-    /// The approximate memory that the state takes, in bytes.
-    pub fn footprint(&self) -> u64 {
-        self.0.footprint()
-    }
-
-    /// Whether this command may make the state larger. Returns true if the state machine panics
-    /// during the check.
-    pub fn may_grow(&self, command: &[u8]) -> bool {
-        catch_unwind(AssertUnwindSafe(|| self.0.may_grow(command))).unwrap_or(true)
-    }
-
-    /// Whether the state machine implements `footprint` or `may_grow`. If not, it was not written
-    /// for a limit, at which even its reads and deletes would be refused.
-    pub(crate) fn expects_limit(&self) -> bool {
-        !runs_default(Method::Footprint, || self.footprint())
-            || !runs_default(Method::MayGrow, || self.may_grow(&[]))
-    }
-}
-
-impl Default for AnyStateMachine {
-    fn default() -> Self {
-        AnyStateMachine::new(())
-    }
-}
-
-impl Clone for AnyStateMachine {
-    fn clone(&self) -> Self {
-        AnyStateMachine(self.0.copy().0, self.1, self.2.clone())
-    }
-}
-
-impl PartialEq for AnyStateMachine {
-    fn eq(&self, other: &Self) -> bool {
-        self.1 == other.1 && self.snapshot() == other.snapshot()
-    }
-}
-
-impl Eq for AnyStateMachine {}
-
-impl Ord for AnyStateMachine {
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.1.cmp(&other.1).then_with(|| self.snapshot().cmp(&other.snapshot()))
-    }
-}
-
-impl PartialOrd for AnyStateMachine {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Hash for AnyStateMachine {
-    fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.snapshot().hash(hasher);
-    }
-}
-
-impl fmt::Debug for AnyStateMachine {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let snapshot = self.snapshot();
-        write!(f, "AnyStateMachine({})", snapshot.escape_ascii())
-    }
-}
-
-/// A panic of the state machine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Panic {
-    /// The instance of the command that made the state machine panic.
-    pub instance: Instance,
-    /// Whether the same command had been applied before without a panic. A command that panics only
-    /// sometimes shows that the state machine is not deterministic: its behaviour depends on more
-    /// than its state and the command.
-    pub again: bool,
-}
-
-impl fmt::Display for Panic {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Panic { instance, again } = self;
-        write!(f, "the state machine panicked at the command of instance {instance}")?;
-        f.write_str(if *again {
-            " when it was applied again, and had not before: the machine is not deterministic, and \
-             leaders may differ from now on; the command is left out"
-        } else {
-            ": it has no effect, and its client is told so"
-        })
-    }
-}
-
-/// A state machine that recovers from panics.
-///
-/// After a panic, the state is rebuilt: all commands since a checkpoint are applied to a copy of
-/// that checkpoint, except the command that has panicked. The checkpoint is the state at the last
-/// [snapshot](super::leader::snapshot), or the state after the last panic if the panic came later. No
-/// command that has panicked is applied again. Each panic costs two clones, and the time to apply
-/// the commands since the checkpoint. As long as the state machine does not panic, this recovery
-/// costs nothing.
-#[derive(Clone)]
-pub(super) struct Checkpointed {
-    machine: AnyStateMachine,
-    /// Invariant: the checkpoint and the commands after it give the state of `machine`.
-    checkpoint: Arc<AnyStateMachine>,
-    /// The number of commands that were applied before the checkpoint and are still in the log.
-    applied: usize,
-    /// The last panics, at most [`KEPT`] of them.
-    panics: Vec<Panic>,
-    count: u64,
-    /// The buffer for replies, which is empty between two commands.
-    reply: Vec<u8>,
-    /// The time at the checkpoint and each later time, with the instance from which it holds.
-    times: Vec<(Instance, Duration)>,
-}
-
-const KEPT: usize = 16;
-
-impl Checkpointed {
-    pub(super) fn new(machine: AnyStateMachine) -> Self {
-        Checkpointed::at(Arc::new(machine), Instance(0))
-    }
-
-    /// Begins with the state after all decrees below `until`.
-    pub(super) fn at(checkpoint: Arc<AnyStateMachine>, until: Instance) -> Self {
-        let mut machine = AnyStateMachine::clone(&checkpoint);
-        machine.2.skipped.resume_at(until);
-        Checkpointed {
-            machine,
-            checkpoint,
-            applied: 0,
-            panics: Vec::new(),
-            count: 0,
-            reply: Vec::new(),
-            times: Vec::new(),
-        }
-    }
-
-    pub(super) fn set_time(&mut self, from: Instance, millis: u64) {
-        self.times.push((from, Duration::from_millis(millis)));
-    }
-
-    fn context(&self, instance: Instance) -> Context {
-        let (earlier, _) =
-            self.times.split_at(self.times.partition_point(|(at, _)| *at <= instance));
-        Context { instance, time: earlier.last().map_or(Duration::ZERO, |(_, time)| *time) }
-    }
-
-    /// Makes a checkpoint. `applied` is the number of applied commands that are still in the log.
-    pub(super) fn take(&mut self, applied: usize) -> Arc<AnyStateMachine> {
-        (self.checkpoint, self.applied) = (Arc::new(self.machine.clone()), applied);
-        self.times.drain(..self.times.len().saturating_sub(1));
-        Arc::clone(&self.checkpoint)
-    }
-
-    /// The oldest `commands` commands, which are all earlier than the checkpoint, were trimmed from
-    /// the log.
-    pub(super) fn forget(&mut self, commands: usize) {
-        self.applied = self.applied.saturating_sub(commands);
-    }
-
-    pub(super) fn machine(&self) -> &AnyStateMachine {
-        &self.machine
-    }
-
-    /// The last panics, in order, and the total number of panics.
-    pub(super) fn panics(&self) -> (&[Panic], u64) {
-        (&self.panics, self.count)
-    }
-
-    /// Checks that the checkpoint and the commands after it give the machine's state. The arguments
-    /// have the same meaning as those of [`apply`](Self::apply).
-    pub(super) fn invariants<'a>(
-        &self,
-        before: &[Instance],
-        log: impl Fn(Instance) -> Option<CommandRef<'a>>,
-    ) -> Invariants {
-        let mut machine = AnyStateMachine::clone(&self.checkpoint);
-        let mut since = before
-            .get(self.applied..)
-            .unwrap_or_default()
-            .iter()
-            .filter_map(|i| Some((*i, log(*i)?)));
-        let applied = since.all(|(at, command)| machine.execute(self.context(at), command).is_ok());
-        holds(applied && machine == self.machine, "the checkpoint does not lead to the machine")
-    }
-
-    fn note(&mut self, panic: Panic) {
-        if self.panics.len() >= KEPT {
-            self.panics.remove(0);
-        }
-        self.panics.push(panic);
-        self.machine.2.skipped.add(panic.instance);
-        self.count += 1;
-    }
-
-    /// Applies a command. `before` contains the instances of the commands that were applied
-    /// earlier, and `log` returns these commands.
-    #[inline]
-    pub(super) fn apply<'a>(
-        &mut self,
-        instance: Instance,
-        command: CommandRef<'_>,
-        before: &[Instance],
-        log: impl Fn(Instance) -> Option<CommandRef<'a>>,
-        spare: Option<Answer>,
-    ) -> Answer {
-        let time = self.times.last().map_or(Duration::ZERO, |(_, time)| *time);
-        let answer =
-            match self.machine.execute_into(Context { instance, time }, command, &mut self.reply) {
-                Ok(()) => Answer::of(&self.reply, spare),
-                Err(Panicked) => self.recover(instance, before, log),
-            };
-        self.reply.clear();
-        answer
-    }
-
-    #[cold]
-    fn recover<'a>(
-        &mut self,
-        instance: Instance,
-        before: &[Instance],
-        log: impl Fn(Instance) -> Option<CommandRef<'a>>,
-    ) -> Answer {
-        self.note(Panic { instance, again: false });
-        let since = before.get(self.applied..).unwrap_or_default();
-        let commands: Vec<_> = since.iter().filter_map(|i| Some((*i, log(*i)?))).collect();
-        debug_assert_eq!(commands.len(), since.len(), "what was applied is in the log");
-        let AnyStateMachine(state, version, _) = self.rebuild(&commands);
-        (self.machine.0, self.machine.1) = (state, version);
-        self.checkpoint = Arc::new(self.machine.clone());
-        self.applied = before.len() + 1;
-        Answer::Panicked
-    }
-
-    /// Applies these commands, none of which has panicked before, to a copy of the checkpoint. A
-    /// command that panics during the rebuild is skipped.
-    fn rebuild(&mut self, commands: &[(Instance, CommandRef<'_>)]) -> AnyStateMachine {
-        let mut left_out = BTreeSet::new();
-        loop {
-            let mut machine = AnyStateMachine::clone(&self.checkpoint);
-            let mut kept = commands.iter().filter(|(instance, _)| !left_out.contains(instance));
-            let panics = |(at, command): &&(Instance, CommandRef<'_>)| {
-                machine.execute(self.context(*at), *command).is_err()
-            };
-            let Some((instance, _)) = kept.find(panics) else { return machine };
-            left_out.insert(*instance);
-            self.note(Panic { instance: *instance, again: true });
-        }
-    }
-}
-
-impl Default for Checkpointed {
-    fn default() -> Self {
-        Checkpointed::new(AnyStateMachine::default())
-    }
-}
-
-/// Compares the machines, but not their checkpoints. Equal machines may have different checkpoints,
-/// because a rebuild after a panic gives equal states from either checkpoint.
-impl PartialEq for Checkpointed {
-    fn eq(&self, other: &Self) -> bool {
-        self.machine == other.machine
-    }
-}
-
-impl Eq for Checkpointed {}
-
-impl PartialOrd for Checkpointed {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Checkpointed {
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.machine.cmp(&other.machine)
-    }
-}
-
-impl Hash for Checkpointed {
-    fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.machine.hash(hasher);
-    }
-}
-
-impl fmt::Debug for Checkpointed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.machine.fmt(f)
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use super::checkpointed::KEPT;
     use super::*;
     use crate::paxos::message::{ClientId, Command, RequestId};
+    use crate::paxos::rules::PAXOS;
     use proptest::prelude::*;
     use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -1040,6 +507,7 @@ mod tests {
                 &at[..n],
                 |i| log.get(i.0 as usize).map(Command::view),
                 None,
+                &PAXOS,
             )
         });
         let answers = answers.collect();

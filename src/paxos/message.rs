@@ -199,7 +199,7 @@ pub struct Command {
     /// The client has received the answers to all its requests below this sequence number, so
     /// leaders can forget these answers.
     pub acknowledged: u64,
-    /// The input of the state machine, at most 32 KiB.
+    /// The input of the state machine, at most 32 KiB, or a piece of a larger one.
     #[serde(with = "crate::paxos::encoding::bytes")]
     pub payload: Arc<[u8]>,
 }
@@ -217,7 +217,17 @@ const CLOSER: u128 = u128::MAX - 2;
 /// The client number under which a primary proposes what the state machine says is due.
 const ALARM: u128 = u128::MAX - 3;
 
+/// A read acknowledges nothing. With this number in that field, it is [local](super::leader::local_reads). Primaries
+/// before 0.1.3 take it for an ordinary read.
+const LOCAL: u64 = 1;
+
 impl Command {
+    /// A read that the leader which gets it answers from its own state. Without a query, the answer only names the end
+    /// of the log.
+    pub(crate) fn local_read(id: RequestId, query: &[u8]) -> Self {
+        Command { id, acknowledged: LOCAL, payload: query.into() }
+    }
+
     /// A tick with this time, in milliseconds since 1970. The log ends at `end`.
     pub(crate) fn tick(time: u64, end: Instance) -> Self {
         Command::own(CLOCK, end, &time.to_le_bytes())
@@ -236,6 +246,14 @@ impl Command {
     /// A command that is [due](super::StateMachine::due). The log ends at `end`.
     pub(crate) fn due(payload: &[u8], end: Instance) -> Self {
         Command::own(ALARM, end, payload)
+    }
+
+    /// The command that tells the state machine of the [election](super::StateMachine::elected) under this ballot. The
+    /// log ends at `end`.
+    pub(crate) fn elected(payload: &[u8], ballot: Ballot, end: Instance) -> Self {
+        let sequence = 1 << 48 | u64::from(ballot.round) << 16 | u64::from(ballot.leader.0);
+        let command = Command::own(ALARM, end, payload);
+        Command { id: RequestId { sequence, ..command.id }, acknowledged: sequence, ..command }
     }
 
     fn own(number: u128, lease_start: Instance, payload: &[u8]) -> Self {
@@ -267,6 +285,11 @@ impl CommandRef<'_> {
     #[inline]
     pub fn is_close(&self) -> bool {
         self.id.client.number == CLOSER
+    }
+
+    #[inline]
+    pub fn is_local_read(&self) -> bool {
+        self.id.is_read() && self.acknowledged == LOCAL
     }
 
     /// False for ticks and Closes, which only the executor reads.
@@ -508,7 +531,7 @@ pub(super) fn runs_of<'a>(votes: impl IntoIterator<Item = &'a Vote>) -> Vec<Batc
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Refusal {
-    /// The payload is larger than 32 KiB.
+    /// The command is larger than the state machine takes.
     TooLarge,
     /// Too many commands are waiting at the leader. The client should try again.
     Overloaded,
@@ -709,6 +732,11 @@ impl Message {
         use Message::{NotOpened, Open, Opened, Redirect, Refused, Reply, Request};
         matches!(self, Request(_) | Reply { .. } | Redirect { .. } | Refused { .. })
             || matches!(self, Open { .. } | Opened(_) | NotOpened { .. })
+    }
+
+    pub(crate) fn answers_read(&self) -> bool {
+        use Message::{Redirect, Refused, Reply};
+        matches!(self, Reply { id, .. } | Redirect { id, .. } | Refused { id, .. } if id.is_read())
     }
 
     pub fn in_epoch(self, number: u32) -> Message {

@@ -13,7 +13,7 @@
 //! 2. [`acceptor`] is the whole of Paxos from one side.
 //! 3. [`leader`] is the other side: [`leader::election`] is phase 1, and [`learner`] counts the votes.
 //! 4. `rules.rs` has each decision, with its source in the papers.
-//! 5. [`executor`] applies the log, and [`client`] sends each command until it is answered.
+//! 5. [`executor`] applies the log, and [`client`] sends each command until it is answered. Large ones go in [`pieces`].
 //! 6. [`epoch`] and [`succession`] change the members.
 //!
 //! # Names
@@ -55,6 +55,7 @@ pub mod log_time;
 pub mod machine;
 mod message;
 mod node;
+pub mod pieces;
 pub mod quorum;
 mod rules;
 mod session;
@@ -78,6 +79,7 @@ pub use message::{
 };
 pub use node::{Node, Role, State, Timer, Timing};
 pub use quorum::{AcceptorId, AcceptorSet, MAX_ACCEPTORS, Members, MembersError, Quorums};
+pub use rules::PAXOS;
 pub use session::{Asking, Handle, Outcome, Rejected, Session, Settled, Unknown};
 pub use setup::Setup;
 pub use storage::{Record, Saving, Standing, Storage};
@@ -89,7 +91,7 @@ pub use client::Client;
 pub use {
     client::Script,
     executor::Executor,
-    rules::{Adopted, PAXOS, Paxos, Rulebook, Rules},
+    rules::{Adopted, Paxos, Rulebook, Rules},
     session::AfterRefusal,
     setup::{Reductions, Switch},
 };

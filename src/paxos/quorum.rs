@@ -238,6 +238,8 @@ pub struct Members {
     /// The place of each leader and of each acceptor. Removed members leave gaps.
     leader_places: Vec<LeaderId>,
     acceptor_places: Vec<AcceptorId>,
+    /// The leaders that only follow: they never campaign, and their snapshots do not count.
+    learners: Vec<LeaderId>,
     quorums: Quorums,
 }
 
@@ -289,7 +291,14 @@ impl Members {
         quorums.check(acceptors.len())?;
         let leader_places = (0..leaders.len() as u16).map(LeaderId).collect();
         let acceptor_places = (0..acceptors.len() as u8).map(AcceptorId).collect();
-        Ok(Members { leaders, acceptors, leader_places, acceptor_places, quorums })
+        Ok(Members {
+            leaders,
+            acceptors,
+            leader_places,
+            acceptor_places,
+            learners: Vec::new(),
+            quorums,
+        })
     }
 
     /// The same members in these places.
@@ -299,6 +308,20 @@ impl Members {
 
     pub fn leader_places(&self) -> impl DoubleEndedIterator<Item = LeaderId> + Clone {
         self.leader_places.iter().copied()
+    }
+
+    /// The same members, of which these leaders only follow.
+    pub(super) fn with_learners(self, learners: Vec<LeaderId>) -> Self {
+        Members { learners, ..self }
+    }
+
+    /// The leaders that are no learners.
+    pub fn electable(&self) -> impl DoubleEndedIterator<Item = LeaderId> + Clone {
+        self.leader_places().filter(|leader| !self.learners.contains(leader))
+    }
+
+    pub fn is_electable(&self, leader: LeaderId) -> bool {
+        self.electable().any(|it| it == leader)
     }
 
     pub fn quorums(&self) -> &Quorums {
@@ -311,9 +334,9 @@ impl Members {
 
     /// The number of leaders that must have a snapshot before log entries that the snapshot covers
     /// are trimmed. The required number is a majority, so every majority of leaders includes at
-    /// least one leader with the snapshot.
+    /// least one leader with the snapshot. Learners do not count.
     pub fn copies(&self) -> usize {
-        self.leaders.len() / 2 + 1
+        self.electable().count() / 2 + 1
     }
 
     /// The address of each acceptor, in order of places.

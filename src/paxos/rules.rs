@@ -215,6 +215,22 @@ pub struct Rules {
     /// The answer to a waiting request once the history is full. The executor is asked first, because a snapshot that
     /// came while the request waited may contain it (Ongaro 6.3).
     pub beyond_history: fn(&Executor, &Learner, CommandRef<'_>, &Limits) -> Message,
+    /// Whether a follower whose log ends at `end` answers a read for which the primary has named `index` (Ongaro 6.4).
+    pub may_read: fn(end: Instance, index: Instance) -> bool,
+    /// Whether a leader campaigns at all. A learner does not (PMS 2.3; Ongaro 4.2.1, "non-voting member").
+    pub stands: fn(&Members, LeaderId) -> bool,
+    /// Whether a leader's snapshot counts for the trim point. A learner may be switched off at any time.
+    pub keeps_a_copy: fn(&Members, LeaderId) -> bool,
+    /// Whether a primary steps down when it asks a successor: no, because that one may never campaign (Ongaro 3.10).
+    pub resigns: fn() -> bool,
+    /// Whether a large command is applied, given the number of its pieces that have come, and of all its pieces.
+    pub is_joined: fn(come: usize, all: usize) -> bool,
+    /// Whether a state machine on disk has the command of this instance already. It has all below `applied` (Ongaro
+    /// 3.8, where a persistent state machine keeps its last applied index).
+    pub has_command: fn(instance: Instance, applied: Instance) -> bool,
+    /// Whether a state machine on disk takes the place of the one in a snapshot, given where their commands end. It
+    /// must not lack a command, because the log goes on after the snapshot (Ongaro 5.2).
+    pub outlasts: fn(own: Instance, snapshots: Instance) -> bool,
 }
 
 /// The correct rules of Paxos.
@@ -283,6 +299,13 @@ pub const PAXOS: Rules = Rules {
     may_lead: Members::phase2,
     may_campaign: Members::phase1,
     beyond_history,
+    may_read: |end, index| index <= end,
+    stands: Members::is_electable,
+    keeps_a_copy: Members::is_electable,
+    resigns: || false,
+    is_joined: |come, all| come == all,
+    has_command: |instance, applied| instance < applied,
+    outlasts: |own, snapshots| own >= snapshots,
 };
 
 /// The rules of a node, as a type.

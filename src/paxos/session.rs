@@ -13,15 +13,19 @@
 //! **Architecture invariant: a sent request counts as rejected only if no leader can have taken
 //! it.** If one leader refuses a request, another may still have an earlier copy.
 
+mod large;
+
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use thiserror::Error;
 
+use self::large::Large;
 use super::executor::Done;
 use super::invariants::{Invariants, holds};
-use super::limits::MAX_COMMAND;
+use super::limits::{MAX_COMMAND, MAX_JOINED};
 use super::message::{ClientId, Command, Instance, LeaderId, Message, Refusal, RequestId};
+use super::pieces::Piece;
 use super::rules::{PAXOS, Rules};
 use crate::queue_map::QueueMap;
 
@@ -39,7 +43,8 @@ pub enum Outcome {
 /// The reason why a command will never be applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Error)]
 pub enum Rejected {
-    /// The command is longer than any leader accepts.
+    /// The command has more than 2 MiB, or more than the state machine
+    /// [takes](crate::StateMachine::largest_command).
     #[error("the command is too large")]
     TooLarge,
     /// The log has its maximum number of instances, and does not contain the command.
@@ -55,7 +60,7 @@ pub enum Rejected {
     #[error("nobody is primary, so nobody has taken it on; synod status tells why")]
     NoPrimary,
     /// The client gave up before it sent the command, because too many of its earlier requests were
-    /// unanswered.
+    /// unanswered. Or the leaders had no room for the pieces of a large command under this name.
     #[error("earlier requests were not answered, so it was not sent")]
     NoRoom,
 }
@@ -209,6 +214,8 @@ pub struct Session {
     /// name.
     waiting: VecDeque<(Handle, Option<Arc<[u8]>>)>,
     sent: QueueMap<RequestId, Sent>,
+    /// The commands that go in pieces. Invariant: each has a piece that waits or was sent.
+    large: Vec<Large>,
     route: Route,
 }
 
@@ -228,6 +235,7 @@ impl Session {
             apart: 0,
             waiting: VecDeque::new(),
             sent: QueueMap::default(),
+            large: Vec::new(),
             route: Route::new(leaders, first),
         }
     }
@@ -272,12 +280,21 @@ impl Session {
 
     #[inline]
     pub fn propose(&mut self, payload: Arc<[u8]>, asking: &mut Asking) -> Handle {
-        if payload.len() > MAX_COMMAND {
+        if payload.len() > MAX_JOINED {
             return self.refuse_too_large(asking);
         }
-        let (idle, handle) = (self.is_idle(), self.number_next());
-        self.waiting.push_back((handle, Some(payload)));
+        if payload.len() > MAX_COMMAND {
+            return self.propose_large(payload, None, asking);
+        }
+        let (idle, handle) = (self.is_idle(), self.enqueue(Some(payload)));
         self.go_on(idle, asking);
+        handle
+    }
+
+    #[inline]
+    fn enqueue(&mut self, payload: Option<Arc<[u8]>>) -> Handle {
+        let handle = self.number_next();
+        self.waiting.push_back((handle, payload));
         handle
     }
 
@@ -287,9 +304,24 @@ impl Session {
         if query.len() > MAX_COMMAND {
             return self.refuse_too_large(asking);
         }
-        let id = RequestId::of_read(self.number, self.apart);
+        self.send_read(|id| Command { id, acknowledged: 0, payload: query }, asking)
+    }
+
+    /// Like [`read`](Self::read), from the state of whichever leader the client asks.
+    #[cfg(feature = "check")]
+    pub fn read_locally(&mut self, query: &[u8], asking: &mut Asking) -> Handle {
+        self.send_read(|id| Command::local_read(id, query), asking)
+    }
+
+    fn send_read(
+        &mut self,
+        read: impl FnOnce(RequestId) -> Command,
+        asking: &mut Asking,
+    ) -> Handle {
+        let Command { id, acknowledged, payload } =
+            read(RequestId::of_read(self.number, self.apart));
         let (idle, handle) = (self.is_idle(), self.number_apart());
-        self.send_new(id, handle, 0, query, asking);
+        self.send_new(id, handle, acknowledged, payload, asking);
         self.go_on(idle, asking);
         handle
     }
@@ -301,8 +333,7 @@ impl Session {
     /// Another session must resume the request, because later requests of this session would
     /// acknowledge the resumed request.
     pub fn name(&mut self, asking: &mut Asking) -> Handle {
-        let (idle, handle) = (self.is_idle(), self.number_next());
-        self.waiting.push_back((handle, None));
+        let (idle, handle) = (self.is_idle(), self.enqueue(None));
         self.go_on(idle, asking);
         handle
     }
@@ -315,19 +346,30 @@ impl Session {
     /// requests that were already too old for that window. Leaders keep the answers to all requests
     /// that the client may still repeat.
     pub fn resume(&mut self, id: RequestId, payload: Arc<[u8]>, asking: &mut Asking) -> Handle {
-        if let Some(sent) = self.sent.get(&id) {
-            return sent.handle;
+        let sent = self.sent.get(&id).map(|sent| sent.handle);
+        let is_it =
+            |it: &&Large| it.name == Some(id) || sent.is_some_and(|sent| it.open.contains(&sent));
+        if let Some(handle) = self.large.iter().find(is_it).map(|large| large.handle).or(sent) {
+            return handle;
         }
-        if payload.len() > MAX_COMMAND {
+        if payload.len() > MAX_JOINED {
             return self.refuse_too_large(asking);
         }
         if id.client.number == self.number {
             self.next = self.next.max(id.sequence.saturating_add(1));
         }
-        let (idle, handle) = (self.is_idle(), self.number_apart());
+        if payload.len() > MAX_COMMAND {
+            return self.propose_large(payload, Some(id), asking);
+        }
+        let (idle, handle) = (self.is_idle(), self.send_again(id, payload, asking));
+        self.go_on(idle, asking);
+        handle
+    }
+
+    fn send_again(&mut self, id: RequestId, payload: Arc<[u8]>, asking: &mut Asking) -> Handle {
+        let handle = self.number_apart();
         let acknowledged = (asking.rules.resumed_acknowledges)(id.sequence, self.window);
         self.send_new(id, handle, acknowledged, payload, asking);
-        self.go_on(idle, asking);
         handle
     }
 
@@ -340,6 +382,12 @@ impl Session {
     /// against the window.
     pub fn give_up(&mut self, handle: Handle, asking: &mut Asking) {
         let idle = self.is_idle();
+        let large = self.large.iter().find(|large| large.handle == handle);
+        self.abandon(large.and_then(|it| it.open.first().copied()).unwrap_or(handle), asking);
+        self.go_on(idle, asking);
+    }
+
+    fn abandon(&mut self, handle: Handle, asking: &mut Asking) {
         let unsent = match self.lease {
             Lease::Held(_) => Rejected::NoRoom,
             Lease::Opening { answered: true, .. } => Rejected::NoPrimary,
@@ -358,11 +406,12 @@ impl Session {
                 .for_each(|id| self.settle(id, (asking.rules.given_up)(unread), asking));
             sent.map(|id| id.client)
         };
-        self.has_skipped |= handle.0 < APART && (place.is_some() || sent.is_some());
+        // Leaders take the sequence numbers of the first two windows under any lease.
+        let is_far = (self.window.saturating_mul(2) - 1..APART).contains(&handle.0);
+        self.has_skipped |= is_far && (place.is_some() || sent.is_some());
         if let Some(client) = client {
             self.leave(client);
         }
-        self.go_on(idle, asking);
     }
 
     /// Gives up the lease if all requests are answered. The next request opens a new lease. A
@@ -478,7 +527,11 @@ impl Session {
     }
 
     fn on_refused(&mut self, id: RequestId, reason: Refusal, asking: &mut Asking) {
-        if self.sent.get(&id).is_none() {
+        let Some(sent) = self.sent.get(&id) else { return };
+        // The other pieces were taken, so this leader has a program from before the cluster's version.
+        if reason == Refusal::TooLarge
+            && Piece::decode(&sent.payload).is_some_and(|it| it.is_last())
+        {
             return;
         }
         if reason == Refusal::Expired && self.leave(id.client) {
@@ -540,6 +593,9 @@ impl Session {
     /// timer running exactly while requests are unanswered.
     #[inline]
     fn go_on(&mut self, was_idle: bool, asking: &mut Asking) {
+        if !self.large.is_empty() {
+            self.send_pieces(asking);
+        }
         match self.lease {
             Lease::Closed if !self.waiting.is_empty() => {
                 let asked = self.route.leader();

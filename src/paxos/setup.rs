@@ -7,6 +7,7 @@ use stateright::actor::Id;
 
 use super::epoch::DiskId;
 use super::limits::{Limits, MOST_READS, TRIMMED};
+use super::message::LeaderId;
 use super::quorum::Members;
 
 #[derive(Clone, Debug)]
@@ -31,6 +32,9 @@ pub struct Setup {
     pub reads: usize,
     /// The maximum number of polls for reads under one ballot. Only models reach it.
     pub polls: u64,
+    /// The leaders to which a primary may be told to hand over at any time. Only models have any: a member is told by
+    /// its operator.
+    pub successors: &'static [LeaderId],
     pub reductions: Reductions,
 }
 
@@ -46,6 +50,7 @@ impl Setup {
             block: limits.run,
             reads: MOST_READS,
             polls: u64::MAX,
+            successors: &[],
             reductions: Reductions::NONE,
             limits,
         }

@@ -1,5 +1,6 @@
 //! The files of a role.
 
+pub mod disk_machine;
 pub mod epoch;
 pub mod history_hash;
 pub mod journal;

@@ -295,7 +295,7 @@ impl Recorder {
     /// begins with a snapshot is not recorded.
     pub fn start(&mut self, storage: Option<&Storage>) {
         let mut found = storage.iter().flat_map(|storage| &storage.0);
-        if found.any(|record| matches!(record, Record::Snapshot(_))) {
+        if found.any(|record| matches!(record, Record::Snapshot(_) | Record::Machine(_))) {
             return self.stop_recording();
         }
         self.with(|writer| {

@@ -6,7 +6,7 @@ use super::trial::Trial;
 use super::{BODY, Framed, Kind};
 use crate::codec::{self, DecodeError, EncodeError};
 use crate::membership::{Membership, Stage};
-use crate::paxos::{DiskId, Epoch};
+use crate::paxos::{DiskId, Epoch, Instance, LeaderId};
 
 /// What a role or an operator's tool says about itself, and about the cluster's members.
 ///
@@ -39,6 +39,12 @@ pub struct GossipMessage {
     /// Appended in 0.1.3, and only if there is one.
     #[serde(skip)]
     pub trial: Option<Trial>,
+    /// From tools: the leader to which a primary is to hand over. This field and the next follow the trial.
+    #[serde(skip)]
+    pub successor: Option<LeaderId>,
+    /// For tools: the end of a leader's log.
+    #[serde(skip)]
+    pub end: Option<Instance>,
 }
 
 impl GossipMessage {
@@ -55,7 +61,7 @@ impl Framed for GossipMessage {
 
     fn write(&self, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         match self.trial {
-            Some(_) => codec::encode(&(self, &self.trial), BODY, out),
+            Some(_) => codec::encode(&(self, &self.trial, self.successor, self.end), BODY, out),
             None => codec::encode(self, BODY, out),
         }
     }
@@ -63,6 +69,9 @@ impl Framed for GossipMessage {
     fn take(bytes: &mut &[u8]) -> Result<Self, DecodeError> {
         let bytes = &mut std::mem::take(bytes);
         let message = codec::take(bytes)?;
-        Ok(GossipMessage { trial: codec::take(bytes).unwrap_or_default(), ..message })
+        let trial: Option<Trial> = codec::take(bytes).unwrap_or_default();
+        let (successor, end) =
+            trial.as_ref().and_then(|_| codec::take(bytes).ok()).unwrap_or_default();
+        Ok(GossipMessage { trial, successor, end, ..message })
     }
 }

@@ -69,7 +69,11 @@ impl Cluster {
     }
 
     pub(crate) fn start_with(config: ClusterConfig, machine: impl StateMachine) -> Self {
-        let (folder, machine) = (Temporary::new(&config.cluster), AnyStateMachine::new(machine));
+        Cluster::start_any(config, AnyStateMachine::new(machine))
+    }
+
+    pub(crate) fn start_any(config: ClusterConfig, machine: AnyStateMachine) -> Self {
+        let folder = Temporary::new(&config.cluster);
         let mut cluster = Cluster { config, members: Vec::new(), machine, folder };
         for member in &cluster.config.members {
             Member::create(&cluster.config, &cluster.folder, &member.name).unwrap();

@@ -36,6 +36,7 @@ pub(super) fn scenario(leaders: usize, one_way: f64, sync: impl Fn(usize) -> f64
     let (delay, mtu) = (millis(one_way), 65_507);
     Scenario {
         spares: Vec::new(),
+        own: None,
         seed: leaders as u64,
         machines: (0..members.len()).map(machine).collect(),
         file: File { id: ClusterId(7), members, quorums: None, settings: String::new() },

@@ -338,7 +338,7 @@ impl Wake for Task {
 }
 
 /// Polls each future when it is woken, until all futures are ready.
-fn run<T>(futures: impl IntoIterator<Item = impl Future<Output = T>>) -> Vec<T> {
+pub(super) fn run<T>(futures: impl IntoIterator<Item = impl Future<Output = T>>) -> Vec<T> {
     let (tell, woken): (_, Receiver<usize>) = channel();
     let mut futures: Vec<_> = futures.into_iter().map(|it| Some(Box::pin(it))).collect();
     (0..futures.len()).for_each(|task| tell.send(task).unwrap());

@@ -2,6 +2,7 @@
 //! clusters and clients.
 
 mod actors;
+mod applications;
 mod cluster;
 pub(crate) mod common;
 mod config;

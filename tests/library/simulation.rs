@@ -207,6 +207,20 @@ fn an_acceptor_gets_the_part_of_a_gap_that_the_primary_has() {
     assert!(report.failure.is_none(), "{:?}", report.failure);
 }
 
+/// A follower with a local read catches up by a snapshot that ends with a Close, and no decree follows.
+#[test]
+fn a_snapshot_answers_a_local_read() {
+    let report = Simulator::default().run(&Scenario::draw(9_101_303_012), &Options::default());
+    assert!(report.failure.is_none(), "{:?}", report.failure);
+}
+
+/// Its sync takes longer than an election timeout.
+#[test]
+fn a_successor_with_a_slow_disk_becomes_primary() {
+    let report = Simulator::default().run(&Scenario::draw(8_100_001_493), &Options::default());
+    assert!(report.failure.is_none(), "{:?}", report.failure);
+}
+
 /// A trace in words has the last lines of the full description. A story has the steps that matter for the instance of
 /// the failure.
 #[test]

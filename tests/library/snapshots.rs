@@ -10,6 +10,7 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 use proptest::prelude::*;
 use stateright::actor::Id;
 
+use super::applications::Listed;
 use super::common::identity_of;
 use crate::client::backup::{BackupError, Download};
 use crate::env::Environment;
@@ -23,7 +24,8 @@ use crate::paxos::executor::Sessions;
 use crate::paxos::learner::Learner;
 use crate::paxos::spans::Spans;
 use crate::paxos::{
-    AnyStateMachine, Command, Decree, Instance, RestoreError, Retention, Snapshot, StateMachine,
+    AnyStateMachine, Block, Command, Decree, Instance, RestoreError, Retention, Snapshot,
+    StateMachine,
 };
 use crate::storage::history_hash::Chain;
 use crate::storage::snapshots::{
@@ -599,6 +601,30 @@ fn a_damaged_increment_is_named_or_gives_the_right_state() {
         Some(Transfer::Offer { until: Instance(2), .. })
     ));
     assert!(leader.is_on(&shelf));
+}
+
+/// Its view is gone once a snapshot is durable.
+#[test]
+fn after_a_damaged_increment_a_machine_on_disk_writes_its_next_snapshot_in_full() {
+    let Machine { disk, shelf, .. } = machine();
+    let mut machine = Listed::machine(Arc::default());
+    (0..1000).for_each(|_| drop(machine.apply(b"").unwrap()));
+    let mut snapshotter = Snapshotter::new(shelf);
+    let keep = |snapshotter: &mut Snapshotter, until: u64| {
+        let (Stored { chain, .. }, mut since) = (stored(until, 0), Spans::default());
+        since.insert(Instance(until - 1), (), &Block::from_iter([Decree::Noop]));
+        snapshotter.keep(&snapshot(until, machine.frozen()), chain, since);
+        while !snapshotter.go_on().unwrap() {}
+        match snapshotter.offer(Instance(until)) {
+            Some(Transfer::Offer { until, .. }) => until.0,
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!([1, 2, 3].map(|until| keep(&mut snapshotter, until)), [1, 1, 1]);
+    let increment = disk.files().into_keys().find(|name| name.starts_with("increment")).unwrap();
+    disk.corrupt(&increment, Vec::clear);
+    assert!(snapshotter.decrees(Instance(1)).is_err());
+    assert_eq!([4, 5].map(|until| keep(&mut snapshotter, until)), [4, 4]);
 }
 
 #[test]

@@ -287,6 +287,8 @@ fn cheap(command: &str) -> &'static [&'static str] {
         "member add" => &["member add n7"],
         "member remove" => &["member remove n7"],
         "member replace" => &["member replace n7"],
+        "member promote" => &["member promote n7"],
+        "member handover" => &["member handover n7"],
         "member move" => &["member move n1"],
         "recover" => &["recover --help", "recover RUN --from nothing"],
         "snapshot" => &["snapshot --help"],

@@ -31,6 +31,7 @@ const SERVICES: &[&str] = &[
     "host::clients",
     "host::divergence",
     "host::gossip",
+    "host::readers",
     "host::replication",
     "host::snapshots",
     "host::submitter",
@@ -71,7 +72,7 @@ impl Imports {
         };
         let mut files: BTreeMap<_, _> =
             sources(&["src", "model", "proofs"]).into_iter().map(module).collect();
-        let outside = ["lib", "main", "internals", "model", "host::admission::system"];
+        let outside = ["lib", "main", "internals", "types", "model", "host::admission::system"];
         let is_test = |name: &str| name.ends_with("::tests") || name.starts_with("proof::pump");
         files.retain(|name, _| !outside.contains(&&**name) && !is_test(name));
         Imports::of(&files)

@@ -149,6 +149,34 @@ fn a_member_moves_to_addresses_that_the_operators_file_has_already() {
     cluster.put("decided by", "n2 and the moved n3");
 }
 
+#[test]
+#[ignore = "long: .ci/run runs it"]
+fn a_learner_is_added_and_promoted_and_the_primacy_is_handed_to_it() {
+    let (cluster, log) = (Cluster::new("learner"), Log::new());
+    let (mut members, load) = (cluster.start(&log), Load::on(&cluster));
+    all_take_part(&cluster);
+    let ports = free_ports(2).unwrap().into_iter().map(|port| format!("127.0.0.1:{port}"));
+    let [leader, acceptor] = Vec::from_iter(ports).try_into().unwrap();
+    let place = ["--leader", &leader, "--acceptor", &acceptor];
+    members.push(node(&cluster, "n4", &[&["--join"][..], &place].concat(), &log));
+    let say = |words: &[&str]| cluster.done(&[&["member"], words, &place].concat());
+    for _ in 0..2 {
+        assert!(say(&["add", "n4", "--learner"]).contains("learner"));
+    }
+    refusal(&cluster, &["handover", "n4"], 2, "promote it first");
+    refusal(&cluster, &[&["add", "n4"][..], &place].concat(), 2, "synod member promote n4");
+    for _ in 0..2 {
+        assert!(!say(&["promote", "n4"]).contains("learner"));
+    }
+    for name in ["n4", "n4", "n2"] {
+        let list = json(&cluster.ask(&["member", "handover", name, "--json"]));
+        let mut all = list["members"].as_array().unwrap().iter();
+        assert_eq!(all.find(|it| it["leader"]["state"] == "primary").unwrap()["name"], name);
+    }
+    cluster.done(&["member", "remove", "n4"]);
+    load.was_applied_once(&cluster);
+}
+
 /// Changes the members, and meanwhile kills any of them, or the command itself.
 struct Turmoil<'a> {
     cluster: &'a Cluster,

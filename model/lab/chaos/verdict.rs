@@ -14,9 +14,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::workload::Workload;
 use crate::machine::kv::KvCommand;
+use crate::paxos::pieces::{Label, Piece};
 use crate::paxos::{
     Answer, AnyStateMachine, Command, Context, Decree, Done, Instance, Outcome, RequestId,
 };
@@ -273,17 +275,22 @@ impl Applied {
         let (mut machine, mut requests) = (workload.machine(), Requests::of(exchanges));
         let (mut done, mut unasked) = (BTreeMap::new(), Vec::new());
         done.extend(requests.read(0, &machine));
-        let applied = (0..).map(Instance).zip(history).filter(|(_, (_, applied))| *applied);
-        for (position, (instance, (decree, _))) in (0..).zip(applied) {
-            let Some(command) = decree.command() else { continue };
-            let before = machine.clone();
-            let answer = machine
-                .execute(Context { instance, ..Context::default() }, command.view())
-                .unwrap_or_else(|_| {
+        let (mut log, mut position) = (PlainLog::default(), 0);
+        for (instance, (decree, is_applied)) in (0..).map(Instance).zip(history) {
+            let whole = log.next(instance, decree, *is_applied);
+            let before = whole.is_some().then(|| machine.clone());
+            let answer = whole.as_ref().zip(before).map(|((context, command), before)| {
+                machine.execute(*context, command.view()).unwrap_or_else(|_| {
                     machine = before;
                     Answer::Panicked
-                });
-            done.extend(requests.read(position + 1, &machine));
+                })
+            });
+            position += u64::from(*is_applied);
+            done.extend(
+                is_applied.then(|| requests.read(position, &machine)).into_iter().flatten(),
+            );
+            let Some(((_, command), answer)) = whole.zip(answer) else { continue };
+            let (command, position) = (&command, position - 1);
             // A primary submits some commands by itself.
             if command.view().is_reserved() {
                 continue;
@@ -294,6 +301,37 @@ impl Applied {
             }
         }
         Applied { done, unasked }
+    }
+}
+
+/// Reads a log as a state machine gets it, in the plainest way: with its time, and with large commands whole.
+#[derive(Debug, Default)]
+pub(crate) struct PlainLog {
+    millis: u64,
+    pieces: BTreeMap<Label, BTreeMap<usize, Vec<u8>>>,
+}
+
+impl PlainLog {
+    /// What the state machine gets for the next decree, if anything.
+    pub(crate) fn next(
+        &mut self,
+        at: Instance,
+        decree: &Decree,
+        is_applied: bool,
+    ) -> Option<(Context, Command)> {
+        let command = decree.command()?;
+        self.millis = self.millis.max(command.view().time().unwrap_or_default());
+        let context = is_applied.then(|| Context::new(at, Duration::from_millis(self.millis)))?;
+        let Some(piece) = Piece::decode(&command.payload) else {
+            return Some((context, command.clone()));
+        };
+        self.pieces.entry(piece.label).or_default().insert(piece.offset, piece.bytes.to_vec());
+        let pieces = piece.is_last().then(|| self.pieces.remove(&piece.label))??;
+        let mut whole = Vec::new();
+        for (offset, bytes) in pieces {
+            whole.extend(bytes.get(whole.len().checked_sub(offset)?..)?);
+        }
+        Some((context, Command { payload: whole.into(), ..command.clone() }))
     }
 }
 
@@ -346,7 +384,11 @@ impl<'e> Requests<'e> {
         machine: &AnyStateMachine,
     ) -> impl Iterator<Item = (usize, Done)> {
         self.reads.get(&position).into_iter().flatten().map(move |&(number, command, instance)| {
-            let answer = machine.clone().apply(command).unwrap_or(Answer::Panicked);
+            // A clone of a state machine on disk would share the effects.
+            let queried =
+                machine.has_applied().and_then(|_| machine.query(command, &mut Vec::new()));
+            let answer = queried
+                .unwrap_or_else(|| machine.clone().apply(command).unwrap_or(Answer::Panicked));
             (number, Done { instance, position, answer })
         })
     }

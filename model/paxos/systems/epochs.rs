@@ -19,8 +19,15 @@ const ONE: Bounds = Bounds {
 };
 
 /// The first leader closes epoch 0 before it proposes anything else.
-const CLOSE: Close =
-    Close { by: &[1], after: 0, number: 1, leaders: &[1, 2], acceptors: &[1], lost: &[] };
+const CLOSE: Close = Close {
+    by: &[1],
+    after: 0,
+    number: 1,
+    leaders: &[1, 2],
+    acceptors: &[1],
+    lost: &[],
+    learners: &[],
+};
 
 const fn founded(leaders: usize, acceptors: usize, closes: &'static [Close]) -> Option<Epochs> {
     Some(Epochs { leaders, acceptors, closes })

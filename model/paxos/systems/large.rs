@@ -50,6 +50,8 @@ const RESTLESS: LeaderBounds = LeaderBounds {
     commands: 1,
     timers: &[Timer::Election, Timer::Heartbeat, Timer::Resend],
     joins: true,
+    pieces: false,
+    successors: &[],
 };
 
 /// The properties to check in addition to all properties of kind `Always`.

@@ -12,10 +12,10 @@ use crate::model::paxos::system::{
 use crate::paxos::Timer::{self, Election, Handover, Heartbeat, Idle, Resend, Snapshot};
 
 pub(super) const CHOSEN: &str = "a command is chosen";
-const ANSWERED: &str = "a request is answered";
+pub(super) const ANSWERED: &str = "a request is answered";
 const DECIDES: &str = "the next epoch decides";
-const TRIMS: &str = "an acceptor trims";
-const OWN_READS: &str = "a client reads what it was told";
+pub(super) const TRIMS: &str = "an acceptor trims";
+pub(super) const OWN_READS: &str = "a client reads what it was told";
 
 const ALL_ANSWERED: &[LeftOut] = &[NONE_REJECTED, NONE_UNKNOWN];
 
@@ -23,22 +23,30 @@ const fn of_commands(property: &'static str) -> LeftOut {
     LeftOut { property, why: "the lease of each command ends before it is chosen" }
 }
 
-const ONE: Bounds = Bounds { acceptors: 1, ..BASE };
+pub(super) const ONE: Bounds = Bounds { acceptors: 1, ..BASE };
 
 /// Leaders have a clock, and leases last for one instance.
 const TICKING: Bounds = Bounds { instances: 3, lease: 1, ..ONE };
 
 /// Reads once, at any time.
-const READER: ClientBounds = ClientBounds { commands: 0, reads: 1, timers: &[Idle], ..CLIENT };
+pub(super) const READER: ClientBounds =
+    ClientBounds { commands: 0, reads: 1, timers: &[Idle], ..CLIENT };
 
 const WRITER_AND_READER: ClientBounds = ClientBounds { commands: 1, ..READER };
 
 /// Learns what the primary tells it, and asks no acceptor.
-const LISTENER: LeaderBounds = follower(&[], &[]);
+pub(super) const LISTENER: LeaderBounds = follower(&[], &[]);
 
 /// The first leader closes epoch 0 before it proposes anything else.
-pub(super) const CLOSE: Close =
-    Close { by: &[1], after: 0, number: 1, leaders: &[1, 2], acceptors: &[1], lost: &[] };
+pub(super) const CLOSE: Close = Close {
+    by: &[1],
+    after: 0,
+    number: 1,
+    leaders: &[1, 2],
+    acceptors: &[1],
+    lost: &[],
+    learners: &[],
+};
 
 pub(super) const fn founded(
     leaders: usize,
@@ -52,7 +60,7 @@ pub(super) const fn crash_of(who: &'static [&'static str]) -> Crashes {
     Crashes { who, total: 1 }
 }
 
-const fn with(timers: &'static [Timer], leader: LeaderBounds) -> LeaderBounds {
+pub(super) const fn with(timers: &'static [Timer], leader: LeaderBounds) -> LeaderBounds {
     LeaderBounds { timers, ..leader }
 }
 

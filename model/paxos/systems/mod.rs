@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | this file | shared bounds |
 //! | `members` | systems with a member's settings, in which every pair of features meets |
+//! | `applications` | more of them: local reads, learners, a named successor, pieces, a state machine on disk |
 //! | `protocol` | leaders and acceptors: campaigns, crashes, quorums, promises in pages, announced campaigns |
 //! | `clients` | clients that retry, give up or are forgotten; leaders that make snapshots |
 //! | `epochs` | members that change |
@@ -21,6 +22,7 @@ macro_rules! no_clients_and {
     }};
 }
 
+mod applications;
 mod audit;
 mod clients;
 mod contact;
@@ -59,6 +61,7 @@ pub fn systems() -> impl Iterator<Item = &'static System> {
         .chain(&contact::CONTACT)
         .chain(&audit::AUDIT)
         .chain(&members::MEMBERS)
+        .chain(&applications::APPLICATIONS)
 }
 
 pub fn system(name: &str) -> Option<&'static System> {
@@ -86,19 +89,28 @@ pub static LIVE: System = System {
 
 /// A leader that campaigns at once, submits its own commands, and has no timers.
 pub(super) const fn campaigner(asks: &'static [u8], commands: u64) -> LeaderBounds {
-    LeaderBounds { start: Start::Campaign, asks, commands, ticks: &[], timers: &[], joins: false }
+    LeaderBounds { start: Start::Campaign, commands, joins: false, ..follower(asks, &[]) }
 }
 
 /// A leader that campaigns when no heartbeat comes. When this leader is the primary, it sends heartbeats to the other
 /// leaders.
 pub(super) const fn elector(asks: &'static [u8], commands: u64) -> LeaderBounds {
     let timers = &[Timer::Election, Timer::Heartbeat];
-    LeaderBounds { start: Start::Follow, asks, commands, ticks: &[], timers, joins: false }
+    LeaderBounds { commands, joins: false, ..follower(asks, timers) }
 }
 
 /// A leader that begins as a member does. It proposes in blocks, and has no commands of its own.
 pub(crate) const fn follower(asks: &'static [u8], timers: &'static [Timer]) -> LeaderBounds {
-    LeaderBounds { start: Start::Follow, asks, commands: 0, ticks: &[], timers, joins: true }
+    LeaderBounds {
+        start: Start::Follow,
+        asks,
+        commands: 0,
+        ticks: &[],
+        timers,
+        joins: true,
+        pieces: false,
+        successors: &[],
+    }
 }
 
 /// A leader that proposes in blocks, and campaigns at each start, as after a handover.
@@ -112,6 +124,7 @@ pub(crate) const BASE: Bounds = Bounds {
     acceptors: 3,
     quorums: &Quorums::Majority,
     machine: None,
+    tally: None,
     instances: 1,
     window: u64::MAX,
     waiting: usize::MAX,
@@ -204,6 +217,7 @@ pub(super) const CLIENT: ClientBounds = ClientBounds {
     commands: 1,
     payloads: &[],
     reads: 0,
+    reads_locally: false,
     at_once: 1,
     timers: &[],
     is_original: true,

@@ -144,6 +144,7 @@ pub(super) static READS: [System; 8] = [
                     leaders: &[1, 2],
                     acceptors: &[2],
                     lost: &[],
+                    learners: &[],
                 }],
             }),
             ..RIVALS

@@ -23,7 +23,7 @@ use crate::env::rate_limit::RateLimit;
 use crate::membership::names::Names;
 use crate::membership::party::Party;
 use crate::membership::{MemberRole, Membership, Stage};
-use crate::paxos::{AcceptorId, Command, DiskId, Epoch, LeaderId, Stance, State};
+use crate::paxos::{AcceptorId, Command, DiskId, Epoch, LeaderId, Stance, State, Timer};
 use crate::storage::epoch;
 use crate::wire::gossip::GossipMessage;
 use crate::wire::me::Me;
@@ -225,6 +225,11 @@ impl Gossip {
         {
             submit_close(&heard.close, view, out);
         }
+        if let Some(successor) =
+            heard.successor.filter(|_| from == Party::Client && view.is_primary())
+        {
+            out.submit(Input::Timer(Timer::HandoverTo(successor)));
+        }
         if let Some(sender) = sender.map(|role| role.party) {
             let stage = self.stages.entry(sender).or_default();
             *stage = heard.stage.max(*stage);
@@ -237,8 +242,15 @@ impl Gossip {
             };
             let hears = membership.needed().filter(is_heard).map(MemberRole::name).collect();
             let epoch = (heard.stage < membership.stage()).then(|| membership.epoch.clone());
-            let answer =
-                GossipMessage { epoch, hears, trial, token: heard.token, ..self.own_message(view) };
+            let end = (trial.is_some() && view.leader().is_some()).then(|| view.end());
+            let answer = GossipMessage {
+                epoch,
+                hears,
+                trial,
+                end,
+                token: heard.token,
+                ..self.own_message(view)
+            };
             // It goes to the source address, because this role may not know the sender.
             out.answer(address, Parcel::Gossip(answer));
         }
@@ -265,8 +277,10 @@ impl Gossip {
             number,
             reached_by: self.trials.reached_by(number),
             silent: silent.into_iter().map(|(acceptor, _)| acceptor).collect(),
-            state: machine
-                .map(|it| Room { memory: it.footprint().max(it.size()), disk: it.size() }),
+            state: machine.map(|it| {
+                let in_memory = if it.has_applied().is_some() { 0 } else { it.size() };
+                Room { memory: it.footprint().max(in_memory), disk: 2 * it.size() - in_memory }
+            }),
             room: observer.room(),
         }))
     }
@@ -319,7 +333,14 @@ impl Gossip {
             }
         }
         self.rounds += 1;
-        if view.me.since.is_none() && self.rounds % LOGGED == LOGGED / 2 {
+        let is_spare = || {
+            view.me
+                .name()
+                .split('/')
+                .next()
+                .is_some_and(|own| membership.learners().any(|it| it == own))
+        };
+        if view.me.since.is_none() && self.rounds % LOGGED == LOGGED / 2 && !is_spare() {
             let (name, invitation) = (view.me.name(), self.invitation(view));
             tracing::warn!(
                 "{name}: this disk is new, and votes for nothing. It waits for {invitation}"

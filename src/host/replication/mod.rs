@@ -4,7 +4,7 @@
 pub mod references;
 pub mod shared;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
@@ -21,17 +21,22 @@ use crate::wire::reference::Reference;
 /// The time for which a leader waits for the next page of decrees before it asks again.
 const NEXT_PAGE: Duration = Duration::from_millis(100);
 
+/// The time after a follower's local read for which it counts as watched. Its readers remind the primary more often.
+const WATCHED: Duration = Duration::from_millis(1500);
+
 #[derive(Debug, Default)]
 pub struct Replication {
     references: References,
     shared: Shared,
     /// The time at which the last full page of decrees arrived in order.
     paged_at: Option<Instant>,
+    /// The followers that get all announcements at once, each until this time.
+    watched: BTreeMap<Id, Instant>,
 }
 
 impl Replication {
     pub fn new(references: References, shared: Shared) -> Self {
-        Replication { references, shared, paged_at: None }
+        Replication { references, shared, ..Replication::default() }
     }
 
     /// Looks at a message before the actor gets it. Returns false if the actor must not ask for decrees in answer to
@@ -40,9 +45,12 @@ impl Replication {
     /// A leader that is behind asks after each answer, and also at each heartbeat, in case an answer is lost. On a slow
     /// link, the repeated answers would leave no room for new ones.
     #[inline]
-    pub fn hear(&mut self, message: &mut Message, view: View<'_>) -> bool {
+    pub fn hear(&mut self, from: Id, message: &mut Message, view: View<'_>) -> bool {
         match (message.parts(), view.state) {
             ((epoch, Message::Accept(batch)), _) => self.shared.lock().proposals.add(epoch, batch),
+            ((_, Message::Request(read)), _) if read.view().is_local_read() => {
+                self.watched.insert(from, view.now + WATCHED);
+            }
             ((_, Message::Trimmed { .. }), State::Acceptor(acceptor)) => {
                 self.shared.lock().hold_back(message, acceptor);
             }
@@ -108,6 +116,7 @@ impl Replication {
             }
             false
         });
+        self.watched.retain(|_, until| view.now < *until);
         self.announce(is_urgent, out);
     }
 
@@ -122,7 +131,9 @@ impl Replication {
     /// Adds the chosen blocks that are due, or all of them. They go before the heartbeat that would make followers ask.
     fn announce(&mut self, all: bool, out: &mut Outbox) {
         let mut whole = Vec::new();
-        for (to, message, reference) in self.references.due(all) {
+        for (to, message, reference) in
+            self.references.due(|to| all || self.watched.contains_key(&to))
+        {
             match reference {
                 Some(reference) => out.references.push((to, reference)),
                 None => whole.push((to, message)),

@@ -221,10 +221,15 @@ impl References {
         Route::Later
     }
 
-    /// Removes the announcements that are due, or all of them. Each comes with its reference if that is enough.
-    pub fn due(&mut self, all: bool) -> Vec<(Id, Message, Option<Reference>)> {
+    /// Removes the announcements that are due, and all to the followers for which it is urgent. Each comes with its
+    /// reference if that is enough.
+    pub fn due(&mut self, is_urgent: impl Fn(Id) -> bool) -> Vec<(Id, Message, Option<Reference>)> {
         let mut due = Vec::new();
-        for follower in self.followers.iter_mut().filter(|it| all || it.bytes >= ANNOUNCED_BYTES) {
+        for follower in &mut self.followers {
+            let all = !follower.waiting.is_empty() && is_urgent(follower.id);
+            if !all && follower.bytes < ANNOUNCED_BYTES {
+                continue;
+            }
             let Follower { id, acceptor, votes, waiting, bytes, .. } = follower;
             let last = votes.back().map(|last| (last.ballot, last.instances.end));
             let may_vote =
@@ -333,7 +338,7 @@ mod tests {
         for at in 0..1_000 {
             propose(&mut primary, &batch(1, at..at + 1));
             announce(&mut primary, batch(1, at..at + 1));
-            are_references.extend(primary.0.due(false).iter().map(|it| it.2.is_some()));
+            are_references.extend(primary.0.due(|_| false).iter().map(|it| it.2.is_some()));
             if at < 20 && at != 3 {
                 primary.0.on_votes(ACCEPTORS[1], &Reference::of(0, &batch(1, at..at + 1)));
             }
@@ -342,7 +347,7 @@ mod tests {
             primary.0.followers[0].bytes <= WAITING_BYTES
                 && primary.1.lock().proposals.1.size() <= PROPOSED_BYTES
         );
-        are_references.extend(primary.0.due(true).iter().map(|it| it.2.is_some()));
+        are_references.extend(primary.0.due(|_| true).iter().map(|it| it.2.is_some()));
         assert!(are_references.into_iter().eq((0..1_000).map(|at| at < 20 && at != 3)));
     }
 }

@@ -1,5 +1,6 @@
 //! Submits what a primary proposes by itself: [ticks](crate::paxos::log_time) with the cluster's [time](steady), what
-//! the state machine says is [due](crate::StateMachine::due), and [new versions](rollout) of the state machine.
+//! the state machine says is [due](crate::StateMachine::due) or wants to hear of an
+//! [election](crate::StateMachine::elected), and [new versions](rollout) of the state machine.
 
 pub mod clock_file;
 mod rollout;
@@ -38,6 +39,8 @@ pub struct Submitter {
     due: (RequestId, u64),
     /// The bytes of due commands that may be submitted next; 0 stands for one command.
     due_bytes: usize,
+    /// The round of the last campaign, and the state machine's command about it until that is applied.
+    campaign: (u32, Option<Command>),
     warnings: RateLimit,
 }
 
@@ -48,9 +51,9 @@ fn follows(leader: Party, view: View<'_>) -> bool {
 
 impl Submitter {
     pub fn new(environment: &Environment, file: Option<ClockFile>) -> Self {
-        let (rollout, tick, due, due_bytes, warnings) = Default::default();
+        let (rollout, tick, due, due_bytes, campaign, warnings) = Default::default();
         let clock = SteadyClock::new(Now::of(environment), file);
-        Submitter { clock, rollout, tick, due, due_bytes, warnings }
+        Submitter { clock, rollout, tick, due, due_bytes, campaign, warnings }
     }
 
     fn millis(&self, view: View<'_>) -> u64 {
@@ -136,6 +139,34 @@ impl Submitter {
         self.tick_for_leases(view, out);
     }
 
+    /// If the leader has just begun a campaign, returns the command that tells the state machine of its election. A
+    /// candidate proposes its commands in order, so this one comes first.
+    #[inline]
+    pub(super) fn on_campaign(&mut self, view: View<'_>) -> Option<Command> {
+        let leader = view.leader().filter(|leader| leader.round() != self.campaign.0)?;
+        self.campaign = (leader.round(), None);
+        let (ballot, name) = (leader.stance().ballot()?, view.me.name());
+        let payload = leader.executor().machine().elected(name.split('/').next()?)?;
+        self.campaign.1 = Some(Command::elected(&payload, ballot, view.end()));
+        self.campaign.1.clone()
+    }
+
+    /// True until the state machine has heard of this primary. A candidate that was far behind has given that command a
+    /// lease that has ended, so it is submitted again.
+    fn must_tell_of_election(&mut self, view: View<'_>, out: &mut Outbox) -> bool {
+        let Some((leader, command)) = view.leader().zip(self.campaign.1.as_mut()) else {
+            return false;
+        };
+        let sessions = leader.executor().sessions();
+        if sessions.remembers(command.id.client) {
+            self.campaign.1 = None;
+        } else if !leader.is_pending(command.id) {
+            command.id.client.lease_start = view.end();
+            out.submit(Input::Own(command.clone()));
+        }
+        self.campaign.1.is_some()
+    }
+
     fn tick(&mut self, view: View<'_>, out: &mut Outbox) {
         let time = self.millis(view);
         self.tick = (view.end(), time);
@@ -181,7 +212,7 @@ impl Submitter {
             return;
         };
         let time = self.millis(view);
-        if time.abs_diff(then) < RESOLUTION {
+        if self.must_tell_of_election(view, out) || time.abs_diff(then) < RESOLUTION {
             return;
         }
         let due = leader.executor().machine().due(time, self.due_bytes.clamp(1, 2 * window));

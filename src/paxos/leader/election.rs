@@ -53,7 +53,7 @@ impl Candidate {
 
 impl Leader {
     pub(crate) fn on_election_timeout(&self, state: &mut State, step: &mut Step) {
-        match (&state.stance, self.next_ballot(state)) {
+        match (&state.stance, self.next_ballot(state, step.rules)) {
             (Stance::Follower(_), Some(ballot)) if self.setup.has(Switch::QuorumChecks) => {
                 self.pre_vote(state, ballot, step);
             }
@@ -63,9 +63,10 @@ impl Leader {
     }
 
     /// The ballot of this leader's next campaign; `None` if it may not campaign.
-    fn next_ballot(&self, state: &State) -> Option<Ballot> {
+    fn next_ballot(&self, state: &State, rules: &Rules) -> Option<Ballot> {
+        let stands = self.is_member() && (rules.stands)(&self.setup.members, self.me);
         Ballot::next(self.me, state.round, state.seen)
-            .filter(|ballot| self.is_member() && ballot.round <= self.setup.limits.rounds)
+            .filter(|ballot| stands && ballot.round <= self.setup.limits.rounds)
     }
 
     /// Phase 1a: asks the acceptors to promise a ballot that was never used before. The leader
@@ -82,7 +83,7 @@ impl Leader {
         step: &mut Step,
     ) {
         self.announce_epoch(state, step);
-        let Some(ballot) = self.next_ballot(state) else {
+        let Some(ballot) = self.next_ballot(state, step.rules) else {
             return self.restart_election_timer(state, step);
         };
         state.pre_vote = None;
@@ -225,7 +226,10 @@ impl Leader {
             reads: Reads::default(),
             pending,
         });
-        step.set(Timer::Handover);
+        match self.setup.successors {
+            [] => step.set(Timer::Handover),
+            named => named.iter().for_each(|to| step.set(Timer::HandoverTo(*to))),
+        }
         if self.setup.has(Switch::Candidacies) {
             // The other leaders are waiting for the campaign to end. If messages are slow, these
             // leaders should not have to wait for the next regular heartbeat too.
@@ -318,11 +322,24 @@ impl Leader {
     pub(crate) fn hand_over(&self, state: &mut State, step: &mut Step) {
         let Stance::Primary(Primary { ballot, .. }) = state.stance else { return };
         step.broadcast(self.others(), &Message::Handover { ballot });
-        let mut all = self.setup.members.leader_places().rev();
+        let mut all = self.setup.members.electable().rev();
         self.step_down(state, all.find(|leader| *leader != self.me), step);
     }
 
-    /// The primary is about to stop, so this leader campaigns at once.
+    /// If this leader is primary, asks one other leader to take over (Ongaro's dissertation on Raft, 3.10). It leads
+    /// until it hears of that one's campaign. Otherwise the others would campaign too, while a slow disk holds it up.
+    pub(crate) fn hand_over_to(&self, state: &mut State, successor: LeaderId, step: &mut Step) {
+        let Stance::Primary(Primary { ballot, .. }) = state.stance else { return };
+        let Some(to) = self.setup.members.leader(successor).filter(|_| successor != self.me) else {
+            return;
+        };
+        step.send(to, Message::Handover { ballot });
+        if (step.rules.resigns)() {
+            self.step_down(state, Some(successor), step);
+        }
+    }
+
+    /// The primary has asked for a successor, so this leader campaigns at once.
     pub(crate) fn take_over(&self, state: &mut State, ballot: Ballot, step: &mut Step) {
         self.observe_ballot(state, ballot, step);
         if ballot == state.seen && matches!(state.stance, Stance::Follower(_)) {

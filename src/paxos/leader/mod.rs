@@ -7,7 +7,7 @@
 //! | [`election`], [`promise_pages`] | phase 1 and heartbeats |
 //! | [`contact`] | a leader leads only while it hears a quorum |
 //! | [`pending`], [`command_queue`] | the requests that wait |
-//! | [`reads`] | reads without a log entry |
+//! | [`reads`], [`local_reads`] | reads without a log entry, at the primary and at any leader |
 //! | [`snapshot`] | snapshots, and the trimming of the log |
 //!
 //! If an acceptor has missed decrees that are chosen, the primary proposes them again under its own
@@ -17,6 +17,7 @@
 pub mod command_queue;
 pub mod contact;
 pub mod election;
+pub mod local_reads;
 pub mod pending;
 pub mod promise_pages;
 pub mod reads;
@@ -29,6 +30,7 @@ use std::sync::Arc;
 use stateright::actor::Id;
 
 use self::contact::{Contact, PreVote};
+use self::local_reads::LocalReads;
 use self::pending::PendingRequests;
 use self::promise_pages::PromisePages;
 use self::reads::Reads;
@@ -90,6 +92,7 @@ pub struct State {
     /// Invariant: the executor has executed exactly the chosen decrees in the learner's prefix.
     pub(super) executor: Executor,
     pub(super) snapshots: KnownSnapshots,
+    pub(super) local_reads: LocalReads,
     /// Invariant: between two steps, this is the executor's epoch.
     pub(super) seated: Seated<Leader>,
 }
@@ -362,9 +365,10 @@ impl Leader {
             learner: Learner::default(),
             executor: Executor::new(self.machine.clone()),
             snapshots: KnownSnapshots::default(),
+            local_reads: LocalReads::default(),
             seated: Seated::default(),
         };
-        state.recall(storage);
+        state.recall(storage, step.rules);
         state.seated = self.seated(state.executor.epoch(), step.rules);
         match self.start {
             Start::Campaign => self.act(&mut state, step, Leader::campaign),
@@ -409,7 +413,10 @@ impl Leader {
         let admitted = state.executor.admit(command, first, limits, step.rules);
         let must_wait = state.must_wait_for_snapshot(self.setup.store);
         let taken = match (admitted, &mut state.stance) {
-            (Ok(()) | Err(Refusal::WindowExceeded), Stance::Follower(primary)) => {
+            (
+                Ok(()) | Err(Refusal::WindowExceeded | Refusal::Overloaded),
+                Stance::Follower(primary),
+            ) => {
                 return step.send(src, Message::Redirect { id, primary: *primary });
             }
             // A leader that has restarted knows few clients, so it cannot tell whether a high
@@ -567,10 +574,15 @@ impl Leader {
                 snapshots.executed(instance, decree, executor, &self.setup, step);
             }
         }
+        if state.executor.machine().has_applied() > Some(before) {
+            step.set(Timer::Flush);
+        }
         if state.is_closed() {
             (step.rules.void)(&mut state.learner, state.executor.epoch().begin);
+            state.serve_local_reads(step);
             return self.announce_chosen(state, before, step);
         }
+        state.serve_local_reads(step);
         self.announce_chosen(state, before, step);
         self.propose(state, step);
     }

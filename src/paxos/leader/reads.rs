@@ -19,8 +19,9 @@ use stateright::actor::Id;
 use super::command_queue::CommandQueue;
 use super::{Leader, Stance, State};
 use crate::paxos::acceptor::{self, Acceptor};
-use crate::paxos::executor::Done;
+use crate::paxos::executor::{Done, Executor};
 use crate::paxos::limits::{MAX_COMMAND, PENDING_BYTES};
+use crate::paxos::machine::Answer;
 use crate::paxos::message::{Ballot, CommandRef, Instance, LeaderId, Message, Refusal};
 use crate::paxos::node::{Step, Timer};
 use crate::paxos::quorum::{AcceptorId, AcceptorSet};
@@ -81,6 +82,26 @@ impl Reads {
     }
 }
 
+/// Answers a read from the state before this instance. `reply` is a buffer.
+#[inline]
+pub(super) fn answer(
+    query: CommandRef<'_>,
+    instance: Instance,
+    executor: &Executor,
+    reply: &mut Vec<u8>,
+) -> Message {
+    let (id, position) = (query.id, executor.count());
+    let answer = match query.is_local_read() && query.payload.is_empty() {
+        true => Some(Answer::Reply([].into())),
+        false => executor.machine().query(query.payload, reply),
+    };
+    match answer {
+        Some(answer) => Message::Reply { id, done: Done { instance, position, answer } },
+        // Members of earlier releases say the same to every read.
+        None => Message::Refused { id, reason: Refusal::Expired },
+    }
+}
+
 impl Leader {
     pub(crate) fn on_read(
         &self,
@@ -91,6 +112,12 @@ impl Leader {
     ) {
         let (id, bytes) = (query.id, query.payload.len());
         let reads = match &mut state.stance {
+            // Two followers that take each other for the primary must not pass a read back and forth.
+            &mut Stance::Follower(Some(primary))
+                if query.is_local_read() && self.others().all(|other| *other != src) =>
+            {
+                return self.on_local_read(state, src, query, primary, step);
+            }
             Stance::Follower(known) => {
                 return step.send(src, Message::Redirect { id, primary: *known });
             }
@@ -135,8 +162,7 @@ impl Leader {
                 step,
             );
         }
-        let (instance, position, mut reply) =
-            (learner.first_unchosen(), executor.count(), Vec::new());
+        let (instance, mut reply) = (learner.first_unchosen(), Vec::new());
         let is_ready = |poll: &&mut Poll| {
             poll.index <= instance && (rules.is_confirmed)(&self.setup.members, poll.confirmed)
         };
@@ -148,15 +174,10 @@ impl Leader {
             poll.reads -= 1;
             reads.polls.pop_front_if(|poll| poll.reads == 0);
             let oldest = reads.clients.pop_front().zip(reads.queries.pop_front());
-            let Some((client, CommandRef { id, payload, .. })) = oldest else { break };
-            reads.bytes -= payload.len();
-            let answer = match executor.machine().query(payload, &mut reply) {
-                Some(answer) => Message::Reply { id, done: Done { instance, position, answer } },
-                // Members of earlier releases say the same to every read.
-                None => Message::Refused { id, reason: Refusal::Expired },
-            };
-            weight += QUERY_WEIGHT * payload.len() + reply.len();
-            step.send(client, answer);
+            let Some((client, query)) = oldest else { break };
+            reads.bytes -= query.payload.len();
+            step.send(client, answer(query, instance, executor, &mut reply));
+            weight += QUERY_WEIGHT * query.payload.len() + reply.len();
         }
     }
 

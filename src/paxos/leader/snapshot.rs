@@ -39,7 +39,7 @@ use crate::paxos::limits::{KEPT_BYTES, LOG_SLACK};
 use crate::paxos::machine::AnyStateMachine;
 use crate::paxos::message::{Decree, DecreeRef, Instance, LeaderId, Message};
 use crate::paxos::node::{Step, Timer};
-use crate::paxos::rules::PAXOS;
+use crate::paxos::rules::{PAXOS, Rules};
 use crate::paxos::setup::{Setup, Switch};
 use crate::paxos::storage::{Record, Storage};
 
@@ -79,6 +79,13 @@ impl fmt::Debug for Snapshot {
 }
 
 impl Snapshot {
+    /// The same snapshot with a state machine on disk, which may be ahead of it; `None` if that one is behind.
+    pub fn with_machine(&self, own: &AnyStateMachine, rules: &Rules) -> Option<Snapshot> {
+        let machine = || Arc::new(own.clone().with_active(self.machine.active()));
+        (rules.outlasts)(own.has_applied()?, self.machine.has_applied()?)
+            .then(|| Snapshot { machine: machine(), ..self.clone() })
+    }
+
     /// The state after the snapshot and the later decrees in this log. Instances without a decree count as no-ops.
     pub fn followed_by(&self, log: &Learner, retention: Retention) -> Snapshot {
         let mut executor = Executor::after(self);
@@ -200,17 +207,25 @@ impl State {
         self.snapshots.saving.is_some() && self.learner.bytes() > most
     }
 
-    /// Continues after the last snapshot in storage, if there is one.
-    pub(crate) fn recall(&mut self, storage: Option<&Storage>) {
-        let records = storage.map_or(&[][..], |storage| &storage.0);
-        let snapshots = records.iter().filter_map(|record| match record {
-            Record::Snapshot(snapshot) => Some(snapshot),
-            _ => None,
-        });
-        if let Some(last) = snapshots.max_by_key(|snapshot| snapshot.until) {
+    /// Continues after the last snapshot in storage, if there is one, and with the state machine on disk.
+    pub(crate) fn recall(&mut self, storage: Option<&Storage>, rules: &Rules) {
+        let (mut last, mut on_disk): (Option<&Arc<Snapshot>>, _) = (None, None);
+        for record in storage.iter().flat_map(|storage| &storage.0) {
+            match record {
+                Record::Snapshot(it) if last.is_none_or(|last| last.until <= it.until) => {
+                    last = Some(it)
+                }
+                Record::Machine(machine) => on_disk = Some(machine),
+                _ => {}
+            }
+        }
+        if let Some(last) = last {
+            let resumed = on_disk.and_then(|machine| last.with_machine(machine, rules));
             self.learner = Learner::after(last.until);
-            self.executor = Executor::after(last);
+            self.executor = Executor::after(resumed.as_ref().unwrap_or(last));
             self.snapshots = KnownSnapshots::found(last);
+        } else if let Some(machine) = on_disk {
+            self.executor = Executor::new(AnyStateMachine::clone(machine));
         }
     }
 
@@ -226,7 +241,7 @@ impl State {
             until: learner.first_unchosen(),
             applied: executor.count(),
             sessions: executor.sessions().clone(),
-            machine: Arc::new(executor.machine().clone()),
+            machine: Arc::new(executor.machine().frozen()),
             epoch: executor.epoch().clone(),
         }
     }
@@ -238,6 +253,11 @@ impl State {
         self.snapshots.before = last.max(self.snapshots.kept_until());
         step.save(Record::Snapshot(Arc::clone(&saved)));
         self.snapshots.kept = Some(saved);
+        // A follower that catches up in an earlier epoch hears of no trim point. It drops what a restart would drop.
+        if matches!(self.stance, Stance::Follower(_)) && self.learner.bytes() > LOG_SLACK / 2 {
+            self.learner.trim(self.snapshots.before, usize::MAX);
+            self.executor.forget(self.learner.trimmed());
+        }
         self.cover_close(step);
     }
 
@@ -273,7 +293,9 @@ impl Leader {
     /// Tells all members the trim point, with each heartbeat of the primary.
     pub(crate) fn announce_trimmed(&self, state: &mut State, step: &mut Step) {
         let own = (step.rules.kept)(&state.snapshots);
-        let others: Vec<Instance> = state.snapshots.others.values().copied().collect();
+        let others = state.snapshots.others.iter();
+        let others = others.filter(|(it, _)| (step.rules.keeps_a_copy)(&self.setup.members, **it));
+        let others: Vec<Instance> = others.map(|(_, until)| *until).collect();
         let until = (step.rules.trim_point)(&self.setup.members, own, &others);
         let until = until.max(state.snapshots.trimmed);
         if until > Instance(0) {
@@ -321,6 +343,7 @@ impl Leader {
         state.snapshots.bytes = 0;
         state.snapshots.save(snapshot, step);
         if state.is_closed() {
+            state.serve_local_reads(step);
             return (step.rules.void)(&mut state.learner, until);
         }
         self.advance(state, until, step);

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::Unknown;
 use super::*;
 use crate::paxos::executor::Executor;
-use crate::paxos::limits::Limits;
+use crate::paxos::limits::{Limits, MAX_JOINED};
 use crate::paxos::message::StoreFull;
 use crate::paxos::{Answer, Done};
 
@@ -389,7 +389,7 @@ fn what_is_given_up_is_rejected_only_if_it_was_never_sent() {
     let mut session = self::session(1);
     session.propose([1][..].into(), &mut Asking::default());
     assert_eq!(given_up(&mut session, 0), Some(Outcome::Rejected(Rejected::Unreachable)));
-    let (mut asking, large) = (Asking::default(), vec![0; MAX_COMMAND + 1]);
+    let (mut asking, large) = (Asking::default(), vec![0; MAX_JOINED + 1]);
     session.propose(large.into(), &mut asking);
     assert!(asking.sends.is_empty() && asking.retry.is_none());
     assert_eq!(outcome(asking), Some(Outcome::Rejected(Rejected::TooLarge)));
@@ -403,7 +403,7 @@ fn what_is_not_sent_under_its_own_name_leaves_no_gap_in_the_sequences() {
     for sequence in 0..9 {
         let resumed = RequestId { client: earlier, sequence };
         session.resume(resumed, [1][..].into(), &mut Asking::default());
-        session.propose(vec![0; MAX_COMMAND + 1].into(), &mut Asking::default());
+        session.propose(vec![0; MAX_JOINED + 1].into(), &mut Asking::default());
     }
     let mut asking = Asking::default();
     session.propose([2][..].into(), &mut asking);

@@ -75,6 +75,11 @@ impl SnapshotFile {
         log.learn(until, &[decree].into_iter().collect());
         chain.follow(&log, first);
         let (machine, (sessions, epoch)) = (Arc::new(self.machine(machine)?), Default::default());
+        if machine.is_ahead_of(first) {
+            let words =
+                "a state machine on disk needs the value of `begins(now)`, and not its digest";
+            return Err(SnapshotError::Foreign(words.to_owned()));
+        }
         let before = Snapshot { until, applied, sessions, machine, epoch };
         Ok(Stored { snapshot: Arc::new(before.followed_by(&log, retention)), chain: chain.end() })
     }

@@ -19,7 +19,7 @@ use std::ops::Range;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::snapshot_dir::{SnapshotDir, SnapshotError, VERSION, read};
+use super::snapshot_dir::{SnapshotDir, SnapshotError, read};
 use crate::codec;
 use crate::env::folder::Folder;
 use crate::membership::identity::ClusterDigest;
@@ -29,6 +29,8 @@ use crate::storage::journal::segment::crc;
 
 const PREFIX: &str = "increment-";
 const MAGIC: &[u8; 4] = b"syni";
+/// Increments came with version 4 of snapshots.
+const VERSION: u32 = 4;
 /// The number of bytes before the first chunk.
 const HEAD: u64 = 8;
 /// A chunk ends once its decrees have this many bytes, at the latest.

@@ -2,7 +2,7 @@
 //!
 //! The module works in the background: it writes a leader's snapshots, and fetches snapshots from other leaders. The
 //! module `snapshot_dir` defines the format of the snapshot files, and the folder that contains them. Most snapshots
-//! of a large state are only an [increment].
+//! of a large state are only an [increment]. A state machine on disk also gets a [checkpoint] with each.
 //!
 //! **Architecture invariant: a snapshot file is either complete or does not exist.** The file is written under a
 //! temporary name, synced to disk, and then renamed. Each snapshot file ends with a digest of all its bytes, and a
@@ -19,6 +19,7 @@
 //! The actor does not know of backups, so a backup does not change how much of the log the members keep.
 
 mod beginning;
+mod checkpoint;
 mod history;
 mod increment;
 mod snapshot_dir;
@@ -40,6 +41,7 @@ use self::snapshot_dir::{Form, Progress};
 pub use self::snapshot_dir::{
     PREFIX, SnapshotDir, SnapshotError, SnapshotFile, Stored, is_snapshot, is_temporary,
 };
+use super::disk_machine::OnDisk;
 use super::history_hash::Chain;
 use crate::env::folder::Medium;
 use crate::paxos::spans::Spans;
@@ -77,21 +79,43 @@ pub struct Snapshotter {
 struct Compaction {
     /// The last durable snapshot, unless it was fetched. It shares its memory with the actor's.
     last: Option<Stored>,
+    /// Its end, which stays known when it is [released](Compaction::release).
+    until: Instance,
+    /// True if a file is damaged, and the next durable snapshot must be written in full.
+    is_wanted: bool,
     writing: Option<Background<()>>,
     /// The time of the next attempt after an error.
     rests_until: Option<Instant>,
 }
 
 impl Compaction {
+    fn follow(&mut self, last: Option<Stored>) {
+        self.until = last.as_ref().map(|it| it.snapshot.until).unwrap_or_default();
+        self.last = last;
+    }
+
     /// Starts to write the last durable snapshot in full, unless an attempt is running or has just failed.
     fn begin(&mut self, dir: &SnapshotDir) {
         if self.writing.is_none()
             && self.rests_until <= Some(dir.environment().now())
             && let Some(last) = self.last.clone()
         {
-            self.writing =
-                Background::begin(dir, move |dir, progress| dir.compact(&last, progress)).ok();
+            let compact = move |dir: &SnapshotDir, progress: &Progress| {
+                let written = dir.compact(&last, progress);
+                OnDisk::of(&last.snapshot.machine).into_iter().for_each(OnDisk::release);
+                written
+            };
+            self.writing = Background::begin(dir, compact).ok();
+            self.last.take_if(|last| {
+                self.writing.is_some() && last.snapshot.machine.has_applied().is_some()
+            });
         }
+    }
+
+    /// The view of a state machine on disk must not wait for a later compaction.
+    fn release(&mut self) {
+        let last = self.last.take_if(|last| last.snapshot.machine.has_applied().is_some());
+        last.iter().filter_map(|it| OnDisk::of(&it.snapshot.machine)).for_each(OnDisk::release);
     }
 
     fn go_on(&mut self, now: Instant) -> io::Result<()> {
@@ -178,7 +202,8 @@ impl Snapshotter {
 
     /// Tells the snapshotter which snapshot the leader has found at its start.
     pub fn after(mut self, last: Option<Stored>) -> Self {
-        self.compaction.last = last;
+        self.compaction.follow(last);
+        self.compaction.release();
         self
     }
 
@@ -228,11 +253,12 @@ impl Snapshotter {
             if self.has(until) {
                 let is_full_due =
                     written.inspect_err(|_| self.rests_until = Some(now + RETRY_AFTER))?;
-                self.compaction.last = self.next.take().map(|(stored, _)| stored);
+                self.compaction.follow(self.next.take().map(|(stored, _)| stored));
                 self.history = None;
-                if is_full_due {
+                if std::mem::take(&mut self.compaction.is_wanted) || is_full_due {
                     self.compaction.begin(dir);
                 }
+                self.compaction.release();
                 return Ok(true);
             }
         }
@@ -251,7 +277,9 @@ impl Snapshotter {
                     None if next.snapshot.epoch.number > 0 => dir.remove_history(),
                     None => {}
                 }
-                Ok(dir.put_after(&next, &since, progress)? && !is_compacting)
+                let is_full_due = dir.put_after(&next, &since, progress)?;
+                dir.put_checkpoint(&next);
+                Ok(is_full_due && !is_compacting)
             })?;
             self.writing = Some((until, writing));
         }
@@ -328,6 +356,7 @@ impl Snapshotter {
     /// Reads some trimmed decrees from this instance on; `None` if no increment or history has this instance.
     ///
     /// If no full snapshot covers the instance either, a file is damaged or lost, and the snapshotter writes a new one.
+    /// For a state machine on disk, that has to wait for the next snapshot.
     pub fn decrees(&mut self, from: Instance) -> Result<Option<Block>, SnapshotError> {
         let Some(dir) = &self.dir else { return Ok(None) };
         let decrees = match dir.decrees(from) {
@@ -336,9 +365,11 @@ impl Snapshotter {
             }
             decrees => decrees,
         };
-        let until = self.compaction.last.as_ref().map_or(from, |last| last.snapshot.until);
+        let until = self.compaction.until;
         if !matches!(decrees, Ok(Some(_))) && from < until && dir.last_full(until) <= Some(from) {
             self.compaction.begin(dir);
+            self.compaction.is_wanted =
+                self.compaction.last.is_none() && self.compaction.writing.is_none();
         }
         decrees
     }
@@ -385,8 +416,8 @@ impl Snapshotter {
             {
                 fetch.add(at, &bytes, now)?;
             }
-            (Transfer::Offer { until, .. }, Some(Incoming::Fetch(fetch)))
-                if until == fetch.until() =>
+            (Transfer::Offer { until, bytes }, Some(Incoming::Fetch(fetch)))
+                if (until, bytes) == (fetch.until(), fetch.bytes()) =>
             {
                 fetch.offered_by(from);
             }
@@ -463,7 +494,7 @@ impl Snapshotter {
         };
         self.incoming = None;
         let stored = read?;
-        self.compaction.last = None;
+        self.compaction.follow(None);
         Ok(Some((from, stored)))
     }
 }
@@ -482,7 +513,8 @@ const LONGEST_WAIT: Duration = Duration::from_secs(3);
 ///
 /// The leader that has the file keeps no state about a transfer, because the receiver asks for each piece. If two
 /// leaders have a snapshot file for the same instance, these files are equal, and each ends with a digest. The pieces
-/// of a snapshot can come from any leader, and an interrupted transfer can continue where it stopped.
+/// of a snapshot can come from any leader, and an interrupted transfer can continue where it stopped. The files of a
+/// state machine on disk may differ. The digest then refuses a mixture, and the transfer begins again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Transfer {
     /// A client asks for a snapshot that covers at least the history before this instance. If the leader has no

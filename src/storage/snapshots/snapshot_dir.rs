@@ -4,7 +4,8 @@
 //! file    = "syns", version (u32), size of the state in bytes (u64), state, machine, digest
 //! state   = identity of the cluster as text, first instance after the snapshot, number of commands applied,
 //!           hash chain of the history, sessions, from version 2 on the active version of the state machine, and in
-//!           version 3 the time of the log, which version 4 follows by the epoch; all encoded by the codec
+//!           version 3 the time of the log, which version 4 follows by the epoch, and version 5 by the pieces of
+//!           large commands; all encoded by the codec
 //! machine = the pieces of the state machine's snapshot; each piece has its size in bytes (u64), and its bytes
 //! digest  = BLAKE3 hash of all bytes before the digest
 //! ```
@@ -23,7 +24,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{LONGEST_WAIT, history, increment};
+use super::{LONGEST_WAIT, checkpoint, history, increment};
 use crate::codec::{self, DecodeError};
 use crate::env::Environment;
 use crate::env::folder::{Directory, Folder, Medium, UNFINISHED};
@@ -35,6 +36,7 @@ use crate::paxos::spans::Spans;
 use crate::paxos::{
     AnyStateMachine, Block, Epoch, Instance, Outdated, RestoreError, Retention, Snapshot,
 };
+use crate::storage::disk_machine::OnDisk;
 use crate::storage::history_hash::Chain;
 
 /// The prefix in the file names of snapshots.
@@ -70,10 +72,12 @@ pub(super) enum Form {
     Fetched,
     /// A snapshot that exists only because clients fetch it as a backup.
     Backup,
+    /// A [checkpoint] that is being written.
+    Checkpoint,
 }
 
 impl Form {
-    const TEMPORARY: [Form; 3] = [Form::Written, Form::Fetched, Form::Backup];
+    const TEMPORARY: [Form; 4] = [Form::Written, Form::Fetched, Form::Backup, Form::Checkpoint];
 
     fn suffix(self) -> &'static str {
         match self {
@@ -81,6 +85,7 @@ impl Form {
             Form::Written => UNFINISHED,
             Form::Fetched => ".fetched.unfinished",
             Form::Backup => ".backup.unfinished",
+            Form::Checkpoint => ".checkpoint.unfinished",
         }
     }
 
@@ -101,9 +106,10 @@ fn end(name: &str) -> Option<Instance> {
     (self::name(until) == name).then_some(until)
 }
 
-/// True for full snapshots, increments and histories.
+/// True for full snapshots, increments, histories and checkpoints.
 pub fn is_snapshot(name: &str) -> bool {
-    end(name).is_some() || increment::instances(name).or(history::instances(name)).is_some()
+    end(name).or(checkpoint::end(name)).is_some()
+        || increment::instances(name).or(history::instances(name)).is_some()
 }
 
 /// True for the files that a starting member deletes.
@@ -161,7 +167,7 @@ impl SnapshotDir {
         cluster: &Arc<ClusterIdentity>,
         machine: &AnyStateMachine,
     ) -> Self {
-        let (environment, machine) = (environment.clone(), Arc::new(machine.clone()));
+        let (environment, machine) = (environment.clone(), Arc::new(OnDisk::prototype(machine)));
         let (path, cluster) = (path.to_owned(), Arc::clone(cluster));
         SnapshotDir {
             environment,
@@ -217,14 +223,26 @@ impl SnapshotDir {
         let folder = self.folder();
         let ends = Self::ends(&*folder).map_err(|error| (PREFIX.to_owned(), error.into()))?;
         let Some(name) = ends.first().copied().map(name) else { return Ok(None) };
-        let mut last = self.read(&name).map_err(|error| (name, error))?;
-        let later = Self::increments_from(&*folder, last.snapshot.until);
+        self.with_increments(self.read(&name).map_err(|error| (name, error))?).map(Some)
+    }
+
+    pub(super) fn with_increments(
+        &self,
+        mut last: Stored,
+    ) -> Result<Stored, (String, SnapshotError)> {
+        let later = Self::increments_from(&*self.folder(), last.snapshot.until);
         for instances in later.map_err(|error| (PREFIX.to_owned(), error.into()))? {
             last = self
                 .follow(last, &instances)
                 .map_err(|error| (increment::name(&instances), error))?;
         }
-        Ok(Some(last))
+        Ok(last)
+    }
+
+    /// The end of the increments that continue the history from this instance on.
+    pub(super) fn reach(&self, from: Instance) -> Instance {
+        let later = Self::increments_from(&*self.folder(), from).unwrap_or_default();
+        later.last().map_or(from, |last| last.end)
     }
 
     /// Applies the increment with these instances to a snapshot.
@@ -349,6 +367,7 @@ impl SnapshotDir {
             }
             self.folder().open(&name)?.sync()?;
             self.finish(Form::Fetched, until)?;
+            self.put_checkpoint(&stored);
             Ok(stored)
         });
         taken.inspect_err(|_| self.remove(Form::Fetched, until))
@@ -444,7 +463,7 @@ impl SnapshotDir {
 }
 
 const MAGIC: &[u8; 4] = b"syns";
-pub(crate) const VERSION: u32 = 4;
+const VERSION: u32 = 5;
 /// The number of bytes in a snapshot file before the state.
 const HEAD: usize = 16;
 const DIGEST: usize = 32;
@@ -463,12 +482,14 @@ impl Stored {
     /// Saves the snapshot of this cluster's state to a file outside the leaders' folders. The file is durable when the
     /// call returns.
     pub fn save_as(&self, path: &Path, cluster: &ClusterIdentity) -> io::Result<()> {
-        let ((mut folder, name), mut bytes) = (Directory::of(path)?, Vec::new());
-        write(cluster, self, &mut |part| {
-            bytes.extend_from_slice(part);
-            Ok(())
-        })?;
-        folder.replace(&name, &bytes)
+        let (mut folder, name) = Directory::of(path)?;
+        let unfinished = format!("{name}{UNFINISHED}");
+        let (mut file, mut at) = (folder.make(&unfinished)?, 0);
+        let written =
+            write(cluster, self, &mut |part| file.write_at(at, part).map(|()| at += part.len()));
+        let renamed =
+            written.and_then(|()| file.sync()).and_then(|()| folder.rename(&unfinished, &name));
+        renamed.inspect_err(|_| _ = folder.remove(&unfinished)).and_then(|()| folder.sync())
     }
 }
 
@@ -520,11 +541,12 @@ fn write(
     let Snapshot { until, applied, ref sessions, ref machine, ref epoch } = **snapshot;
     let (chain, sessions) = (Cow::Borrowed(chain), Cow::Borrowed(sessions));
     let state = State { cluster: cluster.to_string().into(), until, applied, chain, sessions };
-    let time = &snapshot.sessions.time;
+    let Sessions { time, pieces, .. } = &snapshot.sessions;
     let (version, state) = match machine.active() {
-        active if epoch.number > 0 => {
-            (VERSION, codec::to_vec(&(state, active, time, epoch), usize::MAX))
+        active if !pieces.is_empty() => {
+            (VERSION, codec::to_vec(&(state, active, time, epoch, pieces), usize::MAX))
         }
+        active if epoch.number > 0 => (4, codec::to_vec(&(state, active, time, epoch), usize::MAX)),
         active if time.last_tick().is_some() => {
             (3, codec::to_vec(&(state, active, time), usize::MAX))
         }
@@ -541,9 +563,10 @@ fn write(
     add(&version.to_le_bytes())?;
     add(&(state.len() as u64).to_le_bytes())?;
     add(&state)?;
-    for piece in machine.pieces() {
-        add(&(piece.len() as u64).to_le_bytes())?;
-        add(&piece)?;
+    let mut add = |piece: &[u8]| add(&(piece.len() as u64).to_le_bytes()).and_then(|()| add(piece));
+    match OnDisk::of(machine) {
+        Some(machine) => machine.save(&mut add)?,
+        None => machine.pieces().try_for_each(|piece| add(&piece))?,
     }
     write(hasher.finalize().as_bytes())
 }
@@ -604,6 +627,9 @@ impl SnapshotFile {
             state.sessions.to_mut().time = codec::take(rest)?;
         }
         let epoch = if version >= 4 { codec::take(rest)? } else { Epoch::default() };
+        if version >= 5 {
+            state.sessions.to_mut().pieces = codec::take(rest)?;
+        }
         codec::decode::<()>(rest, 0)?;
         state.sessions.invariants().map_err(SnapshotError::Unsound)?;
         let cluster = state.cluster.parse()?;
@@ -664,16 +690,20 @@ impl SnapshotFile {
     /// Restores the state machine, which must have the same type as `machine`.
     pub fn machine(&self, machine: &AnyStateMachine) -> Result<AnyStateMachine, SnapshotError> {
         machine.knows(self.active)?;
-        let mut pieces = Pieces { file: self, at: self.machine.0, failed: None };
-        let assembled = machine.assembled(&mut pieces);
-        match pieces.failed {
-            Some(error) => Err(error),
-            None => Ok(assembled?.with_active(self.active)),
-        }
+        let (mut pieces, mut failed) = (Pieces { file: self, at: self.machine.0 }, None);
+        let assembled = match OnDisk::of(machine) {
+            Some(machine) => {
+                machine.restored(&mut pieces.map(|it| it.map_err(|error| error.to_string())))
+            }
+            None => machine.assembled(
+                &mut pieces.by_ref().map_while(|it| it.map_err(|error| failed = Some(error)).ok()),
+            ),
+        };
+        failed.map_or_else(|| Ok(assembled?.with_active(self.active)), Err)
     }
 
     /// Reads the whole snapshot, which must belong to this cluster and to a state machine of `machine`'s type.
-    fn stored(
+    pub(super) fn stored(
         self,
         cluster: &ClusterIdentity,
         machine: &AnyStateMachine,
@@ -706,7 +736,6 @@ pub(super) fn read(
 struct Pieces<'a> {
     file: &'a SnapshotFile,
     at: u64,
-    failed: Option<SnapshotError>,
 }
 
 impl Pieces<'_> {
@@ -725,13 +754,10 @@ impl Pieces<'_> {
 }
 
 impl Iterator for Pieces<'_> {
-    type Item = Vec<u8>;
+    type Item = Result<Vec<u8>, SnapshotError>;
 
-    fn next(&mut self) -> Option<Vec<u8>> {
-        if self.failed.is_some() || self.at >= self.file.machine.1 {
-            return None;
-        }
-        let piece = self.piece();
-        piece.map_err(|error| self.failed = Some(error)).ok()
+    fn next(&mut self) -> Option<Self::Item> {
+        let end = self.file.machine.1;
+        (self.at < end).then(|| self.piece().inspect_err(|_| self.at = end))
     }
 }

@@ -177,7 +177,7 @@ impl Actor for Hosted {
                 host.actor = actor.into_owned();
             });
         }
-        for (to, message, reference) in state.to_mut().references.due(true) {
+        for (to, message, reference) in state.to_mut().references.due(|_| true) {
             let packet = match reference {
                 Some(reference) => Packet::Reference(reference, message),
                 None => Packet::Whole(message),

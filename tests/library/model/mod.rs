@@ -137,6 +137,7 @@ fn systems_differ_from_a_member_only_in_bounds_and_in_the_reductions_that_they_n
             limits: _,
             reads: _,
             polls: _,
+            successors: _,
             disk: _,
             store,
             trims,

@@ -136,6 +136,13 @@ mutants! {
     deaf_follower_campaigns: "deaf-follower-campaigns" in 3;
     lost_vote_stays: "lost-vote-stays" in 5;
     log_ends_before_vote: "log-ends-before-vote" in 5;
+    follower_reads_early: "follower-reads-early" in 12;
+    learner_campaigns: "learner-campaigns" in 11;
+    learner_keeps_the_log: "learner-keeps-the-log" in 16;
+    resigns_early: "resigns-early" in 8;
+    half_a_command: "half-a-command" in 7;
+    disk_ahead_applies_again: "disk-ahead-applies-again" in 8;
+    disk_behind_goes_on: "disk-behind-goes-on" in 14;
 }
 
 /// No single state shows these faults. Only a whole run can show that something never happens.
@@ -244,6 +251,7 @@ const RETRYING: ClientBounds = ClientBounds {
     timers: &[Timer::Retry],
     is_original: true,
     resumes: &[],
+    reads_locally: false,
 };
 
 /// A copy of the system `RETRY` in which leaders keep no replies.
@@ -274,6 +282,8 @@ const RETRY_LEADER: LeaderBounds = LeaderBounds {
     ticks: &[],
     timers: &[],
     joins: false,
+    pieces: false,
+    successors: &[],
 };
 
 /// Phase 1 can force a new primary to propose a command, and a faulty primary may then propose this command a second

@@ -125,6 +125,18 @@ fn the_log_does_not_outgrow_the_memory_while_a_snapshot_is_written() {
     assert!((2..=limits::KEPT_BYTES / limits::MAX_COMMAND as u64 + 1).contains(&kept), "{kept}");
 }
 
+#[test]
+fn a_follower_that_hears_of_no_trim_point_does_not_keep_all_that_it_learns() {
+    let mut bench = Bench::leader(0, Start::Follow, three(Limits::default()));
+    let payload: Arc<[u8]> = vec![7; limits::MAX_COMMAND].into();
+    for at in 0..2 * limits::LOG_SLACK / limits::MAX_COMMAND as u64 {
+        let decree = Decree::Command(Command { payload: Arc::clone(&payload), ..command(at) });
+        bench.hear(leader(1), chosen(at, &[decree], at + 1));
+        bench.fire(Timer::Snapshot);
+        assert!(bench.as_leader().learner().bytes() < limits::LOG_SLACK, "{at}");
+    }
+}
+
 /// A primary with a full state machine refuses commands that may make the state larger, but answers
 /// repeated requests. The limit of another leader makes no difference to the result of a command.
 #[test]

@@ -1,0 +1,153 @@
+//! Systems with a member's settings, for what applications need.
+
+use super::members::{
+    ANSWERED, CHOSEN, CLOSE, LISTENER, ONE, OWN_READS, READER, TRIMS, crash_of, founded, with,
+};
+use super::reads::FRESH;
+use super::{
+    ALONE, CLIENT, NONE_BIND, NONE_FINAL, NONE_OVER, NONE_REJECTED, NONE_TRUE, NONE_UNKNOWN,
+    SYSTEM, campaigner, follower, founder,
+};
+use crate::model::paxos::application::{Kept, LARGE};
+use crate::model::paxos::system::{
+    Bounds, ClientBounds, Close, Crashes, LeaderBounds, LeftOut, System,
+};
+use crate::paxos::LeaderId;
+use crate::paxos::Timer::{Election, Handover, Heartbeat, Snapshot};
+
+const WHOLE: &str = "half a command is never applied";
+
+/// The only founder adds two leaders, of which the last one only follows.
+const WITH_LEARNER: &[Close] = &[Close { leaders: &[1, 2, 3], learners: &[3], ..CLOSE }];
+
+const NO_COMMANDS: &[LeftOut] = no_clients_and![
+    LeftOut { property: "nothing is applied twice", why: "there is only a Close" },
+    LeftOut { property: "every chosen command is applied", why: "there is only a Close" },
+    NONE_BIND,
+    NONE_FINAL,
+    NONE_TRUE,
+    NONE_OVER,
+];
+
+const ONE_LEADER: &[LeftOut] =
+    &[NONE_REJECTED, NONE_UNKNOWN, ALONE, NONE_FINAL, NONE_TRUE, NONE_OVER];
+
+pub(super) static APPLICATIONS: [System; 7] = [
+    System {
+        name: "member-local-read",
+        about: "a client reads from the state of a follower",
+        bounds: Bounds {
+            leaders: &[founder(&[1], 1), follower(&[1], &[])],
+            clients: &[ClientBounds { first: LeaderId(1), reads_locally: true, ..READER }],
+            ..ONE
+        },
+        also: &[FRESH, "a read sees a command"],
+        left_out: no_clients_and![NONE_BIND, NONE_FINAL, NONE_TRUE, NONE_OVER],
+        states: 1_600,
+        ..SYSTEM
+    },
+    System {
+        name: "member-local-restart",
+        about: "a client writes, and reads from the state of a leader that may have restarted as a follower",
+        bounds: Bounds {
+            leaders: &[founder(&[1], 0), follower(&[1], &[Election])],
+            clients: &[ClientBounds { commands: 1, reads_locally: true, ..READER }],
+            crashes: crash_of(&["L1"]),
+            ..ONE
+        },
+        also: &[ANSWERED, OWN_READS],
+        left_out: &[NONE_REJECTED, NONE_UNKNOWN],
+        states: 31_648_359,
+        ..SYSTEM
+    },
+    System {
+        name: "member-learner",
+        about: "a learner joins, misses heartbeats, and is the first to have a snapshot",
+        bounds: Bounds {
+            leaders: &[
+                with(&[Heartbeat, Snapshot], founder(&[1], 0)),
+                with(&[Snapshot], LISTENER),
+                follower(&[1], &[Election, Snapshot]),
+            ],
+            rounds: 2,
+            snapshot: 1,
+            epochs: founded(1, 1, WITH_LEARNER),
+            ..ONE
+        },
+        also: &[TRIMS, "a learner never campaigns"],
+        left_out: NO_COMMANDS,
+        states: 144_728,
+        ..SYSTEM
+    },
+    System {
+        name: "member-successor",
+        about: "a primary is told to hand over to a member, or to a learner",
+        bounds: Bounds {
+            leaders: &[
+                LeaderBounds {
+                    successors: &[LeaderId(1), LeaderId(2)],
+                    ..with(&[Handover], founder(&[1], 0))
+                },
+                LeaderBounds { commands: 1, ..follower(&[1], &[]) },
+                follower(&[1], &[]),
+            ],
+            instances: 2,
+            rounds: 2,
+            epochs: founded(1, 1, WITH_LEARNER),
+            ..ONE
+        },
+        also: &["the next epoch can begin", "the next epoch decides", "a learner never campaigns"],
+        left_out: no_clients_and![NONE_FINAL, NONE_TRUE, NONE_OVER],
+        states: 2_983_738,
+        ..SYSTEM
+    },
+    System {
+        name: "member-pieces",
+        about: "a client sends a command in pieces, and the leader restarts from a snapshot between them",
+        bounds: Bounds {
+            leaders: &[with(&[Snapshot], founder(&[1], 0))],
+            instances: 2,
+            rounds: 2,
+            snapshot: 1,
+            tally: Some(Kept::InMemory),
+            clients: &[ClientBounds { payloads: &[&LARGE], ..CLIENT }],
+            crashes: crash_of(&["L1"]),
+            ..ONE
+        },
+        also: &[WHOLE, ANSWERED],
+        left_out: ONE_LEADER,
+        states: 33_039,
+        ..SYSTEM
+    },
+    System {
+        name: "member-lost-piece",
+        about: "the last piece of a command is chosen, and a rival fills the place of the first with a no-op",
+        bounds: Bounds {
+            leaders: &[LeaderBounds { pieces: true, ..campaigner(&[1], 2) }, founder(&[1], 0)],
+            instances: 2,
+            tally: Some(Kept::InMemory),
+            ..ONE
+        },
+        also: &[WHOLE, CHOSEN, "a gap is filled by a no-op"],
+        states: 5_788,
+        ..SYSTEM
+    },
+    System {
+        name: "member-on-disk",
+        about: "a leader crashes twice, and its state machine on disk is ahead of its snapshot, or behind it",
+        bounds: Bounds {
+            leaders: &[with(&[Snapshot], founder(&[1], 0))],
+            instances: 2,
+            rounds: 3,
+            snapshot: 1,
+            tally: Some(Kept::OnDisk),
+            clients: &[ClientBounds { commands: 2, ..CLIENT }],
+            crashes: Crashes { who: &["L1"], total: 2 },
+            ..ONE
+        },
+        also: &["a machine has each command once", "a reply is not kept"],
+        left_out: ONE_LEADER,
+        states: 33_309_706,
+        ..SYSTEM
+    },
+];

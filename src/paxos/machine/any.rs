@@ -1,0 +1,455 @@
+//! Hides the type of a state machine, and keeps what the protocol knows about it: its version, and how far it has come.
+
+use std::any::Any;
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::defaults::{Method, runs_default};
+use super::{Answer, Context, Outdated, Panicked, RestoreError, Skipped, StateMachine};
+use crate::paxos::limits::{MAX_COMMAND, MAX_JOINED};
+use crate::paxos::message::{CommandRef, Instance};
+
+/// A state machine of any type, and its active version. Two machines are equal if their active
+/// versions and their snapshots are equal.
+pub struct AnyStateMachine {
+    object: Box<dyn Object>,
+    active: u32,
+    /// Only for a state machine on disk: the instance after its last command. After a restart, that may be ahead of the
+    /// log.
+    pub(super) applied: Option<Instance>,
+    /// The commands that the state lacks. Like the next field, this is no part of the state.
+    pub(super) skipped: Skipped,
+    /// These commands count as panics, whatever they would do now.
+    planned: BTreeSet<Instance>,
+}
+
+/// A state that does not change any more, for readers on other threads.
+pub type AnyView = Arc<dyn Any + Send + Sync>;
+
+/// A due command counts as at least this many bytes, which bounds the number of short ones.
+pub const LEAST_DUE: usize = 4096;
+
+/// An object-safe version of [`StateMachine`]. A state machine on disk implements it too.
+pub trait Object: Send + Sync {
+    fn apply_at(&mut self, context: Context, command: &[u8], reply: &mut Vec<u8>);
+    fn reads_time(&self) -> bool;
+    fn due(&self, time: Duration, bytes: usize) -> Vec<Vec<u8>>;
+    fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> bool;
+    fn snapshot(&self) -> Vec<u8>;
+    fn restore(&self, snapshot: &[u8]) -> Result<AnyStateMachine, RestoreError>;
+    fn pieces(&self) -> Box<dyn Iterator<Item = Vec<u8>> + '_>;
+    fn assemble(
+        &self,
+        pieces: &mut dyn Iterator<Item = Vec<u8>>,
+    ) -> Result<AnyStateMachine, RestoreError>;
+    fn size(&self) -> u64;
+    fn snapshot_interval(&self) -> u64;
+    fn name(&self) -> Option<&'static str>;
+    fn version(&self) -> u32;
+    fn upgrade(&mut self, version: u32);
+    fn footprint(&self) -> u64;
+    fn may_grow(&self, command: &[u8]) -> bool;
+    fn elected(&self, member: &str) -> Option<Vec<u8>>;
+    fn largest_command(&self) -> usize;
+    /// A state machine on disk is shared, and not copied.
+    fn copy(&self) -> Box<dyn Object>;
+    /// A copy whose snapshot stays as it is now.
+    fn frozen(&self) -> Box<dyn Object>;
+    fn view(&self) -> Result<AnyView, String>;
+    fn as_any(&self) -> &dyn Any;
+}
+
+impl<M: StateMachine> Object for M {
+    fn apply_at(&mut self, context: Context, command: &[u8], reply: &mut Vec<u8>) {
+        StateMachine::apply_at(self, context, command, reply);
+    }
+
+    fn reads_time(&self) -> bool {
+        M::reads_time()
+    }
+
+    fn due(&self, time: Duration, bytes: usize) -> Vec<Vec<u8>> {
+        let (mut all, mut commands, mut taken) = (self.all_due(time), Vec::new(), 0);
+        while taken < bytes
+            && let Some(command) = all.next()
+        {
+            taken += command.len().max(LEAST_DUE);
+            commands.push(command);
+        }
+        commands
+    }
+
+    fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> bool {
+        StateMachine::query(self, command, reply)
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        StateMachine::snapshot(self)
+    }
+
+    fn restore(&self, snapshot: &[u8]) -> Result<AnyStateMachine, RestoreError> {
+        M::restore(snapshot).map(AnyStateMachine::new)
+    }
+
+    fn pieces(&self) -> Box<dyn Iterator<Item = Vec<u8>> + '_> {
+        Box::new(StateMachine::pieces(self))
+    }
+
+    fn assemble(
+        &self,
+        pieces: &mut dyn Iterator<Item = Vec<u8>>,
+    ) -> Result<AnyStateMachine, RestoreError> {
+        M::assemble(pieces).map(AnyStateMachine::new)
+    }
+
+    fn size(&self) -> u64 {
+        StateMachine::size(self)
+    }
+
+    fn snapshot_interval(&self) -> u64 {
+        StateMachine::snapshot_interval(self)
+    }
+
+    fn name(&self) -> Option<&'static str> {
+        M::name()
+    }
+
+    fn version(&self) -> u32 {
+        M::version()
+    }
+
+    fn upgrade(&mut self, version: u32) {
+        StateMachine::upgrade(self, version);
+    }
+
+    fn footprint(&self) -> u64 {
+        StateMachine::footprint(self)
+    }
+
+    fn may_grow(&self, command: &[u8]) -> bool {
+        StateMachine::may_grow(self, command)
+    }
+
+    fn elected(&self, member: &str) -> Option<Vec<u8>> {
+        StateMachine::elected(self, member)
+    }
+
+    fn largest_command(&self) -> usize {
+        StateMachine::largest_command(self)
+    }
+
+    fn copy(&self) -> Box<dyn Object> {
+        Box::new(self.clone())
+    }
+
+    fn frozen(&self) -> Box<dyn Object> {
+        self.copy()
+    }
+
+    fn view(&self) -> Result<AnyView, String> {
+        Ok(Arc::new(self.clone()))
+    }
+
+    fn as_any(&self) -> &dyn Any {
+        self
+    }
+}
+
+impl AnyStateMachine {
+    /// Wraps a state machine.
+    pub fn new(machine: impl StateMachine) -> Self {
+        AnyStateMachine::of(Box::new(machine), None)
+    }
+
+    /// `applied` is the instance after the last command of a state machine on disk.
+    pub(crate) fn of(object: Box<dyn Object>, applied: Option<Instance>) -> Self {
+        let (skipped, planned) = Default::default();
+        AnyStateMachine { object, active: 0, applied, skipped, planned }
+    }
+
+    fn with(&self, object: Box<dyn Object>) -> Self {
+        let AnyStateMachine { active, applied, ref skipped, ref planned, .. } = *self;
+        AnyStateMachine {
+            object,
+            active,
+            applied,
+            skipped: skipped.clone(),
+            planned: planned.clone(),
+        }
+    }
+
+    /// Takes the state of another machine, and goes on knowing what was skipped.
+    pub(super) fn take_state(&mut self, of: AnyStateMachine) {
+        (self.object, self.active) = (of.object, of.active);
+    }
+
+    /// A copy for a snapshot. Unlike a clone, it stays as it is even if the state machine is on disk.
+    pub(crate) fn frozen(&self) -> Self {
+        self.with(self.object.frozen())
+    }
+
+    pub(crate) fn view(&self) -> Result<AnyView, String> {
+        self.object.view()
+    }
+
+    pub(crate) fn as_any(&self) -> &dyn Any {
+        self.object.as_any()
+    }
+
+    /// The instance after the last command of a state machine on disk; `None` for one in memory.
+    #[inline]
+    pub(crate) fn has_applied(&self) -> Option<Instance> {
+        self.applied
+    }
+
+    /// Whether a state machine on disk has commands from beyond this end of the log.
+    pub(crate) fn is_ahead_of(&self, end: Instance) -> bool {
+        self.applied > Some(end)
+    }
+
+    pub(crate) fn elected(&self, member: &str) -> Option<Vec<u8>> {
+        let command = catch_unwind(AssertUnwindSafe(|| self.object.elected(member)));
+        command.ok()?.filter(|command| command.len() <= MAX_COMMAND)
+    }
+
+    pub(crate) fn largest_command(&self) -> usize {
+        let largest = catch_unwind(AssertUnwindSafe(|| self.object.largest_command()));
+        largest.unwrap_or_default().min(MAX_JOINED)
+    }
+
+    /// Executes a command of the log: activates a version, or applies the command. After an error,
+    /// the state is undefined, and the machine must not be used again.
+    pub(crate) fn execute(
+        &mut self,
+        context: Context,
+        command: CommandRef<'_>,
+    ) -> Result<Answer, Panicked> {
+        let mut reply = Vec::new();
+        self.execute_into(context, command, &mut reply).map(|()| Answer::of(&reply, None))
+    }
+
+    #[inline]
+    pub(super) fn execute_into(
+        &mut self,
+        context: Context,
+        command: CommandRef<'_>,
+        reply: &mut Vec<u8>,
+    ) -> Result<(), Panicked> {
+        // An outdated state machine applies nothing, and its leader stops before it sends anything.
+        if self.active > 0 && self.knows(self.active).is_err() {
+            return Ok(());
+        }
+        if !self.planned.is_empty() && self.planned.contains(&context.instance) {
+            return Err(Panicked);
+        }
+        let Some(version) = command.activates() else {
+            self.applied = self.applied.and(Some(context.instance.next()));
+            return self.apply_at(
+                Context { version: self.active, ..context },
+                command.payload,
+                reply,
+            );
+        };
+        if version > self.active {
+            self.active = version;
+            if self.knows(version).is_ok() {
+                let upgrade = AssertUnwindSafe(|| self.object.upgrade(version));
+                catch_unwind(upgrade).map_err(|_| Panicked)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies a command. After an error, the state is undefined, and the machine must not be used
+    /// again.
+    pub fn apply(&mut self, command: &[u8]) -> Result<Answer, Panicked> {
+        self.apply_in(Context::default(), command)
+    }
+
+    pub(crate) fn apply_in(
+        &mut self,
+        context: Context,
+        command: &[u8],
+    ) -> Result<Answer, Panicked> {
+        let mut reply = Vec::new();
+        self.apply_at(context, command, &mut reply).map(|()| Answer::of(&reply, None))
+    }
+
+    #[inline]
+    fn apply_at(
+        &mut self,
+        context: Context,
+        command: &[u8],
+        reply: &mut Vec<u8>,
+    ) -> Result<(), Panicked> {
+        // Unwind safety: the caller drops a machine that has panicked.
+        catch_unwind(AssertUnwindSafe(|| self.object.apply_at(context, command, reply)))
+            .map_err(|_| Panicked)
+    }
+
+    /// Encodes the whole state.
+    pub fn snapshot(&self) -> Vec<u8> {
+        self.object.snapshot()
+    }
+
+    /// The state machine itself, if its type is `M`.
+    pub fn downcast_ref<M: StateMachine>(&self) -> Option<&M> {
+        self.object.as_any().downcast_ref()
+    }
+
+    /// Decodes a snapshot into a machine of the same type and version.
+    pub fn restored(&self, snapshot: &[u8]) -> Result<Self, RestoreError> {
+        self.object.restore(snapshot).map(|restored| restored.with_active(self.active))
+    }
+
+    /// Encodes the whole state in pieces.
+    pub fn pieces(&self) -> impl Iterator<Item = Vec<u8>> {
+        self.object.pieces()
+    }
+
+    /// Decodes the pieces of a snapshot into a machine of the same type.
+    pub fn assembled(
+        &self,
+        pieces: &mut dyn Iterator<Item = Vec<u8>>,
+    ) -> Result<Self, RestoreError> {
+        self.object.assemble(pieces).map(|assembled| assembled.skipping(&self.planned))
+    }
+
+    /// Lets the commands of these instances count as panics, in snapshots that this machine
+    /// assembles too.
+    pub(crate) fn skipping(mut self, instances: &BTreeSet<Instance>) -> Self {
+        self.planned.clone_from(instances);
+        self
+    }
+
+    pub(crate) fn skipped(&self) -> &Skipped {
+        &self.skipped
+    }
+
+    /// The approximate size of a snapshot, in bytes; 0 for a small state machine.
+    pub fn size(&self) -> u64 {
+        self.object.size()
+    }
+
+    /// Answers a read with the help of this buffer; `None` if the command must go through the log.
+    pub(crate) fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> Option<Answer> {
+        reply.clear();
+        match catch_unwind(AssertUnwindSafe(|| self.object.query(command, reply))) {
+            Ok(is_read) => is_read.then(|| Answer::of(reply, None)),
+            Err(_) => Some(Answer::Panicked),
+        }
+    }
+
+    /// The first commands that are due, until they have this many bytes.
+    pub(crate) fn due(&self, millis: u64, bytes: usize) -> Vec<Vec<u8>> {
+        let due = AssertUnwindSafe(|| self.object.due(Duration::from_millis(millis), bytes));
+        catch_unwind(due).unwrap_or_default()
+    }
+
+    pub(crate) fn reads_time(&self) -> bool {
+        self.object.reads_time()
+    }
+
+    pub(crate) fn snapshot_interval(&self) -> u64 {
+        self.object.snapshot_interval()
+    }
+
+    /// The name of the state machine, if it has one of its own.
+    pub fn name(&self) -> Option<&'static str> {
+        self.object.name()
+    }
+
+    /// The newest version that the state machine has.
+    pub fn version(&self) -> u32 {
+        self.object.version()
+    }
+
+    /// The version that the state machine has reached in the log.
+    pub fn active(&self) -> u32 {
+        self.active
+    }
+
+    /// Gives this version to a state machine that is new or restored.
+    pub(crate) fn with_active(mut self, version: u32) -> Self {
+        if version > 0 {
+            self.object.upgrade(version);
+        }
+        AnyStateMachine { active: version, ..self }
+    }
+
+    /// Returns an error if the state machine is older than this version.
+    pub(crate) fn knows(&self, active: u32) -> Result<(), Outdated> {
+        let (name, newest) = (self.name().unwrap_or("the state machine"), self.version());
+        if active <= newest { Ok(()) } else { Err(Outdated { name, active, newest }) }
+    }
+
+    /// The approximate memory that the state takes, in bytes.
+    pub fn footprint(&self) -> u64 {
+        self.object.footprint()
+    }
+
+    /// Whether this command may make the state larger. Returns true if the state machine panics
+    /// during the check.
+    pub fn may_grow(&self, command: &[u8]) -> bool {
+        catch_unwind(AssertUnwindSafe(|| self.object.may_grow(command))).unwrap_or(true)
+    }
+
+    /// Whether the state machine implements `footprint` or `may_grow`. If not, it was not written
+    /// for a limit, at which even its reads and deletes would be refused.
+    pub(crate) fn expects_limit(&self) -> bool {
+        !runs_default(Method::Footprint, || self.footprint())
+            || !runs_default(Method::MayGrow, || self.may_grow(&[]))
+    }
+}
+
+impl Default for AnyStateMachine {
+    fn default() -> Self {
+        AnyStateMachine::new(())
+    }
+}
+
+impl Clone for AnyStateMachine {
+    fn clone(&self) -> Self {
+        self.with(self.object.copy())
+    }
+}
+
+impl PartialEq for AnyStateMachine {
+    fn eq(&self, other: &Self) -> bool {
+        self.active == other.active && self.snapshot() == other.snapshot()
+    }
+}
+
+impl Eq for AnyStateMachine {}
+
+impl Ord for AnyStateMachine {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.active.cmp(&other.active).then_with(|| self.snapshot().cmp(&other.snapshot()))
+    }
+}
+
+impl PartialOrd for AnyStateMachine {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Hash for AnyStateMachine {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.snapshot().hash(hasher);
+    }
+}
+
+impl fmt::Debug for AnyStateMachine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.applied {
+            Some(applied) => write!(f, "AnyStateMachine(on disk, below {applied})"),
+            None => write!(f, "AnyStateMachine({})", self.snapshot().escape_ascii()),
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Sends a large command in [pieces](crate::paxos::pieces).
+//!
+//! Only the last piece lets the command be applied, and it is sent once all others are done. Until then, it is certain
+//! that this request has had no effect.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::{Asking, Handle, Outcome, Rejected, Session, Settled, Unknown};
+use crate::paxos::message::RequestId;
+use crate::paxos::pieces::{INCOMPLETE, Label, Piece};
+
+/// The number of pieces of one command that are under way at a time. More could overflow a socket's buffer.
+const AT_ONCE: usize = 16;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Large {
+    pub(super) handle: Handle,
+    command: Arc<[u8]>,
+    /// The name for the last piece, if the command is resumed.
+    pub(super) name: Option<RequestId>,
+    label: Label,
+    /// The number of pieces that have been proposed.
+    proposed: usize,
+    /// Those of them that have no outcome yet.
+    pub(super) open: BTreeSet<Handle>,
+}
+
+impl Large {
+    fn is_at_last(&self) -> bool {
+        self.proposed == Piece::count(self.command.len())
+    }
+
+    /// What it means for the command if a piece before the last one fails. An earlier process may have got further.
+    fn fails(&self, outcome: Outcome) -> Outcome {
+        match outcome {
+            Outcome::Rejected(why) if self.name.is_some() && why != Rejected::TooLarge => {
+                Outcome::Unknown(Unknown::Silence)
+            }
+            outcome => outcome,
+        }
+    }
+}
+
+impl Session {
+    pub(super) fn propose_large(
+        &mut self,
+        command: Arc<[u8]>,
+        name: Option<RequestId>,
+        asking: &mut Asking,
+    ) -> Handle {
+        let (idle, handle) = (self.is_idle(), self.number_apart());
+        let (label, open) = ((self.number, handle.0), BTreeSet::new());
+        self.large.push(Large { handle, command, name, label, proposed: 0, open });
+        self.go_on(idle, asking);
+        handle
+    }
+
+    /// Takes the outcomes of pieces out of `asking`, and proposes the next pieces.
+    #[cold]
+    pub(super) fn send_pieces(&mut self, asking: &mut Asking) {
+        for mut large in std::mem::take(&mut self.large) {
+            let mut end = None;
+            let own = asking.settled.extract_if(.., |it| large.open.remove(&it.handle));
+            for Settled { id, outcome, .. } in own.collect::<Vec<_>>() {
+                end = end.or(match outcome {
+                    Outcome::Done(done) if done.answer == INCOMPLETE && large.name.is_none() => {
+                        (large.label.1, large.proposed) = (self.number_apart().0, 0);
+                        None
+                    }
+                    Outcome::Done(done) if done.answer == INCOMPLETE => {
+                        Some((id, Outcome::Rejected(Rejected::NoRoom)))
+                    }
+                    outcome if large.is_at_last() => Some((id, outcome)),
+                    Outcome::Done(_) => None,
+                    outcome => Some((large.name, large.fails(outcome))),
+                });
+            }
+            match end {
+                None => self.propose_pieces(large, asking),
+                Some((id, outcome)) => {
+                    large.open.iter().for_each(|piece| self.abandon(*piece, asking));
+                    asking.settled.retain(|it| !large.open.contains(&it.handle));
+                    asking.settled.push(Settled { handle: large.handle, id, outcome });
+                }
+            }
+        }
+    }
+
+    fn propose_pieces(&mut self, mut large: Large, asking: &mut Asking) {
+        let last = Piece::count(large.command.len()) - 1;
+        while large.proposed < last && large.open.len() < AT_ONCE
+            || large.proposed == last && large.open.is_empty()
+        {
+            let piece = Piece::of(&large.command, large.label, large.proposed);
+            large.open.insert(match large.name.filter(|_| large.proposed == last) {
+                Some(name) => self.send_again(name, piece, asking),
+                None => self.enqueue(Some(piece)),
+            });
+            large.proposed += 1;
+        }
+        self.large.push(large);
+    }
+}

@@ -1,0 +1,134 @@
+//! State machines that keep their state on disk.
+//!
+//! To the executor, such a machine is one like any other, except that it knows where its commands end. Snapshots and
+//! increments are written as for all machines, so trimming never rests on the machine's own files. These only make a
+//! start quick: with a [checkpoint](super::snapshots), a leader applies what the machine lacks, and nothing else.
+
+mod home;
+mod on_disk;
+
+use std::error::Error;
+use std::io::{Read, Write};
+use std::path::Path;
+use std::time::Duration;
+
+pub use self::home::{FOLDER, Home};
+pub use self::on_disk::{OnDisk, Place};
+use crate::paxos::{Context, Instance};
+
+/// Any error of a [`DiskMachine`].
+pub type DiskError = Box<dyn Error + Send + Sync>;
+
+/// A replicated state machine whose state is on disk, and may be larger than the memory.
+///
+/// Each leader gives its machine a folder, and [`AnyStateMachine::on_disk`](crate::AnyStateMachine::on_disk) says how to
+/// open it. As for a [`StateMachine`](crate::StateMachine), the result of a command may depend only on the state and on
+/// the command. A command has up to [`LARGEST_COMMAND`](crate::LARGEST_COMMAND) bytes.
+///
+/// **The machine must store each command's changes together with its instance, atomically.** It need not sync them. A
+/// crash may take its last commands away, and the member applies them again. It never gets a command that it has.
+///
+/// ```
+/// use std::io::{Read, Write};
+/// use std::path::{Path, PathBuf};
+/// use std::fs;
+/// use synod::{AnyStateMachine, Context, DiskError, DiskMachine, Instance};
+///
+/// /// Counts bytes. Its file has the count, and the instance after the last command.
+/// struct Counter(PathBuf);
+///
+/// impl Counter {
+///     fn read(&self) -> Result<(u64, u64), DiskError> {
+///         let text = if self.0.exists() { fs::read_to_string(&self.0)? } else { "0 0".into() };
+///         let (count, applied) = text.split_once(' ').ok_or("the file is damaged")?;
+///         Ok((count.parse()?, applied.parse()?))
+///     }
+/// }
+///
+/// impl DiskMachine for Counter {
+///     const NAME: &str = "counter";
+///     type View = (u64, u64);
+///
+///     fn applied(&self) -> Result<Instance, DiskError> {
+///         Ok(Instance(self.read()?.1))
+///     }
+///
+///     fn apply(&mut self, context: Context, command: &[u8]) -> Result<Vec<u8>, DiskError> {
+///         let (count, next) = (self.read()?.0 + command.len() as u64, self.0.with_extension("next"));
+///         let mut file = fs::File::create(&next)?;
+///         write!(file, "{count} {}", context.instance.next())?;
+///         file.sync_all()?; // so that a power failure leaves no empty file
+///         fs::rename(next, &self.0)?;
+///         Ok(count.to_string().into_bytes())
+///     }
+///
+///     fn view(&self) -> Result<(u64, u64), DiskError> {
+///         self.read()
+///     }
+///
+///     fn save((count, applied): &(u64, u64), to: &mut dyn Write) -> Result<(), DiskError> {
+///         Ok(write!(to, "{count} {applied}")?)
+///     }
+///
+///     fn restore(folder: &Path, from: &mut dyn Read) -> Result<(), DiskError> {
+///         Ok(std::io::copy(from, &mut fs::File::create(folder.join("count"))?).map(drop)?)
+///     }
+/// }
+///
+/// // For `Member::start`. Outside a member, the machine gets a temporary folder.
+/// let mut machine = AnyStateMachine::on_disk(|folder| Ok(Counter(folder.join("count"))));
+/// assert_eq!(machine.apply(b"abc").unwrap().to_string(), "'3'");
+/// ```
+pub trait DiskMachine: Send + 'static {
+    /// The name of the state machine: see [`StateMachine::name`](crate::StateMachine::name).
+    const NAME: &'static str;
+
+    /// The newest version of behaviour that the machine implements: see
+    /// [`StateMachine::version`](crate::StateMachine::version). Each command has its version in its [`Context`].
+    const VERSION: u32 = 0;
+
+    /// Whether the machine reads [`Context::time`].
+    const READS_TIME: bool = false;
+
+    /// The state at one moment, such as a read transaction. Later commands must neither change it nor wait for it.
+    /// Snapshots are saved from views, and a [`Reader`](crate::Reader) gets them.
+    type View: Send + Sync + 'static;
+
+    /// The instance after that of the last command in the state, or `Instance(0)` if it has none.
+    fn applied(&self) -> Result<Instance, DiskError>;
+
+    /// Applies a command, and returns the reply to its client, of at most 32 KiB.
+    ///
+    /// Return an error only for a cause that is local, such as a full disk. **An error or a panic stops this member**,
+    /// and the command is applied after its restart. So answer a bad command with a reply: an error would stop all
+    /// members, again and again.
+    fn apply(&mut self, context: Context, command: &[u8]) -> Result<Vec<u8>, DiskError>;
+
+    /// The state as it is now. The member waits for this call, so it must be quick.
+    fn view(&self) -> Result<Self::View, DiskError>;
+
+    /// Writes the whole state of a view, with what [`applied`](DiskMachine::applied) needs. This runs on another thread
+    /// while commands are applied. **Several saves may run at once**, such as a snapshot and a backup, so they must not
+    /// share a scratch file. It must end once a write fails.
+    fn save(view: &Self::View, to: &mut dyn Write) -> Result<(), DiskError>;
+
+    /// Fills an empty folder from what [`save`](DiskMachine::save) has written, and closes its files. The member then
+    /// syncs the files, renames the folder, and opens it.
+    fn restore(folder: &Path, from: &mut dyn Read) -> Result<(), DiskError>;
+
+    /// Answers a command that changes nothing: see [`StateMachine::query`](crate::StateMachine::query). Returns `None`
+    /// for all other commands. An error stops this member.
+    fn query(&self, _command: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
+        Ok(None)
+    }
+
+    /// See [`StateMachine::due`](crate::StateMachine::due).
+    fn due(&self, _time: Duration) -> Option<Vec<u8>> {
+        None
+    }
+
+    /// See [`StateMachine::elected`](crate::StateMachine::elected).
+    fn elected(&self, _member: &str) -> Option<Vec<u8>> {
+        None
+    }
+}

@@ -1,0 +1,399 @@
+//! Lets a [`DiskMachine`] stand where the protocol expects a state machine in memory.
+//!
+//! Clones share the one open machine. A frozen copy also has a view, from which its snapshot is saved.
+//!
+//! **Architecture invariant: after a failure, the machine gets no command.** The host sees the failure before it sends
+//! anything, and stops.
+
+use std::any::Any;
+use std::io::{self, BufWriter, Read, Write};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use super::home::{Home, bytes_in};
+use super::{DiskError, DiskMachine};
+use crate::paxos::limits::MAX_JOINED;
+use crate::paxos::machine::{AnyView, Object};
+use crate::paxos::{AnyStateMachine, Context, Instance, RestoreError};
+
+/// The size of the pieces of a snapshot, in bytes.
+const PIECE: usize = 1 << 20;
+
+/// An object-safe version of [`DiskMachine`].
+trait Open: Send {
+    fn applied(&self) -> Result<Instance, DiskError>;
+    fn apply(&mut self, context: Context, command: &[u8]) -> Result<Vec<u8>, DiskError>;
+    fn view(&self) -> Result<AnyView, DiskError>;
+    fn query(&self, command: &[u8]) -> Result<Option<Vec<u8>>, DiskError>;
+    fn due(&self, time: Duration) -> Option<Vec<u8>>;
+    fn elected(&self, member: &str) -> Option<Vec<u8>>;
+}
+
+impl<M: DiskMachine> Open for M {
+    fn applied(&self) -> Result<Instance, DiskError> {
+        M::applied(self)
+    }
+
+    fn apply(&mut self, context: Context, command: &[u8]) -> Result<Vec<u8>, DiskError> {
+        M::apply(self, context, command)
+    }
+
+    fn view(&self) -> Result<AnyView, DiskError> {
+        Ok(Arc::new(M::view(self)?))
+    }
+
+    fn query(&self, command: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
+        M::query(self, command)
+    }
+
+    fn due(&self, time: Duration) -> Option<Vec<u8>> {
+        M::due(self, time)
+    }
+
+    fn elected(&self, member: &str) -> Option<Vec<u8>> {
+        M::elected(self, member)
+    }
+}
+
+type Opener = dyn Fn(&Path) -> Result<Box<dyn Open>, DiskError> + Send + Sync;
+
+/// What belongs to the machine's type.
+struct Kind {
+    name: &'static str,
+    version: u32,
+    reads_time: bool,
+    open: Box<Opener>,
+    save: fn(&AnyView, &mut dyn Write) -> Result<(), DiskError>,
+    restore: fn(&Path, &mut dyn Read) -> Result<(), DiskError>,
+}
+
+/// An open machine with its folder.
+struct Generation {
+    machine: Mutex<Box<dyn Open>>,
+    failure: OnceLock<String>,
+    /// The size of the folder when it was opened, or at the last snapshot.
+    bytes: AtomicU64,
+    /// It is dropped after the machine.
+    place: Arc<Place>,
+}
+
+/// Keeps the folder of a generation from being deleted.
+#[derive(Debug)]
+pub struct Place {
+    home: Arc<Home>,
+    number: u64,
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.home.leave(self.number);
+    }
+}
+
+/// Turns the errors and the panics of the machine's code into words.
+fn guarded<T>(call: impl FnOnce() -> Result<T, DiskError>) -> Result<T, String> {
+    let result = catch_unwind(AssertUnwindSafe(call)).map_err(|_| "it has panicked".to_owned())?;
+    result.map_err(|error| error.to_string())
+}
+
+#[derive(Clone)]
+pub struct OnDisk {
+    kind: Arc<Kind>,
+    /// `None` outside a member.
+    home: Option<Arc<Home>>,
+    /// Outside a member, the machine is opened at its first use.
+    live: OnceLock<Result<Arc<Generation>, String>>,
+    /// The view of a frozen copy, until it is [released](OnDisk::release).
+    view: Option<Arc<Mutex<Option<AnyView>>>>,
+}
+
+impl AnyStateMachine {
+    /// Wraps a state machine on disk. `open` opens it in a folder, which is empty at first.
+    ///
+    /// A member's folder is below `machine` in its data directory. Outside a member, the machine opens in a temporary
+    /// folder when it is first used. From then on, its clones share its state.
+    pub fn on_disk<M: DiskMachine>(
+        open: impl Fn(&Path) -> Result<M, DiskError> + Send + Sync + 'static,
+    ) -> Self {
+        let kind = Kind {
+            name: M::NAME,
+            version: M::VERSION,
+            reads_time: M::READS_TIME,
+            open: Box::new(move |folder| Ok(Box::new(open(folder)?))),
+            save: |view, to| M::save(view.downcast_ref().ok_or("the view has another type")?, to),
+            restore: M::restore,
+        };
+        let unopened =
+            OnDisk { kind: Arc::new(kind), home: None, live: OnceLock::new(), view: None };
+        AnyStateMachine::of(Box::new(unopened), Some(Instance(0)))
+    }
+}
+
+impl OnDisk {
+    /// `None` for a state machine in memory.
+    #[inline]
+    pub fn of(machine: &AnyStateMachine) -> Option<&Self> {
+        machine.has_applied().and_then(|_| machine.as_any().downcast_ref())
+    }
+
+    /// Opens the machine that a member has in this home, or a new one.
+    pub fn open_at(&self, home: Home) -> Result<AnyStateMachine, String> {
+        let found = home.found().map_or_else(|| home.create(|_| Ok(())), Ok);
+        let number = found.map_err(|error| error.to_string())?;
+        home.keep(number);
+        let home = Arc::new(home);
+        OnDisk { home: Some(Arc::clone(&home)), ..self.clone() }.opened(home, number)
+    }
+
+    /// A machine of the same type and home, which keeps no generation open.
+    pub fn prototype(machine: &AnyStateMachine) -> AnyStateMachine {
+        let Some(own) = OnDisk::of(machine) else { return machine.clone() };
+        let unopened = OnDisk { live: OnceLock::new(), view: None, ..own.clone() };
+        AnyStateMachine::of(Box::new(unopened), Some(Instance(0)))
+    }
+
+    fn open(&self, home: Arc<Home>, number: u64) -> Result<Arc<Generation>, String> {
+        let (folder, place) = (home.folder(number), Arc::new(Place { home, number }));
+        let machine = Mutex::new(guarded(|| (self.kind.open)(&folder))?);
+        let bytes = bytes_in(&folder).into();
+        Ok(Arc::new(Generation { machine, failure: OnceLock::new(), bytes, place }))
+    }
+
+    fn opened(&self, home: Arc<Home>, number: u64) -> Result<AnyStateMachine, String> {
+        let live = OnceLock::from(Ok(self.open(home, number)?));
+        let opened = OnDisk { live, view: None, ..self.clone() };
+        let applied = opened.call(|machine| machine.applied())?;
+        Ok(AnyStateMachine::of(Box::new(opened), Some(applied)))
+    }
+
+    fn home(&self) -> io::Result<Arc<Home>> {
+        self.home.clone().map_or_else(|| Home::temporary().map(Arc::new), Ok)
+    }
+
+    fn live(&self) -> Result<&Generation, String> {
+        let live = self.live.get_or_init(|| {
+            let home = self.home().map_err(|error| error.to_string())?;
+            let number = home.create(|_| Ok(())).map_err(|error| error.to_string())?;
+            self.open(home, number)
+        });
+        live.as_deref().map_err(String::clone)
+    }
+
+    fn call<T>(
+        &self,
+        call: impl FnOnce(&mut dyn Open) -> Result<T, DiskError>,
+    ) -> Result<T, String> {
+        let live = self.live()?;
+        let mut machine = live.machine.lock().unwrap_or_else(PoisonError::into_inner);
+        match live.failure.get() {
+            None => guarded(|| call(&mut **machine)),
+            Some(words) => Err(words.clone()),
+        }
+    }
+
+    /// Like [`call`](Self::call), but an error is final.
+    fn rely_on<T>(&self, call: impl FnOnce(&mut dyn Open) -> Result<T, DiskError>) -> Option<T> {
+        self.call(call).map_err(|words| self.live().map(|live| live.failure.set(words))).ok()
+    }
+
+    /// Why the machine must not be used any more.
+    pub fn failure(&self) -> Option<&str> {
+        match self.live.get()? {
+            Ok(live) => live.failure.get().map(String::as_str),
+            Err(words) => Some(words),
+        }
+    }
+
+    /// Makes this generation the one that the next start finds. Others are deleted once nothing uses them.
+    pub fn keep(&self) {
+        if let Some(Ok(live)) = self.live.get() {
+            live.place.home.keep(live.place.number);
+        }
+    }
+
+    /// Whoever has a view must hold this too.
+    pub fn place(&self) -> Option<Arc<Place>> {
+        self.live().ok().map(|live| Arc::clone(&live.place))
+    }
+
+    /// Drops the view of a frozen copy, which may keep the machine from reusing its files.
+    pub fn release(&self) {
+        self.view
+            .iter()
+            .for_each(|view| *view.lock().unwrap_or_else(PoisonError::into_inner) = None);
+    }
+
+    /// Passes the pieces of the snapshot to `write`.
+    pub fn save(&self, write: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+        let view = match &self.view {
+            Some(view) => view.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+            None => self.rely_on(|machine| machine.view()),
+        };
+        let view =
+            view.ok_or_else(|| io::Error::other(self.failure().unwrap_or("its view is gone")))?;
+        let mut to = BufWriter::with_capacity(PIECE, Sink { write, failure: None });
+        let saved = guarded(|| (self.kind.save)(&view, &mut to)).map_err(io::Error::other);
+        let saved = saved.and_then(|()| to.flush());
+        // The machine may have ignored the error, and the file would then lack a part.
+        to.into_parts().0.failure.map_or(saved, Err)
+    }
+
+    /// Opens a new generation with the state in these pieces.
+    pub fn restored(
+        &self,
+        pieces: &mut dyn Iterator<Item = Result<Vec<u8>, String>>,
+    ) -> Result<AnyStateMachine, RestoreError> {
+        let mut from = Source { pieces, piece: io::Cursor::default(), failure: None };
+        let restore = |folder: &Path| {
+            let restored = guarded(|| (self.kind.restore)(folder, &mut from));
+            from.failure.map_or(restored, Err).map_err(io::Error::other)
+        };
+        let made = self.home().and_then(|home| Ok((home.create(restore)?, home)));
+        let opened = made
+            .map_err(|error| error.to_string())
+            .and_then(|(number, home)| self.opened(home, number));
+        opened.map_err(RestoreError::new)
+    }
+}
+
+struct Sink<'a> {
+    write: &'a mut dyn FnMut(&[u8]) -> io::Result<()>,
+    failure: Option<io::Error>,
+}
+
+impl Write for Sink<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let piece = bytes.get(..PIECE).unwrap_or(bytes);
+        if self.failure.is_none() {
+            self.failure = (self.write)(piece).err();
+        }
+        // `write_all` would try again after the error with which a snapshot is given up.
+        self.failure
+            .as_ref()
+            .map_or(Ok(piece.len()), |error| Err(io::Error::other(error.to_string())))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+struct Source<'a> {
+    pieces: &'a mut dyn Iterator<Item = Result<Vec<u8>, String>>,
+    piece: io::Cursor<Vec<u8>>,
+    failure: Option<String>,
+}
+
+impl Read for Source<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.failure.is_none() && self.piece.position() >= self.piece.get_ref().len() as u64 {
+            match self.pieces.next() {
+                None => break,
+                Some(Ok(next)) => self.piece = io::Cursor::new(next),
+                Some(Err(words)) => self.failure = Some(words),
+            }
+        }
+        self.failure
+            .clone()
+            .map_or_else(|| self.piece.read(buffer), |words| Err(io::Error::other(words)))
+    }
+}
+
+impl Object for OnDisk {
+    fn apply_at(&mut self, context: Context, command: &[u8], reply: &mut Vec<u8>) {
+        *reply = self.rely_on(|machine| machine.apply(context, command)).unwrap_or_default();
+    }
+
+    fn reads_time(&self) -> bool {
+        self.kind.reads_time
+    }
+
+    fn due(&self, time: Duration, _: usize) -> Vec<Vec<u8>> {
+        Vec::from_iter(self.call(|machine| Ok(machine.due(time))).ok().flatten())
+    }
+
+    fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> bool {
+        self.rely_on(|machine| machine.query(command)).flatten().map(|it| *reply = it).is_some()
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.save(&mut |piece| bytes.write_all(piece)).map(|()| bytes).unwrap_or_default()
+    }
+
+    fn restore(&self, snapshot: &[u8]) -> Result<AnyStateMachine, RestoreError> {
+        self.assemble(&mut std::iter::once(snapshot.to_vec()))
+    }
+
+    fn pieces(&self) -> Box<dyn Iterator<Item = Vec<u8>> + '_> {
+        Box::new(std::iter::once(self.snapshot()))
+    }
+
+    fn assemble(
+        &self,
+        pieces: &mut dyn Iterator<Item = Vec<u8>>,
+    ) -> Result<AnyStateMachine, RestoreError> {
+        self.restored(&mut pieces.map(Ok))
+    }
+
+    fn size(&self) -> u64 {
+        self.live
+            .get()
+            .and_then(|live| live.as_ref().ok())
+            .map_or(0, |live| live.bytes.load(Relaxed))
+    }
+
+    /// A view is cheap, so snapshots are incremental.
+    fn snapshot_interval(&self) -> u64 {
+        0
+    }
+
+    fn name(&self) -> Option<&'static str> {
+        Some(self.kind.name)
+    }
+
+    fn version(&self) -> u32 {
+        self.kind.version
+    }
+
+    fn upgrade(&mut self, _: u32) {}
+
+    fn footprint(&self) -> u64 {
+        0
+    }
+
+    fn may_grow(&self, _: &[u8]) -> bool {
+        false
+    }
+
+    fn elected(&self, member: &str) -> Option<Vec<u8>> {
+        self.call(|machine| Ok(machine.elected(member))).ok()?
+    }
+
+    fn largest_command(&self) -> usize {
+        MAX_JOINED
+    }
+
+    fn copy(&self) -> Box<dyn Object> {
+        Box::new(OnDisk { view: None, ..self.clone() })
+    }
+
+    fn frozen(&self) -> Box<dyn Object> {
+        let view = Some(Arc::new(Mutex::new(self.rely_on(|machine| machine.view()))));
+        if let Ok(live) = self.live() {
+            live.bytes.store(bytes_in(&live.place.home.folder(live.place.number)), Relaxed);
+        }
+        Box::new(OnDisk { view, ..self.clone() })
+    }
+
+    fn view(&self) -> Result<AnyView, String> {
+        self.call(|machine| machine.view())
+    }
+
+    fn as_any(&self) -> &dyn Any {
+        self
+    }
+}
