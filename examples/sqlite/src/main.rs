@@ -1,6 +1,6 @@
 //! With arguments, this is a whole member: try `init local`. Without, it shows a cluster at work.
 
-use std::{env, fs, process::ExitCode, time::Duration};
+use std::{env, fs, io, io::Write, process::ExitCode, time::Duration};
 
 use synod::{AnyStateMachine, Client, ClusterConfig, DiskError, Member, Outcome, cli::Application};
 use synod_sqlite::{Sqlite, View};
@@ -19,7 +19,7 @@ fn main() -> Result<ExitCode, DiskError> {
 
     let (mut client, within) = (Client::new(&config)?, Duration::from_secs(30));
     let mut run = |sql: &str| match client.propose(sql.as_bytes(), within)? {
-        Outcome::Done(done) => Ok(println!("{sql}\n    {}", done.answer)),
+        Outcome::Done(done) => Ok(writeln!(io::stdout(), "{sql}\n    {}", done.answer)?),
         other => Err(DiskError::from(format!("{sql}: {other:?}"))),
     };
     run(
