@@ -204,7 +204,9 @@ impl World<'_> {
             admin.is_hasty = false;
             return Ok(Some(Change::hand_over(&member.name)));
         }
-        let (name, may_fail) = (member.name.clone(), !admin.is_hasty && admin.can_spare(&member));
+        // A handover ends without a release, so it may follow a hasty change.
+        let is_released = !admin.is_hasty && admin.last.as_ref().is_none_or(|it| it.is_released);
+        let (name, may_fail) = (member.name.clone(), is_released && admin.can_spare(&member));
         let roles = |it: &MemberConfig| (it.leader.is_some(), it.acceptor.is_some());
         let others = admin.file.members.iter().filter(|it| it.name != name);
         let (is_last, kind) =

@@ -21,7 +21,7 @@ use super::moments::{Glance, Moment};
 use super::network::{CLIENTS, Links, Net, Place, Sent, address};
 use super::operator::OngoingMistake;
 use super::recovery::{Home, Rehearsals};
-use super::scenario::{Fault, Scenario, Time, magnitude};
+use super::scenario::{Fault, SLOW, Scenario, Time, magnitude};
 use super::trace::Tracer;
 use super::watched::{ActiveRules, Step};
 use super::watcher::Watcher;
@@ -531,9 +531,16 @@ impl World<'_> {
             .map_or(Ok(()), |member| member.start(&self.conditions(config, options), self.now));
         self.members = members;
         let Some(member) = self.members.get(number) else { return Ok(()) };
-        let all: Vec<Place> = member.roles.iter().map(|role| role.place).collect();
+        let (now, local) = (self.now, member.local(self.now));
+        let all: Vec<(Place, Duration)> =
+            member.roles.iter().map(|it| (it.place, it.clock().elapsed() - local)).collect();
         self.trace_member(number, if started.is_ok() { "is started" } else { "cannot start" });
-        all.into_iter().for_each(|place| self.wake(place, self.now));
+        for (place, took) in all {
+            // A slow disk has advanced the role's clock. An earlier turn would set it back.
+            let free_at = if took > SLOW { now + took } else { now };
+            self.running(place).into_iter().for_each(|(_, running)| running.free_at = free_at);
+            self.wake(place, free_at);
+        }
         started
     }
 

@@ -214,6 +214,16 @@ fn a_snapshot_answers_a_local_read() {
     assert!(report.failure.is_none(), "{:?}", report.failure);
 }
 
+/// In the first run, a leader starts while a sync takes four seconds, and its clock must not go back afterwards. In the
+/// second, a handover follows a change that is not released, so the only disk with the state must not be emptied.
+#[test]
+fn the_surroundings_keep_their_own_rules() {
+    for seed in [12_003_101_781, 11_002_500_467] {
+        let report = Simulator::default().run(&Scenario::draw(seed), &Options::default());
+        assert!(report.failure.is_none(), "{seed}: {:?}", report.failure);
+    }
+}
+
 /// Its sync takes longer than an election timeout.
 #[test]
 fn a_successor_with_a_slow_disk_becomes_primary() {
