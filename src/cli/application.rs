@@ -1,5 +1,6 @@
 //! The command line for a state machine of one's own.
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use super::{command, main_of};
@@ -65,6 +66,12 @@ impl Application {
 
     /// Parses the arguments of the process, and runs the command.
     pub fn main(self) -> ExitCode {
+        self.main_with(std::env::args_os())
+    }
+
+    /// Like [`main`](Self::main), for a program that has taken options of its own out of the arguments. The first
+    /// argument is the program's name. A process may call one of the two, once.
+    pub fn main_with(self, arguments: impl IntoIterator<Item = impl Into<OsString>>) -> ExitCode {
         let all = command();
         let own = COMMANDS.iter().filter_map(|name| all.find_subcommand(name));
         let own = own.map(|command| renamed(command.clone(), self.name));
@@ -74,7 +81,7 @@ impl Application {
             .subcommands(own)
             .subcommand_required(true)
             .arg_required_else_help(true);
-        main_of(command, self)
+        main_of(command, arguments.into_iter().map(Into::into).collect(), self)
     }
 
     pub(super) fn machine(&self, config: &ClusterConfig) -> AnyStateMachine {

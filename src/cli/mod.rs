@@ -25,6 +25,7 @@ mod snapshot;
 mod status;
 pub(crate) mod table;
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -118,14 +119,14 @@ fn with_negative_numbers(arg: clap::Arg) -> clap::Arg {
 
 /// Parses the arguments and runs the command.
 pub fn main() -> ExitCode {
-    main_of(command(), Application::SYNOD)
+    main_of(command(), std::env::args_os().collect(), Application::SYNOD)
 }
 
-fn main_of(command: clap::Command, application: Application) -> ExitCode {
+fn main_of(command: clap::Command, arguments: Vec<OsString>, application: Application) -> ExitCode {
     log_queue::start();
     // macOS allows 256, and a role has a socket for each role that it sends to.
     crate::system::process::allow_files(1024);
-    let matches = command.try_get_matches();
+    let matches = command.try_get_matches_from(arguments);
     let verdict = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => run(cli, application).unwrap_or_else(|verdict| verdict),
         Err(error) => output::explain(&error),
