@@ -26,7 +26,7 @@ use crate::text::{counted, unknown};
 #[command(
     args_conflicts_with_subcommands = true,
     after_help = "Examples:
-  synod check                             every system but the two largest
+  synod check                             every system but the three largest
   synod check dueling gap                 these two
   synod check five-acceptors-crashes      10^15 states, checked only if named
   synod check two-rounds-refused-all      10^16 states, checked only if named
@@ -45,9 +45,9 @@ a number of states, or of different sets of facts on decision diagrams."
 pub(crate) struct Args {
     #[command(subcommand)]
     command: Option<Subcommand>,
-    /// The systems to check. By default, all systems but the two largest are checked.
+    /// The systems to check. By default, all systems but the three largest are checked.
     systems: Vec<String>,
-    /// Check all systems but the two largest.
+    /// Check all systems but the three largest.
     #[arg(long, conflicts_with_all = ["mutant", "list"])]
     all: bool,
     /// How to explore the states.
