@@ -216,9 +216,11 @@ fn no_test_is_skipped_or_sleeps() {
         let text = if is_of_program { text.replace(LONG, "") } else { text };
         assert_eq!(offences(&text, &forbidden), [""; 0], "{}", path.display());
     }
-    let gate = fs::read_to_string(root().join(".ci/run")).unwrap();
-    for rest in ["cargo test --locked --lib\n", "cargo test --locked --test program -- --ignored\n"]
-    {
-        assert!(gate.contains(rest), "{rest}");
+    for (script, rest) in [
+        (".ci/run", "cargo test --locked --test program -- --ignored\n"),
+        (".ci/run", "cargo test --locked --lib -- --exact"),
+        (".ci/deep", "cargo test --locked --lib;"),
+    ] {
+        assert!(fs::read_to_string(root().join(script)).unwrap().contains(rest), "{rest}");
     }
 }
