@@ -77,8 +77,9 @@ impl<A, J> Prepared<A, J> {
             (Shared::new(Common { kept, ..Common::default() }), Vec::new());
         for Prepared { me, services, .. } in roles {
             services.replication = Replication::new(References::new(me), shared.clone());
-            if services.gossip.as_ref().is_none_or(|gossip| gossip.was_named(me)) {
-                admissions.extend(&mut services.admission);
+            if let Some(admission) = &mut services.admission {
+                admission.was_named = services.gossip.as_ref().is_none_or(|it| it.was_named(me));
+                admissions.push(admission);
             }
         }
         Admission::together(admissions.into_iter());

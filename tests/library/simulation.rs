@@ -224,6 +224,14 @@ fn the_surroundings_keep_their_own_rules() {
     }
 }
 
+/// The copy is from before a learner was promoted, and only its acceptor is out of date. Its leader must not be admitted
+/// alone, because the others would then refuse the original.
+#[test]
+fn a_refused_copy_of_a_learner_leaves_the_promoted_disk_valid() {
+    let report = Simulator::default().run(&Scenario::draw(14_002_400_840), &Options::default());
+    assert!(report.failure.is_none(), "{:?}", report.failure);
+}
+
 /// Its sync takes longer than an election timeout.
 #[test]
 fn a_successor_with_a_slow_disk_becomes_primary() {

@@ -121,6 +121,10 @@ pub struct Admission {
     is_confirmed: Arc<AtomicBool>,
     /// The other role of the member, if both are admitted together: its name, and its `is_confirmed`.
     sibling: Option<(String, Arc<AtomicBool>)>,
+    /// False if no epoch had named the role when it started, as for the acceptor of a learner.
+    pub(super) was_named: bool,
+    /// The disk of the sibling, if that was not named. The role waits for it only once an epoch names it.
+    sibling_joins: Option<DiskId>,
     /// The time at which the role next checks whether the journal of its sibling is confirmed.
     glances_at: Option<Instant>,
     /// The entry count that a peer must remember to confirm the journal; 0 until the start has made the journal older.
@@ -203,6 +207,8 @@ impl Admission {
             marks: false,
             is_confirmed: Arc::default(),
             sibling: None,
+            was_named: true,
+            sibling_joins: None,
             glances_at: None,
             announced: 0,
             takes_part: Arc::default(),
@@ -256,6 +262,11 @@ impl Admission {
     pub fn together<'a>(roles: impl Iterator<Item = &'a mut Admission>) {
         let mut roles = roles.filter(|role| !role.rule.first_time);
         let (Some(one), Some(other)) = (roles.next(), roles.next()) else { return };
+        if !one.was_named && !other.was_named {
+            return;
+        }
+        let joins = |role: &Admission| (!role.was_named).then_some(DiskId(role.own.journal.0));
+        (one.sibling_joins, other.sibling_joins) = (joins(other), joins(one));
         let of =
             |role: &Admission| (role.peers.member().to_owned(), Arc::clone(&role.is_confirmed));
         (one.sibling, other.sibling) = (Some(of(other)), Some(of(one)));
@@ -283,8 +294,10 @@ impl Admission {
             return vec![format!("an operator, as {words}")];
         }
         let silent: Vec<String> = self.silent().map(|other| other.name.clone()).collect();
-        let sibling =
-            self.sibling.iter().filter(|(_, is_confirmed)| !is_confirmed.load(Ordering::Relaxed));
+        let is_named = |disk| self.others.values().any(|other| other.disk == disk);
+        let sibling = self.sibling.iter().filter(|(_, is_confirmed)| {
+            !is_confirmed.load(Ordering::Relaxed) && self.sibling_joins.is_none_or(is_named)
+        });
         if silent.is_empty() { sibling.map(|(name, _)| name.clone()).collect() } else { silent }
     }
 
