@@ -322,9 +322,9 @@ impl SharedClient {
     }
 
     /// Lets new requests wait for the next answer while others are open, as in Nagle's algorithm. Requests that trickle
-    /// in then share datagrams, blocks and syncs.
-    #[cfg(feature = "operator")]
-    pub(crate) fn gather(&self) {
+    /// in then share datagrams, blocks and syncs, which helps a server with many clients. A request waits for a few
+    /// milliseconds at most, and not at all if it is alone.
+    pub fn gather(&self) {
         self.0.0.state().gathers = true;
     }
 
