@@ -118,6 +118,7 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     /// A command that the state machine wants at this time since 1970, such as one that deletes expired
     /// entries. The primary asks at least once for each heartbeat, so this method must be fast. It
     /// proposes the command like a client. Other commands may come first, and this one may be lost.
+    /// Its [`Context::time`] may be much older, so put the time into the command if it matters.
     fn due(&self, _time: Duration) -> Option<Vec<u8>> {
         None
     }
@@ -132,6 +133,7 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     /// A command that tells the state machine of a new primary, the member with this name. That member proposes it
     /// once it is elected, so all leaders learn of the change at the same place in the log. Commands that were waiting may
     /// come first. The command is also proposed if the same member is elected again, and after a change of members.
+    /// Its [`Context::time`] may be from before the election.
     ///
     /// ```
     /// # use synod::{RestoreError, StateMachine};
