@@ -1,0 +1,98 @@
+//! Errors, with the codes of gRPC. Clients match etcd's texts, so these must not change.
+
+use std::borrow::Cow;
+use std::fmt;
+
+pub type Result<T, E = Status> = std::result::Result<T, E>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Status {
+    pub code: u32,
+    pub message: Cow<'static, str>,
+}
+
+pub const UNKNOWN: u32 = 2;
+pub const INVALID: u32 = 3;
+pub const NOT_FOUND: u32 = 5;
+pub const DENIED: u32 = 7;
+pub const EXHAUSTED: u32 = 8;
+pub const PRECONDITION: u32 = 9;
+pub const OUT_OF_RANGE: u32 = 11;
+pub const UNIMPLEMENTED: u32 = 12;
+pub const INTERNAL: u32 = 13;
+pub const UNAVAILABLE: u32 = 14;
+pub const DATA_LOSS: u32 = 15;
+
+macro_rules! errors {
+    ($($name:ident = $code:ident $text:literal;)*) => {
+        $(pub const $name: Status = Status { code: $code, message: Cow::Borrowed($text) };)*
+    };
+}
+
+errors! {
+    EMPTY_KEY = INVALID "etcdserver: key is not provided";
+    KEY_NOT_FOUND = INVALID "etcdserver: key not found";
+    VALUE_PROVIDED = INVALID "etcdserver: value is provided";
+    LEASE_PROVIDED = INVALID "etcdserver: lease is provided";
+    TOO_MANY_OPS = INVALID "etcdserver: too many operations in txn request";
+    DUPLICATE_KEY = INVALID "etcdserver: duplicate key given in txn request";
+    INVALID_SORT = INVALID "etcdserver: invalid sort option";
+    TOO_LARGE = INVALID "etcdserver: request is too large";
+    COMPACTED = OUT_OF_RANGE "etcdserver: mvcc: required revision has been compacted";
+    FUTURE_REVISION = OUT_OF_RANGE "etcdserver: mvcc: required revision is a future revision";
+    NO_SPACE = EXHAUSTED "etcdserver: mvcc: database space exceeded";
+    TOO_MANY_REQUESTS = EXHAUSTED "etcdserver: too many requests";
+    LEASE_NOT_FOUND = NOT_FOUND "etcdserver: requested lease not found";
+    LEASE_EXISTS = PRECONDITION "etcdserver: lease already exists";
+    TTL_TOO_LARGE = OUT_OF_RANGE "etcdserver: too large lease TTL";
+    NO_LEADER = UNAVAILABLE "etcdserver: no leader";
+    TIMEOUT = UNAVAILABLE "etcdserver: request timed out";
+    STOPPED = UNAVAILABLE "etcdserver: server stopped";
+    NOT_LEADER = PRECONDITION "etcdserver: not leader";
+    BAD_TRANSFEREE = PRECONDITION "etcdserver: bad leader transferee";
+    CORRUPT = DATA_LOSS "etcdserver: corrupt cluster";
+    SESSION_EXPIRED = UNKNOWN "mutex: session is expired";
+    NOBODY_ELECTED = UNKNOWN "election: no leader";
+    NOT_ELECTED = UNKNOWN "election: not leader";
+    NO_LEADER_KEY = UNKNOWN "\"leader\" field must be provided";
+
+    RESPONSE_TOO_LARGE = EXHAUSTED "synod-etcd: the response is larger than --max-response-bytes: ask for fewer keys";
+    TOO_MANY_KEYS = EXHAUSTED "synod-etcd: the transaction looks at too many keys: take smaller ranges";
+    CUT_SHORT = INVALID "synod-etcd: the body ends within a request";
+    RESPONSE_LOST = UNKNOWN "synod-etcd: the request was applied, but its response is too large or no longer known";
+    IMPORTING = UNAVAILABLE "synod-etcd: an import has not finished: wait for it, or run it again";
+    NOT_NEW = PRECONDITION "synod-etcd: the store has been written to: import into a new cluster";
+}
+
+impl Status {
+    pub fn new(code: u32, message: impl fmt::Display) -> Self {
+        Status { code, message: message.to_string().into() }
+    }
+
+    /// The status that etcd's JSON gateway has for this code.
+    pub fn http(&self) -> u16 {
+        match self.code {
+            INVALID | OUT_OF_RANGE => 400,
+            DENIED => 403,
+            NOT_FOUND => 404,
+            PRECONDITION => 412,
+            EXHAUSTED => 429,
+            UNIMPLEMENTED => 501,
+            UNAVAILABLE => 503,
+            _ => 500,
+        }
+    }
+}
+
+/// Fails with this error unless the condition holds.
+pub fn require(condition: bool, otherwise: Status) -> Result<()> {
+    if condition { Ok(()) } else { Err(otherwise) }
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for Status {}

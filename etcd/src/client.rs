@@ -1,0 +1,138 @@
+//! A small gRPC client, for imports and tests.
+
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use hyper::body::{Body, Frame, Incoming};
+use hyper::client::conn::http2::{Builder, SendRequest};
+use hyper::{HeaderMap, Request};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+use tokio_rustls::TlsConnector;
+
+use crate::Error;
+use crate::api::framing::{Decoder, Format};
+use crate::api::status::{UNAVAILABLE, UNKNOWN};
+use crate::api::{Message, Result, Status};
+use crate::options::Url;
+
+#[derive(Clone, Debug)]
+pub struct Client {
+    url: Url,
+    sender: SendRequest<Queue>,
+    /// Is sent with each call.
+    pub metadata: HeaderMap,
+}
+
+#[derive(Debug)]
+struct Queue(mpsc::UnboundedReceiver<Bytes>);
+
+impl Body for Queue {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        self.0.poll_recv(context).map(|bytes| bytes.map(Frame::data).map(Ok))
+    }
+}
+
+fn broken(why: impl std::fmt::Display) -> Status {
+    Status::new(UNAVAILABLE, why)
+}
+
+fn check(headers: &HeaderMap) -> Result<()> {
+    let text = |name| headers.get(name).and_then(|it| it.to_str().ok());
+    match text("grpc-status").unwrap_or("0").parse().unwrap_or(UNKNOWN) {
+        0 => Ok(()),
+        code => Err(Status::new(code, text("grpc-message").unwrap_or(""))),
+    }
+}
+
+async fn handshake(
+    socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+) -> hyper::Result<SendRequest<Queue>> {
+    let (sender, connection) =
+        Builder::new(TokioExecutor::new()).handshake(TokioIo::new(socket)).await?;
+    tokio::spawn(connection);
+    Ok(sender)
+}
+
+impl Client {
+    pub async fn connect(url: &Url, tls: Option<TlsConnector>) -> Result<Self, Error> {
+        let socket = TcpStream::connect((url.bare_host(), url.port)).await?;
+        socket.set_nodelay(true)?;
+        let sender = match tls {
+            Some(tls) => {
+                handshake(tls.connect(url.bare_host().to_owned().try_into()?, socket).await?)
+                    .await?
+            }
+            None => handshake(socket).await?,
+        };
+        Ok(Client { url: url.clone(), sender, metadata: HeaderMap::new() })
+    }
+
+    /// `method` is such as `etcdserverpb.KV/Range`.
+    pub async fn call<R: Message>(&self, method: &str, request: &impl Message) -> Result<R> {
+        let mut stream = self.start(method, request, false).await?;
+        let response = stream.next().await?.ok_or_else(|| broken("there is no response"))?;
+        stream.next::<R>().await.map(|_| response)
+    }
+
+    /// Begins a call that takes further requests.
+    pub async fn open(&self, method: &str, first: &impl Message) -> Result<Stream> {
+        self.start(method, first, true).await
+    }
+
+    async fn start(&self, method: &str, first: &impl Message, stays_open: bool) -> Result<Stream> {
+        let (sender, queue) = mpsc::unbounded_channel();
+        let _ = sender.send(Format::Grpc.encode(first).into());
+        let sender = stays_open.then_some(sender);
+        let head = Request::post(format!("{}/{method}", self.url))
+            .header("content-type", "application/grpc");
+        let mut request = head.header("te", "trailers").body(Queue(queue)).map_err(broken)?;
+        request.headers_mut().extend(self.metadata.clone());
+        let (head, body) =
+            self.sender.clone().send_request(request).await.map_err(broken)?.into_parts();
+        check(&head.headers).map(|()| Stream {
+            sender,
+            body,
+            decoder: Decoder::new(Format::Grpc, usize::MAX),
+        })
+    }
+}
+
+#[derive(Debug)]
+pub struct Stream {
+    sender: Option<mpsc::UnboundedSender<Bytes>>,
+    body: Incoming,
+    decoder: Decoder,
+}
+
+impl Stream {
+    pub fn send(&self, request: &impl Message) {
+        let _ = self.sender.as_ref().map(|it| it.send(Format::Grpc.encode(request).into()));
+    }
+
+    pub async fn next<R: Message>(&mut self) -> Result<Option<R>> {
+        loop {
+            if let Some(response) = self.decoder.take()? {
+                return Ok(Some(response));
+            }
+            let Some(frame) = poll_fn(|context| Pin::new(&mut self.body).poll_frame(context)).await
+            else {
+                return Ok(None);
+            };
+            let frame = frame.map_err(broken)?;
+            frame.trailers_ref().map_or(Ok(()), check)?;
+            self.decoder.buffer.extend_from_slice(frame.data_ref().map_or(&[], |it| it));
+        }
+    }
+}

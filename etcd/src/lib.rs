@@ -1,0 +1,17 @@
+//! The parts of the program `synod-etcd`. They are public for its tests, and are no interface for other programs.
+//!
+//! A request comes in through [`http`], as a message of [`api`]. The [`front`] proposes writes to synod's log, which
+//! applies them to the [`store`] of each member. It answers reads and watches from views of its own member's store.
+
+pub mod api;
+pub mod client;
+pub mod endpoint;
+pub mod front;
+pub mod http;
+pub mod import;
+pub mod options;
+pub mod store;
+pub mod tls;
+
+/// An error for the operator.
+pub type Error = Box<dyn std::error::Error + Send + Sync>;

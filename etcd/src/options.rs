@@ -1,0 +1,226 @@
+//! The options of the endpoint. They have etcd's names, on the command line and in the environment.
+
+use std::ffi::OsString;
+use std::fmt;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum, value_parser};
+
+use crate::front::Retention;
+use crate::tls;
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Options for clients")]
+pub struct Options {
+    /// Where to listen, separated by commas. The default is http://127.0.0.1:2379, with --cert-file https
+    #[arg(long, value_name = "URLS", env = "ETCD_LISTEN_CLIENT_URLS", value_delimiter = ',')]
+    pub listen_client_urls: Vec<Url>,
+    /// Where clients reach this member, for the list of members. The default is where it listens
+    #[arg(long, value_name = "URLS", env = "ETCD_ADVERTISE_CLIENT_URLS", value_delimiter = ',')]
+    pub advertise_client_urls: Vec<Url>,
+    /// The certificate for URLs with https
+    #[arg(long, value_name = "FILE", env = "ETCD_CERT_FILE")]
+    cert_file: Option<PathBuf>,
+    /// The private key of this certificate. For the keys of the cluster, set SYNOD_KEY_FILE
+    #[arg(long, value_name = "FILE", env = "ETCD_KEY_FILE")]
+    key_file: Option<PathBuf>,
+    /// Serve only clients with a certificate that this authority has signed
+    #[arg(long, value_name = "FILE", env = "ETCD_TRUSTED_CA_FILE", requires = "cert_file")]
+    trusted_ca_file: Option<PathBuf>,
+    /// Refuse to start without --trusted-ca-file
+    #[arg(long, value_name = "BOOL", env = "ETCD_CLIENT_CERT_AUTH", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    client_cert_auth: Option<bool>,
+    /// The list of revoked certificates of clients
+    #[arg(long, value_name = "FILE", env = "ETCD_CLIENT_CRL_FILE", requires = "trusted_ca_file")]
+    client_crl_file: Option<PathBuf>,
+    /// Whether the retention is a time, or a number of revisions
+    #[arg(
+        long,
+        value_name = "MODE",
+        env = "ETCD_AUTO_COMPACTION_MODE",
+        default_value = "periodic"
+    )]
+    auto_compaction_mode: Mode,
+    /// The history to keep, such as 30m. A time without a unit is in hours. With 0, only clients compact
+    #[arg(
+        long,
+        value_name = "AMOUNT",
+        env = "ETCD_AUTO_COMPACTION_RETENTION",
+        default_value = "0"
+    )]
+    auto_compaction_retention: String,
+    #[command(flatten)]
+    pub limits: Limits,
+}
+
+#[derive(Args, Clone, Copy, Debug)]
+pub struct Limits {
+    /// The memory for keys, history and leases, above which the alarm NOSPACE is raised. 0 means 2 GiB, and -1 no quota
+    #[arg(
+        long,
+        value_name = "BYTES",
+        env = "ETCD_QUOTA_BACKEND_BYTES",
+        default_value_t = 0,
+        allow_negative_numbers = true
+    )]
+    quota_backend_bytes: i64,
+    /// The size of the largest write
+    #[arg(long, value_name = "BYTES", env = "ETCD_MAX_REQUEST_BYTES", default_value_t = 3 << 19)]
+    #[arg(value_parser = value_parser!(u32).range(1024..=synod::LARGEST_COMMAND as i64 - 1024))]
+    pub max_request_bytes: u32,
+    /// The size of the largest response, and of all large ones that are not read yet
+    #[arg(long, value_name = "BYTES", env = "ETCD_MAX_RESPONSE_BYTES", default_value_t = 256 << 20)]
+    #[arg(value_parser = value_parser!(u32).range(8 << 20..=i64::from(i32::MAX)))]
+    pub max_response_bytes: u32,
+    /// The most comparisons of a transaction, and the most operations of each branch
+    #[arg(long, value_name = "COUNT", env = "ETCD_MAX_TXN_OPS", default_value_t = 128, value_parser = value_parser!(u32).range(1..))]
+    pub max_txn_ops: u32,
+    /// The most streams of all connections together, and the most other calls
+    #[arg(long, value_name = "COUNT", env = "ETCD_MAX_CONCURRENT_STREAMS", default_value_t = 8192)]
+    #[arg(value_parser = value_parser!(u32).range(1..=1 << 20))]
+    pub max_concurrent_streams: u32,
+    /// The time between notices of progress, for quiet watchers that want them
+    #[arg(long, value_name = "TIME", env = "ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL", default_value = "10m", value_parser = period)]
+    #[arg(alias = "experimental-watch-progress-notify-interval")]
+    pub watch_progress_notify_interval: Duration,
+}
+
+impl Limits {
+    pub fn quota(&self) -> u64 {
+        if self.quota_backend_bytes == 0 { 2 << 30 } else { self.quota_backend_bytes as u64 }
+    }
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Mode {
+    Periodic,
+    Revision,
+}
+
+fn period(text: &str) -> Result<Duration, humantime::DurationError> {
+    humantime::parse_duration(text)
+        .map(|it| it.clamp(Duration::from_millis(100), Duration::from_secs(1 << 32)))
+}
+
+impl Options {
+    /// Moves the arguments that belong to these options out of the list.
+    pub fn take_from(arguments: &mut Vec<OsString>) -> Vec<OsString> {
+        let (known, mut own) = (Options::augment_args(clap::Command::new("")), Vec::new());
+        let mut rest = std::mem::take(arguments).into_iter();
+        while let Some(argument) = rest.next() {
+            let text = argument.to_string_lossy().into_owned();
+            let name = text.strip_prefix("--").and_then(|it| it.split('=').next());
+            let is_named = |it: &&clap::Arg| {
+                name.is_some_and(|name| {
+                    it.get_long() == Some(name)
+                        || it.get_all_aliases().is_some_and(|all| all.contains(&name))
+                })
+            };
+            match known.get_arguments().find(is_named) {
+                None => arguments.push(argument),
+                Some(option) if text.contains('=') || option.is_require_equals_set() => {
+                    own.push(argument)
+                }
+                Some(_) => own.extend([argument].into_iter().chain(rest.next())),
+            }
+        }
+        own
+    }
+
+    pub fn retention(&self) -> Result<Option<Retention>, String> {
+        let text = &self.auto_compaction_retention;
+        let retention = match (self.auto_compaction_mode, text.parse::<u32>()) {
+            (_, Ok(0)) => return Ok(None),
+            (Mode::Revision, count) => count
+                .map(|it| Retention::Revisions(it.into()))
+                .map_err(|_| "it is no number of revisions".into()),
+            (Mode::Periodic, Ok(hours)) => Ok(Retention::Time(Duration::from_secs(3600) * hours)),
+            (Mode::Periodic, Err(_)) => match humantime::parse_duration(text) {
+                Ok(Duration::ZERO) => return Ok(None),
+                time => time.map(Retention::Time).map_err(|why| why.to_string()),
+            },
+        };
+        retention
+            .map(Some)
+            .map_err(|why: String| format!("--auto-compaction-retention {text}: {why}"))
+    }
+
+    pub fn urls(&self) -> Vec<Url> {
+        let default =
+            Url { is_tls: self.cert_file.is_some(), host: "127.0.0.1".into(), port: 2379 };
+        if self.listen_client_urls.is_empty() {
+            vec![default]
+        } else {
+            self.listen_client_urls.clone()
+        }
+    }
+
+    pub fn tls(&self) -> Result<Option<tls::Files>, &'static str> {
+        match (
+            self.cert_file.clone(),
+            self.key_file.clone(),
+            self.urls().iter().any(|it| it.is_tls),
+        ) {
+            _ if self.client_cert_auth == Some(true) && self.trusted_ca_file.is_none() => {
+                Err("--client-cert-auth needs --trusted-ca-file")
+            }
+            (None, None, false) => Ok(None),
+            (Some(cert), Some(key), true) => Ok(Some(tls::Files {
+                cert,
+                key,
+                trusted: self.trusted_ca_file.clone(),
+                revoked: self.client_crl_file.clone(),
+            })),
+            (None, Some(_), false) => Err(
+                "--key-file is the key of --cert-file, as in etcd: for the keys of the cluster, set SYNOD_KEY_FILE",
+            ),
+            (Some(_), _, false) => Err(
+                "--cert-file would have no effect, because no URL of --listen-client-urls has https",
+            ),
+            (_, _, true) => Err("https needs --cert-file and --key-file"),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Url {
+    pub is_tls: bool,
+    /// An address of IPv6 has its brackets.
+    pub host: String,
+    pub port: u16,
+}
+
+impl Url {
+    pub fn bare_host(&self) -> &str {
+        self.host.trim_matches(['[', ']'])
+    }
+}
+
+impl FromStr for Url {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let uri = text
+            .trim()
+            .parse::<hyper::Uri>()
+            .ok()
+            .filter(|it| it.path_and_query().is_none_or(|path| path == "/"));
+        match uri.as_ref().map(|it| (it.scheme_str(), it.host(), it.port_u16())) {
+            Some((Some(scheme @ ("http" | "https")), Some(host), Some(port))) => {
+                Ok(Url { is_tls: scheme == "https", host: host.into(), port })
+            }
+            _ => {
+                Err("it must have http or https, a host and a port, such as http://127.0.0.1:2379")
+            }
+        }
+    }
+}
+
+impl fmt::Display for Url {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "http{}://{}:{}", if self.is_tls { "s" } else { "" }, self.host, self.port)
+    }
+}

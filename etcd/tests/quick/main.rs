@@ -1,0 +1,9 @@
+//! The tests that each change must pass.
+
+#[path = "../common/mod.rs"]
+mod common;
+mod decoders;
+mod limits;
+mod operation;
+mod services;
+mod store;

@@ -1,0 +1,238 @@
+//! The calls of the API at real members.
+
+use serde_json::{Value, json};
+use synod_etcd::api::*;
+use synod_etcd::options::Url;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use crate::common::cluster::*;
+use crate::common::*;
+
+/// Returns the status and the body.
+pub async fn http(url: &Url, head: &str, body: &str) -> (u16, Value) {
+    let (mut socket, mut text) =
+        (TcpStream::connect((url.bare_host(), url.port)).await.unwrap(), String::new());
+    let (line, headers) = head.split_at(head.find('\r').unwrap_or(head.len()));
+    let request =
+        format!("{line} HTTP/1.0{headers}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    socket.write_all(request.as_bytes()).await.unwrap();
+    socket.read_to_string(&mut text).await.unwrap();
+    (
+        text[9..12].parse().unwrap(),
+        serde_json::from_str(text.split_once("\r\n\r\n").unwrap().1).unwrap(),
+    )
+}
+
+#[tokio::test]
+async fn json_has_the_forms_of_etcds_gateway() {
+    let cluster = Cluster::start(1, &[]).await;
+    let ask = async |head: &str, body: &str| http(&cluster.url(0), head, body).await;
+    assert_eq!(ask("GET /health", "").await, (200, json!({"health": "true", "reason": ""})));
+    assert_eq!(ask("GET /version", "").await.1["etcdcluster"], "3.5.0");
+    assert_eq!(ask("POST /v3/lease/grant", r#"{"TTL": 60, "ID": 7}"#).await.1["TTL"], "60");
+    assert_eq!(
+        ask("POST /v3/kv/put", r#"{"key": "YQ==", "value": "Yg==", "lease": 7}"#).await.1["header"]
+            ["revision"],
+        "2"
+    );
+    let kv = json!({"key": "YQ==", "create_revision": "2", "mod_revision": "2", "version": "1", "value": "Yg==", "lease": "7"});
+    assert_eq!(ask("POST /v3beta/kv/range", r#"{"key": "YQ=="}"#).await.1["kvs"], json!([kv]));
+    assert_eq!(ask("POST /v3/lease/keepalive", r#"{"ID": "7"}"#).await.1["result"]["TTL"], "60");
+    let text = "etcdserver: requested lease not found";
+    assert_eq!(
+        ask("POST /v3/lease/revoke", r#"{"ID": 8}"#).await,
+        (404, json!({"error": text, "code": 5, "message": text}))
+    );
+    assert_eq!(
+        ask("POST /v3/kv/deleterange\r\norigin: https://example.org", r#"{"key": "YQ=="}"#).await.0,
+        403
+    );
+    for (path, instead) in [
+        ("auth/enable", "--trusted-ca-file"),
+        ("cluster/member/add", "member"),
+        ("maintenance/snapshot", "save"),
+    ] {
+        let (status, body) = ask(&format!("POST /v3/{path}"), "{}").await;
+        assert!(
+            status == 501
+                && body["code"] == 12
+                && body["error"].as_str().unwrap().contains(instead),
+            "{body}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn progress_comes_after_the_events_up_to_it() {
+    let cluster = Cluster::start(1, &["--watch-progress-notify-interval", "100ms"]).await;
+    let etcd = cluster.client(0).await;
+    for _ in 0..30 {
+        etcd.put(put("a", [0; 10_000])).await.unwrap();
+    }
+    let (mut stream, mut seen) =
+        (etcd.0.open(WATCH, &create(all_from(2))).await.unwrap(), Vec::new());
+    stream.send(&progress());
+    loop {
+        let response = next(&mut stream).await;
+        seen.extend(response.events.iter().flat_map(|it| &it.kv).map(|it| it.mod_revision));
+        if response.watch_id == -1 {
+            assert_eq!((revision(&response.header), seen), (31, (2..=31).collect()));
+            break;
+        }
+    }
+    let mut quiet = etcd
+        .watch(WatchCreateRequest { key: bytes("b"), progress_notify: true, ..default() })
+        .await
+        .unwrap();
+    etcd.put(put("a", "")).await.unwrap();
+    eventually("progress", async || (revision(&next(&mut quiet).await.header) == 32).then_some(()))
+        .await;
+}
+
+/// A client that comes from a member that is further on would take either for a step back.
+#[tokio::test]
+async fn a_watcher_of_the_future_gets_no_earlier_event_or_progress() {
+    let cluster = Cluster::start(1, &[]).await;
+    let etcd = cluster.client(0).await;
+    let mut stream = etcd.watch(all_from(6)).await.unwrap();
+    for revision in 2..=6 {
+        if revision < 4 {
+            stream.send(&progress());
+        }
+        etcd.put(put("a", "")).await.unwrap();
+    }
+    assert_eq!(next(&mut stream).await.events[0].kv.as_ref().unwrap().mod_revision, 6);
+}
+
+#[tokio::test]
+async fn a_lock_goes_to_the_next_who_still_waits() {
+    let cluster = Cluster::start(1, &[]).await;
+    let etcd = cluster.client(0).await;
+    let queue_has = async |count| {
+        eventually("the queue", async || {
+            (etcd.range(get_all()).await.unwrap().count == count).then_some(())
+        })
+        .await
+    };
+    let mut waiters = Vec::new();
+    for (place, ttl) in (1..).zip([600, 600, 600, 600]) {
+        let (own, lease) = (etcd.clone(), etcd.lease(ttl).await);
+        waiters.push((
+            lease,
+            tokio::spawn(async move {
+                own.lock(CampaignRequest { name: bytes("l"), lease, ..default() }).await
+            }),
+        ));
+        queue_has(place).await;
+    }
+    let [(_, holder), (_, leaves), (ends, loses), (lease, last)] =
+        <[_; 4]>::try_from(waiters).unwrap();
+    let key = holder.await.unwrap().unwrap().key;
+    leaves.abort();
+    etcd.revoke(LeaseId { id: ends }).await.unwrap();
+    assert_eq!(loses.await.unwrap(), Err(status::SESSION_EXPIRED));
+    queue_has(2).await;
+    assert!(!last.is_finished());
+    etcd.unlock(UnlockRequest { key }).await.unwrap();
+    assert_eq!(last.await.unwrap().unwrap().key, format!("l/{lease:x}"));
+}
+
+#[tokio::test]
+async fn a_waiter_is_withdrawn_by_its_last_call_only() {
+    let cluster = Cluster::start(1, &[]).await;
+    let etcd = cluster.client(0).await;
+    let wait = |lease| {
+        let (own, request) =
+            (etcd.clone(), CampaignRequest { name: bytes("l"), lease, ..default() });
+        tokio::spawn(async move { own.lock(request).await })
+    };
+    let reaches = async |wanted| {
+        let is_there =
+            async || (revision(&etcd.status().await.unwrap().header) >= wanted).then_some(());
+        eventually("a key is put", is_there).await;
+    };
+    let (key, lease) =
+        (wait(etcd.lease(600).await).await.unwrap().unwrap().key, etcd.lease(600).await);
+    let first = wait(lease);
+    reaches(3).await;
+    let second = wait(lease);
+    reaches(4).await;
+    let leaving = etcd.lease(600).await;
+    let calls = [wait(leaving), wait(leaving)];
+    reaches(6).await;
+    first.abort();
+    calls.iter().for_each(|call| call.abort());
+    reaches(7).await;
+    assert_eq!(etcd.range(get_all()).await.unwrap().count, 2);
+    etcd.unlock(UnlockRequest { key }).await.unwrap();
+    let key = second.await.unwrap().unwrap().key;
+    assert_eq!(etcd.range(RangeRequest { key, ..default() }).await.unwrap().count, 1);
+}
+
+#[tokio::test]
+async fn an_observer_sees_each_leader_and_value_until_a_lease_ends() {
+    let cluster = Cluster::start(1, &[]).await;
+    let etcd = cluster.client(0).await;
+    let candidate = |lease, value| CampaignRequest { name: bytes("e"), lease, value: bytes(value) };
+    assert_eq!(etcd.leader(candidate(0, "")).await, Err(status::NOBODY_ELECTED));
+    let unknown = Status { code: UNKNOWN, ..LEASE_NOT_FOUND };
+    assert_eq!(etcd.campaign(candidate(7, "")).await, Err(unknown));
+    let lease = etcd.lease(600).await;
+    let leader = etcd.campaign(candidate(lease, "one")).await.unwrap().leader;
+    let mut stream = etcd.0.open("v3electionpb.Election/Observe", &candidate(0, "")).await.unwrap();
+    let proclaim =
+        |value| etcd.proclaim(ProclaimRequest { leader: leader.clone(), value: bytes(value) });
+    proclaim("two").await.unwrap();
+    etcd.resign(ProclaimRequest { leader: leader.clone(), ..default() }).await.unwrap();
+    assert_eq!(proclaim("late").await, Err(status::NOT_ELECTED));
+    etcd.campaign(candidate(etcd.lease(3).await, "brief")).await.unwrap();
+    etcd.campaign(candidate(lease, "heir")).await.unwrap();
+    for value in ["one", "two", "brief", "heir"] {
+        assert_eq!(
+            stream.next::<LeaderResponse>().await.unwrap().unwrap().kv.unwrap().value,
+            value
+        );
+    }
+}
+
+#[tokio::test]
+async fn history_is_compacted_by_revisions_or_by_time() {
+    for (mode, retention, last_kept) in [("revision", "2", 4), ("periodic", "1s", 6)] {
+        let cluster = Cluster::start(
+            1,
+            &["--auto-compaction-mode", mode, "--auto-compaction-retention", retention],
+        )
+        .await;
+        let etcd = cluster.client(0).await;
+        for _ in 2..=6 {
+            etcd.put(put("a", "")).await.unwrap();
+        }
+        eventually(mode, async || {
+            etcd.range(RangeRequest { revision: last_kept - 1, ..get("a") }).await.err()
+        })
+        .await;
+        etcd.range(RangeRequest { revision: last_kept, ..get("a") }).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_member_without_a_quorum_says_so_and_serves_what_it_has() {
+    let mut cluster = Cluster::start(3, &[]).await;
+    let etcd = cluster.client(cluster.primary().await).await;
+    let members = etcd.members(MemberListRequest { linearizable: true }).await.unwrap().members;
+    for (n, member) in members.iter().enumerate() {
+        let own = cluster.client(n).await.status().await.unwrap().header.unwrap().member_id;
+        assert_eq!((member.id, &member.client_urls[..]), (own, &[cluster.url(n).to_string()][..]));
+    }
+    let (primary, mut strict) = (cluster.primary().await, etcd.clone());
+    strict.0.metadata.insert("hasleader", "true".parse().unwrap());
+    etcd.put(put("a", "b")).await.unwrap();
+    let mut stream = strict.watch(all_from(0)).await.unwrap();
+    (0..3).filter(|n| *n != primary).for_each(|n| cluster.kill(n));
+    assert_eq!(stream.next::<WatchResponse>().await, Err(status::NO_LEADER));
+    assert_eq!(strict.range(get("a")).await, Err(status::NO_LEADER));
+    assert_eq!(http(&cluster.url(primary), "GET /health", "").await.0, 503);
+    assert_eq!(etcd.range(RangeRequest { serializable: true, ..get("a") }).await.unwrap().count, 1);
+    assert_eq!(etcd.status().await.unwrap().leader, 0);
+}

@@ -1,0 +1,280 @@
+//! The state machine alone, with a clock that the tests set.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use prost::Message as _;
+use synod::{Context, Instance, StateMachine};
+use synod_etcd::api::*;
+use synod_etcd::store::txn::Room;
+use synod_etcd::store::watcher::{Step, Watcher};
+use synod_etcd::store::{Command, Reply, Store};
+
+use crate::common::{draw::Draw, *};
+
+#[derive(Clone, Default)]
+struct Log {
+    store: Store,
+    /// In milliseconds.
+    now: u64,
+}
+
+impl Log {
+    fn apply(&mut self, command: &[u8], time: u64) -> Result<Reply> {
+        let mut reply = Vec::new();
+        self.store.apply_at(
+            Context::new(Instance(7), Duration::from_millis(time)),
+            command,
+            &mut reply,
+        );
+        assert!(reply.len() <= 32 << 10);
+        Reply::decode(&reply[..]).unwrap().result()
+    }
+
+    fn run(&mut self, command: Command) -> Result<Reply> {
+        self.apply(&command.encode_to_vec(), self.now)
+    }
+
+    fn write(&mut self, op: impl Into<RequestOp>) {
+        self.run(Command { txn: Some(TxnRequest::of(op)), ..default() }).unwrap();
+    }
+
+    fn compact(&mut self, revision: i64) {
+        self.run(Command {
+            compact: Some(CompactionRequest { revision, physical: false }),
+            ..default()
+        })
+        .unwrap();
+    }
+
+    /// A primary works for this long. The log has no new time for its own commands.
+    fn pass(&mut self, milliseconds: u64) {
+        for _ in 0..milliseconds / 10 {
+            self.now += 10;
+            if let Some(command) = self.store.due(Duration::from_millis(self.now)) {
+                self.apply(&command, 0).unwrap();
+            }
+        }
+    }
+
+    fn read(&self, range: RangeRequest) -> Result<Vec<KeyValue>> {
+        let mut response = self.store.read(&TxnRequest::of(range), &mut Room::of(usize::MAX))?;
+        Ok(response.responses.remove(0).response_range.unwrap().kvs)
+    }
+
+    fn with_lease_of_ten_seconds() -> Self {
+        let mut log = Log { now: 1_000_000, ..Log::default() };
+        log.run(Command { grant: Some(LeaseGrantRequest { ttl: 10, id: 5 }), ..default() })
+            .unwrap();
+        log.write(PutRequest { lease: 5, ..put("held", "") });
+        log
+    }
+
+    fn must_end_in_ten_seconds(&mut self) {
+        self.pass(10_000);
+        assert_eq!(self.read(get("held")).unwrap().len(), 1);
+        self.pass(300);
+        assert_eq!(
+            (self.read(get("held")).unwrap().len(), self.store.leases.iter().count()),
+            (0, 0)
+        );
+    }
+}
+
+#[test]
+fn the_past_the_events_and_snapshots_agree_with_what_was_there() {
+    for seed in 0..12 {
+        let (mut log, mut draw) = (Log::default(), Draw::new(seed));
+        let (mut watcher, mut watched) =
+            (Watcher::new(&all_from(0), &log.store.keys), BTreeMap::new());
+        let mut states = BTreeMap::new();
+        for _ in 0..300 {
+            let (command, mut twin) = (
+                draw.command(),
+                Log { store: Store::assemble(log.store.pieces()).unwrap(), ..log },
+            );
+            assert_eq!(log.run(command.clone()), twin.run(command), "seed {seed}");
+            assert_eq!(
+                (log.store.snapshot(), log.store.size()),
+                (twin.store.snapshot(), twin.store.size())
+            );
+            states.insert(log.store.keys.revision, log.read(get_all()).unwrap());
+            log.pass(draw.random.u64(..300));
+            draw.revision = log.store.keys.revision;
+
+            while watcher.next.is_some() {
+                let Step::Events { events, .. } = watcher.step(&log.store.keys, 1 << 20) else {
+                    panic!("seed {seed}")
+                };
+                for kv in events.into_iter().flat_map(|it| it.kv) {
+                    drop(if kv.is_deletion() {
+                        watched.remove(&kv.key)
+                    } else {
+                        watched.insert(kv.key.clone(), kv)
+                    });
+                }
+            }
+            watcher.next = Some(log.store.keys.end);
+            assert_eq!(watched.values().cloned().collect::<Vec<_>>(), log.read(get_all()).unwrap());
+            for (&revision, state) in states.iter().rev().take(15) {
+                let expected = if revision < log.store.keys.compacted {
+                    Err(status::COMPACTED)
+                } else {
+                    Ok(state.clone())
+                };
+                assert_eq!(
+                    log.read(RangeRequest { revision, ..get_all() }),
+                    expected,
+                    "seed {seed}"
+                );
+            }
+        }
+        log.write(put("last", ""));
+        log.write(delete_all());
+        log.compact(log.store.keys.revision);
+        log.pass(5000);
+        assert_eq!(log.store.size(), 0, "all memory is free again");
+    }
+}
+
+#[test]
+fn a_large_response_is_worked_out_later_until_its_history_is_swept() {
+    let mut log = Log::default();
+    log.write(put("a", [1; 40_000]));
+    let ops = vec![
+        get("a").into(),
+        PutRequest { prev_kv: true, ..put("a", "two") }.into(),
+        get("a").into(),
+    ];
+    let txn = TxnRequest { success: ops, ..default() };
+    let trace = log.run(Command { txn: Some(txn.clone()), ..default() }).unwrap().trace.unwrap();
+    log.write(delete_all());
+    log.compact(4);
+    let [before, replaced, after] =
+        &log.store.answer(&txn, &trace, &mut Room::of(1 << 20)).unwrap().responses[..]
+    else {
+        panic!()
+    };
+    let found = |op: &ResponseOp| op.response_range.as_ref().unwrap().kvs[0].clone();
+    assert_eq!((found(before).value.len(), found(after).value), (40_000, bytes("two")));
+    assert_eq!(replaced.response_put.as_ref().unwrap().prev_kv, Some(found(before)));
+    log.pass(2000);
+    assert_eq!(log.store.answer(&txn, &trace, &mut Room::of(1 << 20)), Err(status::RESPONSE_LOST));
+}
+
+#[test]
+fn a_lease_ends_after_its_time_from_the_last_renewal() {
+    Log::with_lease_of_ten_seconds().must_end_in_ten_seconds();
+    let mut log = Log::with_lease_of_ten_seconds();
+    log.pass(9000);
+    log.run(Command { renew: vec![5], ..default() }).unwrap();
+    log.must_end_in_ten_seconds();
+}
+
+#[test]
+fn a_new_primary_gives_each_lease_its_whole_time() {
+    let mut log = Log::with_lease_of_ten_seconds();
+    log.now += 10_400;
+    log.apply(&log.store.elected("n2").unwrap(), 0).unwrap();
+    log.must_end_in_ten_seconds();
+}
+
+#[test]
+fn an_outage_without_an_election_takes_no_lease_away() {
+    for has_waiting_client in [false, true] {
+        let mut log = Log::with_lease_of_ten_seconds();
+        log.now += 60_000;
+        if has_waiting_client {
+            log.write(put("other", ""));
+        }
+        log.must_end_in_ten_seconds();
+    }
+}
+
+#[test]
+fn a_revision_is_never_split_but_into_fragments() {
+    let mut log = Log::default();
+    (0..5).for_each(|key| log.write(put(&key.to_string(), vec![0; 600_000])));
+    log.write(delete_all());
+    log.write(put("after", ""));
+    for (fragment, expected) in [
+        (false, vec![(5, false), (1, false)]),
+        (true, vec![(2, true), (2, true), (1, false), (1, false)]),
+    ] {
+        let mut watcher = Watcher::new(
+            &WatchCreateRequest { fragment, prev_kv: true, ..all_from(7) },
+            &log.store.keys,
+        );
+        let (mut steps, mut room) = (Vec::new(), 1000);
+        while watcher.next.is_some() {
+            match watcher.step(&log.store.keys, std::mem::replace(&mut room, 1000)) {
+                Step::Needs(bytes) => room = bytes,
+                Step::Events { events, fragment } => steps.push((events.len(), fragment)),
+                Step::Compacted => panic!(),
+            }
+        }
+        assert_eq!(steps, expected);
+    }
+}
+
+#[test]
+fn a_watcher_is_told_once_its_events_are_gone() {
+    let mut log = Log::default();
+    (0..4).for_each(|_| log.write(put("a", "")));
+    let slow = |log: &Log| Watcher::new(&all_from(3), &log.store.keys);
+    let (mut in_time, mut too_late) = (slow(&log), slow(&log));
+    log.compact(4);
+    assert_eq!(slow(&log).step(&log.store.keys, 1000), Step::Compacted);
+    assert!(
+        matches!(in_time.step(&log.store.keys, 1000), Step::Events { events, .. } if events.len() == 3)
+    );
+    log.pass(2000);
+    assert_eq!(too_late.step(&log.store.keys, 1000), Step::Compacted);
+}
+
+#[test]
+fn a_deletion_at_the_compacted_revision_is_still_watched_after_a_restart() {
+    let mut log = Log::default();
+    log.write(put("a", ""));
+    log.write(delete_all());
+    log.compact(3);
+    log.pass(2000);
+    let keys = Store::restore(&log.store.snapshot()).unwrap().keys;
+    let step = Watcher::new(&all_from(3), &keys).step(&keys, 1000);
+    assert!(matches!(step, Step::Events { events, .. } if events[0].kind == DELETE));
+}
+
+#[test]
+fn keys_that_are_gone_count_as_work_too() {
+    let mut log = Log::default();
+    (0..2100).for_each(|key| log.write(put(&key.to_string(), "")));
+    log.write(delete_all());
+    let txn = TxnRequest { success: vec![get_all().into(), put("a", "").into()], ..default() };
+    assert!(log.run(Command { txn: Some(txn), ..default() }).unwrap().trace.is_some());
+}
+
+#[test]
+fn a_write_compares_at_most_a_million_keys() {
+    let mut log = Log::default();
+    (0..1000).for_each(|key| log.write(put(&key.to_string(), "")));
+    let all = Compare { key: bytes("\0"), range_end: bytes("\0"), version: 1, ..default() };
+    for (count, error) in [(1000, None), (1001, Some(status::TOO_MANY_KEYS))] {
+        let txn = TxnRequest { compare: vec![all.clone(); count], ..TxnRequest::of(get("a")) };
+        assert_eq!(log.run(Command { txn: Some(txn), ..default() }).err(), error);
+    }
+}
+
+/// The file has a snapshot and commands as this program first stored them. It must never be written again.
+#[test]
+fn what_was_stored_still_opens() {
+    let mut stored = &include_bytes!("stored.bin")[..];
+    let mut next =
+        || (!stored.is_empty()).then(|| Vec::decode_length_delimited(&mut stored).unwrap());
+    let mut log = Log { store: Store::restore(&next().unwrap()).unwrap(), now: 0 };
+    let mut count = 0;
+    while let Some((command, reply)) = next().zip(next()) {
+        assert_eq!(log.apply(&command, 0), Reply::decode(&reply[..]).unwrap().result());
+        count += 1;
+    }
+    assert_eq!(count, 150);
+}
