@@ -90,6 +90,50 @@ async fn garbage(cluster: &Cluster) {
     }
 }
 
+async fn must_serve(cluster: &Cluster, etcd: &Etcd, after: &str) {
+    let began = Instant::now();
+    etcd.put(put("probe", "")).await.and(etcd.range(get("probe")).await).unwrap();
+    let (took, memory) = (began.elapsed(), cluster.memory(0, "VmHWM"));
+    println!("{after}: served in {took:?}, at most {memory} MB so far");
+}
+
+async fn streams_and_connections(cluster: &Cluster, etcd: &Etcd) {
+    let serves = async |after: &str| must_serve(cluster, etcd, after).await;
+    let mut streams = Vec::new();
+    for most in [6144, 8192] {
+        let deaf = cluster.client(0).await;
+        while let Ok(stream) = deaf.watch(all_from(0)).await {
+            streams.push(stream);
+        }
+        assert_eq!(streams.len(), most);
+    }
+    for _ in 0..100 {
+        etcd.put(put("noise", [0; 5000])).await.unwrap();
+    }
+    serves("8,192 streams that nobody reads").await;
+    streams.clear();
+
+    let mut stream =
+        eventually("a stream", async || cluster.client(0).await.watch(all_from(0)).await.ok())
+            .await;
+    let mut count = 0;
+    while !(
+        stream.send(&create(WatchCreateRequest { key: Bytes::from(vec![1; 1000]), ..default() })),
+        next(&mut stream).await,
+    )
+        .1
+        .canceled
+    {
+        count += 1;
+    }
+    serves(&format!("{count} watchers, and one too many")).await;
+    let mut open = Vec::new();
+    for _ in 0..9000 {
+        open.push(TcpStream::connect(("127.0.0.1", cluster.port)).await.unwrap());
+    }
+    serves("9,000 silent connections").await;
+}
+
 #[tokio::test]
 async fn a_member_with_little_memory_refuses_and_serves_on() {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
@@ -102,15 +146,7 @@ async fn a_member_with_little_memory_refuses_and_serves_on() {
     let url = cluster.url(0).to_string();
     cluster.spawn(0, "prlimit", &[&format!("--data={CAP}"), PROGRAM, "--listen-client-urls", &url]);
     let etcd = cluster.client(0).await;
-    let serves = async |after: &str| {
-        let began = Instant::now();
-        etcd.put(put("probe", "")).await.and(etcd.range(get("probe")).await).unwrap();
-        println!(
-            "{after}: served in {:?}, at most {} MB so far",
-            began.elapsed(),
-            cluster.memory(0, "VmHWM")
-        );
-    };
+    let serves = async |after: &str| must_serve(&cluster, &etcd, after).await;
     refuses_quickly(&cluster).await;
     serves("requests past each limit").await;
     garbage(&cluster).await;
@@ -162,37 +198,6 @@ async fn a_member_with_little_memory_refuses_and_serves_on() {
     );
     serves("200 writes of 1 MiB at once").await;
 
-    let mut streams = Vec::new();
-    for most in [6144, 8192] {
-        let deaf = cluster.client(0).await;
-        while let Ok(stream) = deaf.watch(all_from(0)).await {
-            streams.push(stream);
-        }
-        assert_eq!(streams.len(), most);
-    }
-    for _ in 0..100 {
-        etcd.put(put("noise", [0; 5000])).await.unwrap();
-    }
-    serves("8,192 streams that nobody reads").await;
-    streams.clear();
-
-    let mut stream =
-        eventually("a stream", async || cluster.client(0).await.watch(all_from(0)).await.ok())
-            .await;
-    let mut count = 0;
-    while !(
-        stream.send(&create(WatchCreateRequest { key: Bytes::from(vec![1; 1000]), ..default() })),
-        next(&mut stream).await,
-    )
-        .1
-        .canceled
-    {
-        count += 1;
-    }
-    serves(&format!("{count} watchers, and one too many")).await;
-    for _ in 0..9000 {
-        open.push(TcpStream::connect(("127.0.0.1", cluster.port)).await.unwrap());
-    }
-    serves("9,000 silent connections").await;
+    streams_and_connections(&cluster, &etcd).await;
     assert_eq!(etcd.status().await.unwrap().raft_term, 1);
 }
