@@ -110,8 +110,10 @@ impl World<'_> {
         if let Some(client) = clients.iter().position(|client| !client.is_done()) {
             return Some(format!("client {client} has requests without an outcome"));
         }
-        // If the lease is short, the commands of many clients make each other's sessions expire.
-        let may_refuse = self.config.limits.lease < ROOMY || self.config.store_limit().is_some();
+        // If the lease is short, the commands of many clients make each other's sessions expire. So does a past that a
+        // new primary must still propose.
+        let is_short = self.config.limits.lease < ROOMY + self.scenario.past;
+        let may_refuse = is_short || self.config.store_limit().is_some();
         let undone: usize = clients.iter().map(|client| client.undone).sum();
         (undone > 0 && !may_refuse)
             .then(|| format!("{undone} requests after the last fault are not done"))
