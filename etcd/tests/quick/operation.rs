@@ -1,12 +1,18 @@
 //! What an operator does: start, secure, back up, recover, import.
 
 use std::fs;
+use std::time::Duration;
 
-use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, IsCa, Issuer,
+    KeyIdMethod, KeyPair, RevokedCertParams, date_time_ymd,
+};
+use synod::{ClusterConfig, SharedClient};
 use synod_etcd::api::*;
 use synod_etcd::client::Client;
 use synod_etcd::options::{Options, Url};
-use synod_etcd::tls;
+use synod_etcd::store::{Command, Import};
+use synod_etcd::{front, tls};
 
 use crate::common::cluster::*;
 use crate::common::*;
@@ -54,28 +60,45 @@ fn wrong_options_are_named_before_anything_is_made() {
     assert!(!cluster.path("default.synod").exists());
 }
 
-/// Writes NAME.ca, and NAME.crt with NAME.key, as Windows saves text.
+/// Writes NAME.ca, and NAME.crt with NAME.key, as Windows saves text. NAME.crl revokes another certificate, and
+/// NAME.revoked this one.
 fn certify(cluster: &Cluster, name: &str) {
+    let write = |ending: &str, text: String| {
+        let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+        fs::write(cluster.path(&format!("{name}.{ending}")), text).unwrap();
+    };
     let (own_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
     let mut authority = CertificateParams::default();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let own = authority.self_signed(&own_key).unwrap();
-    let signed = CertificateParams::new(["127.0.0.1".into()])
-        .unwrap()
-        .signed_by(&key, &Issuer::new(authority, own_key))
-        .unwrap();
-    for (ending, text) in [("ca", own.pem()), ("crt", signed.pem()), ("key", key.serialize_pem())] {
-        fs::write(
-            cluster.path(&format!("{name}.{ending}")),
-            format!("\u{feff}{}", text.replace('\n', "\r\n")),
-        )
-        .unwrap();
+    write("ca", authority.self_signed(&own_key).unwrap().pem());
+    let issuer = Issuer::new(authority, own_key);
+    let mut holder = CertificateParams::new(["127.0.0.1".into()]).unwrap();
+    holder.serial_number = Some(1.into());
+    write("crt", holder.signed_by(&key, &issuer).unwrap().pem());
+    write("key", key.serialize_pem());
+    for (ending, serial) in [("crl", 2), ("revoked", 1)] {
+        let revoked = RevokedCertParams {
+            serial_number: serial.into(),
+            revocation_time: date_time_ymd(2020, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = CertificateRevocationListParams {
+            this_update: date_time_ymd(2020, 1, 1),
+            next_update: date_time_ymd(2020, 1, 2),
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: vec![revoked],
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        write(ending, list.signed_by(&issuer).unwrap().pem().unwrap());
     }
 }
 
 #[tokio::test]
 async fn tls_lets_in_only_trusted_clients_and_takes_new_certificates() {
-    let options = "--cert-file server.crt --key-file server.key --trusted-ca-file friend.ca --client-cert-auth";
+    let options = "--cert-file server.crt --key-file server.key --trusted-ca-file friend.ca --client-cert-auth \
+                   --client-crl-file friend.crl";
     let mut cluster = Cluster::empty(1, &options.split(' ').collect::<Vec<_>>());
     ["server", "friend", "stranger"].iter().for_each(|name| certify(&cluster, name));
     let url = Url { is_tls: true, ..cluster.url(0) };
@@ -98,6 +121,8 @@ async fn tls_lets_in_only_trusted_clients_and_takes_new_certificates() {
     }
     certify(&cluster, "server");
     assert_eq!(revision(&put_as(Some("friend")).await.unwrap().header), 3);
+    fs::copy(cluster.path("friend.revoked"), cluster.path("friend.crl")).unwrap();
+    assert_eq!(put_as(Some("friend")).await, None);
 }
 
 /// Gives the store a history, a lease and a large value.
@@ -155,11 +180,27 @@ async fn a_replaced_member_a_backup_and_a_recovery_have_all() {
     must_have(&recovered.client(0).await, &filled).await;
 }
 
+async fn abandon_an_import(cluster: &Cluster) {
+    let file = fs::read(cluster.path("c/cluster.toml")).unwrap();
+    let mut config = ClusterConfig::from_bytes(&file).unwrap();
+    config.set_key_file(&cluster.path("c/cluster.keys"));
+    let keys = vec![KeyValue { key: bytes("left"), version: 1, ..default() }];
+    let import = Some(Import { id: 1, begins: true, keys, ..default() });
+    let (client, command) = (SharedClient::new(&config).unwrap(), Command { import, ..default() });
+    let (_, reply) = front::propose(&client, &command, Duration::from_secs(60)).await.unwrap();
+    reply.result().unwrap();
+}
+
 #[tokio::test]
 async fn an_import_keeps_revisions_and_leases_and_needs_a_new_store() {
     let (source, target) = (Cluster::start(1, &[]).await, Cluster::start(1, &[]).await);
     let (filled, etcd) = (fill(&source.client(0).await).await, target.client(0).await);
     let mut early = etcd.watch(all_from(0)).await.unwrap();
+    abandon_an_import(&target).await;
+    let (code, health) = crate::services::http(&target.url(0), "GET /health", "").await;
+    assert_eq!((code, &health["reason"]), (503, &"IMPORT NOT FINISHED".into()));
+    assert_eq!(etcd.range(get_all()).await, Err(status::IMPORTING));
+    assert_eq!(etcd.put(put("a", "")).await, Err(status::IMPORTING));
     let import = ["import", "--json", "--from", &source.url(0).to_string()];
     assert_eq!(target.must(&import), "{\"keys\":50,\"leases\":1,\"revision\":62}\n");
     let (lease, all) = filled;
