@@ -2,6 +2,7 @@
 
 pub use crate::env::folder::Directory;
 pub use crate::env::threads::{Fault, Lock, Native, Sleeper, Threads};
+pub use crate::net::pump::door::{Door, GLANCE};
 pub use crate::net::pump::{Pump, Received, Source, Turn};
 pub use crate::paxos::{
     Ballot, ClientId, Command, Decree, Instance, LeaderId, Record, RequestId, Vote,

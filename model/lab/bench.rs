@@ -15,10 +15,32 @@ use super::processes::{ExperimentError, Processes, free_ports, system};
 use crate::client::driver::ClientError;
 use crate::client::status_client::{Endpoint, Found, StatusClient, StatusError};
 use crate::config::ClusterConfig;
-use crate::load::{self, KEYS, Load, LoadError, LoadGenerator, SettledPut, put};
+use crate::config::key_file::{KEY_FILE, KeyFile};
+use crate::config::sample::with_key_file;
+use crate::load::{self, KEYS, Load, LoadError, LoadGenerator, SettledPut, puts};
 use crate::membership::party::RoleKind;
+use crate::net::udp::PATH;
 use crate::paxos::{Decree, Instance, Outcome, RequestId};
 use crate::status::{RoleStatus, Status};
+
+/// How datagrams travel in a benchmark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct Datagrams {
+    /// True if the cluster has keys, so that each datagram has a tag.
+    pub keys: bool,
+    /// The maximum size of a datagram, in bytes.
+    pub datagram: usize,
+}
+
+impl Datagrams {
+    /// As `synod init` makes a cluster for several machines.
+    pub const USUAL: Datagrams = Datagrams { keys: true, datagram: PATH };
+
+    /// Adds the size to the text of a cluster's file.
+    pub fn in_file(self, file: &str) -> String {
+        format!("{file}\n[network]\ndatagram = {}\n", self.datagram)
+    }
+}
 
 #[derive(Clone, Debug)]
 pub struct Bench {
@@ -26,6 +48,7 @@ pub struct Bench {
     pub load: Load,
     /// The number of members, each with a leader and an acceptor.
     pub members: u16,
+    pub datagrams: Datagrams,
     pub data: PathBuf,
 }
 
@@ -34,6 +57,8 @@ pub struct Report {
     pub members: u16,
     /// The size of each value, in bytes.
     pub value: usize,
+    #[serde(flatten)]
+    pub datagrams: Datagrams,
     #[serde(flatten)]
     pub load: load::LoadReport,
     /// The processor time of all members together, in microseconds per put; `None` if the operating system does not
@@ -97,7 +122,7 @@ impl Answered {
 pub fn run(bench: &Bench, told: impl Fn(&SettledPut) + Sync) -> Result<Report, ExperimentError> {
     let (members, Load { commands, patience, .. }) = (bench.members, bench.load);
     let scratch = Scratch::new(&bench.data, "bench").map_err(system("make a folder"))?;
-    let (mut cluster, status_client) = start_cluster(members, scratch.path(), "")?;
+    let (mut cluster, status_client) = start_cluster(members, bench.datagrams, scratch.path(), "")?;
     let warm_up = Load { commands: commands.div_ceil(10), rate: None, ..bench.load };
     let warmed_up = load::run(&warm_up, cluster.config(), |_| {})?.done;
     let (syncs_before, spent_before) = (syncs(&status_client, patience)?, cluster.processor_time());
@@ -126,6 +151,7 @@ pub fn run(bench: &Bench, told: impl Fn(&SettledPut) + Sync) -> Result<Report, E
     Ok(Report {
         members,
         value: bench.load.value,
+        datagrams: bench.datagrams,
         processor_us: spent.map(|(after, before)| micros(after.saturating_sub(before), commands)),
         syncs_per_s: syncs as f64 / f64::from(members) / load.seconds,
         ends,
@@ -143,6 +169,7 @@ pub fn run(bench: &Bench, told: impl Fn(&SettledPut) + Sync) -> Result<Report, E
 /// is added to the configuration file of the cluster.
 fn start_cluster(
     members: u16,
+    datagrams: Datagrams,
     folder: &Path,
     settings: &str,
 ) -> Result<(Processes, StatusClient), ExperimentError> {
@@ -150,7 +177,15 @@ fn start_cluster(
     let mut ports = free_ports(2 * usize::from(members))?.into_iter();
     let file = ClusterConfig::sample_at("bench", members, || ports.next().unwrap_or_default());
     let file = file.map_err(system("draw an id"))?;
-    let file = format!("{file}\n{settings}");
+    let mut file = datagrams.in_file(&format!("{file}\n{settings}"));
+    if datagrams.keys {
+        let keys = folder.join(KEY_FILE);
+        let written = KeyFile::draw(None).and_then(|new| new.write(&keys));
+        file = with_key_file(
+            &file,
+            &written.and_then(|()| keys.canonicalize()).map_err(system("write keys"))?,
+        );
+    }
     let mut cluster = Processes::new(Program::synod(program), folder, &file)?;
     cluster.start_all()?;
     let status_client = StatusClient::new(cluster.config()).map_err(ClientError::from)?;
@@ -178,7 +213,7 @@ fn verify(
     let start = Instant::now();
     cluster.start_all()?;
     let mut client = LoadGenerator::new(cluster.config(), 1)?;
-    if client.run([put(0, KEYS, 1)?], patience, drop)?.done == 0 {
+    if client.run(puts(0..1, KEYS, 1)?, patience, drop)?.done == 0 {
         return Ok((start.elapsed(), Some("nobody answers after all were started again".into())));
     }
     let restarted = start.elapsed();
@@ -316,7 +351,8 @@ impl<'a> Trial<'a> {
         folder: &Path,
     ) -> Result<Self, ExperimentError> {
         let quorums = format!("[quorums]\nphase1 = {phase1}\nphase2 = {phase2}\n");
-        let (cluster, status_client) = start_cluster(experiment.members, folder, &quorums)?;
+        let (cluster, status_client) =
+            start_cluster(experiment.members, Datagrams::USUAL, folder, &quorums)?;
         let trial = Trial { experiment, cluster, status_client };
         trial.wait_until_level()?;
         Ok(trial)

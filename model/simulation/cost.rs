@@ -25,11 +25,12 @@ use crate::env::folder::SystemFiles;
 use crate::env::{Clock, Environment};
 use crate::host::Host;
 use crate::host::services::Prepared;
-use crate::load::{KEYS, LoadGenerator, put};
+use crate::load::{KEYS, LoadGenerator, puts};
 use crate::machine::Machine;
 use crate::machine::kv::TooLong;
 use crate::member::{Installation, MemberError, PreparedRole};
 use crate::membership::party::Party;
+use crate::model::lab::bench::Datagrams;
 use crate::net::pump::{Queue, Received, Turn};
 use crate::paxos::Node;
 use crate::storage::journal::disk::DiskJournal;
@@ -43,6 +44,7 @@ pub struct Commands {
     pub count: u64,
     /// The size of each value, in bytes.
     pub value: usize,
+    pub datagrams: Datagrams,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
@@ -84,6 +86,10 @@ struct Role {
     host: Host<Node, End, DiskJournal>,
     end: End,
     inbox: Queue,
+    /// The place of the member's other role.
+    neighbour: Place,
+    /// The host's deadline, which changes only in its turns.
+    deadline: Option<Instant>,
 }
 
 /// A whole cluster that runs in one thread.
@@ -94,6 +100,8 @@ struct Cluster {
     roles: Vec<Role>,
     /// Datagrams that the clients have not received yet.
     answers: VecDeque<Datagram>,
+    /// A buffer for the datagrams of a turn.
+    batch: Vec<Datagram>,
     datagrams: u64,
     /// The real time that the members have needed so far.
     worked: Duration,
@@ -118,18 +126,24 @@ impl Cluster {
             };
             let mut prepared = installation.roles().map(prepare).collect::<Result<Vec<_>, _>>()?;
             Prepared::together(prepared.iter_mut().map(|it| &mut it.role).collect());
-            for PreparedRole { role: prepared, .. } in prepared {
-                let Some(place) = net.places.get(&prepared.me.party()) else { continue };
+            let places: Vec<Place> = prepared
+                .iter()
+                .filter_map(|it| net.places.get(&it.role.me.party()).copied())
+                .collect();
+            for (PreparedRole { role: prepared, .. }, (place, neighbour)) in
+                prepared.into_iter().zip(places.iter().zip(places.iter().rev()))
+            {
                 let end = End::new(clock, net, Holder::Member);
                 let host = Host::start(prepared, end.clone(), Arc::default(), environment.clone())
                     .map_err(HostError::from)?;
-                roles.insert(*place, Role { host, end, inbox: Queue::new(QUEUE) });
+                let (inbox, deadline) = (Queue::new(QUEUE), host.deadline());
+                roles.insert(*place, Role { host, end, inbox, neighbour: *neighbour, deadline });
             }
         }
         let roles = roles.into_values().collect();
         let (answers, datagrams, worked) = (VecDeque::new(), 0, Duration::ZERO);
         let clock = clock.clone();
-        Ok(Cluster { clock, roles, answers, datagrams, worked })
+        Ok(Cluster { clock, roles, answers, batch: Vec::new(), datagrams, worked })
     }
 
     fn so_far(&self) -> (Duration, u64) {
@@ -138,33 +152,41 @@ impl Cluster {
 
     /// Runs the turns of the roles until an answer for the clients arrives, or until the time `until`.
     fn go_on(&mut self, until: Instant) -> Result<Option<Datagram>, HostError> {
-        loop {
-            let (mut earliest, began) = (until, Instant::now());
+        let (mut now, began) = (self.clock.now(), Instant::now());
+        while self.answers.is_empty() && now < until {
+            let is_due =
+                |role: &Role| role.inbox.len() > 0 || role.deadline.is_some_and(|at| at <= now);
+            let mut has_turned = false;
             for place in 0..self.roles.len() {
-                let Some(Role { host, end, inbox }) = self.roles.get_mut(place) else { continue };
-                let (now, mut batch) = (self.clock.now(), Vec::new());
-                let due = host.deadline().filter(|due| *due > now);
-                if inbox.len() == 0 && (due.is_some() || host.deadline().is_none()) {
-                    earliest = due.map_or(earliest, |due| due.min(earliest));
-                    continue;
+                if self.roles.get(place).is_some_and(is_due) {
+                    self.turn(place)?;
+                    has_turned = true;
                 }
-                inbox.fill(&mut batch);
-                host.turn(&mut batch)?;
-                let sent = end.take_sent();
-                self.clock.pass(TURN);
-                earliest = now;
-                self.carry(place, sent);
             }
-            self.worked += began.elapsed();
-            if let Some(answer) = self.answers.pop_front() {
-                return Ok(Some(answer));
+            if !has_turned {
+                let next =
+                    self.roles.iter().filter_map(|role| role.deadline).fold(until, Instant::min);
+                self.clock.pass(next - now);
             }
-            let left = earliest.saturating_duration_since(self.clock.now());
-            self.clock.pass(left);
-            if self.clock.now() >= until {
-                return Ok(None);
-            }
+            now = self.clock.now();
         }
+        self.worked += began.elapsed();
+        Ok(self.answers.pop_front())
+    }
+
+    fn turn(&mut self, place: Place) -> Result<(), HostError> {
+        let Some(role) = self.roles.get_mut(place) else { return Ok(()) };
+        role.inbox.fill(&mut self.batch);
+        role.host.turn(&mut self.batch)?;
+        role.host.take_local(&mut self.batch);
+        role.deadline = role.host.deadline();
+        let (sent, neighbour) = (role.end.take_sent(), role.neighbour);
+        if let Some(neighbour) = self.roles.get_mut(neighbour) {
+            self.batch.drain(..).for_each(|frame| _ = neighbour.inbox.push(frame));
+        }
+        self.clock.pass(TURN);
+        self.carry(place, sent);
+        Ok(())
     }
 
     fn carry(&mut self, from: Place, sent: Vec<Sent>) {
@@ -172,7 +194,9 @@ impl Cluster {
         for Sent { to, bytes, .. } in sent {
             let datagram = Datagram::new(address(from).into(), bytes);
             match self.roles.get_mut(to) {
-                Some(role) => drop(role.inbox.push(datagram)),
+                Some(role) => {
+                    role.end.open(datagram).into_iter().for_each(|it| _ = role.inbox.push(it))
+                }
                 None => self.answers.push_back(datagram),
             }
         }
@@ -212,6 +236,10 @@ impl Link for ClientLink {
         Ok(Received::one(bytes.len(), from))
     }
 
+    fn admit(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
+        self.1.admit(from, bytes)
+    }
+
     fn address(&self, of: Party) -> Option<SocketAddr> {
         self.1.address(of)
     }
@@ -225,16 +253,17 @@ fn environment(clock: &VirtualClock, seed: u64) -> Environment {
 /// Measures the cost of the given commands, after a warm-up with a tenth as many commands. The members' journals are
 /// created in `folder`.
 pub fn measure(commands: &Commands, folder: &Path) -> Result<Cost, CostError> {
-    let &Commands { members, clients, count, value } = commands;
-    let config: ClusterConfig = ClusterConfig::sample("cost", members, 7101)?.parse()?;
+    let &Commands { members, clients, count, value, datagrams } = commands;
+    let config: ClusterConfig =
+        datagrams.in_file(&ClusterConfig::sample("cost", members, 7101)?).parse()?;
     let clock = VirtualClock::default();
-    let net = Net::new(&config, None);
+    let net = Net::new(&config, None).with_keys(datagrams.keys);
     let cluster = Arc::new(Mutex::new(Cluster::new(&config, folder, &clock, &net)?));
     let link = ClientLink(cluster, End::new(&clock, &net, Holder::Writer));
     let net = ClientNet::over(Box::new(link.clone()), &config, environment(&clock, 0));
     let mut clients = LoadGenerator::over(Arc::new(net), &config, clients)?;
     let mut ask = |numbers: Range<u64>| -> Result<Cost, CostError> {
-        let puts = numbers.map(|number| put(number, KEYS, value)).collect::<Result<Vec<_>, _>>()?;
+        let puts = puts(numbers, KEYS, value)?;
         let (began, (worked, datagrams)) = (Instant::now(), link.cluster().so_far());
         let puts = clients.run(puts, TIMEOUT, |_| {})?.done;
         let (took, (worked_now, datagrams_now)) = (began.elapsed(), link.cluster().so_far());
@@ -259,10 +288,11 @@ mod tests {
     #[test]
     fn all_that_is_asked_for_is_answered() {
         let folder = Scratch::new(&std::env::temp_dir(), "cost").unwrap();
-        let commands = Commands { members: 3, clients: 8, count: 200, value: 64 };
+        let commands =
+            Commands { members: 3, clients: 8, count: 200, value: 64, datagrams: Datagrams::USUAL };
         let cost = measure(&commands, folder.path()).unwrap();
         assert_eq!(cost.puts, 200);
         // Each put needs a request, an answer, proposals and votes, but eight clients share each datagram.
-        assert!((1.0..1.2).contains(&cost.datagrams), "{cost:?}");
+        assert!((0.5..0.8).contains(&cost.datagrams), "{cost:?}");
     }
 }

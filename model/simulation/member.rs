@@ -32,7 +32,8 @@ use crate::membership::VERSION;
 use crate::membership::identity::ClusterIdentity;
 use crate::membership::party::{Party, RoleKind};
 use crate::model::lab::chaos::verdict::{Exchange, Told};
-use crate::net::pump::Queue;
+use crate::net::pump::door::GLANCE;
+use crate::net::pump::{Queue, Turn};
 use crate::paxos::{
     AcceptorId, AnyStateMachine, Ballot, ClientId, Command, Decree, Instance, Invariants, LeaderId,
     Node, Record, RequestId, Saving, State, Vote,
@@ -40,6 +41,7 @@ use crate::paxos::{
 use crate::storage::journal::disk::DiskJournal;
 use crate::storage::journal::{Journal, JournalStats};
 use crate::storage::recording::{MOST, Recorder};
+use crate::wire::datagram::Datagram;
 
 #[derive(Debug)]
 pub(super) struct Member {
@@ -97,9 +99,47 @@ pub(super) struct Running {
     pub(super) wakes_at: Option<Time>,
     /// The number of turns in a row that had no datagram, and have left something due.
     pub(super) spins: u32,
+    pub(super) reader: Reader,
+}
+
+/// Where the thread is that reads a role's socket: see [`door`](crate::net::pump::door).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reader {
+    /// It visits the neighbour, whose turn has not begun.
+    Leaving,
+    /// It is back at this time, which is mostly past.
+    BackAt(Time),
 }
 
 impl Running {
+    /// The datagrams of the next turn. Fails if more than `most` wait.
+    pub(super) fn next_batch(&mut self, most: usize) -> Result<Vec<Datagram>, Failure> {
+        let (count, mut batch) = (self.inbox.len(), Vec::new());
+        if count > most {
+            return Err(Failure::new(format!("{count} datagrams wait, which is beyond the bound")));
+        }
+        self.inbox.fill(&mut batch);
+        Ok(batch)
+    }
+
+    /// The time at which the role can handle a datagram that arrives now.
+    pub(super) fn reads_at(&self, now: Time) -> Time {
+        match self.reader {
+            Reader::BackAt(back) if now < back => back.min(now + GLANCE),
+            _ => now,
+        }
+        .max(self.free_at)
+    }
+
+    /// Sends the frames for the member's other role to this place, whatever address that role has. Returns false if
+    /// there are none.
+    pub(super) fn send_local(&mut self, neighbour: Place) -> bool {
+        let mut frames = Vec::new();
+        self.host.take_local(&mut frames);
+        frames.iter().for_each(|it| _ = self.end.send_of_member(neighbour, None, &it.bytes));
+        !frames.is_empty()
+    }
+
     pub(super) fn count_spins(&mut self, has_spun: bool) -> Result<(), Failure> {
         self.spins = if has_spun { self.spins + 1 } else { 0 };
         let spins = || {
@@ -417,7 +457,17 @@ impl Role {
         let host = Host::start(prepared, end.clone(), Arc::default(), self.environment.clone())?;
         let most = if fault == Some(ShellFault::UnboundedQueue) { usize::MAX } else { start.queue };
         let (inbox, free_at, wakes_at) = (Queue::new(most), Time::ZERO, None);
-        Ok(Running { host, end, record, inbox, looks, free_at, wakes_at, spins: 0 })
+        Ok(Running {
+            host,
+            end,
+            record,
+            inbox,
+            looks,
+            free_at,
+            wakes_at,
+            spins: 0,
+            reader: Reader::BackAt(Time::ZERO),
+        })
     }
 
     pub(super) fn set_clock(&self, local: Duration) {

@@ -51,6 +51,9 @@ pub enum ShellFault {
     FetchedRemoved,
     /// Leaders do not compare the panics of their state machines.
     PanicsUncompared,
+    /// A leader takes no turn while its reader visits the acceptor.
+    #[cfg(test)]
+    HeldInVisit,
 }
 
 impl ShellFault {

@@ -245,8 +245,23 @@ impl End {
         }
         boxes.cut += 1;
         let parts = guard.seal_parts(key, frame, net.datagram, boxes.cut)?;
-        boxes.sent.extend(parts.into_iter().map(|bytes| Sent { at, to, bytes }));
+        boxes.sent.extend(parts.chunks(net.datagram).map(|it| Sent { at, to, bytes: it.to_vec() }));
         Ok(())
+    }
+
+    /// Like [`send_to`](Self::send_to), with the faults that change a member's frames.
+    pub(super) fn send_of_member(
+        &self,
+        to: Place,
+        asker: Option<SocketAddr>,
+        frame: &[u8],
+    ) -> io::Result<()> {
+        let changed = match self.0.net.fault {
+            Some(ShellFault::ConstantPatience) => Some(without_sync(frame)),
+            Some(ShellFault::VotesForUnseen) => with_votes_from_the_start(frame),
+            _ => None,
+        };
+        self.send_to(to, asker, changed.as_deref().unwrap_or(frame))
     }
 
     fn place(&self, of: Party) -> io::Result<Place> {
@@ -296,12 +311,7 @@ impl Transport for End {
             }
             None => self.place(Party::of(to))?,
         };
-        let changed = match self.0.net.fault {
-            Some(ShellFault::ConstantPatience) => Some(without_sync(frame)),
-            Some(ShellFault::VotesForUnseen) => with_votes_from_the_start(frame),
-            _ => None,
-        };
-        self.send_to(place, asker, changed.as_deref().unwrap_or(frame))
+        self.send_of_member(place, asker, frame)
     }
 
     fn network(&self) -> udp::Network {

@@ -24,9 +24,10 @@ use crate::membership::identity::ClusterIdentity;
 use crate::membership::party::Party;
 use crate::model::checker::story::Story;
 use crate::paxos::epoch::actor_id::id_of;
+use crate::paxos::spans::span;
 use crate::paxos::{
-    Acceptor, Ballot, Instance, Leader, MembersError, Message, Node, Record, Reductions, Role,
-    Saving, Setup, Standing, State, Storage, Switch, Vote,
+    Acceptor, Ballot, Batch, DecreeRef, Instance, Leader, MembersError, Message, Node, Record,
+    Reductions, Role, Saving, Setup, Standing, State, Storage, Switch, Vote,
 };
 use crate::storage::recording::{
     Digest, MOST, RecordedBlock, RecordedInput, RecordingError, RecordingName,
@@ -168,6 +169,23 @@ struct Sent {
 enum Said<'a> {
     Message(&'a Message),
     Vote(&'a Vote),
+    Proposal(Ballot, Instance, DecreeRef<'a>),
+    Chosen(Instance, DecreeRef<'a>),
+}
+
+/// The single decrees of a message that a host may have joined from several; `None` for all other messages.
+fn decrees_in(message: &Message) -> Option<Vec<Said<'_>>> {
+    match message {
+        Message::Accept(Batch { ballot, first, decrees }) if !decrees.is_empty() => Some(
+            first.number(decrees.iter()).map(|(at, it)| Said::Proposal(*ballot, at, it)).collect(),
+        ),
+        Message::Chosen { first, decrees, until }
+            if first < until && span(*first, decrees).end == *until =>
+        {
+            Some(first.number(decrees.iter()).map(|(at, it)| Said::Chosen(at, it)).collect())
+        }
+        _ => None,
+    }
 }
 
 /// The number of sent messages to remember, which is far higher than the number of messages in flight.
@@ -179,8 +197,12 @@ impl Sent {
     fn add(&mut self, who: (Party, Party), message: &Message) {
         match message {
             Message::Accepted(run) => run.votes().for_each(|vote| self.add_vote(who, &vote)),
-            _ => self.insert((who, Said::Message(message))),
+            _ => Sent::parts(message).for_each(|part| self.insert((who, part))),
         }
+    }
+
+    fn parts(message: &Message) -> impl Iterator<Item = Said<'_>> {
+        decrees_in(message).unwrap_or_else(|| vec![Said::Message(message)]).into_iter()
     }
 
     /// Remembers that a role may have sent this vote. The replay remembers votes one by one, because a killed process
@@ -342,7 +364,7 @@ impl Replay {
             return Some(Vec::new());
         }
         let Message::Accepted(run) = message else {
-            return self.sent.has((who, Said::Message(message))).then(Vec::new);
+            return Sent::parts(message).all(|part| self.sent.has((who, part))).then(Vec::new);
         };
         let tape = self.tapes.get(&who.0);
         let is_left =
@@ -632,6 +654,28 @@ mod tests {
         sent.add(who, &Message::Confirmed { ballot, poll: 0 });
         for instance in (0..100).map(Instance) {
             assert!(!sent.has((who, Said::Vote(&Vote { instance, ballot, decree: Decree::Noop }))));
+        }
+    }
+
+    #[test]
+    fn a_joined_message_is_explained_by_its_parts_and_only_by_all_of_them() {
+        let (who, ballot) = ((Party::Leader(LeaderId(0)), Party::Client), Ballot::default());
+        let both = |from, until| {
+            let (first, decrees) = (Instance(from), (from..until).map(|_| Decree::Noop).collect());
+            let batch = Batch { ballot, first, decrees };
+            [
+                Message::Chosen { first, decrees: batch.decrees.clone(), until: Instance(until) },
+                Message::Accept(batch),
+            ]
+        };
+        for kind in 0..2 {
+            let mut sent = Sent::default();
+            [(0, 1), (1, 3)]
+                .into_iter()
+                .for_each(|(from, until)| sent.add(who, &both(from, until)[kind]));
+            let is_explained = |it: Message| Sent::parts(&it).all(|part| sent.has((who, part)));
+            assert_eq!(both(0, 3).map(is_explained), [kind == 0, kind == 1]);
+            assert_eq!(both(0, 4).map(is_explained), [false; 2]);
         }
     }
 

@@ -16,7 +16,7 @@ use super::disk::{Copies, Disk};
 use super::judge::{Cases, Judges};
 use super::ledger::Ledger;
 use super::machines::Program;
-use super::member::{Cause, Member, Past, Refusal, Running, Standing, Start, StartOptions};
+use super::member::{Cause, Member, Past, Reader, Refusal, Running, Standing, Start, StartOptions};
 use super::moments::{Glance, Moment};
 use super::network::{CLIENTS, Links, Net, Place, Sent, address};
 use super::operator::OngoingMistake;
@@ -305,7 +305,7 @@ impl<'s> World<'s> {
         let Some(datagram) = running.end.open(datagram) else { return };
         // The queue drops the datagram if it is full.
         running.inbox.push(datagram);
-        let at = running.free_at.max(now);
+        let at = running.reads_at(now);
         if !is_paused {
             self.wake(place, at);
         }
@@ -332,6 +332,7 @@ impl<'s> World<'s> {
         let Some((number, index)) = self.roles.get(place).copied() else { return Ok(()) };
         let Some(member) = self.members.get_mut(number) else { return Ok(()) };
         let (local, is_paused) = (member.local(now), member.is_paused);
+        let neighbour = member.roles.iter().map(|it| it.place).find(|it| *it != place);
         let Some(role) = member.roles.get_mut(index) else { return Ok(()) };
         role.set_clock(local);
         let clock = role.clock().clone();
@@ -342,12 +343,7 @@ impl<'s> World<'s> {
         if is_paused {
             return Ok(());
         }
-        if running.inbox.len() > self.scenario.queue {
-            let count = running.inbox.len();
-            return Err(Failure::new(format!("{count} datagrams wait, which is beyond the bound")));
-        }
-        let mut batch = Vec::new();
-        running.inbox.fill(&mut batch);
+        let mut batch = running.next_batch(self.scenario.queue)?;
         let (count, before) = (batch.len(), Glance::of(running.host.state()));
         role.disk.watch(self.rehearsals.next_turn(role.kind));
         let turned = running.host.turn(&mut batch);
@@ -357,6 +353,7 @@ impl<'s> World<'s> {
         let has_more = running.inbox.len() > 0;
         let deadline = running.host.deadline().map(|at| clock.until(at));
         running.count_spins(count == 0 && deadline.is_some_and(|at| at <= local))?;
+        let calls_on = neighbour.filter(|it| running.send_local(*it)).filter(|_| !has_more);
         let (sent, record) = (running.end.take_sent(), running.record.clone());
         running.end.has_never_waited()?;
         let by = running.host.me().id();
@@ -364,6 +361,9 @@ impl<'s> World<'s> {
         let next = deadline.map(|at| member.global(at)).filter(|_| !has_more);
         let next = next.map_or(now + took, |at| at.max(now + took));
         self.turns += 1;
+        neighbour
+            .into_iter()
+            .for_each(|it| self.follow_visits(place, it, calls_on.is_some(), now + took));
         let steps = record.take_steps();
         self.judge_steps(
             number,
@@ -388,6 +388,26 @@ impl<'s> World<'s> {
         }
         self.carry((place, number, local), sent);
         turned.or_else(|error| self.has_ended(number, error.into()))
+    }
+
+    /// The turn of a role, which ends at this time, also ends a visit of its neighbour's reader. If it `calls`, it may
+    /// begin a visit of its own reader.
+    fn follow_visits(&mut self, own: Place, neighbour: Place, calls: bool, end: Time) {
+        #[cfg(test)]
+        let is_held = self.net.fault == Some(super::mutants::ShellFault::HeldInVisit);
+        let Some((_, other)) = self.running(neighbour) else { return };
+        if other.reader == Reader::Leaving {
+            other.reader = Reader::BackAt(end);
+            #[cfg(test)]
+            if is_held {
+                (other.free_at, other.wakes_at) = (other.free_at.max(end), None);
+                let at = other.free_at;
+                return self.wake(neighbour, at);
+            }
+        }
+        if calls && other.free_at <= end && other.host.is_quick() {
+            self.running(own).into_iter().for_each(|(_, it)| it.reader = Reader::Leaving);
+        }
     }
 
     fn judge_steps(&mut self, member: usize, by: Id, steps: Vec<Step>) -> Result<(), Failure> {

@@ -1,9 +1,10 @@
 //! Proves that the message pump never loses a datagram that it has received. The proof covers every order in which the
 //! pump's threads can take their steps, no matter which thread stops first.
 //!
-//! Each scenario runs the production code (`pump.rs`) on loom's threads, which explore all interleavings. Each scenario
+//! Each scenario runs the production code (`src/net/pump`) on loom's threads, which explore all interleavings. Each scenario
 //! also runs on the operating system's threads. For each fault seeded into the pump, some scenario must fail.
 
+mod neighbours;
 mod scenarios;
 
 use std::fmt::Debug;
@@ -16,9 +17,15 @@ use std::time::{Duration, Instant};
 
 use loom::sync::{Mutex, Notify};
 use synod::End;
-use synod::internals::{Fault, Lock, Native, Pump, Sleeper, Threads};
+use synod::internals::{Fault, GLANCE, Lock, Native, Pump, Sleeper, Threads};
 
 use self::scenarios::World;
+
+/// All scenarios.
+mod all {
+    pub(crate) use super::neighbours::*;
+    pub(crate) use super::scenarios::*;
+}
 
 /// The number of runs of each scenario on the operating system's threads.
 const REPEATS: usize = 300;
@@ -88,14 +95,14 @@ macro_rules! scenarios {
             use super::*;
             $(#[test] fn $scenario() {
                 let test = concat!("under_loom::", stringify!($scenario));
-                let explored = explore(test, $preemptions, scenarios::$scenario::<Loom<Faultless>>);
+                let explored = explore(test, $preemptions, all::$scenario::<Loom<Faultless>>);
                 print!("{}", explored.unwrap_or_else(|output| panic!("{output}")));
             })*
         }
         mod on_os_threads {
             use super::*;
             $(#[test] fn $scenario() {
-                (0..REPEATS).for_each(|_| scenarios::$scenario::<Native>());
+                (0..REPEATS).for_each(|_| all::$scenario::<Native>());
             })*
         }
     };
@@ -119,6 +126,11 @@ scenarios! {
     a_deadline_is_far: Some(2);
     a_deadline_is_kept: Some(3);
     another_thread_asks_for_a_turn: Some(3);
+    // Two pumps have four threads.
+    a_vote_comes_back: Some(1);
+    a_stalled_disk_stops_no_heartbeat: Some(1);
+    a_stop_waits_for_the_visitor: Some(1);
+    a_visit_fails: Some(1);
 }
 
 macro_rules! seed {
@@ -137,6 +149,9 @@ seed!(LooksTooEarly);
 seed!(LostWakeUp);
 seed!(SilentEnd);
 seed!(LateAlarm);
+seed!(DeafInVisit);
+seed!(VisitorLeavesQueued);
+seed!(VisitorForgotten);
 
 /// Asserts that loom finds an interleaving in which the scenario fails with a message that contains `words`.
 fn assert_fails(test: &str, scenario: impl Fn() + Send + Sync + 'static, words: &str) {
@@ -147,7 +162,7 @@ fn assert_fails(test: &str, scenario: impl Fn() + Send + Sync + 'static, words: 
 macro_rules! noticed {
     ($($test:ident: $fault:ident in $scenario:ident by $words:literal;)*) => {
         $(#[test] fn $test() {
-            assert_fails(stringify!($test), scenarios::$scenario::<Loom<$fault>>, $words);
+            assert_fails(stringify!($test), all::$scenario::<Loom<$fault>>, $words);
         })*
     };
 }
@@ -160,6 +175,9 @@ noticed! {
     an_end_in_silence: SilentEnd in the_actor_gives_up by "deadlock";
     an_alarm_that_comes_too_late: LateAlarm in a_deadline_is_kept by "deadlock";
     a_reader_that_waits_in_vain: LateAlarm in another_thread_asks_for_a_turn by "deadlock";
+    a_socket_that_nobody_reads: DeafInVisit in a_stalled_disk_stops_no_heartbeat by "deadlock";
+    a_visitor_that_wakes_nobody: VisitorLeavesQueued in a_stalled_disk_stops_no_heartbeat by "deadlock";
+    an_end_without_the_visitor: VisitorForgotten in a_stop_waits_for_the_visitor by "the actor is lost";
 }
 
 #[test]
@@ -203,7 +221,7 @@ pub(crate) struct Loom<F>(PhantomData<F>);
 #[derive(Clone, Debug)]
 pub(crate) struct LoomSleeper {
     token: Arc<Notify>,
-    /// The virtual time that has passed for this thread. Only the thread itself reads and changes its virtual time.
+    /// The virtual time that has passed for this thread. Only the thread itself changes its virtual time.
     passed: Arc<std::sync::Mutex<Duration>>,
 }
 
@@ -260,7 +278,13 @@ impl Sleeper for LoomSleeper {
     /// token.
     fn sleep(&self, most: Option<Duration>) {
         match most.filter(|most| *most < FAR) {
-            Some(soon) => *self.passed.lock().unwrap() += soon,
+            Some(soon) => {
+                *self.passed.lock().unwrap() += soon;
+                // A timekeeper glances at the socket for as long as a visit lasts, so the visitor must get on.
+                if soon == GLANCE {
+                    loom::thread::yield_now();
+                }
+            }
             None => self.token.wait(),
         }
     }

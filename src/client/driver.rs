@@ -26,12 +26,15 @@ use crate::paxos::{
 use crate::queue_map::QueueMap;
 use crate::table::Table;
 use crate::wire::notice::Notice;
-use crate::wire::{Frame, Kind, Opened, WireError};
+use crate::wire::{Frame, Kind, Opened, Width, WireError};
 
 /// The idle time after which a session gives up its lease. A request sent under an expired lease has an unknown
 /// outcome. An idle session gives up its lease before the lease can expire: a lease lasts 30 seconds, unless other
 /// clients fill the leaders' memory. A new lease costs one round trip.
 const IDLE: Duration = Duration::from_secs(1);
+
+/// After a retry, frames are [narrow](Width) for this time, because the network may lose datagrams.
+const WARY: Duration = Duration::from_secs(2);
 
 /// The reason why a client cannot send a request.
 #[derive(Debug, Error)]
@@ -99,6 +102,8 @@ pub(crate) struct Driver {
     /// may check the timers too early, but never too late.
     alarms: BTreeSet<(Instant, SessionKey)>,
     frames: OpenFrames,
+    /// The time from which frames are wide again.
+    wary_until: Option<Instant>,
     ended: VecDeque<EndedRequest>,
     named: VecDeque<(SessionKey, Handle, RequestId)>,
     /// The sessions that reserve names for requests.
@@ -132,6 +137,7 @@ impl Driver {
             resumed: BTreeMap::new(),
             alarms: BTreeSet::new(),
             frames: OpenFrames::default(),
+            wary_until: None,
             ended: VecDeque::new(),
             named: VecDeque::new(),
             naming: Vec::new(),
@@ -376,13 +382,14 @@ impl Driver {
             driven.timers.wait(handle, now, deadline);
         }
         let is_sent_again = !was_idle && !asking.sends.is_empty();
+        let width = if self.wary_until.is_some() { Width::Narrow } else { Width::Wide };
         let queued = asking.sends.iter().try_for_each(|(leader, message)| {
             if let Message::Request(command) = message
                 && command.id.client.number != driven.session.number()
             {
                 self.resumed.insert(command.id, key);
             }
-            self.frames.push(&self.net, key, *leader, message)
+            self.frames.push(&self.net, key, *leader, message, width)
         });
         asking.sends.clear();
         queued?;
@@ -431,6 +438,7 @@ impl Driver {
     /// Runs all timers that are due. Returns the current time, so that callers need not read the clock again.
     fn run_timers(&mut self) -> Result<Instant, ClientError> {
         let now = self.now();
+        self.wary_until.take_if(|until| *until <= now);
         while let Some((at, key)) = self.alarms.first().copied()
             && at <= now
         {
@@ -449,6 +457,9 @@ impl Driver {
     }
 
     fn on_due(&mut self, key: SessionKey, now: Instant, due: Due) -> Result<(), ClientError> {
+        if due == Due::Retry {
+            self.wary_until = Some(now + WARY);
+        }
         self.step(key, now, |session, asking| {
             match due {
                 Due::Retry => session.on_retry(asking),
@@ -499,15 +510,17 @@ impl OpenFrames {
         from: SessionKey,
         leader: LeaderId,
         message: &Message,
+        width: Width,
     ) -> Result<(), WireError> {
         let to = Party::Leader(leader);
         let new = || Outgoing {
-            frame: Frame::new(net.header(to), net.bundle()),
+            frame: Frame::new(net.header(to), net.bundle(width)),
             from: Vec::new(),
             is_sent: true,
         };
         let outgoing = self.0.entry(leader).or_insert_with(new);
         outgoing.from.push(from);
+        outgoing.frame.set_bundle(net.bundle(width));
         if let Some(full) = outgoing.frame.push(message)? {
             outgoing.is_sent &= net.send(to, &full);
         }

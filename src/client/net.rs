@@ -22,7 +22,7 @@ use crate::wire::fragments::Assembly;
 use crate::wire::gossip::GossipMessage;
 use crate::wire::keys::{Access, Quota};
 use crate::wire::me::Me;
-use crate::wire::{Header, Kind, OpenedDatagram, WireError, bundle};
+use crate::wire::{Header, Kind, OpenedDatagram, Width, WireError};
 
 /// Carries frames between a client and the members, over a real socket or a simulated network.
 pub(crate) trait Link: Debug + Send + Sync {
@@ -110,7 +110,8 @@ impl Link for Socket {
 pub(crate) struct Net {
     link: Box<dyn Link>,
     environment: Environment,
-    bundle: usize,
+    /// The maximum size of a datagram.
+    path: usize,
     /// The client's identity as a sender in its cluster.
     me: Me,
     config: ClusterConfig,
@@ -162,14 +163,7 @@ impl Net {
     ) -> Self {
         let members = Mutex::new(config.listed());
         let me = Me::new(Party::Client, Arc::new(config.identity()));
-        Net {
-            link,
-            environment,
-            bundle: bundle(config.path()),
-            me,
-            config: config.clone(),
-            members,
-        }
+        Net { link, environment, path: config.path(), me, config: config.clone(), members }
     }
 
     fn members(&self) -> MutexGuard<'_, Membership> {
@@ -274,8 +268,8 @@ impl Net {
     }
 
     /// The maximum size of a frame with several messages, in bytes.
-    pub(crate) fn bundle(&self) -> usize {
-        self.bundle
+    pub(crate) fn bundle(&self, width: Width) -> usize {
+        width.bytes(self.path)
     }
 
     /// Sends a frame to a role of a member. Returns false if the operating system refused to send the frame. A refusal

@@ -17,6 +17,7 @@
 //! **Architecture invariant: every value that can be encoded can be decoded, and no length is
 //! trusted.**
 
+pub(crate) mod checksum;
 pub(crate) mod fields;
 mod untrusted;
 

@@ -175,9 +175,9 @@ impl Cluster {
                     let role = Prepared::new(me, probe, journal, &environment);
                     How::Pumped(if config.adversarial {
                         let source = Adversary::new(own, seed, Arc::clone(&impairments));
-                        run(role, socket, Arc::new(source), environment)?
+                        run(role, socket, Arc::new(source), None, environment)?
                     } else {
-                        run(role, socket, own, environment)?
+                        run(role, socket, own, None, environment)?
                     })
                 }
             };

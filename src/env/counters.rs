@@ -49,7 +49,7 @@ macro_rules! counters {
 }
 
 counters! {
-    /// The number of datagrams read from the socket, each of which was either queued or dropped.
+    /// The number of datagrams from the socket or from the member's other role, each of which was either queued or dropped.
     received,
     /// The number of datagrams put into the queue, each of which is still in the queue, or was handled or abandoned.
     queued,

@@ -318,6 +318,12 @@ impl Filling {
         Filling { file, size, written: 0, synced: 0 }
     }
 
+    /// Writes only the last zero. Most file systems keep the rest as a hole, which takes no room until it is written.
+    pub fn sparse(self) -> Self {
+        let hole = self.size.saturating_sub(1);
+        Filling { written: hole, synced: hole, ..self }
+    }
+
     /// Writes the next piece of zeros, or syncs the piece that was written last. Returns true once the whole file is
     /// durable.
     pub fn step(&mut self) -> io::Result<bool> {

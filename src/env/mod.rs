@@ -28,6 +28,15 @@ use self::folder::{FileSystem, Folder, SystemFiles};
 /// The maximum time to wait for an outcome: a year.
 pub const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
 
+/// The earlier of two deadlines.
+#[inline]
+pub fn earlier(one: Option<Instant>, other: Option<Instant>) -> Option<Instant> {
+    match (one, other) {
+        (Some(one), Some(other)) => Some(one.min(other)),
+        _ => one.or(other),
+    }
+}
+
 /// The maximum pause of a background thread. Whoever stops the thread may have to wait for this long.
 const LONGEST_REST: Duration = Duration::from_millis(200);
 

@@ -60,6 +60,12 @@ pub enum Fault {
     SilentEnd,
     /// The thread that waits for deadlines is not woken when the next deadline becomes earlier.
     LateAlarm,
+    /// Nobody reads the socket while the only reader visits the neighbour.
+    DeafInVisit,
+    /// A visitor wakes nobody for the datagrams that have come during its turn.
+    VisitorLeavesQueued,
+    /// A pump ends without waiting for its visitor.
+    VisitorForgotten,
 }
 
 /// An implementation of threads, with locks and sleeping.

@@ -33,6 +33,8 @@ pub struct DiskLatency {
     quorum_size: usize,
     /// The durations of this member's recent disk syncs, with the newest last.
     own: VecDeque<Duration>,
+    /// Invariant: this is the longest of them.
+    slowest: Duration,
     /// The latency that each acceptor reported last, and when.
     peers: BTreeMap<Party, (Duration, Instant)>,
 }
@@ -46,9 +48,9 @@ impl DiskLatency {
     /// Continues with the acceptors of the last epoch.
     pub fn follow(&mut self, membership: &Membership) {
         if self.epoch != membership.epoch.number {
-            let DiskLatency { own, mut peers, .. } = std::mem::take(self);
+            let DiskLatency { own, slowest, mut peers, .. } = std::mem::take(self);
             peers.retain(|peer, _| membership.acceptors().any(|role| role.party == *peer));
-            *self = DiskLatency { own, peers, ..DiskLatency::new(membership) };
+            *self = DiskLatency { own, slowest, peers, ..DiskLatency::new(membership) };
         }
     }
 
@@ -64,11 +66,12 @@ impl DiskLatency {
             self.own.pop_front();
         }
         self.own.push_back(took.min(SLOWEST));
+        self.slowest = self.own.iter().copied().max().unwrap_or_default();
     }
 
     /// The duration of this member's slowest recent disk sync.
     pub fn own(&self) -> Duration {
-        self.own.iter().copied().max().unwrap_or_default()
+        self.slowest
     }
 
     /// The duration of this member's fastest recent disk sync; zero until there are [`ELECTION_SYNCS`] measurements.

@@ -24,6 +24,7 @@ pub mod handshake;
 mod inbound;
 mod invariants;
 mod lag;
+mod neighbour;
 mod outbound;
 mod outbox;
 pub mod readers;
@@ -37,7 +38,7 @@ mod view;
 
 use std::sync::Arc;
 use std::task::Waker;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
 
@@ -52,9 +53,9 @@ use self::replication::Replication;
 use self::services::{LeaderServices, Prepared, Services};
 use self::stop::Stop;
 use self::telemetry::Telemetry;
-use crate::env::Environment;
 use crate::env::counters::Counters;
 use crate::env::panics::holding_panics;
+use crate::env::{Environment, earlier};
 use crate::membership::Membership;
 use crate::membership::party::Party;
 use crate::net::pump::Turn;
@@ -67,6 +68,9 @@ use crate::wire::gossip::GossipMessage;
 use crate::wire::keys::Quota;
 use crate::wire::me::Me;
 use crate::wire::{Header, Kind};
+
+/// An acceptor's turn is quick if none of its recent syncs has taken this long.
+const QUICK: Duration = Duration::from_millis(1);
 
 /// A running actor, with its journal, its network and its timers.
 #[derive(Debug)]
@@ -84,7 +88,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Turn for Host<A, T, J> {
     type Error = Stop;
 
     fn deadline(&self) -> Option<Instant> {
-        self.outbound.deadline().into_iter().chain(self.services.deadline(self.core.view())).min()
+        earlier(self.outbound.deadline(), self.services.deadline(self.core.view()))
     }
 
     fn set_waker(&mut self, waker: Waker) {
@@ -107,6 +111,15 @@ impl<A: HostedActor, T: Transport, J: Journal> Turn for Host<A, T, J> {
         }
         Ok(())
     }
+
+    fn take_local(&mut self, frames: &mut Vec<Datagram>) {
+        frames.append(&mut self.outbound.neighbour.frames);
+    }
+
+    /// A leader's turn may apply any number of commands.
+    fn is_quick(&self) -> bool {
+        self.services.leader.is_none() && self.outbound.latency.own() < QUICK
+    }
 }
 
 impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
@@ -122,6 +135,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let (view, incarnation) =
             (core.view(), services.admission.as_ref().map_or(0, Admission::incarnation));
         let mut outbound = Outbound::new(journal, transport, incarnation, view);
+        outbound.neighbour = std::mem::take(&mut services.neighbour);
         let telemetry =
             Telemetry::new(core.actor.election_timeout(), outbound.network(view.now), view);
         let found = services.gossip.as_mut().map(|gossip| gossip.recall(view));
@@ -179,7 +193,10 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
         match (content, admission) {
             (Content::Assembled(whole), _) => self.receive(&whole)?,
-            (Content::Requests(all), _) if view.takes_part => self.on_requests(src, datagram, &all),
+            (Content::Requests(all), _) if view.takes_part => {
+                self.outbound.mirror(src, datagram.bytes.len(), all.len());
+                self.on_requests(src, datagram, &all)
+            }
             (Content::Requests(all), _) => all.iter().for_each(|it| out.reject(from, &it.id)),
             (Content::Messages(all), _) => {
                 let listens = self.listens_to(&header);

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use stateright::actor::Id;
 
 use super::disk_latency::DiskLatency;
+use super::neighbour::Neighbour;
 use super::outbox::{Outbox, Parcel, TimerOrder, To};
 use super::stop::Stop;
 use super::view::View;
@@ -17,7 +18,7 @@ use crate::membership::party::Party;
 use crate::net::udp::{Network, Transport};
 use crate::paxos::{Invariants, Timer, holds};
 use crate::storage::journal::{Journal, JournalStats};
-use crate::wire::{Frame, Framed, Header, WireError, bundle, encode_one};
+use crate::wire::{Frame, Framed, Header, Width, WireError, encode_one};
 
 /// The time for which the system's counts are cached. On a machine with many sockets, reading them takes milliseconds.
 const CACHED_FOR: Duration = Duration::from_secs(1);
@@ -28,6 +29,8 @@ pub struct Outbound<T, J> {
     transport: T,
     /// The time at which each running timer runs out.
     timers: BTreeMap<Timer, Instant>,
+    /// Invariant: this is the earliest of these times.
+    deadline: Option<Instant>,
     pub latency: DiskLatency,
     /// The end and the duration of the journal's last sync.
     last_sync: Option<(Instant, Duration)>,
@@ -35,7 +38,16 @@ pub struct Outbound<T, J> {
     network: (Network, Instant),
     /// The tag of this start of the role, for headers.
     incarnation: u32,
+    pub neighbour: Neighbour,
+    /// The last clients that have sent a [wide](crate::wire::Width) frame, and no other since.
+    wide: Vec<Id>,
 }
+
+/// The number of clients that get wide frames at the same time.
+const WIDE_CLIENTS: usize = 16;
+
+/// The outbox keeps the memory for so many messages from turn to turn.
+const KEPT: usize = 1024;
 
 /// The socket from which a frame leaves.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,7 +61,28 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
     pub fn new(journal: J, transport: T, incarnation: u32, view: View<'_>) -> Self {
         let (timers, latency) = (BTreeMap::new(), DiskLatency::new(view.membership()));
         let network = (transport.network(), view.now);
-        Outbound { journal, transport, timers, latency, last_sync: None, network, incarnation }
+        let (deadline, last_sync, neighbour, wide) = Default::default();
+        Outbound {
+            journal,
+            transport,
+            timers,
+            deadline,
+            latency,
+            last_sync,
+            network,
+            incarnation,
+            neighbour,
+            wide,
+        }
+    }
+
+    /// Lets the answers to a client have the width of its frame with these requests. Only the client notices losses.
+    pub fn mirror(&mut self, client: Id, bytes: usize, requests: usize) {
+        self.wide.retain(|it| *it != client);
+        if requests > 1 && bytes > Width::Narrow.bytes(self.network.0.datagram) {
+            self.wide.truncate(WIDE_CLIENTS - 1);
+            self.wide.insert(0, client);
+        }
     }
 
     /// Makes the records durable. Returns the duration of the sync, if there were any.
@@ -70,8 +103,9 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
     }
 
     /// Sends references, then messages, then parcels.
-    pub fn send(&self, outbox: &mut Outbox, view: View<'_>) {
+    pub fn send(&mut self, outbox: &mut Outbox, view: View<'_>) {
         let Outbox { references, messages, parcels, counters, .. } = outbox;
+        self.neighbour.introduce(view);
         self.send_bundled(references, view, counters);
         self.send_bundled(messages, view, counters);
         for (to, parcel) in parcels.drain(..) {
@@ -97,22 +131,52 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
     }
 
     /// Messages to the same destination share frames, and keep their order.
-    fn send_bundled<M: Framed>(&self, all: &mut Vec<(Id, M)>, view: View<'_>, counters: &Counters) {
-        // Members answer a client at the address from which it asks.
-        let socket = if view.me.party() == Party::Client { Socket::Listening } else { Socket::Any };
-        let (mut frames, most) = (BTreeMap::new(), bundle(self.network.0.datagram));
-        for (to, message) in &std::mem::take(all) {
-            let frame =
-                frames.entry(*to).or_insert_with(|| Frame::new(self.header(*to, view), most));
-            if let Some(full) = frame.push(message).transpose() {
-                self.transmit(*to, full, socket, counters);
-            }
+    fn send_bundled<M: Framed>(
+        &mut self,
+        all: &mut Vec<(Id, M)>,
+        view: View<'_>,
+        counters: &Counters,
+    ) {
+        if all.is_empty() {
+            return;
         }
-        for (to, mut frame) in frames {
+        all.sort_by_key(|(to, _)| *to);
+        for alike in all.chunk_by(|one, next| one.0 == next.0) {
+            let Some((to, _)) = alike.first() else { continue };
+            let width = if self.wide.contains(to) { Width::Wide } else { Width::Narrow };
+            let mut frame =
+                Frame::new(self.header(*to, view), width.bytes(self.network.0.datagram));
+            for (_, message) in alike {
+                if let Some(full) = frame.push(message).transpose() {
+                    self.send_messages(*to, full, view, counters);
+                }
+            }
             frame
                 .finish()
                 .into_iter()
-                .for_each(|last| self.transmit(to, Ok(last), socket, counters));
+                .for_each(|it| self.send_messages(*to, Ok(it), view, counters));
+        }
+        all.clear();
+        all.shrink_to(KEPT);
+    }
+
+    fn send_messages(
+        &mut self,
+        to: Id,
+        frame: Result<Vec<u8>, WireError>,
+        view: View<'_>,
+        counters: &Counters,
+    ) {
+        match frame {
+            Ok(frame) if self.neighbour.is(to, view) => {
+                self.neighbour.push(frame);
+                counters.sent.add(1);
+            }
+            // Members answer a client at the address from which it asks.
+            _ if view.me.party() == Party::Client => {
+                self.transmit(to, frame, Socket::Listening, counters)
+            }
+            _ => self.transmit(to, frame, Socket::Any, counters),
         }
     }
 
@@ -139,7 +203,10 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
 
     pub fn set_timers(&mut self, outbox: &mut Outbox, view: View<'_>) {
         self.latency.follow(view.membership());
-        for (timer, change) in std::mem::take(&mut outbox.timers) {
+        if outbox.timers.is_empty() {
+            return;
+        }
+        while let Some((timer, change)) = outbox.timers.pop_first() {
             match change {
                 TimerOrder::Set(after) => {
                     let Range { start, end } = self.latency.extend(timer, after);
@@ -152,15 +219,20 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
                 TimerOrder::Cancel => _ = self.timers.remove(&timer),
             }
         }
+        self.deadline = self.timers.values().min().copied();
     }
 
     /// Removes the timers that had run out at this time.
     pub fn take_timers(&mut self, now: Instant) -> impl Iterator<Item = Timer> {
-        self.timers.extract_if(.., move |_, due| *due <= now).map(|(timer, _)| timer)
+        let due = (self.deadline <= Some(now)).then(|| {
+            self.deadline = self.timers.values().copied().filter(|due| *due > now).min();
+            self.timers.extract_if(.., move |_, due| *due <= now).map(|(timer, _)| timer)
+        });
+        due.into_iter().flatten()
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        self.timers.values().min().copied()
+        self.deadline
     }
 
     pub fn id(&self, address: SocketAddr) -> Id {
@@ -186,6 +258,7 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
 
     pub fn invariants(&self, view: View<'_>) -> Invariants {
         holds(view.takes_part || self.timers.is_empty(), "a timer is set before it takes part")?;
+        holds(self.deadline == self.timers.values().min().copied(), "another timer is the next")?;
         self.journal.invariants()
     }
 }

@@ -8,15 +8,16 @@ use super::admission::Admission;
 use super::clients::Clients;
 use super::divergence::Divergence;
 use super::gossip::Gossip;
+use super::neighbour::Neighbour;
 use super::outbox::{Input, Outbox, Parcel};
 use super::readers::Readers;
 use super::replication::Replication;
-use super::replication::references::References;
 use super::replication::shared::{Common, Shared};
 use super::snapshots::Snapshots;
 use super::submitter::Submitter;
 use super::view::{Soundness, View};
 use crate::env::bell::Bell;
+use crate::env::earlier;
 use crate::membership::party::Party;
 use crate::paxos::{Instance, Storage};
 use crate::status::{Concerns, Report, StatusRequest};
@@ -42,6 +43,7 @@ pub struct Services {
     pub gossip: Option<Gossip>,
     pub replication: Replication,
     pub leader: Option<LeaderServices>,
+    pub neighbour: Neighbour,
     /// Rings when the role begins to take part.
     pub bell: Bell,
 }
@@ -70,13 +72,15 @@ impl<A, J> Prepared<A, J> {
         Prepared { me, actor, storage: None, journal, recorder: Recorder::default(), services }
     }
 
-    /// Connects the roles of one member: they are admitted together, and share the decrees that one of them has.
+    /// Connects the roles of one member: they are admitted together, and share the decrees that one of them has. The
+    /// caller must carry their [local frames](crate::net::pump::Turn::take_local).
     pub fn together(roles: Vec<&mut Self>) {
         let kept = (roles.len() > 1).then_some(Instance(0));
         let (shared, mut admissions) =
             (Shared::new(Common { kept, ..Common::default() }), Vec::new());
-        for Prepared { me, services, .. } in roles {
-            services.replication = Replication::new(References::new(me), shared.clone());
+        for (Prepared { me, services, .. }, neighbour) in roles.into_iter().zip(Neighbour::pair()) {
+            services.neighbour = neighbour;
+            services.replication = Replication::new(me, shared.clone());
             if let Some(admission) = &mut services.admission {
                 admission.was_named = services.gossip.as_ref().is_none_or(|it| it.was_named(me));
                 admissions.push(admission);
@@ -98,12 +102,12 @@ impl Services {
 
     pub fn deadline(&self, view: View<'_>) -> Option<Instant> {
         let admission = self.admission.as_ref().and_then(|it| it.deadline(view));
-        let of_leader = self.leader.as_ref().map_or([None; 4], |it| {
-            let doubt = it.divergence.as_ref().and_then(Divergence::deadline);
-            [doubt, it.snapshots.deadline(), it.clients.deadline(view), it.readers.deadline(view)]
-        });
-        let gossip = self.gossip.as_ref().map(Gossip::deadline);
-        of_leader.into_iter().chain([admission, gossip]).flatten().min()
+        let of_all = earlier(admission, self.gossip.as_ref().map(Gossip::deadline));
+        let Some(it) = &self.leader else { return of_all };
+        let doubt = it.divergence.as_ref().and_then(Divergence::deadline);
+        let waiting = earlier(it.clients.deadline(view), it.readers.deadline(view));
+        let sending = earlier(it.snapshots.deadline(), self.replication.deadline());
+        earlier(earlier(of_all, doubt), earlier(waiting, sending))
     }
 
     pub fn soundness(&self) -> Soundness {

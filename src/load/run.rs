@@ -1,6 +1,7 @@
 //! The clients of a load, and what they measure.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -14,7 +15,8 @@ use crate::client::driver::{ClientError, Driver, EndedRequest, SessionKey};
 use crate::client::net::Net;
 use crate::codec::fields::Writer;
 use crate::config::ClusterConfig;
-use crate::machine::kv::{GET, MAX_ENTRY, PUT, TooLong};
+use crate::machine::batch::{ALWAYS_FOR_EVER, MARK, SET};
+use crate::machine::kv::{GET, MAX_ENTRY, TooLong};
 use crate::paxos::limits::MAX_COMMAND;
 use crate::paxos::{Outcome, Rejected, RequestId, StoreFull, Unknown};
 use crate::wire::keys::Access;
@@ -119,17 +121,20 @@ impl Load {
         generators.collect()
     }
 
-    fn command(&self, number: u64) -> Option<Arc<[u8]>> {
+    /// The argument `command` is a buffer.
+    fn command(&self, number: u64, command: &mut Vec<u8>) -> Option<Arc<[u8]>> {
+        command.clear();
         match self.reads {
-            true => Some(with_key(GET, number, self.keys, 0).into()),
-            false => put(number, self.keys, self.value).ok(),
+            true => write_key(GET, number, self.keys, command),
+            false => write_put(number, self.keys, self.value, command).ok()?,
         }
+        Some(command[..].into())
     }
 }
 
-/// Encodes a command up to the end of its key, with room for `size` more bytes.
+/// Encodes a command or an operation up to the end of its key.
 #[inline]
-fn with_key(variant: u8, number: u64, keys: u64, size: usize) -> Vec<u8> {
+fn write_key(variant: u8, number: u64, keys: u64, out: &mut Vec<u8>) {
     let (mut rest, mut digits, mut length) = (number % keys.max(1), [b'0'; 20], 0);
     for digit in digits.iter_mut().rev() {
         (*digit, rest, length) = (b'0' + (rest % 10) as u8, rest / 10, length + 1);
@@ -138,21 +143,41 @@ fn with_key(variant: u8, number: u64, keys: u64, size: usize) -> Vec<u8> {
         }
     }
     let (_, digits) = digits.split_at(digits.len() - length.max(8));
-    let mut command = Vec::with_capacity(size + 64);
-    Writer(&mut command).variant(variant).u64((PREFIX.len() + digits.len()) as u64);
-    command.extend_from_slice(PREFIX.as_bytes());
-    command.extend_from_slice(digits);
-    command
+    Writer(out).variant(variant).u64((PREFIX.len() + digits.len()) as u64);
+    out.extend_from_slice(PREFIX.as_bytes());
+    out.extend_from_slice(digits);
 }
 
-/// Encodes the put with this number, with a value of `size` bytes.
-pub fn put(number: u64, keys: u64, size: usize) -> Result<Arc<[u8]>, TooLong> {
-    let mut put = with_key(PUT, number, keys, size);
-    let end = Writer(&mut put).u64(size as u64).0.len() + size;
-    while put.len() < end {
-        put.extend_from_slice([number.to_le_bytes(); 4].as_flattened());
+/// Encodes the put with this number into an empty buffer, with a value of `size` bytes. It does not ask for the old value.
+#[inline]
+fn write_put(number: u64, keys: u64, size: usize, out: &mut Vec<u8>) -> Result<(), TooLong> {
+    out.extend_from_slice(MARK);
+    write_key(SET, number, keys, out);
+    let end = Writer(out).u64(size as u64).0.len().saturating_add(size);
+    let length = end.saturating_add(ALWAYS_FOR_EVER.len());
+    if length > MAX_COMMAND {
+        return Err(TooLong(length));
     }
-    put.get(..end).filter(|_| end <= MAX_COMMAND).map(Arc::from).ok_or(TooLong(end))
+    while out.len() < end {
+        out.extend_from_slice([number.to_le_bytes(); 8].as_flattened());
+    }
+    out.truncate(end);
+    out.extend_from_slice(&ALWAYS_FOR_EVER);
+    Ok(())
+}
+
+/// The puts with these numbers, each with a value of `size` bytes.
+pub fn puts(
+    numbers: Range<u64>,
+    keys: u64,
+    size: usize,
+) -> Result<impl Iterator<Item = Arc<[u8]>>, TooLong> {
+    let mut put = Vec::new();
+    write_put(0, keys, size, &mut put)?;
+    Ok(numbers.map_while(move |number| {
+        put.clear();
+        write_put(number, keys, size, &mut put).ok().map(|()| put[..].into())
+    }))
 }
 
 /// Runs the load on a cluster. Calls `told` for each put when the put has an outcome.
@@ -161,7 +186,7 @@ pub fn run(
     config: &ClusterConfig,
     told: impl Fn(&SettledPut) + Sync,
 ) -> Result<LoadReport, LoadError> {
-    put(0, load.keys, load.value)?;
+    write_put(0, load.keys, load.value, &mut Vec::new())?;
     let generators = load.generators(config)?;
     let sockets = generators.len();
     let start = Instant::now();
@@ -174,7 +199,8 @@ pub fn run(
             (number < load.commands).then_some(number)
         });
         // The encoding cannot fail: the size was checked above.
-        let puts = numbers.map_while(|number| load.command(number));
+        let mut buffer = Vec::new();
+        let puts = numbers.map_while(|number| load.command(number, &mut buffer));
         load_generator.run(puts, load.patience, |settled| {
             told(&settled);
             let Ok(mut seen) = seen.lock() else { return };
@@ -365,7 +391,7 @@ impl LoadGenerator {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::kv::KvCommand;
+    use crate::machine::batch::{KvCondition, KvOperation};
 
     #[test]
     fn a_put_is_encoded_like_any_other() {
@@ -374,9 +400,10 @@ mod tests {
         {
             let key = format!("{PREFIX}{number:08}").into_bytes();
             let value = number.to_le_bytes().into_iter().cycle().take(size).collect();
+            let set = KvOperation::Set { key, value, condition: KvCondition::Always, expire: None };
             assert_eq!(
-                put(number, u64::MAX, size),
-                KvCommand::Put { key, value }.encode().map(Arc::from)
+                puts(number..number + 1, u64::MAX, size).map(|mut it| it.next().unwrap()),
+                KvOperation::encode(&[set]).map(Arc::from)
             );
         }
     }

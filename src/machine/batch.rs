@@ -10,11 +10,19 @@ use serde_bytes::ByteBuf;
 
 use super::append;
 use super::kv::{Bytes, KvStore, MAX_ENTRY, MAX_KEY, TooLong};
+use crate::codec::fields::Reader;
 use crate::codec::{self, LENGTH};
 use crate::paxos::limits::{MAX_COMMAND, MAX_REPLY};
 
 /// No [`KvCommand`](crate::KvCommand) begins like this. Old logs may hold any bytes, which must not become commands.
-const MARK: &[u8] = b"\xffkv2";
+pub(crate) const MARK: &[u8] = b"\xffkv2";
+
+/// The index of [`KvOperation::Set`] in its enum, and the bytes after its value if it has no condition and no expiry.
+pub(crate) const SET: u8 = 3;
+pub(crate) const ALWAYS_FOR_EVER: [u8; 2] = [0, 0];
+
+/// The reply to a batch with one write that has taken effect.
+pub(super) const CHANGED: [u8; 2] = [3, 1];
 
 /// The maximum number of operations in a batch.
 pub const MAX_BATCH: usize = 1024;
@@ -55,7 +63,8 @@ pub enum KvOperation {
         /// If false, all values of the page are empty.
         values: bool,
     },
-    /// Sets the value of a key, and replaces its expiry.
+    /// Sets the value of a key, and replaces its expiry. Unlike [`KvCommand::Put`](crate::KvCommand::Put), it does not
+    /// return the old value, which makes it faster for long values.
     Set {
         /// The key to write.
         #[serde(with = "serde_bytes")]
@@ -136,6 +145,15 @@ fn decode_all<T: DeserializeOwned>(mut bytes: &[u8]) -> Option<Vec<T>> {
         all.push(codec::take(&mut bytes).ok()?);
     }
     bytes.is_empty().then_some(all)
+}
+
+/// The key and the value of a batch that only sets them, without a copy. This is a put whose reply lacks the old value.
+#[inline]
+pub(super) fn plain_set(command: &[u8]) -> Option<(&[u8], &[u8])> {
+    let mut from = Reader(command.strip_prefix(MARK)?);
+    from.variant(SET)?;
+    let entry = (from.bytes()?, from.bytes()?);
+    (from.0 == ALWAYS_FOR_EVER && command.len() <= MAX_COMMAND).then_some(entry)
 }
 
 impl KvOperation {

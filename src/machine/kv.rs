@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use thiserror::Error;
 
-use super::batch::{KvCondition, KvOperation, answer};
+use super::batch::{CHANGED, KvCondition, KvOperation, answer, plain_set};
 use super::expiry::{TIMER, Timers};
 use super::shared_map::{SharedMap, Size};
 use super::{append, encode, restore};
@@ -118,7 +118,7 @@ impl ValueReply {
 /// The indexes of [`KvCommand::Get`] and [`KvCommand::Put`] in their enum.
 #[cfg(feature = "operator")]
 pub(crate) const GET: u8 = 0;
-pub(crate) const PUT: u8 = 1;
+const PUT: u8 = 1;
 
 /// The error for a command that is too long to send. The field is the length of the command in
 /// bytes.
@@ -356,6 +356,9 @@ impl StateMachine for KvStore {
     }
 
     fn apply_into(&mut self, command: &[u8], reply: &mut Vec<u8>) {
+        if let Some((key, value)) = plain_set(command) {
+            return self.insert(key, value, |_| reply.extend_from_slice(&CHANGED));
+        }
         match KvCommand::decode(command) {
             Some(command) => self.perform(command, reply),
             None => match KvOperation::decode(command) {
@@ -658,6 +661,27 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
+
+        /// A plain `Set` has a short way, which must end where the long one does, also for changed bytes.
+        #[test]
+        fn a_plain_set_is_a_batch_like_any_other(
+            length in prop_oneof![0..9_usize, 249..253_usize],
+            (at, byte) in (any::<prop::sample::Index>(), prop_oneof![0..5_u8, 250..=255_u8]),
+        ) {
+            let (key, value, condition) = (vec![1], vec![7; length], KvCondition::Always);
+            let set = |expire| KvOperation::Set { key: key.clone(), value: value.clone(), condition: condition.clone(), expire };
+            let mut before = KvStore::default();
+            before.apply(&KvOperation::encode(&[set(Some(Duration::from_secs(1)))]).unwrap());
+            let whole = KvOperation::encode(&[set(None)]).unwrap();
+            prop_assert_eq!(plain_set(&whole), Some((&key[..], &value[..])));
+            let mut changed = whole.clone();
+            *at.get_mut(&mut changed) = byte;
+            for command in [whole, changed].iter().filter(|it| plain_set(it).is_some()) {
+                let (mut short, mut long, mut reply) = (before.clone(), before.clone(), Vec::new());
+                answer(&KvOperation::decode(command).unwrap(), &mut reply, |it, room| long.operate(it, room));
+                prop_assert_eq!((short.apply(command), short), (reply, long));
+            }
+        }
 
         /// A write that takes effect may grow exactly if it raises the footprint.
         #[test]

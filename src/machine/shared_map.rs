@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::de::{Deserialize, Deserializer};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::sorted_page::{SortedPage, common_prefix};
 
@@ -70,21 +71,30 @@ impl Node {
         whole.iter().map(|child| child.size).fold(part, Size::plus)
     }
 
-    /// Calls `change` with the leaf for this key; it also returns what it has added. Then splits the nodes on the way
-    /// that have become too large, and removes those that have become empty.
-    fn change<T>(
-        &mut self,
-        key: &[u8],
-        change: impl FnOnce(&mut SortedPage) -> (T, Size),
-    ) -> (T, Size) {
-        let place = if self.children.is_empty() { 0 } else { self.child_for(key) };
-        let Some(child) = self.children.get_mut(place).map(Arc::make_mut) else {
-            let result = change(&mut self.page);
-            self.size = self.size.plus(result.1);
-            return result;
+    /// Calls `change` with the leaf for this key; it also returns what it has added.
+    #[inline]
+    fn change<T>(&mut self, key: &[u8], change: impl FnOnce(&mut SortedPage) -> (T, Size)) -> T {
+        let (mut node, mut way) = (&mut *self, SmallVec::<[usize; 8]>::new());
+        let (result, added) = loop {
+            let place = if node.children.is_empty() { 0 } else { node.child_for(key) };
+            let Some(child) = node.children.get_mut(place) else { break change(&mut node.page) };
+            way.push(place);
+            node = Arc::make_mut(child);
         };
-        let result = child.change(key, change);
-        self.size = self.size.plus(result.1);
+        // A value of the same length changes nothing else.
+        if added != Size::default() {
+            self.mend(&way, added);
+        }
+        result
+    }
+
+    /// Adds to the sizes on the way to a leaf. Splits the nodes there that have become too large, and removes those that
+    /// have become empty.
+    fn mend(&mut self, way: &[usize], added: Size) {
+        self.size = self.size.plus(added);
+        let Some((&place, rest)) = way.split_first() else { return };
+        let Some(child) = self.children.get_mut(place).map(Arc::make_mut) else { return };
+        child.mend(rest, added);
         if child.is_too_large() {
             self.split_child(place);
         } else if child.page.len() == 0 && child.children.is_empty() {
@@ -93,7 +103,6 @@ impl Node {
                 self.page.remove(place.saturating_sub(1));
             }
         }
-        result
     }
 
     #[inline]
@@ -139,7 +148,7 @@ impl SharedMap {
     ) -> T {
         let root = Arc::make_mut(&mut self.root);
         let new = Size::of((key, value));
-        let (seen, _) = root.change(key, |page| match page.find(key) {
+        let seen = root.change(key, |page| match page.find(key) {
             Ok(place) => {
                 let before = page.entry(place);
                 let result = (look(Some(before.1)), new.minus(Size::of(before)));

@@ -45,6 +45,7 @@ use crate::membership::identity::{ClusterIdentity, StateDigest};
 use crate::membership::party::Party;
 use crate::net::lossy::{Losses, Lossy};
 use crate::net::pump::End;
+use crate::net::pump::door::Door;
 use crate::net::udp::{Network, Udp};
 use crate::paxos::limits::MAX_COMMAND;
 use crate::paxos::{
@@ -65,8 +66,8 @@ use crate::storage::snapshots::{
 };
 use crate::system::sockets;
 use crate::text::unknown;
-use crate::wire::HEADER;
 use crate::wire::me::Me;
+use crate::wire::{HEADER, WIDE_DATAGRAMS};
 
 /// A running member of a cluster. Each role of the member has its own socket, journal and threads.
 ///
@@ -203,15 +204,16 @@ impl Member {
             );
         }
         Prepared::together(roles.iter_mut().map(|(_, it, _)| &mut it.role).collect());
+        let mut doors = (roles.len() > 1).then(Door::pairs).into_iter().flatten();
         let play = |(kind, prepared, socket)| {
             let PreparedRole { mut role, recovered } = prepared;
             role.recorder = conditions.recorder(&environment, &role.me)?;
             let (own, environment) = (Arc::clone(&socket), environment.clone());
             let running = match &conditions.losses {
-                None => run(role, socket, own, environment),
+                None => run(role, socket, own, doors.next(), environment),
                 Some(losses) => {
                     let lossy = Arc::new(Lossy::new(own, Arc::clone(losses)));
-                    run(role, socket, lossy, environment)
+                    run(role, socket, lossy, doors.next(), environment)
                 }
             };
             let running = running.map_err(MemberError::Thread)?;
@@ -802,8 +804,6 @@ impl<'a> Installation<'a> {
     }
 }
 
-/// The number of datagrams that a block of new commands may fill. If one datagram is lost, the whole block is lost.
-const BLOCK_DATAGRAMS: usize = 8;
 /// The maximum size of a frame with a batch that is sent again, in bytes. Stored recordings depend on it.
 const RESENT_FRAME: usize = 8 * 1024;
 
@@ -831,7 +831,7 @@ impl ClusterConfig {
         let asks = AcceptorSet::all(MAX_ACCEPTORS);
         // A batch is a message with the decrees of several instances. A batch may take several datagrams at first,
         // which share a system call. If it must be sent again, each batch fits into one datagram.
-        let block = self.path().saturating_mul(BLOCK_DATAGRAMS).min(MAX_COMMAND);
+        let block = self.path().saturating_mul(WIDE_DATAGRAMS).min(MAX_COMMAND);
         let run = self.path().min(RESENT_FRAME).saturating_sub(HEADER);
         let setup = Setup::new(members, Limits { run, ..self.limits.clone() });
         let setup = Arc::new(Setup {

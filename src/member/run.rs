@@ -22,6 +22,7 @@ use crate::host::services::Prepared;
 use crate::host::stop::Stop;
 use crate::host::telemetry::meter::LastReading;
 use crate::membership::party::Party;
+use crate::net::pump::door::Door;
 use crate::net::pump::{End, Pump, Source, Turn};
 use crate::net::udp::{Network, Udp};
 use crate::paxos::State;
@@ -62,14 +63,17 @@ pub struct Ended {
 }
 
 /// Starts a role of a member, or a client, on this socket. Datagrams come from `source`, which is either the socket
-/// itself or a layer in front of it, such as a lossy network.
+/// itself or a layer in front of it, such as a lossy network. If the member has both roles, `doors` lead to this one
+/// and to the other.
 pub fn run<A: HostedActor, S: Source>(
     role: Prepared<A, impl Journal + 'static>,
     socket: Arc<Udp>,
     source: Arc<S>,
+    doors: Option<[Door<Native>; 2]>,
     environment: Environment,
 ) -> io::Result<Running> {
-    let (address, counters) = (socket.address(), Arc::new(Counters::default()));
+    let address = socket.address();
+    let counters = doors.as_ref().map(|[own, _]| Arc::clone(own.counters())).unwrap_or_default();
     let takes_part = role.services.admission.as_ref().map(Admission::taking_part);
     let takes_part = takes_part.unwrap_or_else(|| Arc::new(AtomicBool::new(true)));
     let name = format!("synod-{}", role.actor.name());
@@ -91,7 +95,7 @@ pub fn run<A: HostedActor, S: Source>(
         host.telemetry.last_reading = Some(reading);
         Ok(host)
     };
-    let pump: Pump<Native, S> = Pump::new(source, QUEUE, Arc::clone(&counters));
+    let pump: Pump<Native, S> = Pump::new(source, QUEUE, Arc::clone(&counters)).with_doors(doors);
     let pump = if needs_one_reader { pump.with_one_reader() } else { pump };
     let stopper = pump.stopper();
     let body = move || {

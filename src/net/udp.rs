@@ -50,7 +50,7 @@ pub struct Udp {
     offload: Offload,
     address: SocketAddr,
     /// The sockets that send to other members.
-    outgoing: Mutex<BTreeMap<Party, Arc<Outgoing>>>,
+    outgoing: Mutex<BTreeMap<Party, Arc<UdpSocket>>>,
     addresses: Addresses,
     /// The maximum size of a sent datagram, in bytes.
     path: usize,
@@ -71,21 +71,13 @@ pub struct Udp {
     pub replayed: Counter,
 }
 
-/// A socket that only sends, to one member.
-#[derive(Debug)]
-struct Outgoing {
-    socket: UdpSocket,
-    offload: Offload,
-}
-
-impl Outgoing {
-    /// Binds a socket to this address, at a port that the operating system chooses.
-    fn bind(from: IpAddr) -> io::Result<Self> {
-        let socket = open(SocketAddr::new(from, 0))?;
-        let offload = Offload::new(&socket)?;
-        socket.set_nonblocking(true)?;
-        Ok(Outgoing { socket, offload })
-    }
+/// Binds a socket that only sends, to one member, at a port that the operating system chooses.
+fn open_outgoing(from: IpAddr) -> io::Result<UdpSocket> {
+    let socket = open(SocketAddr::new(from, 0))?;
+    // It also keeps the system from cutting datagrams into IP fragments.
+    Offload::new(&socket)?;
+    socket.set_nonblocking(true)?;
+    Ok(socket)
 }
 
 /// Binds a socket to an address. A socket at the IPv6 wildcard address also sends and receives IPv4 datagrams.
@@ -263,7 +255,10 @@ impl Transport for Arc<Udp> {
     fn send(&self, to: Id, frame: &[u8]) -> io::Result<()> {
         match Party::of(to) {
             Party::Client => Udp::send(self, to, frame),
-            member => self.send_through(&*self.outgoing(member)?, self.destination(to)?, frame),
+            member => {
+                let key = self.authenticator.key_for(None);
+                self.send_through(&*self.outgoing(member)?, key, self.destination(to)?, frame)
+            }
         }
     }
 
@@ -282,11 +277,7 @@ impl Udp {
     pub fn send(&self, to: Id, frame: &[u8]) -> io::Result<()> {
         let (is_answer, to) = (Party::of(to) == Party::Client, self.destination(to)?);
         let key = self.authenticator.key_for(is_answer.then(|| canonical(to)));
-        if frame.len() <= room(key, self.path) {
-            return self.explained(self.send_now(&self.authenticator.seal(key, frame), to));
-        }
-        let mut parts = self.parts(key, frame)?.into_iter();
-        parts.try_for_each(|part| self.explained(self.send_now(&part, to)))
+        self.send_through(&self.socket, key, to, frame)
     }
 
     /// Sends a datagram. Threads wait for datagrams at this socket, so the socket is blocking, but this call never
@@ -302,15 +293,6 @@ impl Udp {
             )
         };
         Ok(self.mapped(self.addresses.address(to).ok_or_else(nowhere)?))
-    }
-
-    fn parts(&self, key: Option<Key>, frame: &[u8]) -> io::Result<Vec<Vec<u8>>> {
-        self.authenticator.seal_parts(
-            key,
-            frame,
-            self.path,
-            self.name.fetch_add(1, Ordering::Relaxed),
-        )
     }
 
     /// Tells the operators of both sides, now and then, that their keys do not match.
@@ -359,33 +341,36 @@ impl Udp {
     }
 
     /// The socket that sends to this member. The first call for a member opens the socket.
-    fn outgoing(&self, member: Party) -> io::Result<Arc<Outgoing>> {
+    fn outgoing(&self, member: Party) -> io::Result<Arc<UdpSocket>> {
         let mut outgoing = self.outgoing.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = outgoing.get(&member) {
             return Ok(Arc::clone(known));
         }
-        let new = Arc::new(Outgoing::bind(self.address.ip())?);
+        let new = Arc::new(open_outgoing(self.address.ip())?);
         outgoing.insert(member, Arc::clone(&new));
         Ok(new)
     }
 
-    /// Sends a frame to a member. Several parts of a large frame share a system call, if the system supports it.
+    /// The fragments of a large frame share a system call, if the system supports it.
     fn send_through(
         &self,
-        Outgoing { socket, offload }: &Outgoing,
-        destination: SocketAddr,
+        socket: &UdpSocket,
+        key: Option<Key>,
+        to: SocketAddr,
         frame: &[u8],
     ) -> io::Result<()> {
-        let key = self.authenticator.key_for(None);
         if frame.len() <= room(key, self.path) {
-            return self.explained(
-                socket.send_to(&self.authenticator.seal(key, frame), destination).map(drop),
-            );
+            return self.explained(sockets::send_now(
+                socket,
+                &self.authenticator.seal(key, frame),
+                to,
+            ));
         }
-        let together = offload.together().min(MAX_DATAGRAM / self.path).max(1);
-        self.parts(key, frame)?
-            .chunks(together)
-            .try_for_each(|parts| self.explained(offload.send(socket, parts, destination)))
+        let name = self.name.fetch_add(1, Ordering::Relaxed);
+        let parts = self.authenticator.seal_parts(key, frame, self.path, name)?;
+        let together = self.offload.together().min(MAX_DATAGRAM / self.path).max(1);
+        let mut calls = parts.chunks(together * self.path);
+        self.explained(calls.try_for_each(|all| self.offload.send(socket, all, self.path, to)))
     }
 
     /// Returns the argument `sent` unchanged. If `sent` shows that a datagram is too large for the network, the socket

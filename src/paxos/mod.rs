@@ -42,7 +42,7 @@
 
 pub mod acceptor;
 mod audit;
-mod block;
+pub mod block;
 pub mod client;
 mod encoding;
 pub mod epoch;

@@ -1,6 +1,6 @@
 //! A map from instances to decrees, which stores whole [blocks](super::block).
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::ops::Range;
@@ -18,8 +18,9 @@ pub const ALL: Range<Instance> = Instance(0)..Instance(u64::MAX);
 /// checker relies on this equality, so what an actor does must not depend on the division.
 #[derive(Clone, Default)]
 pub struct Spans<T = ()> {
-    /// Invariant: no block is empty, and no two spans overlap.
-    by_first: BTreeMap<Instance, (T, Block)>,
+    /// Invariant: the spans are in order, no block is empty, and no two spans overlap. Nearly all changes and questions
+    /// are at one of the ends.
+    spans: VecDeque<(Instance, T, Block)>,
     len: usize,
     size: usize,
 }
@@ -47,29 +48,41 @@ impl<T: Copy> Spans<T> {
     }
 
     pub fn blocks(&self) -> usize {
-        self.by_first.len()
+        self.spans.len()
     }
 
     pub fn first(&self) -> Option<Instance> {
-        self.by_first.first_key_value().map(|(first, _)| *first)
+        self.spans.front().map(|(first, ..)| *first)
     }
 
     /// The instance after the last decree.
     pub fn end(&self) -> Option<Instance> {
-        self.by_first.last_key_value().map(|(first, (_, block))| span(*first, block).end)
+        self.spans.back().map(|(first, _, block)| span(*first, block).end)
+    }
+
+    /// The indexes of the spans that contain any of these instances.
+    #[inline]
+    fn indexes(&self, Range { start, end }: Range<Instance>) -> Range<usize> {
+        let count = self.spans.len();
+        match self.spans.back() {
+            _ if start >= end => 0..0,
+            None => 0..0,
+            Some((first, _, block)) if start >= span(*first, block).end => count..count,
+            Some((first, ..)) if start >= *first => count - 1..count,
+            Some((last, ..)) => {
+                let from = self.spans.partition_point(|(at, _, it)| span(*at, it).end <= start);
+                from..if end > *last { count } else { self.spans.partition_point(|it| it.0 < end) }
+            }
+        }
     }
 
     /// The spans that contain any of these instances, in order.
+    #[inline]
     fn touching(
         &self,
-        Range { start, end }: Range<Instance>,
-    ) -> impl DoubleEndedIterator<Item = (&Instance, &(T, Block))> {
-        if start >= end || Some(start) >= self.end() {
-            return Default::default();
-        }
-        let before = self.by_first.range(..=start).next_back();
-        let around = before.filter(|(first, (_, block))| span(**first, block).end > start);
-        self.by_first.range(around.map_or(start, |(first, _)| *first)..end)
+        instances: Range<Instance>,
+    ) -> impl DoubleEndedIterator<Item = &(Instance, T, Block)> {
+        self.spans.range(self.indexes(instances))
     }
 
     /// The parts of all spans that are within these instances, in order.
@@ -77,7 +90,7 @@ impl<T: Copy> Spans<T> {
         &self,
         within: Range<Instance>,
     ) -> impl DoubleEndedIterator<Item = (Instance, T, Block)> {
-        self.touching(within.clone()).map(move |(first, (tag, block))| {
+        self.touching(within.clone()).map(move |(first, tag, block)| {
             (within.start.max(*first), *tag, block.slice(places(*first, &within)))
         })
     }
@@ -87,21 +100,21 @@ impl<T: Copy> Spans<T> {
         &self,
         within: Range<Instance>,
     ) -> impl Iterator<Item = (Instance, T, DecreeRef<'_>)> {
-        self.touching(within.clone()).flat_map(move |(first, (tag, block))| {
+        self.touching(within.clone()).flat_map(move |(first, tag, block)| {
             let decrees = within.start.max(*first).number(block.range(places(*first, &within)));
             decrees.map(|(instance, decree)| (instance, *tag, decree))
         })
     }
 
     pub fn get(&self, instance: Instance) -> Option<(T, DecreeRef<'_>)> {
-        let (first, (tag, block)) = self.by_first.range(..=instance).next_back()?;
+        let (first, tag, block) = self.touching(instance..instance.next()).next()?;
         Some((*tag, block.range(places(*first, &(instance..instance.next()))).next()?))
     }
 
     /// The longest ranges without decrees within these instances, in order.
     pub fn gaps(&self, within: Range<Instance>) -> impl Iterator<Item = Range<Instance>> {
         let Range { start: mut from, end } = within;
-        let taken = self.touching(within).map(|(first, (_, block))| span(*first, block));
+        let taken = self.touching(within).map(|(first, _, block)| span(*first, block));
         let between = taken
             .chain([end..end])
             .map(move |taken| std::mem::replace(&mut from, taken.end)..taken.start);
@@ -115,7 +128,7 @@ impl<T: Copy> Spans<T> {
 
     /// The instance of the entry that has `count` entries before it.
     pub fn nth(&self, mut count: usize) -> Option<Instance> {
-        for (first, (_, block)) in &self.by_first {
+        for (first, _, block) in &self.spans {
             match count.checked_sub(block.len()) {
                 Some(left) => count = left,
                 None => return Some(first.plus(count as u64)),
@@ -126,36 +139,66 @@ impl<T: Copy> Spans<T> {
 
     /// Adds a span, which replaces the entries of its instances.
     pub fn insert(&mut self, first: Instance, tag: T, block: &Block) {
-        self.remove(span(first, block));
-        self.add(first, tag, block.slice(places(first, &ALL)));
+        let is_next = self.end() <= Some(first);
+        let index = if is_next { self.spans.len() } else { self.cut(span(first, block)) };
+        self.add(index, (first, tag, block.slice(places(first, &ALL))));
     }
 
-    fn add(&mut self, first: Instance, tag: T, block: Block) {
-        if !block.is_empty() {
-            self.len += block.len();
-            self.size += block.size();
-            self.by_first.insert(first, (tag, block));
+    /// Returns the index after the new span. An empty one is left out.
+    fn add(&mut self, index: usize, span: (Instance, T, Block)) -> usize {
+        if span.2.is_empty() {
+            return index;
         }
+        self.len += span.2.len();
+        self.size += span.2.size();
+        match index == self.spans.len() {
+            true => self.spans.push_back(span),
+            false => self.spans.insert(index, span),
+        }
+        index + 1
     }
 
     pub fn remove(&mut self, instances: Range<Instance>) {
-        loop {
-            let first = self.touching(instances.clone()).next().map(|(first, _)| *first);
-            let Some((first, (tag, block))) = first.and_then(|it| self.by_first.remove_entry(&it))
-            else {
-                return;
-            };
+        match self.spans.front() {
+            None => {}
+            Some((first, _, block)) if span(*first, block) == instances => self.pop_first(),
+            Some(_) => _ = self.cut(instances),
+        }
+    }
+
+    /// Removes the entries of these instances, and returns the index at which they were.
+    fn cut(&mut self, instances: Range<Instance>) -> usize {
+        let indexes = self.indexes(instances.clone());
+        let (mut index, mut before, mut after) = (indexes.start, None, None);
+        if indexes.is_empty() {
+            return index;
+        }
+        for (first, tag, block) in self.spans.drain(indexes) {
             self.len -= block.len();
             self.size -= block.size();
             let removed = places(first, &instances);
-            self.add(first, tag, block.slice(0..removed.start));
-            self.add(instances.end, tag, block.slice(removed.end..usize::MAX));
+            if removed.start > 0 {
+                before = Some((first, tag, block.slice(0..removed.start)));
+            }
+            if removed.end < block.len() {
+                after = Some((instances.end, tag, block.slice(removed.end..usize::MAX)));
+            }
         }
+        if let Some(before) = before {
+            index = self.add(index, before);
+        }
+        if let Some(after) = after {
+            self.add(index, after);
+        }
+        if self.spans.capacity() > 4 * self.spans.len().max(64) {
+            self.spans.shrink_to(2 * self.spans.len());
+        }
+        index
     }
 
     /// Removes the first span.
     pub fn pop_first(&mut self) {
-        if let Some((_, (_, block))) = self.by_first.pop_first() {
+        if let Some((.., block)) = self.spans.pop_front() {
             self.len -= block.len();
             self.size -= block.size();
         }
@@ -175,13 +218,13 @@ impl<T: Copy> Spans<T> {
     }
 
     pub fn tags_mut(&mut self) -> impl Iterator<Item = &mut T> {
-        self.by_first.values_mut().map(|(tag, _)| tag)
+        self.spans.iter_mut().map(|(_, tag, _)| tag)
     }
 }
 
 impl<T: Copy + PartialEq> PartialEq for Spans<T> {
     fn eq(&self, other: &Self) -> bool {
-        self.by_first == other.by_first
+        self.spans == other.spans
             || self.len == other.len && self.entries(ALL).eq(other.entries(ALL))
     }
 }
@@ -191,7 +234,7 @@ impl<T: Copy + Eq> Eq for Spans<T> {}
 impl<T: Copy + Hash> Hash for Spans<T> {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.len.hash(hasher);
-        for (first, (tag, block)) in &self.by_first {
+        for (first, tag, block) in &self.spans {
             first.number(block.iter()).for_each(|entry| (entry, tag).hash(hasher));
         }
     }
@@ -207,6 +250,7 @@ impl<T: Copy + fmt::Debug> fmt::Debug for Spans<T> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
     use std::hash::BuildHasher;
 
     use proptest::prelude::*;

@@ -3,8 +3,8 @@
 use std::io;
 
 use super::journal::identity::EPOCH;
-use super::journal::segment::crc;
 use crate::codec;
+use crate::codec::checksum::crc;
 use crate::env::folder::Folder;
 use crate::membership::Membership;
 use crate::paxos::limits::MAX_DATAGRAM;

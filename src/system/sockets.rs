@@ -3,8 +3,9 @@
 use std::io::{self, ErrorKind, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::net::{SocketAddr, UdpSocket};
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use quinn_udp::{RecvMeta, Transmit, UdpSocketState};
+use quinn_udp::{RecvMeta, UdpSocketState};
 use socket2::{SockRef, Socket};
 
 /// The largest datagram that every system sends over its loopback interface with a socket that nobody has set up. macOS
@@ -31,37 +32,54 @@ const DONT_WAIT: i32 = libc::MSG_DONTWAIT;
 
 /// The system's interface for sending and receiving several datagrams at once, if it has one.
 #[derive(Debug)]
-pub struct Offload(Option<UdpSocketState>);
+pub struct Offload {
+    state: Option<UdpSocketState>,
+    /// True once the way to some address has refused several datagrams at once, and has taken them one by one.
+    is_refused: AtomicBool,
+}
 
 impl Offload {
     /// May make the socket non-blocking.
     pub fn new(socket: &UdpSocket) -> io::Result<Self> {
-        match UdpSocketState::new(socket.into()) {
+        let state = match UdpSocketState::new(socket.into()) {
             // Wine lacks some of the options. Linux may already join datagrams, which a plain receive cannot separate.
-            Err(_) if !cfg!(target_os = "linux") => Ok(Offload(None)),
-            state => state.map(Some).map(Offload),
-        }
+            Err(_) if !cfg!(target_os = "linux") => None,
+            state => Some(state?),
+        };
+        Ok(Offload { state, is_refused: AtomicBool::new(false) })
     }
 
     /// The most datagrams that [`send`](Self::send) sends by one system call.
     pub fn together(&self) -> usize {
-        self.0.as_ref().map_or(1, UdpSocketState::max_gso_segments)
+        let can = cfg!(target_os = "linux") && !self.is_refused.load(Ordering::Relaxed);
+        self.state.as_ref().filter(|_| can).map_or(1, UdpSocketState::max_gso_segments)
     }
 
-    /// Sends datagrams, which have the same size except for the last.
-    pub fn send(&self, socket: &UdpSocket, all: &[Vec<u8>], to: SocketAddr) -> io::Result<()> {
-        let (Some(state), [first, _, ..]) = (&self.0, all) else {
-            return all.iter().try_for_each(|one| socket.send_to(one, to).map(drop));
-        };
-        let (contents, segment_size) = (&all.concat(), Some(first.len()));
-        let all = Transmit { destination: to, ecn: None, contents, segment_size, src_ip: None };
-        state.try_send(socket.into(), &all)
+    /// Sends datagrams that follow each other directly, and fails instead of waiting. All but the last have `each` bytes.
+    pub fn send(
+        &self,
+        socket: &UdpSocket,
+        all: &[u8],
+        each: usize,
+        to: SocketAddr,
+    ) -> io::Result<()> {
+        let singly = || all.chunks(each).try_for_each(|one| send_now(socket, one, to));
+        if all.len() <= each {
+            return singly();
+        }
+        match send_segments(socket, all, each, to) {
+            // Some devices and tunnels cannot do it. A datagram that is too large gets its own error this way.
+            Err(error) if is_refusal_of_segments(&error) => {
+                singly().map(|()| self.is_refused.store(true, Ordering::Relaxed))
+            }
+            sent => sent,
+        }
     }
 
     /// Receives one datagram, or several of one sender.
     pub fn receive(&self, socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<RecvMeta> {
         let mut came = RecvMeta::default();
-        if let Some(state) = &self.0 {
+        if let Some(state) = &self.state {
             state.recv(
                 socket.into(),
                 &mut [IoSliceMut::new(buffer)],
@@ -73,6 +91,34 @@ impl Offload {
         }
         Ok(came)
     }
+}
+
+/// Lets Linux cut `all` into datagrams: see `UDP_SEGMENT` in udp(7). quinn-udp would wait at a blocking socket.
+#[cfg(target_os = "linux")]
+fn send_segments(socket: &UdpSocket, all: &[u8], each: usize, to: SocketAddr) -> io::Result<()> {
+    // A `cmsghdr` has its length, its level and its type. The value follows, and is padded to a word.
+    const WORD: usize = size_of::<usize>();
+    const VALUE: usize = WORD + 8;
+    let mut control = [0; VALUE + WORD];
+    control[..WORD].copy_from_slice(&(VALUE + 2).to_ne_bytes());
+    control[WORD..VALUE]
+        .copy_from_slice([libc::SOL_UDP, libc::UDP_SEGMENT].map(i32::to_ne_bytes).as_flattened());
+    control[VALUE..VALUE + 2].copy_from_slice(&(each as u16).to_ne_bytes());
+    let (to, all) = (to.into(), [io::IoSlice::new(all)]);
+    let message = socket2::MsgHdr::new().with_addr(&to).with_buffers(&all).with_control(&control);
+    SockRef::from(socket).sendmsg(&message, DONT_WAIT).map(drop)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn send_segments(_: &UdpSocket, _: &[u8], _: usize, _: SocketAddr) -> io::Result<()> {
+    Err(ErrorKind::Unsupported.into())
+}
+
+fn is_refusal_of_segments(error: &io::Error) -> bool {
+    const EIO: i32 = 5;
+    matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported)
+        || error.raw_os_error() == Some(EIO)
+        || quinn_udp::is_msg_size_err(error)
 }
 
 /// Asks for a receive buffer of `wanted` bytes, and returns the size that the socket has got.

@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ahash::AHashMap;
 
 use super::datagram::Datagram;
-use super::fragments;
+use super::fragments::Cut;
 use super::keys::{Access, Key, KeyId, Keyring};
 
 const MARK: [u8; 2] = *b"sk";
@@ -96,31 +96,41 @@ impl Authenticator {
     }
 
     pub fn seal<'f>(&self, key: Option<Key>, frame: &'f [u8]) -> Cow<'f, [u8]> {
-        let Some(key) = key else { return frame.into() };
-        let (name, number) =
-            (self.name.to_le_bytes(), self.sent.fetch_add(1, Ordering::Relaxed).to_le_bytes());
+        if key.is_none() {
+            return frame.into();
+        }
         let mut bytes = Vec::with_capacity(frame.len() + OVERHEAD);
-        [&key.id[..], &MARK, &name, &number, frame]
-            .iter()
-            .for_each(|field| bytes.extend_from_slice(field));
-        bytes.extend_from_slice(key.tag(&bytes).as_bytes().split_at(TAG).0);
+        self.append(key, &mut bytes, |out| out.extend_from_slice(frame));
         bytes.into()
     }
 
-    /// Cuts a frame into sealed datagrams of at most `path` bytes. No other frame of this socket may have the same
-    /// name.
+    /// Appends a datagram with the frame that `write` appends.
+    fn append(&self, key: Option<Key>, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+        let Some(key) = key else { return write(out) };
+        let (start, number) = (out.len(), self.sent.fetch_add(1, Ordering::Relaxed));
+        out.extend_from_slice(&key.id);
+        out.extend_from_slice(&MARK);
+        out.extend_from_slice([self.name, number].map(u64::to_le_bytes).as_flattened());
+        write(out);
+        let tag = key.tag(out.split_at(start).1);
+        out.extend_from_slice(tag.as_bytes().split_at(TAG).0);
+    }
+
+    /// Cuts a frame into sealed datagrams that follow each other directly. Each has `path` bytes, but the last may be
+    /// shorter. No other frame of this socket may have the same name.
     pub fn seal_parts(
         &self,
         key: Option<Key>,
         frame: &[u8],
         path: usize,
         name: u64,
-    ) -> io::Result<Vec<Vec<u8>>> {
-        let parts = fragments::cut(frame, room(key, path), name).map_err(io::Error::other)?;
-        Ok(match key {
-            None => parts,
-            Some(_) => parts.iter().map(|part| self.seal(key, part).into()).collect(),
-        })
+    ) -> io::Result<Vec<u8>> {
+        let mut cut = Cut::new(frame, room(key, path), name).map_err(io::Error::other)?;
+        let mut parts = Vec::with_capacity(cut.left() * path);
+        for _ in 0..cut.left() {
+            self.append(key, &mut parts, |out| cut.write_next(out));
+        }
+        Ok(parts)
     }
 
     /// Returns a datagram without its tag, with what its sender may do.

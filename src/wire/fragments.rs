@@ -15,19 +15,19 @@
 //! If one fragment is lost, the whole frame is lost, just like a lost datagram. The protocol sends its messages again
 //! if necessary. A reassembled frame must pass the same checks as any other frame.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
+use std::slice::Chunks;
 use std::time::{Duration, Instant};
 
 use super::authenticator::OVERHEAD;
-use super::{HEADER, Kind, Opened, WireError, is_fragment, open, seal};
+use super::{HEADER, Kind, Opened, WIDE_DATAGRAMS, WireError, is_fragment, write_checksum};
 use crate::env::folder::SLOWEST;
 use crate::paxos::limits::MAX_DATAGRAM;
 use crate::paxos::{Invariants, holds};
 
 /// The number of bytes in a fragment before the bytes of the original frame.
-const PREFIX: usize = HEADER + 10;
+pub(super) const PREFIX: usize = HEADER + 10;
 
 /// The smallest value that can be set as the maximum size of a datagram, in bytes. Every IPv4 link can carry datagrams
 /// of this size (RFC 791).
@@ -46,20 +46,50 @@ pub const MOST_BYTES: usize = 4 << 20;
 /// sync, because the sender may save records between two fragments.
 pub const LONGEST: Duration = Duration::from_secs(2 * SLOWEST.as_secs());
 
-/// Splits a frame into fragments of at most `path` bytes each. The argument `name` must differ from the names of
-/// earlier frames.
+/// A frame that is sent in fragments.
+#[derive(Debug)]
+pub struct Cut<'a> {
+    /// The first bytes of each fragment, without its checksum and its number.
+    prefix: [u8; PREFIX],
+    pieces: Chunks<'a, u8>,
+}
+
+impl<'a> Cut<'a> {
+    /// Each fragment has at most `path` bytes. The argument `name` must differ from the names of earlier frames.
+    pub fn new(frame: &'a [u8], path: usize, name: u64) -> Result<Self, WireError> {
+        let pieces = frame.chunks(path.max(LEAST_PATH - OVERHEAD) - PREFIX);
+        let count = u8::try_from(pieces.len()).map_err(|_| WireError::TooLarge(frame.len()))?;
+        let header: &[u8; HEADER] = frame.first_chunk().ok_or(WireError::Short(frame.len()))?;
+        let mut prefix = [0; PREFIX];
+        prefix[..HEADER].copy_from_slice(header);
+        prefix[4..6].copy_from_slice(&Kind::Fragment.name());
+        prefix[HEADER..PREFIX - 2].copy_from_slice(&name.to_le_bytes());
+        prefix[PREFIX - 1] = count;
+        Ok(Cut { prefix, pieces })
+    }
+
+    /// The number of fragments that are not written yet.
+    pub fn left(&self) -> usize {
+        self.pieces.len()
+    }
+
+    /// Appends the next fragment.
+    pub fn write_next(&mut self, out: &mut Vec<u8>) {
+        let start = out.len();
+        out.extend_from_slice(&self.prefix);
+        out.extend_from_slice(self.pieces.next().unwrap_or_default());
+        write_checksum(out.split_at_mut(start).1);
+        self.prefix[PREFIX - 2] += 1;
+    }
+}
+
+/// All fragments of a frame.
+#[cfg(test)]
 pub fn cut(frame: &[u8], path: usize, name: u64) -> Result<Vec<Vec<u8>>, WireError> {
-    let header = open(frame)?.header;
-    let pieces = frame.chunks(path.max(LEAST_PATH - OVERHEAD) - PREFIX);
-    let count = u8::try_from(pieces.len()).map_err(|_| WireError::TooLarge(frame.len()))?;
-    let fragment = |(number, piece): (u8, &[u8])| {
-        let mut bytes = vec![0; HEADER];
-        bytes.extend(name.to_le_bytes());
-        bytes.extend([number, count]);
-        bytes.extend(piece);
-        seal(Kind::Fragment, header, bytes).ok_or(WireError::Fragment)
-    };
-    (0..count).zip(pieces).map(fragment).collect()
+    let mut cut = Cut::new(frame, path, name)?;
+    let mut fragments = vec![Vec::new(); cut.left()];
+    fragments.iter_mut().for_each(|fragment| cut.write_next(fragment));
+    Ok(fragments)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,9 +130,38 @@ struct Incomplete {
     name: u64,
     count: u8,
     since: Instant,
-    fragments: BTreeMap<u8, Vec<u8>>,
+    /// The bytes of the fragments below the number `next`, which is the first that is missing.
+    joined: Vec<u8>,
+    next: u8,
+    /// The fragments that have overtaken that one.
+    early: BTreeMap<u8, Vec<u8>>,
     /// The total size of the fragments that have arrived, in bytes.
     bytes: usize,
+}
+
+impl Incomplete {
+    /// Returns the number of new bytes. A fragment may come twice. If its bytes differ, the checksum of the frame will be
+    /// wrong.
+    fn add(&mut self, &Fragment { number, bytes, .. }: &Fragment<'_>) -> usize {
+        if number < self.next || self.early.contains_key(&number) {
+            return 0;
+        }
+        if number > self.next {
+            self.early.insert(number, bytes.to_vec());
+        } else {
+            // Only a small multiple of what has arrived, because the count may be a lie.
+            let whole = bytes.len() * usize::from(self.count).min(4 * WIDE_DATAGRAMS);
+            self.joined.reserve_exact(whole.min(MAX_DATAGRAM).saturating_sub(self.joined.len()));
+            self.joined.extend_from_slice(bytes);
+            self.next += 1;
+            while let Some(early) = self.early.remove(&self.next) {
+                self.joined.extend(early);
+                self.next += 1;
+            }
+        }
+        self.bytes += bytes.len();
+        bytes.len()
+    }
 }
 
 impl Assembly {
@@ -120,19 +179,14 @@ impl Assembly {
         if frame.count != fragment.count || frame.bytes + fragment.bytes.len() > MAX_DATAGRAM {
             return Err(WireError::Fragment);
         }
-        // A fragment may come twice. If its bytes differ, the checksum of the frame will be wrong.
-        if let Entry::Vacant(missing) = frame.fragments.entry(fragment.number) {
-            missing.insert(fragment.bytes.to_vec());
-            frame.bytes += fragment.bytes.len();
-            self.bytes += fragment.bytes.len();
-        }
-        if frame.fragments.len() < usize::from(frame.count) {
+        self.bytes += frame.add(&fragment);
+        if frame.next < frame.count {
             self.keep_within_bounds();
             return Ok(None);
         }
         let Some(frame) = self.frames.remove(place) else { return Ok(None) };
         self.bytes -= frame.bytes;
-        let whole = frame.fragments.into_values().collect::<Vec<_>>().concat();
+        let whole = frame.joined;
         // Fragments of fragments are not allowed.
         if is_fragment(&whole) { Err(WireError::Fragment) } else { Ok(Some(whole)) }
     }
@@ -151,8 +205,17 @@ impl Assembly {
         let Fragment { name, count, .. } = *fragment;
         let is_it = |frame: &Incomplete| (frame.from, frame.name) == (from, name);
         self.frames.iter().rposition(is_it).unwrap_or_else(|| {
-            let (fragments, bytes) = (BTreeMap::new(), 0);
-            self.frames.push_back(Incomplete { from, name, count, since: now, fragments, bytes });
+            let (since, (joined, next, early, bytes)) = (now, Default::default());
+            self.frames.push_back(Incomplete {
+                from,
+                name,
+                count,
+                since,
+                joined,
+                next,
+                early,
+                bytes,
+            });
             self.frames.len() - 1
         })
     }
@@ -183,7 +246,7 @@ mod tests {
     use super::*;
     use crate::membership::party::Party;
     use crate::paxos::{LeaderId, Message, RequestId};
-    use crate::wire::{Header, encode_one};
+    use crate::wire::{Header, encode_one, open, seal};
 
     const HEADERS: Header =
         Header { to: Party::Leader(LeaderId(2)), entry_count: 7, ..Header::NOBODYS };

@@ -46,6 +46,7 @@ use thiserror::Error;
 
 use self::authenticator::OVERHEAD;
 use self::datagram::Datagram;
+use crate::codec::checksum::crc;
 use crate::codec::{self, DecodeError, EncodeError};
 use crate::membership::VERSION;
 use crate::membership::identity::{ClusterDigest, DIGEST};
@@ -173,9 +174,25 @@ pub const HEADER: usize = PREFIX + DIGEST + 2 * PARTY + 4 + 8 + 2;
 /// kernel's receive buffer.
 pub const BUNDLE: usize = 32 * 1024;
 
-/// The maximum size of a frame with several messages that fits into such a datagram with its tag.
-pub fn bundle(datagram: usize) -> usize {
-    datagram.saturating_sub(OVERHEAD).min(BUNDLE)
+/// The number of datagrams that a wide frame, or a block of new commands, may fill.
+pub const WIDE_DATAGRAMS: usize = 8;
+
+/// How many datagrams a frame with several messages may fill.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Width {
+    /// One, so that a lost datagram loses only its own messages.
+    Narrow,
+    /// Several, which share their system calls. If one of them is lost, the whole frame is lost.
+    Wide,
+}
+
+impl Width {
+    /// The maximum size of such a frame, if a datagram has this size with its tag.
+    pub fn bytes(self, datagram: usize) -> usize {
+        let narrow = datagram.saturating_sub(OVERHEAD);
+        let wide = narrow.saturating_sub(fragments::PREFIX).saturating_mul(WIDE_DATAGRAMS);
+        if self == Width::Wide { wide } else { narrow }.min(BUNDLE)
+    }
 }
 
 /// The reason why bytes are not a valid frame, or why a message does not fit into a frame.
@@ -234,6 +251,10 @@ impl<T: Framed> Frame<T> {
         Frame { header, bundle, bytes: Vec::new(), holds: PhantomData }
     }
 
+    pub fn set_bundle(&mut self, bundle: usize) {
+        self.bundle = bundle;
+    }
+
     /// Adds a message to the frame. If the message does not fit, the message starts the next frame, and the bytes of
     /// the full frame are returned.
     #[inline]
@@ -248,8 +269,8 @@ impl<T: Framed> Frame<T> {
     #[inline]
     fn end(&mut self) -> usize {
         if self.bytes.is_empty() {
-            self.bytes.reserve(codec::USUAL);
-            self.bytes.resize(HEADER, 0);
+            self.bytes = Vec::with_capacity(codec::USUAL);
+            self.bytes.extend_from_slice(&[0; HEADER]);
         } else if self.bytes.capacity() < self.bundle.min(BUNDLE / 4) {
             self.bytes.reserve_exact(self.bundle.min(BUNDLE / 4));
         }
@@ -276,22 +297,25 @@ pub(super) fn seal(kind: Kind, header: Header, mut bytes: Vec<u8>) -> Option<Vec
     if bytes.len() <= HEADER {
         return None;
     }
-    let Header { cluster: ClusterDigest(digest), from, to, incarnation, entry_count, sync, .. } =
-        header;
     let [one, two] = kind.name();
-    let (incarnation, entry_count, sync) =
-        (incarnation.to_le_bytes(), entry_count.to_le_bytes(), sync.to_le_bytes());
-    let (from, to) = (from.encode(), to.encode());
-    let fields =
-        [&[one, two, header.version()][..], &digest, &from, &to, &incarnation, &entry_count, &sync];
-    bytes.get_mut(4..HEADER)?.copy_from_slice(&fields.concat());
-    let crc = crc(bytes.get(4..)?).to_le_bytes();
-    bytes.get_mut(..4)?.copy_from_slice(&crc);
+    let mut rest = bytes.get_mut(4..HEADER)?;
+    let mut put =
+        |field: &[u8]| rest.split_off_mut(..field.len()).map(|it| it.copy_from_slice(field));
+    put(&[one, two, header.version()])?;
+    put(&header.cluster.0)?;
+    put(&header.from.encode())?;
+    put(&header.to.encode())?;
+    put(&header.incarnation.to_le_bytes())?;
+    put(&header.entry_count.to_le_bytes())?;
+    put(&header.sync.to_le_bytes())?;
+    write_checksum(&mut bytes);
     Some(bytes)
 }
 
-fn crc(bytes: &[u8]) -> u32 {
-    crc32fast::hash(bytes)
+fn write_checksum(frame: &mut [u8]) {
+    if let Some((checksum, checked)) = frame.split_first_chunk_mut() {
+        *checksum = crc(&[checked]).to_le_bytes();
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -340,7 +364,7 @@ pub fn open(bytes: &[u8]) -> Result<Opened<'_>, WireError> {
     if bytes.len() <= HEADER {
         return Err(short);
     }
-    if *checksum != crc(checked).to_le_bytes() {
+    if *checksum != crc(&[checked]).to_le_bytes() {
         return Err(WireError::Checksum);
     }
     let header = || {
@@ -388,7 +412,7 @@ impl<'a> Opened<'a> {
         if self.kind != T::KIND {
             return Err(WireError::Kind(self.kind));
         }
-        let mut messages = Vec::with_capacity(self.body.len() / size_of::<T>().max(1));
+        let mut messages = Vec::with_capacity(self.body.len().div_ceil(size_of::<T>().max(1)));
         let mut body = self.body;
         while !body.is_empty() {
             messages.push(T::take(&mut body)?);
@@ -582,7 +606,7 @@ mod tests {
     /// A header and some bytes, with a correct checksum.
     fn sealed(header: &[u8], body: &[u8]) -> Vec<u8> {
         let checked = [header, body].concat();
-        [&crc(&checked).to_le_bytes(), &checked[..]].concat()
+        [&crc(&[&checked]).to_le_bytes(), &checked[..]].concat()
     }
 
     fn frames(messages: &[Message]) -> Vec<Vec<u8>> {
@@ -752,7 +776,7 @@ mod tests {
             let header = Header { from, to: Party::Leader(LeaderId(0)), ..Header::NOBODYS };
             let mut bytes = encode_one(header, &Message::Open { number: 1 }).unwrap();
             bytes[6] = 6;
-            let checksum = crc(&bytes[4..]).to_le_bytes();
+            let checksum = crc(&[&bytes[4..]]).to_le_bytes();
             bytes[..4].copy_from_slice(&checksum);
             open(&bytes).map(drop)
         };

@@ -22,7 +22,7 @@ enum Cut {
     OnePeer,
 }
 
-fn cluster(size: usize) -> Scenario {
+pub(super) fn cluster(size: usize) -> Scenario {
     let member = |n: u16| FileMember {
         name: format!("n{n}"),
         leader: Some(7000 + n),

@@ -380,3 +380,31 @@ fn requests_that_are_given_up_end_at_once() {
     assert_eq!(outcomes, [Outcome::Unknown(Unknown::Silence), unsent]);
     assert_eq!(leaders.0.lock().unwrap().clock.elapsed(), Duration::from_millis(1));
 }
+
+/// One lost datagram loses a whole wide frame.
+#[test]
+fn requests_share_several_datagrams_except_for_a_while_after_a_retry() {
+    let (leaders, config) = (HandMade::new(), ClusterConfig { datagram: Some(512), ..config() });
+    let environment = environment(&leaders.0.lock().unwrap().clock, 1);
+    let mut driver =
+        Driver::new(Arc::new(Net::over(Box::new(leaders.clone()), &config, environment)), &config);
+    let keys: Vec<_> = (0..50).map(|_| driver.new_session().unwrap()).collect();
+    let most_in_a_frame = |driver: &mut Driver| {
+        leaders.0.lock().unwrap().sent.clear();
+        keys.iter().for_each(|key| propose(driver, *key, LONG));
+        ends(driver, keys.len());
+        let sent = &leaders.0.lock().unwrap().sent;
+        sent.iter().map(|it| it.2.iter().filter(|it| is_request(it)).count()).max().unwrap()
+    };
+    // The first requests wait for their leases, which come one by one.
+    most_in_a_frame(&mut driver);
+    assert_eq!(most_in_a_frame(&mut driver), keys.len());
+    leaders.0.lock().unwrap().answers = false;
+    outcome(&mut driver, keys[0], 2 * patience());
+    leaders.0.lock().unwrap().answers = true;
+    most_in_a_frame(&mut driver);
+    assert!(most_in_a_frame(&mut driver) <= 512 / 25);
+    rest(&mut driver, Duration::from_secs(2));
+    most_in_a_frame(&mut driver);
+    assert_eq!(most_in_a_frame(&mut driver), keys.len());
+}

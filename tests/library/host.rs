@@ -27,7 +27,7 @@ use crate::machine::kv::KvStore;
 use crate::membership::party::Party;
 use crate::model::simulation::environment::{Disks, Seeded, VirtualClock};
 use crate::net::pump::Turn;
-use crate::net::udp::Transport;
+use crate::net::udp::{Network, Transport};
 use crate::paxos::limits::{MAX_COMMAND, MAX_DATAGRAM};
 use crate::paxos::{
     Acceptor, AcceptorId, AcceptorSet, AnyStateMachine, Ballot, Batch, ClientId, Command, Decree,
@@ -516,6 +516,39 @@ fn a_turn_with_many_short_requests_sends_its_answers_before_they_pile_up() {
     };
     let (one, five) = (used(1), used(5));
     assert!(five < 2 * one, "{one} bytes for one datagram, and {five} for five");
+}
+
+#[test]
+fn a_client_gets_wide_frames_only_while_it_sends_them() {
+    struct Small(Log);
+    impl Transport for Small {
+        fn id(&self, address: SocketAddr) -> Id {
+            self.0.id(address)
+        }
+
+        fn send(&self, to: Id, bytes: &[u8]) -> io::Result<()> {
+            self.0.send(to, bytes)
+        }
+
+        fn network(&self) -> Network {
+            Network { datagram: 512, ..Network::default() }
+        }
+    }
+    let (log, ready) =
+        (Log::default(), prepared(leader(1), follower(Timing::NEVER), MemoryJournal::default()));
+    let environment = environment(&VirtualClock::default(), 1);
+    let mut host = Host::start(ready, Small(log.clone()), Arc::default(), environment).unwrap();
+    let request = |sequence| {
+        let id = RequestId { client: ClientId::original(u128::MAX / 3), sequence };
+        Message::Request(Command { id, acknowledged: 0, payload: [][..].into() })
+    };
+    let (header, requests) =
+        (me(Party::Client).header(leader(1), 0), (0..60).map(request).collect::<Vec<_>>());
+    let mut answering_frames = |each| {
+        host.turn(&mut requests.chunks(each).map(|it| from(header, it)).collect()).unwrap();
+        log.take().iter().filter(|it| matches!(it, Event::Sent(Party::Client, _))).count()
+    };
+    assert_eq!([60, 10, 60].map(&mut answering_frames), [1, 3, 1]);
 }
 
 /// While a follower fetches a snapshot, it learns decrees after that snapshot. After each turn, debug builds check that

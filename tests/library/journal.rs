@@ -314,6 +314,33 @@ fn a_directory_is_locked_by_one_process() {
     assert_eq!(found.storage.unwrap().0, batches.concat());
 }
 
+/// Which file systems keep holes is their own affair, so a file with a hole is the measure.
+#[test]
+fn after_large_batches_a_segment_is_not_written_twice() {
+    const SIZE: usize = 1 << 20;
+    let taken = |bytes: usize| {
+        let path = Temporary::new(&format!("holes-{bytes}"));
+        create(&mut Directory::lock(&path).unwrap(), &identity(), SIZE, JournalId(7)).unwrap();
+        let open =
+            || DiskJournal::open(Box::new(Directory::lock(&path).unwrap()), &identity()).unwrap();
+        let (mut journal, mut saved) = (open().0, Vec::new());
+        while journal.stats().unwrap().bytes == SIZE as u64 {
+            saved.push(vote(saved.len() as u64, vec![7; bytes]));
+            journal.append(saved[saved.len() - 1..].to_vec()).unwrap();
+        }
+        drop(journal);
+        assert_eq!(open().1.storage.unwrap().0, saved);
+        fs::File::create(path.join("hole")).unwrap().set_len(SIZE as u64).unwrap();
+        ["journal-00000002", "hole"]
+            .map(|name| fs::metadata(path.join(name)).unwrap().blocks() * 512)
+    };
+    let ([after_small, hole], [after_large, _]) = (taken(16_000), taken(32_000));
+    match hole == 0 && after_small >= SIZE as u64 {
+        true => assert!(after_large < SIZE as u64 / 4, "{after_large}"),
+        false => eprintln!("skipped, as this file system has no holes, or compresses zeros"),
+    }
+}
+
 const SPARE: &str = "spare.unfinished";
 
 /// Creates an empty journal whose helper prepares segments by this schedule.

@@ -30,5 +30,6 @@ mod refinement;
 mod shares;
 mod simulation;
 mod snapshots;
+mod speed;
 mod unlike;
 mod versions;

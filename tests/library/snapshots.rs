@@ -547,7 +547,7 @@ pub(super) fn numbered_put(sequence: u64, bytes: usize) -> Decree {
     Decree::Command(Command {
         id,
         acknowledged: sequence,
-        payload: crate::load::put(sequence, 3, bytes).unwrap(),
+        payload: crate::load::puts(sequence..sequence + 1, 3, bytes).unwrap().next().unwrap(),
     })
 }
 

@@ -132,6 +132,8 @@ impl Lab {
                     to(host.me().party()).map(|it| Datagram::new(from, it)).collect();
                 if !batch.is_empty() || host.deadline().is_some_and(|at| at <= self.clock.now()) {
                     host.turn(&mut batch).unwrap();
+                    host.take_local(&mut batch);
+                    self.wire.0.lock().unwrap().extend(batch.into_iter().map(|it| it.bytes));
                 }
             }
         }

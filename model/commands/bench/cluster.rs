@@ -7,6 +7,7 @@ use clap::Parser;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
+use super::datagrams::DatagramArgs;
 use super::plot::{Panel, plot};
 use crate::cli::output::{Bars, Verdict, fail, grouped, json, say, table};
 use crate::load::{KEYS, LONGEST, Load};
@@ -19,9 +20,10 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// Measure clusters on this machine: puts per second, latencies, and the cost of a put.
 ///
 /// Measures a cluster for each combination of --members, --clients and --value. Each member is a process on the
-/// loopback interface, and syncs to disk. A put is answered once a quorum of acceptors has it on disk. Before the
-/// measurement, a warm-up sends a tenth of the number of measured puts. After the measurement, all members are killed
-/// and restarted. After the restart, the command checks that each member has applied every answered put exactly once.
+/// loopback interface, and syncs to disk. As between machines, datagrams have tags and at most 1,232 bytes. A put is
+/// answered once a quorum of acceptors has it on disk, and does not return the old value. Before the measurement, a
+/// warm-up sends a tenth of the number of measured puts. After the measurement, all members are killed and restarted.
+/// After the restart, the command checks that each member has applied every answered put exactly once.
 ///
 /// Each client has one request in flight at a time. All clients share one socket, so that one datagram can carry the
 /// requests of many clients. With --independent, each client has its own socket, like clients on different machines.
@@ -57,6 +59,8 @@ pub(crate) struct Args {
     /// Send this many puts per second, as long as clients are free.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     rate: Option<u32>,
+    #[command(flatten)]
+    datagrams: DatagramArgs,
     /// Repeat all measurements this many times, and show the median.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=99))]
     rounds: u16,
@@ -84,6 +88,8 @@ pub(crate) struct DurableArgs {
     value: u16,
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     members: u16,
+    #[command(flatten)]
+    datagrams: DatagramArgs,
     #[arg(long)]
     data: Option<PathBuf>,
     #[arg(long)]
@@ -100,6 +106,7 @@ impl DurableArgs {
             commands: Some(self.commands),
             independent: false,
             rate: None,
+            datagrams: self.datagrams,
             rounds: 1,
             data: self.data.clone(),
             plot: None,
@@ -172,7 +179,12 @@ fn benches(args: &Args) -> Vec<Bench> {
                     rate: args.rate,
                     patience: TIMEOUT,
                 };
-                all.push(Bench { load, members, data: data.clone() });
+                all.push(Bench {
+                    load,
+                    members,
+                    datagrams: args.datagrams.into(),
+                    data: data.clone(),
+                });
             }
         }
     }

@@ -1,6 +1,7 @@
 //! The command `synod bench`, which runs measurements.
 
 mod cluster;
+mod datagrams;
 mod engine;
 mod plot;
 mod pump;

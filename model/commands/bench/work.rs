@@ -6,8 +6,10 @@ use std::path::PathBuf;
 use clap::Parser;
 use serde::Serialize;
 
+use super::datagrams::DatagramArgs;
 use crate::cli::output::{Verdict, fail, grouped, json, say, table};
 use crate::load::LONGEST;
+use crate::model::lab::bench::Datagrams;
 use crate::model::lab::cleanup::Scratch;
 use crate::model::simulation::cost::{Commands, Cost, measure};
 
@@ -34,6 +36,8 @@ pub(crate) struct Args {
     /// The number of measured puts. Before the measurement, a warm-up sends a tenth of this number of puts.
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
     commands: u64,
+    #[command(flatten)]
+    datagrams: DatagramArgs,
     /// The folder for journals. By default, the journals are in the system's temporary folder.
     #[arg(long)]
     data: Option<PathBuf>,
@@ -48,6 +52,8 @@ struct Json {
     clients: u16,
     value: u16,
     #[serde(flatten)]
+    datagrams: Datagrams,
+    #[serde(flatten)]
     cost: Cost,
 }
 
@@ -58,13 +64,15 @@ pub(super) fn run(args: &Args) -> Verdict {
         Ok(folder) => folder,
         Err(error) => return fail(error, Verdict::BadUse),
     };
-    let commands = Commands { members, clients: clients.into(), count, value: value.into() };
+    let datagrams = args.datagrams.into();
+    let commands =
+        Commands { members, clients: clients.into(), count, value: value.into(), datagrams };
     let cost = match measure(&commands, folder.path()) {
         Ok(cost) => cost,
         Err(error) => return fail(error, Verdict::NotDone),
     };
     if args.json {
-        json(&Json { members, clients, value, cost });
+        json(&Json { members, clients, value, datagrams, cost });
         return Verdict::Holds;
     }
     let headings = ["members", "clients", "bytes", "puts", "members us", "clients us", "datagrams"];

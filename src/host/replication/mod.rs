@@ -1,8 +1,10 @@
 //! Decides in which form the protocol's messages travel, and when. To the actors, it is a network that delays and loses
 //! messages.
 
+mod joining;
 pub mod references;
 pub mod shared;
+mod thrift;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -11,11 +13,13 @@ use stateright::actor::Id;
 
 use self::references::{References, Route};
 use self::shared::Shared;
+use self::thrift::{Reach, Thrift};
 use super::outbox::Outbox;
 use super::view::View;
 use crate::membership::party::Party;
 use crate::paxos::limits::PAGE;
 use crate::paxos::{Message, State};
+use crate::wire::me::Me;
 use crate::wire::reference::Reference;
 
 /// The time for which a leader waits for the next page of decrees before it asks again.
@@ -27,6 +31,7 @@ const WATCHED: Duration = Duration::from_millis(1500);
 #[derive(Debug, Default)]
 pub struct Replication {
     references: References,
+    thrift: Thrift,
     shared: Shared,
     /// The time at which the last full page of decrees arrived in order.
     paged_at: Option<Instant>,
@@ -35,8 +40,13 @@ pub struct Replication {
 }
 
 impl Replication {
-    pub fn new(references: References, shared: Shared) -> Self {
-        Replication { references, shared, ..Replication::default() }
+    pub fn new(me: &Me, shared: Shared) -> Self {
+        let (references, thrift) = (References::new(me), Thrift::new(me));
+        Replication { references, thrift, shared, ..Replication::default() }
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        self.thrift.deadline()
     }
 
     /// Looks at a message before the actor gets it. Returns false if the actor must not ask for decrees in answer to
@@ -48,6 +58,12 @@ impl Replication {
     pub fn hear(&mut self, from: Id, message: &mut Message, view: View<'_>) -> bool {
         match (message.parts(), view.state) {
             ((epoch, Message::Accept(batch)), _) => self.shared.lock().proposals.add(epoch, batch),
+            ((epoch, Message::Accepted(batch)), _) => {
+                self.thrift.hear(from, epoch, Reach::Votes(batch.ballot, batch.end()), view.now);
+            }
+            ((epoch, &Message::Confirmed { ballot, poll }), _) => {
+                self.thrift.hear(from, epoch, Reach::Poll(ballot, poll), view.now);
+            }
             ((_, Message::Request(read)), _) if read.view().is_local_read() => {
                 self.watched.insert(from, view.now + WATCHED);
             }
@@ -82,6 +98,11 @@ impl Replication {
         out: &mut Outbox,
     ) -> Vec<Message> {
         self.follow(view, out);
+        // A vote that the primary does not need any more stands for no message.
+        if let Some(from) = from.id() {
+            let reach = Reach::Votes(reference.ballot, reference.instances.end);
+            self.thrift.hear(from, reference.epoch, reach, view.now);
+        }
         let restored =
             self.references.restore(from, reference.clone(), view.leader(), &self.shared);
         restored.unwrap_or_else(|| {
@@ -90,7 +111,7 @@ impl Replication {
         })
     }
 
-    /// Replaces messages by references, holds back chosen blocks, and adds those that are due.
+    /// Replaces messages by references, holds back proposals and chosen blocks, and adds those that are due.
     ///
     /// It also drops repeated requests for the same decrees. While a member waits for a slow disk, heartbeats queue up,
     /// and each causes such a request. Each answer would give the disk even more to save.
@@ -110,21 +131,29 @@ impl Replication {
                 _ => {}
             }
             match self.references.route(*to, message, &self.shared) {
+                _ if self.thrift.holds(*to, message, view.now) => {}
                 Route::Whole => return true,
                 Route::Reference(reference) => out.references.push((*to, reference)),
                 Route::Later => {}
             }
             false
         });
-        self.watched.retain(|_, until| view.now < *until);
+        if view.leader().is_none() {
+            return;
+        }
+        self.thrift.due(view.is_primary(), view.now, &mut out.messages);
+        if !self.watched.is_empty() {
+            self.watched.retain(|_, until| view.now < *until);
+        }
         self.announce(is_urgent, out);
     }
 
-    /// Continues with the members of the last epoch, after announcing what has waited in the one before.
+    /// Continues with the members of the last epoch, after sending what has waited in the one before.
     fn follow(&mut self, view: View<'_>, out: &mut Outbox) {
         if self.references.epoch() != view.membership().epoch.number {
             self.announce(true, out);
-            self.references = References::new(view.me);
+            self.thrift.due(false, view.now, &mut out.messages);
+            (self.references, self.thrift) = (References::new(view.me), Thrift::new(view.me));
         }
     }
 
@@ -139,6 +168,8 @@ impl Replication {
                 None => whole.push((to, message)),
             }
         }
-        out.messages.splice(..0, whole);
+        if !whole.is_empty() {
+            out.messages.splice(..0, whole);
+        }
     }
 }

@@ -17,6 +17,7 @@ use std::ops::Range;
 
 use stateright::actor::Id;
 
+use super::joining::join;
 use super::shared::Shared;
 use crate::membership::MemberRole;
 use crate::membership::party::Party;
@@ -234,13 +235,19 @@ impl References {
             let last = votes.back().map(|last| (last.ballot, last.instances.end));
             let may_vote =
                 |batch: &Batch| acceptor.is_some() && last < Some((batch.ballot, batch.end()));
+            let (mut known, mut unknown) = (Vec::new(), Vec::new());
             while let Some(batch) =
                 waiting.pop_front_if(|batch| all || *bytes > WAITING_BYTES || !may_vote(batch))
             {
                 *bytes -= batch.decrees.size();
-                let reference = Some(Reference::of(self.epoch, &batch));
-                let reference = reference.filter(|it| has_voted(votes, it));
-                due.push((*id, chosen(batch).in_epoch(self.epoch), reference));
+                let has_decrees = has_voted(votes, &Reference::of(self.epoch, &batch));
+                if has_decrees { &mut known } else { &mut unknown }.push(batch);
+            }
+            for (batches, has_decrees) in [(known, true), (unknown, false)] {
+                for batch in join(batches) {
+                    let reference = has_decrees.then(|| Reference::of(self.epoch, &batch));
+                    due.push((*id, chosen(batch).in_epoch(self.epoch), reference));
+                }
             }
         }
         due
@@ -259,6 +266,7 @@ fn chosen(batch: Batch) -> Message {
 
 #[cfg(all(test, feature = "full"))]
 mod tests {
+    use std::collections::BTreeMap;
     use std::sync::Arc;
 
     use super::*;
@@ -334,11 +342,11 @@ mod tests {
     #[test]
     fn a_follower_gets_the_decrees_only_where_its_acceptor_has_not_voted() {
         let mut primary = primary();
-        let mut are_references = Vec::new();
+        let mut announced = Vec::new();
         for at in 0..1_000 {
             propose(&mut primary, &batch(1, at..at + 1));
             announce(&mut primary, batch(1, at..at + 1));
-            are_references.extend(primary.0.due(|_| false).iter().map(|it| it.2.is_some()));
+            announced.extend(primary.0.due(|_| false));
             if at < 20 && at != 3 {
                 primary.0.on_votes(ACCEPTORS[1], &Reference::of(0, &batch(1, at..at + 1)));
             }
@@ -347,7 +355,12 @@ mod tests {
             primary.0.followers[0].bytes <= WAITING_BYTES
                 && primary.1.lock().proposals.1.size() <= PROPOSED_BYTES
         );
-        are_references.extend(primary.0.due(|_| true).iter().map(|it| it.2.is_some()));
-        assert!(are_references.into_iter().eq((0..1_000).map(|at| at < 20 && at != 3)));
+        announced.extend(primary.0.due(|_| true));
+        let mut are_references = BTreeMap::new();
+        for (_, message, reference) in announced {
+            let Message::Chosen { first, .. } = message else { unreachable!() };
+            assert_eq!(are_references.insert(first.0, reference.is_some()), None);
+        }
+        assert!(are_references.into_iter().eq((0..1_000).map(|at| (at, at < 20 && at != 3))));
     }
 }

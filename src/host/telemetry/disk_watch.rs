@@ -28,7 +28,8 @@ impl DiskWatch {
     /// Returns a log line if the disk has become slow, or fast enough again. A single slow or fast sync changes
     /// nothing.
     pub(super) fn look(&mut self, latency: &DiskLatency, now: Instant) -> Option<String> {
-        let (limit, fastest) = (self.limit?, latency.fastest());
+        let limit = self.limit.filter(|it| self.slow_since.is_some() || latency.own() >= *it)?;
+        let fastest = latency.fastest();
         let words = match self.slow_since {
             None if fastest >= limit => {
                 self.slow_since = Some(now);

@@ -68,7 +68,13 @@ struct Ahead {
     tried: bool,
     /// The number of times that a turn had to wait for a new segment.
     late: u64,
+    /// The number of batches that this process has written to the open segment, and their total size.
+    written: (usize, usize),
 }
+
+/// After batches of this average size, the next segment is a hole instead of zeros. A sync then also records new blocks
+/// of the file, which costs less than writing so many bytes twice.
+const LARGE_BATCH: usize = 24 << 10;
 
 /// The segment to which the journal appends entries.
 #[derive(Debug)]
@@ -135,7 +141,7 @@ impl DiskJournal {
             now = Some(open);
         }
         let Some(open) = now else { return Err(JournalError::Missing) };
-        let ahead = Ahead { maker: folder.maker(), tried: false, late: 0 };
+        let ahead = Ahead { maker: folder.maker(), tried: false, late: 0, written: (0, 0) };
         let (id, owner, size) =
             (read.owner.label.id, read.owner.bytes.clone(), read.owner.label.segment);
         let (failed, syncs) = (false, 0);
@@ -232,6 +238,7 @@ impl DiskJournal {
         }
         self.open.write(&bytes)?;
         self.syncs += 1;
+        self.ahead.written = (self.ahead.written.0 + 1, self.ahead.written.1 + bytes.len());
         records.iter().for_each(|record| self.standing.add(record));
         self.open.last = self.open.last.max(last_vote(records));
         self.drop_before(oldest)
@@ -254,7 +261,7 @@ impl DiskJournal {
         let file = begin_segment(&mut *self.folder, file, &self.owner, position)?;
         self.open.seal(&self.owner, &mut self.next)?;
         self.open = Open { file, number, end: segment::START, last: None };
-        self.ahead.tried = false;
+        (self.ahead.tried, self.ahead.written) = (false, (0, 0));
         Ok(oldest)
     }
 
@@ -292,8 +299,9 @@ impl DiskJournal {
         }
         self.ahead.tried = true;
         let begun = self.folder.make(SPARE).and_then(|file| {
-            let filling = Filling::new(file, self.size);
-            self.ahead.maker.begin(filling)
+            let (filling, (batches, bytes)) = (Filling::new(file, self.size), self.ahead.written);
+            let has_large_batches = bytes > batches * LARGE_BATCH;
+            self.ahead.maker.begin(if has_large_batches { filling.sparse() } else { filling })
         });
         if let Err(error) = begun {
             warn!(%error, "cannot begin to make the next segment ahead; it is made when it is needed");

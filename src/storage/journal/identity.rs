@@ -23,7 +23,8 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::disk::{JournalError, at, damaged};
-use super::segment::{SMALLEST_SEGMENT, crc};
+use super::segment::SMALLEST_SEGMENT;
+use crate::codec::checksum::crc;
 use crate::env::folder::{Folder, LOCK, SPARE, UNFINISHED};
 use crate::membership::identity::{self as cluster, ClusterDigest, ClusterIdentity};
 use crate::storage::snapshots::{PREFIX as SNAPSHOT, is_snapshot, is_temporary};

@@ -2,7 +2,7 @@
 //!
 //! # Segments
 //!
-//! All segments have the same size, and are filled with zeros before anything is written to them.
+//! All segments have the same size, and read as zeros before anything is written to them.
 //!
 //! ```text
 //! segment = "synj", version (u32), number (u64), sequence of its first entry (u64),
@@ -38,6 +38,7 @@
 use thiserror::Error;
 
 use super::identity::FIRST;
+use crate::codec::checksum::crc;
 use crate::codec::{self, DecodeError, EncodeError};
 use crate::paxos::Record;
 use crate::paxos::limits::MAX_DATAGRAM;
@@ -319,30 +320,28 @@ pub(super) fn encode_entry(
     payload: &[u8],
     out: &mut Vec<u8>,
 ) {
-    let start = out.len() + ENTRY_HEADER;
-    out.reserve(entry_space(payload.len()));
-    out.resize(start, 0);
-    let mut rest = payload;
+    let start = out.len();
+    out.resize(start + entry_space(payload.len()), 0);
+    let (header, groups) = out.split_at_mut(start).1.split_at_mut(ENTRY_HEADER);
     // The mark overwrites the first byte of the next group, because copying 16 bytes is faster than copying 15.
-    while let Some(mut group) = rest.first_chunk::<GROUP>().copied() {
+    let whole = payload.len().saturating_sub(1) / (GROUP - 1);
+    let (first, last) = groups.as_chunks_mut::<GROUP>().0.split_at_mut(whole);
+    for (group, bytes) in first.iter_mut().zip(payload.array_windows().step_by(GROUP - 1)) {
+        *group = *bytes;
         group[GROUP - 1] = MARK;
-        out.extend_from_slice(&group);
-        rest = rest.split_at(GROUP - 1).1;
     }
-    let mut rest = rest.iter().copied().chain(std::iter::repeat(0));
-    while out.len() < start + groups_size(payload.len()) {
-        out.extend(rest.by_ref().take(GROUP - 1).chain([MARK]));
-    }
-    let (before, groups) = out.split_at_mut(start);
-    let mut header = Vec::with_capacity(ENTRY_HEADER);
-    header.extend_from_slice(ENTRY_MAGIC);
-    header.extend_from_slice(&(payload.len() as u32).to_le_bytes());
-    header.extend_from_slice(&sequence.to_le_bytes());
-    header.extend_from_slice(&batch.to_le_bytes());
-    header.extend_from_slice(&crc(&[groups]).to_le_bytes());
-    let checksum = crc(&[owner, &header]);
-    header.extend_from_slice(&checksum.to_le_bytes());
-    before.split_at_mut(start - ENTRY_HEADER).1.copy_from_slice(&header);
+    let rest = payload.split_at(whole * (GROUP - 1)).1;
+    last.as_flattened_mut().split_at_mut(rest.len()).0.copy_from_slice(rest);
+    last.iter_mut().for_each(|group| group[GROUP - 1] = MARK);
+    let mut fields = [0; ENTRY_HEADER];
+    fields[..4].copy_from_slice(ENTRY_MAGIC);
+    fields[4..8].copy_from_slice(&(payload.len() as u32).to_le_bytes());
+    fields[8..16].copy_from_slice(&sequence.to_le_bytes());
+    fields[16..24].copy_from_slice(&batch.to_le_bytes());
+    fields[24..28].copy_from_slice(&crc(&[groups]).to_le_bytes());
+    let checksum = crc(&[owner, &fields[..28]]);
+    fields[28..].copy_from_slice(&checksum.to_le_bytes());
+    header.copy_from_slice(&fields);
 }
 
 /// The size of an entry whose payload has this length, in bytes.
@@ -367,13 +366,6 @@ const fn space_of_all(bytes: usize, each: usize) -> usize {
 /// The space that the groups of a payload take, in bytes.
 const fn groups_size(payload: usize) -> usize {
     (payload.div_ceil(GROUP - 1) * GROUP).next_multiple_of(ALIGN)
-}
-
-/// The CRC-32 checksum of these parts, in this order.
-pub(crate) fn crc(parts: &[&[u8]]) -> u32 {
-    let mut hasher = crc32fast::Hasher::new();
-    parts.iter().for_each(|part| hasher.update(part));
-    hasher.finalize()
 }
 
 /// Decodes the entry, if any, that begins at the offset `at` of a segment. The offset must be a multiple of [`ALIGN`].
@@ -493,12 +485,21 @@ struct Part {
 
 impl Part {
     fn new(first: &[u8]) -> Self {
-        Part { records: 0, bytes: [&[0], first].concat() }
+        let mut bytes = Vec::with_capacity(codec::USUAL + first.len());
+        bytes.push(0);
+        bytes.extend_from_slice(first);
+        Part { records: 0, bytes }
     }
 
     /// Creates the payload, which consists of the number of records and the records themselves.
     fn close(mut self) -> Result<Payload, EncodeError> {
-        self.bytes.splice(..1, codec::to_vec(&(self.records as u64), codec::LENGTH)?);
+        match (self.bytes.first_mut(), self.records) {
+            // The codec writes such a number as one byte.
+            (Some(first), few @ ..=250) => *first = few as u8,
+            (_, many) => {
+                drop(self.bytes.splice(..1, codec::to_vec(&(many as u64), codec::LENGTH)?))
+            }
+        }
         Ok(Payload { records: self.records, bytes: self.bytes })
     }
 }

@@ -21,11 +21,11 @@ use serde::de::DeserializeOwned;
 
 use super::snapshot_dir::{SnapshotDir, SnapshotError, read};
 use crate::codec;
+use crate::codec::checksum::crc;
 use crate::env::folder::Folder;
 use crate::membership::identity::ClusterDigest;
 use crate::paxos::spans::{ALL, Spans, places, span};
 use crate::paxos::{Block, Instance};
-use crate::storage::journal::segment::crc;
 
 const PREFIX: &str = "increment-";
 const MAGIC: &[u8; 4] = b"syni";

@@ -1,0 +1,66 @@
+//! Joins short batches that have waited together, so that their addressee saves or applies them in one step.
+//!
+//! To an actor, a batch means the same as one message for each of its decrees.
+
+use crate::paxos::Batch;
+use crate::paxos::block::BlockBuilder;
+
+/// The maximum size of a joined batch, in bytes. It is about that of a block of new commands between machines.
+const JOINED: usize = 8 << 10;
+
+/// The same proposals in the same order. Only batches under one ballot are joined, and only without a gap.
+pub fn join(batches: impl IntoIterator<Item = Batch>) -> impl Iterator<Item = Batch> {
+    let mut batches = batches.into_iter().peekable();
+    std::iter::from_fn(move || {
+        let head = batches.next()?;
+        let (mut end, mut size, mut joined) = (head.end(), head.decrees.size(), None);
+        while let Some(next) = batches.next_if(|next| {
+            next.ballot == head.ballot && next.first == end && size + next.decrees.size() <= JOINED
+        }) {
+            let begin = || {
+                let mut builder = BlockBuilder::default();
+                builder.append(&head.decrees);
+                builder
+            };
+            joined.get_or_insert_with(begin).append(&next.decrees);
+            (end, size) = (next.end(), size + next.decrees.size());
+        }
+        Some(match joined {
+            Some(mut builder) => Batch { decrees: builder.finish(), ..head },
+            None => head,
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::paxos::{Ballot, Command, Decree, Instance, LeaderId};
+
+    proptest! {
+        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
+
+        #[test]
+        fn joined_batches_have_the_same_votes_and_cannot_be_joined_further(
+            steps in prop::collection::vec((0..8_u32, 0..8_u64, 1..4_u8, 0..3_000_usize), 0..20),
+        ) {
+            let (mut batches, mut round, mut first) = (Vec::new(), 0, Instance(0));
+            for (election, gap, count, bytes) in steps {
+                (round, first) = (round + election / 7, first.plus(gap / 7));
+                let command = |byte| Command { id: Default::default(), acknowledged: first.0, payload: vec![byte; bytes].into() };
+                let decrees = (0..count).map(command).map(Decree::Command).collect();
+                batches.push(Batch { ballot: Ballot { round, leader: LeaderId(0) }, first, decrees });
+                first = first.plus(count.into());
+            }
+            let joined: Vec<Batch> = join(batches.clone()).collect();
+            prop_assert!(joined.iter().flat_map(Batch::votes).eq(batches.iter().flat_map(Batch::votes)));
+            prop_assert!(joined.iter().all(|it| it.decrees.size() <= JOINED || batches.contains(it)));
+            for [one, next] in joined.array_windows() {
+                let is_next = (one.ballot, one.end()) == (next.ballot, next.first);
+                prop_assert!(!is_next || one.decrees.size() + next.decrees.size() > JOINED);
+            }
+        }
+    }
+}
