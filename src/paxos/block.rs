@@ -102,9 +102,35 @@ impl Block {
         if self.own == (0..self.count) {
             return Cow::Borrowed(&self.bytes);
         }
-        let mut builder = BlockBuilder::default();
-        builder.append(self);
-        Cow::Owned(builder.encode())
+        Cow::Owned(Block::encode(std::slice::from_ref(self)))
+    }
+
+    fn encode(all: &[Block]) -> Vec<u8> {
+        let parts = || all.iter().map(|block| block.parts(0..usize::MAX));
+        let (mut bytes, mut before) = (Vec::new(), 0);
+        let count: usize = all.iter().map(Block::len).sum();
+        let size: usize = all.iter().map(Block::size).sum();
+        bytes.reserve_exact(size - count * (DECREE - HEAD) + size_of::<u32>());
+        for (heads, start, _) in parts() {
+            for mut head in heads.iter().copied() {
+                let moved = end(&head) - start + before;
+                set(&mut head, END, (moved as u32).to_le_bytes());
+                bytes.extend_from_slice(&head);
+            }
+            before += heads.last().map_or(0, |last| end(last) - start);
+        }
+        for (heads, start, payloads) in parts() {
+            let own = start..heads.last().map_or(start, end);
+            bytes.extend_from_slice(payloads.get(own).unwrap_or_default());
+        }
+        bytes.extend_from_slice(&(count as u32).to_le_bytes());
+        bytes
+    }
+
+    /// Copies the decrees of these blocks into a new one.
+    pub fn concat(all: &[Block]) -> Block {
+        let count = all.iter().map(Block::len).sum::<usize>() as u32;
+        Block { bytes: Block::encode(all).into(), count, own: 0..count }
     }
 
     /// The heads of the decrees at these indexes, the start of the first one's payload, and all payloads.
@@ -212,27 +238,13 @@ impl BlockBuilder {
         self.heads.push(head);
     }
 
-    pub fn append(&mut self, block: &Block) {
-        let ((heads, start, payloads), before) = (block.parts(0..usize::MAX), self.payloads.len());
-        self.heads.extend(heads.iter().map(|head| {
-            let mut moved = *head;
-            set(&mut moved, END, ((end(head) - start + before) as u32).to_le_bytes());
-            moved
-        }));
-        let own = start..heads.last().map_or(start, end);
-        self.payloads.extend_from_slice(payloads.get(own).unwrap_or_default());
-    }
-
-    fn encode(&self) -> Vec<u8> {
-        [self.heads.as_flattened(), &self.payloads, &(self.len() as u32).to_le_bytes()].concat()
-    }
-
     /// Returns the block, and begins an empty one.
     pub fn finish(&mut self) -> Block {
-        let (bytes, count) = (self.encode().into(), self.len() as u32);
+        let count = self.len() as u32;
+        let bytes = [self.heads.as_flattened(), &self.payloads, &count.to_le_bytes()].concat();
         self.heads.clear();
         self.payloads.clear();
-        Block { bytes, count, own: 0..count }
+        Block { bytes: bytes.into(), count, own: 0..count }
     }
 }
 
@@ -366,10 +378,9 @@ pub(super) mod tests {
             prop_assert!(page == block || page.size() >= bytes.max(1));
             prop_assert!(page.len() <= 1 || page.slice(0..page.len() - 1).size() < bytes);
 
-            let mut both = BlockBuilder::default();
-            both.append(&Block::from_iter(other.clone()));
-            both.append(&block);
-            prop_assert!(both.finish().decrees().eq(other.into_iter().chain(list)));
+            let both = Block::concat(&[Block::from_iter(other.clone()), block]);
+            prop_assert_eq!(both.bytes.len(), both.bytes.capacity());
+            prop_assert!(both.decrees().eq(other.into_iter().chain(list)));
         }
 
         #[test]

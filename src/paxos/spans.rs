@@ -5,7 +5,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::ops::Range;
 
-use super::block::{Block, BlockBuilder};
+use super::block::Block;
 use super::message::{Decree, DecreeRef, Instance};
 
 /// All instances.
@@ -207,14 +207,16 @@ impl<T: Copy> Spans<T> {
     /// Copies the first decrees within these instances into one block. The block ends once it has
     /// `bytes` bytes, but it has at least one decree if there is any.
     pub fn page(&self, within: Range<Instance>, bytes: usize) -> Block {
-        let mut page = BlockBuilder::default();
+        let (mut parts, mut size) = (Vec::new(), 0);
         for (.., decrees) in self.spans(within) {
-            if page.size() >= bytes.max(1) {
+            if size >= bytes.max(1) {
                 break;
             }
-            page.append(&decrees.up_to(bytes.saturating_sub(page.size())));
+            let part = decrees.up_to(bytes.saturating_sub(size));
+            size += part.size();
+            parts.push(part);
         }
-        page.finish()
+        Block::concat(&parts)
     }
 
     pub fn tags_mut(&mut self) -> impl Iterator<Item = &mut T> {

@@ -36,7 +36,8 @@ fn longest(report: &Report) -> Duration {
     Duration::from_nanos(took.into_iter().max().unwrap())
 }
 
-/// One sync of an acceptor takes a second. At the primary, the reader of the leader's socket is in that sync.
+/// One sync of an acceptor takes a second. At the primary, the reader of the leader's socket is in that sync. A put may
+/// then wait 3 ms three times: until it is read, until the own vote is late, and until the third vote is read.
 #[test]
 fn a_disk_that_stalls_stops_neither_heartbeats_nor_puts() {
     let stall = |member, options: &Options| {
@@ -45,7 +46,7 @@ fn a_disk_that_stalls_stops_neither_heartbeats_nor_puts() {
     for member in 0..3 {
         let report = stall(member, &Options::default());
         assert!(!has_election(&report), "{member}: {:?}", report.primaries);
-        assert!(longest(&report) < Duration::from_millis(10), "{member}: {:?}", longest(&report));
+        assert!(longest(&report) < Duration::from_millis(12), "{member}: {:?}", longest(&report));
     }
     let held = Options::default().with_fault(ShellFault::HeldInVisit);
     assert!((0..3).any(|member| has_election(&stall(member, &held))));

@@ -2,33 +2,29 @@
 //!
 //! To an actor, a batch means the same as one message for each of its decrees.
 
-use crate::paxos::Batch;
-use crate::paxos::block::BlockBuilder;
+use crate::paxos::{Batch, Block};
 
 /// The maximum size of a joined batch, in bytes. It is about that of a block of new commands between machines.
 const JOINED: usize = 8 << 10;
 
 /// The same proposals in the same order. Only batches under one ballot are joined, and only without a gap.
 pub fn join(batches: impl IntoIterator<Item = Batch>) -> impl Iterator<Item = Batch> {
-    let mut batches = batches.into_iter().peekable();
+    let (mut batches, mut blocks) = (batches.into_iter().peekable(), Vec::new());
     std::iter::from_fn(move || {
         let head = batches.next()?;
-        let (mut end, mut size, mut joined) = (head.end(), head.decrees.size(), None);
+        let (mut end, mut size) = (head.end(), head.decrees.size());
+        blocks.clear();
         while let Some(next) = batches.next_if(|next| {
             next.ballot == head.ballot && next.first == end && size + next.decrees.size() <= JOINED
         }) {
-            let begin = || {
-                let mut builder = BlockBuilder::default();
-                builder.append(&head.decrees);
-                builder
-            };
-            joined.get_or_insert_with(begin).append(&next.decrees);
             (end, size) = (next.end(), size + next.decrees.size());
+            blocks.push(next.decrees);
         }
-        Some(match joined {
-            Some(mut builder) => Batch { decrees: builder.finish(), ..head },
-            None => head,
-        })
+        if blocks.is_empty() {
+            return Some(head);
+        }
+        blocks.insert(0, head.decrees);
+        Some(Batch { decrees: Block::concat(&blocks), ..head })
     })
 }
 

@@ -69,10 +69,12 @@ pub(super) fn write<N: Serialize>(
     let (cluster, most) = (dir.cluster.digest(), CHUNK.min(decrees.size() / dir.least_chunks));
     let (mut first, mut table) = (decrees.first().unwrap_or_default(), Vec::new());
     write([*MAGIC, VERSION.to_le_bytes()].as_flattened())?;
+    let mut chunk = Vec::new();
     while Some(first) < decrees.end() {
         let block = decrees.page(first..ALL.end, most);
-        let chunk = codec::to_vec(&(first, &block, note(span(first, &block))), usize::MAX);
-        let chunk = chunk.map_err(io::Error::other)?;
+        chunk.clear();
+        codec::encode(&(first, &block, note(span(first, &block))), usize::MAX, &mut chunk)
+            .map_err(io::Error::other)?;
         write(&crc(&[&cluster.0, &chunk]).to_le_bytes())?;
         write(&chunk)?;
         table.push([first.0, 4 + chunk.len() as u64].map(u64::to_le_bytes));

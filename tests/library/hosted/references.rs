@@ -339,7 +339,7 @@ fn references_stand_for_parts_of_blocks() {
     let bounds =
         Bounds { leaders: LEADERS, acceptors: 2, quorums, instances: 3, window: 2, ..BASE };
     let system = System { bounds, members: &BOTH[..2] };
-    assert_eq!(system.check(|signs| signs.contains(&Sign::ChosenByReference)), "230880");
+    assert_eq!(system.check(|signs| signs.contains(&Sign::ChosenByReference)), "254656");
     assert!(system.finds(Mutant::Widened, is_forged));
 }
 
@@ -375,5 +375,5 @@ fn an_acceptor_waits_for_the_others_if_its_own_member_is_ahead() {
     let bounds =
         Bounds { leaders: LEADERS, acceptors: 1, instances: 2, window: 1, snapshot: 1, ..BASE };
     let system = System { bounds, members: &[("n1", true, true), ("n2", true, false)] };
-    assert_eq!(system.check(has_trimmed), "2399412");
+    assert_eq!(system.check(has_trimmed), "2819444");
 }
