@@ -50,7 +50,7 @@ pub struct Udp {
     offload: Offload,
     address: SocketAddr,
     /// The sockets that send to other members.
-    outgoing: Mutex<BTreeMap<Party, Arc<UdpSocket>>>,
+    outgoing: Mutex<BTreeMap<Party, Arc<Outgoing>>>,
     addresses: Addresses,
     /// The maximum size of a sent datagram, in bytes.
     path: usize,
@@ -71,13 +71,22 @@ pub struct Udp {
     pub replayed: Counter,
 }
 
-/// Binds a socket that only sends, to one member, at a port that the operating system chooses.
-fn open_outgoing(from: IpAddr) -> io::Result<UdpSocket> {
-    let socket = open(SocketAddr::new(from, 0))?;
-    // It also keeps the system from cutting datagrams into IP fragments.
-    Offload::new(&socket)?;
-    socket.set_nonblocking(true)?;
-    Ok(socket)
+/// A socket that only sends, to one member.
+#[derive(Debug)]
+struct Outgoing {
+    socket: UdpSocket,
+    /// Its own, so that no client's route can switch it off.
+    offload: Offload,
+}
+
+impl Outgoing {
+    /// Binds a socket to this address, at a port that the operating system chooses.
+    fn bind(from: IpAddr) -> io::Result<Self> {
+        let socket = open(SocketAddr::new(from, 0))?;
+        let offload = Offload::new(&socket)?;
+        socket.set_nonblocking(true)?;
+        Ok(Outgoing { socket, offload })
+    }
 }
 
 /// Binds a socket to an address. A socket at the IPv6 wildcard address also sends and receives IPv4 datagrams.
@@ -257,7 +266,8 @@ impl Transport for Arc<Udp> {
             Party::Client => Udp::send(self, to, frame),
             member => {
                 let key = self.authenticator.key_for(None);
-                self.send_through(&*self.outgoing(member)?, key, self.destination(to)?, frame)
+                let Outgoing { socket, offload } = &*self.outgoing(member)?;
+                self.send_through(socket, offload, key, self.destination(to)?, frame)
             }
         }
     }
@@ -277,7 +287,7 @@ impl Udp {
     pub fn send(&self, to: Id, frame: &[u8]) -> io::Result<()> {
         let (is_answer, to) = (Party::of(to) == Party::Client, self.destination(to)?);
         let key = self.authenticator.key_for(is_answer.then(|| canonical(to)));
-        self.send_through(&self.socket, key, to, frame)
+        self.send_through(&self.socket, &self.offload, key, to, frame)
     }
 
     /// Sends a datagram. Threads wait for datagrams at this socket, so the socket is blocking, but this call never
@@ -341,12 +351,12 @@ impl Udp {
     }
 
     /// The socket that sends to this member. The first call for a member opens the socket.
-    fn outgoing(&self, member: Party) -> io::Result<Arc<UdpSocket>> {
+    fn outgoing(&self, member: Party) -> io::Result<Arc<Outgoing>> {
         let mut outgoing = self.outgoing.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = outgoing.get(&member) {
             return Ok(Arc::clone(known));
         }
-        let new = Arc::new(open_outgoing(self.address.ip())?);
+        let new = Arc::new(Outgoing::bind(self.address.ip())?);
         outgoing.insert(member, Arc::clone(&new));
         Ok(new)
     }
@@ -355,6 +365,7 @@ impl Udp {
     fn send_through(
         &self,
         socket: &UdpSocket,
+        offload: &Offload,
         key: Option<Key>,
         to: SocketAddr,
         frame: &[u8],
@@ -368,9 +379,9 @@ impl Udp {
         }
         let name = self.name.fetch_add(1, Ordering::Relaxed);
         let parts = self.authenticator.seal_parts(key, frame, self.path, name)?;
-        let together = self.offload.together().min(MAX_DATAGRAM / self.path).max(1);
+        let together = offload.together().min(MAX_DATAGRAM / self.path).max(1);
         let mut calls = parts.chunks(together * self.path);
-        self.explained(calls.try_for_each(|all| self.offload.send(socket, all, self.path, to)))
+        self.explained(calls.try_for_each(|all| offload.send(socket, all, self.path, to)))
     }
 
     /// Returns the argument `sent` unchanged. If `sent` shows that a datagram is too large for the network, the socket

@@ -39,7 +39,8 @@ const _: () = assert!(MAX_DATAGRAM.div_ceil(LEAST_PATH - OVERHEAD - PREFIX) <= u
 /// The maximum number of incomplete frames at the same time.
 pub const MOST: usize = 256;
 
-/// The maximum size of all incomplete frames together, in bytes.
+/// The maximum size of the fragments of all incomplete frames together, in bytes. With the room that is reserved for
+/// their rest, it is [`MOST`] times [`MAX_DATAGRAM`].
 pub const MOST_BYTES: usize = 4 << 20;
 
 /// The time after which the receiver gives up an incomplete frame. The receiver waits twice as long as the longest disk

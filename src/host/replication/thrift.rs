@@ -1,8 +1,9 @@
 //! Sends new proposals and polls to the fastest quorum first, and to the other acceptors a moment later, together.
 //!
 //! A command needs only a quorum. Each further acceptor would cost a datagram, a thread that wakes, and a sync for each
-//! block. What waits is sent as soon as an answer of that quorum is late, so a slow or dead acceptor costs a few
-//! milliseconds, once. To the actors, this is a network that delays messages, and loses polls that a later one replaces.
+//! block. What waits is sent as soon as an answer of that quorum is late, so a slow or dead acceptor of another
+//! member costs a few milliseconds, once. To the actors, this is a network that delays messages, and loses polls that a
+//! later one replaces.
 
 use std::time::{Duration, Instant};
 
