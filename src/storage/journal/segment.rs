@@ -321,18 +321,18 @@ pub(super) fn encode_entry(
     out: &mut Vec<u8>,
 ) {
     let start = out.len();
-    out.extend_from_slice(&[0; ENTRY_HEADER]);
-    let (whole, rest) = payload.as_chunks::<{ GROUP - 1 }>();
-    out.extend(whole.iter().flat_map(|bytes| {
-        let mut group = [MARK; GROUP];
-        group[..GROUP - 1].copy_from_slice(bytes);
-        group
-    }));
-    let last = out.len();
-    out.extend_from_slice(rest);
     out.resize(start + entry_space(payload.len()), 0);
-    out.iter_mut().skip(last + GROUP - 1).step_by(GROUP).for_each(|it| *it = MARK);
     let (header, groups) = out.split_at_mut(start).1.split_at_mut(ENTRY_HEADER);
+    // The mark overwrites the first byte of the next group, because copying 16 bytes is faster than copying 15.
+    let whole = payload.len().saturating_sub(1) / (GROUP - 1);
+    let (first, last) = groups.as_chunks_mut::<GROUP>().0.split_at_mut(whole);
+    for (group, bytes) in first.iter_mut().zip(payload.array_windows().step_by(GROUP - 1)) {
+        *group = *bytes;
+        group[GROUP - 1] = MARK;
+    }
+    let rest = payload.split_at(whole * (GROUP - 1)).1;
+    last.as_flattened_mut().split_at_mut(rest.len()).0.copy_from_slice(rest);
+    last.iter_mut().for_each(|group| group[GROUP - 1] = MARK);
     let mut fields = [0; ENTRY_HEADER];
     fields[..4].copy_from_slice(ENTRY_MAGIC);
     fields[4..8].copy_from_slice(&(payload.len() as u32).to_le_bytes());
