@@ -1,7 +1,6 @@
 //! The clients of a load, and what they measure.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -167,8 +166,9 @@ fn write_put(number: u64, keys: u64, size: usize, out: &mut Vec<u8>) -> Result<(
 }
 
 /// The puts with these numbers, each with a value of `size` bytes.
+#[cfg(any(test, feature = "full"))]
 pub fn puts(
-    numbers: Range<u64>,
+    numbers: std::ops::Range<u64>,
     keys: u64,
     size: usize,
 ) -> Result<impl Iterator<Item = Arc<[u8]>>, TooLong> {
