@@ -227,11 +227,13 @@ fn the_surroundings_keep_their_own_rules() {
 }
 
 /// The copy is from before a learner was promoted, and only its acceptor is out of date. Its leader must not be admitted
-/// alone, because the others would then refuse the original.
+/// alone, because the others would then refuse the original. The second copy is from the moment of the learner's admission.
 #[test]
 fn a_refused_copy_of_a_learner_leaves_the_promoted_disk_valid() {
-    let report = Simulator::default().run(&Scenario::draw(14_002_400_840), &Options::default());
-    assert!(report.failure.is_none(), "{:?}", report.failure);
+    for seed in [14_002_400_840, 833_434_893_000_767] {
+        let report = Simulator::default().run(&Scenario::draw(seed), &Options::default());
+        assert!(report.failure.is_none(), "{seed}: {:?}", report.failure);
+    }
 }
 
 /// Its sync takes longer than an election timeout.

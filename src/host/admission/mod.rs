@@ -262,10 +262,12 @@ impl Admission {
     pub fn together<'a>(roles: impl Iterator<Item = &'a mut Admission>) {
         let mut roles = roles.filter(|role| !role.rule.first_time);
         let (Some(one), Some(other)) = (roles.next(), roles.next()) else { return };
-        if !one.was_named && !other.was_named {
+        // A role is admitted, and gets its first entry, before it has saved the epoch that names it.
+        let is_new = |role: &Admission| !role.was_named && role.own.began == 0;
+        if is_new(one) && is_new(other) {
             return;
         }
-        let joins = |role: &Admission| (!role.was_named).then_some(DiskId(role.own.journal.0));
+        let joins = |role: &Admission| is_new(role).then_some(DiskId(role.own.journal.0));
         (one.sibling_joins, other.sibling_joins) = (joins(other), joins(one));
         let of =
             |role: &Admission| (role.peers.member().to_owned(), Arc::clone(&role.is_confirmed));
