@@ -12,6 +12,7 @@ use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 use stateright::actor::Id;
 
 use super::Failure;
+use super::trimming::Trimming;
 use crate::membership::Stage;
 use crate::membership::party::Party;
 use crate::paxos::{Instance, Message, State};
@@ -50,11 +51,13 @@ pub(super) struct Carrier {
     trimmed: FxHashMap<(Id, u32), Instance>,
     /// The latest stage of any actor.
     reached: Stage,
+    trimming: Trimming,
 }
 
 impl Carrier {
     /// Operators switch former members off once a host says that their epoch is released.
     pub(super) fn judge_stage(&mut self, host: &Me, actor: &State) -> Result<(), Failure> {
+        self.trimming.see(host, actor);
         let own = match actor {
             State::Leader(leader)
                 if leader.stance().ballot().is_some()
@@ -77,6 +80,7 @@ impl Carrier {
     pub(super) fn judge(&mut self, by: Id, traffic: &mut Traffic) -> Result<(), Failure> {
         for message in traffic.sent.drain(..) {
             if let (epoch, Message::Trimmed { until }) = message.parts() {
+                self.trimming.judge(by, epoch, *until)?;
                 let highest = self.trimmed.entry((by, epoch)).or_default();
                 *highest = (*until).max(*highest);
             }

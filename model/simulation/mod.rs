@@ -64,6 +64,7 @@ mod staying;
 pub mod steering;
 mod store;
 pub mod trace;
+mod trimming;
 mod visitors;
 mod watched;
 mod watcher;

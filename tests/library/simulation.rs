@@ -111,6 +111,13 @@ fn faults_of_the_protocol_are_found() {
     }
 }
 
+#[test]
+fn a_trim_point_needs_the_snapshots_of_a_majority() {
+    let options = Options::default().with_rules(&mutant("released-by-one").unwrap().rules);
+    let failure = is_found("an early trim point", &options).failure;
+    assert!(failure.what.contains("leaders have a snapshot of that"), "{failure:?}");
+}
+
 /// The explorer shows the instance of the first wrong answer.
 #[test]
 fn a_wrong_answer_is_named_with_its_instance() {
