@@ -26,6 +26,7 @@ use crate::net::pump::BATCH;
 use crate::paxos::leader::{self, Stance};
 use crate::paxos::{Decree, Instance, State};
 use crate::storage::recording::{INCARNATIONS, RecordingName};
+use crate::storage::snapshots::RETRY_AFTER;
 
 /// If leaders remember each client for at least this number of instances, no leader forgets a client that is waiting
 /// for an answer.
@@ -44,7 +45,7 @@ impl World<'_> {
         self.go_on(self.calm)?;
         self.serve_despite_faults()?;
         let patience = self.patience();
-        let mut limit = self.now + patience;
+        let mut limit = self.now + self.rest_of_snapshots() + patience;
         let history = self.ledger.end().max(Instance(self.scenario.past));
         let mut best = self.progress(history);
         loop {
@@ -56,7 +57,7 @@ impl World<'_> {
             let Some(missing) = self.missing() else { break };
             let progress = self.progress(history);
             if progress > best {
-                (best, limit) = (progress, self.now + patience);
+                (best, limit) = (progress, limit.max(self.now + patience));
             }
             if self.now > limit {
                 let waited = patience.as_secs();
@@ -70,6 +71,15 @@ impl World<'_> {
         }
         let judged = self.verdict().and_then(|()| self.judge_disks()).and_then(|()| self.replay());
         judged.map_err(|failure| failure.at(self.now))
+    }
+
+    /// A snapshot that has failed just before the last fault ends is tried again only after this time. A change of
+    /// members waits for it.
+    fn rest_of_snapshots(&self) -> Duration {
+        let mut faults = self.scenario.faults.iter().map(|planned| planned.fault.bare());
+        let may_fail = self.scenario.backups.is_some_and(|full| full < self.members.len())
+            || faults.any(|fault| matches!(fault, Fault::Full(_) | Fault::Fail(_)));
+        if may_fail { RETRY_AFTER } else { Duration::ZERO }
     }
 
     /// How far the leaders and the watcher have come in the log up to `end`. That takes time by the log's length: where

@@ -243,6 +243,14 @@ fn a_refused_copy_of_a_learner_leaves_the_promoted_disk_valid() {
     }
 }
 
+/// The primary's disk refuses a snapshot in the last moment before it has room again.
+#[test]
+fn a_change_of_members_waits_for_a_snapshot_that_is_tried_again() {
+    let report =
+        Simulator::default().run(&Scenario::draw(450_022_155_000_020), &Options::default());
+    assert!(report.failure.is_none(), "{:?}", report.failure);
+}
+
 /// Its sync takes longer than an election timeout.
 #[test]
 fn a_successor_with_a_slow_disk_becomes_primary() {

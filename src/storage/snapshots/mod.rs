@@ -49,7 +49,7 @@ use crate::paxos::{Block, Instance, Snapshot};
 use crate::wire::{Framed, Kind};
 
 /// The time after which a leader tries again to write a snapshot, if the first attempt has failed.
-const RETRY_AFTER: Duration = Duration::from_secs(10);
+pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// The maximum number of snapshots for backups. While one client fetches a snapshot, the leader can write the next one.
 const MOST_BACKUPS: usize = 2;
