@@ -55,9 +55,14 @@ pub(super) struct Carrier {
 }
 
 impl Carrier {
-    /// Operators switch former members off once a host says that their epoch is released.
-    pub(super) fn judge_stage(&mut self, host: &Me, actor: &State) -> Result<(), Failure> {
+    /// Looks at a role after its turn, before the messages of this turn are judged.
+    pub(super) fn see(&mut self, host: &Me, actor: &State) -> Result<(), Failure> {
         self.trimming.see(host, actor);
+        self.judge_stage(host, actor)
+    }
+
+    /// Operators switch former members off once a host says that their epoch is released.
+    fn judge_stage(&mut self, host: &Me, actor: &State) -> Result<(), Failure> {
         let own = match actor {
             State::Leader(leader)
                 if leader.stance().ballot().is_some()

@@ -45,7 +45,7 @@ impl World<'_> {
         self.go_on(self.calm)?;
         self.serve_despite_faults()?;
         let patience = self.patience();
-        let mut limit = self.now + self.rest_of_snapshots() + patience;
+        let (calm, mut limit) = (self.now, self.now + self.rest_of_snapshots() + patience);
         let history = self.ledger.end().max(Instance(self.scenario.past));
         let mut best = self.progress(history);
         loop {
@@ -60,7 +60,7 @@ impl World<'_> {
                 (best, limit) = (progress, limit.max(self.now + patience));
             }
             if self.now > limit {
-                let waited = patience.as_secs();
+                let waited = (limit - calm).as_secs();
                 let what = format!("{waited} s after the last fault, {missing}");
                 return Err(Failure::new(what).at(self.now));
             }
@@ -79,7 +79,8 @@ impl World<'_> {
         let mut faults = self.scenario.faults.iter().map(|planned| planned.fault.bare());
         let may_fail = self.scenario.backups.is_some_and(|full| full < self.members.len())
             || faults.any(|fault| matches!(fault, Fault::Full(_) | Fault::Fail(_)));
-        if may_fail { RETRY_AFTER } else { Duration::ZERO }
+        let is_unsaved = self.leaders().flatten().any(|it| it.snapshots().saving().is_some());
+        if may_fail && is_unsaved { RETRY_AFTER } else { Duration::ZERO }
     }
 
     /// How far the leaders and the watcher have come in the log up to `end`. That takes time by the log's length: where

@@ -12,8 +12,8 @@ use crate::wire::me::Me;
 pub(super) struct Trimming {
     /// The end of the last durable snapshot that each leader has had.
     kept: FxHashMap<Id, Instance>,
-    /// The number of leaders in each epoch, without learners.
-    leaders: FxHashMap<u32, usize>,
+    /// The leaders of each epoch that a host has learned of, without learners.
+    leaders: FxHashMap<u32, Vec<Id>>,
     highest: Instance,
 }
 
@@ -21,7 +21,8 @@ impl Trimming {
     pub(super) fn see(&mut self, host: &Me, actor: &State) {
         let State::Leader(leader) = actor else { return };
         let members = host.membership();
-        self.leaders.entry(members.epoch.number).or_insert_with(|| members.electable().count());
+        let leaders = || members.electable().filter_map(|it| it.party.id()).collect();
+        self.leaders.entry(members.epoch.number).or_insert_with(leaders);
         let kept = self.kept.entry(host.id()).or_default();
         *kept = leader.snapshots().kept_until().max(*kept);
     }
@@ -31,14 +32,16 @@ impl Trimming {
         if until <= self.highest {
             return Ok(());
         }
+        // A host may learn of an epoch after its actor. The next heartbeat repeats the trim point.
+        let Some(leaders) = self.leaders.get(&epoch) else { return Ok(()) };
         self.highest = until;
-        let having = self.kept.values().filter(|kept| **kept >= until).count();
-        match self.leaders.get(&epoch) {
-            Some(all) if 2 * having <= *all => Err(Failure::new(format!(
-                "{} trims below {until}, and only {having} of {all} leaders have a snapshot of that",
-                Party::of(by)
-            ))),
-            _ => Ok(()),
-        }
+        let having = leaders.iter().filter(|it| self.kept.get(it) >= Some(&until)).count();
+        let (by, all) = (Party::of(by), leaders.len());
+        let early = || {
+            format!(
+                "{by} trims below {until}, and only {having} of {all} leaders have a snapshot of that"
+            )
+        };
+        (2 * having > all).then_some(()).ok_or_else(|| Failure::new(early()))
     }
 }

@@ -357,7 +357,7 @@ impl<'s> World<'s> {
         let (sent, record) = (running.end.take_sent(), running.record.clone());
         running.end.has_never_waited()?;
         let by = running.host.me().id();
-        self.carrier.judge_stage(running.host.me(), running.host.state())?;
+        self.carrier.see(running.host.me(), running.host.state())?;
         let next = deadline.map(|at| member.global(at)).filter(|_| !has_more);
         let next = next.map_or(now + took, |at| at.max(now + took));
         self.turns += 1;
