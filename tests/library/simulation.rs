@@ -12,8 +12,16 @@ use crate::model::simulation::coverage::{Choice, Covered, Runs};
 use crate::model::simulation::mutants::{SHELL_MUTANTS, ShellFault};
 use crate::model::simulation::scenario::{Reduction, Scenario};
 use crate::model::simulation::trace::TraceLevel;
-use crate::model::simulation::{Found, Options, Simulator};
+use crate::model::simulation::{Found, Options, Report, Simulator};
 use crate::paxos::Answer;
+
+/// Checks that the run of this seed shows no fault.
+#[track_caller]
+fn is_sound(seed: u64) -> Report {
+    let report = Simulator::default().run(&Scenario::draw(seed), &Options::default());
+    assert!(report.failure.is_none(), "seed {seed}: {:?}", report.failure);
+    report
+}
 
 /// Runs these seeds. Returns the digest and the number of datagrams of each run.
 fn digests(seeds: std::ops::Range<u64>) -> Vec<(u64, u64)> {
@@ -53,8 +61,7 @@ fn a_seed_repeats_a_run_to_the_byte() {
 #[test]
 fn campaigns_during_faults_do_not_count_as_late() {
     for seed in [1_100_048, 3_900_993] {
-        let report = Simulator::default().run(&Scenario::draw(seed), &Options::default());
-        assert!(report.failure.is_none() && report.late_rounds <= 2, "{:?}", report.failure);
+        assert!(is_sound(seed).late_rounds <= 2, "seed {seed}");
     }
 }
 
@@ -184,8 +191,7 @@ fn the_covered_share_of_an_exhausted_system_is_known() {
 /// primary until this acceptor takes part. The simulator once reported this delay as a failure.
 #[test]
 fn a_run_without_a_primary_for_long_can_be_sound() {
-    let report = Simulator::default().run(&Scenario::draw(700_003_491), &Options::default());
-    assert!(report.failure.is_none(), "{:?}", report.failure);
+    is_sound(700_003_491);
 }
 
 /// One of two members is being removed, and restarts with an old program before its Close is chosen. The operator must
@@ -212,15 +218,13 @@ fn a_leader_that_gets_on_is_waited_for() {
 /// Two acceptors miss instances below and above the snapshot from which the primary restarts.
 #[test]
 fn an_acceptor_gets_the_part_of_a_gap_that_the_primary_has() {
-    let report = Simulator::default().run(&Scenario::draw(5_202_801_726), &Options::default());
-    assert!(report.failure.is_none(), "{:?}", report.failure);
+    is_sound(5_202_801_726);
 }
 
 /// A follower with a local read catches up by a snapshot that ends with a Close, and no decree follows.
 #[test]
 fn a_snapshot_answers_a_local_read() {
-    let report = Simulator::default().run(&Scenario::draw(9_101_303_012), &Options::default());
-    assert!(report.failure.is_none(), "{:?}", report.failure);
+    is_sound(9_101_303_012);
 }
 
 /// In the first run, a leader starts while a sync takes four seconds, and its clock must not go back afterwards. In the
@@ -228,8 +232,7 @@ fn a_snapshot_answers_a_local_read() {
 #[test]
 fn the_surroundings_keep_their_own_rules() {
     for seed in [12_003_101_781, 11_002_500_467] {
-        let report = Simulator::default().run(&Scenario::draw(seed), &Options::default());
-        assert!(report.failure.is_none(), "{seed}: {:?}", report.failure);
+        is_sound(seed);
     }
 }
 
@@ -238,24 +241,20 @@ fn the_surroundings_keep_their_own_rules() {
 #[test]
 fn a_refused_copy_of_a_learner_leaves_the_promoted_disk_valid() {
     for seed in [14_002_400_840, 833_434_893_000_767] {
-        let report = Simulator::default().run(&Scenario::draw(seed), &Options::default());
-        assert!(report.failure.is_none(), "{seed}: {:?}", report.failure);
+        is_sound(seed);
     }
 }
 
 /// The primary's disk refuses a snapshot in the last moment before it has room again.
 #[test]
 fn a_change_of_members_waits_for_a_snapshot_that_is_tried_again() {
-    let report =
-        Simulator::default().run(&Scenario::draw(450_022_155_000_020), &Options::default());
-    assert!(report.failure.is_none(), "{:?}", report.failure);
+    is_sound(450_022_155_000_020);
 }
 
 /// Its sync takes longer than an election timeout.
 #[test]
 fn a_successor_with_a_slow_disk_becomes_primary() {
-    let report = Simulator::default().run(&Scenario::draw(8_100_001_493), &Options::default());
-    assert!(report.failure.is_none(), "{:?}", report.failure);
+    is_sound(8_100_001_493);
 }
 
 /// A trace in words has the last lines of the full description. A story has the steps that matter for the instance of
