@@ -251,6 +251,12 @@ fn a_change_of_members_waits_for_a_snapshot_that_is_tried_again() {
     is_sound(450_022_155_000_020);
 }
 
+/// The only acceptor has needed three seconds for its last sync, and then nothing reaches the primary any more.
+#[test]
+fn a_deaf_primary_steps_down_after_a_slow_sync() {
+    is_sound(131_799_376_004_955);
+}
+
 /// Its sync takes longer than an election timeout.
 #[test]
 fn a_successor_with_a_slow_disk_becomes_primary() {
