@@ -93,10 +93,7 @@ impl World<'_> {
     /// The core must serve all clients while the other faults [stay](super::staying). Then these end too.
     fn serve_despite_faults(&mut self) -> Result<(), Failure> {
         let staying: Vec<usize> = self.ongoing.keys().copied().collect();
-        // A primary that hears nothing steps down after this many resend timeouts. Each lasts as long as the last sync
-        // that it has heard of.
-        let timeouts = 2 * (self.config.limits.patience + 2);
-        let patience = self.patience() + timeouts * self.slow_sync();
+        let patience = self.patience();
         let limit = self.now + patience;
         while !staying.is_empty()
             && let Some(unserved) = self.unserved()
@@ -198,17 +195,14 @@ impl World<'_> {
         // Votes are sent in pages. A short queue drops some pages, so the time limit allows for a megabyte per second.
         let told = Duration::from_micros(asked.map(|it| it.command.len() as u64).sum());
         // Until its next sync, a member still treats its disk as slow.
-        let remembered = 10 * self.slow_sync();
-        Duration::from_secs(10) + 10 * election + 40 * slowest + again + told + remembered
-    }
-
-    /// The longest time that a fault lets a sync take.
-    fn slow_sync(&self) -> Duration {
         let slow = self.scenario.faults.iter().map(|planned| match planned.fault.bare() {
             Fault::Slow(_, time) => *time,
             _ => Duration::ZERO,
         });
-        slow.max().unwrap_or_default()
+        // While faults stay, the primary may hear nothing. It steps down after this many resend timeouts of that length.
+        let deaf = if self.ongoing.is_empty() { 0 } else { 2 * (self.config.limits.patience + 2) };
+        let remembered = (10 + deaf) * slow.max().unwrap_or_default();
+        Duration::from_secs(10) + 10 * election + 40 * slowest + again + told + remembered
     }
 
     /// Splits the clients into the clients of this cluster, and those that must not write.
