@@ -199,7 +199,7 @@ impl World<'_> {
             Fault::Slow(_, time) => *time,
             _ => Duration::ZERO,
         });
-        // While faults stay, the primary may hear nothing. It steps down after this many resend timeouts of that length.
+        // While faults stay, the primary may hear nothing. It steps down after this many slow resend timeouts.
         let deaf = if self.ongoing.is_empty() { 0 } else { 2 * (self.config.limits.patience + 2) };
         let remembered = (10 + deaf) * slow.max().unwrap_or_default();
         Duration::from_secs(10) + 10 * election + 40 * slowest + again + told + remembered
