@@ -199,8 +199,10 @@ impl World<'_> {
             Fault::Slow(_, time) => *time,
             _ => Duration::ZERO,
         });
-        // While faults stay, the primary may hear nothing. It steps down after this many slow resend timeouts.
-        let deaf = if self.ongoing.is_empty() { 0 } else { 2 * (self.config.limits.patience + 2) };
+        // Behind a cut that stays, a primary may hear nothing. `docs/architecture.md` says how long it keeps its place.
+        let is_cut = |it: &Fault| matches!(it, Fault::Cut(links, _) if !links.is_empty());
+        let may_be_deaf = self.ongoing.values().any(is_cut);
+        let deaf = if may_be_deaf { 2 * (self.config.limits.patience + 2) } else { 0 };
         let remembered = (10 + deaf) * slow.max().unwrap_or_default();
         Duration::from_secs(10) + 10 * election + 40 * slowest + again + told + remembered
     }

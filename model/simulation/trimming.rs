@@ -5,14 +5,14 @@ use stateright::actor::Id;
 
 use super::Failure;
 use crate::membership::party::Party;
-use crate::paxos::{Instance, State};
+use crate::paxos::{Instance, LeaderId, Roster, State};
 use crate::wire::me::Me;
 
 #[derive(Debug, Default)]
 pub(super) struct Trimming {
     /// The end of the last durable snapshot that each leader has had.
     kept: FxHashMap<Id, Instance>,
-    /// The leaders of each epoch that a host has learned of, without learners.
+    /// The leaders of each epoch that a leader has entered, without learners.
     leaders: FxHashMap<u32, Vec<Id>>,
     highest: Instance,
 }
@@ -20,9 +20,14 @@ pub(super) struct Trimming {
 impl Trimming {
     pub(super) fn see(&mut self, host: &Me, actor: &State) {
         let State::Leader(leader) = actor else { return };
-        let members = host.membership();
-        let leaders = || members.electable().filter_map(|it| it.party.id()).collect();
-        self.leaders.entry(members.epoch.number).or_insert_with(leaders);
+        let epoch = leader.epoch();
+        self.leaders.entry(epoch.number).or_insert_with(|| match epoch.roster() {
+            Some(Roster { leaders, learners, .. }) => {
+                let electable = leaders.iter().filter(|it| !learners.contains(&LeaderId(it.place)));
+                electable.map(|it| it.id).collect()
+            }
+            None => host.membership().electable().filter_map(|it| it.party.id()).collect(),
+        });
         let kept = self.kept.entry(host.id()).or_default();
         *kept = leader.snapshots().kept_until().max(*kept);
     }
@@ -32,8 +37,7 @@ impl Trimming {
         if until <= self.highest {
             return Ok(());
         }
-        // A host may learn of an epoch after its actor. The next heartbeat repeats the trim point.
-        let Some(leaders) = self.leaders.get(&epoch) else { return Ok(()) };
+        let leaders = self.leaders.get(&epoch).map_or(&[][..], Vec::as_slice);
         self.highest = until;
         let having = leaders.iter().filter(|it| self.kept.get(it) >= Some(&until)).count();
         let (by, all) = (Party::of(by), leaders.len());
