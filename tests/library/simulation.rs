@@ -14,6 +14,7 @@ use crate::model::simulation::scenario::{Reduction, Scenario};
 use crate::model::simulation::trace::TraceLevel;
 use crate::model::simulation::{Found, Options, Report, Simulator};
 use crate::paxos::Answer;
+use crate::storage::snapshots::RETRY_AFTER;
 
 /// Checks that the run of this seed shows no fault.
 #[track_caller]
@@ -248,13 +249,16 @@ fn a_refused_copy_of_a_learner_leaves_the_promoted_disk_valid() {
 /// The primary's disk refuses a snapshot in the last moment before it has room again.
 #[test]
 fn a_change_of_members_waits_for_a_snapshot_that_is_tried_again() {
-    is_sound(450_022_155_000_020);
+    let healed = is_sound(450_022_155_000_020).healed;
+    assert!(healed >= RETRY_AFTER, "this seed does not wait any more: {healed:?}");
 }
 
 /// The only acceptor has needed three seconds for its last sync, and then nothing reaches the primary any more.
 #[test]
 fn a_deaf_primary_steps_down_after_a_slow_sync() {
-    is_sound(131_799_376_004_955);
+    let primaries = is_sound(131_799_376_004_955).primaries;
+    let [.., (deaf, _), (next, _)] = primaries[..] else { panic!("{primaries:?}") };
+    assert!((60..100).contains(&(next - deaf).as_secs()), "{primaries:?}");
 }
 
 /// Its sync takes longer than an election timeout.
