@@ -42,20 +42,20 @@ fn clients_are_answered_whoever_is_killed_and_told_what_became_of_a_request() {
     cluster.done(&["delete", "colour"]);
     assert_eq!(cluster.ask(&["get", "colour"]).status.code(), Some(1));
 
-    let put_for_a_moment = |code: i32, words: &str| {
+    let is_not_done = |why: &str| {
         let put = [&["put", "colour", "grey", "--timeout", "0.4"][..], &CONFIG].concat();
         let put = cluster.synod(&put);
-        assert_eq!(put.status.code(), Some(code), "{}", err(&put));
-        assert!(err(&put).contains(words), "{}", err(&put));
+        let words = err(&put);
+        assert_eq!(put.status.code(), Some(4), "{words}");
+        assert!(words.contains(&format!("not done, and never will be: {why}")), "{words}");
     };
     log.unread();
     members.retain(|member| member.name == primary);
-    put_for_a_moment(3, "it may have been done, or may yet be");
     // A primary that cannot reach a quorum steps down.
     log.wait_for("follower from now on");
-    put_for_a_moment(4, "not done, and never will be: nobody is primary");
+    is_not_done("nobody is primary");
     drop(members);
-    put_for_a_moment(4, "not done, and never will be: no leader has answered");
+    is_not_done("no leader has answered");
 }
 
 /// Clients send requests throughout the test. The script `.ci/run` runs more rounds.

@@ -131,7 +131,10 @@ fn primary(cluster: &Cluster) -> String {
 /// id.
 #[test]
 fn a_put_whose_outcome_is_unknown_is_asked_again_by_its_name_and_done_once() {
-    let Store { cluster, members } = Store::start("again");
+    let cluster = Cluster::new("again");
+    // The primary must not step down before the request arrives.
+    cluster.edit(|file| file.replace("\nresend = 20\n", "\nresend = 1000\n"));
+    let members = cluster.start(&Log::new());
     cluster.put("colour", "red");
     // The primary receives the request, but no other acceptor is running to vote for it.
     let primary = primary(&cluster);
@@ -142,6 +145,7 @@ fn a_put_whose_outcome_is_unknown_is_asked_again_by_its_name_and_done_once() {
     let unknown = cluster.synod(&for_a_moment);
     let words = err(&unknown);
     assert_eq!(unknown.status.code(), Some(3), "{words}");
+    assert!(words.contains("it may have been done, or may yet be"), "{words}");
     let (_, name) = words.split_once("--again ").unwrap_or_else(|| panic!("no name in {words}"));
     let again = ["--again", name.trim(), "--json"];
     let still = cluster.synod(&[&for_a_moment[..], &again].concat());
