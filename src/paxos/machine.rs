@@ -15,7 +15,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-pub use self::any::{AnyStateMachine, AnyView, LEAST_DUE, Object};
+pub use self::any::{AnyStateMachine, AnyView, DigestJob, LEAST_DUE, Object};
 pub(super) use self::checkpointed::Checkpointed;
 pub use self::checkpointed::Panic;
 use self::defaults::Method;
@@ -208,6 +208,18 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     /// they add up to its size.
     fn snapshot_interval(&self) -> u64 {
         self.size()
+    }
+
+    /// Returns a checksum of the whole state. Leaders compare their digests at one place in the log, so that a state
+    /// machine that is not deterministic is noticed. They report a difference, and go on serving.
+    ///
+    /// Equal states must have equal digests on every machine, after a [`restore`](StateMachine::restore) too, and in
+    /// every program with the same [`version`](StateMachine::version). `std`'s `Hash` does not promise that.
+    ///
+    /// A leader calls this method on a clone, on another thread, at most every two seconds, and for about a hundredth
+    /// of the time. If it returns `None` once, as it does by default, the leader does not call it again.
+    fn digest(&self) -> Option<u64> {
+        None
     }
 
     /// The name of the state machine: up to 32 letters, digits, `-` and `_`. Members take part

@@ -31,6 +31,9 @@ pub struct AnyStateMachine {
 /// A state that does not change any more, for readers on other threads.
 pub type AnyView = Arc<dyn Any + Send + Sync>;
 
+/// Computes the digest of a view, which may take long. Gives `None` if the state machine has no digests.
+pub type DigestJob = Box<dyn FnOnce() -> Result<Option<u64>, String> + Send>;
+
 /// A due command counts as at least this many bytes, which bounds the number of short ones.
 pub const LEAST_DUE: usize = 4096;
 
@@ -61,6 +64,8 @@ pub trait Object: Send + Sync {
     /// A copy whose snapshot stays as it is now.
     fn frozen(&self) -> Box<dyn Object>;
     fn view(&self) -> Result<AnyView, String>;
+    /// Takes a view of the state as it is now, for a digest.
+    fn digest_job(&self) -> Result<DigestJob, String>;
     fn as_any(&self) -> &dyn Any;
 }
 
@@ -155,6 +160,13 @@ impl<M: StateMachine> Object for M {
         Ok(Arc::new(self.clone()))
     }
 
+    fn digest_job(&self) -> Result<DigestJob, String> {
+        let view = self.clone();
+        Ok(Box::new(move || {
+            catch_unwind(AssertUnwindSafe(|| view.digest())).map_err(|_| "it has panicked".into())
+        }))
+    }
+
     fn as_any(&self) -> &dyn Any {
         self
     }
@@ -195,6 +207,10 @@ impl AnyStateMachine {
 
     pub(crate) fn view(&self) -> Result<AnyView, String> {
         self.object.view()
+    }
+
+    pub(crate) fn digest_job(&self) -> Result<DigestJob, String> {
+        self.object.digest_job()
     }
 
     pub(crate) fn as_any(&self) -> &dyn Any {

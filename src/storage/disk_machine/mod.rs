@@ -122,6 +122,13 @@ pub trait DiskMachine: Send + 'static {
         Ok(None)
     }
 
+    /// Returns a checksum of the state in a view: see [`StateMachine::digest`](crate::StateMachine::digest). Take it of
+    /// the contents, because the files of equal states may differ. This runs on another thread while commands are
+    /// applied. An error is reported, and does not stop the member.
+    fn digest(_view: &Self::View) -> Result<Option<u64>, DiskError> {
+        Ok(None)
+    }
+
     /// See [`StateMachine::due`](crate::StateMachine::due).
     fn due(&self, _time: Duration) -> Option<Vec<u8>> {
         None

@@ -16,7 +16,7 @@ use std::time::Duration;
 use super::home::{Home, bytes_in};
 use super::{DiskError, DiskMachine};
 use crate::paxos::limits::MAX_JOINED;
-use crate::paxos::machine::{AnyView, Object};
+use crate::paxos::machine::{AnyView, DigestJob, Object};
 use crate::paxos::{AnyStateMachine, Context, Instance, RestoreError};
 
 /// The size of the pieces of a snapshot, in bytes.
@@ -68,6 +68,7 @@ struct Kind {
     open: Box<Opener>,
     save: fn(&AnyView, &mut dyn Write) -> Result<(), DiskError>,
     restore: fn(&Path, &mut dyn Read) -> Result<(), DiskError>,
+    digest: fn(&AnyView) -> Result<Option<u64>, DiskError>,
 }
 
 /// An open machine with its folder.
@@ -125,6 +126,7 @@ impl AnyStateMachine {
             open: Box::new(move |folder| Ok(Box::new(open(folder)?))),
             save: |view, to| M::save(view.downcast_ref().ok_or("the view has another type")?, to),
             restore: M::restore,
+            digest: |view| M::digest(view.downcast_ref().ok_or("the view has another type")?),
         };
         let unopened =
             OnDisk { kind: Arc::new(kind), home: None, live: OnceLock::new(), view: None };
@@ -391,6 +393,19 @@ impl Object for OnDisk {
 
     fn view(&self) -> Result<AnyView, String> {
         self.call(|machine| machine.view())
+    }
+
+    fn digest_job(&self) -> Result<DigestJob, String> {
+        let view = self.view()?;
+        let place = self.place();
+        let digest = self.kind.digest;
+        Ok(Box::new(move || {
+            let result = guarded(|| digest(&view));
+            // The folder must outlast the view.
+            drop(view);
+            drop(place);
+            result
+        }))
     }
 
     fn as_any(&self) -> &dyn Any {
