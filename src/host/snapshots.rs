@@ -19,7 +19,10 @@ use crate::paxos::spans::{Spans, places};
 use crate::paxos::{Instance, Invariants, Message, Snapshot, Timer, leader};
 use crate::status::{Page, Report, differs_in_words};
 use crate::storage::history_hash::Chain;
-use crate::storage::snapshots::{Excerpt, History, SnapshotError, Snapshotter, Stored, Transfer};
+use crate::storage::snapshots::{
+    Excerpt, History, ProgressLog, SnapshotError, Snapshotter, Stored, Task, TaskProgress,
+    Transfer, Trouble,
+};
 
 /// By default it has no folder, and no snapshot becomes durable.
 #[derive(Debug, Default)]
@@ -33,6 +36,8 @@ pub struct Snapshots {
     /// The snapshot that the actor has just replaced.
     replaced: Option<Arc<Snapshot>>,
     warnings: RateLimit,
+    /// `None` unless a fetch is under way.
+    fetch_log: Option<ProgressLog>,
 }
 
 impl Snapshots {
@@ -44,6 +49,16 @@ impl Snapshots {
 
     pub fn deadline(&self) -> Option<Instant> {
         self.snapshotter.deadline()
+    }
+
+    /// The task whose last attempt has failed, until an attempt succeeds or is not needed any more.
+    pub fn trouble(&self) -> Option<&Trouble> {
+        self.snapshotter.trouble()
+    }
+
+    /// The fetch or the restore that is under way.
+    pub fn progress(&self) -> Option<TaskProgress> {
+        self.snapshotter.progress()
     }
 
     pub fn invariants(&self, view: View<'_>) -> Invariants {
@@ -129,9 +144,32 @@ impl Snapshots {
             }
             Ok(None) => {}
             Err(SnapshotError::Outdated(outdated)) => return Err(outdated.into()),
-            Err(error) => self.fail(&error, view),
+            Err(error) => {
+                // The pauses between the attempts limit the rate of this warning.
+                match self.trouble() {
+                    Some(trouble) => {
+                        tracing::warn!("{}: {trouble}; it tries again", view.me.name())
+                    }
+                    None => self.fail(&error, view),
+                }
+            }
         }
+        self.log_fetch(view);
         Ok(())
+    }
+
+    /// Logs the beginning of a fetch, and then its progress. A restore logs its own.
+    fn log_fetch(&mut self, view: View<'_>) {
+        let fetch = self.progress().filter(|progress| progress.task == Task::Fetch);
+        let Some(fetch) = fetch else {
+            self.fetch_log = None;
+            return;
+        };
+        let is_new = self.fetch_log.is_none();
+        let log = self.fetch_log.get_or_insert_with(|| ProgressLog::new(view.now));
+        if is_new || log.is_due(view.now) {
+            tracing::info!("{}: {fetch}", view.me.name());
+        }
     }
 
     fn fail(&mut self, error: &impl Display, view: View<'_>) {

@@ -1,6 +1,6 @@
 //! Tests of snapshots on disk, and of their transfer between leaders.
 
-use std::io;
+use std::io::{self, Read, Write};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -24,12 +24,13 @@ use crate::paxos::executor::Sessions;
 use crate::paxos::learner::Learner;
 use crate::paxos::spans::Spans;
 use crate::paxos::{
-    AnyStateMachine, Block, Command, Decree, Instance, RestoreError, Retention, Snapshot,
+    AnyStateMachine, Block, Command, Context, Decree, Instance, RestoreError, Retention, Snapshot,
     StateMachine,
 };
+use crate::storage::disk_machine::{DiskError, DiskMachine};
 use crate::storage::history_hash::Chain;
 use crate::storage::snapshots::{
-    Fetch, History, MOST_HISTORIES, PIECE, SnapshotDir, SnapshotError, Snapshotter, Stored,
+    Fetch, History, MOST_HISTORIES, PIECE, SnapshotDir, SnapshotError, Snapshotter, Stored, Task,
     Transfer,
 };
 
@@ -154,11 +155,13 @@ fn a_snapshot_that_cannot_be_written_is_tried_again() {
     disk.fill(true);
     assert!(!snapshotter.go_on().unwrap());
     assert!(snapshotter.go_on().is_err());
+    assert_eq!(snapshotter.trouble().map(|trouble| trouble.task), Some(Task::Save));
     disk.fill(false);
     assert!(!snapshotter.go_on().unwrap(), "it rests");
     clock.pass(Duration::from_secs(11));
     assert!(!snapshotter.go_on().unwrap());
     assert!(snapshotter.go_on().unwrap());
+    assert_eq!(snapshotter.trouble(), None);
     assert_eq!(shelf.last().unwrap().unwrap().snapshot, stored.snapshot);
 }
 
@@ -226,6 +229,164 @@ fn a_leader_can_write_the_snapshot_that_it_fetches() {
     put(&to.shelf, &stored);
     to.clock.pass(Duration::from_secs(1));
     assert_eq!(fetch(&mut giver, &mut taker, || ()).snapshot, stored.snapshot);
+}
+
+/// Two leaders with a state machine on disk. The first has a snapshot that the second lacks.
+struct Pair {
+    giver: Snapshotter,
+    taker: Snapshotter,
+    giver_disk: Disk,
+    clock: VirtualClock,
+    /// While this is true, the second leader's machine does not open after a restore.
+    is_full: Arc<AtomicBool>,
+}
+
+/// What the second leader of a [`Pair`] has done.
+#[derive(Debug, Default)]
+struct Attempts {
+    fetches: usize,
+    failures: usize,
+    is_restored: bool,
+}
+
+/// A state machine on disk whose state is a file of zeros.
+struct Zeros;
+
+impl Zeros {
+    const BYTES: usize = 400_000;
+
+    fn machine(is_full: Arc<AtomicBool>) -> AnyStateMachine {
+        AnyStateMachine::on_disk(move |folder| {
+            if is_full.load(Ordering::Relaxed) {
+                return Err("no space is left".into());
+            }
+            std::fs::File::create(folder.join("zeros"))?.set_len(Zeros::BYTES as u64)?;
+            Ok(Zeros)
+        })
+    }
+}
+
+impl DiskMachine for Zeros {
+    const NAME: &str = "zeros";
+    type View = ();
+
+    fn applied(&self) -> Result<Instance, DiskError> {
+        Ok(Instance(0))
+    }
+
+    fn apply(&mut self, _: Context, _: &[u8]) -> Result<Vec<u8>, DiskError> {
+        Ok(Vec::new())
+    }
+
+    fn view(&self) -> Result<(), DiskError> {
+        Ok(())
+    }
+
+    fn save((): &(), to: &mut dyn Write) -> Result<(), DiskError> {
+        Ok(to.write_all(&vec![0; Zeros::BYTES])?)
+    }
+
+    fn restore(_: &Path, from: &mut dyn Read) -> Result<(), DiskError> {
+        Ok(io::copy(from, &mut io::sink()).map(drop)?)
+    }
+}
+
+impl Pair {
+    fn new() -> Self {
+        let from = machine();
+        let state = Zeros::machine(Arc::default()).frozen();
+        put(&from.shelf, &Stored { snapshot: snapshot(10, state), ..stored(10, 0) });
+        let to = machine();
+        let is_full = Arc::new(AtomicBool::new(false));
+        let own = Zeros::machine(Arc::clone(&is_full));
+        let shelf = SnapshotDir::new(&to.environment, Path::new("/data"), &cluster(7), &own);
+        Pair {
+            giver: Snapshotter::new(from.shelf),
+            taker: Snapshotter::new(shelf),
+            giver_disk: from.disk,
+            clock: to.clock,
+            is_full,
+        }
+    }
+
+    /// Offers the snapshot ten times a second, until it is restored or this many seconds are over.
+    fn run(&mut self, seconds: u32) -> Attempts {
+        let known = Instance(3);
+        let mut attempts = Attempts::default();
+        for _ in 0..10 * seconds {
+            self.taker.hear(Id::from(0), self.giver.offer(Instance(10)).unwrap(), known).unwrap();
+            while let Some((_, question)) = self.taker.next_question(known).unwrap() {
+                assert_eq!(self.taker.progress().unwrap().task, Task::Fetch);
+                attempts.fetches += usize::from(matches!(question, Transfer::Ask { at: 0, .. }));
+                for piece in self.giver.hear(Id::from(2), question, known).unwrap() {
+                    self.taker.hear(Id::from(0), piece, known).unwrap();
+                }
+            }
+            match self.taker.take_fetched() {
+                Ok(None) => self.clock.pass(Duration::from_millis(100)),
+                Ok(Some(_)) => return Attempts { is_restored: true, ..attempts },
+                Err(_) => attempts.failures += 1,
+            }
+        }
+        attempts
+    }
+}
+
+#[test]
+fn a_failed_restore_keeps_its_file_and_backs_off() {
+    let mut pair = Pair::new();
+    pair.is_full.store(true, Ordering::Relaxed);
+    let attempts = pair.run(100);
+    assert_eq!((attempts.fetches, attempts.failures), (1, 7), "after 0, 2, 6, 14, 30, 60 and 90 s");
+    let trouble = pair.taker.trouble().unwrap();
+    assert_eq!((trouble.task, trouble.failures), (Task::Restore, 7));
+    assert!(trouble.error.contains("no space is left"), "{trouble}");
+
+    pair.is_full.store(false, Ordering::Relaxed);
+    let attempts = pair.run(30);
+    assert!(attempts.is_restored && attempts.fetches == 0, "{attempts:?}");
+    assert_eq!(pair.taker.trouble(), None);
+}
+
+#[test]
+fn a_damaged_snapshot_is_fetched_again_after_a_pause() {
+    let mut pair = Pair::new();
+    let (name, _) = pair.giver_disk.files().pop_first().unwrap();
+    pair.giver_disk.corrupt(&name, |bytes| bytes[1000] ^= 1);
+    let attempts = pair.run(5);
+    assert_eq!((attempts.fetches, attempts.failures), (2, 2));
+    pair.giver_disk.corrupt(&name, |bytes| bytes[1000] ^= 1);
+    assert!(pair.run(5).is_restored);
+}
+
+#[test]
+fn a_failed_restore_is_forgotten_once_the_leader_has_caught_up_without_it() {
+    let mut pair = Pair::new();
+    pair.is_full.store(true, Ordering::Relaxed);
+    assert_eq!(pair.run(1).failures, 1);
+    pair.taker.next_question(Instance(10)).unwrap();
+    assert_eq!((pair.taker.trouble(), pair.taker.deadline()), (None, None));
+}
+
+/// With the state itself, that is the four times of docs/embedding.md.
+#[test]
+fn the_snapshots_of_a_machine_on_disk_take_three_times_its_state() {
+    const COMMAND: usize = 20_000;
+    let Machine { disk, shelf, .. } = machine();
+    let mut snapshotter = Snapshotter::new(shelf);
+    let state = Zeros::machine(Arc::default());
+    let mut full_snapshots = std::collections::BTreeSet::new();
+    for until in 1..60 {
+        let mut since = Spans::default();
+        since.insert(Instance(until - 1), (), &Block::from_iter([numbered_put(until, COMMAND)]));
+        snapshotter.keep(&snapshot(until, state.frozen()), Chain::default(), since);
+        while !snapshotter.go_on().unwrap() {}
+        let files = disk.files();
+        let bytes: usize = files.values().map(Vec::len).sum();
+        assert!(bytes <= 3 * Zeros::BYTES + COMMAND, "{bytes} bytes at {until}");
+        full_snapshots.extend(files.into_keys().filter(|name| name.starts_with("snapshot")));
+    }
+    assert_eq!(full_snapshots.len(), 4);
 }
 
 /// A file whose first write fails.

@@ -91,8 +91,9 @@ impl SnapshotDir {
 
     fn checkpoint(&self, until: Instance, own: &AnyStateMachine) -> Option<Stored> {
         let file = SnapshotFile::open(self.folder(), &name(until)).ok()?;
+        let stand_in = AnyStateMachine::new(Applied::default());
         let Stored { snapshot, chain } =
-            file.stored(&self.cluster, &AnyStateMachine::new(Applied::default())).ok()?;
+            file.stored(&self.cluster, &stand_in, &mut |_| Ok(())).ok()?;
         let (applied, active) =
             (*snapshot.machine.downcast_ref::<Applied>()?, snapshot.machine.active());
         own.knows(active).ok()?;

@@ -12,7 +12,8 @@ use std::io;
 use std::ops::Range;
 
 use super::increment;
-use super::snapshot_dir::{Form, Progress, SnapshotDir, SnapshotError};
+use super::progress::Progress;
+use super::snapshot_dir::{Form, SnapshotDir, SnapshotError};
 use crate::env::folder::Folder;
 use crate::paxos::spans::Spans;
 use crate::paxos::{Block, Instance};

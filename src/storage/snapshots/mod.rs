@@ -11,7 +11,8 @@
 //! **Architecture invariant: the number of files is limited.** A leader keeps its last two snapshots, one older
 //! snapshot while others fetch it, the snapshots that it is writing and fetching, and two snapshots for backups while
 //! clients fetch them. It keeps the increments after the oldest of its snapshots, and a [history] for each of the last
-//! changes of members since the last snapshot that was due.
+//! changes of members since the last snapshot that was due. A state machine on disk gives up the earlier of its two
+//! snapshots once all increments together are as large as its state.
 //!
 //! **Architecture invariant: a turn of the leader never waits for a background thread.** The leader waits only at
 //! shutdown, so that no thread uses the folder after the folder is unlocked.
@@ -22,6 +23,7 @@ mod beginning;
 mod checkpoint;
 mod history;
 mod increment;
+mod progress;
 mod snapshot_dir;
 
 use std::collections::BTreeSet;
@@ -37,7 +39,9 @@ pub use self::beginning::BEGINNING;
 #[cfg(feature = "full")]
 pub use self::history::MOST_HISTORIES;
 pub use self::history::{Excerpt, History};
-use self::snapshot_dir::{Form, Progress};
+use self::progress::Progress;
+pub use self::progress::{ProgressLog, Task, TaskProgress, Trouble};
+use self::snapshot_dir::Form;
 pub use self::snapshot_dir::{
     PREFIX, SnapshotDir, SnapshotError, SnapshotFile, Stored, is_snapshot, is_temporary,
 };
@@ -50,6 +54,14 @@ use crate::wire::{Framed, Kind};
 
 /// The time after which a leader tries again to write a snapshot, if the first attempt has failed.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(10);
+
+/// The pause after a restore has failed. It doubles with each further failure, up to [`MAX_RESTORE_PAUSE`].
+const FIRST_RESTORE_PAUSE: Duration = Duration::from_secs(2);
+const MAX_RESTORE_PAUSE: Duration = Duration::from_secs(30);
+
+/// A failed compaction is reported for this long. It is tried again only with the next snapshot, so a cluster without
+/// writes would report it for ever.
+const COMPACTION_TROUBLE_AGE: Duration = Duration::from_secs(300);
 
 /// The maximum number of snapshots for backups. While one client fetches a snapshot, the leader can write the next one.
 const MOST_BACKUPS: usize = 2;
@@ -69,9 +81,41 @@ pub struct Snapshotter {
     compaction: Compaction,
     /// The time of the next attempt after an error.
     rests_until: Option<Instant>,
+    /// Why the last attempt to write a snapshot has failed.
+    trouble: Option<Trouble>,
     incoming: Option<Incoming>,
+    setbacks: Setbacks,
     /// The snapshots for backups, oldest first.
     backups: Vec<Backup>,
+}
+
+/// The failures on the way to a snapshot from another leader. They are forgotten once the leader has that state.
+#[derive(Debug, Default)]
+struct Setbacks {
+    /// The first instance after the last snapshot that the leader has tried to fetch.
+    until: Instance,
+    /// Why the file cannot be written.
+    fetch: Option<Trouble>,
+    restore: Option<Trouble>,
+    /// No restore begins before this time, and a file that was refused is not fetched again.
+    rests_until: Option<Instant>,
+}
+
+impl Setbacks {
+    fn on_write<T>(&mut self, written: io::Result<T>) -> io::Result<T> {
+        match &written {
+            Ok(_) => self.fetch = None,
+            Err(error) => Trouble::note(&mut self.fetch, Task::Fetch, error),
+        }
+        written
+    }
+
+    fn on_failed_restore(&mut self, error: &SnapshotError, now: Instant) {
+        let earlier = self.restore.as_ref().map_or(0, |trouble| trouble.failures);
+        let pause = FIRST_RESTORE_PAUSE.saturating_mul(2_u32.saturating_pow(earlier));
+        self.rests_until = Some(now + pause.min(MAX_RESTORE_PAUSE));
+        Trouble::note(&mut self.restore, Task::Restore, error);
+    }
 }
 
 /// Replaces increments by a full snapshot.
@@ -86,9 +130,16 @@ struct Compaction {
     writing: Option<Background<()>>,
     /// The time of the next attempt after an error.
     rests_until: Option<Instant>,
+    /// Why the last attempt has failed.
+    trouble: Option<Trouble>,
 }
 
 impl Compaction {
+    fn trouble(&self, now: Instant) -> Option<&Trouble> {
+        let is_recent = self.rests_until.is_some_and(|at| now < at + COMPACTION_TROUBLE_AGE);
+        if is_recent { self.trouble.as_ref() } else { None }
+    }
+
     fn follow(&mut self, last: Option<Stored>) {
         self.until = last.as_ref().map(|it| it.snapshot.until).unwrap_or_default();
         self.last = last;
@@ -123,7 +174,14 @@ impl Compaction {
             return Ok(());
         };
         self.writing = None;
-        written.inspect_err(|_| self.rests_until = Some(now + RETRY_AFTER))
+        match &written {
+            Ok(()) => self.trouble = None,
+            Err(error) => {
+                self.rests_until = Some(now + RETRY_AFTER);
+                Trouble::note(&mut self.trouble, Task::Save, error);
+            }
+        }
+        written
     }
 }
 
@@ -131,9 +189,26 @@ impl Compaction {
 #[derive(Debug)]
 enum Incoming {
     Fetch(Fetch),
-    /// The snapshot file is complete, and a background thread is reading it. The fields are the leader that sent the
-    /// file, the thread, and the time at which to check whether the thread has ended.
-    Read(Id, Background<Stored, SnapshotError>, Instant),
+    /// The file is complete, and waits for the next attempt to restore it.
+    Waiting {
+        file: Fetched,
+        due: Instant,
+    },
+    /// A background thread restores the file. At `poll_at`, the leader checks whether the thread has ended.
+    Restore {
+        file: Fetched,
+        thread: Background<Stored, SnapshotError>,
+        poll_at: Instant,
+    },
+}
+
+/// A snapshot file that has arrived completely.
+#[derive(Clone, Copy, Debug)]
+struct Fetched {
+    /// The leader that has sent it.
+    from: Id,
+    until: Instance,
+    bytes: u64,
 }
 
 /// A snapshot for clients that make a backup. Its file is separate from the leader's own snapshots, because a backup
@@ -249,12 +324,22 @@ impl Snapshotter {
         if let Some((until, writing)) = &self.writing {
             let (until, Some(written)) = (*until, writing.result()) else { return Ok(false) };
             self.writing = None;
+            match &written {
+                Ok(_) => self.trouble = None,
+                Err(error) if self.has(until) => {
+                    Trouble::note(&mut self.trouble, Task::Save, error)
+                }
+                Err(_) => {}
+            }
             // The result does not matter if the snapshotter has given up this snapshot.
             if self.has(until) {
                 let is_full_due =
                     written.inspect_err(|_| self.rests_until = Some(now + RETRY_AFTER))?;
                 self.compaction.follow(self.next.take().map(|(stored, _)| stored));
                 self.history = None;
+                if self.compaction.trouble.is_some() && dir.last_full(until) == Some(until) {
+                    self.compaction.trouble = None;
+                }
                 if std::mem::take(&mut self.compaction.is_wanted) || is_full_due {
                     self.compaction.begin(dir);
                 }
@@ -280,7 +365,9 @@ impl Snapshotter {
                 let is_full_due = dir.put_after(&next, &since, progress)?;
                 dir.put_checkpoint(&next);
                 Ok(is_full_due && !is_compacting)
-            })?;
+            });
+            let writing =
+                writing.inspect_err(|error| Trouble::note(&mut self.trouble, Task::Save, error))?;
             self.writing = Some((until, writing));
         }
         Ok(false)
@@ -336,7 +423,7 @@ impl Snapshotter {
         if let Some(writing) = &backup.writing {
             match writing.result() {
                 None => {
-                    let written = writing.progress.written();
+                    let written = writing.progress.bytes();
                     let before = std::mem::replace(&mut backup.told, written);
                     return (written > before).then_some(Transfer::Soon);
                 }
@@ -414,7 +501,7 @@ impl Snapshotter {
             (Transfer::Piece { until, at, bytes }, Some(Incoming::Fetch(fetch)))
                 if fetch.until() == until =>
             {
-                fetch.add(at, &bytes, now)?;
+                self.setbacks.on_write(fetch.add(at, &bytes, now))?;
             }
             (Transfer::Offer { until, bytes }, Some(Incoming::Fetch(fetch)))
                 if (until, bytes) == (fetch.until(), fetch.bytes()) =>
@@ -427,11 +514,18 @@ impl Snapshotter {
                     Some(Incoming::Fetch(fetch)) if fetch.is_stuck() => {
                         dir.remove(Form::Fetched, fetch.until());
                     }
+                    // A later state saves the increments in between, and may not have what the machine refuses.
+                    Some(Incoming::Waiting { file, .. }) if until > file.until => {
+                        dir.remove(Form::Fetched, file.until);
+                    }
                     Some(_) => return Ok(Vec::new()),
+                    None if self.setbacks.rests_until > Some(now) => return Ok(Vec::new()),
                     None => {}
                 }
                 self.incoming = None;
-                let fetch = Fetch::new(until, bytes, dir.begin(until)?, from, now);
+                self.setbacks.until = until;
+                let file = self.setbacks.on_write(dir.begin(until))?;
+                let fetch = Fetch::new(until, bytes, file, from, now);
                 self.incoming = Some(Incoming::Fetch(fetch));
             }
             _ => {}
@@ -439,63 +533,117 @@ impl Snapshotter {
         Ok(Vec::new())
     }
 
-    /// True if a snapshot is arriving from another leader.
+    /// True if a snapshot is arriving from another leader, or has arrived and is not restored yet.
     pub fn is_fetching(&self) -> bool {
         match &self.incoming {
             Some(Incoming::Fetch(fetch)) => !fetch.is_stuck(),
-            Some(Incoming::Read(..)) => true,
+            Some(Incoming::Waiting { .. } | Incoming::Restore { .. }) => true,
             None => false,
         }
+    }
+
+    /// The task whose last attempt has failed. If there are several, the one that keeps the leader behind comes first.
+    pub fn trouble(&self) -> Option<&Trouble> {
+        let now = self.dir.as_ref()?.environment().now();
+        let incoming = self.setbacks.fetch.as_ref().or(self.setbacks.restore.as_ref());
+        incoming.or(self.trouble.as_ref()).or(self.compaction.trouble(now))
+    }
+
+    /// The fetch or the restore that is under way.
+    pub fn progress(&self) -> Option<TaskProgress> {
+        let (task, done, total) = match self.incoming.as_ref()? {
+            Incoming::Fetch(fetch) => (Task::Fetch, fetch.has_come(), fetch.bytes()),
+            Incoming::Waiting { .. } => return None,
+            Incoming::Restore { file, thread, .. } => {
+                (Task::Restore, thread.progress.bytes(), file.bytes)
+            }
+        };
+        Some(TaskProgress { task, done, total })
     }
 
     pub fn deadline(&self) -> Option<Instant> {
         Some(match self.incoming.as_ref()? {
             Incoming::Fetch(fetch) => fetch.due(),
-            Incoming::Read(_, _, poll_at) => *poll_at,
+            Incoming::Waiting { due, .. } => *due,
+            Incoming::Restore { poll_at, .. } => *poll_at,
         })
     }
 
     /// The next request to another leader, if one is due. The argument `known` is the first instance whose chosen
     /// decree this leader does not know. If the leader has learned everything in the snapshot, the fetch ends.
     pub fn next_question(&mut self, known: Instance) -> io::Result<Option<(Id, Transfer)>> {
-        let Some((dir, Incoming::Fetch(fetch))) = self.dir.as_ref().zip(self.incoming.as_mut())
-        else {
-            return Ok(None);
+        if self.setbacks.until <= known {
+            self.setbacks = Setbacks::default();
+        }
+        let (Some(dir), Some(incoming)) = (&self.dir, &mut self.incoming) else { return Ok(None) };
+        let now = dir.environment().now();
+        let file = match incoming {
+            Incoming::Fetch(fetch) => {
+                Fetched { from: fetch.from(), until: fetch.until(), bytes: fetch.bytes() }
+            }
+            Incoming::Waiting { file, .. } => *file,
+            Incoming::Restore { .. } => return Ok(None),
         };
-        let (now, from, until) = (dir.environment().now(), fetch.from(), fetch.until());
-        if until <= known {
+        if file.until <= known {
             self.incoming = None;
-            dir.remove(Form::Fetched, until);
+            dir.remove(Form::Fetched, file.until);
             return Ok(None);
         }
-        if !fetch.is_whole() {
-            return Ok(fetch.next_question(now).map(|question| (from, question)));
+        if let Incoming::Fetch(fetch) = incoming
+            && !fetch.is_whole()
+        {
+            return Ok(fetch.next_question(now).map(|question| (file.from, question)));
         }
-        if now < fetch.due() {
+        if let Some(due) = self.setbacks.rests_until.filter(|due| now < *due) {
+            *incoming = Incoming::Waiting { file, due };
             return Ok(None);
         }
-        // If no thread can be started, the next attempt comes later.
-        fetch.rest(now);
-        let read = Background::begin(dir, move |dir, _| dir.take_on(until))?;
-        self.incoming = Some(Incoming::Read(from, read, now));
+        match Background::begin(dir, move |dir, progress| dir.take_on(file.until, progress)) {
+            Ok(thread) => *incoming = Incoming::Restore { file, thread, poll_at: now },
+            Err(error) => {
+                let due = now + LONGEST_WAIT;
+                self.setbacks.rests_until = Some(due);
+                *incoming = Incoming::Waiting { file, due };
+                return Err(error);
+            }
+        }
         Ok(None)
     }
 
-    /// Returns a snapshot that was fetched and is durable, with the leader that sent the snapshot.
+    /// Returns a snapshot that was fetched and is durable, with the leader that sent the snapshot. After an error, the
+    /// snapshotter tries again later.
     pub fn take_fetched(&mut self) -> Result<Option<(Id, Stored)>, SnapshotError> {
-        let Some((dir, Incoming::Read(from, read, poll_at))) =
+        let Some((dir, Incoming::Restore { file, thread, poll_at })) =
             self.dir.as_ref().zip(self.incoming.as_mut())
         else {
             return Ok(None);
         };
-        let (from, Some(read)) = (*from, read.result()) else {
-            *poll_at = dir.environment().now() + POLL_INTERVAL;
+        let now = dir.environment().now();
+        let Some(restored) = thread.result() else {
+            *poll_at = now + POLL_INTERVAL;
             return Ok(None);
         };
+        let file = *file;
         self.incoming = None;
-        let stored = read?;
-        self.compaction.follow(None);
-        Ok(Some((from, stored)))
+        let error = match restored {
+            Ok(stored) => {
+                self.compaction.follow(None);
+                self.compaction.trouble = None;
+                self.setbacks = Setbacks::default();
+                return Ok(Some((file.from, stored)));
+            }
+            Err(error) => error,
+        };
+        self.setbacks.on_failed_restore(&error, now);
+        match (&error, self.setbacks.rests_until) {
+            // The file's digest is correct, so another fetch would bring the same bytes.
+            (SnapshotError::Machine(_), Some(due)) => {
+                self.incoming = Some(Incoming::Waiting { file, due });
+            }
+            // This includes a failed sync: a second one may succeed although the bytes are lost.
+            _ => dir.remove(Form::Fetched, file.until),
+        }
+        Err(error)
     }
 }
 
@@ -627,11 +775,6 @@ impl Fetch {
 
     pub fn due(&self) -> Instant {
         self.due
-    }
-
-    /// Postpones the next request by the longest time between two requests.
-    fn rest(&mut self, now: Instant) {
-        self.due = now + LONGEST_WAIT;
     }
 
     /// Writes a piece to the file. If the write fails, the piece is requested again.

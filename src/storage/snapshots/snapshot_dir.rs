@@ -17,13 +17,13 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::progress::{Progress, ProgressLog, Task, TaskProgress};
 use super::{LONGEST_WAIT, checkpoint, history, increment};
 use crate::codec::{self, DecodeError};
 use crate::env::Environment;
@@ -38,6 +38,7 @@ use crate::paxos::{
 };
 use crate::storage::disk_machine::OnDisk;
 use crate::storage::history_hash::Chain;
+use crate::text::grouped;
 
 /// The prefix in the file names of snapshots.
 pub const PREFIX: &str = "snapshot-";
@@ -115,34 +116,6 @@ pub fn is_snapshot(name: &str) -> bool {
 /// True for the files that a starting member deletes.
 pub fn is_temporary(name: &str) -> bool {
     Form::TEMPORARY.iter().any(|form| name.strip_suffix(form.suffix()).is_some_and(is_snapshot))
-}
-
-/// The progress of a background thread, which the thread shares with its leader.
-#[derive(Debug, Default)]
-pub struct Progress {
-    is_stopped: AtomicBool,
-    /// The number of bytes written so far.
-    written: AtomicU64,
-}
-
-impl Progress {
-    /// Tells the thread to stop.
-    pub(super) fn stop(&self) {
-        self.is_stopped.store(true, Ordering::Relaxed);
-    }
-
-    pub(super) fn written(&self) -> u64 {
-        self.written.load(Ordering::Relaxed)
-    }
-
-    /// Counts written bytes. Returns an error if the thread must stop.
-    fn add(&self, bytes: usize) -> io::Result<()> {
-        self.written.fetch_add(bytes as u64, Ordering::Relaxed);
-        match self.is_stopped.load(Ordering::Relaxed) {
-            true => Err(io::ErrorKind::Interrupted.into()),
-            false => Ok(()),
-        }
-    }
 }
 
 #[derive(Clone, Debug)]
@@ -223,7 +196,8 @@ impl SnapshotDir {
         let folder = self.folder();
         let ends = Self::ends(&*folder).map_err(|error| (PREFIX.to_owned(), error.into()))?;
         let Some(name) = ends.first().copied().map(name) else { return Ok(None) };
-        self.with_increments(self.read(&name).map_err(|error| (name, error))?).map(Some)
+        let full = self.read(&name, &Progress::default()).map_err(|error| (name, error))?;
+        self.with_increments(full).map(Some)
     }
 
     pub(super) fn with_increments(
@@ -231,10 +205,16 @@ impl SnapshotDir {
         mut last: Stored,
     ) -> Result<Stored, (String, SnapshotError)> {
         let later = Self::increments_from(&*self.folder(), last.snapshot.until);
-        for instances in later.map_err(|error| (PREFIX.to_owned(), error.into()))? {
+        let later = later.map_err(|error| (PREFIX.to_owned(), error.into()))?;
+        let mut log = ProgressLog::new(self.environment.now());
+        for (done, instances) in later.iter().enumerate() {
+            if log.is_due(self.environment.now()) {
+                let path = self.path.display();
+                tracing::info!("{path}: has applied {done} of {} increments", later.len());
+            }
             last = self
-                .follow(last, &instances)
-                .map_err(|error| (increment::name(&instances), error))?;
+                .follow(last, instances)
+                .map_err(|error| (increment::name(instances), error))?;
         }
         Ok(last)
     }
@@ -291,7 +271,7 @@ impl SnapshotDir {
     }
 
     /// Makes a snapshot durable, given the last decrees before its end. Writes only these decrees if the folder has all
-    /// earlier history. Returns true if a full snapshot is due, because the increments are as large as the state.
+    /// earlier history. Returns true if a full snapshot is due, because the increments are about as large as the state.
     pub(super) fn put_after(
         &self,
         stored: &Stored,
@@ -313,11 +293,43 @@ impl SnapshotDir {
         folder.sync()?;
         let bytes: u64 =
             before.iter().filter_map(|it| folder.length(&increment::name(it)).ok()).sum();
-        Ok(bytes + decrees.size() as u64 >= stored.snapshot.machine.size())
+        let bytes = bytes + decrees.size() as u64;
+        let size = stored.snapshot.machine.size();
+        if OnDisk::of(&stored.snapshot.machine).is_none() {
+            return Ok(bytes >= size);
+        }
+        // A state on disk may be as large as a quarter of the disk. Beside it, there is room for two full snapshots,
+        // and for increments of its size. A quarter of those is left for the commands during a compaction.
+        if Self::bytes_of_increments(&*folder)? >= size {
+            self.prune(1)?;
+        }
+        Ok(bytes >= size / 4 * 3)
     }
 
-    fn read(&self, name: &str) -> Result<Stored, SnapshotError> {
-        SnapshotFile::open(self.folder(), name)?.stored(&self.cluster, &self.machine)
+    /// The size of all increments, also of those that the last full snapshot covers.
+    fn bytes_of_increments(folder: &dyn Folder) -> io::Result<u64> {
+        let names = folder.names()?;
+        let increments = names.iter().filter(|name| increment::instances(name).is_some());
+        Ok(increments.filter_map(|name| folder.length(name).ok()).sum())
+    }
+
+    /// Checks a snapshot file, and restores its state machine. That may take minutes, so the call logs its progress,
+    /// and returns an error once it is told to stop.
+    fn read(&self, name: &str, progress: &Progress) -> Result<Stored, SnapshotError> {
+        let total = self.folder().length(name)?;
+        let path = self.path.join(name);
+        let path = path.display();
+        tracing::info!("{path}: restores the state machine from these {} bytes", grouped(total));
+        let mut log = ProgressLog::new(self.environment.now());
+        let mut observe = |bytes| {
+            if log.is_due(self.environment.now()) {
+                let status = TaskProgress { task: Task::Restore, done: progress.bytes(), total };
+                tracing::info!("{path}: {status}");
+            }
+            progress.add(bytes)
+        };
+        let file = SnapshotFile::open_observed(self.folder(), name, &mut |_| observe(0))?;
+        file.stored(&self.cluster, &self.machine, &mut observe)
     }
 
     /// The first snapshot of a cluster that [begins](super::beginning) with the state in this file.
@@ -358,10 +370,14 @@ impl SnapshotDir {
     }
 
     /// Checks a snapshot that was fetched, and renames its file to the final name. The snapshot is durable when the
-    /// call returns. If the snapshot cannot be used, the call deletes its file.
-    pub(super) fn take_on(&self, until: Instance) -> Result<Stored, SnapshotError> {
+    /// call returns.
+    pub(super) fn take_on(
+        &self,
+        until: Instance,
+        progress: &Progress,
+    ) -> Result<Stored, SnapshotError> {
         let name = Form::Fetched.name(until);
-        let taken = self.read(&name).and_then(|stored| {
+        self.read(&name, progress).and_then(|stored| {
             if stored.snapshot.until != until {
                 return Err(SnapshotError::Damaged);
             }
@@ -369,8 +385,7 @@ impl SnapshotDir {
             self.finish(Form::Fetched, until)?;
             self.put_checkpoint(&stored);
             Ok(stored)
-        });
-        taken.inspect_err(|_| self.remove(Form::Fetched, until))
+        })
     }
 
     /// Renames a complete snapshot file to its final name, and deletes older snapshots.
@@ -571,6 +586,9 @@ fn write(
     write(hasher.finalize().as_bytes())
 }
 
+/// Is told the size of each part of a file that has been read. Its error ends the reading.
+type Observer<'a> = &'a mut dyn FnMut(usize) -> io::Result<()>;
+
 /// A snapshot file whose digest is correct.
 #[derive(Debug)]
 pub struct SnapshotFile {
@@ -594,6 +612,14 @@ impl SnapshotFile {
 
     /// Opens a snapshot file, and reads the whole file to check the digest.
     pub fn open(folder: Box<dyn Folder>, name: &str) -> Result<Self, SnapshotError> {
+        SnapshotFile::open_observed(folder, name, &mut |_| Ok(()))
+    }
+
+    fn open_observed(
+        folder: Box<dyn Folder>,
+        name: &str,
+        observe: Observer<'_>,
+    ) -> Result<Self, SnapshotError> {
         let head = folder.read_part(name, 0, HEAD)?;
         let head: [u8; HEAD] = head.try_into().map_err(|_| SnapshotError::Damaged)?;
         let (version, length) = head.strip_prefix(MAGIC).ok_or(SnapshotError::Damaged)?.split_at(4);
@@ -613,6 +639,7 @@ impl SnapshotFile {
         let (mut of_machine, mut at) = (blake3::Hasher::new(), begins);
         while at < end {
             let part = read(&*folder, name, at, end.min(at + READ_BYTES as u64))?;
+            observe(part.len())?;
             of_all.update(&part);
             of_machine.update(&part);
             at += part.len() as u64;
@@ -689,8 +716,17 @@ impl SnapshotFile {
 
     /// Restores the state machine, which must have the same type as `machine`.
     pub fn machine(&self, machine: &AnyStateMachine) -> Result<AnyStateMachine, SnapshotError> {
+        self.machine_observed(machine, &mut |_| Ok(()))
+    }
+
+    fn machine_observed(
+        &self,
+        machine: &AnyStateMachine,
+        observe: Observer<'_>,
+    ) -> Result<AnyStateMachine, SnapshotError> {
         machine.knows(self.active)?;
-        let (mut pieces, mut failed) = (Pieces { file: self, at: self.machine.0 }, None);
+        let mut pieces = Pieces { file: self, at: self.machine.0, observe };
+        let mut failed = None;
         let assembled = match OnDisk::of(machine) {
             Some(machine) => {
                 machine.restored(&mut pieces.map(|it| it.map_err(|error| error.to_string())))
@@ -707,12 +743,13 @@ impl SnapshotFile {
         self,
         cluster: &ClusterIdentity,
         machine: &AnyStateMachine,
+        observe: Observer<'_>,
     ) -> Result<Stored, SnapshotError> {
         let differences = ClusterIdentity::differences(&self.cluster, cluster);
         if !differences.is_empty() {
             return Err(SnapshotError::Foreign(differences.join("; ")));
         }
-        let machine = Arc::new(self.machine(machine)?);
+        let machine = Arc::new(self.machine_observed(machine, observe)?);
         let State { until, applied, chain, sessions, .. } = self.state;
         let (sessions, chain) = (sessions.into_owned(), chain.into_owned());
         let snapshot = Arc::new(Snapshot { until, applied, sessions, machine, epoch: self.epoch });
@@ -736,6 +773,7 @@ pub(super) fn read(
 struct Pieces<'a> {
     file: &'a SnapshotFile,
     at: u64,
+    observe: Observer<'a>,
 }
 
 impl Pieces<'_> {
@@ -744,7 +782,9 @@ impl Pieces<'_> {
         let (from, end) = (self.at, self.file.machine.1);
         let to = from.checked_add(length).filter(|to| *to <= end).ok_or(SnapshotError::Damaged)?;
         self.at = to;
-        read(&*self.file.folder, &self.file.name, from, to)
+        let bytes = read(&*self.file.folder, &self.file.name, from, to)?;
+        (self.observe)(bytes.len())?;
+        Ok(bytes)
     }
 
     fn piece(&mut self) -> Result<Vec<u8>, SnapshotError> {
