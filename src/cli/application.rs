@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use super::{command, main_of};
-use crate::config::ClusterConfig;
+use crate::config::{ClusterConfig, MemberConfig};
 use crate::member::Member;
 use crate::paxos::AnyStateMachine;
 use crate::storage::disk_machine::DiskError;
@@ -14,6 +14,7 @@ const COMMANDS: [&str; 10] = [
     "init", "node", "status", "member", "auth", "snapshot", "recover", "inspect", "log", "propose",
 ];
 
+type Preflight = dyn FnOnce(&MemberConfig) -> Result<Vec<String>, DiskError>;
 type Beside = dyn FnOnce(&Member, &ClusterConfig) -> Result<(), DiskError>;
 
 /// A program that is `synod` with another state machine.
@@ -39,16 +40,31 @@ pub struct Application {
     pub(super) name: &'static str,
     /// `None` for the state machine that the cluster's file names.
     machine: Option<AnyStateMachine>,
+    pub(super) preflight: Option<Box<Preflight>>,
     pub(super) beside: Option<Box<Beside>>,
 }
 
 impl Application {
     pub(super) const SYNOD: Application =
-        Application { name: "synod", machine: None, beside: None };
+        Application { name: "synod", machine: None, preflight: None, beside: None };
 
     /// A program with this name, whose members run this state machine.
     pub fn new(name: &'static str, machine: AnyStateMachine) -> Self {
-        Application { name, machine: Some(machine), beside: None }
+        Application { name, machine: Some(machine), preflight: None, beside: None }
+    }
+
+    /// Lets `node` call this function before the member creates or opens anything, to check the program's own settings.
+    ///
+    /// The function gets the member's configuration, whose `data` is a path from the current folder. It returns
+    /// warnings, which the log shows at every level. An error ends the command with exit code 2.
+    pub fn preflight(
+        self,
+        check: impl FnOnce(
+            &MemberConfig,
+        ) -> Result<Vec<String>, Box<dyn std::error::Error + Send + Sync>>
+        + 'static,
+    ) -> Self {
+        Application { preflight: Some(Box::new(check)), ..self }
     }
 
     /// Lets `node` call this function once the member runs, which may be before it takes part. The function should start

@@ -8,6 +8,7 @@ mod dashboard;
 mod demo;
 mod gateway;
 mod help;
+mod ignored;
 mod init;
 mod inspect;
 mod kv;
@@ -33,6 +34,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::{Shell, generate};
 
 pub use self::application::Application;
+pub use self::ignored::misspelt_variables;
 use logging::{Format, LOG_VARIABLE};
 use output::{EXIT_CODES, Exit, Verdict, fail, fail_by};
 
@@ -122,19 +124,27 @@ pub fn main() -> ExitCode {
     main_of(command(), std::env::args_os().collect(), Application::SYNOD)
 }
 
-fn main_of(command: clap::Command, arguments: Vec<OsString>, application: Application) -> ExitCode {
+fn main_of(
+    mut command: clap::Command,
+    arguments: Vec<OsString>,
+    application: Application,
+) -> ExitCode {
     log_queue::start();
     // macOS allows 256, and a role has a socket for each role that it sends to.
     crate::system::process::allow_files(1024);
-    let matches = command.try_get_matches_from(arguments);
-    let verdict = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
-        Ok(cli) => run(cli, application).unwrap_or_else(|verdict| verdict),
+    let matches = command.try_get_matches_from_mut(arguments);
+    let verdict = match matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)))
+    {
+        Ok((cli, matches)) => {
+            let warnings = ignored::warnings(&command, &matches);
+            run(cli, application, &warnings).unwrap_or_else(|verdict| verdict)
+        }
         Err(error) => output::explain(&error),
     };
     output::end(verdict).into()
 }
 
-fn run(cli: Cli, application: Application) -> Exit {
+fn run(cli: Cli, application: Application, warnings: &[String]) -> Exit {
     // A value that is not UTF-8 is refused below, like any other unknown level.
     let variable = || Some(std::env::var_os(LOG_VARIABLE)?.to_string_lossy().into_owned());
     let wanted = cli.log.clone().or_else(variable).filter(|wanted| !wanted.is_empty());
@@ -148,6 +158,9 @@ fn run(cli: Cli, application: Application) -> Exit {
     };
     logging::start(wanted.as_deref().unwrap_or(usual), cli.log_format)
         .map_err(fail_by(Verdict::BadUse))?;
+    for warning in warnings {
+        output::warn(format_args!("{}: {warning}", application.name));
+    }
     cli.command.needs_unix().map_or(Ok(()), require_unix).map_err(fail_by(Verdict::BadUse))?;
     match cli.command {
         Command::Demo(args) => demo::run(&args),

@@ -10,7 +10,7 @@ use crossbeam_channel::{Receiver, unbounded};
 use super::config::{AddressArgs, ConfigFile, listen_at};
 use super::output::{Exit, Verdict, announce, fail, fail_by, warn};
 use super::{Application, logging, metrics};
-use crate::config::ClusterConfig;
+use crate::config::{ClusterConfig, MemberConfig};
 use crate::member::{Conditions, FailedRole, Member, MemberError, RunningRole};
 use crate::membership::VERSION;
 use crate::net::lossy::Losses;
@@ -111,12 +111,13 @@ impl Args {
     }
 }
 
-pub(super) fn run(args: &Args, application: Application) -> Exit {
+pub(super) fn run(args: &Args, mut application: Application) -> Exit {
     let config = args.config().map_err(fail_by(Verdict::BadUse))?;
     if args.without.contains(&args.name) {
         let words = format!("{} cannot do without itself: --without is for others", args.name);
         return Err(fail(words, Verdict::BadUse));
     }
+    preflight(args, &config, &mut application)?;
     let signals = listen()?;
     let base = args.file.folder();
     let machine = application.machine(&config);
@@ -158,6 +159,23 @@ pub(super) fn run(args: &Args, application: Application) -> Exit {
         .map_or(Ok(()), |start| start(&member, &config))
         .map_err(fail_by(Verdict::Fails))?;
     Ok(wait(&signals, member))
+}
+
+/// Warns of settings that have no effect, and lets the application check its own.
+fn preflight(
+    args: &Args,
+    config: &ClusterConfig,
+    application: &mut Application,
+) -> Result<(), Verdict> {
+    let mut warnings = Vec::from_iter(config.overruled_key_file());
+    if let (Some(check), Ok(own)) = (application.preflight.take(), config.member(&args.name)) {
+        let member = MemberConfig { data: args.file.folder().join(&own.data), ..own.clone() };
+        warnings.extend(check(&member).map_err(fail_by(Verdict::BadUse))?);
+    }
+    for warning in warnings {
+        warn(format_args!("{}: {warning}", application.name));
+    }
+    Ok(())
 }
 
 /// The messages that this member drops in an experiment.

@@ -107,6 +107,22 @@ impl ClusterConfig {
         source.path().unwrap_or_default()
     }
 
+    /// Returns a warning if `key_file` names other keys than those beside the configuration file, which win.
+    #[cfg(feature = "operator")]
+    pub(crate) fn overruled_key_file(&self) -> Option<String> {
+        let source = self.member_key_source();
+        let mut usual = source.usual();
+        let beside = usual.next()?;
+        let named = usual.next()?;
+        if source.given.is_some() || KeyFile::read(&beside).ok()? == KeyFile::read(&named).ok()? {
+            return None;
+        }
+        Some(format!(
+            "key_file = {named:?} has no effect, because {KEY_FILE} beside the configuration has other keys, and \
+             comes first"
+        ))
+    }
+
     pub(crate) fn client_keys(&self) -> io::Result<Arc<Keyring>> {
         let Some(source) = &self.settings().keys.map(Arc::unwrap_or_clone) else {
             if let Some(lost) = compat::remembered(self.id, self.addresses()).keys.path() {

@@ -9,6 +9,7 @@ mod cli;
 mod common;
 mod gateway;
 mod house;
+mod ignored;
 mod inspect;
 mod layers;
 mod live;
