@@ -15,11 +15,11 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio_rustls::TlsConnector;
 
-use crate::Error;
 use crate::api::framing::{Decoder, Format};
 use crate::api::status::{UNAVAILABLE, UNKNOWN};
 use crate::api::{Message, Result, Status};
 use crate::options::Url;
+use crate::{Error, tls};
 
 #[derive(Clone, Debug)]
 pub struct Client {
@@ -71,8 +71,9 @@ impl Client {
         socket.set_nodelay(true)?;
         let sender = match tls {
             Some(tls) => {
-                handshake(tls.connect(url.bare_host().to_owned().try_into()?, socket).await?)
-                    .await?
+                let secured = tls.connect(url.bare_host().to_owned().try_into()?, socket).await;
+                let explain = |why| tls::explain(&why).unwrap_or_else(|| why.to_string());
+                handshake(secured.map_err(explain)?).await?
             }
             None => handshake(socket).await?,
         };

@@ -6,7 +6,6 @@ mod responses;
 mod routes;
 
 use std::convert::Infallible;
-use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -22,7 +21,7 @@ use tokio::time::{sleep, timeout};
 
 use self::authority::Lenient;
 use crate::front::Front;
-use crate::tls::Acceptor;
+use crate::tls::{self, Acceptor};
 
 const MOST_CONNECTIONS: u64 = 8192;
 /// The open files that connections leave to the member.
@@ -96,6 +95,11 @@ impl Server {
     }
 
     pub async fn listen(self: Arc<Self>, listener: TcpListener, tls: Option<Arc<Acceptor>>) {
+        if let (Some(tls), Ok(address)) = (&tls, listener.local_addr()) {
+            for warning in tls.warnings() {
+                tracing::warn!("https://{address}: {warning}");
+            }
+        }
         loop {
             let Ok((socket, _)) = listener.accept().await else {
                 sleep(Duration::from_millis(50)).await;
@@ -115,7 +119,8 @@ impl Server {
         let Ok(peer) = socket.peer_addr() else { return };
         match timeout(GREETING, tls.current().accept(socket)).await {
             Ok(Ok(socket)) => self.serve(socket).await,
-            Ok(Err(why)) if why.kind() == ErrorKind::InvalidData => {
+            Ok(Err(why)) => {
+                let Some(why) = tls::explain(&why) else { return };
                 let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
                 if warned.is_none_or(|it| it.elapsed() > GREETING / 3) {
                     *warned = Some(Instant::now());

@@ -14,11 +14,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::common::{draw::Draw, *};
 
-fn rounds() -> u64 {
+pub fn rounds() -> u64 {
     std::env::var("SYNOD_FUZZ").map_or(3000, |it| it.parse().unwrap())
 }
 
-fn spoil(mut bytes: Vec<u8>, random: &mut Rng) -> Vec<u8> {
+pub fn spoil(mut bytes: Vec<u8>, random: &mut Rng) -> Vec<u8> {
     for _ in 0..random.usize(1..4) {
         let (at, from) = (random.usize(..=bytes.len()), random.usize(..=bytes.len()));
         let new = match random.u8(..4) {

@@ -1,0 +1,223 @@
+//! Reads files of certificates, keys and revocation lists. A file is read whole, or refused.
+//!
+//! Parsers of PEM skip what they do not recognise. Here that could be a revocation list, so every part is accounted for.
+
+use std::fs;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use der::{Reader, SliceReader};
+use tokio_rustls::rustls::pki_types::pem::{PemObject, SectionKind};
+
+/// The size of the largest file, in bytes.
+const MAX_FILE: u64 = 256 << 20;
+/// The first byte of a certificate, a key or a list in DER.
+const SEQUENCE: u8 = 0x30;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Certificate,
+    PrivateKey,
+    RevocationList,
+}
+
+impl Kind {
+    fn name(self) -> &'static str {
+        match self {
+            Kind::Certificate => "certificate",
+            Kind::PrivateKey => "private key",
+            Kind::RevocationList => "list of revoked certificates",
+        }
+    }
+}
+
+/// A certificate, a key or a list.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Object {
+    pub kind: Kind,
+    pub der: Vec<u8>,
+}
+
+#[derive(PartialEq, Eq)]
+pub struct File {
+    path: PathBuf,
+    bytes: Vec<u8>,
+}
+
+impl File {
+    pub fn read(path: &Path) -> Result<Self, String> {
+        let mut bytes = Vec::new();
+        fs::File::open(path)
+            .and_then(|file| file.take(MAX_FILE + 1).read_to_end(&mut bytes))
+            .map_err(|why| format!("cannot read {}: {why}", path.display()))?;
+        if bytes.len() as u64 > MAX_FILE {
+            return Err(format!("{} has more than {} MiB", path.display(), MAX_FILE >> 20));
+        }
+        Ok(File { path: path.to_owned(), bytes })
+    }
+
+    /// Puts the file's name before a message.
+    pub fn error(&self, why: impl std::fmt::Display) -> String {
+        format!("{}: {why}", self.path.display())
+    }
+
+    /// Returns all objects of the file. At least one is of the wanted kind.
+    pub fn objects(&self, wanted: Kind) -> Result<Vec<Object>, String> {
+        objects(&self.bytes, wanted).map_err(|why| self.error(why))
+    }
+}
+
+/// Splits the contents of a file in PEM or DER. DER has no labels, so its objects count as of the wanted kind.
+pub fn objects(bytes: &[u8], wanted: Kind) -> Result<Vec<Object>, String> {
+    let objects = match from_der(bytes, wanted) {
+        Some(objects) => objects,
+        None => from_pem(&to_ascii(bytes)?, wanted)?,
+    };
+    if !objects.iter().any(|object| object.kind == wanted) {
+        return Err(format!("it has no {} in PEM or DER", wanted.name()));
+    }
+    Ok(objects)
+}
+
+fn from_der(bytes: &[u8], kind: Kind) -> Option<Vec<Object>> {
+    let mut reader = SliceReader::new(bytes).ok()?;
+    let mut objects = Vec::new();
+    while let Some(first) = reader.peek_byte() {
+        if first == SEQUENCE {
+            objects.push(Object { kind, der: reader.tlv_bytes().ok()?.to_vec() });
+        } else if first.is_ascii_whitespace() {
+            reader.read_byte().ok()?;
+        } else {
+            return None;
+        }
+    }
+    Some(objects)
+}
+
+/// Drops byte-order marks, the zero bytes of UTF-16, and other letters than ASCII, which only comments have. This also
+/// works for joined files that differ in their encoding.
+fn to_ascii(bytes: &[u8]) -> Result<String, &'static str> {
+    if bytes.windows(4).any(|run| run == [0; 4]) {
+        return Err("it has a run of zero bytes, so a part may be lost: copy it again");
+    }
+    let ascii = bytes.iter().filter(|byte| (1..0x80).contains(*byte));
+    let text: String = ascii.map(|byte| char::from(*byte)).collect();
+    // DER always has one of these tags.
+    if text.contains(|letter| ('\x01'..='\x06').contains(&letter)) {
+        return Err("it is neither PEM nor whole DER: it is cut short, or mixes the two");
+    }
+    Ok(text)
+}
+
+fn from_pem(text: &str, wanted: Kind) -> Result<Vec<Object>, String> {
+    // `cat` joins the two markers if the first file has no last line end.
+    let text = text.replace("----------BEGIN ", "-----\n-----BEGIN ");
+    let mut lines = text.split(['\r', '\n']).map(str::trim).filter(|line| !line.starts_with('#'));
+    let mut objects = Vec::new();
+    while let Some(line) = lines.next() {
+        let label = line.strip_prefix("-----BEGIN ").and_then(|rest| rest.strip_suffix("-----"));
+        let Some(label) = label else {
+            if line.contains("--BEG") || line.contains("--END") {
+                // The line is not shown, because it may have a key.
+                let count = objects.len();
+                return Err(format!(
+                    "a marker BEGIN or END is out of place, after {count} whole parts: each must be a line of its own"
+                ));
+            }
+            continue;
+        };
+        let section = section(label, &mut lines)?;
+        if let Some(kind) = kind_of(label, &section, wanted)? {
+            let decoded = <(SectionKind, Vec<u8>)>::from_pem_slice(section.as_bytes());
+            let (_, der) = decoded.map_err(|_| format!("a part {label} is not valid base64"))?;
+            objects.push(Object { kind, der });
+        }
+    }
+    Ok(objects)
+}
+
+/// Takes the lines up to the end of a section, and returns the section with both markers.
+fn section<'a>(label: &str, lines: &mut impl Iterator<Item = &'a str>) -> Result<String, String> {
+    let end = format!("-----END {label}-----");
+    let mut section = format!("-----BEGIN {label}-----\n");
+    for line in lines {
+        section.extend([line, "\n"]);
+        if line == end {
+            return Ok(section);
+        } else if line.contains("-----") {
+            break;
+        }
+    }
+    Err(format!("a part {label} does not end with the line {end}: it may be cut short"))
+}
+
+/// Returns `None` for a section that decides nothing here.
+fn kind_of(label: &str, section: &str, wanted: Kind) -> Result<Option<Kind>, String> {
+    match label {
+        "CERTIFICATE" => Ok(Some(Kind::Certificate)),
+        "X509 CRL" => Ok(Some(Kind::RevocationList)),
+        "CERTIFICATE REQUEST" | "NEW CERTIFICATE REQUEST" => Ok(None),
+        _ if label.ends_with("PARAMETERS") || label.ends_with("PUBLIC KEY") => Ok(None),
+        _ if label.ends_with("PRIVATE KEY") && wanted != Kind::PrivateKey => Ok(None),
+        _ if label == "ENCRYPTED PRIVATE KEY" || section.contains("4,ENCRYPTED") => {
+            Err("the key has a password: remove it with `openssl pkey`".into())
+        }
+        "PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY" => Ok(Some(Kind::PrivateKey)),
+        _ => Err(format!("a part {label} cannot be used: convert it with openssl, or remove it")),
+    }
+}
+
+type Parse<T, const N: usize> = fn(&[File; N]) -> Result<T, String>;
+
+/// A value that follows its files. While they cannot be used, it stays as it was.
+pub struct Watched<T, const N: usize> {
+    pub value: Arc<T>,
+    paths: [PathBuf; N],
+    parse: Parse<T, N>,
+    /// The result of the last reading. Times and sizes would miss changes: `cp -p` keeps the one, a renewal the other.
+    seen: Result<[File; N], String>,
+}
+
+impl<T, const N: usize> Watched<T, N> {
+    pub fn new(paths: [PathBuf; N], parse: Parse<T, N>) -> Result<Self, String> {
+        let files = read_all(&paths)?;
+        Ok(Watched { value: Arc::new(parse(&files)?), paths, parse, seen: Ok(files) })
+    }
+
+    /// Reads the files again. Returns true if the value is new.
+    pub fn refresh(&mut self) -> bool {
+        // A pipe can be read only once, and a second attempt may wait for ever.
+        let is_pipe =
+            |path: &PathBuf| path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir());
+        if self.paths.iter().any(is_pipe) {
+            return false;
+        }
+        let found = read_all(&self.paths);
+        if found == self.seen {
+            return false;
+        }
+        self.seen = found;
+        match self.seen.as_ref().map_err(String::clone).and_then(self.parse) {
+            Ok(value) => {
+                for path in &self.paths {
+                    tracing::info!("{} was read again, and is in use", path.display());
+                }
+                self.value = Arc::new(value);
+                true
+            }
+            Err(why) => {
+                tracing::warn!("{why}; what was read before stays in use until this is solved");
+                false
+            }
+        }
+    }
+}
+
+fn read_all<const N: usize>(paths: &[PathBuf; N]) -> Result<[File; N], String> {
+    let mut files = paths.clone().map(|path| File { path, bytes: Vec::new() });
+    for file in &mut files {
+        *file = File::read(&file.path)?;
+    }
+    Ok(files)
+}

@@ -1,0 +1,183 @@
+//! TLS for both ends of a connection.
+
+pub mod files;
+mod verify;
+pub mod x509;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::server::NoServerSessionStorage;
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
+use tokio_rustls::rustls::{self, AlertDescription, CertificateError, ClientConfig, ServerConfig};
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use self::files::{File, Kind, Watched};
+use self::verify::{Clients, Revoked, Servers, Trusted};
+use self::x509::{Certificate, SUPPORTED_KEYS};
+use crate::Error;
+
+#[allow(deprecated, reason = "ring has no post-quantum key exchange, but builds in seconds")]
+fn provider() -> Arc<CryptoProvider> {
+    ring::default_provider().into()
+}
+
+/// Reads a chain of certificates, and the key of the first one.
+fn identity([cert, key]: &[File; 2]) -> Result<CertifiedKey, String> {
+    let mut chain = Vec::new();
+    for object in cert.objects(Kind::Certificate)? {
+        if object.kind != Kind::Certificate {
+            continue;
+        }
+        let certificate = Certificate::parse(&object.der)
+            .ok_or_else(|| cert.error("a certificate is malformed"))?;
+        if chain.is_empty() {
+            certificate.check_holder().map_err(|why| cert.error(why))?;
+        }
+        chain.push(CertificateDer::from(object.der));
+    }
+    let mut why = String::new();
+    for object in key.objects(Kind::PrivateKey)? {
+        if object.kind != Kind::PrivateKey {
+            continue;
+        }
+        let der = PrivateKeyDer::try_from(object.der).map_err(|why| key.error(why))?;
+        why = match CertifiedKey::from_der(chain.clone(), der, &provider()) {
+            Ok(identity) => return Ok(identity),
+            Err(rustls::Error::InconsistentKeys(_)) => "it is that of another certificate".into(),
+            Err(why) => why.to_string(),
+        };
+    }
+    Err(key.error(format_args!("the key cannot be used with {}", cert.error(why))))
+}
+
+/// `own` is a certificate with its key.
+pub fn connector(trusted: &Path, own: Option<(&Path, &Path)>) -> Result<TlsConnector, Error> {
+    let trusted = Trusted::parse(&[File::read(trusted)?])?;
+    let builder = ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(Servers { trusted }));
+    let mut config = match own {
+        Some((cert, key)) => {
+            let identity = identity(&[File::read(cert)?, File::read(key)?])?;
+            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
+        }
+        None => builder.with_no_client_auth(),
+    };
+    config.alpn_protocols = vec![b"h2".into()];
+    Ok(Arc::new(config).into())
+}
+
+/// Says why a handshake has failed. Returns `None` if the cause is the network.
+pub fn explain(error: &io::Error) -> Option<String> {
+    // A peer whose key we cannot check does not show its certificate at all, so its type can only be guessed.
+    let keys = format!("its key must be of the type {SUPPORTED_KEYS}, and not P-521");
+    Some(match error.get_ref()?.downcast_ref()? {
+        rustls::Error::InvalidCertificate(CertificateError::Other(why)) => why.to_string(),
+        rustls::Error::NoCertificatesPresented => format!(
+            "the client has shown no certificate. If it has one, a trusted authority must have issued it, and {keys}"
+        ),
+        why @ rustls::Error::AlertReceived(AlertDescription::HandshakeFailure) => {
+            format!("{why}. If the other side has a certificate, {keys}")
+        }
+        why => why.to_string(),
+    })
+}
+
+#[derive(Clone, Debug)]
+pub struct Files {
+    pub cert: PathBuf,
+    pub key: PathBuf,
+    /// With it, clients need a certificate.
+    pub trusted: Option<PathBuf>,
+    pub revoked: Option<PathBuf>,
+}
+
+/// Each part is renewed by itself, so that a key that cannot be read does not hold up a revocation.
+struct Parts {
+    identity: Watched<CertifiedKey, 2>,
+    trusted: Option<Watched<Trusted, 1>>,
+    revoked: Option<Watched<Revoked, 1>>,
+}
+
+impl Parts {
+    /// Returns true if a part is new.
+    fn refresh(&mut self) -> bool {
+        let identity = self.identity.refresh();
+        let trusted = self.trusted.as_mut().is_some_and(Watched::refresh);
+        let revoked = self.revoked.as_mut().is_some_and(Watched::refresh);
+        identity || trusted || revoked
+    }
+
+    fn server_config(&self) -> Result<Arc<ServerConfig>, rustls::Error> {
+        let builder = ServerConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()?;
+        let builder = match &self.trusted {
+            None => builder.with_no_client_auth(),
+            Some(trusted) => builder.with_client_cert_verifier(Arc::new(Clients {
+                trusted: Arc::clone(&trusted.value),
+                revoked: self.revoked.as_ref().map(|it| Arc::clone(&it.value)).unwrap_or_default(),
+            })),
+        };
+        let identity = SingleCertAndKey::from(Arc::clone(&self.identity.value));
+        let mut config = builder.with_cert_resolver(Arc::new(identity));
+        config.alpn_protocols = vec![b"h2".into(), b"http/1.1".into()];
+        if self.trusted.is_some() {
+            // A resumed session shows no certificate, so a client could go on for ever after its own has expired.
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+            config.send_tls13_tickets = 0;
+        }
+        Ok(Arc::new(config))
+    }
+}
+
+/// Reads its files for each connection, so certificates are renewed without a restart.
+pub struct Acceptor(Mutex<Loaded>);
+
+struct Loaded {
+    parts: Parts,
+    config: Arc<ServerConfig>,
+}
+
+impl Acceptor {
+    pub fn new(files: Files) -> Result<Self, Error> {
+        let parts = Parts {
+            identity: Watched::new([files.cert, files.key], identity)?,
+            trusted: files.trusted.map(|path| Watched::new([path], Trusted::parse)).transpose()?,
+            revoked: files.revoked.map(|path| Watched::new([path], Revoked::parse)).transpose()?,
+        };
+        let config = parts.server_config()?;
+        Ok(Acceptor(Mutex::new(Loaded { parts, config })))
+    }
+
+    fn loaded(&self) -> MutexGuard<'_, Loaded> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// What an operator may not expect of a listener with these files.
+    pub fn warnings(&self) -> Vec<String> {
+        match &self.loaded().parts.trusted {
+            Some(trusted) => trusted.value.unusable().collect(),
+            None => vec![
+                "clients need no certificate, so whoever can reach it can read and write all keys: \
+                 --trusted-ca-file demands one"
+                    .into(),
+            ],
+        }
+    }
+
+    pub fn current(&self) -> TlsAcceptor {
+        let mut loaded = self.loaded();
+        if loaded.parts.refresh() {
+            match loaded.parts.server_config() {
+                Ok(config) => loaded.config = config,
+                Err(why) => tracing::warn!("the earlier certificates stay in use: {why}"),
+            }
+        }
+        Arc::clone(&loaded.config).into()
+    }
+}

@@ -1,0 +1,378 @@
+//! Which files of certificates are taken, and whom they admit. Handshakes run in memory.
+
+use std::fs;
+use std::path::PathBuf;
+
+use fastrand::Rng;
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
+    RevokedCertParams, date_time_ymd,
+};
+use synod_etcd::tls::files::{Kind, objects};
+use synod_etcd::tls::x509::{Certificate, RevocationList};
+use synod_etcd::tls::{self, Acceptor, Files};
+use tempfile::TempDir;
+
+use crate::common::cluster::*;
+use crate::decoders::{rounds, spoil};
+
+/// A certificate with its key.
+struct Holder {
+    params: CertificateParams,
+    key: KeyPair,
+    /// The certificate, and those of its issuers without the root.
+    pem: String,
+    is_root: bool,
+}
+
+impl Holder {
+    fn new(name: &str, by: Option<&Holder>, change: impl FnOnce(&mut CertificateParams)) -> Self {
+        let mut params = CertificateParams::new(["127.0.0.1".into()]).unwrap();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.serial_number = Some(name.as_bytes().to_vec().into());
+        change(&mut params);
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+        let pem = match by {
+            None => params.self_signed(&key).unwrap().pem(),
+            Some(by) => {
+                let own = params.signed_by(&key, &by.issuer()).unwrap().pem();
+                own + if by.is_root { "" } else { &by.pem }
+            }
+        };
+        Holder { params, key, pem, is_root: by.is_none() }
+    }
+
+    fn root(name: &str) -> Self {
+        Holder::new(name, None, authority)
+    }
+
+    fn issuer(&self) -> Issuer<'_, &KeyPair> {
+        Issuer::from_params(&self.params, &self.key)
+    }
+
+    fn issue(&self, name: &str) -> Holder {
+        Holder::new(name, Some(self), |_| ())
+    }
+
+    /// A revocation list in PEM.
+    fn revoke(&self, holder: &Holder) -> String {
+        let revoked = RevokedCertParams {
+            serial_number: holder.params.serial_number.clone().unwrap(),
+            revocation_time: date_time_ymd(2020, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = CertificateRevocationListParams {
+            this_update: date_time_ymd(2020, 1, 1),
+            next_update: date_time_ymd(2020, 1, 2),
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: vec![revoked],
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        list.signed_by(&self.issuer()).unwrap().pem().unwrap()
+    }
+}
+
+fn authority(params: &mut CertificateParams) {
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+}
+
+fn expired(params: &mut CertificateParams) {
+    authority(params);
+    params.not_after = date_time_ymd(2020, 1, 1);
+}
+
+fn for_servers(params: &mut CertificateParams) {
+    authority(params);
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+}
+
+fn der(pem: &str, kind: Kind) -> Vec<u8> {
+    objects(pem.as_bytes(), kind).unwrap().remove(0).der
+}
+
+fn utf16(text: &str) -> Vec<u8> {
+    format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
+}
+
+/// The files of a server, whose certificate is self-signed as by `openssl req -x509`.
+struct Folder(TempDir);
+
+impl Folder {
+    fn new(trusted: &[&Holder]) -> Self {
+        let folder = Folder(TempDir::new().unwrap());
+        folder.renew();
+        folder.write("trusted", trusted.iter().map(|holder| &*holder.pem).collect::<String>());
+        folder
+    }
+
+    fn write(&self, name: &str, bytes: impl AsRef<[u8]>) -> PathBuf {
+        let path = self.path(name);
+        fs::write(&path, bytes).unwrap();
+        // As a package or `cp -p` may leave it.
+        fs::File::open(&path).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        path
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn renew(&self) {
+        let server = Holder::root("server");
+        self.write("cert", &server.pem);
+        self.write("key", server.key.serialize_pem());
+        self.write("expected", &server.pem);
+    }
+
+    fn start(&self) -> Result<Acceptor, String> {
+        let files = Files {
+            cert: self.path("cert"),
+            key: self.path("key"),
+            trusted: Some(self.path("trusted")),
+            revoked: Some(self.path("revoked")).filter(|path| path.exists()),
+        };
+        Acceptor::new(files).map_err(|why| why.to_string())
+    }
+
+    /// Returns what the side that refuses has to say.
+    async fn connect(&self, server: &Acceptor, client: &Holder) -> Result<(), String> {
+        let own = self.write("client", client.pem.clone() + &client.key.serialize_pem());
+        let connector = tls::connector(&self.path("expected"), Some((&own, &own))).unwrap();
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let connect = connector.connect("127.0.0.1".try_into().unwrap(), near);
+        let (connected, accepted) = tokio::join!(connect, server.current().accept(far));
+        connected.map(drop).and(accepted.map(drop)).map_err(|why| tls::explain(&why).unwrap())
+    }
+}
+
+#[track_caller]
+fn assert_refused<T>(result: Result<T, String>, words: &str) {
+    let why = result.err().unwrap_or_else(|| panic!("not refused: {words}"));
+    assert!(why.contains(words), "{why}");
+}
+
+#[tokio::test]
+async fn every_list_of_a_joined_file_counts() {
+    let [a, b] = ["a", "b"].map(Holder::root);
+    let [friend, of_a, of_b] = [a.issue("friend"), a.issue("of a"), b.issue("of b")];
+    let [first, second] = [a.revoke(&of_a), b.revoke(&of_b)];
+    let folder = Folder::new(&[&a, &b]);
+    for joined in [
+        format!("{}{second}", first.trim_end()).into_bytes(),
+        format!("{first}\u{feff}{second}").into_bytes(),
+        format!("{}\u{feff}{}", first.trim_end(), second.replace('\n', "\r\n")).into_bytes(),
+        format!("Issuer: Zoë\n{first}  {}", second.replace('\n', "\n  ")).into_bytes(),
+        [first.clone().into_bytes(), utf16(&second)].concat(),
+        [utf16(&first), second.clone().into_bytes()].concat(),
+        [&first, &second].map(|list| der(list, Kind::RevocationList)).concat(),
+        // Like etcd, it does not ask who has issued a list.
+        [b.revoke(&of_a), Holder::root("other").revoke(&of_b)].concat().into_bytes(),
+    ] {
+        folder.write("revoked", joined);
+        let server = folder.start().unwrap();
+        folder.connect(&server, &friend).await.unwrap();
+        assert_refused(folder.connect(&server, &of_a).await, "\"of a\" is revoked");
+        assert_refused(folder.connect(&server, &of_b).await, "\"of b\" is revoked");
+    }
+    fs::remove_file(folder.path("revoked")).unwrap();
+    folder.write("trusted", [a.pem.trim_end(), &first, "\u{feff}", &b.pem].concat());
+    let server = folder.start().unwrap();
+    folder.connect(&server, &of_b).await.unwrap();
+    assert_refused(folder.connect(&server, &of_a).await, "is revoked");
+}
+
+#[test]
+fn a_file_with_a_part_that_cannot_be_read_is_refused() {
+    let root = Holder::root("root");
+    let list = root.revoke(&root.issue("client"));
+    let binary = der(&list, Kind::RevocationList);
+    let folder = Folder::new(&[&root]);
+    for (second, words) in [
+        (list[..list.len() / 2].into(), "cut short"),
+        (list[..9].into(), "out of place"),
+        (list[9..].into(), "out of place"),
+        (format!("# {list}").into_bytes(), "out of place"),
+        (list.replace("X509 CRL", "PKCS7").into_bytes(), "PKCS7"),
+        (list.replacen("\nM", "\n?", 1).into_bytes(), "base64"),
+        (root.pem.replace("CERTIFICATE", "X509 CRL").into_bytes(), "malformed"),
+        (vec![0; list.len()], "zero bytes"),
+        (binary.clone(), "mixes"),
+    ] {
+        folder.write("revoked", [list.as_bytes(), &second].concat());
+        assert_refused(folder.start(), words);
+    }
+    folder.write("revoked", [&binary, &binary[..100]].concat());
+    assert_refused(folder.start(), "cut short");
+    folder.write("revoked", "");
+    assert_refused(folder.start(), "has no list");
+    let key = root.key.serialize_pem();
+    folder.write("key", &key);
+    assert_refused(folder.start(), "another certificate");
+    folder.write("key", key.replace("PRIVATE", "ENCRYPTED PRIVATE"));
+    assert_refused(folder.start(), "password");
+}
+
+#[tokio::test]
+async fn files_are_read_again_until_they_load_and_each_by_itself() {
+    let [old, new] = ["old", "new"].map(Holder::root);
+    let [stays, leaves, comes] = [old.issue("stays"), old.issue("leaves"), new.issue("comes")];
+    let folder = Folder::new(&[&old]);
+    folder.write("revoked", old.revoke(&old.issue("nobody")));
+    let server = folder.start().unwrap();
+    let all = ["key", "trusted", "revoked"];
+    let earlier = fs::read(folder.path("cert")).unwrap();
+    folder.renew();
+    folder.write("expected", earlier);
+    folder.write("trusted", [&*old.pem, &new.pem].concat());
+    folder.write("revoked", old.revoke(&leaves));
+    let away = |name: &str| folder.path(&format!("{name}.away"));
+    for name in all {
+        fs::rename(folder.path(name), away(name)).unwrap();
+    }
+    folder.connect(&server, &leaves).await.unwrap();
+    assert_refused(folder.connect(&server, &comes).await, "no trusted authority");
+
+    fs::rename(away("revoked"), folder.path("revoked")).unwrap();
+    assert_refused(folder.connect(&server, &leaves).await, "is revoked");
+    fs::rename(away("trusted"), folder.path("trusted")).unwrap();
+    folder.connect(&server, &comes).await.unwrap();
+    fs::rename(away("key"), folder.path("key")).unwrap();
+    assert_refused(folder.connect(&server, &stays).await, "\"server\" is self-signed");
+    fs::copy(folder.path("cert"), folder.path("expected")).unwrap();
+    folder.connect(&server, &stays).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_certificate_may_be_trusted_by_itself() {
+    let [own, twin, revoked] = ["own", "own", "revoked"].map(Holder::root);
+    let plain = Holder::new("plain", None, |_| ());
+    let issued = Holder::root("unknown").issue("issued");
+    let old = Holder::new("old", None, expired);
+    let server_only = Holder::new("server only", None, for_servers);
+    let folder = Folder::new(&[&own, &revoked, &plain, &issued, &old, &server_only]);
+    folder.write("revoked", revoked.revoke(&revoked));
+    let server = folder.start().unwrap();
+    for client in [&own, &plain, &issued] {
+        folder.connect(&server, client).await.unwrap();
+    }
+    assert_refused(folder.connect(&server, &twin).await, "self-signed");
+    assert_refused(folder.connect(&server, &revoked).await, "is revoked");
+    assert_refused(folder.connect(&server, &old).await, "has expired at 2020-01-01");
+    assert_refused(folder.connect(&server, &server_only).await, "lacks clientAuth");
+
+    let elsewhere = Holder::new("server", None, |params| params.subject_alt_names.clear());
+    folder.write("cert", &elsewhere.pem);
+    folder.write("expected", &elsewhere.pem);
+    folder.write("key", elsewhere.key.serialize_der());
+    assert_refused(folder.connect(&server, &own).await, "not valid for name");
+}
+
+#[tokio::test]
+async fn only_a_valid_authority_admits_others() {
+    type Change = fn(&mut CertificateParams);
+    let signs_no_certificates: Change = |params| {
+        authority(params);
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    };
+    let root = Holder::root("root");
+    for (change, words) in [
+        ((|_| ()) as Change, "not that of an authority"),
+        (signs_no_certificates, "not that of an authority"),
+        (expired, "has expired"),
+        (for_servers, "lacks clientAuth"),
+    ] {
+        let trusted = Holder::new("trusted", None, change);
+        let folder = Folder::new(&[&trusted, &root]);
+        let server = folder.start().unwrap();
+        assert_refused(folder.connect(&server, &trusted.issue("client")).await, words);
+        let between = Holder::new("between", Some(&root), change);
+        folder.connect(&server, &between.issue("client")).await.unwrap_err();
+    }
+    let short = Holder::new("short", None, |params| {
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    });
+    let folder = Folder::new(&[&short]);
+    let mut earlier = root.params.clone();
+    expired(&mut earlier);
+    let earlier = earlier.self_signed(&root.key).unwrap().pem();
+    folder.write("trusted", [&*short.pem, &earlier, &root.pem].concat());
+    let server = folder.start().unwrap();
+    let below = |root| Holder::new("between", Some(root), authority).issue("client");
+    folder.connect(&server, &below(&root)).await.unwrap();
+    folder.connect(&server, &short.issue("client")).await.unwrap();
+    assert_refused(folder.connect(&server, &below(&short)).await, "authorities below it");
+}
+
+/// Gives a certificate another algorithm, by replacing the last byte of its identifier.
+fn with_algorithm(holder: &Holder, id: &[u8], last: u8) -> String {
+    use base64::Engine;
+    let mut bytes = der(&holder.pem, Kind::Certificate);
+    while let Some(at) = bytes.windows(id.len()).position(|found| found == id) {
+        bytes[at + id.len() - 1] = last;
+    }
+    let text = base64::engine::general_purpose::STANDARD.encode(bytes);
+    format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n")
+}
+
+#[tokio::test]
+async fn an_algorithm_that_is_not_supported_is_named() {
+    const ECDSA_WITH_SHA256: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 2];
+    const P384: &[u8] = &[6, 5, 0x2b, 0x81, 4, 0, 34];
+    let root = Holder::root("root");
+    let mut sha512 = root.issue("client");
+    sha512.pem = with_algorithm(&sha512, ECDSA_WITH_SHA256, 4);
+    let mut p521 = Holder::root("large");
+    p521.key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).unwrap();
+    p521.pem = p521.params.self_signed(&p521.key).unwrap().pem();
+    p521.pem = with_algorithm(&p521, P384, 35);
+
+    let folder = Folder::new(&[&root, &p521]);
+    let server = folder.start().unwrap();
+    assert!(server.warnings().concat().contains("\"large\" has a key of the type P-521"));
+    assert_refused(folder.connect(&server, &sha512).await, "ECDSA with SHA-512");
+    assert_refused(folder.connect(&server, &p521.issue("client")).await, "P-521");
+    folder.write("cert", &p521.pem);
+    assert_refused(folder.start(), "P-521");
+}
+
+#[tokio::test]
+async fn https_without_an_authority_is_warned_of_and_can_be_imported_from() {
+    let folder = Folder::new(&[]);
+    let [cert, key] = ["cert", "key"].map(|name| folder.path(name).display().to_string());
+    let mut source = Cluster::empty(1, &["--cert-file", &cert, "--key-file", &key]);
+    let url = source.url(0).to_string().replace("http", "https");
+    source.spawn(0, PROGRAM, &["--listen-client-urls", &url]);
+    let target = Cluster::start(1, &[]).await;
+    let has_warned = async || {
+        let log = fs::read_to_string(source.path("0.log")).unwrap();
+        log.contains("clients need no certificate").then_some(())
+    };
+    eventually("a warning", has_warned).await;
+    target.must(&["import", "--from", &url, "--cacert", &cert]);
+}
+
+#[test]
+fn no_file_makes_a_parser_panic_or_lose_a_list() {
+    let root = Holder::new("root", None, for_servers);
+    let list = root.revoke(&root);
+    let certificate = der(&root.pem, Kind::Certificate);
+    let binary = der(&list, Kind::RevocationList);
+    let mut random = Rng::with_seed(1);
+    let mut taken = 0;
+    for _ in 0..rounds() / 3 {
+        if let Some(parsed) = Certificate::parse(&spoil(certificate.clone(), &mut random)) {
+            let _ = parsed.check_holder();
+        }
+        RevocationList::parse(&spoil(binary.clone(), &mut random));
+        let _ = objects(&spoil(binary.repeat(2), &mut random), Kind::RevocationList);
+        let joined = [spoil(list.clone().into_bytes(), &mut random), list.clone().into_bytes()];
+        if let Ok(found) = objects(&joined.concat(), Kind::RevocationList) {
+            assert!(found.last().unwrap().der == binary);
+            taken += 1;
+        }
+    }
+    assert!(taken > 0);
+}
