@@ -5,7 +5,8 @@
 //! with a [`Client`] or a [`SharedClient`]. [`StatusClient::check_up`] reports the health of the cluster, and
 //! [`Backup`] saves its state. A [`Change`] adds, removes or replaces a member.
 //!
-//! A [`DiskMachine`] keeps its state on disk. A [`Reader`] looks at the state of the program's own member.
+//! A [`DiskMachine`] keeps its state on disk. A [`Reader`] looks at the state of the program's own member, and a
+//! [`Reporter`] adds the program's own findings and metrics to the member's.
 //!
 //! The feature `check` adds the model checker for your state machine. The feature `lab` adds experiments on clusters,
 //! and `operator` adds the commands for members and clients. `full`, the default, adds all of it.
@@ -125,6 +126,7 @@ pub use self::{
     compat::{Address, HostError},
     config::{ClusterConfig, ConfigError, MemberConfig},
     env::counters::{Counters, Counts},
+    host::reporter::{Metric, MetricError, Reporter},
     member::events::Event,
     member::reader::{Look, LookError, Reader, Seen},
     member::rescue::{RescueError, Rescued},

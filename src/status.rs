@@ -3,11 +3,14 @@
 //! Any program may send a status request. Status requests are not part of the protocol. The host answers status
 //! requests from the state of its actor and from its own counters.
 
+mod finding;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::finding::{HealthState, RoleFinding, topic};
 use crate::env::counters::Counts;
 use crate::membership::party::Party;
 use crate::net::udp::Network;
@@ -37,6 +40,9 @@ pub enum StatusRequest {
     Panics,
     /// Asks a leader for its clocks, with a number that the answer repeats. Members before 0.1.3 do not answer.
     Clocks(u64),
+    /// The primary asks a leader to send the digest of its state before this instance to all leaders. Members before
+    /// 0.1.4 do not.
+    MachineDigest(Instance),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +62,17 @@ pub enum Report {
     Concerns(Concerns),
     /// Precedes [`Report::Noticed`] of a leader that has done any. Clients before 0.1.3 drop it.
     Work(Work),
+    /// Precedes [`Report::Noticed`], even if it is empty: a lost report must not look like good health. Clients before
+    /// 0.1.4 drop it.
+    Findings(Vec<RoleFinding>),
+    MachineDigest(MachineDigest),
+}
+
+/// The [digest](crate::StateMachine::digest) of a leader's state after all decrees before the instance `at`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MachineDigest {
+    pub at: Instance,
+    pub digest: u64,
 }
 
 /// The versions of a leader's state machine.
@@ -177,6 +194,9 @@ pub struct Noticed {
     /// Travels in a report of its own.
     #[serde(skip)]
     pub(crate) work: Work,
+    /// Travels in a report of its own.
+    #[serde(skip)]
+    pub(crate) findings: Vec<RoleFinding>,
 }
 
 /// What a leader has done as the primary since its start.
@@ -193,7 +213,8 @@ impl Noticed {
     pub(crate) fn reports(self) -> impl Iterator<Item = Report> {
         let concerns = (self.concerns != Concerns::default()).then(|| self.concerns.clone());
         let work = (self.work != Work::default()).then_some(Report::Work(self.work));
-        concerns.map(Report::Concerns).into_iter().chain(work).chain([Report::Noticed(self)])
+        let last = [Report::Findings(self.findings.clone()), Report::Noticed(self)];
+        concerns.map(Report::Concerns).into_iter().chain(work).chain(last)
     }
 }
 

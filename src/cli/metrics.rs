@@ -18,10 +18,11 @@ use tokio::net::TcpStream;
 
 use super::dashboard::Dashboard;
 use crate::config::ClusterConfig;
+use crate::host::reporter::{Reporter, Series};
 use crate::host::telemetry::meter::{Histogram, Reading};
 use crate::member::Member;
 use crate::member::run::Probe;
-use crate::status::{LeaderStatus, RoleStatus};
+use crate::status::{HealthState, LeaderStatus, RoleStatus, topic};
 use crate::system::files::free_bytes;
 use crate::system::process::resident_bytes;
 use crate::tcp::{self, Seat};
@@ -45,13 +46,15 @@ pub(super) fn serve(
     data: PathBuf,
 ) -> io::Result<SocketAddr> {
     let labels = [("cluster", &*config.cluster), ("member", member.name())];
-    let mut registry = Registry::with_prefix_and_labels(
-        "synod",
+    let mut registry = Registry::with_labels(
         labels.into_iter().map(|(name, it)| (name.into(), it.to_owned().into())),
     );
     let roles =
         member.roles().iter().map(|role| (role.kind.name(), role.running.probe())).collect();
-    registry.register_collector(Box::new(Metrics { roles, data }));
+    registry
+        .sub_registry_with_prefix("synod")
+        .register_collector(Box::new(Metrics { roles, data }));
+    registry.register_collector(Box::new(ApplicationMetrics(member.reporter())));
     let served = Arc::new((registry, Dashboard::start(config.clone(), member.name().to_owned())?));
     tcp::serve(address, CONNECTIONS, move |stream, seat| {
         let answered = answer(stream, seat, Arc::clone(&served));
@@ -106,9 +109,11 @@ enum Value {
     Gauge(u64),
     Counter(u64),
     Seconds(Histogram),
+    FloatGauge(f64),
+    FloatCounter(f64),
 }
 
-use Value::{Counter, Gauge, Seconds};
+use Value::{Counter, FloatCounter, FloatGauge, Gauge, Seconds};
 
 struct Sample {
     name: &'static str,
@@ -132,6 +137,8 @@ impl Sample {
 fn of_leader(leader: &LeaderStatus, Reading { noticed, totals, lag, peers, has_quorum, .. }: &Reading) -> Vec<Sample> {
     let (store, chosen) = (noticed.store.unwrap_or_default(), leader.first_unchosen.0);
     let offset = noticed.concerns.clocks.offsets.iter().map(|(_, by)| by.unsigned_abs() / 1000).max();
+    let digest_differs = noticed.findings.iter().any(|it| it.about == topic::STATE && it.state == HealthState::Inconsistent);
+    let differs = digest_differs || noticed.concerns.differs.is_some();
     let mut all = vec![
         sample("primary", "1 if this member takes itself for the primary", Gauge((leader.stance == "primary").into())),
         sample("has_quorum", "0 if too many acceptors owe answers", Gauge((*has_quorum).into())),
@@ -144,7 +151,7 @@ fn of_leader(leader: &LeaderStatus, Reading { noticed, totals, lag, peers, has_q
         sample("sessions", "Clients that are remembered", Gauge(leader.sessions)),
         sample("store_bytes", "Memory of the state machine", Gauge(store.bytes)),
         sample("store_limit_bytes", "The size at which puts are refused", Gauge(store.limit)),
-        sample("state_differs", "1 if the state is not that of the other leaders", Gauge(noticed.concerns.differs.is_some().into())),
+        sample("state_differs", "1 if the state is not that of the other leaders", Gauge(differs.into())),
         sample("clock_offset_seconds", "The largest known difference from another leader's clock", Gauge(offset.unwrap_or(0))),
     ];
     for (peer, is_up) in peers {
@@ -189,6 +196,10 @@ fn of_role(probe: &Probe) -> Option<Vec<Sample>> {
     for (reason, count) in dropped {
         all.push(sample("dropped", "Dropped datagrams and messages", Counter(count)).with("reason", reason));
     }
+    for finding in &reading.noticed.findings {
+        let found = sample("finding", "1 for each finding that the role or its application reports", Gauge(1));
+        all.push(found.with("about", &finding.about).with("name", &finding.name).with("state", finding.state.name()));
+    }
     if let RoleStatus::Leader(leader) = &reading.role {
         all.extend(of_leader(leader, &reading));
     }
@@ -196,7 +207,7 @@ fn of_role(probe: &Probe) -> Option<Vec<Sample>> {
 }
 
 impl Collector for Metrics {
-    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+    fn encode(&self, encoder: DescriptorEncoder) -> fmt::Result {
         let mut all = vec![
             sample("build_info", "The program", Gauge(1))
                 .with("version", env!("CARGO_PKG_VERSION")),
@@ -213,24 +224,44 @@ impl Collector for Metrics {
                 of_role(probe).into_iter().flatten().map(|sample| sample.with("role", role)),
             );
         }
-        all.sort_by_key(|sample| sample.name);
-        for family in all.chunk_by(|one, other| one.name == other.name) {
-            let [Sample { name, help, value, .. }, ..] = family else { continue };
-            let kind = match value {
-                Gauge(_) => MetricType::Gauge,
-                Counter(_) => MetricType::Counter,
-                Seconds(_) => MetricType::Histogram,
-            };
-            let mut encoder = encoder.encode_descriptor(name, help, None, kind)?;
-            for Sample { labels, value, .. } in family {
-                match labels.is_empty() {
-                    true => value.encode(&mut encoder)?,
-                    false => value.encode(&mut encoder.encode_family(labels)?)?,
-                }
+        encode(all, encoder)
+    }
+}
+
+#[derive(Debug)]
+struct ApplicationMetrics(Reporter);
+
+impl Collector for ApplicationMetrics {
+    fn encode(&self, encoder: DescriptorEncoder) -> fmt::Result {
+        let mut all = Vec::new();
+        for Series { name, help, is_counter, labels, metric } in self.0.series() {
+            let value =
+                if is_counter { FloatCounter(metric.get()) } else { FloatGauge(metric.get()) };
+            all.push(Sample { name, help, labels, value });
+        }
+        encode(all, encoder)
+    }
+}
+
+/// Writes the samples of each name together, as OpenMetrics demands.
+fn encode(mut all: Vec<Sample>, mut encoder: DescriptorEncoder) -> fmt::Result {
+    all.sort_by_key(|sample| sample.name);
+    for family in all.chunk_by(|one, other| one.name == other.name) {
+        let [Sample { name, help, value, .. }, ..] = family else { continue };
+        let kind = match value {
+            Gauge(_) | FloatGauge(_) => MetricType::Gauge,
+            Counter(_) | FloatCounter(_) => MetricType::Counter,
+            Seconds(_) => MetricType::Histogram,
+        };
+        let mut encoder = encoder.encode_descriptor(name, help, None, kind)?;
+        for Sample { labels, value, .. } in family {
+            match labels.is_empty() {
+                true => value.encode(&mut encoder)?,
+                false => value.encode(&mut encoder.encode_family(labels)?)?,
             }
         }
-        Ok(())
     }
+    Ok(())
 }
 
 impl Value {
@@ -238,6 +269,8 @@ impl Value {
         match self {
             Gauge(value) => encoder.encode_gauge(&i64::try_from(*value).unwrap_or(i64::MAX)),
             Counter(value) => encoder.encode_counter::<NoLabelSet, _, u64>(value, None),
+            FloatGauge(value) => encoder.encode_gauge(value),
+            FloatCounter(value) => encoder.encode_counter::<NoLabelSet, _, u64>(value, None),
             Seconds(histogram) => {
                 let buckets = histogram.buckets();
                 encoder.encode_histogram::<NoLabelSet>(

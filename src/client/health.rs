@@ -1,6 +1,7 @@
 //! Judges the health of a cluster by the status of its members.
 
 mod concerns;
+mod reported;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +13,7 @@ use crate::membership::Membership;
 use crate::membership::identity::ClusterIdentity;
 use crate::membership::names::Names;
 use crate::membership::party::{Party, RoleKind};
+pub use crate::status::HealthState as State;
 use crate::status::{AcceptorStatus, LeaderStatus, Noticed, RoleStatus, SlowDisk, Status};
 use crate::storage::history_hash::HistoryDigest;
 use crate::text::grouped;
@@ -25,37 +27,12 @@ pub struct Health {
     pub findings: Vec<Finding>,
 }
 
-/// The possible states of a cluster, from best to worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum State {
-    /// All members answer, one leader is primary, and all histories are equal.
-    Healthy,
-    /// The cluster serves clients, but an operator should look at it.
-    Degraded,
-    /// The cluster cannot serve clients now.
-    Down,
-    /// Members contradict each other, for example about the history or about the primary.
-    Inconsistent,
-}
-
-impl State {
-    /// The name of the state, in one word.
-    pub fn name(self) -> &'static str {
-        match self {
-            State::Healthy => "healthy",
-            State::Degraded => "degraded",
-            State::Down => "down",
-            State::Inconsistent => "inconsistent",
-        }
-    }
-}
-
 /// One observation about a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
     /// The topic of the finding: "quorum", "primary", "histories", "stranger", "silent", "waits", "behind", "votes",
-    /// "snapshots", "disk", "refused", "store", "state" or "clock".
+    /// "snapshots", "disk", "refused", "store", "state", "clock", "writes" or "application". A topic that only a later
+    /// version knows is "member".
     pub about: &'static str,
     /// The state that the cluster would have if this were the only finding.
     pub state: State,
@@ -96,6 +73,7 @@ fn health(cluster: &Membership, window: u64, checkup: &Checkup) -> Health {
         survey.quorum(),
         survey.histories(),
         survey.states(),
+        survey.reported(),
         survey.strangers(),
         survey.refused(),
         survey.silent(),

@@ -17,8 +17,8 @@ use crate::membership::Membership;
 use crate::membership::party::{Party, ROLE_KINDS, RoleKind};
 use crate::paxos::{Decree, Instance, LeaderId};
 use crate::status::{
-    Concerns, LeaderStatus, Noticed, Page, Report, RoleStatus, Status, StatusRequest, Versions,
-    Work,
+    Concerns, LeaderStatus, Noticed, Page, Report, RoleFinding, RoleStatus, Status, StatusRequest,
+    Versions, Work,
 };
 use crate::storage::history_hash::HistoryDigest;
 use crate::wire::gossip::GossipMessage;
@@ -26,6 +26,9 @@ use crate::wire::notice::Notice;
 use crate::wire::{Kind, Opened, WireError, encode_one};
 
 const TIMEOUT: Duration = Duration::from_millis(100);
+
+/// How often a role is asked again for findings that have not arrived. Members before 0.1.4 never send them.
+const MAX_REPEATS: usize = 2;
 
 /// The reason why a status request failed.
 #[derive(Debug, Error)]
@@ -126,6 +129,7 @@ struct Heard {
     noticed: BTreeMap<Party, Noticed>,
     concerns: BTreeMap<Party, Concerns>,
     work: BTreeMap<Party, Work>,
+    findings: BTreeMap<Party, Vec<RoleFinding>>,
     /// For each role at whose address another process has answered, a description of this process.
     strangers: BTreeMap<Party, String>,
 }
@@ -148,6 +152,20 @@ impl Heard {
             matches!(report, Report::Status(_)) && !self.noticed.contains_key(party)
         };
         self.reports.iter().any(lacks)
+    }
+
+    /// True if a role has reported its status, but some of what it has noticed may be lost.
+    fn is_incomplete(&self, party: Party) -> bool {
+        let has_all = self.noticed.contains_key(&party) && self.findings.contains_key(&party);
+        self.reports.contains_key(&party) && !has_all
+    }
+
+    /// Adds the answers to a repeated question.
+    fn update(&mut self, later: Heard) {
+        self.noticed.extend(later.noticed);
+        self.concerns.extend(later.concerns);
+        self.work.extend(later.work);
+        self.findings.extend(later.findings);
     }
 
     /// The reports of the members, or an error if only other processes have answered.
@@ -253,6 +271,14 @@ impl StatusClient {
     ) -> Result<(Vec<Found>, BTreeMap<Party, Noticed>), StatusError> {
         let everybody: Vec<&Endpoint> = self.members.iter().collect();
         let mut heard = self.ask(StatusRequest::Status, &everybody, within)?;
+        for _ in 0..MAX_REPEATS {
+            let mut incomplete = everybody.clone();
+            incomplete.retain(|role| heard.is_incomplete(role.party));
+            heard.update(self.ask(StatusRequest::Status, &incomplete, within.min(TIMEOUT))?);
+        }
+        for (party, findings) in std::mem::take(&mut heard.findings) {
+            heard.noticed.entry(party).or_default().findings = findings;
+        }
         for (party, concerns) in std::mem::take(&mut heard.concerns) {
             heard.noticed.entry(party).or_default().concerns = concerns;
         }
@@ -522,6 +548,8 @@ impl StatusClient {
                     heard.concerns.insert(asked.party, concerns);
                 } else if let Report::Work(work) = report {
                     heard.work.insert(asked.party, work);
+                } else if let Report::Findings(findings) = report {
+                    heard.findings.insert(asked.party, findings);
                 } else if answers(request, &report) {
                     heard.strangers.remove(&asked.party);
                     heard.reports.insert(asked.party, report);

@@ -17,6 +17,7 @@ pub mod actor;
 pub mod admission;
 pub mod clients;
 mod core;
+pub mod digests;
 pub mod disk_latency;
 pub mod divergence;
 pub mod gossip;
@@ -29,6 +30,7 @@ mod outbound;
 mod outbox;
 pub mod readers;
 pub mod replication;
+pub mod reporter;
 pub mod services;
 pub mod snapshots;
 pub mod stop;
@@ -176,6 +178,10 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             if !has_stepped {
                 break;
             }
+        }
+        let soundness = self.services.soundness();
+        if let Some(leader) = &mut self.services.leader {
+            leader.digests.poll(soundness, self.core.view(), &mut self.outbox);
         }
         self.services.gossip.iter_mut().for_each(|it| it.poll(self.core.view(), &mut self.outbox));
         if self.outbox.is_empty() { Ok(()) } else { self.commit() }
@@ -346,8 +352,9 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         if !self.services.ignores(&input, self.core.view()) {
             self.telemetry.on_input(&input, self.core.view());
             self.core.step(input, &mut self.outbox);
-            let submitter = self.services.leader.as_mut().map(|it| &mut it.submitter);
-            if let Some(command) = submitter.and_then(|it| it.on_campaign(self.core.view())) {
+            let Some(leader) = &mut self.services.leader else { return };
+            leader.digests.after_step(self.core.view());
+            if let Some(command) = leader.submitter.on_campaign(self.core.view()) {
                 self.step(Input::Own(command));
             }
         }
@@ -399,7 +406,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     }
 
     fn answer(&mut self, to: Id, request: StatusRequest) {
-        let (view, noticed) = (self.core.view(), self.noticed());
+        let view = self.core.view();
         let report = match request {
             StatusRequest::Status => Report::Status(Box::new(Status {
                 role: RoleStatus::of(view.state),
@@ -409,7 +416,10 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 waits_for: self.services.waits_for(view),
             })),
             StatusRequest::Noticed => {
-                return noticed.reports().for_each(|it| self.outbox.send(to, Parcel::Report(it)));
+                for report in self.noticed().reports() {
+                    self.outbox.send(to, Parcel::Report(report));
+                }
+                return;
             }
             _ => return self.services.answer(to, request, view, &mut self.outbox),
         };
@@ -420,15 +430,18 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let view = self.core.view();
         let refused = self.services.admission.as_ref().map(Admission::refused).unwrap_or_default();
         let concerns = self.services.concerns(view);
-        Noticed { refused, concerns, ..self.telemetry.noticed(&self.outbound.latency, view) }
+        let mut noticed = self.telemetry.noticed(&self.outbound.latency, view);
+        noticed.findings.extend(self.services.findings(view));
+        Noticed { refused, concerns, ..noticed }
     }
 
     /// Logs what has changed in a turn, and leaves a reading for the metrics.
     fn report(&mut self, replays: bool) {
         let view = self.core.view();
-        let leader = self.services.leader.as_ref();
-        let is_fetching = leader.is_some_and(|it| it.snapshots.snapshotter.is_fetching());
-        self.telemetry.end_turn(replays, is_fetching, view);
+        self.telemetry.end_turn(replays, view);
+        if self.telemetry.is_check_due(view.now) {
+            self.telemetry.check(self.services.transferred(), self.services.findings(view), view);
+        }
         self.telemetry.look_at_drops(
             || self.outbound.network(view.now),
             &self.outbox.counters,

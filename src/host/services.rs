@@ -6,6 +6,7 @@ use stateright::actor::Id;
 
 use super::admission::Admission;
 use super::clients::Clients;
+use super::digests::Digests;
 use super::divergence::Divergence;
 use super::gossip::Gossip;
 use super::neighbour::Neighbour;
@@ -13,6 +14,7 @@ use super::outbox::{Input, Outbox, Parcel};
 use super::readers::Readers;
 use super::replication::Replication;
 use super::replication::shared::{Common, Shared};
+use super::reporter::Reporter;
 use super::snapshots::Snapshots;
 use super::submitter::Submitter;
 use super::view::{Soundness, View};
@@ -20,7 +22,7 @@ use crate::env::bell::Bell;
 use crate::env::earlier;
 use crate::membership::party::Party;
 use crate::paxos::{Instance, Storage};
-use crate::status::{Concerns, Report, StatusRequest};
+use crate::status::{Concerns, HealthState, Report, RoleFinding, StatusRequest, topic};
 use crate::storage::recording::Recorder;
 use crate::wire::me::Me;
 
@@ -46,6 +48,8 @@ pub struct Services {
     pub neighbour: Neighbour,
     /// Rings when the role begins to take part.
     pub bell: Bell,
+    /// The application's findings. Only the first role of a member has them.
+    pub reporter: Reporter,
 }
 
 #[derive(Debug)]
@@ -55,6 +59,7 @@ pub struct LeaderServices {
     pub snapshots: Snapshots,
     pub divergence: Option<Divergence>,
     pub readers: Readers,
+    pub digests: Digests,
 }
 
 impl<A, J> Prepared<A, J> {
@@ -67,6 +72,7 @@ impl<A, J> Prepared<A, J> {
             snapshots: Snapshots::default(),
             divergence: None,
             readers: Readers::default(),
+            digests: Digests::default(),
         });
         let services = Services { leader, ..Services::default() };
         Prepared { me, actor, storage: None, journal, recorder: Recorder::default(), services }
@@ -159,6 +165,9 @@ impl Services {
             (Report::Panics(panics), Some(LeaderServices { divergence: Some(it), .. })) => {
                 it.hear(from, panics);
             }
+            (Report::MachineDigest(digest), Some(leader)) => {
+                leader.digests.on_digest(from, digest, view);
+            }
             (report, Some(leader)) => leader.submitter.on_report(from, &report, view),
             (_, None) => {}
         }
@@ -166,6 +175,14 @@ impl Services {
 
     /// Answers the requests that are about the actor or about a single service.
     pub fn answer(&mut self, to: Id, request: StatusRequest, view: View<'_>, out: &mut Outbox) {
+        if let StatusRequest::MachineDigest(at) = request {
+            // A digest is costly, so only the primary decides when one is due.
+            match (Party::of(to), &mut self.leader) {
+                (Party::Leader(_), Some(leader)) => leader.digests.on_request(at, view, out),
+                (from, _) => out.reject(from, &request),
+            }
+            return;
+        }
         let own = self.leader.as_mut().and_then(|it| match request {
             StatusRequest::Panics => it.divergence.as_ref()?.report(view),
             StatusRequest::Clocks(question) => it.submitter.answer(to, question, view, out),
@@ -188,6 +205,38 @@ impl Services {
             }
             None => self.admission.as_ref().map(Admission::waits_for).unwrap_or_default(),
         }
+    }
+
+    /// Returns what the services and the application find wrong.
+    pub fn findings(&self, view: View<'_>) -> Vec<RoleFinding> {
+        let mut findings = self.reporter.findings();
+        if !view.takes_part && !view.is_spare() {
+            let words = format!("waits for {}", self.waits_for(view).join(", "));
+            findings.push(RoleFinding::new(
+                topic::WAITS,
+                "admission",
+                HealthState::Degraded,
+                words,
+            ));
+        }
+        if let Some(leader) = &self.leader {
+            findings.extend(leader.digests.findings());
+            findings.extend(leader.snapshots.trouble().map(|trouble| {
+                let words =
+                    format!("{trouble}. It tries again. See whether its disk is full or failing");
+                RoleFinding::new(topic::SNAPSHOTS, "failing", HealthState::Degraded, words)
+            }));
+            findings.extend(leader.snapshots.progress().map(|progress| {
+                let words = progress.to_string();
+                RoleFinding::new(topic::SNAPSHOTS, "under-way", HealthState::Healthy, words)
+            }));
+        }
+        findings
+    }
+
+    /// Returns how many bytes of a snapshot are fetched or restored, while that is under way.
+    pub fn transferred(&self) -> Option<u64> {
+        Some(self.leader.as_ref()?.snapshots.progress()?.done)
     }
 
     pub fn concerns(&self, view: View<'_>) -> Concerns {

@@ -40,6 +40,13 @@ impl<'a> View<'a> {
         self.leader().is_some_and(|leader| matches!(leader.stance(), Stance::Primary(_)))
     }
 
+    /// True for the acceptor of a learner, which has nothing to do until a promotion.
+    pub fn is_spare(self) -> bool {
+        let name = self.me.name();
+        let is_of_learner = |learner| name.split('/').next() == Some(learner);
+        self.leader().is_none() && self.membership().learners().any(is_of_learner)
+    }
+
     /// The first instance whose decree a leader does not know.
     pub fn end(self) -> Instance {
         self.leader().map(|leader| leader.learner().first_unchosen()).unwrap_or_default()

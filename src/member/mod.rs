@@ -7,6 +7,7 @@ pub mod reader;
 pub mod rescue;
 pub mod run;
 mod stopped;
+mod watchdog;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -35,9 +36,11 @@ use crate::env::Environment;
 use crate::env::folder::Folder;
 use crate::env::panics::{holding_panics, wrap_hook};
 use crate::host::admission::{Admission, OpenedJournal};
+use crate::host::digests::Digests;
 use crate::host::divergence::Divergence;
 use crate::host::gossip::Gossip;
 use crate::host::readers::{Desk, Readers};
+use crate::host::reporter::Reporter;
 use crate::host::services::{LeaderServices, Prepared, Services};
 use crate::host::submitter::clock_file::ClockFile;
 use crate::membership::VERSION;
@@ -81,6 +84,7 @@ pub struct Member {
     events: Receiver<Event>,
     news: News,
     desk: Option<Arc<Desk>>,
+    reporter: Reporter,
 }
 
 /// A running role of a member.
@@ -204,6 +208,8 @@ impl Member {
             );
         }
         Prepared::together(roles.iter_mut().map(|(_, it, _)| &mut it.role).collect());
+        let first = roles.first().map(|(_, prepared, _)| &prepared.role.services);
+        let reporter = first.map(|services| services.reporter.clone()).unwrap_or_default();
         let mut doors = (roles.len() > 1).then(Door::pairs).into_iter().flatten();
         let play = |(kind, prepared, socket)| {
             let PreparedRole { mut role, recovered } = prepared;
@@ -219,13 +225,15 @@ impl Member {
             let running = running.map_err(MemberError::Thread)?;
             Ok(RunningRole { kind, recovered, running })
         };
-        let roles = roles.into_iter().map(play).collect::<Result<_, MemberError>>()?;
+        let roles = roles.into_iter().map(play).collect::<Result<Vec<_>, MemberError>>()?;
+        watchdog::start(name, &roles).map_err(MemberError::Thread)?;
         Ok(Member {
             name: name.to_owned(),
             roles,
             events: events.unwrap_or_else(crossbeam_channel::never),
             news,
             desk,
+            reporter,
         })
     }
 
@@ -250,6 +258,11 @@ impl Member {
     /// itself, or the [`View`](crate::DiskMachine::View) of a `DiskMachine`.
     pub fn reader<V>(&self) -> Reader<V> {
         Reader::new(self.desk.as_ref())
+    }
+
+    /// Lets the program report findings and metrics of its own, which the member shows with its own.
+    pub fn reporter(&self) -> Reporter {
+        self.reporter.clone()
     }
 
     /// The name of the member.
@@ -669,6 +682,7 @@ impl<'a> Installation<'a> {
             snapshots: Snapshots::new(Snapshotter::new(folder), last),
             divergence: Some(divergence),
             readers: Readers::new(incarnation),
+            digests: Digests::new(&machine),
         };
         Ok((OnDisk::prototype(&machine), services, records))
     }

@@ -169,7 +169,6 @@ impl Running {
         Arc::clone(&self.probe.counters)
     }
 
-    #[cfg(feature = "operator")]
     pub(crate) fn probe(&self) -> Probe {
         self.probe.clone()
     }

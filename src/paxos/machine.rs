@@ -213,8 +213,9 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     /// Returns a checksum of the whole state. Leaders compare their digests at one place in the log, so that a state
     /// machine that is not deterministic is noticed. They report a difference, and go on serving.
     ///
-    /// Equal states must have equal digests on every machine, after a [`restore`](StateMachine::restore) too, and in
-    /// every program with the same [`version`](StateMachine::version). `std`'s `Hash` does not promise that.
+    /// Equal states must have equal digests on every machine, and after a [`restore`](StateMachine::restore).
+    /// `std`'s `Hash` does not promise that. To compute digests in another way, roll out a new
+    /// [`version`](StateMachine::version).
     ///
     /// A leader calls this method on a clone, on another thread, at most every two seconds, and for about a hundredth
     /// of the time. If it returns `None` once, as it does by default, the leader does not call it again.

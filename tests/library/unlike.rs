@@ -1,6 +1,7 @@
 //! Tests of whole members whose machines are unlike: their clocks differ or step, or only some state machines panic.
 //! In a [`Lab`], time is virtual, and each datagram takes a millisecond.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::panic::resume_unwind;
@@ -22,7 +23,7 @@ use crate::model::simulation::environment::{Disks, Seeded, VirtualClock};
 use crate::net::pump::Turn;
 use crate::net::udp::Transport;
 use crate::paxos::{Command, Message, Node, leader};
-use crate::status::{Concerns, Report, StatusRequest};
+use crate::status::{Concerns, Report, RoleFinding, StatusRequest};
 use crate::storage::journal::disk::DiskJournal;
 use crate::storage::snapshots::{Transfer, is_snapshot};
 use crate::wire::datagram::Datagram;
@@ -70,7 +71,9 @@ struct Computer {
 }
 
 pub(super) struct Lab {
-    config: ClusterConfig,
+    pub(super) config: ClusterConfig,
+    /// Frames to these roles are lost if they have more than so many bytes.
+    pub(super) narrow: BTreeMap<Party, usize>,
     clock: VirtualClock,
     wire: Wire,
     computers: Vec<Computer>,
@@ -97,7 +100,8 @@ impl Lab {
             Computer { wall, disks, environment, hosts: Vec::new() }
         };
         let computers = (0..).zip(&config.members).map(computer).collect();
-        Lab { config, clock, wire: Wire::default(), computers, inbox: Vec::new(), requests: 0 }
+        let (narrow, wire) = Default::default();
+        Lab { config, narrow, clock, wire, computers, inbox: Vec::new(), requests: 0 }
     }
 
     pub(super) fn start(&mut self, member: usize, machine: impl StateMachine) {
@@ -113,16 +117,17 @@ impl Lab {
         hosts.extend(roles.into_iter().map(|role| start(role).unwrap()));
     }
 
-    fn stop(&mut self, member: usize) {
+    pub(super) fn stop(&mut self, member: usize) {
         self.computers[member].hosts.clear();
     }
 
-    fn pass(&mut self, millis: u64) {
+    pub(super) fn pass(&mut self, millis: u64) {
         for _ in 0..millis {
             self.clock.pass(Duration::from_millis(1));
             let frames = std::mem::take(&mut *self.wire.0.lock().unwrap());
-            let frames: Vec<_> =
+            let mut frames: Vec<_> =
                 frames.iter().map(|it| (open(it).unwrap().header.to, it)).collect();
+            frames.retain(|(to, frame)| self.narrow.get(to).is_none_or(|max| frame.len() <= *max));
             let to =
                 |party| frames.iter().filter(move |(to, _)| *to == party).map(|it| it.1.clone());
             self.inbox.extend(to(Party::Client));
@@ -143,11 +148,11 @@ impl Lab {
         self.computers[member].hosts.iter().map(|host| &host.core.actor)
     }
 
-    fn leader(&self, member: usize) -> Option<&leader::State> {
+    pub(super) fn leader(&self, member: usize) -> Option<&leader::State> {
         self.computers[member].hosts.first()?.state().as_leader()
     }
 
-    fn primary(&self) -> Option<usize> {
+    pub(super) fn primary(&self) -> Option<usize> {
         (0..3).find(|member| self.leader(*member).is_some_and(leader::State::is_current))
     }
 
@@ -165,7 +170,7 @@ impl Lab {
     }
 
     /// Sends a client's message to the leader of this member.
-    fn send(&self, member: usize, message: &impl Framed) {
+    pub(super) fn send(&self, member: usize, message: &impl Framed) {
         let client = Me::new(Party::Client, Arc::new(self.config.identity()));
         let header = client.header(RoleKind::Leader.party(member), 0);
         self.wire.send(Id::from(1), &encode_one(header, message).unwrap()).unwrap();
@@ -182,7 +187,7 @@ impl Lab {
     }
 
     /// Repeats a request to all leaders for up to two seconds.
-    fn ask(&mut self, payload: &[u8]) -> Option<Answer> {
+    pub(super) fn ask(&mut self, payload: &[u8]) -> Option<Answer> {
         let id = RequestId { client: ClientId::original(1), sequence: self.requests };
         let request =
             Message::Request(Command { id, acknowledged: id.sequence, payload: payload.into() });
@@ -202,12 +207,24 @@ impl Lab {
         }
     }
 
+    /// What the leader of this member reports, apart from good news.
+    pub(super) fn findings(&mut self, member: usize) -> Vec<RoleFinding> {
+        let reports = self.exchange(&[member], &StatusRequest::Noticed, 3);
+        let findings = reports.into_iter().find_map(|report| match report {
+            Report::Findings(findings) => Some(findings),
+            _ => None,
+        });
+        let mut findings = findings.expect("the leader answers");
+        findings.retain(|finding| finding.state > HealthState::Healthy);
+        findings
+    }
+
     fn differing(&mut self) -> Vec<usize> {
         self.pass(100);
         (0..3).filter(|member| self.concerns(*member).differs.is_some()).collect()
     }
 
-    fn leaders_disk(&self, member: usize) -> crate::model::simulation::disk::Disk {
+    pub(super) fn leaders_disk(&self, member: usize) -> crate::model::simulation::disk::Disk {
         let data = Path::new("/").join(&self.config.members[member].data);
         self.computers[member].disks.at(&data.join("leader"))
     }

@@ -29,6 +29,7 @@ const EXCEPTIONS: [&str; 2] =
 const SERVICES: &[&str] = &[
     "host::admission",
     "host::clients",
+    "host::digests",
     "host::divergence",
     "host::gossip",
     "host::readers",

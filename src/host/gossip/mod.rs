@@ -333,14 +333,7 @@ impl Gossip {
             }
         }
         self.rounds += 1;
-        let is_spare = || {
-            view.me
-                .name()
-                .split('/')
-                .next()
-                .is_some_and(|own| membership.learners().any(|it| it == own))
-        };
-        if view.me.since.is_none() && self.rounds % LOGGED == LOGGED / 2 && !is_spare() {
+        if view.me.since.is_none() && self.rounds % LOGGED == LOGGED / 2 && !view.is_spare() {
             let (name, invitation) = (view.me.name(), self.invitation(view));
             tracing::warn!(
                 "{name}: this disk is new, and votes for nothing. It waits for {invitation}"

@@ -5,8 +5,11 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use stateright::actor::Id;
+
 use crate::host::outbox::Tally;
-use crate::paxos::{Ballot, Instance, Message};
+use crate::membership::party::Party;
+use crate::paxos::{Ballot, Instance, Message, Refusal};
 use crate::status::{Noticed, RoleStatus, Work};
 
 pub type LastReading = Arc<Mutex<Option<Reading>>>;
@@ -74,6 +77,10 @@ impl Histogram {
 #[derive(Debug, Default)]
 pub(super) struct Meter {
     pub(super) totals: Totals,
+    /// The number of replies to the writes of clients.
+    pub(super) answered: u64,
+    /// The number of writes that were refused as too many.
+    pub(super) overloaded: u64,
     ballot: Ballot,
     /// The open batches under that ballot: the end and the length of each, and when it was proposed.
     open: VecDeque<(Instance, u64, Instant)>,
@@ -88,9 +95,13 @@ impl Meter {
     }
 
     #[inline]
-    pub(super) fn send(&mut self, message: &Message, now: Instant) {
+    pub(super) fn send(&mut self, to: Id, message: &Message, now: Instant) {
         match message {
-            Message::Reply { id, .. } => self.totals.reads += u64::from(id.is_read()),
+            Message::Reply { id, .. } if id.is_read() => self.totals.reads += 1,
+            Message::Reply { .. } => self.answered += u64::from(Party::of(to) == Party::Client),
+            Message::Refused { id, reason: Refusal::Overloaded } => {
+                self.overloaded += u64::from(!id.is_read());
+            }
             Message::Prepare { ballot, from, .. } if *ballot != self.ballot => {
                 (self.ballot, self.proposed) = (*ballot, *from);
                 self.totals.campaigns += 1;

@@ -2,8 +2,10 @@
 
 mod disk_watch;
 mod drops;
+mod finding_log;
 pub mod meter;
 mod monitor;
+mod progress;
 
 use std::time::{Duration, Instant};
 
@@ -11,8 +13,10 @@ use stateright::actor::Id;
 
 use self::disk_watch::DiskWatch;
 use self::drops::Drops;
+use self::finding_log::FindingLog;
 use self::meter::{LastReading, Meter, Reading};
 use self::monitor::Monitor;
+use self::progress::{Progress, Signs};
 use super::disk_latency::DiskLatency;
 use super::outbox::{Input, Tally};
 use super::view::View;
@@ -22,10 +26,10 @@ use crate::membership::MemberRole;
 use crate::membership::party::Party;
 use crate::net::udp::Network;
 use crate::paxos::{AcceptorId, Message, Panic, Timer};
-use crate::status::{Noticed, RoleStatus, StoreStatus};
+use crate::status::{Noticed, RoleFinding, RoleStatus, StoreStatus};
 use crate::storage::journal::JournalStats;
 
-/// The shortest time between two readings. A role has a turn at least once a second.
+/// The shortest time between two readings, and between two checks of progress. A role has a turn at least once a second.
 const EVERY: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
@@ -34,6 +38,11 @@ pub struct Telemetry {
     meter: Meter,
     drops: Drops,
     disk_watch: DiskWatch,
+    progress: Progress,
+    /// The result of the last check of progress.
+    findings: Vec<RoleFinding>,
+    finding_log: FindingLog,
+    checks_at: Instant,
     /// The number of panics of the state machine at the end of the last turn.
     panics: u64,
     warnings: RateLimit,
@@ -49,6 +58,10 @@ impl Telemetry {
             meter: Meter::default(),
             drops: Drops::new(network, view.now),
             disk_watch: DiskWatch::new(election),
+            progress: Progress::new(election, network.datagram, view.now),
+            findings: Vec::new(),
+            finding_log: FindingLog::default(),
+            checks_at: view.now,
             panics: view.leader().map_or(0, |it| it.executor().panics().1),
             warnings: RateLimit::default(),
             last_reading: None,
@@ -74,7 +87,7 @@ impl Telemetry {
         self.monitor.follow(view.membership());
         for (to, message) in messages {
             self.monitor.send(*to, message.parts().1, view.now);
-            self.meter.send(message.parts().1, view.now);
+            self.meter.send(*to, message.parts().1, view.now);
         }
     }
 
@@ -85,11 +98,10 @@ impl Telemetry {
         }
     }
 
-    /// `replays` is true if the turn may have applied commands from before the start, and `is_fetching` if a snapshot
-    /// is arriving from another leader.
-    pub(super) fn end_turn(&mut self, replays: bool, is_fetching: bool, view: View<'_>) {
+    /// `replays` is true if the turn may have applied commands from before the start.
+    pub(super) fn end_turn(&mut self, replays: bool, view: View<'_>) {
         let Some(leader) = view.leader() else { return };
-        self.monitor.look(leader, view.lag.behind(view.end()), is_fetching, view.now);
+        self.monitor.look(leader, view.lag.behind(view.end()), view.now);
         self.meter.on_applied(view.end(), view.now);
         let (last, count) = leader.executor().panics();
         if std::mem::replace(&mut self.panics, count) < count && self.warnings.allows(view.now) {
@@ -102,6 +114,32 @@ impl Telemetry {
                 false => tracing::error!("{name}: {last}; {count} panics so far"),
             }
         }
+    }
+
+    pub(super) fn is_check_due(&self, now: Instant) -> bool {
+        self.checks_at <= now
+    }
+
+    /// Checks the role's progress, and logs the result together with the findings of the services. `transfer` changes
+    /// while a snapshot is being fetched or restored.
+    pub(super) fn check(
+        &mut self,
+        transfer: Option<u64>,
+        of_services: Vec<RoleFinding>,
+        view: View<'_>,
+    ) {
+        self.checks_at = view.now + EVERY;
+        let signs = Signs {
+            heartbeat: self.monitor.primary_heard,
+            has_quorum: !self.monitor.quorum_lost,
+            transfer,
+            answered: self.meter.answered,
+            overloaded: self.meter.overloaded,
+            is_store_full: store(view).is_some_and(|store| store.bytes >= store.limit),
+        };
+        self.findings = self.progress.check(signs, view);
+        let all = [self.findings.clone(), of_services].concat();
+        self.finding_log.update(&view.me.name(), &all, view.now);
     }
 
     pub(super) fn look_at_drops(
@@ -121,13 +159,14 @@ impl Telemetry {
     }
 
     pub(super) fn noticed(&self, latency: &DiskLatency, view: View<'_>) -> Noticed {
-        let store = view.leader().map(|leader| StoreStatus {
-            bytes: leader.executor().machine().footprint(),
-            limit: view.setup.map_or(u64::MAX, |setup| setup.store),
-        });
-        let slow_disk = self.disk_watch.slow_disk(latency, view.now);
-        let work = self.meter.totals.work();
-        Noticed { slow_disk, silent: self.silent(view.now), store, work, ..Noticed::default() }
+        Noticed {
+            slow_disk: self.disk_watch.slow_disk(latency, view.now),
+            silent: self.silent(view.now),
+            store: store(view),
+            work: self.meter.totals.work(),
+            findings: self.findings.clone(),
+            ..Noticed::default()
+        }
     }
 
     pub(super) fn is_reading_due(&self, now: Instant) -> bool {
@@ -166,4 +205,12 @@ impl Telemetry {
         });
         self.reads_at = view.now + EVERY;
     }
+}
+
+/// The size of a leader's state machine, and its limit.
+fn store(view: View<'_>) -> Option<StoreStatus> {
+    view.leader().map(|leader| StoreStatus {
+        bytes: leader.executor().machine().footprint(),
+        limit: view.setup.map_or(u64::MAX, |setup| setup.store),
+    })
 }

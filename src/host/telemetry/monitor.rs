@@ -22,8 +22,6 @@ use crate::wire::me::Me;
 const SILENCE: Duration = Duration::from_secs(2);
 /// The minimum number of messages that a peer must owe before the peer counts as silent.
 const REASONS: u32 = 10;
-/// The time for which a leader must have lacked a snapshot, and received none, before the monitor logs it.
-const NO_SNAPSHOT: Duration = Duration::from_secs(5);
 /// The number of missing instances above which a leader counts as catching up.
 const MOST_BEHIND: u64 = 1000;
 /// The number of resend periods after which a new primary logs which acceptors have not answered its campaign.
@@ -51,12 +49,8 @@ pub(super) struct Monitor {
     /// The former primary, if it has asked the other leaders to take over.
     handed_over: Option<LeaderId>,
     /// The time of the primary's last heartbeat, which came directly or through an acceptor.
-    primary_heard: Option<Instant>,
+    pub(super) primary_heard: Option<Instant>,
     catching_up: bool,
-    /// The time since which the leader has lacked a snapshot that nobody sends; `None` if it lacks no snapshot.
-    no_snapshot_since: Option<Instant>,
-    /// True if the monitor has logged that the leader lacks a snapshot.
-    no_snapshot_told: bool,
     rate: RateLimit,
     /// The number of events that the rate limit has suppressed since the last log line.
     left_out: u64,
@@ -181,15 +175,11 @@ impl Monitor {
         silent.map(|(acceptor, peer)| (acceptor, peer.silence(now).as_secs())).collect()
     }
 
-    /// Logs everything that has changed since the last call. The argument `is_fetching` is true if a snapshot is
-    /// arriving from another leader.
-    pub(super) fn look(&mut self, state: &State, lag: u64, is_fetching: bool, now: Instant) {
+    /// Logs everything that has changed since the last call.
+    pub(super) fn look(&mut self, state: &State, lag: u64, now: Instant) {
         self.look_at_stance(state, now);
         self.look_at_acceptors(now);
-        let first = state.learner().first_unchosen();
-        self.look_at_history(first, lag, now);
-        let trimmed = Some(state.snapshots().trimmed()).filter(|trimmed| *trimmed > first);
-        self.look_at_snapshots(trimmed.filter(|_| !is_fetching), now);
+        self.look_at_history(state.learner().first_unchosen(), lag, now);
     }
 
     fn look_at_stance(&mut self, state: &State, now: Instant) {
@@ -311,26 +301,6 @@ impl Monitor {
         }
     }
 
-    /// The argument `lacks` is the end of the deleted part of the log. It is set only if the leader lacks that part and
-    /// no snapshot of it is arriving.
-    fn look_at_snapshots(&mut self, lacks: Option<Instance>, now: Instant) {
-        let Some(trimmed) = lacks else {
-            (self.no_snapshot_since, self.no_snapshot_told) = (None, false);
-            return;
-        };
-        let since = *self.no_snapshot_since.get_or_insert(now);
-        if !self.no_snapshot_told && now.saturating_duration_since(since) >= NO_SNAPSHOT {
-            self.no_snapshot_told = true;
-            let words = format!(
-                "lacks the state below instance {trimmed}, and no leader sends a snapshot of it. Start the members \
-                 that are down. If all leaders have lost their snapshots, bring a snapshot back. If there is none, keep \
-                 all data directories: a new cluster from a backup would lack all later writes. See docs/recovery.md"
-            );
-            // Without a snapshot, leaders elect for ever, and the messages about elections use up the rate limit.
-            tracing::warn!("{}: {words}", self.me);
-        }
-    }
-
     fn tell(&mut self, now: Instant, words: &str, event: &str) {
         if !self.rate.allows(now) {
             self.left_out += 1;
@@ -386,18 +356,6 @@ mod tests {
             monitor.acceptors.iter().filter(|peer| peer.silent).count()
         };
         assert_eq!((silent(9, 60), silent(10, 1), silent(10, 2)), (0, 0, 1));
-    }
-
-    #[test]
-    fn a_snapshot_that_nobody_sends_is_missed_once() {
-        let (mut monitor, start) = (monitor(), Instant::now());
-        let mut told = |lacks: Option<u64>, seconds: u64| {
-            let before = monitor.no_snapshot_told;
-            monitor.look_at_snapshots(lacks.map(Instance), start + Duration::from_secs(seconds));
-            monitor.no_snapshot_told && !before
-        };
-        assert!(!told(Some(9), 0) && !told(Some(9), 4) && told(Some(9), 5) && !told(Some(9), 6));
-        assert!(!told(None, 7) && !told(Some(9), 8) && told(Some(9), 13), "it is lost again");
     }
 
     /// An acceptor must not count as silent if, after a quiet time, it gets many messages at once and its answers are

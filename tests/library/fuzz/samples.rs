@@ -10,11 +10,11 @@ use crate::paxos::{
     AcceptorId, Answer, Ballot, Batch, ClientId, Command, Decree, Done, Epoch, Instance, LeaderId,
     Message, Record, Refusal, RequestId, Vote,
 };
-use crate::status::Work;
 use crate::status::{
     AcceptorStatus, LeaderStatus, Noticed, Page, Report, RoleStatus, SlowDisk, Status,
     StatusRequest, StoreStatus, Versions,
 };
+use crate::status::{HealthState, MachineDigest, RoleFinding, Work, topic};
 use crate::storage::history_hash::HistoryDigest;
 use crate::storage::journal::JournalStats;
 use crate::storage::journal::identity::JournalId;
@@ -220,11 +220,12 @@ fn a_message_names_only_one_epoch() {
 }
 
 fn inquiry(random: &mut Rng) -> StatusRequest {
-    match random.u8(..5) {
+    match random.u8(..6) {
         0 => StatusRequest::Status,
         1 => StatusRequest::Log(instance(random)),
         2 => StatusRequest::Versions,
         3 => StatusRequest::Noticed,
+        4 => StatusRequest::MachineDigest(instance(random)),
         _ => StatusRequest::Digest(instance(random)),
     }
 }
@@ -245,7 +246,21 @@ fn noticed(random: &mut Rng) -> Noticed {
     Noticed { slow_disk, silent, store, refused, ..Noticed::default() }
 }
 
+fn finding(random: &mut Rng) -> RoleFinding {
+    let state = if random.bool() { HealthState::Degraded } else { HealthState::Down };
+    RoleFinding::new(topic::BEHIND, "stuck", state, "word ".repeat(random.usize(..9)))
+}
+
 fn report(random: &mut Rng) -> Report {
+    if random.u8(..16) == 0 {
+        return Report::Findings(list(random, 3, finding));
+    }
+    if random.u8(..16) == 0 {
+        return Report::MachineDigest(MachineDigest {
+            at: instance(random),
+            digest: number(random),
+        });
+    }
     if random.u8(..16) == 0 {
         let [reads, commits, commit_us] = [(); 3].map(|()| number(random));
         return Report::Work(Work { reads, commits, commit_us });
