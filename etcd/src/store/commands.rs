@@ -24,7 +24,8 @@ messages! {
         import: Option<Import> = 12, message optional;
         /// There is a new primary.
         elected: bool = 13, bool;
-        /// The primary's time. Ends some of the leases whose time is over, and frees some of what is compacted.
+        /// The primary's time. Ends some of the leases whose time is over, and frees some of what is compacted. It is also
+        /// the pulse of the [`LeaseClock`].
         tidies_at: u64 = 14, uint64;
     }
     /// One step of an import.
@@ -74,8 +75,21 @@ messages! {
         /// A compaction, and the time from which it may be swept.
         sweeps_to: i64 = 6, int64;
         sweeps_at: u64 = 7, uint64;
-        /// True from an election until the new primary has told its time, at which all leases begin anew.
+        /// True from an election until the new primary has told its time.
         is_new_term: bool = 8, bool;
+        /// It starts with the first pulse of version 1. Until then, leases age by the log's time.
+        lease_clock: Option<LeaseClock> = 9, message optional;
+    }
+    LeaseClock {
+        /// What the clock showed at the last pulse.
+        time: u64 = 1, uint64;
+        /// The log's time at the last pulse, and its instance.
+        last_pulse: u64 = 2, uint64;
+        instance: u64 = 3, uint64;
+        /// Whether the last pulse has ended an outage.
+        follows_outage: bool = 4, bool;
+        /// Whether there has been an election since the last pulse.
+        has_election: bool = 5, bool;
     }
     /// The first piece of a snapshot.
     Head {

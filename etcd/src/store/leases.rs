@@ -1,4 +1,4 @@
-//! Leases. Times are those of the log, in milliseconds.
+//! Leases. Times are those of the [`LeaseClock`](super::LeaseClock), in milliseconds.
 
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
@@ -38,6 +38,10 @@ pub struct Leases {
 impl Leases {
     pub fn iter(&self) -> impl Iterator<Item = (i64, Lease)> {
         self.all.iter().map(|(id, lease)| (*id, *lease))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
     }
 
     pub fn size(&self) -> u64 {

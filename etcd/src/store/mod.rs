@@ -1,7 +1,13 @@
 //! The replicated state machine. It does no IO, and its only clock is the log's time. Clones share their memory.
+//!
+//! | version | after an outage or an election, a lease |
+//! | --- | --- |
+//! | 0 | has its whole time again |
+//! | 1 | has the time that it had before |
 
 mod commands;
 pub mod keys;
+mod lease_clock;
 pub mod leases;
 mod snapshot;
 pub mod txn;
@@ -11,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use synod::{Context, RestoreError, StateMachine};
+use synod::{Context, Instance, RestoreError, StateMachine};
 
 pub use self::commands::*;
 use self::keys::Keys;
@@ -23,7 +29,7 @@ use crate::api::*;
 const BATCH: usize = 1000;
 /// What is compacted stays for this many milliseconds, for responses and watchers that are about to need it.
 const SWEEPS_AFTER: u64 = 1000;
-/// A primary ends a lease within a heartbeat. If no command comes for this many milliseconds, it was not at work.
+/// In version 0, a lease that is overdue by this many milliseconds without any command shows an outage.
 const OUTAGE: u64 = 1000;
 /// The most members whose addresses are kept, and the most alarms.
 const MOST_MEMBERS: usize = 256;
@@ -33,6 +39,8 @@ pub struct Store {
     pub keys: Keys,
     pub leases: Leases,
     pub meta: Meta,
+    /// The active version. Snapshots lack it, since a member tells it after each restore.
+    version: u32,
 }
 
 /// A positive number that depends on all these bytes (FNV-1a).
@@ -44,20 +52,20 @@ pub fn id_of(bytes: &[u8]) -> u64 {
 impl Store {
     fn run(&mut self, command: Command, length: usize, context: Context) -> Result<Reply> {
         let now = (context.time.as_millis() as u64).max(command.tidies_at).max(self.meta.time);
-        let idle_since =
-            std::mem::replace(&mut self.meta.time, now).max(self.leases.next_deadline());
-        if self.meta.is_new_term || now.saturating_sub(idle_since) > OUTAGE {
-            self.leases.all_renewed = now;
-        }
+        self.pass_time(now, context.instance);
         let mut reply = Reply::default();
         if command.elected {
-            (self.meta.term, self.meta.is_new_term) = (self.meta.term + 1, true);
+            self.meta.term += 1;
+            self.meta.is_new_term = true;
+            if let Some(clock) = &mut self.meta.lease_clock {
+                clock.has_election = true;
+            }
         } else if let Some(member) = command.publish {
             self.meta.members.retain(|it| it.name != member.name);
             self.meta.members.insert(0, member);
             self.meta.members.truncate(MOST_MEMBERS);
         } else if let Some(step) = command.import {
-            self.import(step, now)?;
+            self.import(step, self.lease_time(now))?;
         } else if let Some(request) = command.alarm {
             reply.alarms.extend(self.alarm(&request));
         } else {
@@ -68,10 +76,62 @@ impl Store {
         Ok(reply)
     }
 
+    /// Moves the store to the time and the place of the next command.
+    fn pass_time(&mut self, now: u64, instance: Instance) {
+        let last_command = std::mem::replace(&mut self.meta.time, now);
+        let Some(clock) = &mut self.meta.lease_clock else {
+            let idle_since = last_command.max(self.leases.next_deadline());
+            if self.meta.is_new_term || now.saturating_sub(idle_since) > OUTAGE {
+                self.leases.all_renewed = now;
+            }
+            return;
+        };
+        if self.leases.is_empty() {
+            // There are no pulses without leases, so this gap is no outage.
+            *clock = LeaseClock::start(clock.time, now, instance);
+        } else if clock.is_restored(instance) {
+            // Holders count on renewals that came after the backup.
+            self.leases.all_renewed = clock.time_at(now);
+            clock.instance = instance.0;
+        }
+    }
+
+    /// Returns the time by which leases age, at the log's time `now`.
+    fn lease_time(&self, now: u64) -> u64 {
+        self.meta.lease_clock.as_ref().map_or(now, |clock| clock.time_at(now))
+    }
+
+    fn is_pulse_due(&self, now: u64) -> bool {
+        match &self.meta.lease_clock {
+            Some(clock) => !self.leases.is_empty() && clock.is_pulse_due(now),
+            None => self.version >= 1,
+        }
+    }
+
+    /// Runs the command that the primary proposes when something is due.
+    fn tidy(&mut self, now: u64, instance: Instance) {
+        match &mut self.meta.lease_clock {
+            Some(clock) => clock.on_pulse(now, instance),
+            // An upgrade has no time of its own, and the idle time before it must not pass for an outage.
+            None if self.version >= 1 => {
+                self.meta.lease_clock = Some(LeaseClock::start(now, now, instance));
+            }
+            None => {}
+        }
+        self.meta.is_new_term = false;
+        self.expire(self.lease_time(now));
+        if self.may_sweep_more(now) {
+            self.keys.kept = self.meta.sweeps_to.min(self.keys.compacted);
+            self.plan_sweep(now);
+        }
+        self.keys.sweep(BATCH);
+    }
+
     /// Runs a command about keys or leases.
     fn serve(&mut self, command: Command, now: u64, context: Context) -> Result<Reply> {
         self.check_lease(command.needs_lease)?;
         let mut reply = Reply::default();
+        let lease_time = self.lease_time(now);
         let told = |id, ttl| LeaseResponse { id, ttl, ..default() };
         if let Some(txn) = command.txn {
             let trace = self.execute(&txn)?;
@@ -93,27 +153,23 @@ impl Store {
                 Some(id)
             };
             let id = id.filter(|id| self.leases.get(*id).is_none()).ok_or(LEASE_EXISTS)?;
-            reply.leases.push(told(id, self.leases.set(id, ttl, now).ttl));
+            reply.leases.push(told(id, self.leases.set(id, ttl, lease_time).ttl));
         } else if let Some(LeaseId { id }) = command.revoke {
             self.leases.get(id).ok_or(LEASE_NOT_FOUND)?;
             self.revoke(id);
         } else if let Some(LeaseId { id }) = command.time_to_live {
             reply.leases.push(self.leases.get(id).map_or(told(id, -1), |lease| {
-                let passed = now.saturating_sub(lease.renewed).div_ceil(1000) as i64;
+                let passed = lease_time.saturating_sub(lease.renewed).div_ceil(1000) as i64;
                 LeaseResponse { granted_ttl: lease.ttl, ..told(id, (lease.ttl - passed).max(0)) }
             }));
         } else if command.tidies_at > 0 {
-            self.meta.is_new_term = false;
-            self.expire(now);
-            if self.may_sweep_more(now) {
-                self.keys.kept = self.meta.sweeps_to.min(self.keys.compacted);
-                self.plan_sweep(now);
-            }
-            self.keys.sweep(BATCH);
+            self.tidy(now, context.instance);
         }
         for id in command.renew {
-            let ttl =
-                self.leases.get(id).map_or(0, |lease| self.leases.set(id, lease.ttl, now).ttl);
+            let ttl = self
+                .leases
+                .get(id)
+                .map_or(0, |lease| self.leases.set(id, lease.ttl, lease_time).ttl);
             reply.leases.push(told(id, ttl));
         }
         Ok(reply)
@@ -183,18 +239,18 @@ impl Store {
         self.leases.remove(id);
     }
 
-    fn expire(&mut self, now: u64) {
+    fn expire(&mut self, lease_time: u64) {
         let last = self.keys.end + BATCH as u64;
         for _ in 0..BATCH {
-            if self.leases.next_deadline() > now || self.keys.end >= last {
+            if self.leases.next_deadline() > lease_time || self.keys.end >= last {
                 return;
-            } else if let Some(id) = self.leases.next_ended(now) {
+            } else if let Some(id) = self.leases.next_ended(lease_time) {
                 self.revoke(id);
             }
         }
     }
 
-    fn import(&mut self, step: Import, now: u64) -> Result<()> {
+    fn import(&mut self, step: Import, lease_time: u64) -> Result<()> {
         if step.begins {
             let is_new = self.keys.end == 0 && self.leases.size() == 0;
             require(is_new || self.meta.import != 0, NOT_NEW)?;
@@ -206,7 +262,7 @@ impl Store {
             Status::new(PRECONDITION, "another import has taken over"),
         )?;
         for LeaseGrantRequest { id, ttl } in step.leases {
-            self.leases.set(id, ttl, now);
+            self.leases.set(id, ttl, lease_time);
         }
         step.keys.into_iter().filter(|it| !it.is_deletion()).for_each(|it| self.load(it));
         if step.ends_at > 0 {
@@ -214,7 +270,7 @@ impl Store {
             let keys = &mut self.keys;
             (keys.first, keys.swept, keys.end) = (1, 1, 1);
             [keys.revision, keys.compacted, keys.kept] = [step.ends_at.min(i64::MAX / 2); 3];
-            (self.meta.import, self.leases.all_renewed) = (0, now);
+            (self.meta.import, self.leases.all_renewed) = (0, lease_time);
         }
         Ok(())
     }
@@ -223,6 +279,14 @@ impl Store {
 impl StateMachine for Store {
     fn name() -> Option<&'static str> {
         Some("etcd")
+    }
+
+    fn version() -> u32 {
+        1
+    }
+
+    fn upgrade(&mut self, version: u32) {
+        self.version = version;
     }
 
     fn apply(&mut self, command: &[u8]) -> Vec<u8> {
@@ -251,7 +315,9 @@ impl StateMachine for Store {
 
     fn due(&self, time: Duration) -> Option<Vec<u8>> {
         let now = time.as_millis() as u64;
-        let for_leases = self.meta.is_new_term || self.leases.next_deadline() <= now;
+        let for_leases = self.meta.is_new_term
+            || self.is_pulse_due(now)
+            || self.leases.next_deadline() <= self.lease_time(now);
         let is_due = for_leases || self.may_sweep_more(now) || !self.keys.is_swept();
         let tidy = || Command { tidies_at: now, ..default() }.encode_to_vec();
         (is_due && self.meta.import == 0).then(tidy)

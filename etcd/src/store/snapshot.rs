@@ -11,7 +11,7 @@ use crate::api::default;
 const PIECE: usize = 64 << 10;
 
 pub fn write(store: &Store) -> impl Iterator<Item = Vec<u8>> {
-    let Store { keys, leases, meta } = store;
+    let Store { keys, leases, meta, .. } = store;
     let head = Head {
         meta: Some(meta.clone()),
         revision: keys.revision,

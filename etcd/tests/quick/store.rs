@@ -17,13 +17,28 @@ struct Log {
     store: Store,
     /// In milliseconds.
     now: u64,
+    instance: Instance,
 }
 
 impl Log {
+    fn of_version(version: u32) -> Self {
+        let mut log = Log { now: 1_000_000, ..Log::default() };
+        log.store.upgrade(version);
+        log.pass(10);
+        log
+    }
+
+    /// Returns the same log at a member that has started from a snapshot.
+    fn restarted(&self, version: u32) -> Self {
+        let mut store = Store::assemble(self.store.pieces()).unwrap();
+        store.upgrade(version);
+        Log { store, ..*self }
+    }
+
     fn apply(&mut self, command: &[u8], time: u64) -> Result<Reply> {
         let mut reply = Vec::new();
         self.store.apply_at(
-            Context::new(Instance(7), Duration::from_millis(time)),
+            Context::new(self.instance, Duration::from_millis(time)),
             command,
             &mut reply,
         );
@@ -62,8 +77,22 @@ impl Log {
         Ok(response.responses.remove(0).response_range.unwrap().kvs)
     }
 
-    fn with_lease_of_ten_seconds() -> Self {
-        let mut log = Log { now: 1_000_000, ..Log::default() };
+    fn elect(&mut self) {
+        self.apply(&self.store.elected("n2").unwrap(), 0).unwrap();
+    }
+
+    /// Lets a primary work until the lease has ended, and returns how long that takes.
+    fn time_left(mut self) -> u64 {
+        let began = self.now;
+        while !self.read(get("held")).unwrap().is_empty() {
+            assert!(self.now < began + 20_000, "the lease does not end");
+            self.pass(10);
+        }
+        self.now - began
+    }
+
+    fn with_lease_of_ten_seconds(version: u32) -> Self {
+        let mut log = Log::of_version(version);
         log.run(Command { grant: Some(LeaseGrantRequest { ttl: 10, id: 5 }), ..default() })
             .unwrap();
         log.write(PutRequest { lease: 5, ..put("held", "") });
@@ -84,15 +113,14 @@ impl Log {
 #[test]
 fn the_past_the_events_and_snapshots_agree_with_what_was_there() {
     for seed in 0..12 {
-        let (mut log, mut draw) = (Log::default(), Draw::new(seed));
+        let version = seed as u32 % 2;
+        let (mut log, mut draw) = (Log::of_version(version), Draw::new(seed));
         let (mut watcher, mut watched) =
             (Watcher::new(&all_from(0), &log.store.keys), BTreeMap::new());
         let mut states = BTreeMap::new();
         for _ in 0..300 {
-            let (command, mut twin) = (
-                draw.command(),
-                Log { store: Store::assemble(log.store.pieces()).unwrap(), ..log },
-            );
+            let command = draw.command();
+            let mut twin = log.restarted(version);
             assert_eq!(log.run(command.clone()), twin.run(command), "seed {seed}");
             assert_eq!(
                 (log.store.snapshot(), log.store.size()),
@@ -164,31 +192,128 @@ fn a_large_response_is_worked_out_later_until_its_history_is_swept() {
 
 #[test]
 fn a_lease_ends_after_its_time_from_the_last_renewal() {
-    Log::with_lease_of_ten_seconds().must_end_in_ten_seconds();
-    let mut log = Log::with_lease_of_ten_seconds();
-    log.pass(9000);
-    log.run(Command { renew: vec![5], ..default() }).unwrap();
-    log.must_end_in_ten_seconds();
+    for version in 0..=Store::version() {
+        Log::with_lease_of_ten_seconds(version).must_end_in_ten_seconds();
+        let mut log = Log::with_lease_of_ten_seconds(version);
+        log.pass(9000);
+        log.run(Command { renew: vec![5], ..default() }).unwrap();
+        log.must_end_in_ten_seconds();
+    }
 }
 
 #[test]
-fn a_new_primary_gives_each_lease_its_whole_time() {
-    let mut log = Log::with_lease_of_ten_seconds();
+fn in_version_0_a_new_primary_gives_each_lease_its_whole_time() {
+    let mut log = Log::with_lease_of_ten_seconds(0);
     log.now += 10_400;
-    log.apply(&log.store.elected("n2").unwrap(), 0).unwrap();
+    log.elect();
     log.must_end_in_ten_seconds();
 }
 
 #[test]
-fn an_outage_without_an_election_takes_no_lease_away() {
+fn in_version_0_an_outage_without_an_election_gives_each_lease_its_whole_time() {
     for has_waiting_client in [false, true] {
-        let mut log = Log::with_lease_of_ten_seconds();
+        let mut log = Log::with_lease_of_ten_seconds(0);
         log.now += 60_000;
         if has_waiting_client {
             log.write(put("other", ""));
         }
         log.must_end_in_ten_seconds();
     }
+}
+
+/// An outage is measured to within a pulse.
+fn assert_near(left: u64, expected: u64) {
+    assert!(left.abs_diff(expected) <= 260, "{left} ms are left, and not {expected}");
+}
+
+#[test]
+fn an_outage_extends_a_lease_by_its_own_length() {
+    for (outage, has_election) in [(400, true), (600, false), (3000, true), (3_600_000, false)] {
+        for before in [10, 4100, 9990] {
+            let mut log = Log::with_lease_of_ten_seconds(Store::version());
+            log.pass(before);
+            log.now += outage;
+            let mut log = log.restarted(Store::version());
+            if has_election {
+                log.elect();
+            }
+            assert_near(log.time_left(), 10_250 - before);
+        }
+    }
+}
+
+#[test]
+fn a_lease_ends_however_often_there_are_elections() {
+    for between in [100, 1000] {
+        let mut log = Log::with_lease_of_ten_seconds(1);
+        let mut served = 0;
+        while !log.store.leases.is_empty() {
+            assert!(served < 14_000, "the lease does not end");
+            log.pass(between);
+            served += between;
+            log.now += 20;
+            log.elect();
+        }
+        assert!(log.now >= 1_010_000);
+    }
+}
+
+#[test]
+fn commands_that_a_stalled_primary_takes_do_not_age_a_lease() {
+    let mut log = Log::with_lease_of_ten_seconds(1);
+    log.pass(9000);
+    for _ in 0..500 {
+        log.now += 10;
+        log.write(put("other", ""));
+    }
+    let asked = log.run(Command { time_to_live: Some(LeaseId { id: 5 }), ..default() });
+    assert_eq!(asked.unwrap().leases[0].ttl, 1);
+    assert_near(log.time_left(), 1250);
+}
+
+#[test]
+fn a_renewal_at_the_end_of_an_outage_is_not_extended() {
+    let mut log = Log::with_lease_of_ten_seconds(1);
+    log.pass(5000);
+    log.now += 60_000;
+    log.run(Command { renew: vec![5], ..default() }).unwrap();
+    log.must_end_in_ten_seconds();
+}
+
+#[test]
+fn a_lease_ends_in_a_cluster_that_is_always_slow() {
+    let mut log = Log::with_lease_of_ten_seconds(1);
+    for _ in 0..22 {
+        assert!(!log.store.leases.is_empty());
+        log.now += 600;
+        log.pass(10);
+    }
+    assert!(log.store.leases.is_empty());
+}
+
+#[test]
+fn an_upgrade_leaves_a_lease_the_time_that_it_has() {
+    let mut log = Log::with_lease_of_ten_seconds(0);
+    log.pass(7000);
+    log.store.upgrade(1);
+    assert_eq!(log.time_left(), 3250);
+}
+
+#[test]
+fn a_restored_backup_gives_each_lease_its_whole_time() {
+    let mut log = Log::with_lease_of_ten_seconds(1);
+    log.pass(9000);
+    log.now += 60_000;
+    log.instance = Instance(1_000_000_000);
+    log.elect();
+    log.must_end_in_ten_seconds();
+}
+
+#[test]
+fn a_store_without_leases_writes_nothing_while_it_is_idle() {
+    let mut log = Log::with_lease_of_ten_seconds(1);
+    log.must_end_in_ten_seconds();
+    assert_eq!(log.store.due(Duration::from_secs(1 << 40)), None);
 }
 
 #[test]
@@ -270,7 +395,8 @@ fn what_was_stored_still_opens() {
     let mut stored = &include_bytes!("stored.bin")[..];
     let mut next =
         || (!stored.is_empty()).then(|| Vec::decode_length_delimited(&mut stored).unwrap());
-    let mut log = Log { store: Store::restore(&next().unwrap()).unwrap(), now: 0 };
+    let store = Store::restore(&next().unwrap()).unwrap();
+    let mut log = Log { store, now: 0, instance: Instance(7) };
     let mut count = 0;
     while let Some((command, reply)) = next().zip(next()) {
         assert_eq!(log.apply(&command, 0), Reply::decode(&reply[..]).unwrap().result());
