@@ -71,10 +71,11 @@ pub struct Limits {
     #[arg(long, value_name = "BYTES", env = "ETCD_MAX_REQUEST_BYTES", default_value_t = 3 << 19)]
     #[arg(value_parser = value_parser!(u32).range(1024..=synod::LARGEST_COMMAND as i64 - 1024))]
     pub max_request_bytes: u32,
-    /// The size of the largest response, and of all large ones that are not read yet
-    #[arg(long, value_name = "BYTES", env = "ETCD_MAX_RESPONSE_BYTES", default_value_t = 256 << 20)]
+    /// The size of the largest response, and of all large ones that are not read yet. By default, one response may be as
+    /// large as the quota, and several share 256 MiB
+    #[arg(long, value_name = "BYTES", env = "ETCD_MAX_RESPONSE_BYTES")]
     #[arg(value_parser = value_parser!(u32).range(8 << 20..=i64::from(i32::MAX)))]
-    pub max_response_bytes: u32,
+    max_response_bytes: Option<u32>,
     /// The most comparisons of a transaction, and the most operations of each branch
     #[arg(long, value_name = "COUNT", env = "ETCD_MAX_TXN_OPS", default_value_t = 128, value_parser = value_parser!(u32).range(1..))]
     pub max_txn_ops: u32,
@@ -89,6 +90,18 @@ pub struct Limits {
 }
 
 impl Limits {
+    /// Returns the size of all large responses together that clients have not read yet.
+    pub fn unread_responses(&self) -> usize {
+        self.max_response_bytes.unwrap_or(256 << 20) as usize
+    }
+
+    /// Returns the size of the largest message from a store of this size, which an import may take beyond the quota.
+    pub fn largest_response(&self, store_size: u64) -> usize {
+        let whole_store = self.quota().max(store_size).max(self.unread_responses() as u64);
+        // In gRPC, the length of a message has 32 bits.
+        self.max_response_bytes.unwrap_or(u32::try_from(whole_store).unwrap_or(u32::MAX)) as usize
+    }
+
     pub fn quota(&self) -> u64 {
         if self.quota_backend_bytes == 0 { 2 << 30 } else { self.quota_backend_bytes as u64 }
     }

@@ -3,6 +3,9 @@
 use std::fs;
 use std::path::Path;
 
+use super::MemberError;
+use crate::config::ClusterConfig;
+
 use crate::system::memory_of_bsd;
 
 /// The memory that a member needs for each byte of its store, at most: three versions of the store while a snapshot is
@@ -20,6 +23,15 @@ const SPACE_OF_32_BITS: u64 = 3 << 30;
 
 /// The smallest default size of a store, in bytes.
 const LEAST: u64 = 16 << 20;
+
+impl ClusterConfig {
+    /// The [size of the state machine](crate::StateMachine::footprint) at which this member refuses commands that may make
+    /// it larger, if it runs on this machine. That is [`store_limit`](Self::store_limit), or else what its memory allows.
+    pub fn store_limit_of(&self, member: &str) -> Result<u64, MemberError> {
+        let member = self.member(member)?;
+        Ok(self.store_limit().unwrap_or_else(|| self.memory_allows(member)))
+    }
+}
 
 /// The default limit for the store of a member on a machine with this number of members, in bytes. Returns `u64::MAX`
 /// if the operating system does not say how much memory there is.

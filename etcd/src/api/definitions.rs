@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::default;
+use super::{SharedKv, default};
 
 /// The header of a response. Responses inside a `TxnResponse` have only its revision.
 pub type Header = Option<ResponseHeader>;
@@ -65,7 +65,7 @@ super::messages! {
     }
     RangeResponse {
         header: Header = 1, message optional;
-        kvs: Vec<KeyValue> = 2, message repeated;
+        kvs: Vec<SharedKv> = 2, message repeated;
         more: bool = 3, bool;
         count: i64 = 4, int64;
     }
@@ -80,7 +80,7 @@ super::messages! {
     }
     PutResponse {
         header: Header = 1, message optional;
-        prev_kv: Option<KeyValue> = 2, message optional;
+        prev_kv: Option<SharedKv> = 2, message optional;
     }
     DeleteRangeRequest {
         key: Bytes = 1, bytes;
@@ -90,7 +90,7 @@ super::messages! {
     DeleteRangeResponse {
         header: Header = 1, message optional;
         deleted: i64 = 2, int64;
-        prev_kvs: Vec<KeyValue> = 3, message repeated;
+        prev_kvs: Vec<SharedKv> = 3, message repeated;
     }
     RequestOp {
         request_range: Option<RangeRequest> = 1, message optional;
@@ -158,8 +158,8 @@ super::messages! {
     }
     Event {
         kind as "type": i32 = 1, int32 ["PUT", "DELETE"];
-        kv: Option<KeyValue> = 2, message optional;
-        prev_kv: Option<KeyValue> = 3, message optional;
+        kv: Option<SharedKv> = 2, message optional;
+        prev_kv: Option<SharedKv> = 3, message optional;
     }
 
     LeaseGrantRequest {
@@ -305,6 +305,29 @@ impl TxnRequest {
     /// Whether it may put a key.
     pub fn puts(&self) -> bool {
         self.ops().any(|op| matches!(op, Op::Put(_)) || matches!(op, Op::Txn(it) if it.puts()))
+    }
+}
+
+impl RangeResponse {
+    /// Divides the response into the messages of `RangeStream`. Only the last one has `header`, `more` and `count`.
+    pub fn into_stream(mut self) -> impl Iterator<Item = RangeStreamResponse> {
+        /// A message ends with the key that takes it beyond this size. Clients of gRPC take 4 MiB by default.
+        const MESSAGE_BYTES: usize = 1 << 20;
+
+        let mut rest = std::mem::take(&mut self.kvs).into_iter();
+        let mut last = Some(self);
+        std::iter::from_fn(move || {
+            let mut kvs = Vec::new();
+            let mut bytes = 0;
+            while bytes < MESSAGE_BYTES
+                && let Some(kv) = rest.next()
+            {
+                bytes += prost::Message::encoded_len(&kv);
+                kvs.push(kv);
+            }
+            let others = if rest.len() == 0 { last.take()? } else { default() };
+            Some(RangeStreamResponse { range_response: Some(RangeResponse { kvs, ..others }) })
+        })
     }
 }
 

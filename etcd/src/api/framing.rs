@@ -4,6 +4,7 @@ use std::any::TypeId;
 
 use bytes::{Buf, BytesMut};
 
+use super::pieces::AnyMessage;
 use super::status::{
     EXHAUSTED, INTERNAL, INVALID, TOO_LARGE, TOO_MANY_OPS, UNIMPLEMENTED, require,
 };
@@ -27,18 +28,26 @@ impl Format {
     pub fn encode(self, message: &impl Message) -> Vec<u8> {
         let length = message.encoded_len();
         let mut out = Vec::with_capacity(5 + length);
-        if self == Format::Grpc {
-            out.push(0);
-            out.extend((length as u32).to_be_bytes());
-            message.encode(&mut out).expect("a vector grows");
-        } else {
-            let (before, after) =
-                if self == Format::Json { ("", "") } else { ("{\"result\":", "}\n") };
-            out.extend(before.as_bytes());
-            message.write(&[], &mut out);
-            out.extend(after.as_bytes());
-        }
+        self.write_prefix(length, &mut out);
+        message.write_whole(self, &mut out);
+        out.extend(self.suffix().as_bytes());
         out
+    }
+
+    /// Writes what comes before a message that has this length in protobuf.
+    pub(super) fn write_prefix(self, length: usize, out: &mut Vec<u8>) {
+        match self {
+            Format::Grpc => {
+                out.push(0);
+                out.extend((length as u32).to_be_bytes());
+            }
+            Format::Json => {}
+            Format::JsonStream => out.extend(b"{\"result\":"),
+        }
+    }
+
+    pub(super) fn suffix(self) -> &'static str {
+        if self == Format::JsonStream { "}\n" } else { "" }
     }
 }
 

@@ -4,9 +4,12 @@ pub mod check;
 mod definitions;
 pub mod framing;
 pub mod json;
+pub mod pieces;
+mod shared;
 pub mod status;
 
 pub use self::definitions::*;
+pub use self::shared::SharedKv;
 pub use self::status::*;
 
 /// The release of etcd whose API this is. Clients choose their features by it.
@@ -18,9 +21,9 @@ pub fn default<T: Default>() -> T {
 }
 
 /// A message in both encodings.
-pub trait Message: prost::Message + json::Json + Default + 'static {}
+pub trait Message: prost::Message + json::Json + pieces::Split + Default + 'static {}
 
-impl<M: prost::Message + json::Json + Default + 'static> Message for M {}
+impl<M: prost::Message + json::Json + pieces::Split + Default + 'static> Message for M {}
 
 /// Defines messages. A field is `name [as "name in JSON"]: type = tag, protobuf's type [names of an enum's values];`.
 macro_rules! messages {
@@ -46,6 +49,19 @@ macro_rules! messages {
                 Ok($name {
                     $($field: $crate::api::json::read_field([$($json,)? stringify!($field)][0], object, &[$($($value),+)?])?,)*
                 })
+            }
+        }
+
+        #[allow(unused, clippy::needless_update, reason = "some messages have no fields, or one")]
+        impl $crate::api::pieces::Split for $name {
+            fn into_fields(self) -> Vec<$crate::api::pieces::Field> {
+                use $crate::api::pieces::{Field, Name, Value, field};
+                let mut fields = Vec::new();
+                $(if self.$field != <$type>::default() {
+                    let name = Name { tag: $tag, json: [$($json,)? stringify!($field)][0] };
+                    fields.push(field!(name, self.$field, $name { $field: self.$field, ..Default::default() }, $($kind)+));
+                })*
+                fields
             }
         }
     )*};

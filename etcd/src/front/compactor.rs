@@ -1,12 +1,17 @@
-//! Compacts by itself. Each member notes revisions, so that a new primary goes on where the last one has stopped.
+//! Compacts by itself. Each member keeps a schedule, so that a new primary goes on where the last one has stopped.
 
 use std::collections::VecDeque;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use tokio::time::{Instant, sleep};
+use synod::StateMachine;
+use tokio::time::sleep;
 
 use super::Front;
 use crate::api::CompactionRequest;
+
+/// The time between two compactions by a number of revisions, as in etcd. A busy store passes that number within
+/// seconds, and each compaction breaks the lists that clients are reading in pages.
+const REVISIONS_PERIOD: Duration = Duration::from_secs(300);
 
 /// How much history stays at least.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,33 +20,75 @@ pub enum Retention {
     Revisions(i64),
 }
 
-impl Front {
-    pub(super) async fn compact_by(&self, retention: Option<Retention>) {
-        let Some(retention) = retention else { return };
-        let pause = match retention {
+/// Decides how far to compact, and when.
+#[derive(Debug)]
+pub struct Schedule {
+    retention: Retention,
+    /// The size at which the store refuses writes.
+    size_limit: u64,
+    /// The revision to which the store should be compacted by now.
+    target: i64,
+    /// For a retention by time: the revisions that are not old enough yet, each with the time at which it was the newest.
+    noted: VecDeque<(Instant, i64)>,
+    /// For a retention by revisions: when the target was last moved, and the store's smallest size since.
+    moved: Instant,
+    smallest_size: u64,
+}
+
+impl Schedule {
+    pub fn new(retention: Retention, size_limit: u64, now: Instant) -> Self {
+        let noted = VecDeque::new();
+        Schedule { retention, size_limit, target: 0, noted, moved: now, smallest_size: 0 }
+    }
+
+    /// Returns the time between two calls of [`target`](Self::target).
+    fn pause(&self) -> Duration {
+        match self.retention {
             Retention::Time(time) => {
                 (time / 10).clamp(Duration::from_millis(100), Duration::from_secs(360))
             }
             Retention::Revisions(_) => Duration::from_secs(1),
-        };
-        let mut noted = VecDeque::new();
-        loop {
-            sleep(pause).await;
-            let Ok((newest, compacted)) =
-                self.local().await.map(|it| (it.keys.revision, it.keys.compacted))
-            else {
-                continue;
-            };
-            let revision = match retention {
-                Retention::Revisions(count) => newest - count,
-                Retention::Time(time) => {
-                    noted.push_back((Instant::now(), newest));
-                    let old = noted.partition_point(|(at, _)| at.elapsed() >= time);
-                    noted.drain(..old).next_back().map_or(0, |(_, revision)| revision)
+        }
+    }
+
+    /// Notes the store's revision and size, and returns the revision to which it should be compacted.
+    pub fn target(&mut self, revision: i64, size: u64, now: Instant) -> i64 {
+        match self.retention {
+            Retention::Time(time) => {
+                self.noted.push_back((now, revision));
+                let old = self.noted.partition_point(|(at, _)| now - *at >= time);
+                if let Some((_, old_revision)) = self.noted.drain(..old).next_back() {
+                    self.target = old_revision;
                 }
-            };
-            if revision > compacted.max(0) && self.is_primary() {
-                // If it fails, the next one does its work.
+            }
+            Retention::Revisions(count) => {
+                self.smallest_size = self.smallest_size.min(size);
+                // Half of the room that was left, and not of the limit: live keys alone may take more than that.
+                let is_memory_short = size >= self.smallest_size.midpoint(self.size_limit);
+                if is_memory_short || now - self.moved >= REVISIONS_PERIOD {
+                    self.target = revision - count;
+                    self.moved = now;
+                    self.smallest_size = size;
+                }
+            }
+        }
+        self.target
+    }
+}
+
+impl Front {
+    pub(super) async fn compact_by(&self, retention: Option<Retention>) {
+        let Some(retention) = retention else { return };
+        let size_limit = self.limits.quota().min(self.memory_limit);
+        let mut schedule = Schedule::new(retention, size_limit, Instant::now());
+        loop {
+            sleep(schedule.pause()).await;
+            let Ok(view) = self.local().await else { continue };
+            let revision = schedule.target(view.keys.revision, view.size(), Instant::now());
+            let is_due = revision > view.keys.compacted.max(0);
+            drop(view);
+            if is_due && self.is_primary() {
+                // If it fails, it is still due after the next pause.
                 let _ = self.compact(CompactionRequest { revision, physical: false }).await;
             }
         }

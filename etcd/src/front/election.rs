@@ -35,7 +35,7 @@ fn deletion(key: &Bytes) -> DeleteRangeRequest {
 }
 
 fn first_of(response: &TxnResponse) -> Option<&KeyValue> {
-    response.responses.last()?.response_range.as_ref()?.kvs.first()
+    response.responses.last()?.response_range.as_ref()?.kvs.first().map(|kv| &**kv)
 }
 
 fn revision_of(header: &Header) -> i64 {

@@ -1,5 +1,7 @@
 //! The service KV. Each call but `Compact` is a transaction.
 
+use synod::StateMachine;
+
 use super::output::Share;
 use super::{Front, View};
 use crate::api::*;
@@ -15,11 +17,39 @@ fn needs_more_than(txn: &TxnRequest, is_enough: fn(&RangeRequest) -> bool) -> bo
     })
 }
 
+/// How a response reaches its client.
+#[derive(Clone, Copy)]
+enum Delivery {
+    OneMessage,
+    /// In many messages, so the limit for one does not apply.
+    Stream,
+}
+
 impl Front {
     pub async fn range(&self, request: RangeRequest, share: &mut Share) -> Result<RangeResponse> {
-        let request = RangeRequest { revision: request.revision.max(0), ..request };
-        let (header, op) = self.single(request, share).await?;
-        Ok(RangeResponse { header, ..op.response_range.unwrap_or_default() })
+        self.range_as(Delivery::OneMessage, request, share).await
+    }
+
+    /// Returns the messages of `RangeStream`, which are all of one revision.
+    pub async fn range_stream(
+        &self,
+        request: RangeRequest,
+        share: &mut Share,
+    ) -> Result<impl Iterator<Item = RangeStreamResponse> + use<>> {
+        Ok(self.range_as(Delivery::Stream, request, share).await?.into_stream())
+    }
+
+    async fn range_as(
+        &self,
+        delivery: Delivery,
+        request: RangeRequest,
+        share: &mut Share,
+    ) -> Result<RangeResponse> {
+        let txn = TxnRequest::of(RangeRequest { revision: request.revision.max(0), ..request });
+        check::txn(&txn, self.limits.max_txn_ops as usize)?;
+        let TxnResponse { header, mut responses, .. } = self.read(txn, delivery, share).await?;
+        let response = responses.pop().and_then(|op| op.response_range);
+        Ok(RangeResponse { header, ..response.unwrap_or_default() })
     }
 
     pub async fn put(&self, request: PutRequest, share: &mut Share) -> Result<PutResponse> {
@@ -60,14 +90,7 @@ impl Front {
     ) -> Result<TxnResponse> {
         check::txn(&txn, self.limits.max_txn_ops as usize)?;
         if !needs_more_than(&txn, |_| true) {
-            let is_local =
-                txn.ops().next().is_some() && !needs_more_than(&txn, |it| it.serializable);
-            let view = if is_local { self.local().await? } else { self.current().await? };
-            require(view.meta.import == 0, IMPORTING)?;
-            let header = self.header_of(&view);
-            let response =
-                self.answer(view, share, move |store, room| store.read(&txn, room)).await?;
-            return Ok(TxnResponse { header, ..response });
+            return self.read(txn, Delivery::OneMessage, share).await;
         }
         let base = if txn.puts() { self.growing() } else { Command::default() };
         let (header, reply) =
@@ -77,9 +100,27 @@ impl Front {
             Some(trace) => {
                 let answer = move |store: &Store, room: &mut Room| store.answer(&txn, &trace, room);
                 let view = self.local().await.map_err(|_| RESPONSE_LOST)?;
-                self.answer(view, share, answer).await.map_err(|_| RESPONSE_LOST)?
+                self.answer(view, Delivery::OneMessage, share, answer)
+                    .await
+                    .map_err(|_| RESPONSE_LOST)?
             }
         };
+        Ok(TxnResponse { header, ..response })
+    }
+
+    /// Answers a transaction that writes nothing.
+    async fn read(
+        &self,
+        txn: TxnRequest,
+        delivery: Delivery,
+        share: &mut Share,
+    ) -> Result<TxnResponse> {
+        let is_local = txn.ops().next().is_some() && !needs_more_than(&txn, |it| it.serializable);
+        let view = if is_local { self.local().await? } else { self.current().await? };
+        require(view.meta.import == 0, IMPORTING)?;
+        let header = self.header_of(&view);
+        let answer = move |store: &Store, room: &mut Room| store.read(&txn, room);
+        let response = self.answer(view, delivery, share, answer).await?;
         Ok(TxnResponse { header, ..response })
     }
 
@@ -87,6 +128,7 @@ impl Front {
     async fn answer(
         &self,
         view: View,
+        delivery: Delivery,
         share: &mut Share,
         answer: impl Fn(&Store, &mut Room) -> Result<TxnResponse> + Send + Sync + 'static,
     ) -> Result<TxnResponse> {
@@ -94,7 +136,10 @@ impl Front {
             Err(why) if why == RESPONSE_TOO_LARGE || why == TOO_MANY_KEYS => {}
             small => return small,
         }
-        let most = self.limits.max_response_bytes as usize;
+        let most = match delivery {
+            Delivery::OneMessage => self.limits.largest_response(view.size()),
+            Delivery::Stream => usize::MAX,
+        };
         let measured = move || {
             let mut room = Room::of(most);
             answer(&view, &mut room).map(|response| (response, most - room.bytes))

@@ -22,7 +22,7 @@ use synod::{
 use tokio::sync::{Semaphore, watch as latest};
 use tokio::time::timeout;
 
-pub use self::compactor::Retention;
+pub use self::compactor::{Retention, Schedule};
 pub use self::election::Observer;
 pub use self::lease::MOST_RENEWALS;
 pub use self::watch::WatchStream;
@@ -40,6 +40,8 @@ pub type View = Seen<Store>;
 pub struct Front {
     pub limits: Limits,
     pub output: Arc<output::Output>,
+    /// The size of the store at which this member, as the primary, refuses writes whatever the quota is.
+    memory_limit: u64,
     config: ClusterConfig,
     name: String,
     cluster_id: u64,
@@ -69,7 +71,8 @@ impl Front {
         client.gather();
         Ok(Front {
             limits,
-            output: Arc::new(output::Output::new(limits.max_response_bytes as usize)),
+            output: Arc::new(output::Output::new(limits.unread_responses())),
+            memory_limit: config.store_limit_of(member.name())?,
             config: config.clone(),
             name: member.name().into(),
             cluster_id: id_of(config.id.to_string().as_bytes()),

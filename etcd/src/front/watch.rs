@@ -5,6 +5,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use synod::StateMachine;
 use tokio::sync::Notify;
 
 use super::Front;
@@ -172,7 +173,7 @@ impl<'a> WatchStream<'a> {
         let entry = stream.watchers.get_mut(&id).expect("only watchers are behind");
         self.turn = id;
         match entry.watcher.step(&store.keys, room) {
-            Step::Needs(bytes) if bytes <= self.front.limits.max_response_bytes as usize => {
+            Step::Needs(bytes) if bytes <= self.front.limits.largest_response(store.size()) => {
                 Turn::Reserve(bytes)
             }
             Step::Needs(_) => {

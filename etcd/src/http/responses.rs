@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use super::{Connection, Place};
 use crate::api::Message;
 use crate::api::framing::Format;
+use crate::api::pieces::Pieces;
 use crate::api::status::*;
 use crate::front::output::Share;
 
@@ -30,11 +31,16 @@ pub struct Responses {
     connection: Arc<Connection>,
 }
 
-/// A large response. It holds its share of the budget until the connection has sent it or is closed.
-struct Unread {
-    bytes: Vec<u8>,
+/// The share of the budget that a large response holds, until the connection has sent all its pieces or is closed.
+struct Reservation {
     _held: OwnedSemaphorePermit,
     _gone: oneshot::Sender<()>,
+}
+
+/// A piece of a large response.
+struct Unread {
+    bytes: Vec<u8>,
+    _reservation: Arc<Reservation>,
 }
 
 impl AsRef<[u8]> for Unread {
@@ -45,31 +51,61 @@ impl AsRef<[u8]> for Unread {
 
 impl Responses {
     pub async fn send(&mut self, message: impl Message) -> Result<()> {
-        let (format, length) = (self.format, message.encoded_len());
-        self.share.reserve(length).await;
-        let bytes = match length > SLOWEST {
-            true => tokio::task::spawn_blocking(move || format.encode(&message))
-                .await
-                .map_err(|_| STOPPED)?,
-            false => format.encode(&{ message }),
-        };
-        let Some(_held) = self.share.held.take() else {
-            return self.sender.send(bytes.into()).await.map_err(|_| STOPPED);
-        };
-        let (budget, (_gone, gone)) = (Arc::clone(_held.semaphore()), oneshot::channel());
-        let mut bytes = Bytes::from_owner(Unread { bytes, _held, _gone });
-        let (sender, connection) = (self.sender.clone(), Arc::clone(&self.connection));
-        // A task of its own, because the call may end first.
-        let sent = tokio::spawn(async move {
-            while !bytes.is_empty() {
-                let part = bytes.split_to(bytes.len().min(SLOWEST));
-                connection.must_read(sender.send(part), &budget).await;
-            }
-            drop(bytes);
-            connection.must_read(gone, &budget).await;
-        });
-        sent.await.map_err(|_| STOPPED)
+        if self.share.held.is_none() {
+            self.share.reserve(message.encoded_len()).await;
+        }
+        self.send_all(std::iter::once(message)).await
     }
+
+    /// Sends messages that are small together, or for which the call has reserved room.
+    pub async fn send_all<M: Message>(
+        &mut self,
+        messages: impl Iterator<Item = M> + Send + 'static,
+    ) -> Result<()> {
+        let format = self.format;
+        let Some(held) = self.share.held.take() else {
+            for bytes in messages.map(|message| format.encode(&message)) {
+                self.sender.send(bytes.into()).await.map_err(|_| STOPPED)?;
+            }
+            return Ok(());
+        };
+        let pieces = Box::new(messages.flat_map(move |message| Pieces::new(format, message)));
+        let sending = send_pieces(pieces, held, self.sender.clone(), Arc::clone(&self.connection));
+        // A task of its own, because the call may end first.
+        tokio::spawn(sending).await.map_err(|_| STOPPED)
+    }
+}
+
+/// Encodes each piece of a large response once the connection has taken the one before.
+async fn send_pieces(
+    pieces: Box<dyn Iterator<Item = Vec<u8>> + Send>,
+    held: OwnedSemaphorePermit,
+    sender: mpsc::Sender<Bytes>,
+    connection: Arc<Connection>,
+) {
+    let budget = Arc::clone(held.semaphore());
+    let (gone_sender, gone) = oneshot::channel();
+    let reservation = Arc::new(Reservation { _held: held, _gone: gone_sender });
+    let mut pieces = pieces.peekable();
+    while pieces.peek().is_some() && !sender.is_closed() {
+        let send_some = async {
+            let mut sent = 0;
+            while sent < SLOWEST
+                && let Some(bytes) = pieces.next()
+            {
+                sent += bytes.len();
+                let piece = Unread { bytes, _reservation: Arc::clone(&reservation) };
+                if sender.send(Bytes::from_owner(piece)).await.is_err() {
+                    return;
+                }
+                // Other calls get their turn, even if the client reads as fast as this encodes.
+                tokio::task::yield_now().await;
+            }
+        };
+        connection.must_read(send_some, &budget).await;
+    }
+    drop((pieces, reservation));
+    connection.must_read(gone, &budget).await;
 }
 
 impl Connection {

@@ -166,9 +166,7 @@ async fn serve(
         Route::Txn => unary!(it => front.txn(it, &mut out.share)),
         Route::DeleteRange => unary!(it => front.delete_range(it, &mut out.share)),
         Route::Compact => unary!(it => front.compact(it)),
-        Route::RangeStream => unary!(it => async {
-            front.range(it, &mut out.share).await.map(|whole| RangeStreamResponse { range_response: Some(whole) })
-        }),
+        Route::RangeStream => Box::pin(range_stream(front, requests, out)).await,
         Route::Watch => Box::pin(watch(front, requests, out)).await,
         Route::LeaseGrant => unary!(it => front.grant(it)),
         Route::LeaseRevoke => unary!(it => front.revoke(it)),
@@ -190,6 +188,12 @@ async fn serve(
         Route::Resign => unary!(it => front.resign(it)),
         Route::Observe => Box::pin(observe(front, requests, out)).await,
     }
+}
+
+async fn range_stream(front: &Front, mut requests: Requests, mut out: Responses) -> Result<()> {
+    let request = requests.only().await?;
+    let messages = requests.during(front.range_stream(request, &mut out.share)).await?;
+    requests.during(out.send_all(messages)).await
 }
 
 /// Watchers go on after the client has sent its last request.

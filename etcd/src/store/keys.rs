@@ -89,20 +89,20 @@ impl Keys {
         self.live.get(key).map(Arc::as_ref)
     }
 
-    pub fn get_at(&self, key: &Bytes, point: Point) -> Option<&KeyValue> {
+    pub fn get_at(&self, key: &Bytes, point: Point) -> Option<&Arc<KeyValue>> {
         match self.past.range((key.clone(), point)..=(key.clone(), Point::MAX)).next() {
-            Some((_, before)) => before.as_deref(),
-            None => self.get(key),
+            Some((_, before)) => before.as_ref(),
+            None => self.live.get(key),
         }
     }
 
     /// The versions that the keys of the span had at this point, in the order of the keys.
-    pub fn range(&self, span: Span, point: Point) -> impl Iterator<Item = &KeyValue> {
+    pub fn range(&self, span: Span, point: Point) -> impl Iterator<Item = &Arc<KeyValue>> {
         self.scan(span, point).flatten()
     }
 
     /// The same, with `None` for each key that had to be looked at, but did not exist then.
-    pub fn scan(&self, span: Span, point: Point) -> impl Iterator<Item = Option<&KeyValue>> {
+    pub fn scan(&self, span: Span, point: Point) -> impl Iterator<Item = Option<&Arc<KeyValue>>> {
         let end = span.end.clone().map_or(Unbounded, Excluded);
         let mut live = self.live.range((Included(span.start.clone()), end)).peekable();
         let start = span.start.clone();
@@ -114,7 +114,7 @@ impl Keys {
         std::iter::from_fn(move || {
             let is_unchanged = |(key, _): &(&Bytes, _)| changed.is_none_or(|it| *key < it);
             if let Some((_, version)) = live.next_if(is_unchanged) {
-                return Some(Some(version.as_ref()));
+                return Some(Some(version));
             }
             let key = changed?;
             live.next_if(|(it, _)| *it == key);
@@ -123,8 +123,8 @@ impl Keys {
         })
     }
 
-    pub fn changes(&self, from: Point) -> impl Iterator<Item = (Point, &KeyValue)> {
-        self.history.range(from..).map(|(point, version)| (*point, version.as_ref()))
+    pub fn changes(&self, from: Point) -> impl Iterator<Item = (Point, &Arc<KeyValue>)> {
+        self.history.range(from..).map(|(point, version)| (*point, version))
     }
 
     /// The point after all changes of this revision.

@@ -5,7 +5,7 @@ use synod::RestoreError;
 
 use super::keys::Span;
 use super::{Head, Record, SavedLease, Store};
-use crate::api::default;
+use crate::api::{KeyValue, default};
 
 /// A piece ends with the record that takes it beyond this many bytes.
 const PIECE: usize = 64 << 10;
@@ -22,14 +22,14 @@ pub fn write(store: &Store) -> impl Iterator<Item = Vec<u8>> {
     };
     let leases = leases.iter().map(|(id, it)| SavedLease { id, ttl: it.ttl, renewed: it.renewed });
     let changes = keys.changes(keys.first).map(|(point, it)| match point < keys.swept {
-        true => Record { swept: Some(it.clone()), ..default() },
-        false => Record { change: Some(it.clone()), ..default() },
+        true => Record { swept: Some(KeyValue::clone(it)), ..default() },
+        false => Record { change: Some(KeyValue::clone(it)), ..default() },
     });
     let mut records = std::iter::once(Record { head: Some(head), ..default() })
         .chain(leases.map(|it| Record { lease: Some(it), ..default() }))
         .chain(
             keys.range(Span::ALL, keys.swept)
-                .map(|it| Record { key: Some(it.clone()), ..default() }),
+                .map(|it| Record { key: Some(KeyValue::clone(it)), ..default() }),
         )
         .chain(changes)
         .chain([Record { end: true, ..default() }]);

@@ -28,9 +28,12 @@ impl Room {
         Room { bytes, keys: 50_000_000 }
     }
 
-    /// The memory that a response needs for this version.
+    /// What a key counts in a response beyond its own bytes and those of its value. That is less than it counts in the quota.
+    pub const OVERHEAD: usize = 128;
+
+    /// The room that a response needs for this version.
     pub fn cost(version: &KeyValue) -> usize {
-        version.key.len() + version.value.len() + 128
+        version.key.len() + version.value.len() + Room::OVERHEAD
     }
 
     fn spend(&mut self, bytes: usize, keys: usize) -> Result<()> {
@@ -39,10 +42,9 @@ impl Room {
         Ok(())
     }
 
-    fn copy(&mut self, version: &KeyValue, with_value: bool) -> Result<KeyValue> {
-        let mut copy = version.clone();
-        copy.value.truncate(if with_value { usize::MAX } else { 0 });
-        self.spend(Room::cost(&copy), 0).map(|()| copy)
+    fn add(&mut self, version: SharedKv) -> Result<SharedKv> {
+        self.spend(version.key.len() + version.value_len() + Room::OVERHEAD, 0)?;
+        Ok(version)
     }
 }
 
@@ -210,14 +212,14 @@ impl Answer<'_> {
     }
 
     /// Goes past this many changes, and returns what they have replaced if that is wanted.
-    fn pass(&mut self, count: u64, is_wanted: bool) -> Result<Vec<KeyValue>> {
+    fn pass(&mut self, count: u64, is_wanted: bool) -> Result<Vec<SharedKv>> {
         let changes = is_wanted.then(|| self.keys.changes(self.point).take(count as usize));
         self.point += count;
         let replaced = changes
             .into_iter()
             .flatten()
             .filter_map(|(point, it)| self.keys.get_at(&it.key, point));
-        replaced.map(|it| self.room.copy(it, true)).collect()
+        replaced.map(|it| self.room.add(SharedKv::new(it))).collect()
     }
 
     fn range(&mut self, request: &RangeRequest) -> Result<RangeResponse> {
@@ -251,11 +253,9 @@ impl Answer<'_> {
             };
             if request.sort_order == DESCEND { order.reverse() } else { order }
         });
-        let kvs = found
-            .iter()
-            .take(limit)
-            .map(|it| self.room.copy(it, !request.keys_only))
-            .collect::<Result<_>>()?;
+        let share = if request.keys_only { SharedKv::without_value } else { SharedKv::new };
+        let kvs =
+            found.iter().take(limit).map(|it| self.room.add(share(it))).collect::<Result<_>>()?;
         Ok(RangeResponse { header: self.header(), kvs, more: found.len() > limit, count })
     }
 }

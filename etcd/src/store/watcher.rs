@@ -1,5 +1,7 @@
 //! A watcher is a place in the history. It holds no events, so a slow one costs nothing until compaction overtakes it.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::keys::{Keys, Point, Span};
@@ -59,7 +61,7 @@ impl Watcher {
             && self.span.contains(&change.key)
     }
 
-    fn previous<'a>(&self, keys: &'a Keys, change: &KeyValue) -> Option<&'a KeyValue> {
+    fn previous<'a>(&self, keys: &'a Keys, change: &KeyValue) -> Option<&'a Arc<KeyValue>> {
         let is_kept = change.mod_revision > self.compacted.max(keys.kept);
         let has_one = self.prev_kv && is_kept && change.create_revision != change.mod_revision;
         has_one
@@ -88,7 +90,8 @@ impl Watcher {
                 end = point;
                 break;
             } else if self.wants(change) {
-                bytes += Room::cost(change) + self.previous(keys, change).map_or(0, Room::cost);
+                bytes += Room::cost(change);
+                bytes += self.previous(keys, change).map_or(0, |it| Room::cost(it));
             }
         }
         if bytes > room && fitting == 0 {
@@ -103,10 +106,10 @@ impl Watcher {
             .changes(next)
             .take_while(|(point, _)| *point < end)
             .filter(|(_, it)| self.wants(it));
-        let event = |(_, it): (Point, &KeyValue)| Event {
+        let event = |(_, it): (Point, &Arc<KeyValue>)| Event {
             kind: i32::from(it.is_deletion()),
-            kv: Some(it.clone()),
-            prev_kv: self.previous(keys, it).cloned(),
+            kv: Some(SharedKv::new(it)),
+            prev_kv: self.previous(keys, it).map(SharedKv::new),
         };
         let events = wanted.map(event).collect();
         self.next = (end < keys.end).then_some(end);

@@ -102,7 +102,14 @@ impl World {
                 at: Instant::now(),
                 revision: revision(&it.header),
                 has_put: it.responses.len() == 2,
-                found: it.responses.remove(0).response_range.unwrap().kvs.pop(),
+                found: it
+                    .responses
+                    .remove(0)
+                    .response_range
+                    .unwrap()
+                    .kvs
+                    .pop()
+                    .map(|kv| kv.to_kv()),
             });
             last.extend(
                 answer.iter().flat_map(|it| &it.found).map(|it| (key.clone(), it.mod_revision)),
@@ -136,7 +143,8 @@ impl World {
                 } else if random.u8(..4) == 0 {
                     stream.send(&progress());
                 }
-                let changes: Vec<_> = response.events.into_iter().flat_map(|it| it.kv).collect();
+                let changes: Vec<_> =
+                    response.events.into_iter().flat_map(|it| it.kv).map(|kv| kv.to_kv()).collect();
                 for all in changes.chunk_by(|a, b| a.mod_revision == b.mod_revision) {
                     assert_eq!(
                         all[0].mod_revision,

@@ -3,7 +3,10 @@
 mod certificates;
 #[path = "../common/mod.rs"]
 mod common;
+mod compaction;
 mod decoders;
+mod import;
+mod large;
 mod limits;
 mod operation;
 mod services;

@@ -197,26 +197,6 @@ async fn an_observer_sees_each_leader_and_value_until_a_lease_ends() {
 }
 
 #[tokio::test]
-async fn history_is_compacted_by_revisions_or_by_time() {
-    for (mode, retention, last_kept) in [("revision", "2", 4), ("periodic", "1s", 6)] {
-        let cluster = Cluster::start(
-            1,
-            &["--auto-compaction-mode", mode, "--auto-compaction-retention", retention],
-        )
-        .await;
-        let etcd = cluster.client(0).await;
-        for _ in 2..=6 {
-            etcd.put(put("a", "")).await.unwrap();
-        }
-        eventually(mode, async || {
-            etcd.range(RangeRequest { revision: last_kept - 1, ..get("a") }).await.err()
-        })
-        .await;
-        etcd.range(RangeRequest { revision: last_kept, ..get("a") }).await.unwrap();
-    }
-}
-
-#[tokio::test]
 async fn a_member_without_a_quorum_says_so_and_serves_what_it_has() {
     let mut cluster = Cluster::start(3, &[]).await;
     let etcd = cluster.client(cluster.primary().await).await;

@@ -72,7 +72,7 @@ impl Log {
         }
     }
 
-    fn read(&self, range: RangeRequest) -> Result<Vec<KeyValue>> {
+    fn read(&self, range: RangeRequest) -> Result<Vec<SharedKv>> {
         let mut response = self.store.read(&TxnRequest::of(range), &mut Room::of(usize::MAX))?;
         Ok(response.responses.remove(0).response_range.unwrap().kvs)
     }
@@ -184,7 +184,7 @@ fn a_large_response_is_worked_out_later_until_its_history_is_swept() {
         panic!()
     };
     let found = |op: &ResponseOp| op.response_range.as_ref().unwrap().kvs[0].clone();
-    assert_eq!((found(before).value.len(), found(after).value), (40_000, bytes("two")));
+    assert_eq!((found(before).value.len(), found(after).to_kv().value), (40_000, bytes("two")));
     assert_eq!(replaced.response_put.as_ref().unwrap().prev_kv, Some(found(before)));
     log.pass(2000);
     assert_eq!(log.store.answer(&txn, &trace, &mut Room::of(1 << 20)), Err(status::RESPONSE_LOST));
