@@ -1,16 +1,16 @@
 //! Starts the threads that serve clients beside a member.
 
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::thread;
 
 use synod::{ClusterConfig, Member};
 
-use crate::Error;
 use crate::front::{Front, Retention};
 use crate::http::Server;
+use crate::listeners::{self, Listener};
 use crate::options::{Options, Url};
 use crate::tls::Acceptor;
+use crate::{Error, systemd};
 
 /// An endpoint whose options are checked.
 pub struct Endpoint {
@@ -27,31 +27,29 @@ impl Endpoint {
 
     /// A member that has only an acceptor has no store, and serves no clients.
     pub fn start(self, member: &Member, config: &ClusterConfig) -> Result<(), Error> {
-        let Some(leader) = &config.member(member.name())?.leader else { return Ok(()) };
+        let Some(leader) = &config.member(member.name())?.leader else {
+            systemd::notify_ready();
+            return Ok(());
+        };
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .max_blocking_threads(4)
             .build()?;
         let front = Arc::new(Front::new(member, config, self.options.limits)?);
         let (server, mut urls) = (Arc::new(Server::new(Arc::clone(&front))), Vec::new());
-        for url in self.options.urls() {
-            let listener = TcpListener::bind((url.bare_host(), url.port));
-            let listener = listener.map_err(|why| {
-                format!("cannot listen at {url}: {why}; --listen-client-urls sets another address")
-            })?;
-            listener.set_nonblocking(true)?;
-            let at = listener.local_addr()?;
-            let url = Url { port: at.port(), ..url };
+        for Listener { url, address: at, sockets } in listeners::open(&self.options.urls())? {
             tracing::info!("serves etcd's API at {url}");
             if !at.ip().is_loopback() && !url.is_tls {
                 tracing::warn!(
                     "{url} has no TLS: whoever can reach it can read and write all keys"
                 );
             }
-            let listener = (runtime.enter(), tokio::net::TcpListener::from_std(listener)?).1;
-            runtime.spawn(
-                Arc::clone(&server).listen(listener, self.tls.clone().filter(|_| url.is_tls)),
-            );
+            for socket in sockets {
+                let _context = runtime.enter();
+                let socket = tokio::net::TcpListener::from_std(socket)?;
+                let tls = if url.is_tls { self.tls.clone() } else { None };
+                runtime.spawn(Arc::clone(&server).listen(socket, tls));
+            }
             let own_host = || leader.to_string().rsplit_once(':').unwrap_or_default().0.to_owned();
             urls.push(if at.ip().is_unspecified() { Url { host: own_host(), ..url } } else { url });
         }

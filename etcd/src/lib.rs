@@ -2,6 +2,7 @@
 //!
 //! A request comes in through [`http`], as a message of [`api`]. The [`front`] proposes writes to synod's log, which
 //! applies them to the [`store`] of each member. It answers reads and watches from views of its own member's store.
+//! At the start, [`settings`] turns flags and variables into [`options`], and [`endpoint`] starts the threads.
 
 pub mod api;
 pub mod client;
@@ -9,8 +10,12 @@ pub mod endpoint;
 pub mod front;
 pub mod http;
 pub mod import;
+mod listeners;
+pub mod manual;
 pub mod options;
+pub mod settings;
 pub mod store;
+mod systemd;
 pub mod tls;
 
 /// An error for the operator.

@@ -1,4 +1,4 @@
-//! The command line: synod's commands with the store, `import`, and a cluster of one if there is no command.
+//! The command line: synod's commands with the store, `import`, `manpages`, and a cluster of one if there is no command.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -7,55 +7,74 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::{env, fs, io};
 
-use clap::{Args, FromArgMatches, Parser};
+use clap::{Args, CommandFactory, FromArgMatches, Parser};
 use synod::AnyStateMachine;
 use synod::cli::Application;
 use synod_etcd::endpoint::Endpoint;
 use synod_etcd::options::Options;
+use synod_etcd::settings::{Mode, Settings, config_of_one};
 use synod_etcd::store::Store;
-use synod_etcd::{Error, import};
+use synod_etcd::{Error, import, manual};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const NAME: &str = "synod-etcd";
-const COMMANDS: [&str; 9] =
-    ["init", "node", "status", "member", "auth", "snapshot", "recover", "inspect", "log"];
+const COMMANDS: [&str; 8] =
+    ["init", "status", "member", "auth", "snapshot", "recover", "inspect", "log"];
 
 /// A store with etcd's v3 API. Without a command, it runs a cluster of one member.
 #[derive(Parser)]
-#[command(name = NAME, version, after_help = "Commands, each with its own --help:
+#[command(name = NAME, version, no_binary_name = true)]
+#[command(
+    after_help = "The other options of etcd 3.5 and 3.6 get a warning, or are refused, as flags and as variables.
+
+Commands, each with its own --help:
   init      Create a cluster of several members
   node      Run one of them; it takes the options for clients too
   import    Copy the keys of a running etcd
+  manpages  Write the manual page, which lists etcd's options
   status, member, auth, snapshot, recover, inspect, log     as those of synod
 
 Examples:
   synod-etcd
   synod-etcd init three
-  synod-etcd node n2 --config three/cluster.toml --listen-client-urls http://127.0.0.1:22379")]
+  synod-etcd node n2 --config three/cluster.toml --listen-client-urls http://127.0.0.1:22379"
+)]
 struct Alone {
-    /// Where the cluster of one keeps its data
-    #[arg(long, value_name = "DIR", env = "ETCD_DATA_DIR", default_value = "default.synod")]
+    /// Where the cluster of one keeps its data. The variable is ETCD_DATA_DIR
+    #[arg(long, value_name = "DIR", default_value = "default.synod")]
     data_dir: PathBuf,
-    /// off, error, warn, info, debug or trace
-    #[arg(
-        long,
-        alias = "log-level",
-        value_name = "LEVEL",
-        env = "SYNOD_LOG",
-        default_value = "info"
-    )]
-    log: OsString,
-    #[command(flatten)]
-    options: Options,
+    /// off, error, warn, info, debug or trace. Also --log-level, SYNOD_LOG or ETCD_LOG_LEVEL. The default is info
+    #[arg(long, value_name = "LEVEL")]
+    log: Option<OsString>,
+    /// The format of the log. The variable is ETCD_LOG_FORMAT
+    #[arg(long, value_name = "FORMAT", value_parser = ["text", "json"])]
+    log_format: Option<String>,
+    /// Serve synod's metrics for Prometheus at this address. A port alone is on 127.0.0.1
+    #[arg(long, value_name = "ADDRESS")]
+    metrics: Option<OsString>,
+}
+
+/// Write the manual page.
+#[derive(Args)]
+struct Manpages {
+    /// The folder for the page, which is created if necessary
+    folder: PathBuf,
 }
 
 fn main() -> ExitCode {
     run(env::args_os().collect()).unwrap_or_else(|(code, why)| {
-        let _ = writeln!(io::stderr(), "{NAME}: {why}");
+        if let Some(usage) = why.downcast_ref::<clap::Error>() {
+            usage.exit();
+        }
+        why.to_string().lines().for_each(complain);
         ExitCode::from(code)
     })
+}
+
+fn complain(line: &str) {
+    let _ = writeln!(io::stderr(), "{NAME}: {line}");
 }
 
 /// Exits with clap's message if the arguments are wrong.
@@ -71,8 +90,9 @@ fn parse<T: Args + FromArgMatches>(
 /// An error comes with its exit code.
 fn run(mut arguments: Vec<OsString>) -> Result<ExitCode, (u8, Error)> {
     let application = Application::new(NAME, AnyStateMachine::new(Store::default()));
-    let endpoint = match arguments.get(1).and_then(|it| it.to_str()) {
+    let prepared = match arguments.get(1).and_then(|it| it.to_str()) {
         Some("import") => {
+            synod::cli::misspelt_variables().iter().for_each(|warning| complain(warning));
             let options = parse("synod-etcd import", arguments.split_off(2));
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
@@ -83,47 +103,84 @@ fn run(mut arguments: Vec<OsString>) -> Result<ExitCode, (u8, Error)> {
                 .map(|()| ExitCode::SUCCESS)
                 .map_err(|why| (5, why.into()));
         }
+        Some("manpages") => {
+            let Manpages { folder } = parse("synod-etcd manpages", arguments.split_off(2));
+            manual::write(command_alone(), &folder).map_err(|why| {
+                (4, format!("cannot write into {}: {why}", folder.display()).into())
+            })?;
+            return Ok(ExitCode::SUCCESS);
+        }
         Some("node") if arguments.iter().any(|it| it == "--help" || it == "-h") => {
             let _ = Options::augment_args(clap::Command::new(NAME))
                 .help_template("{all-args}\n\n")
                 .disable_help_flag(true)
                 .print_help();
-            return Ok(application.main_with(arguments));
+            return Ok(application.main_with([NAME, "node", "--help"]));
         }
-        Some("node") => Endpoint::new(parse("synod-etcd node", Options::take_from(&mut arguments)))
-            .map_err(|why| (2, why))?,
+        Some("node") => prepare_node(arguments.split_off(2)),
         Some(command) if COMMANDS.contains(&command) => return Ok(application.main_with(arguments)),
-        _ => {
-            let Alone { data_dir, log, options } = Alone::parse_from(&arguments);
-            let port = options.urls()[0].port;
-            let endpoint = Endpoint::new(options).map_err(|why| (2, why))?;
-            let config = create_once(&data_dir, port).map_err(|why| (2, why))?;
-            arguments = vec![
-                NAME.into(),
-                "node".into(),
-                "n1".into(),
-                "--config".into(),
-                config.into(),
-                "--log".into(),
-                log,
-            ];
-            endpoint
-        }
+        _ => prepare_alone(arguments.into_iter().skip(1).collect()),
     };
-    Ok(application.beside(|member, config| endpoint.start(member, config)).main_with(arguments))
+    let Prepared { settings, endpoint, for_node } = prepared.map_err(|why| (2, why))?;
+    Ok(application
+        .preflight(|member| settings.check_member(member))
+        .beside(|member, config| endpoint.start(member, config))
+        .main_with([NAME.into(), "node".into()].into_iter().chain(for_node)))
+}
+
+/// A member that is about to start.
+struct Prepared {
+    settings: Settings,
+    endpoint: Endpoint,
+    /// The arguments for synod's command `node`.
+    for_node: Vec<OsString>,
+}
+
+fn prepare_node(arguments: Vec<OsString>) -> Result<Prepared, Error> {
+    let mut settings = Settings::read(Mode::Node, arguments, env::vars_os())?;
+    let endpoint = Endpoint::new(settings.options()?)?;
+    Ok(Prepared { for_node: settings.others.clone(), settings, endpoint })
+}
+
+/// The command line without a command, with the options for clients in its help.
+fn command_alone() -> clap::Command {
+    let about = Alone::command().get_about().cloned().unwrap_or_default();
+    Options::augment_args(Alone::command()).about(about)
+}
+
+fn prepare_alone(arguments: Vec<OsString>) -> Result<Prepared, Error> {
+    if arguments.iter().any(|it| it == "--help" || it == "-h") {
+        // No setting may stand in the way of the help.
+        command_alone().mut_args(|it| it.hide_env_values(true)).try_get_matches_from(["--help"])?;
+    }
+    if arguments.iter().any(|it| it == "--version" || it == "-version" || it == "-V") {
+        Alone::try_parse_from(["--version"])?;
+    }
+    let mut settings = Settings::read(Mode::Alone, arguments, env::vars_os())?;
+    let command = command_alone().mut_args(|argument| argument.env(None));
+    let alone = Alone::from_arg_matches(&command.try_get_matches_from(&settings.others)?)?;
+    let options = settings.options()?;
+    let port = options.urls()[0].port;
+    let endpoint = Endpoint::new(options)?;
+    settings.check_alone(&alone.data_dir)?;
+    let config = create_once(&alone.data_dir, port)?;
+    let mut for_node = vec!["n1".into(), "--config".into(), config.into()];
+    let log_format = alone.log_format.map(OsString::from);
+    let passed_on =
+        [("--log", alone.log), ("--log-format", log_format), ("--metrics", alone.metrics)];
+    for (flag, value) in passed_on {
+        if let Some(value) = value {
+            for_node.extend([flag.into(), value]);
+        }
+    }
+    Ok(Prepared { settings, endpoint, for_node })
 }
 
 /// Returns the file of the cluster of one in this folder. Its two UDP ports are the first free ones from `port` on.
 fn create_once(folder: &Path, port: u16) -> Result<PathBuf, Error> {
-    let config = folder.join("etcd").join("cluster.toml");
+    let config = config_of_one(folder);
     if config.exists() {
         return Ok(config);
-    } else if folder.join("member").join("wal").exists() {
-        return Err(format!(
-            "{} has the data of etcd: take another folder, and copy the keys with `{NAME} import`",
-            folder.display()
-        )
-        .into());
     }
     fs::create_dir_all(folder)
         .map_err(|why| format!("cannot create {}: {why}", folder.display()))?;

@@ -1,6 +1,7 @@
 //! The options of the endpoint. They have etcd's names, on the command line and in the environment.
+//!
+//! Each needs a row in [the table](crate::settings::table), through which its flag and its variable get here.
 
-use std::ffi::OsString;
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -9,6 +10,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum, value_parser};
 
 use crate::front::Retention;
+use crate::settings::go;
 use crate::tls;
 
 #[derive(Args, Debug)]
@@ -31,11 +33,13 @@ pub struct Options {
     trusted_ca_file: Option<PathBuf>,
     /// Refuse to start without --trusted-ca-file
     #[arg(long, value_name = "BOOL", env = "ETCD_CLIENT_CERT_AUTH", num_args = 0..=1, require_equals = true)]
-    #[arg(default_missing_value = "true")]
+    #[arg(default_missing_value = "true", value_parser = go::boolean)]
     client_cert_auth: Option<bool>,
     /// The list of revoked certificates of clients
     #[arg(long, value_name = "FILE", env = "ETCD_CLIENT_CRL_FILE", requires = "trusted_ca_file")]
     client_crl_file: Option<PathBuf>,
+    #[command(flatten)]
+    policy: tls::Policy,
     /// Whether the retention is a time, or a number of revisions
     #[arg(
         long,
@@ -83,10 +87,12 @@ pub struct Limits {
     #[arg(long, value_name = "COUNT", env = "ETCD_MAX_CONCURRENT_STREAMS", default_value_t = 8192)]
     #[arg(value_parser = value_parser!(u32).range(1..=1 << 20))]
     pub max_concurrent_streams: u32,
-    /// The time between notices of progress, for quiet watchers that want them
+    /// The time between notices of progress, for quiet watchers that want them. It is at least 100ms
     #[arg(long, value_name = "TIME", env = "ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL", default_value = "10m", value_parser = period)]
-    #[arg(alias = "experimental-watch-progress-notify-interval")]
     pub watch_progress_notify_interval: Duration,
+    /// The version of etcd that clients are told. Some demand a recent one, and some choose their features by it
+    #[arg(long, value_name = "VERSION", env = "ETCD_ADVERTISE_VERSION", default_value = "3.5.33")]
+    pub advertise_version: Version,
 }
 
 impl Limits {
@@ -113,34 +119,25 @@ enum Mode {
     Revision,
 }
 
+const MIN_PERIOD: Duration = Duration::from_millis(100);
+
+/// As in etcd, zero stands for the default.
 fn period(text: &str) -> Result<Duration, humantime::DurationError> {
-    humantime::parse_duration(text)
-        .map(|it| it.clamp(Duration::from_millis(100), Duration::from_secs(1 << 32)))
+    Ok(match go::duration(text)? {
+        Duration::ZERO => Duration::from_secs(600),
+        period => period.clamp(MIN_PERIOD, Duration::from_secs(1 << 32)),
+    })
 }
 
 impl Options {
-    /// Moves the arguments that belong to these options out of the list.
-    pub fn take_from(arguments: &mut Vec<OsString>) -> Vec<OsString> {
-        let (known, mut own) = (Options::augment_args(clap::Command::new("")), Vec::new());
-        let mut rest = std::mem::take(arguments).into_iter();
-        while let Some(argument) = rest.next() {
-            let text = argument.to_string_lossy().into_owned();
-            let name = text.strip_prefix("--").and_then(|it| it.split('=').next());
-            let is_named = |it: &&clap::Arg| {
-                name.is_some_and(|name| {
-                    it.get_long() == Some(name)
-                        || it.get_all_aliases().is_some_and(|all| all.contains(&name))
-                })
-            };
-            match known.get_arguments().find(is_named) {
-                None => arguments.push(argument),
-                Some(option) if text.contains('=') || option.is_require_equals_set() => {
-                    own.push(argument)
-                }
-                Some(_) => own.extend([argument].into_iter().chain(rest.next())),
-            }
+    /// Returns a warning for each option that another one leaves without effect.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = self.policy.warnings(self.urls().iter().any(|url| url.is_tls));
+        if matches!(self.auto_compaction_mode, Mode::Revision) && self.retention() == Ok(None) {
+            let idle = "--auto-compaction-mode has no effect without --auto-compaction-retention";
+            warnings.push(idle.into());
         }
-        own
+        warnings
     }
 
     pub fn retention(&self) -> Result<Option<Retention>, String> {
@@ -151,7 +148,7 @@ impl Options {
                 .map(|it| Retention::Revisions(it.into()))
                 .map_err(|_| "it is no number of revisions".into()),
             (Mode::Periodic, Ok(hours)) => Ok(Retention::Time(Duration::from_secs(3600) * hours)),
-            (Mode::Periodic, Err(_)) => match humantime::parse_duration(text) {
+            (Mode::Periodic, Err(_)) => match go::duration(text) {
                 Ok(Duration::ZERO) => return Ok(None),
                 time => time.map(Retention::Time).map_err(|why| why.to_string()),
             },
@@ -186,6 +183,7 @@ impl Options {
                 key,
                 trusted: self.trusted_ca_file.clone(),
                 revoked: self.client_crl_file.clone(),
+                policy: self.policy.clone(),
             })),
             (None, Some(_), false) => Err(
                 "--key-file is the key of --cert-file, as in etcd: for the keys of the cluster, set SYNOD_KEY_FILE",
@@ -195,6 +193,39 @@ impl Options {
             ),
             (_, _, true) => Err("https needs --cert-file and --key-file"),
         }
+    }
+}
+
+/// A version of etcd 3.
+#[derive(Clone, Copy, Debug)]
+pub struct Version {
+    minor: u16,
+    patch: u16,
+}
+
+impl Version {
+    /// Returns the version that a cluster of such members has.
+    pub fn of_cluster(self) -> Self {
+        Version { patch: 0, ..self }
+    }
+}
+
+impl FromStr for Version {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parse = || {
+            let (minor, patch) =
+                text.trim_start_matches('v').strip_prefix("3.")?.split_once('.')?;
+            Some(Version { minor: minor.parse().ok()?, patch: patch.parse().ok()? })
+        };
+        parse().ok_or("take a version of etcd 3, such as 3.5.33")
+    }
+}
+
+impl fmt::Display for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "3.{}.{}", self.minor, self.patch)
     }
 }
 

@@ -12,9 +12,6 @@ pub use self::definitions::*;
 pub use self::shared::SharedKv;
 pub use self::status::*;
 
-/// The release of etcd whose API this is. Clients choose their features by it.
-pub const VERSION: &str = "3.5.16";
-
 /// The fields that a message leaves out.
 pub fn default<T: Default>() -> T {
     T::default()

@@ -105,7 +105,7 @@ impl Front {
             view.meta.alarms.iter().map(|it| format!("memberID:{} alarm:NOSPACE ", it.member_id));
         Ok(StatusResponse {
             header: self.header_of(&view),
-            version: VERSION.into(),
+            version: self.limits.advertise_version.to_string(),
             db_size: view.size() as i64,
             db_size_in_use: view.size() as i64,
             leader,

@@ -95,6 +95,7 @@ impl Front {
             self.publish(urls).await;
             self.is_ready.send_replace(true);
             tracing::info!("ready for clients");
+            crate::systemd::notify_ready();
             self.compact_by(retention).await;
         };
         tokio::join!(once_ready, self.follow(), self.probe());

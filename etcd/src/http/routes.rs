@@ -55,6 +55,10 @@ fn route(path: &str, is_grpc: bool) -> Result<Route> {
     found.map(|it| it.0).ok_or_else(|| {
         let has = |word| path.to_ascii_lowercase().contains(word);
         let instead = match () {
+            // At this error, etcd's clients go on without their password.
+            () if has("/authenticate") => {
+                return Status::new(PRECONDITION, "etcdserver: authentication is not enabled");
+            }
             () if has("auth") => {
                 "there are no users and roles: require certificates with --trusted-ca-file"
             }
@@ -122,7 +126,10 @@ async fn page(front: &Front, path: &str, query: &str) -> Response<Outgoing> {
     let has = |pair| query.split('&').any(|it| it == pair);
     let reason = match path {
         "/version" => {
-            return Outgoing::json(200, &json!({"etcdserver": VERSION, "etcdcluster": "3.5.0"}));
+            let version = front.limits.advertise_version;
+            let cluster = version.of_cluster().to_string();
+            let versions = json!({"etcdserver": version.to_string(), "etcdcluster": cluster});
+            return Outgoing::json(200, &versions);
         }
         "/health" => front.health(has("serializable=true"), !has("exclude=NOSPACE")).await,
         "/readyz" => front.health(false, false).await,

@@ -1,6 +1,7 @@
 //! TLS for both ends of a connection.
 
 pub mod files;
+mod policy;
 mod verify;
 pub mod x509;
 
@@ -16,6 +17,7 @@ use tokio_rustls::rustls::{self, AlertDescription, CertificateError, ClientConfi
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use self::files::{File, Kind, Watched};
+pub use self::policy::Policy;
 use self::verify::{Clients, Revoked, Servers, Trusted};
 use self::x509::{Certificate, SUPPORTED_KEYS};
 use crate::Error;
@@ -95,6 +97,7 @@ pub struct Files {
     /// With it, clients need a certificate.
     pub trusted: Option<PathBuf>,
     pub revoked: Option<PathBuf>,
+    pub policy: Policy,
 }
 
 /// Each part is renewed by itself, so that a key that cannot be read does not hold up a revocation.
@@ -102,6 +105,7 @@ struct Parts {
     identity: Watched<CertifiedKey, 2>,
     trusted: Option<Watched<Trusted, 1>>,
     revoked: Option<Watched<Revoked, 1>>,
+    policy: Policy,
 }
 
 impl Parts {
@@ -114,13 +118,13 @@ impl Parts {
     }
 
     fn server_config(&self) -> Result<Arc<ServerConfig>, rustls::Error> {
-        let builder = ServerConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()?;
+        let builder = self.policy.builder()?;
         let builder = match &self.trusted {
             None => builder.with_no_client_auth(),
             Some(trusted) => builder.with_client_cert_verifier(Arc::new(Clients {
                 trusted: Arc::clone(&trusted.value),
                 revoked: self.revoked.as_ref().map(|it| Arc::clone(&it.value)).unwrap_or_default(),
+                names: self.policy.client_cert_allowed_hostname.clone(),
             })),
         };
         let identity = SingleCertAndKey::from(Arc::clone(&self.identity.value));
@@ -149,6 +153,7 @@ impl Acceptor {
             identity: Watched::new([files.cert, files.key], identity)?,
             trusted: files.trusted.map(|path| Watched::new([path], Trusted::parse)).transpose()?,
             revoked: files.revoked.map(|path| Watched::new([path], Revoked::parse)).transpose()?,
+            policy: files.policy,
         };
         let config = parts.server_config()?;
         Ok(Acceptor(Mutex::new(Loaded { parts, config })))

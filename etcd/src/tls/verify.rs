@@ -259,6 +259,8 @@ macro_rules! verify_signatures {
 pub struct Clients {
     pub trusted: Arc<Trusted>,
     pub revoked: Arc<Revoked>,
+    /// If there are any, a certificate must be valid for one of them.
+    pub names: Vec<ServerName<'static>>,
 }
 
 impl ClientCertVerifier for Clients {
@@ -275,6 +277,13 @@ impl ClientCertVerifier for Clients {
         let usage = Usage { is_of_client: true, now };
         let chain = self.trusted.verify(own, intermediates, usage).map_err(refused)?;
         self.revoked.check(&chain).map_err(refused)?;
+        if !self.names.is_empty() {
+            let own = ParsedCertificate::try_from(own)?;
+            if !self.names.iter().any(|name| verify_server_name(&own, name).is_ok()) {
+                let why = "the certificate has no name of --client-cert-allowed-hostname";
+                return Err(refused(why.into()));
+            }
+        }
         Ok(ClientCertVerified::assertion())
     }
 

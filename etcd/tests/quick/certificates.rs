@@ -9,6 +9,7 @@ use rcgen::{
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
     RevokedCertParams, date_time_ymd,
 };
+use synod_etcd::settings::{Mode, Settings};
 use synod_etcd::tls::files::{Kind, objects};
 use synod_etcd::tls::x509::{Certificate, RevocationList};
 use synod_etcd::tls::{self, Acceptor, Files};
@@ -128,7 +129,16 @@ impl Folder {
     }
 
     fn start(&self) -> Result<Acceptor, String> {
+        self.start_with("")
+    }
+
+    /// Takes further flags, separated by spaces.
+    fn start_with(&self, flags: &str) -> Result<Acceptor, String> {
+        let flags = format!("--cert-file a --key-file b --trusted-ca-file c {flags}");
+        let flags = flags.split_whitespace().map(Into::into).collect();
+        let options = Settings::read(Mode::Node, flags, []).unwrap().options().unwrap();
         let files = Files {
+            policy: options.tls().unwrap().unwrap().policy,
             cert: self.path("cert"),
             key: self.path("key"),
             trusted: Some(self.path("trusted")),
@@ -375,4 +385,50 @@ fn no_file_makes_a_parser_panic_or_lose_a_list() {
         }
     }
     assert!(taken > 0);
+}
+
+#[tokio::test]
+async fn only_clients_with_an_allowed_name_are_served() {
+    let root = Holder::root("root");
+    let folder = Folder::new(&[&root]);
+    let server = folder.start_with("--client-cert-allowed-hostname api.example.org,::1").unwrap();
+    let connect = async |name: &str| {
+        let names = CertificateParams::new([name.into()]).unwrap().subject_alt_names;
+        // As at etcd, the common name does not count.
+        let client = Holder::new("api.example.org", Some(&root), |it| it.subject_alt_names = names);
+        folder.connect(&server, &client).await
+    };
+    for name in ["api.example.org", "*.example.org", "::1"] {
+        connect(name).await.unwrap();
+    }
+    for name in ["web.example.org", "example.org", "127.0.0.1"] {
+        assert_refused(connect(name).await, "--client-cert-allowed-hostname");
+    }
+}
+
+#[tokio::test]
+async fn versions_and_suites_are_those_that_the_options_leave() {
+    let client = Holder::root("client");
+    let folder = Folder::new(&[&client]);
+    let own = folder.write("client", client.pem.clone() + &client.key.serialize_pem());
+    let connector = tls::connector(&folder.path("expected"), Some((&own, &own))).unwrap();
+    let suite = async |flags: &str| {
+        let server = folder.start_with(flags).unwrap();
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let connect = connector.connect("127.0.0.1".try_into().unwrap(), near);
+        let (_client, accepted) = tokio::join!(connect, server.current().accept(far));
+        accepted.unwrap().get_ref().1.negotiated_cipher_suite().unwrap().suite().as_str().unwrap()
+    };
+    let chacha = "--cipher-suites TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305,TLS_RSA_WITH_RC4_128_SHA";
+    assert!(suite(chacha).await.starts_with("TLS13_"));
+    assert!(suite("--tls-max-version TLS1.2").await.starts_with("TLS_ECDHE_ECDSA_WITH_AES"));
+    assert!(
+        suite(&format!("--tls-max-version TLS1.2 {chacha}")).await.contains("ECDSA_WITH_CHACHA20")
+    );
+    for lower in ["--tls-min-version TLS1.3", "--cipher-suites TLS_RSA_WITH_RC4_128_SHA"] {
+        assert_refused(
+            folder.start_with(&format!("{lower} --tls-max-version TLS1.2")),
+            "leave no cipher suite",
+        );
+    }
 }

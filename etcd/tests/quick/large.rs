@@ -39,7 +39,8 @@ fn some_txn(random: &mut Rng, depth: u32) -> TxnResponse {
         1 => op.response_put = Some(PutResponse { header, prev_kv: kvs.into_iter().next() }),
         _ => op.response_delete_range = Some(DeleteRangeResponse { prev_kvs: kvs, ..default() }),
     }
-    let nested = ResponseOp { response_txn: (depth > 0).then(|| some_txn(random, depth - 1)), ..default() };
+    let nested =
+        ResponseOp { response_txn: (depth > 0).then(|| some_txn(random, depth - 1)), ..default() };
     TxnResponse { header: Some(default()), succeeded: random.bool(), responses: vec![op, nested] }
 }
 

@@ -10,4 +10,6 @@ mod large;
 mod limits;
 mod operation;
 mod services;
+mod settings;
+mod start;
 mod store;

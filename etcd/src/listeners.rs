@@ -1,0 +1,117 @@
+//! Opens the sockets for clients, at the addresses at which etcd is reached with the same URLs.
+
+use std::io::{self, ErrorKind};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
+
+use rustix::net::sockopt::{set_ipv6_v6only, set_socket_reuseaddr};
+use rustix::net::{AddressFamily, SocketType};
+
+use crate::options::Url;
+
+/// The connections that may wait to be accepted, such as when all clients of a stopped member come at once. The system
+/// cuts it to its own limit.
+const BACKLOG: i32 = 65_535;
+
+/// The sockets for one URL.
+pub struct Listener {
+    /// It has the port that the system has chosen, if it was given as 0.
+    pub url: Url,
+    /// The address of the first socket.
+    pub address: SocketAddr,
+    pub sockets: Vec<TcpListener>,
+}
+
+pub fn open(urls: &[Url]) -> Result<Vec<Listener>, String> {
+    // People list `localhost` beside 127.0.0.1 or 0.0.0.0. The URL with the address gets the socket.
+    let (localhost, others): (Vec<&Url>, Vec<&Url>) =
+        urls.iter().partition(|url| is_localhost(url));
+    let mut listeners: Vec<Listener> = Vec::new();
+    for url in others.into_iter().chain(localhost) {
+        let listener = open_first(url, &listeners).map_err(|why| {
+            format!("cannot listen at {url}: {why}; --listen-client-urls sets another address")
+        })?;
+        listeners.push(listener);
+    }
+    let taken: Vec<SocketAddr> = listeners.iter().map(|listener| listener.address).collect();
+    for listener in &mut listeners {
+        add_ipv6(listener, &taken);
+    }
+    Ok(listeners)
+}
+
+fn is_localhost(url: &Url) -> bool {
+    url.host.eq_ignore_ascii_case("localhost")
+}
+
+/// Listens at the first address of the URL's host that this machine has.
+fn open_first(url: &Url, earlier: &[Listener]) -> io::Result<Listener> {
+    let addresses: Vec<SocketAddr> = if is_localhost(url) {
+        // The resolver may answer ::1 first, but etcdctl asks at 127.0.0.1.
+        let ipv4 = SocketAddr::from((Ipv4Addr::LOCALHOST, url.port));
+        let has_ipv4 = earlier.iter().map(|listener| listener.address).any(|address| {
+            address == ipv4 || (address.ip().is_unspecified() && address.port() == url.port)
+        });
+        if has_ipv4 {
+            return Ok(Listener { url: url.clone(), address: ipv4, sockets: Vec::new() });
+        }
+        vec![ipv4]
+    } else {
+        (url.bare_host(), url.port).to_socket_addrs()?.collect()
+    };
+    let mut result = Err(io::Error::other("the host has no address"));
+    for address in addresses {
+        result = bind(address, false);
+        if result.is_ok() {
+            break;
+        }
+    }
+    let socket = result?;
+    let address = socket.local_addr()?;
+    Ok(Listener {
+        url: Url { port: address.port(), ..url.clone() },
+        address,
+        sockets: vec![socket],
+    })
+}
+
+/// Adds ::1 to `localhost`, and :: to 0.0.0.0. A machine without IPv6 does without.
+fn add_ipv6(listener: &mut Listener, taken: &[SocketAddr]) {
+    let ip = if is_localhost(&listener.url) {
+        Ipv6Addr::LOCALHOST
+    } else if listener.address.ip() == Ipv4Addr::UNSPECIFIED {
+        Ipv6Addr::UNSPECIFIED
+    } else {
+        return;
+    };
+    let address = SocketAddr::from((ip, listener.url.port));
+    let covers = |other: &SocketAddr| other.ip() == ip || other.ip().is_unspecified();
+    if taken.iter().any(|other| other.port() == address.port() && covers(other)) && ip.is_loopback()
+    {
+        return;
+    }
+    match bind(address, true) {
+        Ok(socket) => listener.sockets.push(socket),
+        Err(why) if why.kind() == ErrorKind::AddrInUse => {
+            tracing::warn!(
+                "{} is served only over IPv4, because {address} is in use",
+                listener.url
+            );
+        }
+        Err(why) => tracing::debug!("cannot listen at {address}: {why}"),
+    }
+}
+
+fn bind(address: SocketAddr, is_only_ipv6: bool) -> io::Result<TcpListener> {
+    let family = if address.is_ipv6() { AddressFamily::INET6 } else { AddressFamily::INET };
+    let socket = rustix::net::socket(family, SocketType::STREAM, None)?;
+    // Otherwise, a restart would have to wait until the connections of the last run are forgotten.
+    set_socket_reuseaddr(&socket, true)?;
+    if is_only_ipv6 {
+        set_ipv6_v6only(&socket, true)?;
+    }
+    rustix::net::bind(&socket, &address)?;
+    rustix::net::listen(&socket, BACKLOG)?;
+    let socket = TcpListener::from(socket);
+    socket.set_nonblocking(true)?;
+    Ok(socket)
+}

@@ -1,0 +1,113 @@
+//! Keeps a member from serving an empty store where the settings point at data that it cannot read.
+//!
+//! Clients would take their keys for deleted.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use synod::MemberConfig;
+
+const IMPORT: &str = "synod-etcd cannot read it, and would serve another store";
+
+/// A folder that one of etcd's options names.
+#[derive(Debug)]
+pub struct Named {
+    /// The flag or the variable.
+    pub label: String,
+    pub path: PathBuf,
+}
+
+/// Returns the file of the cluster of one in this folder.
+pub fn config_of_one(folder: &Path) -> PathBuf {
+    folder.join("etcd").join("cluster.toml")
+}
+
+fn has_journals(folder: &Path) -> bool {
+    folder.join("leader").is_dir() || folder.join("acceptor").is_dir()
+}
+
+fn has_log_of_etcd(folder: &Path) -> bool {
+    let mut files = fs::read_dir(folder).into_iter().flatten().flatten();
+    files.any(|file| file.path().extension().is_some_and(|extension| extension == "wal"))
+}
+
+/// Returns true for a data folder of etcd, and for each folder in one. Its log may be on another disk.
+fn has_data_of_etcd(folder: &Path) -> bool {
+    let member = folder.join("member");
+    (member.is_dir() && !has_journals(&member))
+        || ["proxy/cluster", "snap/db", "db"].iter().any(|file| folder.join(file).is_file())
+        || has_log_of_etcd(folder)
+        || has_log_of_etcd(&folder.join("wal"))
+}
+
+/// Checks the folder of a member itself. A member that has run there goes on, with a warning.
+fn check_own(folder: &Path, has_run: bool, option: &str) -> Result<Option<String>, String> {
+    let shown = folder.display();
+    if !has_data_of_etcd(folder) {
+        Ok(None)
+    } else if has_run {
+        Ok(Some(format!("{shown} also has the data of etcd, which is not served")))
+    } else {
+        Err(format!(
+            "{shown} has the data of etcd: {IMPORT}. Take another folder with {option}, and copy the keys with \
+             `synod-etcd import`"
+        ))
+    }
+}
+
+fn check_named(Named { label, path }: &Named) -> Result<(), String> {
+    if has_data_of_etcd(path) {
+        return Err(format!(
+            "{label} names {}, which has the data of etcd: {IMPORT}. Leave {label} out, and copy the keys with \
+             `synod-etcd import`",
+            path.display()
+        ));
+    }
+    Ok(())
+}
+
+/// Checks the folders of a cluster of one, and returns a warning if there is one. `default_of_etcd` is the folder that
+/// etcd would take, if the options name none.
+pub fn check_alone(
+    folder: &Path,
+    default_of_etcd: Option<&Path>,
+    wal_dir: Option<&Named>,
+) -> Result<Option<String>, String> {
+    let has_run = config_of_one(folder).exists();
+    if !has_run {
+        if has_journals(folder) || folder.join("cluster.toml").exists() {
+            return Err(format!(
+                "{} belongs to a cluster that exists, and a new store would be founded in it. Run its member with \
+                 `synod-etcd node`, or take another folder with --data-dir",
+                folder.display()
+            ));
+        }
+        wal_dir.map(check_named).transpose()?;
+    }
+    let own = check_own(folder, has_run, "--data-dir")?;
+    let default = default_of_etcd.map(|folder| check_own(folder, has_run, "--data-dir"));
+    Ok(own.or(default.transpose()?.flatten()))
+}
+
+/// Checks the folders of a member under `node`, and returns a warning if there is one.
+pub fn check_node(member: &MemberConfig, named: &[&Named]) -> Result<Option<String>, String> {
+    for folder in named {
+        // A path that does not exist has no data.
+        let Ok(path) = folder.path.canonicalize() else { continue };
+        let own = member.data.canonicalize().unwrap_or_default();
+        if own == path {
+            continue;
+        }
+        check_named(folder)?;
+        if has_journals(&path) || (config_of_one(&path).exists() && !own.starts_with(&path)) {
+            return Err(format!(
+                "{0} names {1}, which has the data of another member: this one has its data in {2}. Leave {0} out, or \
+                 name the folder with --data",
+                folder.label,
+                folder.path.display(),
+                member.data.display()
+            ));
+        }
+    }
+    check_own(&member.data, has_journals(&member.data), "--data")
+}

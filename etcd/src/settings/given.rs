@@ -1,0 +1,118 @@
+//! Finds etcd's options among the arguments and the variables of a process.
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
+
+use super::table::{self, Entry, Group, Kind};
+
+/// The variables of a process, without the empty ones. Templates leave those behind, and etcd takes them for unset.
+pub type Variables = BTreeMap<String, OsString>;
+
+/// An option with its value.
+#[derive(Debug)]
+pub struct Given {
+    pub group: &'static Group,
+    pub entry: &'static Entry,
+    pub is_flag: bool,
+    pub value: OsString,
+}
+
+impl Given {
+    /// Returns the name of the flag or of the variable. Messages never show a value, which may be a password.
+    pub fn label(&self) -> String {
+        if self.is_flag { format!("--{}", self.entry.name) } else { self.entry.variable() }
+    }
+
+    /// Returns the name of the option in etcd 3.6, where many have lost a prefix.
+    pub fn name(&self) -> &'static str {
+        self.entry.name.strip_prefix("experimental-").unwrap_or(self.entry.name)
+    }
+}
+
+/// Splits arguments into etcd's flags and all others. As in Go, a flag has one dash or two.
+pub fn flags(arguments: Vec<OsString>) -> Result<(Vec<Given>, Vec<OsString>), String> {
+    let mut flags = Vec::new();
+    let mut others = Vec::new();
+    let mut arguments = arguments.into_iter().peekable();
+    while let Some(argument) = arguments.next() {
+        if argument == "--" {
+            others.push(argument);
+            others.extend(arguments);
+            break;
+        }
+        let Some((group, entry, attached)) = flag(&argument) else {
+            others.push(argument);
+            continue;
+        };
+        let missing = || format!("--{} needs a value", entry.name);
+        let value = match (attached, &entry.kind) {
+            (Some(value), Kind::Switch(_)) if value.is_empty() => return Err(missing()),
+            (Some(value), _) => value.to_owned(),
+            (None, Kind::Switch(_)) => "true".into(),
+            // After `--name $UNSET`, the next flag would otherwise be lost.
+            (None, Kind::Text(_)) => arguments
+                .next_if(|next| !next.as_bytes().starts_with(b"--") && flag(next).is_none())
+                .ok_or_else(missing)?,
+        };
+        // synod has an option of this name too, whose value is an address.
+        if entry.name == "metrics" && value != "basic" && value != "extensive" {
+            others.extend(["--metrics".into(), value]);
+        } else {
+            flags.push(Given { group, entry, is_flag: true, value });
+        }
+    }
+    Ok((flags, others))
+}
+
+/// Returns the option that an argument names, and the value after its `=`.
+fn flag(argument: &OsStr) -> Option<(&'static Group, &'static Entry, Option<&OsStr>)> {
+    let bytes = argument.as_bytes();
+    let bytes = bytes.strip_prefix(b"--").or_else(|| bytes.strip_prefix(b"-"))?;
+    let mut parts = bytes.splitn(2, |byte| *byte == b'=');
+    let name = parts.next()?;
+    let (group, entry) = table::entries().find(|(_, entry)| entry.name.as_bytes() == name)?;
+    Some((group, entry, parts.next().map(OsStr::from_bytes)))
+}
+
+/// Returns etcd's options among the variables, in the order of the table.
+pub fn variables(all: &Variables) -> impl Iterator<Item = Given> {
+    table::entries().filter_map(|(group, entry)| {
+        let value = all.get(&entry.variable())?.clone();
+        Some(Given { group, entry, is_flag: false, value })
+    })
+}
+
+/// Returns a warning for each variable that looks like an option of etcd, and is none.
+pub fn unknown_variables(all: &Variables) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let known: Vec<String> = table::entries().map(|(_, entry)| entry.variable()).collect();
+    for (name, value) in all {
+        let upper = name.trim_start_matches('\u{feff}').to_ascii_uppercase();
+        let meant = upper.strip_prefix("SYNOD_").unwrap_or(&upper);
+        if !meant.starts_with("ETCD_") || known.contains(name) || is_of_service(name, value) {
+            continue;
+        }
+        let distance = |known: &&String| strsim::osa_distance(meant, known);
+        let nearest = known.iter().min_by_key(distance);
+        let shown = name.escape_debug();
+        // Short names are all close to each other.
+        warnings.push(match nearest.filter(|known| distance(known) <= meant.len() / 8) {
+            Some(known) => format!("the variable {shown} has no effect; did you mean {known}?"),
+            None => format!("the variable {shown} has no effect: there is no such option"),
+        });
+    }
+    warnings
+}
+
+/// Returns true for the variables that Kubernetes sets for a service with a name such as `etcd` or `etcd-client`.
+fn is_of_service(name: &str, value: &OsStr) -> bool {
+    let has_port_number = name
+        .split_once("_PORT_")
+        .is_some_and(|(_, rest)| rest.starts_with(|letter: char| letter.is_ascii_digit()));
+    let is_url = value.as_bytes().starts_with(b"tcp://") || value.as_bytes().starts_with(b"udp://");
+    name.ends_with("_SERVICE_HOST")
+        || name.contains("_SERVICE_PORT")
+        || has_port_number
+        || (name.ends_with("_PORT") && is_url)
+}

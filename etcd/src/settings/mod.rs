@@ -1,0 +1,237 @@
+//! Reads the flags and variables of a member, so that each of etcd's options is obeyed, refused or warned of.
+//!
+//! `given` finds the options, [`table`] has the rule for each, and `folders` looks for data that would not be served.
+
+mod folders;
+mod given;
+pub mod go;
+pub mod table;
+
+use std::collections::BTreeSet;
+use std::ffi::{OsStr, OsString};
+use std::path::{Path, PathBuf};
+
+use clap::{Args, FromArgMatches};
+use synod::MemberConfig;
+
+use self::folders::Named;
+pub use self::folders::config_of_one;
+use self::given::{Given, Variables};
+use self::table::Rule;
+use crate::Error;
+use crate::options::Options;
+
+const SEVERAL_MEMBERS: &str = "without a command, synod-etcd runs a cluster of one, so each member would get a store of \
+                               its own. Create a cluster with `synod-etcd init NAME --host HOST ...`, and run each \
+                               member with `synod-etcd node`. For a single store, leave the option out";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// The cluster of one.
+    Alone,
+    /// The command `node`.
+    Node,
+}
+
+#[derive(Debug)]
+pub struct Settings {
+    mode: Mode,
+    /// The flags for [`Options`], also those that were given as variables.
+    for_clients: Vec<OsString>,
+    /// The arguments that are not etcd's, and those that stand in for one of etcd's.
+    pub others: Vec<OsString>,
+    warnings: Vec<String>,
+    data_dir: Option<Named>,
+    wal_dir: Option<Named>,
+    name: Option<Given>,
+    /// The members that `--initial-cluster` names, with the flag or the variable.
+    initial_cluster: Option<(String, BTreeSet<String>)>,
+    /// The value of `SYNOD_CONFIG`.
+    config: Option<PathBuf>,
+}
+
+impl Settings {
+    /// Reads the arguments after the command. The error names all options that are refused.
+    pub fn read(
+        mode: Mode,
+        arguments: Vec<OsString>,
+        variables: impl IntoIterator<Item = (OsString, OsString)>,
+    ) -> Result<Self, Error> {
+        let variables: Variables = variables
+            .into_iter()
+            .filter(|(_, value)| !value.is_empty())
+            .map(|(name, value)| (name.to_string_lossy().into_owned(), value))
+            .collect();
+        let (mut options, others) = given::flags(arguments)?;
+        let mut settings = Settings {
+            mode,
+            for_clients: Vec::new(),
+            others,
+            warnings: given::unknown_variables(&variables),
+            data_dir: None,
+            wal_dir: None,
+            name: None,
+            initial_cluster: None,
+            config: variables.get("SYNOD_CONFIG").map(PathBuf::from),
+        };
+        for variable in given::variables(&variables) {
+            match options.iter().find(|earlier| earlier.name() == variable.name()) {
+                Some(earlier) if earlier.value == variable.value => {}
+                Some(earlier) => {
+                    settings.warn(&variable, &format!("{} overrules it", earlier.label()));
+                }
+                None => options.push(variable),
+            }
+        }
+        let mut refusals = Vec::new();
+        for option in options.into_iter().filter(|option| !option.value.is_empty()) {
+            refusals.extend(settings.apply(option, &variables).err());
+        }
+        refusals.extend(settings.check_members().err());
+        if refusals.is_empty() { Ok(settings) } else { Err(refusals.join("\n").into()) }
+    }
+
+    fn warn(&mut self, option: &Given, reason: &str) {
+        self.warnings.push(format!("{} has no effect: {reason}", option.label()));
+    }
+
+    fn apply(&mut self, option: Given, variables: &Variables) -> Result<(), String> {
+        let value = option.value.to_string_lossy().into_owned();
+        let label = option.label();
+        let reason = option.group.reason;
+        match option.group.rule {
+            Rule::Obey => self.for_clients.push(flag(option.name(), &option.value)),
+            Rule::LogLevel => self.set_log_level(&option, &value, variables),
+            Rule::LogFormat => self.set_log_format(&option, &value),
+            Rule::DataDir => {
+                match self.mode {
+                    Mode::Alone => self.pass_on("data-dir", &option.value),
+                    Mode::Node => self.warn(&option, reason),
+                }
+                self.data_dir = Some(Named { label, path: option.value.into() });
+            }
+            Rule::WalDir => {
+                self.warn(&option, reason);
+                self.wal_dir = Some(Named { label, path: option.value.into() });
+            }
+            Rule::Name => self.name = Some(option),
+            Rule::InitialCluster => {
+                self.warn(&option, reason);
+                // A member with several URLs stands there once for each.
+                let pairs = value.split([',', ' ', '\n']).filter(|pair| !pair.trim().is_empty());
+                let names = pairs.map(|pair| pair.split_once('=').map_or(pair, |(name, _)| name));
+                self.initial_cluster = Some((label, names.map(str::to_owned).collect()));
+            }
+            _ if option.entry.is_met_anyway(&value) => {}
+            Rule::Join if self.mode == Mode::Alone => {
+                return Err(format!("{label} tells of other members: {SEVERAL_MEMBERS}"));
+            }
+            Rule::Join | Rule::Warn => self.warn(&option, reason),
+            Rule::Refuse => return Err(format!("{label} is refused: {reason}")),
+        }
+        Ok(())
+    }
+
+    /// Refuses to run alone if `--initial-cluster` and `--name` together name several members.
+    fn check_members(&mut self) -> Result<(), String> {
+        let Some((label, mut names)) = self.initial_cluster.take() else { return Ok(()) };
+        names.extend(self.name.iter().map(|name| name.value.to_string_lossy().into_owned()));
+        if self.mode == Mode::Alone && names.len() > 1 {
+            return Err(format!("{label} names other members: {SEVERAL_MEMBERS}"));
+        }
+        Ok(())
+    }
+
+    fn set_log_level(&mut self, option: &Given, level: &str, variables: &Variables) {
+        let is_level = ["off", "error", "warn", "info", "debug", "trace"].contains(&level);
+        let is_above_error = ["dpanic", "panic", "fatal"].contains(&level);
+        if self.has_other("--log") {
+            self.warn(option, "--log overrules it");
+        } else if !option.is_flag && variables.contains_key("SYNOD_LOG") {
+            self.warn(option, "SYNOD_LOG overrules it");
+        } else if is_above_error {
+            self.pass_on("log", "error");
+        } else if is_level || option.is_flag {
+            self.pass_on("log", level);
+        } else {
+            self.warn(option, "take error, warn, info or debug");
+        }
+    }
+
+    fn set_log_format(&mut self, option: &Given, format: &str) {
+        if format == "console" {
+            self.pass_on("log-format", "text");
+        } else if format == "json" || format == "text" || option.is_flag {
+            self.pass_on("log-format", format);
+        } else {
+            self.warn(option, "take json or console");
+        }
+    }
+
+    fn has_other(&self, flag: &str) -> bool {
+        self.others.iter().any(|other| other.to_string_lossy().split('=').next() == Some(flag))
+    }
+
+    /// Adds a flag at the front, because the arguments may end with `--` and a name.
+    fn pass_on(&mut self, name: &str, value: impl AsRef<OsStr>) {
+        self.others.insert(0, flag(name, value.as_ref()));
+    }
+
+    /// Parses the options for clients. The error is clap's if a value is wrong.
+    pub fn options(&mut self) -> Result<Options, Error> {
+        let command = Options::augment_args(clap::Command::new("synod-etcd"))
+            .no_binary_name(true)
+            // The variables are among the flags by now. clap would take an empty one for a value.
+            .mut_args(|argument| argument.env(None));
+        let options = Options::from_arg_matches(&command.try_get_matches_from(&self.for_clients)?)?;
+        self.warnings.extend(options.warnings());
+        Ok(options)
+    }
+
+    /// Checks the folder of a cluster of one, before it is founded or opened.
+    pub fn check_alone(&mut self, folder: &Path) -> Result<(), Error> {
+        let mut default_of_etcd =
+            self.name.as_ref().map_or("default".into(), |name| name.value.clone());
+        default_of_etcd.push(".etcd");
+        let default_of_etcd = self.data_dir.is_none().then_some(Path::new(&default_of_etcd));
+        self.warnings.extend(folders::check_alone(folder, default_of_etcd, self.wal_dir.as_ref())?);
+        let own = config_of_one(folder).canonicalize().ok();
+        if self
+            .config
+            .as_ref()
+            .is_some_and(|config| own.is_none() || config.canonicalize().ok() != own)
+        {
+            self.warnings.push(format!(
+                "SYNOD_CONFIG has no effect: this is the cluster of one in {}. `synod-etcd node NAME` runs a member of \
+                 the other cluster",
+                folder.display()
+            ));
+        }
+        Ok(())
+    }
+
+    /// Checks what depends on the cluster's file, and returns all warnings.
+    pub fn check_member(mut self, member: &MemberConfig) -> Result<Vec<String>, Error> {
+        if let Some(name) = self.name.take().filter(|name| name.value != *member.name) {
+            self.warn(&name, &format!("{}, which is {}", name.group.reason, member.name));
+        }
+        if self.mode == Mode::Node {
+            let named: Vec<&Named> = self.data_dir.iter().chain(&self.wal_dir).collect();
+            self.warnings.extend(folders::check_node(member, &named)?);
+        }
+        if member.leader.is_none() && !self.for_clients.is_empty() {
+            self.warnings.push(format!(
+                "the options for clients have no effect: {} is only an acceptor, and has no store",
+                member.name
+            ));
+        }
+        Ok(self.warnings)
+    }
+}
+
+/// Returns `--name=value`, in which the value may begin with a dash.
+fn flag(name: &str, value: &OsStr) -> OsString {
+    let mut flag = OsString::from(format!("--{name}="));
+    flag.push(value);
+    flag
+}

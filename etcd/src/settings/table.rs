@@ -1,0 +1,399 @@
+//! Every option of etcd 3.5 and 3.6, and what synod-etcd does with it.
+//!
+//! An option that cannot be obeyed is refused if ignoring it would found another store, serve other data or admit a
+//! client. Any other gets a warning. A value that asks for what happens anyway gets neither.
+
+use super::go;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rule {
+    /// It is one of the [`Options`](crate::options::Options).
+    Obey,
+    /// It is passed on as `--log`.
+    LogLevel,
+    /// It is passed on as `--log-format`.
+    LogFormat,
+    /// The cluster of one obeys it. For `node`, it depends on [what the folder has](super::folders).
+    DataDir,
+    /// A warning, unless the folder has the data of etcd.
+    WalDir,
+    /// A warning, unless it is the name that the member has.
+    Name,
+    /// Like `Join` if it names several members, and otherwise a warning.
+    InitialCluster,
+    /// It tells of other members. The cluster of one refuses it, and `node` warns.
+    Join,
+    Warn,
+    Refuse,
+}
+
+/// Options that share a rule.
+#[derive(Debug)]
+pub struct Group {
+    pub rule: Rule,
+    /// Why the options are not obeyed, and what to do instead.
+    pub reason: &'static str,
+    pub entries: &'static [Entry],
+}
+
+#[derive(Debug)]
+pub struct Entry {
+    pub name: &'static str,
+    pub kind: Kind,
+}
+
+#[derive(Debug)]
+pub enum Kind {
+    /// A boolean, whose flag needs no value. It holds the value that asks for nothing else than what happens anyway.
+    Switch(bool),
+    /// Any other option, with such values.
+    Text(&'static [&'static str]),
+}
+
+impl Entry {
+    /// Returns true if ignoring this value is the same as obeying it.
+    pub fn is_met_anyway(&self, value: &str) -> bool {
+        match self.kind {
+            Kind::Switch(met) => go::boolean(value) == Ok(met),
+            Kind::Text(met) => met.contains(&value),
+        }
+    }
+
+    pub fn variable(&self) -> String {
+        format!("ETCD_{}", self.name.to_ascii_uppercase().replace('-', "_"))
+    }
+}
+
+/// Returns each entry with its group, in the order of the table.
+pub fn entries() -> impl Iterator<Item = (&'static Group, &'static Entry)> {
+    TABLE.iter().flat_map(|group| group.entries.iter().map(move |entry| (group, entry)))
+}
+
+const fn text(name: &'static str) -> Entry {
+    Entry { name, kind: Kind::Text(&[]) }
+}
+
+const fn unless(name: &'static str, met: &'static [&'static str]) -> Entry {
+    Entry { name, kind: Kind::Text(met) }
+}
+
+const fn switch(name: &'static str, met: bool) -> Entry {
+    Entry { name, kind: Kind::Switch(met) }
+}
+
+const MEMBERS: &str = "the members are those of the cluster's file, which `synod-etcd init` writes and \
+                       `synod-etcd member` changes";
+
+pub const TABLE: &[Group] = &[
+    Group {
+        rule: Rule::Obey,
+        reason: "",
+        entries: &[
+            text("listen-client-urls"),
+            text("advertise-client-urls"),
+            text("cert-file"),
+            text("key-file"),
+            text("trusted-ca-file"),
+            switch("client-cert-auth", false),
+            text("client-crl-file"),
+            text("client-cert-allowed-hostname"),
+            text("tls-min-version"),
+            text("tls-max-version"),
+            text("cipher-suites"),
+            text("auto-compaction-mode"),
+            text("auto-compaction-retention"),
+            text("quota-backend-bytes"),
+            text("max-request-bytes"),
+            text("max-txn-ops"),
+            text("max-concurrent-streams"),
+            text("watch-progress-notify-interval"),
+            text("experimental-watch-progress-notify-interval"),
+            // etcd lacks these two.
+            text("max-response-bytes"),
+            text("advertise-version"),
+        ],
+    },
+    Group { rule: Rule::LogLevel, reason: "", entries: &[text("log-level")] },
+    Group { rule: Rule::LogFormat, reason: "", entries: &[text("log-format")] },
+    Group {
+        rule: Rule::DataDir,
+        reason: "`node` keeps its data where the cluster's file or --data says",
+        entries: &[text("data-dir")],
+    },
+    Group {
+        rule: Rule::WalDir,
+        reason: "the journals are in the member's data folder",
+        entries: &[text("wal-dir")],
+    },
+    Group {
+        rule: Rule::Name,
+        reason: "a member has the name that the cluster's file gives it",
+        entries: &[text("name")],
+    },
+    Group { rule: Rule::InitialCluster, reason: MEMBERS, entries: &[text("initial-cluster")] },
+    Group {
+        rule: Rule::Join,
+        reason: MEMBERS,
+        entries: &[
+            unless("initial-cluster-state", &["new"]),
+            text("discovery"),
+            text("discovery-srv"),
+            text("discovery-endpoints"),
+            text("discovery-token"),
+        ],
+    },
+    Group {
+        rule: Rule::Refuse,
+        reason: "synod-etcd does not read etcd's file, which may name members, data and certificates. Give its \
+                 settings as flags or as variables",
+        entries: &[text("config-file")],
+    },
+    Group {
+        rule: Rule::Refuse,
+        reason: "synod-etcd is no proxy, and would serve a store of its own",
+        entries: &[unless("proxy", &["off"])],
+    },
+    Group {
+        rule: Rule::Refuse,
+        reason: "synod-etcd serves a request whatever host it names. It refuses all requests from web pages, and \
+                 --trusted-ca-file keeps out other clients",
+        entries: &[unless("host-whitelist", &["*"])],
+    },
+    Group {
+        rule: Rule::Warn,
+        reason: MEMBERS,
+        entries: &[
+            text("initial-cluster-token"),
+            text("discovery-fallback"),
+            text("discovery-proxy"),
+            text("discovery-srv-name"),
+            text("discovery-dial-timeout"),
+            text("discovery-request-timeout"),
+            text("discovery-keepalive-time"),
+            text("discovery-keepalive-timeout"),
+            switch("discovery-insecure-transport", true),
+            switch("discovery-insecure-skip-tls-verify", false),
+            text("discovery-cert"),
+            text("discovery-key"),
+            text("discovery-cacert"),
+            text("discovery-user"),
+            text("discovery-password"),
+            switch("strict-reconfig-check", true),
+            text("max-learners"),
+        ],
+    },
+    Group {
+        rule: Rule::Warn,
+        reason: "members talk over UDP, at the addresses in the cluster's file",
+        entries: &[
+            text("listen-peer-urls"),
+            text("initial-advertise-peer-urls"),
+            text("raft-read-timeout"),
+            text("raft-write-timeout"),
+        ],
+    },
+    Group {
+        rule: Rule::Warn,
+        reason: "members know each other by cluster.keys, and do not encrypt what they send",
+        entries: &[
+            text("peer-cert-file"),
+            text("peer-key-file"),
+            text("peer-client-cert-file"),
+            text("peer-client-key-file"),
+            switch("peer-client-cert-auth", false),
+            text("peer-trusted-ca-file"),
+            switch("peer-auto-tls", false),
+            text("peer-crl-file"),
+            text("peer-cert-allowed-cn"),
+            text("peer-cert-allowed-hostname"),
+            switch("peer-skip-client-san-verification", false),
+            switch("experimental-peer-skip-client-san-verification", false),
+        ],
+    },
+    Group {
+        rule: Rule::Warn,
+        reason: "`synod-etcd recover` creates a new cluster from the disk of one member",
+        entries: &[switch("force-new-cluster", false)],
+    },
+    Group {
+        rule: Rule::Warn,
+        reason: "elections follow [timing] in the cluster's file",
+        entries: &[
+            text("heartbeat-interval"),
+            text("election-timeout"),
+            switch("initial-election-tick-advance", false),
+            switch("pre-vote", true),
+        ],
+    },
+    Group {
+        rule: Rule::Warn,
+        reason: "snapshots and journals follow `snapshot` under [limits] in the cluster's file",
+        entries: &[
+            text("snapshot-count"),
+            text("max-snapshots"),
+            text("max-wals"),
+            text("snapshot-catchup-entries"),
+            text("experimental-snapshot-catchup-entries"),
+        ],
+    },
+    Group {
+        rule: Rule::Warn,
+        reason: "each write is synced",
+        entries: &[switch("unsafe-no-fsync", false)],
+    },
+    Group {
+        rule: Rule::Warn,
+        reason: "it tunes etcd's database, which synod-etcd does not have",
+        entries: &[
+            text("backend-bbolt-freelist-type"),
+            text("backend-batch-interval"),
+            text("backend-batch-limit"),
+            text("compaction-batch-limit"),
+            text("experimental-compaction-batch-limit"),
+            text("compaction-sleep-interval"),
+            text("experimental-compaction-sleep-interval"),
+            switch("memory-mlock", false),
+            switch("experimental-memory-mlock", false),
+            text("bootstrap-defrag-threshold-megabytes"),
+            text("experimental-bootstrap-defrag-threshold-megabytes"),
+            switch("experimental-txn-mode-write-with-shared-buffer", true),
+            switch("experimental-stop-grpc-service-on-defrag", false),
+        ],
+    },
+    Group {
+        rule: Rule::Warn,
+        reason: "members check their files and compare themselves in their own way, and `synod-etcd status` has the \
+                 result",
+        entries: &[
+            switch("experimental-initial-corrupt-check", false),
+            text("corrupt-check-time"),
+            text("experimental-corrupt-check-time"),
+            switch("experimental-compact-hash-check-enabled", false),
+            text("compact-hash-check-time"),
+            text("experimental-compact-hash-check-time"),
+        ],
+    },
+    Group {
+        rule: Rule::Warn,
+        reason: "the time of a lease is always in the log",
+        entries: &[
+            switch("experimental-enable-lease-checkpoint", true),
+            switch("experimental-enable-lease-checkpoint-persist", true),
+        ],
+    },
+    Group {
+        rule: Rule::Warn,
+        reason: "gRPC and JSON are both served at --listen-client-urls, to the same clients",
+        entries: &[text("listen-client-http-urls"), switch("enable-grpc-gateway", true)],
+    },
+    Group {
+        rule: Rule::Warn,
+        reason: "synod-etcd has fixed settings for sockets and pings",
+        entries: &[
+            text("grpc-keepalive-min-time"),
+            text("grpc-keepalive-interval"),
+            text("grpc-keepalive-timeout"),
+            switch("socket-reuse-port", false),
+            switch("socket-reuse-address", true),
+        ],
+    },
+    Group {
+        rule: Rule::Warn,
+        reason: "all requests from web pages are refused",
+        entries: &[text("cors")],
+    },
+    Group {
+        rule: Rule::Warn,
+        reason: "a member shows only --cert-file, and creates no certificates",
+        entries: &[
+            switch("auto-tls", false),
+            text("self-signed-cert-validity"),
+            text("client-cert-file"),
+            text("client-key-file"),
+        ],
+    },
+    Group {
+        rule: Rule::Warn,
+        reason: "there are no users and no passwords. --trusted-ca-file demands certificates of clients",
+        entries: &[text("auth-token"), text("auth-token-ttl"), text("bcrypt-cost")],
+    },
+    Group {
+        rule: Rule::Warn,
+        reason: "`--metrics ADDRESS` serves synod's metrics, and /health is at --listen-client-urls",
+        entries: &[text("metrics"), text("listen-metrics-urls")],
+    },
+    Group {
+        rule: Rule::Warn,
+        reason: "the log goes to the standard error, as --log-level and --log-format say",
+        entries: &[
+            text("logger"),
+            unless("log-outputs", &["default", "stderr"]),
+            switch("enable-log-rotation", false),
+            text("log-rotation-config-json"),
+            text("warning-apply-duration"),
+            text("experimental-warning-apply-duration"),
+            text("warning-unary-request-duration"),
+            text("experimental-warning-unary-request-duration"),
+        ],
+    },
+    Group {
+        rule: Rule::Warn,
+        reason: "synod-etcd has no profiler and no tracing",
+        entries: &[
+            switch("enable-pprof", false),
+            switch("enable-distributed-tracing", false),
+            text("distributed-tracing-address"),
+            text("distributed-tracing-service-name"),
+            text("distributed-tracing-instance-id"),
+            text("distributed-tracing-sampling-rate"),
+            switch("experimental-enable-distributed-tracing", false),
+            text("experimental-distributed-tracing-address"),
+            text("experimental-distributed-tracing-service-name"),
+            text("experimental-distributed-tracing-instance-id"),
+            text("experimental-distributed-tracing-sampling-rate"),
+        ],
+    },
+    Group {
+        rule: Rule::Warn,
+        reason: "the v2 API is not served",
+        entries: &[
+            switch("enable-v2", false),
+            text("experimental-enable-v2v3"),
+            unless("v2-deprecation", &["gone"]),
+            text("proxy-failure-wait"),
+            text("proxy-refresh-interval"),
+            text("proxy-dial-timeout"),
+            text("proxy-write-timeout"),
+            text("proxy-read-timeout"),
+        ],
+    },
+    Group {
+        rule: Rule::Warn,
+        reason: "synod-etcd has neither feature gates nor downgrades",
+        entries: &[
+            text("feature-gates"),
+            text("downgrade-check-time"),
+            text("experimental-downgrade-check-time"),
+        ],
+    },
+    Group {
+        rule: Rule::Warn,
+        reason: "etcd ignores it too",
+        entries: &[
+            switch("cluster-active-size", false),
+            switch("cluster-remove-delay", false),
+            switch("cluster-sync-interval", false),
+            switch("force", false),
+            switch("max-result-buffer", false),
+            switch("max-retry-attempts", false),
+            switch("peer-heartbeat-interval", false),
+            switch("peer-election-timeout", false),
+            switch("retry-interval", false),
+            switch("snapshot", false),
+            switch("v", false),
+            switch("vv", false),
+            switch("test.coverprofile", false),
+            switch("test.outputdir", false),
+        ],
+    },
+];
