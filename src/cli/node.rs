@@ -3,9 +3,11 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use clap::Parser;
-use crossbeam_channel::{Receiver, unbounded};
+use crossbeam_channel::{Receiver, Select, bounded, unbounded};
 
 use super::config::{AddressArgs, ConfigFile, listen_at};
 use super::output::{Exit, Verdict, announce, fail, fail_by, warn};
@@ -15,6 +17,13 @@ use crate::member::{Conditions, FailedRole, Member, MemberError, RunningRole};
 use crate::membership::VERSION;
 use crate::net::lossy::Losses;
 use crate::system::signals::{Signalled, on_signals};
+
+/// After a signal, a start has this long to end, so that the member can stop in good order. A second signal within this
+/// time is taken for a copy of the first: `timeout` and terminals signal a whole group of processes.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// The state machine is restored on the thread that starts the member, which gets the usual stack of a main thread.
+const START_STACK: usize = 8 << 20;
 
 /// Run one member of a cluster until it gets SIGTERM or SIGINT.
 ///
@@ -27,6 +36,7 @@ use crate::system::signals::{Signalled, on_signals};
 /// configuration cannot be used, or the journal is missing or damaged, is an older copy, or belongs to another member.
 /// docs/recovery.md says what to do. A member that has been removed stops with exit code 4.
 ///
+/// A second SIGTERM or SIGINT ends a member at once if it is slow to stop, with exit code 1. That is as safe as a crash.
 /// SIGUSR1 raises the log level by one, and SIGUSR2 sets it back.
 #[derive(Debug, Parser)]
 #[command(after_help = "Examples:
@@ -131,8 +141,13 @@ pub(super) fn run(args: &Args, mut application: Application) -> Exit {
     })?;
     let without = args.without.iter().cloned().collect();
     let conditions = Conditions { without, losses, recordings: args.record.clone() };
-    let start =
-        || Member::start_speaking(&config, base, &args.name, &machine, &conditions, args.speaks());
+    let start = {
+        let config = config.clone();
+        let base = base.to_owned();
+        let name = args.name.clone();
+        let speaks = args.speaks();
+        move || Member::start_speaking(&config, &base, &name, &machine, &conditions, speaks)
+    };
     if !args.without.is_empty() {
         warn(format_args!(
             "{}: is not waiting for {}: if it has run before, they cannot say so; see docs/recovery.md",
@@ -140,11 +155,15 @@ pub(super) fn run(args: &Args, mut application: Application) -> Exit {
             args.without.join(", ")
         ));
     }
-    let member = made.and_then(|()| start()).map_err(|error| {
+    let member = made.and_then(|()| start_until(&signals, start)).map_err(|error| {
         let is_unknown = matches!(error, MemberError::Unknown(_));
         let verdict = if is_unknown { Verdict::BadUse } else { verdict(error.may_pass()) };
         fail(error, verdict)
     })?;
+    let Some(member) = member else {
+        announce("stopped before the start was complete");
+        return Ok(Verdict::Holds);
+    };
     member.roles().iter().for_each(|role| introduce(&args.name, role));
     if let (Some(at), Ok(own)) = (args.metrics, config.member(&args.name)) {
         let served = metrics::serve(at, &config, &member, base.join(&own.data));
@@ -159,6 +178,27 @@ pub(super) fn run(args: &Args, mut application: Application) -> Exit {
         .map_or(Ok(()), |start| start(&member, &config))
         .map_err(fail_by(Verdict::Fails))?;
     Ok(wait(&signals, member))
+}
+
+/// Starts the member, which takes as long as restoring its state. Returns `None` if a signal comes first. The start is
+/// then abandoned as in a crash, and the process must end.
+fn start_until<T: Send + 'static>(
+    signals: &Receiver<i32>,
+    start: impl FnOnce() -> Result<T, MemberError> + Send + 'static,
+) -> Result<Option<T>, MemberError> {
+    let (sender, started) = bounded(1);
+    let thread = thread::Builder::new().name("synod-start".to_owned()).stack_size(START_STACK);
+    let thread = thread.spawn(move || drop(sender.send(start()))).map_err(MemberError::Thread)?;
+    // The signal stays in its channel, and stops a member that does start in time.
+    let mut select = Select::new();
+    select.recv(signals);
+    select.recv(&started);
+    select.ready();
+    match started.recv_timeout(GRACE) {
+        Ok(member) => member.map(Some),
+        Err(error) if error.is_timeout() => Ok(None),
+        Err(_) => thread.join().map(|()| None).map_err(|panic| std::panic::resume_unwind(panic)),
+    }
 }
 
 /// Warns of settings that have no effect, and lets the application check its own.
@@ -199,8 +239,15 @@ fn verdict(may_pass: bool) -> Verdict {
 pub(super) fn listen() -> Result<Receiver<i32>, Verdict> {
     let cannot = |error| fail(format_args!("cannot wait for signals: {error}"), Verdict::NotDone);
     let (told, listens) = unbounded();
+    let mut first_signal = None;
     let obey = move |request| match request {
-        Signalled::End(signal) => drop(told.send(signal)),
+        Signalled::End(signal) => {
+            if first_signal.get_or_insert_with(Instant::now).elapsed() > GRACE {
+                warn("stopped at once, by a second signal");
+                std::process::exit(1);
+            }
+            let _ = told.send(signal);
+        }
         Signalled::LogMore | Signalled::LogAsBefore => {
             logging::change_level(request == Signalled::LogMore)
                 .inspect(|it| warn(format_args!("the log level is {it}")));
@@ -215,8 +262,8 @@ fn introduce(name: &str, RunningRole { kind, recovered, running }: &RunningRole)
     announce(format_args!("{name}: {} at {}, {entries} entries", kind.name(), running.address()));
     if recovered.torn > 0 {
         warn(format_args!(
-            "{name}: {}: the power failed while it was saving; {} bytes that nobody was told of \
-             were cleared",
+            "{name}: {}: its last write was cut short, as by a crash, a power failure or a full disk; {} bytes \
+             that nobody was told of were cleared",
             kind.name(),
             recovered.torn
         ));
@@ -233,4 +280,22 @@ fn wait(signals: &Receiver<i32>, member: Member) -> Verdict {
     }
     // If one role must not start again, the whole member must not start again.
     verdict(failed.iter().all(FailedRole::may_pass))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_signal_ends_a_start_that_takes_long() {
+        let (signal, signals) = unbounded();
+        assert_eq!(start_until(&signals, || Ok(7)).unwrap(), Some(7));
+
+        signal.send(15).unwrap();
+        assert_eq!(start_until(&signals, || Ok(7)).unwrap(), Some(7));
+        assert_eq!(signals.len(), 1, "the signal is left for the member");
+
+        let (_keeps_it_waiting, never) = bounded::<()>(0);
+        assert!(start_until(&signals, move || Ok(never.recv())).unwrap().is_none());
+    }
 }
