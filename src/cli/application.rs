@@ -2,17 +2,38 @@
 
 use std::ffi::OsString;
 use std::process::ExitCode;
+use std::sync::OnceLock;
 
 use super::{command, main_of};
 use crate::config::{ClusterConfig, MemberConfig};
+use crate::machine::Machine;
+use crate::machine::kv::KvStore;
 use crate::member::Member;
 use crate::paxos::AnyStateMachine;
+use crate::paxos::limits::{MAX_COMMAND, MAX_JOINED};
 use crate::storage::disk_machine::DiskError;
 
 /// The commands that do not depend on the key-value store.
 const COMMANDS: [&str; 10] = [
     "init", "node", "status", "member", "auth", "snapshot", "recover", "inspect", "log", "propose",
 ];
+
+/// The name of the application that this process runs, if it is not `synod`.
+static PROGRAM: OnceLock<&'static str> = OnceLock::new();
+
+/// The help of `log` and `propose` without the key-value store.
+const ABOUT_LOG: &str = "Print the history of a running cluster: the chosen commands, instance by instance.
+
+The history is read from leaders, which may not know the latest commands yet, but the printed part of the history never \
+changes. If no leader has kept instances that belong into the output, a line with the operation \"gap\" takes their \
+place. Without --follow, the exit code is then 1.
+
+With --json, the output has one object for each instance. The field `operation` is \"propose\", \"piece\" for a part of a \
+large command, or \"no-op\". The field `bytes` has the command: a string if it is UTF-8, and {\"hex\": \"00ff\"} \
+otherwise. The field `applied` is false for a no-op, and for a command that was already applied in an earlier instance.";
+const ABOUT_PROPOSE: &str = "Send a command to the replicated state machine, and print its reply.
+
+A long reply is shortened, except with --json.";
 
 type Preflight = dyn FnOnce(&MemberConfig) -> Result<Vec<String>, DiskError>;
 type Beside = dyn FnOnce(&Member, &ClusterConfig) -> Result<(), DiskError>;
@@ -38,6 +59,7 @@ type Beside = dyn FnOnce(&Member, &ClusterConfig) -> Result<(), DiskError>;
 #[non_exhaustive]
 pub struct Application {
     pub(super) name: &'static str,
+    version: Option<&'static str>,
     /// `None` for the state machine that the cluster's file names.
     machine: Option<AnyStateMachine>,
     pub(super) preflight: Option<Box<Preflight>>,
@@ -46,11 +68,16 @@ pub struct Application {
 
 impl Application {
     pub(super) const SYNOD: Application =
-        Application { name: "synod", machine: None, preflight: None, beside: None };
+        Application { name: "synod", version: None, machine: None, preflight: None, beside: None };
 
     /// A program with this name, whose members run this state machine.
     pub fn new(name: &'static str, machine: AnyStateMachine) -> Self {
-        Application { name, machine: Some(machine), preflight: None, beside: None }
+        Application { name, machine: Some(machine), ..Application::SYNOD }
+    }
+
+    /// Sets the version that `--version` prints before that of synod, such as `env!("CARGO_PKG_VERSION")`.
+    pub fn version(self, version: &'static str) -> Self {
+        Application { version: Some(version), ..self }
     }
 
     /// Lets `node` call this function before the member creates or opens anything, to check the program's own settings.
@@ -88,16 +115,52 @@ impl Application {
     /// Like [`main`](Self::main), for a program that has taken options of its own out of the arguments. The first
     /// argument is the program's name. A process may call one of the two, once.
     pub fn main_with(self, arguments: impl IntoIterator<Item = impl Into<OsString>>) -> ExitCode {
+        PROGRAM.get_or_init(|| self.name);
+        main_of(self.command(), arguments.into_iter().map(Into::into).collect(), self)
+    }
+
+    /// The definition of the program's command line.
+    fn command(&self) -> clap::Command {
         let all = command();
         let own = COMMANDS.iter().filter_map(|name| all.find_subcommand(name));
         let own = own.map(|command| renamed(command.clone(), self.name));
+        let of_synod = concat!("(synod ", env!("CARGO_PKG_VERSION"), ")");
+        // clap takes only a static text, and a process makes one.
+        let version: &'static str = match self.version {
+            Some(version) => format!("{version} {of_synod}").leak(),
+            None => of_synod,
+        };
         let command = clap::Command::new(self.name)
             .about("A replicated state machine on synod")
+            .version(version)
+            .propagate_version(true)
             .args(all.get_arguments())
             .subcommands(own)
             .subcommand_required(true)
             .arg_required_else_help(true);
-        main_of(command, arguments.into_iter().map(Into::into).collect(), self)
+        if !self.has_own_commands() {
+            return command;
+        }
+        command
+            .mut_subcommand("log", |log| {
+                log.long_about(ABOUT_LOG).mut_arg("prefix", |prefix| prefix.hide(true))
+            })
+            .mut_subcommand("propose", |propose| propose.long_about(ABOUT_PROPOSE))
+    }
+
+    /// True unless the state machine is the key-value store, or the one that the cluster's file names.
+    fn has_own_commands(&self) -> bool {
+        self.machine.as_ref().is_some_and(|machine| machine.downcast_ref::<KvStore>().is_none())
+    }
+
+    /// The built-in state machine in whose terms commands and replies are shown. Those of a ledger are any bytes.
+    pub(super) fn shown_as(&self, config: &ClusterConfig) -> Machine {
+        if self.has_own_commands() { Machine::Ledger } else { config.machine }
+    }
+
+    /// The size of the largest command that is worth sending. The cluster's limit depends on its active version.
+    pub(super) fn max_command(&self) -> usize {
+        if self.has_own_commands() { MAX_JOINED } else { MAX_COMMAND }
     }
 
     pub(super) fn machine(&self, config: &ClusterConfig) -> AnyStateMachine {
@@ -111,10 +174,88 @@ impl std::fmt::Debug for Application {
     }
 }
 
-/// The same command with examples for the program of this name.
-fn renamed(command: clap::Command, name: &str) -> clap::Command {
-    let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-    command
-        .after_help(help.replace(" synod ", &format!(" {name} ")))
-        .mut_subcommands(|it| renamed(it, name))
+/// Lets a message advise the commands of the running program. `synod node` would start another state machine.
+pub(super) fn with_program_name(text: &str) -> String {
+    PROGRAM.get().map_or_else(|| text.to_owned(), |name| rename_commands(text, name))
+}
+
+fn rename_commands(text: &str, name: &str) -> String {
+    let mut text = text.to_owned();
+    for command in COMMANDS {
+        for before in [' ', '`'] {
+            text = text
+                .replace(&format!("{before}synod {command}"), &format!("{before}{name} {command}"));
+        }
+    }
+    text
+}
+
+/// The same command with help for the program of this name.
+fn renamed(mut command: clap::Command, name: &str) -> clap::Command {
+    let rename = |help: &clap::builder::StyledStr| rename_commands(&help.to_string(), name);
+    if let Some(about) = command.get_about().map(rename) {
+        command = command.about(about);
+    }
+    if let Some(about) = command.get_long_about().map(rename) {
+        command = command.long_about(about);
+    }
+    if let Some(examples) = command.get_after_help().map(rename) {
+        command = command.after_help(examples);
+    }
+    let rename_option = |option: clap::Arg| match option.get_help().map(rename) {
+        Some(help) => option.help(help),
+        None => option,
+    };
+    command.mut_args(rename_option).mut_subcommands(|subcommand| renamed(subcommand, name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn application() -> Application {
+        Application::new("mine", AnyStateMachine::default())
+    }
+
+    /// What the program prints for arguments that ask for its help or its version.
+    fn printed(application: &Application, arguments: &[&str]) -> String {
+        let error = application.command().try_get_matches_from(["mine"].iter().chain(arguments));
+        let error = error.unwrap_err();
+        assert!(!error.use_stderr(), "{error}");
+        error.to_string()
+    }
+
+    #[test]
+    fn an_application_tells_its_version_and_that_of_synod() {
+        let of_synod = env!("CARGO_PKG_VERSION");
+        assert_eq!(printed(&application(), &["--version"]), format!("mine (synod {of_synod})\n"));
+        let versioned = application().version("2.1");
+        assert_eq!(printed(&versioned, &["-V"]), format!("mine 2.1 (synod {of_synod})\n"));
+    }
+
+    #[test]
+    fn the_help_of_an_application_names_its_own_commands_and_no_key_value_store() {
+        for command in COMMANDS {
+            let help = printed(&application(), &[command, "--help"]);
+            assert!(!help.contains("key-value") && !help.contains("synod node n"), "{help}");
+        }
+        assert!(printed(&application(), &["member", "add", "--help"]).contains("`mine node NAME"));
+        let advice = "Start it: synod node n4 --join. It runs synod 0.1.2, see `synod status`";
+        let renamed = "Start it: mine node n4 --join. It runs synod 0.1.2, see `mine status`";
+        assert_eq!(rename_commands(advice, "mine"), renamed);
+    }
+
+    #[test]
+    fn only_the_key_value_store_is_shown_and_limited_as_one() {
+        let config: ClusterConfig = ClusterConfig::sample("c", 1, 7101).unwrap().parse().unwrap();
+        let store = Application::new("mine", AnyStateMachine::new(KvStore::default()));
+        for built_in in [Application::SYNOD, store] {
+            assert_eq!(
+                (built_in.shown_as(&config), built_in.max_command()),
+                (Machine::Kv, 32 << 10)
+            );
+        }
+        let own = application();
+        assert_eq!((own.shown_as(&config), own.max_command()), (Machine::Ledger, 2 << 20));
+    }
 }

@@ -20,19 +20,31 @@ pub(crate) fn of(argument: OsString) -> Bytes {
 
 /// The bytes of a value: the argument itself, or the standard input if the argument is `-`.
 pub(crate) fn value(argument: OsString) -> Result<Bytes, String> {
-    if argument == STANDARD_INPUT { read(io::stdin().lock()) } else { Ok(of(argument)) }
+    argument_or_input(argument, MAX_ENTRY, "a key and a value may have together")
 }
 
-/// Reads all bytes. Returns an error if there are more bytes than a value may have.
-fn read(from: impl Read) -> Result<Bytes, String> {
+/// Like [`value`], for a command of any state machine.
+pub(super) fn command(argument: OsString, max_bytes: usize) -> Result<Bytes, String> {
+    argument_or_input(argument, max_bytes, "a command may have")
+}
+
+fn argument_or_input(argument: OsString, max_bytes: usize, limit: &str) -> Result<Bytes, String> {
+    if argument == STANDARD_INPUT {
+        read(io::stdin().lock(), max_bytes, limit)
+    } else {
+        Ok(of(argument))
+    }
+}
+
+/// Reads all bytes. Returns an error if there are more than `max_bytes`, and `limit` says whose limit that is.
+fn read(from: impl Read, max_bytes: usize, limit: &str) -> Result<Bytes, String> {
     let mut bytes = Vec::new();
-    let read = from.take(MAX_ENTRY as u64 + 1).read_to_end(&mut bytes);
+    let read = from.take(max_bytes as u64 + 1).read_to_end(&mut bytes);
     read.map_err(|error| format!("cannot read the standard input: {error}"))?;
-    if bytes.len() > MAX_ENTRY {
+    if bytes.len() > max_bytes {
         return Err(format!(
-            "the standard input has more than {} bytes, which are the most that a key and a value may \
-             have together; nothing was sent",
-            grouped(MAX_ENTRY)
+            "the standard input has more than {} bytes, which are the most that {limit}; nothing was sent",
+            grouped(max_bytes)
         ));
     }
     Ok(bytes)
@@ -179,8 +191,11 @@ mod tests {
 
     #[test]
     fn the_standard_input_is_bounded() {
-        assert_eq!(read(&[7; MAX_ENTRY][..]).map(|bytes| bytes.len()), Ok(MAX_ENTRY));
-        let error = read(io::repeat(7)).unwrap_err();
+        assert_eq!(
+            read(&[7; MAX_ENTRY][..], MAX_ENTRY, "").map(|bytes| bytes.len()),
+            Ok(MAX_ENTRY)
+        );
+        let error = read(io::repeat(7), MAX_ENTRY, "").unwrap_err();
         assert!(error.contains("more than 32,704 bytes"), "{error}");
     }
 }

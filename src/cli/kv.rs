@@ -9,6 +9,7 @@ use clap::Parser;
 use serde::Serialize;
 use serde_bytes::ByteBuf;
 
+use super::Application;
 use super::bytes::{self, JsonBytes, for_terminal, quoted, word};
 use super::config::{ConfigFile, duration, seconds};
 use super::output::{Exit, Verdict, fail, fail_by, is_lost, json, say, say_bytes, warn};
@@ -221,10 +222,14 @@ pub(super) struct ProposeArgs {
     common: RequestArgs,
 }
 
-pub(super) fn propose(ProposeArgs { command, again, common }: ProposeArgs) -> Exit {
-    let payload = bytes::value(command).map_err(fail_by(Verdict::BadUse))?;
+pub(super) fn propose(
+    ProposeArgs { command, again, common }: ProposeArgs,
+    application: &Application,
+) -> Exit {
+    let payload =
+        bytes::command(command, application.max_command()).map_err(fail_by(Verdict::BadUse))?;
     let mut requester = Requester::new(&common)?;
-    let machine = requester.config.machine;
+    let machine = application.shown_as(&requester.config);
     requester.send_and_show(&payload, Some(&again), &|answer| of_any(machine, answer))
 }
 

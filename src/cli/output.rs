@@ -9,6 +9,7 @@ use std::time::Duration;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 
+use super::application::with_program_name;
 use super::config::key_refusal;
 use super::log_queue::{self, Stream};
 use super::logging::line;
@@ -144,8 +145,8 @@ pub(crate) fn warn(text: impl Display) {
 
 /// An error of the library as text for users of the command line, with an option in place of the library's call.
 pub(crate) fn with_options(error: impl Display) -> String {
-    let words = error.to_string().replace("call `Member::create`", "start it with --new");
-    words
+    with_program_name(&error.to_string())
+        .replace("call `Member::create`", "start it with --new")
         .replace("`Member::create`", "--new")
         .replace("call `Member::join`", "start it with --join")
 }
