@@ -23,11 +23,20 @@ pub(super) struct Rollout {
     newest: BTreeMap<Party, u32>,
     /// The time of the next poll; `None` before the first one.
     asks_at: Option<Instant>,
+    /// True if the last poll has ended with a submitted version.
+    has_submitted: bool,
 }
 
 impl Rollout {
     pub(super) fn hear(&mut self, from: Party, newest: u32) {
         self.newest.insert(from, newest);
+    }
+
+    /// Returns true if all leaders have answered with a newer version. Waiting for the next poll would give the first
+    /// commands of a new cluster the behaviour of version 0.
+    fn may_end_early(&self, active: u32, view: View<'_>) -> bool {
+        !self.has_submitted
+            && view.other_leaders().all(|peer| self.newest.get(&peer) > Some(&active))
     }
 
     /// Asks the other leaders for their versions if it is time to do so, and submits a version that all leaders have.
@@ -37,7 +46,7 @@ impl Rollout {
         };
         let machine = leader.executor().machine();
         let (newest, active) = (machine.version(), machine.active());
-        if newest <= active || self.asks_at > Some(view.now) {
+        if newest <= active || self.asks_at > Some(view.now) && !self.may_end_early(active, view) {
             return;
         }
         self.asks_at = Some(view.now + INTERVAL);
@@ -45,6 +54,7 @@ impl Rollout {
         let common = view
             .other_leaders()
             .try_fold(newest, |newest, it| Some(newest.min(*answers.get(&it)?)));
+        self.has_submitted = common > Some(active);
         if let Some(version) = common.filter(|version| *version > active) {
             tracing::info!(
                 "{}: all leaders have version {version} of the state machine",
