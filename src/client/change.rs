@@ -292,7 +292,11 @@ impl Change {
 
     /// The roles that this change has addresses for, and that the member lacks.
     fn new_roles(&self, now: &Membership) -> impl Iterator<Item = (RoleKind, &Address)> {
-        let given = ROLE_KINDS.into_iter().filter(|kind| self.role(now, *kind).is_none());
+        // A learner may run an acceptor, which waits for its promotion. It needs no change of its own until then.
+        let stays_learner = matches!(self.verb, Verb::Replace | Verb::Move)
+            && now.learners().any(|name| *name == self.member.name);
+        let is_new = move |kind: &RoleKind| !stays_learner && self.role(now, *kind).is_none();
+        let given = ROLE_KINDS.into_iter().filter(is_new);
         given.filter_map(|kind| Some((kind, kind.address(&self.member)?)))
     }
 
@@ -336,8 +340,8 @@ impl Change {
         else {
             return Ok(());
         };
-        if !self.is_forced && !handover::has_caught_up(leader, census) {
-            return Err(Refused(format!("{name} has not caught up with the primary")));
+        if !self.is_forced && census.of(leader).is_none() {
+            return Err(Refused(format!("{name} does not answer. Start it first")));
         }
         leader.is_learner = false;
         self.add_new_roles(next, census)
@@ -537,6 +541,14 @@ impl Change {
         let mut first = Membership { quorums: now.quorums.clone(), ..next.clone() };
         first.roles.retain(|role| role.member != self.member.name || role.is_leader());
         Some(first)
+    }
+
+    /// True if this change promotes a learner that has not caught up yet.
+    fn waits_for_learner(&self, census: &Census) -> bool {
+        let leader = self.role(&census.membership, RoleKind::Leader);
+        self.verb == Verb::Promote
+            && !self.is_forced
+            && leader.is_some_and(|it| it.is_learner && !handover::has_caught_up(it, census))
     }
 
     /// True after the [first step](Self::first_step), until the new leader has the state.
@@ -753,6 +765,9 @@ impl Changing {
             return Err(change.without_primary(census));
         }
         let Some(draft) = draft? else { return Ok(None) };
+        if change.waits_for_learner(census) {
+            return wait(&format!("{} has not caught up with the primary", change.member.name));
+        }
         change.check(&draft, census)?;
         if self.begin_trial(&draft) {
             return wait("the members try the new addresses");
