@@ -62,7 +62,18 @@ impl<A: HostedActor> Core<A> {
         }
     }
 
+    /// Ends the role in good order.
     pub fn into_state(self) -> State {
+        if let Some(leader) = self.state.as_leader()
+            && let Some(machine) = OnDisk::of(leader.executor().machine())
+            && let Err(error) =
+                machine.save_answers(leader.executor().sessions(), self.view().end())
+        {
+            tracing::warn!(
+                "{}: cannot save the replies to the last commands: {error}",
+                self.me.name()
+            );
+        }
         self.state.into_owned()
     }
 

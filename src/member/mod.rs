@@ -721,12 +721,12 @@ impl<'a> Installation<'a> {
         machine: &OnDisk,
         journal: JournalId,
     ) -> Result<AnyStateMachine, MemberError> {
-        let path = self.base.join(&self.member.data).join(disk_machine::FOLDER);
+        let path = self.machine_folder();
         let (real, syncs) = self.environment.real_folder(&path);
         let cannot = |words| {
             io::Error::other(format!(
-                "the state machine does not open: {words}. If its files are damaged, remove this folder: the member \
-                 fills it again"
+                "the state machine does not open: {words}. If the disk is full, make room. If the machine's files are \
+                 damaged, remove this folder: the member fills it again"
             ))
         };
         let opened = Home::open(&real, journal.0, syncs)
@@ -746,17 +746,41 @@ impl<'a> Installation<'a> {
         } else {
             snapshots.last()
         };
-        let last = last.map_err(|(file, source)| match source {
-            SnapshotError::Outdated(outdated) => StartError::OldMachine(outdated),
-            source => MemberError::Snapshot { path: path.join(file), source }.into(),
-        })?;
+        let last = last.map_err(|(file, error)| self.unusable(path.join(file), error, machine))?;
         let last = match (last, self.config.begins) {
             (None, Some(state)) => self
                 .begin(&snapshots, state)
-                .map_err(|source| MemberError::Snapshot { path: self.base.join(BEGINS), source })?,
+                .map_err(|error| self.unusable(self.base.join(BEGINS), error, machine))?,
             (last, _) => last,
         };
         Ok((snapshots, last))
+    }
+
+    /// Says why the snapshot at this path cannot be used.
+    fn unusable(
+        &self,
+        path: PathBuf,
+        source: SnapshotError,
+        machine: &AnyStateMachine,
+    ) -> StartError {
+        match source {
+            SnapshotError::Outdated(outdated) => StartError::OldMachine(outdated),
+            // The file's digest is correct. As with `apply`, the errors of a machine on disk count as local.
+            SnapshotError::Machine(error) if OnDisk::of(machine).is_some() => {
+                let source = io::Error::other(format!(
+                    "{error}. The file {} is sound: keep it. If the disk is full, make room, then start the member \
+                     again: nothing is lost",
+                    path.display()
+                ));
+                MemberError::Folder { path: self.machine_folder(), source }.into()
+            }
+            source => MemberError::Snapshot { path, source }.into(),
+        }
+    }
+
+    /// The folder with the files of a state machine on disk.
+    fn machine_folder(&self) -> PathBuf {
+        self.base.join(&self.member.data).join(disk_machine::FOLDER)
     }
 
     /// Turns the state with which the cluster begins into the leader's first snapshot. Returns `None` if the file with
@@ -953,11 +977,7 @@ pub enum MemberError {
         source: PeersError,
     },
     /// A leader's snapshot cannot be used.
-    #[error(
-        "{path}: {source}; remove the file if the disk has damaged it: the leader fetches another from the others, of \
-         which enough must have one",
-        path = path.display()
-    )]
+    #[error("{path}: {source}{advice}", path = path.display(), advice = snapshot_advice(source))]
     Snapshot {
         /// The path of the snapshot file.
         path: PathBuf,
@@ -994,6 +1014,26 @@ impl MemberError {
                 false
             }
         }
+    }
+}
+
+/// Advice to an operator about a snapshot that cannot be used, as the end of a sentence. A sound file must stay,
+/// because it may be the last copy of the state.
+fn snapshot_advice(error: &SnapshotError) -> &'static str {
+    const REMOVE: &str = "; remove the file if the disk has damaged it: the leader fetches another from the others, of \
+                          which enough must have one";
+    match error {
+        SnapshotError::File(error) => match advice(error) {
+            "" => REMOVE,
+            advice => advice,
+        },
+        SnapshotError::Newer(_) | SnapshotError::Machine(_) | SnapshotError::Undecodable(_) => {
+            "; keep the file, and start the program that has written it, or a later one"
+        }
+        SnapshotError::Foreign(_) => {
+            "; see whether the file and the cluster's file belong together"
+        }
+        _ => REMOVE,
     }
 }
 

@@ -3,13 +3,15 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::common::{Cluster, three_members};
 use super::members::run;
 use crate::model::lab::processes::free_ports;
 use crate::storage::disk_machine::OnDisk;
+use crate::storage::snapshots::is_snapshot;
 use crate::*;
 
 const WITHIN: Duration = Duration::from_secs(30);
@@ -101,11 +103,7 @@ fn a_command_arrives_whole_up_to_the_limit_of_its_machine() {
 #[test]
 fn a_learner_becomes_primary_only_once_it_is_promoted() {
     let cluster = Cluster::start("learner", Sizes::default());
-    let mut places =
-        free_ports(2).unwrap().into_iter().map(|port| format!("127.0.0.1:{port}").parse().unwrap());
-    let n4 = MemberConfig::new("n4", places.next(), places.next());
-    let own = cluster.config.with_member(n4.clone()).unwrap();
-    Member::join(&own, &cluster.folder, "n4").unwrap();
+    let (n4, own) = new_learner(&cluster);
     let mut learner = Member::start(&own, &cluster.folder, "n4", &cluster.machine).unwrap();
     let apply = |change: Change| change.apply(&cluster.config, WITHIN, |_| {});
 
@@ -131,6 +129,8 @@ pub(super) struct Probe {
     /// The member and the instance of each call of `apply` that has succeeded.
     calls: Vec<(String, u64)>,
     full: Option<&'static str>,
+    /// The number of the next calls of `view` that fail.
+    failing_views: usize,
 }
 
 /// A file with the instance of each command.
@@ -140,6 +140,11 @@ impl Listed {
     pub(super) fn machine(probe: Arc<Mutex<Probe>>) -> AnyStateMachine {
         AnyStateMachine::on_disk(move |folder| Ok(Listed(folder.join("list"), Arc::clone(&probe))))
     }
+
+    fn list(&self) -> Result<Vec<u64>, DiskError> {
+        let text = fs::read_to_string(&self.0).unwrap_or_default();
+        Ok(text.lines().map(str::parse).collect::<Result<_, _>>()?)
+    }
 }
 
 impl DiskMachine for Listed {
@@ -147,7 +152,7 @@ impl DiskMachine for Listed {
     type View = Vec<u64>;
 
     fn applied(&self) -> Result<Instance, DiskError> {
-        Ok(Instance(self.view()?.last().map_or(0, |last| last + 1)))
+        Ok(Instance(self.list()?.last().map_or(0, |last| last + 1)))
     }
 
     fn apply(&mut self, context: Context, _: &[u8]) -> Result<Vec<u8>, DiskError> {
@@ -163,15 +168,24 @@ impl DiskMachine for Listed {
             "{}",
             context.instance.0
         )?;
-        Ok(Vec::new())
+        Ok(context.instance.to_string().into_bytes())
+    }
+
+    fn query(&self, command: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
+        match command {
+            b"panic" => panic!("a fault of the state machine"),
+            b"fail" => Err("a fault of the state machine".into()),
+            _ => Ok(None),
+        }
     }
 
     fn view(&self) -> Result<Vec<u64>, DiskError> {
-        Ok(fs::read_to_string(&self.0)
-            .unwrap_or_default()
-            .lines()
-            .map(str::parse)
-            .collect::<Result<_, _>>()?)
+        let mut probe = self.1.lock().unwrap();
+        if probe.failing_views > 0 {
+            probe.failing_views -= 1;
+            return Err("too many open files".into());
+        }
+        self.list()
     }
 
     fn save(view: &Vec<u64>, to: &mut dyn Write) -> Result<(), DiskError> {
@@ -216,6 +230,218 @@ fn a_machine_on_disk_gets_only_what_it_lacks_and_its_failure_stops_one_member() 
         cluster.members.insert(0, cluster.member(0));
         assert_eq!(expected, list(&cluster.members[0]));
     }
+}
+
+#[test]
+fn a_read_that_fails_stops_no_member() {
+    let cluster = Cluster::start_any(three_members("failed-read"), Listed::machine(Arc::default()));
+    let mut client = Client::new(&cluster.config).unwrap();
+    for read in [&b"panic"[..], b"fail"] {
+        let Outcome::Done(answered) = client.read(read, WITHIN).unwrap() else { panic!() };
+        assert_eq!(answered.answer, Answer::Panicked);
+    }
+    let instance = done(&mut client, b"").instance;
+    for member in &cluster.members {
+        assert_eq!(*member.reader::<Vec<u64>>().current().wait(WITHIN).unwrap(), [instance.0]);
+    }
+}
+
+#[test]
+fn a_snapshot_whose_view_fails_takes_a_later_one() {
+    let probe = Arc::new(Mutex::new(Probe { failing_views: 2, ..Probe::default() }));
+    let mut machine = Listed::machine(probe);
+    machine.apply(b"").unwrap();
+    let frozen = machine.frozen();
+    let on_disk = OnDisk::of(&frozen).unwrap();
+    let error = on_disk.save(&mut |_| Ok(())).unwrap_err();
+    assert_eq!((error.to_string().as_str(), on_disk.failure()), ("too many open files", None));
+    assert_eq!(frozen.snapshot(), b"0\n");
+}
+
+/// Panics in all functions that change nothing, and that a leader calls between commands.
+#[derive(Clone)]
+struct Brittle;
+
+impl StateMachine for Brittle {
+    fn apply(&mut self, command: &[u8]) -> Vec<u8> {
+        command.to_vec()
+    }
+
+    fn query(&self, _: &[u8], _: &mut Vec<u8>) -> bool {
+        panic!("query")
+    }
+
+    fn due(&self, _: Duration) -> Option<Vec<u8>> {
+        panic!("due")
+    }
+
+    fn elected(&self, _: &str) -> Option<Vec<u8>> {
+        panic!("elected")
+    }
+
+    fn may_grow(&self, _: &[u8]) -> bool {
+        panic!("may_grow")
+    }
+
+    fn footprint(&self) -> u64 {
+        panic!("footprint")
+    }
+
+    fn size(&self) -> u64 {
+        panic!("size")
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn restore(_: &[u8]) -> Result<Self, RestoreError> {
+        Ok(Brittle)
+    }
+}
+
+#[test]
+fn a_panic_in_a_function_that_changes_nothing_stops_no_member() {
+    let mut config = three_members("brittle");
+    config.limits.snapshot = 100;
+    let cluster = Cluster::start_with(config, Brittle);
+    let mut client = Client::new(&cluster.config).unwrap();
+    let Outcome::Done(read) = client.read(b"", WITHIN).unwrap() else { panic!() };
+    assert_eq!(read.answer, Answer::Panicked);
+    assert_eq!(done(&mut client, &[7; 200]).answer, Answer::Reply([7; 200].into()));
+    for member in &cluster.members {
+        member.reader::<Brittle>().current().wait(WITHIN).unwrap();
+    }
+}
+
+#[test]
+fn a_rolling_restart_keeps_the_replies_of_a_machine_on_disk() {
+    let mut cluster = Cluster::start_any(three_members("replies"), Listed::machine(Arc::default()));
+    let mut client = Client::new(&cluster.config).unwrap();
+    let first = done(&mut client, b"");
+    let name = client.last_request().unwrap();
+    for place in 0..3 {
+        cluster.members[place].reader::<Vec<u64>>().current().wait(WITHIN).unwrap();
+        cluster.restart(place);
+    }
+    let again = Client::new(&cluster.config).unwrap().ask_again(name, b"", WITHIN).unwrap();
+    assert_eq!(again, Outcome::Done(first));
+}
+
+/// A learner of this cluster, which has not been started.
+fn new_learner(cluster: &Cluster) -> (MemberConfig, ClusterConfig) {
+    let mut places =
+        free_ports(2).unwrap().into_iter().map(|port| format!("127.0.0.1:{port}").parse().unwrap());
+    let n4 = MemberConfig::new("n4", places.next(), places.next());
+    let own = cluster.config.with_member(n4.clone()).unwrap();
+    Member::join(&own, &cluster.folder, "n4").unwrap();
+    (n4, own)
+}
+
+#[test]
+fn a_learner_that_runs_an_acceptor_gets_a_new_disk() {
+    let cluster = Cluster::start("new-disk", Sizes::default());
+    let (n4, own) = new_learner(&cluster);
+    let start = || Member::start(&own, &cluster.folder, "n4", &cluster.machine).unwrap();
+    let learner = start();
+    Change::add_learner(&n4).apply(&cluster.config, WITHIN, |_| {}).unwrap();
+    drop(learner);
+    fs::remove_dir_all(cluster.folder.join(&n4.data)).unwrap();
+    Member::join(&own, &cluster.folder, "n4").unwrap();
+    let _learner = start();
+    let list = Change::replace_at(&n4).apply(&cluster.config, WITHIN, |_| {}).unwrap();
+    assert!(list.members[3].learner && list.members[3].acceptor.is_none());
+}
+
+/// A state machine that cannot be restored until [`HAS_ROOM`] is set. Only one test uses it.
+#[derive(Clone)]
+struct Bulky;
+
+static HAS_ROOM: AtomicBool = AtomicBool::new(false);
+
+impl StateMachine for Bulky {
+    fn apply(&mut self, _: &[u8]) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn restore(_: &[u8]) -> Result<Self, RestoreError> {
+        HAS_ROOM.load(Ordering::Relaxed).then_some(Bulky).ok_or(RestoreError::new("no room"))
+    }
+}
+
+/// Other refusals are final after three seconds, so this test needs more. It only waits in that time.
+#[test]
+fn a_promotion_waits_for_a_learner_that_is_behind() {
+    let mut config = three_members("slow-learner");
+    config.limits.snapshot = 100;
+    let mut cluster = Cluster::start_with(config, Bulky);
+    done(&mut Client::new(&cluster.config).unwrap(), &[0; 200]);
+    // After a restart, the leaders have only their snapshots to give.
+    HAS_ROOM.store(true, Ordering::Relaxed);
+    let is_snapshot = |entry: fs::DirEntry| is_snapshot(&entry.file_name().to_string_lossy());
+    let deadline = Instant::now() + WITHIN;
+    for name in ["n1", "n2", "n3"] {
+        let folder = cluster.folder.join("data").join(name).join("leader");
+        while !fs::read_dir(&folder).unwrap().flatten().any(is_snapshot) {
+            assert!(Instant::now() < deadline);
+            done(&mut Client::new(&cluster.config).unwrap(), &[0; 200]);
+        }
+    }
+    cluster.stop();
+    cluster.start_all();
+    HAS_ROOM.store(false, Ordering::Relaxed);
+
+    let (n4, own) = new_learner(&cluster);
+    let _learner = Member::start(&own, &cluster.folder, "n4", &cluster.machine).unwrap();
+    while MemberList::ask(&cluster.config, WITHIN).unwrap().members.len() < 4 {
+        assert!(Instant::now() < deadline);
+        Change::add_learner(&n4)
+            .apply(&cluster.config, Duration::from_secs(1), |_| {})
+            .unwrap_err();
+    }
+    let (began, within) = (Instant::now(), Duration::from_secs(4));
+    let refused = Change::promote(&n4).apply(&cluster.config, within, |_| {}).unwrap_err();
+    assert!(
+        began.elapsed() >= within && refused.to_string().contains("n4 has not caught up"),
+        "{refused}"
+    );
+
+    HAS_ROOM.store(true, Ordering::Relaxed);
+    let list = Change::promote(&n4).apply(&cluster.config, WITHIN, |_| {}).unwrap();
+    assert!(!list.members[3].learner);
+}
+
+#[test]
+fn a_start_without_room_for_the_state_may_pass_and_keeps_its_snapshot() {
+    let mut config = three_members("no-room");
+    config.limits.snapshot = 100;
+    let mut cluster = Cluster::start_any(config, Listed::machine(Arc::default()));
+    let mut client = Client::new(&cluster.config).unwrap();
+    let (data, deadline) = (cluster.folder.join("data/n1"), Instant::now() + WITHIN);
+    let is_snapshot = |entry: fs::DirEntry| is_snapshot(&entry.file_name().to_string_lossy());
+    while !fs::read_dir(data.join("leader")).unwrap().flatten().any(is_snapshot) {
+        assert!(Instant::now() < deadline);
+        done(&mut client, &[0; 200]);
+    }
+    drop(cluster.members.remove(0));
+    fs::remove_dir_all(data.join("machine")).unwrap();
+
+    // An empty machine opens, and a restored one does not.
+    let cramped = AnyStateMachine::on_disk(|folder| match folder.join("list") {
+        list if list.exists() => Err("no space is left".into()),
+        list => Ok(Listed(list, Arc::default())),
+    });
+    let error = Member::start(&cluster.config, &cluster.folder, "n1", &cramped).unwrap_err();
+    let words = error.to_string();
+    assert!(
+        error.may_pass() && words.contains("no space is left") && !words.contains("remove"),
+        "{words}"
+    );
+    assert!(!cluster.member(0).reader::<Vec<u64>>().current().wait(WITHIN).unwrap().is_empty());
 }
 
 #[test]

@@ -42,7 +42,11 @@ pub trait Object: Send + Sync {
     fn apply_at(&mut self, context: Context, command: &[u8], reply: &mut Vec<u8>);
     fn reads_time(&self) -> bool;
     fn due(&self, time: Duration, bytes: usize) -> Vec<Vec<u8>>;
-    fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> bool;
+    fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> Result<bool, Panicked>;
+    /// The answer that a state machine on disk gave at this instance before its member was restarted.
+    fn saved_answer(&self, _instance: Instance) -> Option<Answer> {
+        None
+    }
     fn snapshot(&self) -> Vec<u8>;
     fn restore(&self, snapshot: &[u8]) -> Result<AnyStateMachine, RestoreError>;
     fn pieces(&self) -> Box<dyn Iterator<Item = Vec<u8>> + '_>;
@@ -89,8 +93,8 @@ impl<M: StateMachine> Object for M {
         commands
     }
 
-    fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> bool {
-        StateMachine::query(self, command, reply)
+    fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> Result<bool, Panicked> {
+        Ok(StateMachine::query(self, command, reply))
     }
 
     fn snapshot(&self) -> Vec<u8> {
@@ -172,6 +176,13 @@ impl<M: StateMachine> Object for M {
     }
 }
 
+/// Calls a function of the state machine that changes nothing. It would panic at all leaders alike, so its panic must
+/// not end one.
+#[inline]
+fn ask<T>(call: impl FnOnce() -> T) -> Result<T, Panicked> {
+    catch_unwind(AssertUnwindSafe(call)).map_err(|_| Panicked)
+}
+
 impl AnyStateMachine {
     /// Wraps a state machine.
     pub fn new(machine: impl StateMachine) -> Self {
@@ -206,11 +217,17 @@ impl AnyStateMachine {
     }
 
     pub(crate) fn view(&self) -> Result<AnyView, String> {
-        self.object.view()
+        ask(|| self.object.view()).map_err(|error| error.to_string())?
+    }
+
+    /// The answer to a command that a state machine on disk has applied before a restart.
+    #[cold]
+    pub(super) fn saved_answer(&self, instance: Instance) -> Answer {
+        self.object.saved_answer(instance).unwrap_or(Answer::NotKept(0))
     }
 
     pub(crate) fn digest_job(&self) -> Result<DigestJob, String> {
-        self.object.digest_job()
+        ask(|| self.object.digest_job()).map_err(|error| error.to_string())?
     }
 
     pub(crate) fn as_any(&self) -> &dyn Any {
@@ -229,12 +246,12 @@ impl AnyStateMachine {
     }
 
     pub(crate) fn elected(&self, member: &str) -> Option<Vec<u8>> {
-        let command = catch_unwind(AssertUnwindSafe(|| self.object.elected(member)));
+        let command = ask(|| self.object.elected(member));
         command.ok()?.filter(|command| command.len() <= MAX_COMMAND)
     }
 
     pub(crate) fn largest_command(&self) -> usize {
-        let largest = catch_unwind(AssertUnwindSafe(|| self.object.largest_command()));
+        let largest = ask(|| self.object.largest_command());
         largest.unwrap_or_default().min(MAX_JOINED)
     }
 
@@ -349,22 +366,21 @@ impl AnyStateMachine {
 
     /// The approximate size of a snapshot, in bytes; 0 for a small state machine.
     pub fn size(&self) -> u64 {
-        self.object.size()
+        ask(|| self.object.size()).unwrap_or_default()
     }
 
     /// Answers a read with the help of this buffer; `None` if the command must go through the log.
     pub(crate) fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> Option<Answer> {
         reply.clear();
-        match catch_unwind(AssertUnwindSafe(|| self.object.query(command, reply))) {
+        match ask(|| self.object.query(command, reply)).flatten() {
             Ok(is_read) => is_read.then(|| Answer::of(reply, None)),
-            Err(_) => Some(Answer::Panicked),
+            Err(Panicked) => Some(Answer::Panicked),
         }
     }
 
     /// The first commands that are due, until they have this many bytes.
     pub(crate) fn due(&self, millis: u64, bytes: usize) -> Vec<Vec<u8>> {
-        let due = AssertUnwindSafe(|| self.object.due(Duration::from_millis(millis), bytes));
-        catch_unwind(due).unwrap_or_default()
+        ask(|| self.object.due(Duration::from_millis(millis), bytes)).unwrap_or_default()
     }
 
     pub(crate) fn reads_time(&self) -> bool {
@@ -372,7 +388,7 @@ impl AnyStateMachine {
     }
 
     pub(crate) fn snapshot_interval(&self) -> u64 {
-        self.object.snapshot_interval()
+        ask(|| self.object.snapshot_interval()).unwrap_or_default()
     }
 
     /// The name of the state machine, if it has one of its own.
@@ -404,20 +420,24 @@ impl AnyStateMachine {
         if active <= newest { Ok(()) } else { Err(Outdated { name, active, newest }) }
     }
 
-    /// The approximate memory that the state takes, in bytes.
+    /// The approximate memory that the state takes, in bytes; 0 if the state machine panics.
     pub fn footprint(&self) -> u64 {
-        self.object.footprint()
+        ask(|| self.object.footprint()).unwrap_or_default()
     }
 
     /// Whether this command may make the state larger. Returns true if the state machine panics
     /// during the check.
     pub fn may_grow(&self, command: &[u8]) -> bool {
-        catch_unwind(AssertUnwindSafe(|| self.object.may_grow(command))).unwrap_or(true)
+        ask(|| self.object.may_grow(command)).unwrap_or(true)
     }
 
     /// Whether the state machine implements `footprint` or `may_grow`. If not, it was not written
-    /// for a limit, at which even its reads and deletes would be refused.
+    /// for a limit, at which even its reads and deletes would be refused. The limit is one of memory,
+    /// so a state machine on disk has none.
     pub(crate) fn expects_limit(&self) -> bool {
+        if self.applied.is_some() {
+            return false;
+        }
         !runs_default(Method::Footprint, || self.footprint())
             || !runs_default(Method::MayGrow, || self.may_grow(&[]))
     }

@@ -187,7 +187,7 @@ impl Checkpointed {
         let has_command =
             |applied| (rules.has_command)(instance, applied) && command.activates().is_none();
         if self.machine.applied.is_some_and(has_command) {
-            return Answer::NotKept(0);
+            return self.machine.saved_answer(instance);
         }
         let time = self.times.last().map_or(Duration::ZERO, |(_, time)| *time);
         let answer =

@@ -11,6 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use super::answers::SavedAnswers;
 use crate::env::folder::{UNFINISHED, create_private};
 use crate::system::files::sync_folder;
 
@@ -28,6 +29,7 @@ pub struct Home {
     kept: AtomicU64,
     /// False if the files need not survive a power failure.
     syncs: bool,
+    pub(super) answers: SavedAnswers,
 }
 
 fn parse(name: &str) -> Option<(u128, u64)> {
@@ -50,7 +52,15 @@ impl Home {
             }
         }
         let last = last.map_or(0, |(_, number)| number);
-        Ok(Home { path: path.to_owned(), owner, last: last.into(), kept: last.into(), syncs })
+        let answers = SavedAnswers::open(path, owner);
+        Ok(Home {
+            path: path.to_owned(),
+            owner,
+            last: last.into(),
+            kept: last.into(),
+            syncs,
+            answers,
+        })
     }
 
     /// A home for a machine that belongs to no member. It is deleted with its last generation.

@@ -4,6 +4,7 @@
 //! increments are written as for all machines, so trimming never rests on the machine's own files. These only make a
 //! start quick: with a [checkpoint](super::snapshots), a leader applies what the machine lacks, and nothing else.
 
+mod answers;
 mod home;
 mod on_disk;
 
@@ -104,7 +105,8 @@ pub trait DiskMachine: Send + 'static {
     /// members, again and again.
     fn apply(&mut self, context: Context, command: &[u8]) -> Result<Vec<u8>, DiskError>;
 
-    /// The state as it is now. The member waits for this call, so it must be quick.
+    /// The state as it is now. The member waits for this call, so it must be quick. After an error or a panic, the
+    /// member goes on: a look fails, and a snapshot is tried again.
     fn view(&self) -> Result<Self::View, DiskError>;
 
     /// Writes the whole state of a view, with what [`applied`](DiskMachine::applied) needs. This runs on another thread
@@ -113,11 +115,13 @@ pub trait DiskMachine: Send + 'static {
     fn save(view: &Self::View, to: &mut dyn Write) -> Result<(), DiskError>;
 
     /// Fills an empty folder from what [`save`](DiskMachine::save) has written, and closes its files. The member then
-    /// syncs the files, renames the folder, and opens it.
+    /// syncs the files, renames the folder, and opens it. It must end once a read fails, which is how a member that
+    /// stops interrupts it. After an error, the member tries again later.
     fn restore(folder: &Path, from: &mut dyn Read) -> Result<(), DiskError>;
 
     /// Answers a command that changes nothing: see [`StateMachine::query`](crate::StateMachine::query). Returns `None`
-    /// for all other commands. An error stops this member.
+    /// for all other commands. After an error or a panic, the client gets [`Answer::Panicked`](crate::Answer::Panicked),
+    /// and the member goes on.
     fn query(&self, _command: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
         Ok(None)
     }

@@ -4,6 +4,9 @@
 //!
 //! **Architecture invariant: after a failure, the machine gets no command.** The host sees the failure before it sends
 //! anything, and stops.
+//!
+//! **Architecture invariant: only `apply` can be such a failure.** All other calls change nothing. What makes them fail
+//! at one member, such as a client's read, would make them fail at the next, and stop the cluster.
 
 use std::any::Any;
 use std::io::{self, BufWriter, Read, Write};
@@ -15,9 +18,10 @@ use std::time::Duration;
 
 use super::home::{Home, bytes_in};
 use super::{DiskError, DiskMachine};
+use crate::paxos::executor::Sessions;
 use crate::paxos::limits::MAX_JOINED;
-use crate::paxos::machine::{AnyView, DigestJob, Object};
-use crate::paxos::{AnyStateMachine, Context, Instance, RestoreError};
+use crate::paxos::machine::{AnyView, DigestJob, Object, Panicked};
+use crate::paxos::{Answer, AnyStateMachine, Context, Instance, RestoreError};
 
 /// The size of the pieces of a snapshot, in bytes.
 const PIECE: usize = 1 << 20;
@@ -75,6 +79,8 @@ struct Kind {
 struct Generation {
     machine: Mutex<Box<dyn Open>>,
     failure: OnceLock<String>,
+    /// The number of calls that have failed without stopping the member.
+    harmless_failures: AtomicU64,
     /// The size of the folder when it was opened, or at the last snapshot.
     bytes: AtomicU64,
     /// It is dropped after the machine.
@@ -107,8 +113,19 @@ pub struct OnDisk {
     home: Option<Arc<Home>>,
     /// Outside a member, the machine is opened at its first use.
     live: OnceLock<Result<Arc<Generation>, String>>,
-    /// The view of a frozen copy, until it is [released](OnDisk::release).
-    view: Option<Arc<Mutex<Option<AnyView>>>>,
+    /// Only a frozen copy has one.
+    view: Option<Arc<Mutex<FrozenView>>>,
+}
+
+/// What a frozen copy saves its snapshot from.
+#[derive(Clone)]
+enum FrozenView {
+    Held(AnyView),
+    /// The machine has given no view. The snapshot takes a later one: a machine may be ahead of its snapshot, as it is
+    /// after a restart.
+    Missing,
+    /// See [`OnDisk::release`].
+    Released,
 }
 
 impl AnyStateMachine {
@@ -161,7 +178,14 @@ impl OnDisk {
         let (folder, place) = (home.folder(number), Arc::new(Place { home, number }));
         let machine = Mutex::new(guarded(|| (self.kind.open)(&folder))?);
         let bytes = bytes_in(&folder).into();
-        Ok(Arc::new(Generation { machine, failure: OnceLock::new(), bytes, place }))
+        let harmless_failures = AtomicU64::new(0);
+        Ok(Arc::new(Generation {
+            machine,
+            failure: OnceLock::new(),
+            harmless_failures,
+            bytes,
+            place,
+        }))
     }
 
     fn opened(&self, home: Arc<Home>, number: u64) -> Result<AnyStateMachine, String> {
@@ -196,9 +220,25 @@ impl OnDisk {
         }
     }
 
-    /// Like [`call`](Self::call), but an error is final.
-    fn rely_on<T>(&self, call: impl FnOnce(&mut dyn Open) -> Result<T, DiskError>) -> Option<T> {
-        self.call(call).map_err(|words| self.live().map(|live| live.failure.set(words))).ok()
+    /// Calls a function that changes nothing, and logs its failure.
+    fn ask<T>(
+        &self,
+        function: &str,
+        call: impl FnOnce(&mut dyn Open) -> Result<T, DiskError>,
+    ) -> Option<T> {
+        let words = match self.call(call) {
+            Ok(value) => return Some(value),
+            Err(words) => words,
+        };
+        let count = self.live().ok()?.harmless_failures.fetch_add(1, Relaxed) + 1;
+        // A client that repeats a failing read must not fill the log.
+        if count.is_power_of_two() {
+            let name = self.kind.name;
+            tracing::warn!(
+                "`{function}` of the state machine {name} has failed: {words} (failure {count})"
+            );
+        }
+        None
     }
 
     /// Why the machine must not be used any more.
@@ -223,19 +263,30 @@ impl OnDisk {
 
     /// Drops the view of a frozen copy, which may keep the machine from reusing its files.
     pub fn release(&self) {
-        self.view
-            .iter()
-            .for_each(|view| *view.lock().unwrap_or_else(PoisonError::into_inner) = None);
+        if let Some(view) = &self.view {
+            *view.lock().unwrap_or_else(PoisonError::into_inner) = FrozenView::Released;
+        }
+    }
+
+    /// Saves the answers in the sessions of a leader that stops, and has executed the log before `end`.
+    pub fn save_answers(&self, sessions: &Sessions, end: Instance) -> io::Result<()> {
+        // After a failure, the sessions have answers to commands that the machine has not applied.
+        let (Some(home), None) = (&self.home, self.failure()) else { return Ok(()) };
+        let answers = sessions.answers().map(|(_, done)| (done.instance, done.answer.clone()));
+        home.answers.save(answers, end)
     }
 
     /// Passes the pieces of the snapshot to `write`.
     pub fn save(&self, write: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
         let view = match &self.view {
             Some(view) => view.lock().unwrap_or_else(PoisonError::into_inner).clone(),
-            None => self.rely_on(|machine| machine.view()),
+            None => FrozenView::Missing,
         };
-        let view =
-            view.ok_or_else(|| io::Error::other(self.failure().unwrap_or("its view is gone")))?;
+        let view = match view {
+            FrozenView::Held(view) => view,
+            FrozenView::Missing => self.view().map_err(io::Error::other)?,
+            FrozenView::Released => return Err(io::Error::other("its view is gone")),
+        };
         let mut to = BufWriter::with_capacity(PIECE, Sink { write, failure: None });
         let saved = guarded(|| (self.kind.save)(&view, &mut to)).map_err(io::Error::other);
         let saved = saved.and_then(|()| to.flush());
@@ -306,7 +357,18 @@ impl Read for Source<'_> {
 
 impl Object for OnDisk {
     fn apply_at(&mut self, context: Context, command: &[u8], reply: &mut Vec<u8>) {
-        *reply = self.rely_on(|machine| machine.apply(context, command)).unwrap_or_default();
+        match self.call(|machine| machine.apply(context, command)) {
+            Ok(own) => *reply = own,
+            Err(words) => {
+                if let Ok(live) = self.live() {
+                    live.failure.get_or_init(|| words);
+                }
+            }
+        }
+    }
+
+    fn saved_answer(&self, instance: Instance) -> Option<Answer> {
+        self.home.as_ref()?.answers.take(instance)
     }
 
     fn reads_time(&self) -> bool {
@@ -314,11 +376,14 @@ impl Object for OnDisk {
     }
 
     fn due(&self, time: Duration, _: usize) -> Vec<Vec<u8>> {
-        Vec::from_iter(self.call(|machine| Ok(machine.due(time))).ok().flatten())
+        Vec::from_iter(self.ask("due", |machine| Ok(machine.due(time))).flatten())
     }
 
-    fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> bool {
-        self.rely_on(|machine| machine.query(command)).flatten().map(|it| *reply = it).is_some()
+    fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> Result<bool, Panicked> {
+        let own = self.ask("query", |machine| machine.query(command)).ok_or(Panicked)?;
+        let Some(own) = own else { return Ok(false) };
+        *reply = own;
+        Ok(true)
     }
 
     fn snapshot(&self) -> Vec<u8> {
@@ -372,7 +437,7 @@ impl Object for OnDisk {
     }
 
     fn elected(&self, member: &str) -> Option<Vec<u8>> {
-        self.call(|machine| Ok(machine.elected(member))).ok()?
+        self.ask("elected", |machine| Ok(machine.elected(member)))?
     }
 
     fn largest_command(&self) -> usize {
@@ -384,7 +449,8 @@ impl Object for OnDisk {
     }
 
     fn frozen(&self) -> Box<dyn Object> {
-        let view = Some(Arc::new(Mutex::new(self.rely_on(|machine| machine.view()))));
+        let view = self.ask("view", |machine| machine.view());
+        let view = Some(Arc::new(Mutex::new(view.map_or(FrozenView::Missing, FrozenView::Held))));
         if let Ok(live) = self.live() {
             live.bytes.store(bytes_in(&live.place.home.folder(live.place.number)), Relaxed);
         }
