@@ -27,8 +27,42 @@ groups:
         expr: synod_state_differs == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.member }} has another state than the other leaders, and serves nobody."
+          summary: "{{ $labels.member }} has another state than the other leaders."
           action: Read "A member has another state" in docs/recovery.md.
+      - alert: SynodRefusesWrites
+        expr: max by (cluster, name) (synod_finding{about=~"writes|store"}) == 1
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.cluster }} refuses writes ({{ $labels.name }})."
+          action: Run `synod status`, which says why.
+      - alert: SynodNoProgress
+        expr: max by (cluster, member) (synod_finding{about=~"behind|primary|waits"}) == 1
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.member }} runs, but does not follow the cluster."
+          action: Run `synod status`, which says why.
+      - alert: SynodMemberDegraded
+        expr: synod_finding{about=~"snapshots|state", state="degraded"} == 1
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.member }} keeps failing at snapshots or digests."
+          action: Its log has the error. See whether its disk is full.
+      - alert: SynodApplicationDown
+        expr: max by (cluster, name) (synod_finding{about="application", state=~"down|inconsistent"}) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The application of {{ $labels.cluster }} reports {{ $labels.name }}."
+          action: Run `synod status`, which has the application's words.
+      - alert: SynodApplicationDegraded
+        expr: max by (cluster, name) (synod_finding{about="application", state="degraded"}) == 1
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "The application of {{ $labels.cluster }} reports {{ $labels.name }}."
+          action: Run `synod status`, which has the application's words.
       - alert: SynodClocksDiffer
         expr: max by (cluster) (synod_clock_offset_seconds) >= 1
         for: 30s
@@ -47,7 +81,7 @@ groups:
         expr: synod_last_turn_age_seconds > 10
         labels: {severity: critical}
         annotations:
-          summary: "The {{ $labels.role }} of {{ $labels.member }} hangs, most likely in a write to its disk."
+          summary: "The {{ $labels.role }} of {{ $labels.member }} hangs, in a write to its disk or in the state machine."
           action: Look for errors of the disk in the system's log.
       - alert: SynodManyElections
         expr: sum by (cluster) (increase(synod_elections_total[10m])) > 10

@@ -13,6 +13,7 @@ mod elections;
 mod engine;
 mod explorer;
 mod fuzz;
+mod health;
 mod host;
 pub(crate) mod hosted;
 mod journal;

@@ -207,7 +207,7 @@ fn a_fetch_that_is_given_up_leaves_no_file() {
     let mut taker = Snapshotter::new(shelf);
     let offer = |until| Transfer::Offer { until: Instance(until), bytes: 9 * PIECE };
     taker.hear(Id::from(0), offer(10), Instance(3)).unwrap();
-    while taker.is_fetching() {
+    for _unanswered in 0..30 {
         taker.next_question(Instance(3)).unwrap();
         clock.pass(Duration::from_secs(1));
     }

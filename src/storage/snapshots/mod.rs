@@ -533,15 +533,6 @@ impl Snapshotter {
         Ok(Vec::new())
     }
 
-    /// True if a snapshot is arriving from another leader, or has arrived and is not restored yet.
-    pub fn is_fetching(&self) -> bool {
-        match &self.incoming {
-            Some(Incoming::Fetch(fetch)) => !fetch.is_stuck(),
-            Some(Incoming::Waiting { .. } | Incoming::Restore { .. }) => true,
-            None => false,
-        }
-    }
-
     /// The task whose last attempt has failed. If there are several, the one that keeps the leader behind comes first.
     pub fn trouble(&self) -> Option<&Trouble> {
         let now = self.dir.as_ref()?.environment().now();
