@@ -118,7 +118,7 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     /// A command that the state machine wants at this time since 1970, such as one that deletes expired
     /// entries. The primary asks at least once for each heartbeat, so this method must be fast. It
     /// proposes the command like a client. Other commands may come first, and this one may be lost.
-    /// Its [`Context::time`] may be much older, so put the time into the command if it matters.
+    /// With [`reads_time`](StateMachine::reads_time), its [`Context::time`] is at least this time.
     fn due(&self, _time: Duration) -> Option<Vec<u8>> {
         None
     }
@@ -133,7 +133,8 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     /// A command that tells the state machine of a new primary, the member with this name. That member proposes it
     /// once it is elected, so all leaders learn of the change at the same place in the log. Commands that were waiting may
     /// come first. The command is also proposed if the same member is elected again, and after a change of members.
-    /// Its [`Context::time`] may be from before the election.
+    /// With [`reads_time`](StateMachine::reads_time), its [`Context::time`] is no earlier than the start of that member's
+    /// campaign.
     ///
     /// ```
     /// # use synod::{RestoreError, StateMachine};
@@ -169,7 +170,8 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     }
 
     /// Whether the state machine reads [`Context::time`]. If so, a primary writes the time to the
-    /// log every 10 ms while commands arrive. Otherwise the time may be very old.
+    /// log every 10 ms while commands arrive, and before the commands of [`due`](StateMachine::due)
+    /// and [`elected`](StateMachine::elected). Otherwise the time may be very old.
     fn reads_time() -> bool {
         false
     }
