@@ -37,6 +37,7 @@ A long reply is shortened, except with --json.";
 
 type Preflight = dyn FnOnce(&MemberConfig) -> Result<Vec<String>, DiskError>;
 type Beside = dyn FnOnce(&Member, &ClusterConfig) -> Result<(), DiskError>;
+type BeforeStop = dyn FnOnce();
 
 /// A program that is `synod` with another state machine.
 ///
@@ -64,11 +65,18 @@ pub struct Application {
     machine: Option<AnyStateMachine>,
     pub(super) preflight: Option<Box<Preflight>>,
     pub(super) beside: Option<Box<Beside>>,
+    pub(super) before_stop: Option<Box<BeforeStop>>,
 }
 
 impl Application {
-    pub(super) const SYNOD: Application =
-        Application { name: "synod", version: None, machine: None, preflight: None, beside: None };
+    pub(super) const SYNOD: Application = Application {
+        name: "synod",
+        version: None,
+        machine: None,
+        preflight: None,
+        beside: None,
+        before_stop: None,
+    };
 
     /// A program with this name, whose members run this state machine.
     pub fn new(name: &'static str, machine: AnyStateMachine) -> Self {
@@ -105,6 +113,14 @@ impl Application {
         + 'static,
     ) -> Self {
         Application { beside: Some(Box::new(start)), ..self }
+    }
+
+    /// Lets `node` call this function when the member is about to stop, because of a signal or a failed role.
+    ///
+    /// After a signal, the member serves until the function returns, so the program can finish its clients' requests and
+    /// propose last commands. The function must bound its time: the cluster may have no quorum.
+    pub fn before_stop(self, finish: impl FnOnce() + 'static) -> Self {
+        Application { before_stop: Some(Box::new(finish)), ..self }
     }
 
     /// Parses the arguments of the process, and runs the command.

@@ -1,7 +1,4 @@
 //! Serves the metrics of a member over HTTP, as OpenMetrics text, and the page that shows its cluster.
-//!
-//! HTTP is spoken by hand: no request has a body, and [`tcp`] bounds the connections, which `tiny_http` cannot.
-//! `hyper` could, but would add several crates to the operator's program.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -13,7 +10,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, text};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::BufReader;
 use tokio::net::TcpStream;
 
 use super::dashboard::Dashboard;
@@ -27,20 +24,25 @@ use crate::system::files::free_bytes;
 use crate::system::process::resident_bytes;
 use crate::tcp::{self, Seat};
 use crate::web;
+use crate::web::hosts::Hosts;
+use crate::web::http::{self, NOT_FOUND, Request, Response};
 
 /// Connections must not take the file descriptors that the journal needs.
-const CONNECTIONS: (usize, &str) =
-    (32, "HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n");
+const MAX_CONNECTIONS: usize = 32;
 const TIMEOUT: Duration = Duration::from_secs(3);
-const MAX_REQUEST: u64 = 16 * 1024;
 
-const OK: &str = "200 OK";
 /// The page may load nothing from elsewhere.
-const HEADERS: &str = "Content-Security-Policy: default-src 'self'; img-src data:\r\nX-Content-Type-Options: nosniff\r\n\
-                       Cache-Control: no-store\r\nConnection: close";
+const POLICY: &str = "default-src 'self'; img-src data:";
+
+struct Served {
+    hosts: Hosts,
+    registry: Registry,
+    dashboard: Dashboard,
+}
 
 pub(super) fn serve(
     address: SocketAddr,
+    allowed_hosts: &[String],
     config: &ClusterConfig,
     member: &Member,
     data: PathBuf,
@@ -55,48 +57,57 @@ pub(super) fn serve(
         .sub_registry_with_prefix("synod")
         .register_collector(Box::new(Metrics { roles, data }));
     registry.register_collector(Box::new(ApplicationMetrics(member.reporter())));
-    let served = Arc::new((registry, Dashboard::start(config.clone(), member.name().to_owned())?));
-    tcp::serve(address, CONNECTIONS, move |stream, seat| {
+    let served = Arc::new(Served {
+        hosts: Hosts::new(address, allowed_hosts),
+        registry,
+        dashboard: Dashboard::start(config.clone(), member.name().to_owned())?,
+    });
+    tcp::serve(address, (MAX_CONNECTIONS, http::BUSY), move |stream, seat| {
         let answered = answer(stream, seat, Arc::clone(&served));
         async { tokio::time::timeout(TIMEOUT, answered).await? }
     })
     .map(|server| server.address)
 }
 
-async fn answer(
-    mut stream: TcpStream,
-    seat: Seat,
-    served: Arc<(Registry, Dashboard)>,
-) -> io::Result<()> {
-    let mut lines = BufReader::new((&mut stream).take(MAX_REQUEST)).lines();
-    let request = lines.next_line().await?.unwrap_or_default();
-    while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
-    seat.keep();
-    let mut words = request.split([' ', '?']);
-    let (method, path) = (words.next(), words.next());
-    let (registry, dashboard) = &*served;
-    let (status, kind, body) = match path.filter(|_| matches!(method, Some("GET" | "HEAD"))) {
-        Some("/metrics") => {
-            let mut body = String::new();
-            text::encode(&mut body, registry).map_err(io::Error::other)?;
-            (OK, "application/openmetrics-text; version=1.0.0", body)
-        }
-        Some("/") => (OK, "text/html", web::DASHBOARD.to_owned()),
-        Some("/page.css") => (OK, "text/css", web::STYLE.to_owned()),
-        Some("/page.js") => (OK, "text/javascript", [web::SCRIPT, web::DASHBOARD_SCRIPT].concat()),
-        Some("/page.json") => (OK, "application/json", dashboard.json()),
-        _ => (
-            "404 Not Found",
-            "text/plain",
-            "Only GET / and GET /metrics are served here.\n".to_owned(),
-        ),
+async fn answer(stream: TcpStream, seat: Seat, served: Arc<Served>) -> io::Result<()> {
+    let mut stream = BufReader::new(stream);
+    let request = match Request::read(&mut stream).await? {
+        Ok(request) => request,
+        Err(refusal) => return refusal.send(&mut stream, "", POLICY).await,
     };
-    let head = format!(
-        "HTTP/1.1 {status}\r\nContent-Type: {kind}; charset=utf-8\r\nContent-Length: {}\r\n{HEADERS}",
-        body.len()
-    );
-    let body = if method == Some("HEAD") { "" } else { &body };
-    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await
+    let checked = match &*request.path {
+        // Prometheus finds its targets under names that no member knows.
+        "/metrics" => served.hosts.check_origin(&request),
+        _ => served.hosts.check(&request),
+    };
+    let response = match checked {
+        Ok(()) => served.respond(&request)?,
+        Err(refusal) => refusal,
+    };
+    if response.is_ok() {
+        seat.keep();
+    }
+    response.send(&mut stream, &request.method, POLICY).await
+}
+
+impl Served {
+    fn respond(&self, request: &Request) -> io::Result<Response> {
+        let is_get = matches!(&*request.method, "GET" | "HEAD");
+        Ok(match (is_get, &*request.path) {
+            (true, "/metrics") => {
+                let mut body = String::new();
+                text::encode(&mut body, &self.registry).map_err(io::Error::other)?;
+                Response::ok("application/openmetrics-text; version=1.0.0", body)
+            }
+            (true, "/") => Response::ok("text/html", web::DASHBOARD),
+            (true, "/page.css") => Response::ok("text/css", web::STYLE),
+            (true, "/page.js") => {
+                Response::ok("text/javascript", [web::SCRIPT, web::DASHBOARD_SCRIPT].concat())
+            }
+            (true, "/page.json") => Response::ok("application/json", self.dashboard.json()),
+            _ => Response::text(NOT_FOUND, "Only GET / and GET /metrics are served here."),
+        })
+    }
 }
 
 #[derive(Debug)]

@@ -17,6 +17,7 @@ use crate::member::{Conditions, FailedRole, Member, MemberError, RunningRole};
 use crate::membership::VERSION;
 use crate::net::lossy::Losses;
 use crate::system::signals::{Signalled, on_signals};
+use crate::web::hosts::host_name;
 
 /// After a signal, a start has this long to end, so that the member can stop in good order. A second signal within this
 /// time is taken for a copy of the first: `timeout` and terminals signal a whole group of processes.
@@ -78,6 +79,10 @@ pub(super) struct Args {
     /// alone is on 127.0.0.1.
     #[arg(long, value_name = "ADDRESS", value_parser = listen_at)]
     metrics: Option<std::net::SocketAddr>,
+    /// Show the page of --metrics under this DNS name too, for example behind a proxy. Without this option, a page on
+    /// loopback refuses names with a dot, which a foreign site could point there. Repeat the option for several names.
+    #[arg(long, value_name = "NAME", value_parser = host_name, requires = "metrics")]
+    allow_host: Vec<String>,
     /// For experiments: read commands from the standard input. The command `n2 100` drops all messages from member n2
     /// to this member, and `n2 0` drops none. The member stops when the standard input ends.
     #[cfg(feature = "lab")]
@@ -165,19 +170,27 @@ pub(super) fn run(args: &Args, mut application: Application) -> Exit {
         return Ok(Verdict::Holds);
     };
     member.roles().iter().for_each(|role| introduce(&args.name, role));
-    if let (Some(at), Ok(own)) = (args.metrics, config.member(&args.name)) {
-        let served = metrics::serve(at, &config, &member, base.join(&own.data));
-        let at = served.map_err(|error| {
-            fail(format_args!("cannot serve metrics at {at}: {error}"), Verdict::Fails)
-        })?;
-        announce(format_args!("{}: metrics at http://{at}/metrics", args.name));
-        announce(format_args!("{}: the cluster is shown at http://{at}/", args.name));
-    }
+    serve_metrics(args, &config, &member)?;
     application
         .beside
         .map_or(Ok(()), |start| start(&member, &config))
         .map_err(fail_by(Verdict::Fails))?;
+    if let Some(finish) = application.before_stop {
+        member.wait_for_end(&signals);
+        finish();
+    }
     Ok(wait(&signals, member))
+}
+
+fn serve_metrics(args: &Args, config: &ClusterConfig, member: &Member) -> Result<(), Verdict> {
+    let (Some(at), Ok(own)) = (args.metrics, config.member(&args.name)) else { return Ok(()) };
+    let data = args.file.folder().join(&own.data);
+    let at = metrics::serve(at, &args.allow_host, config, member, data).map_err(|error| {
+        fail(format_args!("cannot serve metrics at {at}: {error}"), Verdict::Fails)
+    })?;
+    announce(format_args!("{}: metrics at http://{at}/metrics", args.name));
+    announce(format_args!("{}: the cluster is shown at http://{at}/", args.name));
+    Ok(())
 }
 
 /// Starts the member, which takes as long as restoring its state. Returns `None` if a signal comes first. The start is

@@ -334,17 +334,21 @@ impl Member {
         self.roles.into_iter().map(|role| (role.kind, role.running.stop())).collect()
     }
 
-    /// Stops the member when a role ends by itself or `interrupt` receives a message. Returns the failed roles.
+    /// Waits until a role ends by itself or `interrupt` has a message, which stays in its channel.
     #[cfg(any(feature = "operator", feature = "lab"))]
-    pub(crate) fn run_until<T>(self, interrupt: &Receiver<T>) -> Vec<FailedRole> {
-        use crossbeam_channel::Select;
-        let mut select = Select::new();
+    pub(crate) fn wait_for_end<T>(&self, interrupt: &Receiver<T>) {
+        let mut select = crossbeam_channel::Select::new();
         select.recv(interrupt);
         for ended in self.ended() {
             select.recv(ended);
         }
         select.ready();
-        drop(select);
+    }
+
+    /// Stops the member when a role ends by itself or `interrupt` receives a message. Returns the failed roles.
+    #[cfg(any(feature = "operator", feature = "lab"))]
+    pub(crate) fn run_until<T>(self, interrupt: &Receiver<T>) -> Vec<FailedRole> {
+        self.wait_for_end(interrupt);
         let ended = self.stop().into_iter().map(|(kind, ended)| FailedRole::new(kind, ended));
         ended.filter(|role| !matches!(role.end, End::Stopped)).collect()
     }

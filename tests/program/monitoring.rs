@@ -60,6 +60,28 @@ fn each_member_shows_the_cluster_with_rates_and_without_keys_or_values() {
 }
 
 #[test]
+fn the_page_is_kept_from_foreign_pages_and_metrics_are_served_under_any_name() {
+    let (cluster, log) = (Cluster::new("hosts"), Log::new());
+    let port = free_ports(1).unwrap()[0];
+    let mut command = cluster.node("n1");
+    command.args(["--metrics", &port.to_string(), "--allow-host", "own.example"]);
+    let _member = Member::spawn("n1", command, &log);
+    log.wait_for("metrics at");
+    for (path, headers, status) in [
+        ("/page.json", "Host: other.example", "403"),
+        ("/page.json", "Host: localhost\r\nOrigin: http://other.example", "403"),
+        ("/page.json", "Host: own.example:8080", "200"),
+        ("/metrics", "Host: other.example", "200"),
+        ("/metrics", "Host: localhost\r\nOrigin: http://other.example", "403"),
+    ] {
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        write!(stream, "GET {path} HTTP/1.1\r\n{headers}\r\n\r\n").unwrap();
+        let response = std::io::read_to_string(stream).unwrap();
+        assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{headers}: {response}");
+    }
+}
+
+#[test]
 fn a_member_that_is_killed_turns_grey_within_two_seconds() {
     let Some(mut page) = Browser::open("grey", PHONE) else { return };
     let (cluster, log) = (Cluster::new("grey-cluster"), Log::new());
