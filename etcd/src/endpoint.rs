@@ -1,12 +1,13 @@
-//! Starts the threads that serve clients beside a member.
+//! Starts the threads that serve clients beside a member, and ends their service before the member stops.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, mpsc};
 use std::thread;
 
 use synod::{ClusterConfig, Member};
+use tokio::runtime::Handle;
 
 use crate::front::{Front, Retention};
-use crate::http::Server;
+use crate::http::{STOP_TIME, Server};
 use crate::listeners::{self, Listener};
 use crate::options::{Options, Url};
 use crate::tls::Acceptor;
@@ -17,12 +18,36 @@ pub struct Endpoint {
     options: Options,
     retention: Option<Retention>,
     tls: Option<Arc<Acceptor>>,
+    stopper: Stopper,
+}
+
+/// Stops an endpoint, if it has been started.
+#[derive(Clone, Default)]
+pub struct Stopper(Arc<OnceLock<(Handle, Arc<Server>)>>);
+
+impl Stopper {
+    /// Waits until the calls have ended, for a bounded time.
+    pub fn stop(&self) {
+        let Some((runtime, server)) = self.0.get() else { return };
+        let server = Arc::clone(server);
+        let (sender, has_stopped) = mpsc::channel();
+        runtime.spawn(async move {
+            server.stop().await;
+            let _ = sender.send(());
+        });
+        // The server keeps to its time only while its thread is not held up.
+        let _ = has_stopped.recv_timeout(2 * STOP_TIME);
+    }
 }
 
 impl Endpoint {
     pub fn new(options: Options) -> Result<Self, Error> {
         let tls = options.tls()?.map(Acceptor::new).transpose()?.map(Arc::new);
-        Ok(Endpoint { retention: options.retention()?, tls, options })
+        Ok(Endpoint { retention: options.retention()?, tls, options, stopper: Stopper::default() })
+    }
+
+    pub fn stopper(&self) -> Stopper {
+        self.stopper.clone()
     }
 
     /// A member that has only an acceptor has no store, and serves no clients.
@@ -53,6 +78,10 @@ impl Endpoint {
             let own_host = || leader.to_string().rsplit_once(':').unwrap_or_default().0.to_owned();
             urls.push(if at.ip().is_unspecified() { Url { host: own_host(), ..url } } else { url });
         }
+        if let Some(tls) = self.tls {
+            runtime.spawn(tls.report(member.reporter()));
+        }
+        let _ = self.stopper.0.set((runtime.handle().clone(), server));
         let advertised = self.options.advertise_client_urls;
         let urls = if advertised.is_empty() { urls } else { advertised }
             .iter()

@@ -122,9 +122,11 @@ fn run(mut arguments: Vec<OsString>) -> Result<ExitCode, (u8, Error)> {
         _ => prepare_alone(arguments.into_iter().skip(1).collect()),
     };
     let Prepared { settings, endpoint, for_node } = prepared.map_err(|why| (2, why))?;
+    let stopper = endpoint.stopper();
     Ok(application
         .preflight(|member| settings.check_member(member))
         .beside(|member, config| endpoint.start(member, config))
+        .before_stop(move || stopper.stop())
         .main_with([NAME.into(), "node".into()].into_iter().chain(for_node)))
 }
 

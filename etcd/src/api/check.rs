@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::status::*;
-use super::{DeleteRangeRequest, Op, RequestOp, TxnRequest};
+use super::{DeleteRangeRequest, Op, RequestOp, TxnRequest, WatchRequest};
 
 /// The most comparisons and operations in a transaction, with those of nested ones.
 pub const MOST_PARTS: usize = 8192;
@@ -18,12 +18,36 @@ pub fn txn(txn: &TxnRequest, most: usize) -> Result<()> {
     writes(&txn.success).and(writes(&txn.failure)).map(drop)
 }
 
+pub fn watch(request: &WatchRequest) -> Result<()> {
+    one_case([
+        request.create_request.is_some(),
+        request.cancel_request.is_some(),
+        request.progress_request.is_some(),
+    ])
+}
+
+/// Refuses a `oneof` of which several fields are set, because all but one would be dropped.
+fn one_case(is_set: impl IntoIterator<Item = bool>) -> Result<()> {
+    require(is_set.into_iter().filter(|is_set| *is_set).count() <= 1, SEVERAL_CASES)
+}
+
 fn parts(txn: &TxnRequest, most: usize, depth: usize) -> Result<usize> {
     let longest = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     require(longest <= most && depth <= DEEPEST, TOO_MANY_OPS)?;
     require(txn.compare.iter().all(|it| !it.key.is_empty()), EMPTY_KEY)?;
     let mut count = txn.compare.len() + txn.success.len() + txn.failure.len();
+    for compare in &txn.compare {
+        let numbers =
+            [compare.version, compare.create_revision, compare.mod_revision, compare.lease];
+        one_case(numbers.map(|number| number != 0).into_iter().chain([!compare.value.is_empty()]))?;
+    }
     for op in txn.success.iter().chain(&txn.failure) {
+        one_case([
+            op.request_range.is_some(),
+            op.request_put.is_some(),
+            op.request_delete_range.is_some(),
+            op.request_txn.is_some(),
+        ])?;
         match op.op().ok_or(KEY_NOT_FOUND)? {
             Op::Range(it) => {
                 require(!it.key.is_empty(), EMPTY_KEY)?;

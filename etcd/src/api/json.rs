@@ -1,5 +1,6 @@
 //! Messages as JSON, by protobuf's mapping: bytes in base64, numbers of 64 bits as strings, and no empty fields.
 
+use std::fmt::Display;
 use std::io::Write;
 
 use base64::Engine;
@@ -28,21 +29,41 @@ pub fn write_field<T: Json + Default + PartialEq>(
     }
 }
 
-/// Takes `rangeEnd` for `range_end` too.
+/// Takes `rangeEnd` for `range_end` too. Any other spelling is an unknown field, as at etcd.
 pub fn read_field<T: Json + Default>(
     name: &str,
     object: &Map<String, Value>,
     names: &[&str],
 ) -> Result<T> {
-    fn letters(name: &str) -> impl Iterator<Item = u8> {
-        name.bytes().filter(|it| *it != b'_').map(|it| it.to_ascii_lowercase())
+    let invalid = |why: &dyn Display| Status::new(INVALID, format_args!("{name}: {why}"));
+    let mut found =
+        object.iter().filter(|(key, _)| *key == name || key.bytes().eq(in_camel_case(name)));
+    match (found.next(), found.next()) {
+        (_, Some(_)) => Err(invalid(&"it is given in both spellings")),
+        (None | Some((_, Value::Null)), None) => Ok(T::default()),
+        (Some((_, value)), None) => T::read(value, names).map_err(|why| invalid(&why)),
     }
-    match object.iter().find(|(key, _)| letters(key).eq(letters(name))) {
-        None | Some((_, Value::Null)) => Ok(T::default()),
-        Some((_, value)) => {
-            T::read(value, names).map_err(|why| Status::new(INVALID, format_args!("{name}: {why}")))
-        }
-    }
+}
+
+fn in_camel_case(name: &str) -> impl Iterator<Item = u8> {
+    let before = std::iter::once(0).chain(name.bytes());
+    before.zip(name.bytes()).filter_map(|pair| match pair {
+        (_, b'_') => None,
+        (b'_', letter) => Some(letter.to_ascii_uppercase()),
+        (_, letter) => Some(letter),
+    })
+}
+
+/// Takes a number or a string, also with a fraction of zero or an exponent: some languages have only floating point.
+fn whole_number(value: &Value) -> Option<i128> {
+    /// From here on, the number that was meant is not known.
+    const INEXACT: f64 = (1u64 << f64::MANTISSA_DIGITS) as f64;
+    let (exact, float) = match value {
+        Value::Number(number) => (number.as_i128(), number.as_f64()?),
+        Value::String(text) => (text.parse().ok(), text.parse().ok()?),
+        _ => return None,
+    };
+    exact.or((float.fract() == 0.0 && float.abs() < INEXACT).then_some(float as i128))
 }
 
 pub fn object(value: &Value) -> Result<&Map<String, Value>> {
@@ -64,11 +85,8 @@ macro_rules! numbers {
             }
 
             fn read(value: &Value, names: &[&str]) -> Result<Self> {
-                let number = match value {
-                    Value::String(text) => (names.iter().position(|it| it == text).map(|at| at as $type)).or(text.parse().ok()),
-                    Value::Number(number) => number.as_i128().and_then(|it| it.try_into().ok()),
-                    _ => None,
-                };
+                let named = names.iter().position(|name| value == name).map(|at| at as $type);
+                let number = named.or_else(|| whole_number(value)?.try_into().ok());
                 expected(number, &[names, &["a whole number"]].concat().join(" or "))
             }
         }

@@ -13,6 +13,7 @@ pub struct Status {
 
 pub const UNKNOWN: u32 = 2;
 pub const INVALID: u32 = 3;
+pub const DEADLINE: u32 = 4;
 pub const NOT_FOUND: u32 = 5;
 pub const DENIED: u32 = 7;
 pub const EXHAUSTED: u32 = 8;
@@ -51,6 +52,7 @@ errors! {
     NOT_LEADER = PRECONDITION "etcdserver: not leader";
     BAD_TRANSFEREE = PRECONDITION "etcdserver: bad leader transferee";
     CORRUPT = DATA_LOSS "etcdserver: corrupt cluster";
+    DEADLINE_EXCEEDED = DEADLINE "context deadline exceeded";
     SESSION_EXPIRED = UNKNOWN "mutex: session is expired";
     NOBODY_ELECTED = UNKNOWN "election: no leader";
     NOT_ELECTED = UNKNOWN "election: not leader";
@@ -58,6 +60,7 @@ errors! {
 
     RESPONSE_TOO_LARGE = EXHAUSTED "synod-etcd: the response is larger than --max-response-bytes: ask for fewer keys";
     TOO_MANY_KEYS = EXHAUSTED "synod-etcd: the transaction looks at too many keys: take smaller ranges";
+    SEVERAL_CASES = INVALID "synod-etcd: a oneof has several fields: give each operation, comparison or request of a watch by itself";
     CUT_SHORT = INVALID "synod-etcd: the body ends within a request";
     RESPONSE_LOST = UNKNOWN "synod-etcd: the request was applied, but its response is too large or no longer known";
     IMPORTING = UNAVAILABLE "synod-etcd: an import has not finished: wait for it, or run it again";
@@ -72,13 +75,13 @@ impl Status {
     /// The status that etcd's JSON gateway has for this code.
     pub fn http(&self) -> u16 {
         match self.code {
-            INVALID | OUT_OF_RANGE => 400,
+            INVALID | PRECONDITION | OUT_OF_RANGE => 400,
             DENIED => 403,
             NOT_FOUND => 404,
-            PRECONDITION => 412,
             EXHAUSTED => 429,
             UNIMPLEMENTED => 501,
             UNAVAILABLE => 503,
+            DEADLINE => 504,
             _ => 500,
         }
     }

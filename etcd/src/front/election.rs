@@ -43,13 +43,26 @@ fn revision_of(header: &Header) -> i64 {
 }
 
 /// Withdraws a candidate whose client has stopped waiting.
-struct Waiting(Arc<Front>, Option<TxnRequest>);
+struct Waiting {
+    front: Arc<Front>,
+    /// `None` once the candidate has won.
+    withdrawal: Option<TxnRequest>,
+    /// Makes a member that stops wait for the withdrawal.
+    candidacy: Candidacy,
+}
+
+/// Exists from before a candidate's key is put until it has won or is withdrawn.
+type Candidacy = tokio::sync::watch::Receiver<()>;
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        if let (front, Some(txn)) = (Arc::clone(&self.0), self.1.take()) {
-            tokio::spawn(async move { front.own_txn(txn).await });
-        }
+        let Some(withdrawal) = self.withdrawal.take() else { return };
+        let front = Arc::clone(&self.front);
+        let candidacy = self.candidacy.clone();
+        tokio::spawn(async move {
+            let _ = front.own_txn(withdrawal).await;
+            drop(candidacy);
+        });
     }
 }
 
@@ -81,6 +94,11 @@ impl Front {
         done.map_err(|why| Status { code: code(why.code), ..why })
     }
 
+    /// Waits until each candidate of this member has won or is withdrawn.
+    pub async fn without_candidates(&self) {
+        self.candidates.closed().await;
+    }
+
     pub async fn lock(self: &Arc<Self>, request: CampaignRequest) -> Result<LockResponse> {
         let CampaignResponse { header, leader } =
             self.campaign(CampaignRequest { value: Bytes::new(), ..request }).await?;
@@ -102,11 +120,13 @@ impl Front {
         let put = PutRequest { key: key.clone(), value, lease, ..default() };
         let success = vec![put.into(), RangeRequest { key: key.clone(), ..default() }.into()];
         let (front, own_name) = (Arc::clone(self), name.clone());
+        let candidacy = self.candidates.subscribe();
         // A task of its own, so that the key is withdrawn even if the client leaves before it is known.
         let enter = tokio::spawn(async move {
             let entered = front.own_txn(TxnRequest { success, ..default() }).await?;
             let own = first_of(&entered).ok_or(RESPONSE_LOST)?;
-            let waiting = Waiting(front, Some(withdrawal(&own_name, own)));
+            let waiting =
+                Waiting { front, withdrawal: Some(withdrawal(&own_name, own)), candidacy };
             Ok::<_, Status>((own.create_revision, waiting))
         });
         let (rev, mut waiting) = enter.await.map_err(|_| STOPPED)??;
@@ -115,7 +135,7 @@ impl Front {
             let seen = self.own_txn(look).await?;
             require(seen.succeeded, SESSION_EXPIRED)?;
             let Some(ahead) = first_of(&seen) else {
-                waiting.1 = None;
+                waiting.withdrawal = None;
                 let leader = Some(LeaderKey { name, key, rev, lease });
                 return Ok(CampaignResponse { header: seen.header, leader });
             };

@@ -59,6 +59,8 @@ pub struct Front {
     is_ready: latest::Sender<bool>,
     pub has_quorum: latest::Sender<bool>,
     members: latest::Sender<Option<synod::Event>>,
+    /// It has a receiver for each call of `Lock` or `Campaign` that waits, or is being withdrawn.
+    candidates: latest::Sender<()>,
 }
 
 impl Front {
@@ -86,6 +88,7 @@ impl Front {
             is_ready: latest::Sender::new(false),
             has_quorum: latest::Sender::new(true),
             members: latest::Sender::new(None),
+            candidates: latest::Sender::new(()),
         })
     }
 

@@ -1,11 +1,15 @@
 //! Accepts connections, and turns their requests into calls. One port speaks gRPC over HTTP/2, and JSON over both versions.
 
 pub mod authority;
+mod connections;
+pub mod probes;
 mod requests;
 mod responses;
 mod routes;
+pub mod timeout;
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -16,10 +20,11 @@ use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
-use tokio::time::{sleep, timeout};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::{self, sleep};
 
 use self::authority::Lenient;
+use self::connections::{Seat, Seats};
 use crate::front::Front;
 use crate::tls::{self, Acceptor};
 
@@ -33,15 +38,38 @@ const GREETING: Duration = Duration::from_secs(30);
 const WINDOW: u32 = 16 << 20;
 /// The memory for requests, in bytes. The first bytes of each do not count.
 const INPUT: usize = 128 << 20;
+/// At a stop, the time for brief calls to finish and for candidates to withdraw. Only a lack of a quorum makes it pass.
+const DRAIN: Duration = Duration::from_secs(3);
+/// The time after that for clients to take their responses and leave.
+const FAREWELL: Duration = Duration::from_millis(500);
+/// The longest time that [`Server::stop`] takes.
+pub const STOP_TIME: Duration = DRAIN.saturating_add(FAREWELL);
 
 pub struct Server {
     front: Arc<Front>,
     builder: Builder<TokioExecutor>,
-    connections: Arc<Semaphore>,
+    seats: Arc<Seats>,
     places: Places,
     input: Arc<Semaphore>,
-    /// When a failed handshake was last logged.
-    warned: Mutex<Option<Instant>>,
+    is_stopping: watch::Sender<bool>,
+    failed_handshakes: Throttle,
+    lack_of_seats: Throttle,
+}
+
+/// Keeps clients from filling the log with one warning. It has the time of the last one.
+#[derive(Default)]
+struct Throttle(Mutex<Option<Instant>>);
+
+impl Throttle {
+    const PAUSE: Duration = Duration::from_secs(10);
+
+    fn warn(&self, warning: std::fmt::Arguments<'_>) {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if last.is_none_or(|last| last.elapsed() > Throttle::PAUSE) {
+            *last = Some(Instant::now());
+            tracing::warn!("{warning}");
+        }
+    }
 }
 
 /// For brief calls, and for those that may last, which must not keep out the others.
@@ -83,10 +111,43 @@ impl Server {
             .initial_connection_window_size(WINDOW)
             .initial_stream_window_size(WINDOW / 16)
             .max_send_buf_size(16 << 10);
-        let connections =
-            room(files.saturating_sub(MEMBERS_FILES).clamp(16, MOST_CONNECTIONS) as usize);
-        let places = [most as usize; 2].map(room);
-        Server { front, builder, connections, places, input: room(INPUT), warned: Mutex::default() }
+        Server {
+            front,
+            builder,
+            seats: Seats::new(
+                files.saturating_sub(MEMBERS_FILES).clamp(16, MOST_CONNECTIONS) as u32
+            ),
+            places: [most as usize; 2].map(room),
+            input: room(INPUT),
+            is_stopping: watch::Sender::new(false),
+            failed_handshakes: Throttle::default(),
+            lack_of_seats: Throttle::default(),
+        }
+    }
+
+    /// Takes no more connections, tells clients to go elsewhere, ends the calls that may last, and lets the others
+    /// finish. The member must still run: a candidate that is not withdrawn gets the lock later, unknown to its client.
+    pub async fn stop(&self) {
+        self.is_stopping.send_replace(true);
+        let [brief, _] = &self.places;
+        let drain = async {
+            self.front.without_candidates().await;
+            // Waiting in the semaphore's queue would refuse the calls that are still on their way here.
+            while brief.available_permits() < self.front.limits.max_concurrent_streams as usize {
+                sleep(Duration::from_millis(5)).await;
+            }
+        };
+        if time::timeout(DRAIN, drain).await.is_err() {
+            tracing::warn!(
+                "stops with calls unfinished: the key of a waiting Lock or Campaign may stay until its lease ends"
+            );
+        }
+        let _ = time::timeout(FAREWELL, self.seats.empty()).await;
+    }
+
+    /// Waits until the server begins to stop.
+    async fn stopping(&self) {
+        let _ = self.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
     }
 
     fn place(&self, connection: &Connection, may_last: bool) -> Option<Place> {
@@ -100,51 +161,98 @@ impl Server {
                 tracing::warn!("https://{address}: {warning}");
             }
         }
+        tokio::select! {
+            () = self.stopping() => {}
+            () = self.accept(listener, tls) => {}
+        }
+    }
+
+    async fn accept(self: &Arc<Self>, listener: TcpListener, tls: Option<Arc<Acceptor>>) {
         loop {
             let Ok((socket, _)) = listener.accept().await else {
                 sleep(Duration::from_millis(50)).await;
                 continue;
             };
-            let Ok(place) = Arc::clone(&self.connections).try_acquire_owned() else { continue };
-            let (server, tls) = (Arc::clone(&self), tls.clone());
-            tokio::spawn(async move { (server.greet(socket, tls).await, place) });
+            if self.seats.is_full() {
+                self.lack_of_seats.warn(format_args!(
+                    "all {} connections are taken: a new one replaces the oldest that has shown neither a certificate \
+                     nor a request, or is closed",
+                    self.seats.count
+                ));
+            }
+            let Some(seat) = self.seats.take().await else { continue };
+            let server = Arc::clone(self);
+            let tls = tls.clone();
+            tokio::spawn(async move {
+                tokio::select! {
+                    () = seat.lost() => {}
+                    () = server.greet(socket, tls, &seat) => {}
+                }
+            });
         }
     }
 
-    async fn greet(self: Arc<Self>, socket: TcpStream, tls: Option<Arc<Acceptor>>) {
+    async fn greet(self: Arc<Self>, socket: TcpStream, tls: Option<Arc<Acceptor>>, seat: &Seat) {
         let _ = socket.set_nodelay(true);
         // HTTP/1 has no pings, so a quiet watch of a host that is gone would stay for ever.
         let _ = set_socket_keepalive(&socket, true).and(set_tcp_keepidle(&socket, GREETING));
-        let Some(tls) = tls else { return self.serve(socket).await };
+        let Some(tls) = tls else { return self.serve(socket, seat).await };
         let Ok(peer) = socket.peer_addr() else { return };
-        match timeout(GREETING, tls.current().accept(socket)).await {
-            Ok(Ok(socket)) => self.serve(socket).await,
-            Ok(Err(why)) => {
-                let Some(why) = tls::explain(&why) else { return };
-                let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
-                if warned.is_none_or(|it| it.elapsed() > GREETING / 3) {
-                    *warned = Some(Instant::now());
-                    tracing::warn!("the TLS handshake of {peer} has failed: {why}");
+        let handshake = async {
+            // The files are read only for a peer that says something.
+            socket.readable().await?;
+            tls.current().accept(socket).await
+        };
+        match self.greeting(handshake).await {
+            Some(Ok(socket)) => {
+                if socket.get_ref().1.peer_certificates().is_some() {
+                    seat.keep();
+                }
+                self.serve(socket, seat).await;
+            }
+            Some(Err(why)) => {
+                if let Some(why) = tls::explain(&why) {
+                    self.failed_handshakes
+                        .warn(format_args!("the TLS handshake of {peer} has failed: {why}"));
                 }
             }
-            _ => {}
+            None => {}
         }
     }
 
-    async fn serve(self: Arc<Self>, socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) {
+    /// Waits for a step before the first request. Returns `None` if it takes too long, or the server stops.
+    async fn greeting<T>(&self, step: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            done = time::timeout(GREETING, step) => done.ok(),
+            () = self.stopping() => None,
+        }
+    }
+
+    async fn serve(
+        self: Arc<Self>,
+        socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        seat: &Seat,
+    ) {
         let (input, output) = tokio::io::split(socket);
-        let Ok(Ok(input)) = timeout(GREETING, Lenient::new(input)).await else { return };
+        let Some(Ok(input)) = self.greeting(Lenient::new(input)).await else { return };
         let socket = tokio::io::join(input, output);
         let most = self.front.limits.max_concurrent_streams as usize;
         let connection =
             Arc::new(Connection { places: [most - most / 4; 2].map(room), close: Notify::new() });
         let service = service_fn(|request| {
+            seat.keep();
             let answer = routes::answer(Arc::clone(&self), request, Arc::clone(&connection));
             async { Ok::<_, Infallible>(answer.await) }
         });
+        let mut served = pin!(self.builder.serve_connection(TokioIo::new(socket), service));
         tokio::select! {
-            _ = self.builder.serve_connection(TokioIo::new(socket), service) => {}
+            _ = &mut served => {}
             () = connection.close.notified() => tracing::warn!("a connection is closed, because it does not read responses for which others wait"),
+            () = self.stopping() => {
+                // In HTTP/2 this sends GOAWAY, so that clients make their next calls elsewhere.
+                served.as_mut().graceful_shutdown();
+                let _ = served.await;
+            }
         }
     }
 }

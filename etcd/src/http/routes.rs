@@ -6,23 +6,27 @@ use std::sync::Arc;
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response};
 use serde_json::json;
-use tokio::time::{Instant, MissedTickBehavior, interval_at};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
 use super::requests::Requests;
 use super::responses::{Outgoing, Responses};
-use super::{Connection, Server};
+use super::{Connection, Server, probes, timeout};
 use crate::api::framing::{Decoder, Format};
 use crate::api::*;
 use crate::front::{Front, MOST_RENEWALS, Observer, WatchStream};
 
+/// A call is `Name [as "name in gRPC"] ["path in JSON"]...,`.
 macro_rules! routes {
-    ($($service:literal { $($call:ident $($path:literal)*,)* })*) => {
+    ($($service:literal { $($call:ident $(as $name:literal)? $($path:literal)*,)* })*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         enum Route { $($($call,)*)* }
 
         /// Each call with its path in gRPC, and with those in JSON.
-        const ROUTES: &[(Route, &str, &[&str])] =
-            &[$($((Route::$call, concat!("/", $service, "/", stringify!($call)), &[$($path),*]),)*)*];
+        const ROUTES: &[(Route, &str, &[&str])] = &[$($((
+            Route::$call,
+            [$(concat!("/", $service, "/", $name),)? concat!("/", $service, "/", stringify!($call))][0],
+            &[$($path),*],
+        ),)*)*];
     };
 }
 
@@ -45,6 +49,7 @@ routes! {
         Campaign "election/campaign", Proclaim "election/proclaim", Leader "election/leader", Observe "election/observe",
         Resign "election/resign",
     }
+    "grpc.health.v1.Health" { Check, WatchHealth as "Watch", }
 }
 
 fn route(path: &str, is_grpc: bool) -> Result<Route> {
@@ -98,11 +103,11 @@ pub async fn answer(
     } else if head.method != Method::POST {
         return page(&front, head.uri.path(), head.uri.query().unwrap_or("")).await;
     }
-    let route = match route {
-        Ok(route) => route,
-        Err(why) => return Outgoing::error(format, &why),
+    let (route, timeout) = match (route, timeout::parse(header("grpc-timeout"), format)) {
+        (Ok(route), Ok(timeout)) => (route, timeout),
+        (Err(why), _) | (_, Err(why)) => return Outgoing::error(format, &why),
     };
-    let may_last = is_stream || matches!(route, Route::Lock | Route::Campaign);
+    let may_last = is_stream || matches!(route, Route::Lock | Route::Campaign | Route::WatchHealth);
     let Some(place) = server.place(&connection, may_last) else {
         return Outgoing::error(format, &TOO_MANY_REQUESTS);
     };
@@ -110,40 +115,34 @@ pub async fn answer(
         [header("hasleader"), header("grpc-metadata-hasleader")].contains(&&b"true"[..]);
     let decoder = Decoder::new(format, front.limits.max_request_bytes as usize + (512 << 10));
     let requests = Requests::new(body, decoder, Arc::clone(&server.input));
+    let share = front.output.share();
     let run = |responses| async move {
+        require(!may_last || !*server.is_stopping.borrow(), STOPPED)?;
         let mut has_quorum = front.has_quorum.subscribe();
         require(!needs_leader || *has_quorum.borrow(), NO_LEADER)?;
         // A write that is under way gets its own answer, for this error would say that it has had no effect.
         tokio::select! {
             _ = has_quorum.wait_for(|it| !it), if needs_leader && is_stream => Err(NO_LEADER),
+            () = server.stopping(), if may_last => Err(STOPPED),
+            () = sleep(timeout.unwrap_or_default()), if timeout.is_some() => Err(DEADLINE_EXCEEDED),
             ended = serve(&front, route, requests, responses) => ended,
         }
     };
-    Outgoing::of(format, (server.front.output.share(), connection, place), run).await
+    Outgoing::of(format, (share, connection, place), run).await
 }
 
 async fn page(front: &Front, path: &str, query: &str) -> Response<Outgoing> {
-    let has = |pair| query.split('&').any(|it| it == pair);
-    let reason = match path {
-        "/version" => {
-            let version = front.limits.advertise_version;
-            let cluster = version.of_cluster().to_string();
-            let versions = json!({"etcdserver": version.to_string(), "etcdcluster": cluster});
-            return Outgoing::json(200, &versions);
-        }
-        "/health" => front.health(has("serializable=true"), !has("exclude=NOSPACE")).await,
-        "/readyz" => front.health(false, false).await,
-        "/livez" => None,
-        _ if route(path, false).is_ok() => {
-            return Outgoing::error(
-                Format::Json,
-                &Status::new(UNIMPLEMENTED, "Method Not Allowed"),
-            );
-        }
-        _ => return Outgoing::error(Format::Json, &Status::new(NOT_FOUND, "Not Found")),
-    };
-    let health = json!({"health": reason.is_none().to_string(), "reason": reason.unwrap_or("")});
-    Outgoing::json(if reason.is_none() { 200 } else { 503 }, &health)
+    if path == "/version" {
+        let version = front.limits.advertise_version;
+        let cluster = version.of_cluster().to_string();
+        Outgoing::json(200, &json!({"etcdserver": version.to_string(), "etcdcluster": cluster}))
+    } else if let Some(health) = probes::page(front, path, query).await {
+        health
+    } else if route(path, false).is_ok() {
+        Outgoing::error(Format::Json, &Status::new(UNIMPLEMENTED, "Method Not Allowed"))
+    } else {
+        Outgoing::error(Format::Json, &Status::new(NOT_FOUND, "Not Found"))
+    }
 }
 
 async fn serve(
@@ -194,6 +193,8 @@ async fn serve(
         Route::Leader => unary!(it => front.leader(it)),
         Route::Resign => unary!(it => front.resign(it)),
         Route::Observe => Box::pin(observe(front, requests, out)).await,
+        Route::Check => unary!(it => probes::check(front, it)),
+        Route::WatchHealth => Box::pin(probes::watch(front, requests, out)).await,
     }
 }
 
@@ -212,7 +213,10 @@ async fn watch(front: &Front, mut requests: Requests, mut out: Responses) -> Res
     loop {
         let response = tokio::select! {
             request = requests.next(), if is_open && !stream.is_in_fragments => match request? {
-                Some(request) => requests.during(stream.on_request(request)).await?,
+                Some(request) => {
+                    check::watch(&request)?;
+                    requests.during(stream.on_request(request)).await?
+                }
                 None => {
                     is_open = false;
                     None

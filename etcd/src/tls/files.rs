@@ -173,6 +173,8 @@ type Parse<T, const N: usize> = fn(&[File; N]) -> Result<T, String>;
 /// A value that follows its files. While they cannot be used, it stays as it was.
 pub struct Watched<T, const N: usize> {
     pub value: Arc<T>,
+    /// Why the value is older than the files.
+    pub problem: Option<String>,
     paths: [PathBuf; N],
     parse: Parse<T, N>,
     /// The result of the last reading. Times and sizes would miss changes: `cp -p` keeps the one, a renewal the other.
@@ -182,7 +184,13 @@ pub struct Watched<T, const N: usize> {
 impl<T, const N: usize> Watched<T, N> {
     pub fn new(paths: [PathBuf; N], parse: Parse<T, N>) -> Result<Self, String> {
         let files = read_all(&paths)?;
-        Ok(Watched { value: Arc::new(parse(&files)?), paths, parse, seen: Ok(files) })
+        Ok(Watched {
+            value: Arc::new(parse(&files)?),
+            problem: None,
+            paths,
+            parse,
+            seen: Ok(files),
+        })
     }
 
     /// Reads the files again. Returns true if the value is new.
@@ -204,10 +212,14 @@ impl<T, const N: usize> Watched<T, N> {
                     tracing::info!("{} was read again, and is in use", path.display());
                 }
                 self.value = Arc::new(value);
+                self.problem = None;
                 true
             }
             Err(why) => {
-                tracing::warn!("{why}; what was read before stays in use until this is solved");
+                let problem =
+                    format!("{why}; what was read before stays in use until this is solved");
+                tracing::warn!("{problem}");
+                self.problem = Some(problem);
                 false
             }
         }

@@ -8,7 +8,9 @@ pub mod x509;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use synod::{HealthState, Reporter};
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::NoServerSessionStorage;
@@ -21,6 +23,11 @@ pub use self::policy::Policy;
 use self::verify::{Clients, Revoked, Servers, Trusted};
 use self::x509::{Certificate, SUPPORTED_KEYS};
 use crate::Error;
+
+/// The name of the finding for files that cannot be used.
+const FINDING: &str = "certificates";
+/// The time between two readings of the files while no client connects.
+const PERIOD: Duration = Duration::from_secs(5);
 
 #[allow(deprecated, reason = "ring has no post-quantum key exchange, but builds in seconds")]
 fn provider() -> Arc<CryptoProvider> {
@@ -172,6 +179,31 @@ impl Acceptor {
                  --trusted-ca-file demands one"
                     .into(),
             ],
+        }
+    }
+
+    /// Says why a file is not in use, as of the last reading.
+    pub fn problem(&self) -> Option<String> {
+        let Parts { identity, trusted, revoked, .. } = &self.loaded().parts;
+        let of_revoked = revoked.as_ref().and_then(|file| file.problem.clone());
+        let of_trusted = trusted.as_ref().and_then(|file| file.problem.clone());
+        of_revoked.or(of_trusted).or(identity.problem.clone())
+    }
+
+    /// Keeps a finding raised while a file cannot be used: a certificate may then expire, or a revoked client be served.
+    pub async fn report(self: Arc<Self>, reporter: Reporter) {
+        let mut had_problem = false;
+        loop {
+            tokio::time::sleep(PERIOD).await;
+            self.current();
+            let problem = self.problem();
+            match &problem {
+                None => reporter.clear(FINDING),
+                Some(words) if had_problem => reporter.raise(FINDING, HealthState::Degraded, words),
+                // A renewal writes one file after the other.
+                Some(_) => {}
+            }
+            had_problem = problem.is_some();
         }
     }
 

@@ -244,6 +244,7 @@ async fn files_are_read_again_until_they_load_and_each_by_itself() {
     }
     folder.connect(&server, &leaves).await.unwrap();
     assert_refused(folder.connect(&server, &comes).await, "no trusted authority");
+    assert!(server.problem().unwrap().contains("revoked: No such file"));
 
     fs::rename(away("revoked"), folder.path("revoked")).unwrap();
     assert_refused(folder.connect(&server, &leaves).await, "is revoked");
@@ -253,6 +254,7 @@ async fn files_are_read_again_until_they_load_and_each_by_itself() {
     assert_refused(folder.connect(&server, &stays).await, "\"server\" is self-signed");
     fs::copy(folder.path("cert"), folder.path("expected")).unwrap();
     folder.connect(&server, &stays).await.unwrap();
+    assert_eq!(server.problem(), None);
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! Feeds each decoder with valid input that is changed at random. `SYNOD_FUZZ` sets the number of inputs.
 
 use std::fmt::Debug;
+use std::time::Duration;
 
 use fastrand::Rng;
 use prost::Message as _;
@@ -8,6 +9,7 @@ use synod::StateMachine;
 use synod_etcd::api::framing::{Decoder, Format};
 use synod_etcd::api::*;
 use synod_etcd::http::authority::Lenient;
+use synod_etcd::http::timeout;
 use synod_etcd::store::watcher::Watcher;
 use synod_etcd::store::{Command, Store};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -90,12 +92,18 @@ fn json_is_read_as_people_write_it() {
     let expected =
         RangeRequest { range_end: bytes("a>?>"), limit: 2, sort_order: DESCEND, ..get("a") };
     for text in [
+        r#"{"key":"YQ==","range_end":"YT4/Pg==","limit":2.0,"sort_order":2,"Revision":5,"keysonly":true}"#,
+        r#"{"key":"YQ==","RangeEnd":"YQ==","rangeEnd":"YT4/Pg==","limit":"0.2e1","sort_order":2}"#,
         r#"{"key":"YQ==","range_end":"YT4/Pg==","limit":"2","sort_order":"DESCEND"}"#,
         "\u{feff} {\"key\": \"YQ\\n\", \"rangeEnd\": \"YT4_Pg\", \"limit\": 2,\r\n \"sortOrder\": 2, \"new\": [\"}\"], \"revision\": null}\r\n",
     ] {
         assert_eq!(read(text), Ok(vec![expected.clone()]));
     }
     assert_eq!(read(r#"{"key":"a b"}"#).unwrap_err().message, "key: expected base64");
+    for text in [r#"{"limit":2.5}"#, r#"{"limit":1e17}"#, r#"{"keys_only":true,"keysOnly":false}"#]
+    {
+        assert_eq!(read(text).unwrap_err().code, INVALID, "{text}");
+    }
     assert!(read("\u{fffd}{}").unwrap_err().message.contains("UTF-8"));
 }
 
@@ -109,29 +117,68 @@ async fn through_filter(bytes: &[u8], part: usize) -> Vec<u8> {
     read
 }
 
+/// The start of a connection, with two frames HEADERS.
+fn connection(flags: u8, payload: &[u8]) -> Vec<u8> {
+    let [_, _, high, low] = (payload.len() as u32).to_be_bytes();
+    let frame = [&[0, high, low, 1, flags, 0, 0, 0, 1], payload].concat();
+    [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &frame[..], &frame].concat()
+}
+
 #[tokio::test]
-async fn only_an_authority_that_begins_with_a_hash_is_renamed() {
-    let stream = |name: u8, value: &[u8]| {
-        // The path has what looks like such a field.
-        let fields = [&[0x83, 0x86, 0x44, 3, 0x41, 1, b'#', name], value].concat();
-        let frame =
-            |kind: u8| [&[0, 0, fields.len() as u8, kind, 4, 0, 0, 0, 1], &fields[..]].concat();
-        [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(1), frame(1)].concat()
-    };
-    for part in [1, 7, 1000] {
-        for (value, name) in
-            [(&b"\x02#i"[..], 0x7a), (b"\x83\xff\xa3\x7f", 0x7a), (b"\x04host", 0x41)]
-        {
-            assert_eq!(through_filter(&stream(0x41, value), part).await, stream(name, value));
+async fn only_the_value_of_the_authority_is_overwritten() {
+    // The path has what looks like such a field.
+    let fields =
+        |field: &[u8]| [&[0x83, 0x86, 0x44, 3, 0x41, 1, b'#'], field, b"\x7a\x01#"].concat();
+    let long = |letter| [&b"\x41\x7f\xad\x01"[..], &[letter; 300]].concat();
+    let cases: [(&[u8], &[u8]); 7] = [
+        (b"\x41\x02#i", b"\x41\x02aa"),
+        (b"\x11\x02#i", b"\x11\x02aa"),
+        (b"\x40\x0a:authority\x03,%:", b"\x40\x0a:authority\x03aaa"),
+        (
+            b"\x00\x88\xb8\x3b\x53\x39\xec\x32\x7d\x7f\x01,",
+            b"\x00\x88\xb8\x3b\x53\x39\xec\x32\x7d\x7f\x01a",
+        ),
+        // `www.example.com` in RFC 7541, C.4.1, becomes `XXXXXXXaaaaaaaa`.
+        (
+            b"\x41\x8c\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff",
+            b"\x41\x8c\xfc\xfc\xfc\xfc\xfc\xfc\xfc\x18\xc6\x31\x8c\x63",
+        ),
+        (b"\x41\x00", b"\x7a\x00"),
+        (&long(b','), &long(b'a')),
+    ];
+    for (sent, read) in cases {
+        for part in [1, 7, 1000] {
+            let passed = through_filter(&connection(4, &fields(sent)), part).await;
+            assert_eq!(passed, connection(4, &fields(read)));
         }
+        let padded =
+            |field| connection(0x2c, &[&[2, 0, 0, 0, 1, 1], &fields(field)[..], &[0, 0]].concat());
+        assert_eq!(through_filter(&padded(sent), 1000).await, padded(read));
     }
     let mut random = Rng::with_seed(1);
     for _ in 0..rounds() {
-        let bytes = spoil(stream(0x41, b"\x02#i"), &mut random);
+        let (field, _) = cases[random.usize(..6)];
+        let bytes = spoil(connection(4, &fields(field)), &mut random);
         let read = through_filter(&bytes, random.usize(1..50)).await;
-        assert!(
-            read.len() <= bytes.len()
-                && bytes.iter().zip(read).all(|(a, b)| *a == b || (*a, b) == (0x41, 0x7a))
-        );
+        assert!(read.len() <= bytes.len());
+        // The letters decode to as many symbols as they have replaced, so a second pass changes nothing.
+        assert!(read.starts_with(&through_filter(&read, 1000).await), "{bytes:?}");
+    }
+}
+
+#[test]
+fn a_timeout_has_a_number_and_a_unit() {
+    let parse = |text: &str| timeout::parse(text.as_bytes(), Format::Grpc);
+    for text in ["2H", "120M", "7200S", "7200000m", "7200000000u", "7200000000000n"] {
+        assert_eq!(parse(text), Ok(Some(Duration::from_secs(7200))));
+    }
+    for text in ["5", "S", "5s", "-1S", "1.5S", "é"] {
+        assert!(parse(text).unwrap_err().message.contains("grpc-timeout"), "{text}");
+    }
+    assert_eq!(parse(""), Ok(None));
+    assert_eq!(timeout::parse(b"0S", Format::Json), Ok(None));
+    let mut random = Rng::with_seed(1);
+    for _ in 0..rounds() {
+        let _ = timeout::parse(&spoil(b"9999999999999999999H".into(), &mut random), Format::Grpc);
     }
 }

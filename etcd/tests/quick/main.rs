@@ -4,6 +4,7 @@ mod certificates;
 #[path = "../common/mod.rs"]
 mod common;
 mod compaction;
+mod connections;
 mod decoders;
 mod import;
 mod large;
