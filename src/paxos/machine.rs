@@ -248,6 +248,19 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
         let _ = version;
     }
 
+    /// Raises the state machine's own revision by this much, and returns the new one. Implement this method if clients
+    /// rely on numbers of the state machine that only grow, such as revisions or fencing tokens.
+    ///
+    /// A cluster that begins with a saved state lacks what the old one did later, and would hand out those numbers again.
+    /// So `recover` and `init --bump-revision` of a `cli::Application` call this method once, on
+    /// the saved state, and all members begin with the result. Refuse requests for earlier revisions from then on, so that
+    /// clients notice the gap.
+    ///
+    /// With 0, nothing may change: that only asks whether there are revisions. By default there are none.
+    fn bump_revision(&mut self, _by: u64) -> Option<u64> {
+        None
+    }
+
     /// The approximate memory that the state takes, in bytes. Primaries compare it with
     /// the limit `store` before they accept a command, so this method must be
     /// fast.

@@ -31,6 +31,8 @@ const BATCH: usize = 1000;
 const SWEEPS_AFTER: u64 = 1000;
 /// In version 0, a lease that is overdue by this many milliseconds without any command shows an outage.
 const OUTAGE: u64 = 1000;
+/// The highest revision that an import or a restore may set. It leaves room for all later writes.
+const MAX_REVISION: i64 = i64::MAX / 2;
 /// The most members whose addresses are kept, and the most alarms.
 const MOST_MEMBERS: usize = 256;
 
@@ -269,7 +271,7 @@ impl Store {
             // The gap in the points tells watchers of the empty store that they have missed something.
             let keys = &mut self.keys;
             (keys.first, keys.swept, keys.end) = (1, 1, 1);
-            [keys.revision, keys.compacted, keys.kept] = [step.ends_at.min(i64::MAX / 2); 3];
+            [keys.revision, keys.compacted, keys.kept] = [step.ends_at.min(MAX_REVISION); 3];
             (self.meta.import, self.leases.all_renewed) = (0, lease_time);
         }
         Ok(())
@@ -287,6 +289,16 @@ impl StateMachine for Store {
 
     fn upgrade(&mut self, version: u32) {
         self.version = version;
+    }
+
+    fn bump_revision(&mut self, by: u64) -> Option<u64> {
+        if by > 0 {
+            self.keys.revision = self.keys.revision.checked_add_unsigned(by).filter(|it| *it <= MAX_REVISION)?;
+            // Watchers and caches must not take the history for what they have seen.
+            self.keys.compacted = self.keys.revision;
+            self.plan_sweep(self.meta.time);
+        }
+        Some(self.keys.revision as u64)
     }
 
     fn apply(&mut self, command: &[u8]) -> Vec<u8> {

@@ -63,6 +63,9 @@ pub trait Object: Send + Sync {
     fn may_grow(&self, command: &[u8]) -> bool;
     fn elected(&self, member: &str) -> Option<Vec<u8>>;
     fn largest_command(&self) -> usize;
+    fn bump_revision(&mut self, _by: u64) -> Result<Option<u64>, String> {
+        Ok(None)
+    }
     /// A state machine on disk is shared, and not copied.
     fn copy(&self) -> Box<dyn Object>;
     /// A copy whose snapshot stays as it is now.
@@ -152,6 +155,11 @@ impl<M: StateMachine> Object for M {
         StateMachine::largest_command(self)
     }
 
+    fn bump_revision(&mut self, by: u64) -> Result<Option<u64>, String> {
+        let bump = AssertUnwindSafe(|| StateMachine::bump_revision(self, by));
+        catch_unwind(bump).map_err(|_| "it has panicked".into())
+    }
+
     fn copy(&self) -> Box<dyn Object> {
         Box::new(self.clone())
     }
@@ -228,6 +236,17 @@ impl AnyStateMachine {
 
     pub(crate) fn digest_job(&self) -> Result<DigestJob, String> {
         ask(|| self.object.digest_job()).map_err(|error| error.to_string())?
+    }
+
+    #[cfg(feature = "operator")]
+    pub(crate) fn bump_revision(&mut self, by: u64) -> Result<Option<u64>, String> {
+        self.object.bump_revision(by)
+    }
+
+    /// Whether the state machine has revisions of its own.
+    #[cfg(feature = "operator")]
+    pub(crate) fn has_revision(&self) -> bool {
+        self.clone().bump_revision(0).is_ok_and(|revision| revision.is_some())
     }
 
     pub(crate) fn as_any(&self) -> &dyn Any {

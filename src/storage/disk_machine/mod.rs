@@ -133,6 +133,12 @@ pub trait DiskMachine: Send + 'static {
         Ok(None)
     }
 
+    /// See [`StateMachine::bump_revision`](crate::StateMachine::bump_revision). The machine is opened in a temporary
+    /// folder for this, and saved from a new [`view`](DiskMachine::view) afterwards.
+    fn bump_revision(&mut self, _by: u64) -> Result<Option<u64>, DiskError> {
+        Ok(None)
+    }
+
     /// See [`StateMachine::due`](crate::StateMachine::due).
     fn due(&self, _time: Duration) -> Option<Vec<u8>> {
         None

@@ -32,6 +32,7 @@ trait Open: Send {
     fn apply(&mut self, context: Context, command: &[u8]) -> Result<Vec<u8>, DiskError>;
     fn view(&self) -> Result<AnyView, DiskError>;
     fn query(&self, command: &[u8]) -> Result<Option<Vec<u8>>, DiskError>;
+    fn bump_revision(&mut self, by: u64) -> Result<Option<u64>, DiskError>;
     fn due(&self, time: Duration) -> Option<Vec<u8>>;
     fn elected(&self, member: &str) -> Option<Vec<u8>>;
 }
@@ -51,6 +52,10 @@ impl<M: DiskMachine> Open for M {
 
     fn query(&self, command: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
         M::query(self, command)
+    }
+
+    fn bump_revision(&mut self, by: u64) -> Result<Option<u64>, DiskError> {
+        M::bump_revision(self, by)
     }
 
     fn due(&self, time: Duration) -> Option<Vec<u8>> {
@@ -442,6 +447,10 @@ impl Object for OnDisk {
 
     fn largest_command(&self) -> usize {
         MAX_JOINED
+    }
+
+    fn bump_revision(&mut self, by: u64) -> Result<Option<u64>, String> {
+        self.call(|machine| machine.bump_revision(by))
     }
 
     fn copy(&self) -> Box<dyn Object> {
