@@ -1,33 +1,25 @@
 //! `synod explore`: shows runs of the protocol in a browser, where users can continue them step by step.
 
-use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::Duration;
-use std::{fmt, fs, thread};
+use std::{fs, io, thread};
 
 use clap::Parser;
-use crossbeam_channel::{RecvTimeoutError, bounded};
 use num_bigint::BigUint;
-use serde::Serialize;
 use stateright::Model;
-use tiny_http::{Header, Method, Request, Response, Server};
 
 use super::check::{Choice, find_mutant, find_system};
+use super::page_server::{self, ANSWER, answer_as_child};
 use super::prove::countermodels;
 use super::simulate::{ReductionArgs, faulty};
 use crate::cli::config::ConfigFile;
-use crate::cli::output::{Bars, Exit, Verdict, fail, fail_by, say, say_bytes, warn};
+use crate::cli::output::{Bars, Exit, Verdict, fail, fail_by, say, warn};
 use crate::model::checker::engine::bridge::Bridge;
 use crate::model::checker::engine::universe::DiskModel;
 use crate::model::checker::page::{ENGINE, page, page_with_engine, page_with_stories};
 use crate::model::checker::story::Story;
 use crate::model::explorer::aim::Aim;
-use crate::model::explorer::questions::{Question, answer, reply};
 use crate::model::explorer::{ExploreError, Place};
-use crate::model::lab::cleanup::{ChildProcess, obey_parent};
 use crate::model::paxos::error::CheckError;
 use crate::model::paxos::hunt::{Sought, explorable, search};
 use crate::model::paxos::mutants::Mutant;
@@ -39,6 +31,7 @@ use crate::model::simulation::replay::film;
 use crate::model::simulation::trace::TraceLevel;
 use crate::paxos::{Instance, Node, Paxos, Rulebook};
 use crate::text::grouped;
+use crate::web::hosts::{Hosts, host_name};
 
 /// Watch runs of the protocol in a browser, and continue them yourself.
 ///
@@ -81,6 +74,10 @@ pub(crate) struct Args {
     /// The address at which to serve the page.
     #[arg(long, default_value = "127.0.0.1:3000")]
     address: SocketAddr,
+    /// Serve the page under this DNS name too, for example behind a proxy. Without this option, a page on loopback
+    /// refuses names with a dot, which a foreign site could point there. Repeat the option for several names.
+    #[arg(long, value_name = "NAME", value_parser = host_name, conflicts_with_all = ["stateright", "folder"])]
+    allow_host: Vec<String>,
 }
 
 fn write(folder: &Path) -> io::Result<()> {
@@ -103,7 +100,7 @@ pub(crate) fn run(args: &Args) -> Exit {
     let stories = args.story.stories(args.mutant.as_deref());
     let stories = stories.map_err(|(error, verdict)| fail(error, verdict))?;
     if !stories.is_empty() {
-        return serve(args.address, page_with_stories(&stories), || Ok(String::new()));
+        return serve(args, page_with_stories(&stories), || Ok(String::new()));
     }
     let mutant =
         args.mutant.as_deref().map(find_mutant).transpose().map_err(fail_by(Verdict::BadUse))?;
@@ -112,7 +109,7 @@ pub(crate) fn run(args: &Args) -> Exit {
     if let (true, Some(system)) = (args.stateright, system) {
         return Ok(run_stateright(system, mutant, args.address));
     }
-    serve(args.address, page(), || {
+    serve(args, page(), || {
         let place = Place { system: system.map_or("", |s| s.name).to_owned(), ..Place::default() };
         let place =
             mutant.map_or(Ok(place.clone()), |mutant| caught(mutant, place, args.refinement))?;
@@ -120,17 +117,16 @@ pub(crate) fn run(args: &Args) -> Exit {
     })
 }
 
-fn serve(
-    address: SocketAddr,
-    page: String,
-    link: impl FnOnce() -> Result<String, ExploreError>,
-) -> Exit {
-    let server = Server::http(address).map_err(|error| cannot_serve(address, &error))?;
+fn serve(args: &Args, page: String, link: impl FnOnce() -> Result<String, ExploreError>) -> Exit {
+    let hosts = Hosts::new(args.address, &args.allow_host);
+    let address = page_server::start(args.address, hosts, page)
+        .map_err(|error| cannot_serve(args.address, &error))?;
     let link = link().map_err(fail_by(Verdict::NotDone))?;
-    say(format_args!("http://{}/{link}", server.server_addr()));
+    say(format_args!("http://{address}/{link}"));
     warn("open this in a browser; end with Ctrl-C");
-    let served = answer_requests(server, page).map_err(|error| cannot_serve(address, &error));
-    served.map(|()| Verdict::Holds)
+    loop {
+        thread::park();
+    }
 }
 
 fn cannot_serve(address: SocketAddr, error: &dyn std::fmt::Display) -> Verdict {
@@ -239,180 +235,6 @@ impl StoryArgs {
             fault_is: words.to_owned(),
             ..story
         })
-    }
-}
-
-/// The number of requests that the server handles at the same time. The server handles several requests at once,
-/// because the page asks other questions while a search is running.
-const WORKERS: usize = 4;
-
-/// The maximum length of a question, in bytes. A link that describes a thousand steps has a length of ten thousand
-/// bytes.
-const MOST: u64 = 64 * 1024;
-
-/// The content security policy of the page, which allows only the page's own scripts and requests to this server.
-const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; \
-                      img-src data:";
-
-#[derive(Serialize)]
-struct Error {
-    error: String,
-}
-
-fn in_json(error: &dyn fmt::Display) -> Vec<u8> {
-    serde_json::to_vec(&Error { error: error.to_string() }).unwrap_or_default()
-}
-
-struct Served {
-    server: Server,
-    page: String,
-    searches: Searches,
-}
-
-fn answer_requests(server: Server, page: String) -> io::Result<()> {
-    let served = Arc::new(Served { server, page, searches: Searches::default() });
-    let work = |served: Arc<Served>| {
-        move || while served.server.recv().map(|request| served.respond(request)).is_ok() {}
-    };
-    let worker =
-        |_| thread::Builder::new().name("synod-page".to_owned()).spawn(work(Arc::clone(&served)));
-    let workers = (0..WORKERS).map(worker).collect::<io::Result<Vec<_>>>()?;
-    workers.into_iter().for_each(|worker| drop(worker.join()));
-    Ok(())
-}
-
-type Answered = Result<Vec<u8>, Box<dyn std::error::Error>>;
-
-impl Served {
-    /// Answers one request from a browser. The browser may have closed the connection before the answer is ready.
-    fn respond(&self, mut request: Request) {
-        let response = match (request.method(), request.url()) {
-            (Method::Get, "/") => with_type("text/html; charset=utf-8", self.page.clone().into()),
-            (Method::Post, "/ask") => match read(&mut request) {
-                Ok((Question::Search { .. }, question)) => return self.search(request, &question),
-                Ok((question, _)) => in_response(write_answer(&question)),
-                Err(error) => in_response(Err(error)),
-            },
-            _ => with_type("text/plain", b"there is nothing here\n".to_vec()).with_status_code(404),
-        };
-        let _ = request.respond(response);
-    }
-
-    /// Answers a search for as long as the browser waits for the answer. The server sends an interim response again and
-    /// again, and ends the search if the browser has closed the connection.
-    fn search(&self, request: Request, question: &str) {
-        let version = request.http_version().clone();
-        let mut browser = request.into_writer();
-        let is_awaited = || {
-            // HTTP 1.0 has no interim responses.
-            version < (1, 1) || browser.write_all(PROCESSING).and_then(|()| browser.flush()).is_ok()
-        };
-        let answer = match self.searches.answer(question, is_awaited) {
-            Ok(answer) if answer.is_empty() => {
-                Err("the search was stopped, or ran out of memory".into())
-            }
-            answer => answer.map_err(Into::into),
-        };
-        let sent = in_response(answer).raw_print(&mut browser, version, &[], false, None);
-        let _ = sent.and_then(|()| browser.flush());
-    }
-}
-
-/// Reads the question of a request. Also returns the question's text.
-fn read(request: &mut Request) -> Result<(Question, String), Box<dyn std::error::Error>> {
-    let mut body = String::new();
-    request.as_reader().take(MOST + 1).read_to_string(&mut body)?;
-    if body.len() as u64 > MOST {
-        return Err("the question is too long".into());
-    }
-    Ok((serde_json::from_str(&body)?, body))
-}
-
-fn write_answer(question: &Question) -> Answered {
-    Ok(serde_json::to_vec(&answer(question)?)?)
-}
-
-fn in_response(answer: Answered) -> Response<io::Cursor<Vec<u8>>> {
-    match answer {
-        Ok(answer) => with_type("application/json", answer),
-        Err(error) => with_type("application/json", in_json(&*error)).with_status_code(400),
-    }
-}
-
-fn with_type(kind: &str, body: Vec<u8>) -> Response<io::Cursor<Vec<u8>>> {
-    let headers = [("Content-Type", kind), ("Content-Security-Policy", POLICY)];
-    let headers = headers.iter().filter_map(|(name, value)| Header::from_bytes(*name, *value).ok());
-    headers.fold(Response::from_data(body), Response::with_header)
-}
-
-/// The option that passes a question to the child process of a search.
-const ANSWER: &str = "answer";
-
-/// The search that is running now, if any. Each search runs in a child process, so that the server can stop it and free
-/// its memory. A search may use a whole processor and much memory, so only one search runs at a time.
-#[derive(Debug, Default)]
-struct Searches(Mutex<Weak<ChildProcess>>);
-
-/// The time between two checks whether somebody still waits for the answer of a search.
-const PULSE: Duration = Duration::from_secs(1);
-
-/// An interim response, which says that the final response will take longer (RFC 2518).
-const PROCESSING: &[u8] = b"HTTP/1.1 102 Processing\r\n\r\n";
-
-impl Searches {
-    /// Stops the previous search, and answers a question in a new child process. The answer is empty if a later search
-    /// stops this search, or if `is_awaited` has returned false.
-    fn answer(&self, question: &str, mut is_awaited: impl FnMut() -> bool) -> io::Result<Vec<u8>> {
-        let (mut output, input) = io::pipe()?;
-        let mut command = Command::new(std::env::current_exe()?);
-        command.args(["explore", &format!("--{ANSWER}={question}")]);
-        // Dropping the child kills it.
-        let child = ChildProcess::start(command.stdout(input).stderr(Stdio::null()))?;
-        let child = Arc::new(child);
-        // The output ends only after all writing ends of the pipe are closed, so this process must close its own
-        // writing end.
-        drop(command);
-        if let Some(before) = self.replace(&child) {
-            let _ = before.kill();
-        }
-        // Windows cannot wait for a pipe with a time limit. The thread ends with the child.
-        let (tell, told) = bounded(1);
-        thread::Builder::new().spawn(move || {
-            let mut answer = Vec::new();
-            let _ = tell.send(output.read_to_end(&mut answer).map(|_| answer));
-        })?;
-        loop {
-            match told.recv_timeout(PULSE) {
-                Ok(answer) => return answer,
-                Err(RecvTimeoutError::Timeout) if is_awaited() => {}
-                Err(_) => return Ok(Vec::new()),
-            }
-        }
-    }
-
-    fn replace(&self, next: &Arc<ChildProcess>) -> Option<Arc<ChildProcess>> {
-        let mut now = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        std::mem::replace(&mut *now, Arc::downgrade(next)).upgrade()
-    }
-}
-
-/// Answers a single question. The child process that runs a search calls this function.
-fn answer_as_child(question: &str) -> Verdict {
-    if let Err(error) = obey_parent(|_| ()) {
-        return fail(
-            format_args!("cannot wait for the end of its parent: {error}"),
-            Verdict::NotDone,
-        );
-    }
-    match reply(question.as_bytes()) {
-        Ok(answer) => {
-            say_bytes(&answer);
-            Verdict::Holds
-        }
-        Err(error) => {
-            say_bytes(&in_json(&error));
-            Verdict::NotDone
-        }
     }
 }
 

@@ -7,6 +7,7 @@ mod check;
 mod explore;
 mod mutants;
 mod output_file;
+mod page_server;
 mod prove;
 mod replay;
 mod simulate;

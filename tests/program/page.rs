@@ -175,6 +175,29 @@ fn search(explorer: &Explorer, system: &str) -> BufReader<TcpStream> {
     BufReader::new(stream)
 }
 
+#[test]
+fn the_explorer_refuses_foreign_pages_and_outlives_a_huge_length() {
+    let explorer = explore(&["--allow-host", "own.example"]);
+    let address = explorer.link["http://".len()..].trim_end_matches('/');
+    let question = json!({ "ask": "search", "system": "gap", "aim": "right" }).to_string();
+    let ask = |headers: &str, length: usize| {
+        let mut stream = TcpStream::connect(address).unwrap();
+        let head = format!("POST /ask HTTP/1.1\r\n{headers}\r\nContent-Length: {length}\r\n\r\n");
+        stream.write_all((head + &question).as_bytes()).unwrap();
+        std::io::read_to_string(stream).unwrap()
+    };
+    let own = format!("Host: {address}");
+    for (headers, length, words) in [
+        (format!("{own}\r\nOrigin: http://other.example"), question.len(), "403 Forbidden"),
+        ("Host: other.example".into(), question.len(), "--allow-host other.example"),
+        (own.clone(), usize::MAX / 4, "the question is too long"),
+        ("Host: own.example\r\nOrigin: http://own.example".into(), question.len(), "200 OK"),
+    ] {
+        let response = ask(&headers, length);
+        assert!(response.contains(words), "{response}");
+    }
+}
+
 /// During a long search, the server sends interim responses, which fail once the browser has gone.
 #[test]
 fn a_search_ends_when_nobody_waits_for_its_answer() {
