@@ -43,6 +43,8 @@ pub(crate) struct Settings {
     pub epoch: u32,
     /// `None` if the configuration lists the founders themselves.
     pub founders: Option<Arc<Founders>>,
+    /// The name of the program, for its backups, if it has synod's command line.
+    pub program: Option<Arc<String>>,
 }
 
 /// The members and the quorums of epoch 0.
@@ -72,6 +74,7 @@ impl Settings {
                 keys: all.keys.or_else(|| one.keys.clone()),
                 epoch: all.epoch.max(one.epoch),
                 founders: all.founders.or_else(|| one.founders.clone()),
+                program: all.program.or_else(|| one.program.clone()),
             }
         })
     }

@@ -179,6 +179,17 @@ impl Application {
         if self.has_own_commands() { MAX_JOINED } else { MAX_COMMAND }
     }
 
+    /// Returns `None` for `synod` itself, which runs the state machine that the cluster's file names.
+    pub(super) fn own_machine(&self) -> Option<&AnyStateMachine> {
+        self.machine.as_ref()
+    }
+
+    /// Lets the backups that are made with this configuration name this program.
+    pub(super) fn sign(&self, config: &mut ClusterConfig) {
+        let program = std::sync::Arc::new(self.name.to_owned());
+        config.change_settings(|settings| settings.program = Some(program.clone()));
+    }
+
     pub(super) fn machine(&self, config: &ClusterConfig) -> AnyStateMachine {
         self.machine.clone().unwrap_or_else(|| config.machine.start())
     }

@@ -12,6 +12,7 @@ use clap::Parser;
 use super::Application;
 use super::bytes::for_shell;
 use super::output::{Exit, Verdict, fail, fail_by, grouped, say, warn};
+use super::restore::{Restore, explain_revision};
 use super::snapshot::open;
 use crate::config::key_file::{KEY_FILE, KeyFile};
 use crate::config::sample::{begin_with, with_key_file};
@@ -21,6 +22,7 @@ use crate::config::{
 use crate::env::Environment;
 use crate::member::Member;
 use crate::storage::journal::segment::SEGMENT;
+use crate::storage::snapshots::SnapshotFile;
 
 /// Create a new cluster.
 ///
@@ -40,7 +42,15 @@ pub(super) struct Args {
     /// not change. The new cluster gets a new id, and numbers its log above that of the old one.
     #[arg(long = "from", value_name = "FILE")]
     state: Option<PathBuf>,
+    /// Raise the revision of the saved state by this much, if the state machine has revisions of its own. Take more than
+    /// the old cluster can have had after the backup, such as 1000000000. All earlier revisions count as compacted.
+    #[arg(long, value_name = "N", requires = "state")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=MAX_BUMP))]
+    bump_revision: Option<u64>,
 }
+
+/// Many clients keep numbers in a double, which is exact up to here.
+const MAX_BUMP: u64 = 1 << 53;
 
 /// The usual port of a leader.
 pub(super) const PORT: u16 = 7101;
@@ -69,11 +79,27 @@ pub(super) struct Layout {
 const MUCH: usize = 512;
 
 pub(super) fn run(args: &Args, application: &Application) -> Exit {
-    found(&args.layout, args.state.as_deref(), application)
+    let Some(path) = &args.state else { return found(&args.layout, None, application) };
+    let backup = open(path)?;
+    let restore = Restore { path, backup: &backup, application };
+    restore.check()?;
+    let Some(by) = args.bump_revision else {
+        let verdict = found(&args.layout, Some((path, &backup)), application)?;
+        restore.warn_of_old_revisions();
+        return Ok(verdict);
+    };
+    let (file, revision) = restore.bumped(by)?;
+    let verdict = found(&args.layout, Some((file.path(), &open(file.path())?)), application)?;
+    explain_revision(revision);
+    Ok(verdict)
 }
 
 /// Creates a cluster, which begins with the state in this file if there is one.
-pub(super) fn found(args: &Layout, state: Option<&Path>, application: &Application) -> Exit {
+pub(super) fn found(
+    args: &Layout,
+    state: Option<(&Path, &SnapshotFile)>,
+    application: &Application,
+) -> Exit {
     check_name(&args.name, "a cluster, and of its folder").map_err(fail_by(Verdict::BadUse))?;
     let machines = machines(&args.hosts, args.port).map_err(fail_by(Verdict::BadUse))?;
     let text = match args.hosts.is_empty() {
@@ -83,8 +109,8 @@ pub(super) fn found(args: &Layout, state: Option<&Path>, application: &Applicati
     let mut text =
         text.map_err(|error| fail(format_args!("cannot draw an id: {error}"), Verdict::NotDone))?;
     let mut first = None;
-    if let Some(path) = state {
-        let (state, now) = (open(path)?, Environment::system().since_1970());
+    if let Some((_, state)) = state {
+        let now = Environment::system().since_1970();
         text = begin_with(&text, &state.cluster().machine, state.begins(now));
         first = Some((state.first_instance(now), now));
     }
@@ -114,6 +140,7 @@ pub(super) fn found(args: &Layout, state: Option<&Path>, application: &Applicati
     if mebibytes >= MUCH {
         warn(format_args!("the journals take {} MiB of disk to begin with", grouped(mebibytes)));
     }
+    let state = state.map(|(path, _)| path);
     if let Err(error) = fill(&folder, &text, !args.no_keys, state, &config, here) {
         // This command has just created the folder, so the folder contains only incomplete files.
         let left = match fs::remove_dir_all(&folder) {

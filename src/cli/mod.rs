@@ -22,6 +22,7 @@ mod node;
 pub(crate) mod output;
 mod rates;
 mod recover;
+mod restore;
 mod snapshot;
 mod status;
 pub(crate) mod table;

@@ -127,7 +127,8 @@ impl Args {
 }
 
 pub(super) fn run(args: &Args, mut application: Application) -> Exit {
-    let config = args.config().map_err(fail_by(Verdict::BadUse))?;
+    let mut config = args.config().map_err(fail_by(Verdict::BadUse))?;
+    application.sign(&mut config);
     if args.without.contains(&args.name) {
         let words = format!("{} cannot do without itself: --without is for others", args.name);
         return Err(fail(words, Verdict::BadUse));

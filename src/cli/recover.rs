@@ -1,6 +1,5 @@
 //! `synod recover`: founds a new cluster with what one member has on disk.
 
-use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -10,8 +9,11 @@ use super::Application;
 use super::config::ConfigFile;
 use super::init::{Layout, found};
 use super::output::{Exit, Verdict, fail, fail_by, grouped, say};
+use super::restore::{StateFile, explain_revision};
+use super::snapshot::open;
 use crate::client::census::{MemberList, RoleState};
 use crate::config::{ClusterConfig, MemberConfig};
+use crate::env::Environment;
 use crate::env::folder::Directory;
 use crate::member::rescue::{RescueError, Rescued};
 use crate::membership::party::ROLE_KINDS;
@@ -21,7 +23,8 @@ use crate::storage::journal::disk::inspect;
 ///
 /// The new cluster begins with the member's last snapshot and all its later votes. It lacks what the other members have
 /// decided without this one, and it may contain writes that were never acknowledged. If a majority of the members can
-/// still start, start them, and use `synod member replace` instead. The command only reads the member's disk.
+/// still start, start them, and use `synod member replace` instead. The command only reads the member's disk. If the
+/// state machine has revisions of its own, they go on above all that the old cluster can have had.
 #[derive(Debug, Parser)]
 #[command(after_help = "Examples:
   synod recover again --from prod/data/n1 --config prod/cluster.toml
@@ -40,7 +43,8 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: &Args, application: &Application) -> Exit {
-    let config = args.file.read().map_err(fail_by(Verdict::BadUse))?;
+    let mut config = args.file.read().map_err(fail_by(Verdict::BadUse))?;
+    application.sign(&mut config);
     let member = survivor(args).map_err(fail_by(Verdict::BadUse))?;
     let name = member.name.clone();
     let refuse = |words: String| fail(format_args!("{words}. Nothing was made"), Verdict::NotDone);
@@ -48,14 +52,19 @@ pub(super) fn run(args: &Args, application: &Application) -> Exit {
     let (only, machine) = (config.with_only(member), application.machine(&config));
     let rescued = Rescued::read(&only, args.file.folder(), &name, &machine, args.partial)
         .map_err(|error| refuse(with_advice(&error)))?;
-    let state = PathBuf::from(format!(".recover-{}.snapshot", std::process::id()));
-    let saved = rescued.save(&config, &state);
-    saved.map_err(|error| {
-        fail(format_args!("cannot write {}: {error}", state.display()), Verdict::NotWritten)
-    })?;
-    let founded = found(&args.layout, Some(&state), application);
-    let _ = fs::remove_file(state);
-    founded.inspect(|_| explain(&name, &rescued))
+    let mut state = rescued.stored();
+    let mut revision = None;
+    if machine.has_revision() {
+        let by = state.max_later_revisions(Environment::system().since_1970());
+        revision = Some(state.bump_revision(by).map_err(refuse)?);
+    }
+    let file = StateFile::write(&state, &rescued.identity(&config))?;
+    let verdict = found(&args.layout, Some((file.path(), &open(file.path())?)), application)?;
+    if let Some(revision) = revision {
+        explain_revision(revision);
+    }
+    explain(&name, &rescued);
+    Ok(verdict)
 }
 
 /// The error, and what `--partial` would do about it.

@@ -111,7 +111,10 @@ struct RescueArgs {
 struct Report {
     cluster: String,
     id: String,
+    /// As in the cluster's file.
     machine: String,
+    /// The name of the state machine that the members have run, if the file has it.
+    state_machine: Option<String>,
     /// The first instance that the state does not cover.
     until: u64,
     commands: u64,
@@ -134,7 +137,8 @@ fn rescue_member(
     RescueArgs { name, new, file, partial, json }: &RescueArgs,
     application: &Application,
 ) -> Exit {
-    let config = file.read().map_err(fail_by(Verdict::BadUse))?;
+    let mut config = file.read().map_err(fail_by(Verdict::BadUse))?;
+    application.sign(&mut config);
     if new.exists() {
         return Err(fail(BackupError::Exists(new.clone()), Verdict::NotDone));
     }
@@ -177,7 +181,9 @@ fn save(args: &SaveArgs) -> Exit {
 
 fn show(file: &SnapshotFile, as_json: bool) -> Verdict {
     let cluster = file.cluster();
-    let keys = if cluster.machine == Machine::Kv.to_string() {
+    let state_machine = file.origin().machine.as_ref();
+    let machine = state_machine.unwrap_or(&cluster.machine);
+    let keys = if *machine == Machine::Kv.to_string() {
         match file.machine(&Machine::Kv.start()) {
             Ok(machine) => machine.downcast_ref::<KvStore>().map(KvStore::count),
             // A program that embeds `synod` may use this name for a state machine of its own.
@@ -190,6 +196,7 @@ fn show(file: &SnapshotFile, as_json: bool) -> Verdict {
         cluster: cluster.name.clone(),
         id: cluster.id.to_string(),
         machine: cluster.machine.clone(),
+        state_machine: state_machine.cloned(),
         until: file.until().0,
         commands: file.applied(),
         clients: file.sessions(),
@@ -202,7 +209,7 @@ fn show(file: &SnapshotFile, as_json: bool) -> Verdict {
         return Verdict::Holds;
     }
     let mut rows = table(["state of", &cluster.called()], &[]);
-    rows.add_row(["machine", &report.machine]);
+    rows.add_row(["machine", machine]);
     rows.add_row(["instances", &format!("all below {}", grouped(report.until))]);
     rows.add_row(["commands", &grouped(report.commands)]);
     rows.add_row(["clients remembered", &grouped(report.clients)]);

@@ -744,7 +744,8 @@ impl<'a> Installation<'a> {
         path: &Path,
         machine: &AnyStateMachine,
     ) -> Result<(SnapshotDir, Option<Stored>), StartError> {
-        let snapshots = SnapshotDir::new(self.environment, path, &self.cluster, machine);
+        let snapshots = SnapshotDir::new(self.environment, path, &self.cluster, machine)
+            .of_program(self.config.settings().program);
         let last = if machine.has_applied().is_some() {
             snapshots.resume(machine)
         } else {

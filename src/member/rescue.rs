@@ -18,9 +18,10 @@ use super::MemberError;
 use super::stopped::{StoppedMember, Votes};
 use crate::config::ClusterConfig;
 use crate::env::Environment;
+use crate::membership::identity::ClusterIdentity;
 use crate::paxos::learner::Learner;
 use crate::paxos::{AnyStateMachine, Instance, Record, Retention, Snapshot, Standing, Vote};
-use crate::storage::snapshots::{BEGINNING, Stored};
+use crate::storage::snapshots::{BEGINNING, Origin, Stored};
 
 /// The reason why a member's state cannot be saved.
 #[derive(Debug, Error)]
@@ -193,8 +194,19 @@ impl Rescued {
 
     /// Writes the state to a file, with which `synod init --from` founds a new cluster.
     pub fn save(&self, config: &ClusterConfig, to: &Path) -> std::io::Result<()> {
+        self.stored().save_as(to, &self.identity(config))
+    }
+
+    pub(crate) fn stored(&self) -> Stored {
         Stored { snapshot: Arc::clone(&self.snapshot), chain: Default::default() }
-            .save_as(to, &config.identity())
+    }
+
+    /// The identity for a file with this state, which names the state machine too.
+    pub(crate) fn identity(&self, config: &ClusterConfig) -> ClusterIdentity {
+        let cluster = config.identity();
+        let program = config.settings().program;
+        let program = program.as_deref().map(String::as_str);
+        Origin::of(&cluster, &self.snapshot.machine, program).added_to(&cluster)
     }
 }
 

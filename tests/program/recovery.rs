@@ -61,6 +61,46 @@ fn a_new_cluster_has_all_data_after_the_loss_of_one_disk_or_of_a_majority() {
     begins_with(&cluster, "rescue", "red");
 }
 
+/// Rewrites the names at the end of a backup's identity with others of the same length.
+fn relabel(backup: &Path, from: &str, to: &str) {
+    let mut bytes = fs::read(backup).unwrap();
+    let at = bytes.windows(from.len()).position(|window| window == from.as_bytes()).unwrap();
+    bytes[at..at + from.len()].copy_from_slice(to.as_bytes());
+    let end = bytes.len() - 32;
+    let digest = blake3::hash(&bytes[..end]);
+    bytes[end..].copy_from_slice(digest.as_bytes());
+    fs::write(backup, bytes).unwrap();
+}
+
+#[test]
+fn a_backup_names_its_state_machine_and_synod_founds_no_cluster_of_another_program() {
+    let (cluster, log) = (Cluster::of("named", "1"), Log::new());
+    let _member = Member::start(&cluster, "n1", &log);
+    let saved = json(&cluster.ask(&["snapshot", "save", "backup", "--json"]));
+    assert_eq!([&saved["machine"], &saved["state_machine"]], ["kv", "kv"]);
+    let port = free_ports(2).unwrap()[0].to_string();
+    let init = ["init", "new", "--members", "1", "--port", &port, "--from", "backup"];
+    let must_refuse = |more: &[&str], words: &str| {
+        let output = cluster.synod(&[&init, more].concat());
+        assert!(output.status.code() == Some(2) && err(&output).contains(words), "{output:?}");
+        assert!(!cluster.folder.join("new").exists());
+    };
+    must_refuse(&["--bump-revision", "5"], "would have no effect");
+
+    let backup = cluster.folder.join("backup");
+    let of_program = "machine:db\nmember program:my-db";
+    relabel(&backup, "machine:kv\nmember program:synod", of_program);
+    must_refuse(&[], "state machine db, and this program runs kv: use `my-db init`");
+
+    // A program without a command line of its own needs `synod init`, and then only its members start.
+    relabel(&backup, of_program, "machine:of-an-embedder-s-making");
+    must_refuse(&["--bump-revision", "5"], "use the program that has run the cluster");
+    let founded = cluster.synod(&init);
+    assert!(founded.status.success() && err(&founded).contains("of-an-embedder-s-making"));
+    let error = cluster.cannot_start(&["n1", "--config", "new/cluster.toml"], 4);
+    assert!(error.contains("this program runs kv") && !error.contains("damaged"), "{error}");
+}
+
 /// No member has taken part yet, and somebody has emptied a data directory.
 #[test]
 fn a_cluster_whose_first_start_has_failed_can_start_anew() {

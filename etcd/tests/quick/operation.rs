@@ -177,7 +177,10 @@ async fn a_replaced_member_a_backup_and_a_recovery_have_all() {
     );
     recovered.must(&line.split(' ').collect::<Vec<_>>());
     recovered.start_all().await;
-    must_have(&recovered.client(0).await, &filled).await;
+    let etcd = recovered.client(0).await;
+    let header = etcd.status().await.unwrap().header;
+    assert!(revision(&header) > revision(&filled.1.header));
+    must_have(&etcd, &(filled.0, RangeResponse { header, ..filled.1 })).await;
 }
 
 async fn abandon_an_import(cluster: &Cluster) {

@@ -18,7 +18,7 @@ use std::time::Duration;
 use super::snapshot_dir::{SnapshotError, SnapshotFile, Stored};
 use crate::membership::identity::StateDigest;
 use crate::paxos::learner::Learner;
-use crate::paxos::{AnyStateMachine, Command, Decree, Instance, Retention, Snapshot};
+use crate::paxos::{AnyStateMachine, Command, Decree, Instance, RestoreError, Retention, Snapshot};
 use crate::storage::history_hash::Chain;
 
 /// No cluster that begins with a given state decides an instance below this one.
@@ -67,6 +67,8 @@ impl SnapshotFile {
                 return Err(SnapshotError::Foreign(words));
             }
         };
+        let own_name = machine.name().unwrap_or(&self.cluster().machine);
+        self.origin().check(own_name).map_err(RestoreError::new)?;
         // The last instance before the first one stands for the state, and brings the time into the log.
         let until = Instance(first.0.saturating_sub(1));
         let decree =
@@ -85,6 +87,28 @@ impl SnapshotFile {
     }
 }
 
+#[cfg(feature = "operator")]
+impl Stored {
+    /// Returns more revisions than the cluster can have had after this state, at this time since 1970. As with instances,
+    /// that is the margin, and one for each microsecond. So a later recovery from the same disk goes on higher.
+    pub(crate) fn max_later_revisions(&self, now: Duration) -> u64 {
+        let age = now.saturating_sub(Duration::from_millis(self.snapshot.sessions.time.now()));
+        MARGIN.saturating_add(u64::try_from(age.as_micros()).unwrap_or_default())
+    }
+
+    /// Raises the revision of the state machine, and returns the new one.
+    pub(crate) fn bump_revision(&mut self, by: u64) -> Result<u64, String> {
+        // A clone, because a frozen state machine on disk would be saved as it was before.
+        let mut machine = AnyStateMachine::clone(&self.snapshot.machine);
+        let revision = machine.bump_revision(by).and_then(|revision| {
+            revision.ok_or_else(|| "the state machine refuses that".to_owned())
+        });
+        let revision = revision.map_err(|why| format!("cannot raise the revision: {why}"))?;
+        Arc::make_mut(&mut self.snapshot).machine = Arc::new(machine);
+        Ok(revision)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::path::{Path, PathBuf};
@@ -92,6 +116,8 @@ mod tests {
     use super::*;
     use crate::membership::identity::{ClusterId, ClusterIdentity};
     use crate::paxos::executor::Sessions;
+    #[cfg(feature = "operator")]
+    use crate::storage::disk_machine::DiskError;
 
     const RETENTION: Retention = Retention { lease: 8, reply_bytes: 0 };
 
@@ -138,6 +164,59 @@ mod tests {
             assert!(begin(&file, StateDigest(begins.0 + (1 << 64))).is_err(), "a typing error");
         }
         std::fs::remove_file(path).unwrap();
+    }
+
+    /// Has only a revision, in a file.
+    #[cfg(feature = "operator")]
+    struct Revision(PathBuf);
+
+    #[cfg(feature = "operator")]
+    impl crate::DiskMachine for Revision {
+        const NAME: &str = "revision";
+        type View = u64;
+
+        fn applied(&self) -> Result<Instance, DiskError> {
+            Ok(Instance(0))
+        }
+
+        fn apply(&mut self, _: crate::Context, _: &[u8]) -> Result<Vec<u8>, DiskError> {
+            Ok(Vec::new())
+        }
+
+        fn view(&self) -> Result<u64, DiskError> {
+            Ok(std::fs::read_to_string(&self.0).map_or(Ok(7), |text| text.parse())?)
+        }
+
+        fn save(view: &u64, to: &mut dyn std::io::Write) -> Result<(), DiskError> {
+            Ok(write!(to, "{view}")?)
+        }
+
+        fn restore(_: &Path, _: &mut dyn std::io::Read) -> Result<(), DiskError> {
+            Err("nobody asks for that".into())
+        }
+
+        fn bump_revision(&mut self, by: u64) -> Result<Option<u64>, DiskError> {
+            let revision = self.view()? + by;
+            std::fs::write(&self.0, revision.to_string())?;
+            Ok(Some(revision))
+        }
+    }
+
+    #[test]
+    #[cfg(feature = "operator")]
+    fn a_recovery_skips_more_revisions_the_later_it_is_also_on_disk() {
+        let path = temporary("bump");
+        let mut state = saved(&path).load(&AnyStateMachine::default()).unwrap();
+        std::fs::remove_file(path).unwrap();
+        let skipped = [0, 77, 1077].map(|ms| state.max_later_revisions(Duration::from_millis(ms)));
+        assert_eq!(skipped, [MARGIN, MARGIN, MARGIN + 1_000_000]);
+        assert!(!state.snapshot.machine.has_revision() && state.bump_revision(5).is_err());
+
+        let machine = AnyStateMachine::on_disk(|folder| Ok(Revision(folder.join("revision"))));
+        assert!(machine.has_revision());
+        Arc::make_mut(&mut state.snapshot).machine = Arc::new(machine.frozen());
+        assert_eq!(state.bump_revision(5), Ok(12));
+        assert_eq!(state.snapshot.machine.snapshot(), b"12");
     }
 
     #[test]

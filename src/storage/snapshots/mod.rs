@@ -23,6 +23,7 @@ mod beginning;
 mod checkpoint;
 mod history;
 mod increment;
+mod origin;
 mod progress;
 mod snapshot_dir;
 
@@ -39,6 +40,7 @@ pub use self::beginning::BEGINNING;
 #[cfg(feature = "full")]
 pub use self::history::MOST_HISTORIES;
 pub use self::history::{Excerpt, History};
+pub use self::origin::Origin;
 use self::progress::Progress;
 pub use self::progress::{ProgressLog, Task, TaskProgress, Trouble};
 use self::snapshot_dir::Form;

@@ -10,7 +10,8 @@
 //! digest  = BLAKE3 hash of all bytes before the digest
 //! ```
 //!
-//! All numbers are little-endian. A file has the lowest version that can hold its state.
+//! All numbers are little-endian. A file has the lowest version that can hold its state. The identity in a backup also
+//! has its [origin](super::origin).
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -23,6 +24,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::origin::Origin;
 use super::progress::{Progress, ProgressLog, Task, TaskProgress};
 use super::{LONGEST_WAIT, checkpoint, history, increment};
 use crate::codec::{self, DecodeError};
@@ -125,6 +127,8 @@ pub struct SnapshotDir {
     pub(super) cluster: Arc<ClusterIdentity>,
     /// A state machine of the same type as the state machines in the snapshots.
     machine: Arc<AnyStateMachine>,
+    /// The name of the program, for backups.
+    program: Option<Arc<String>>,
     /// The time of the last request for each file that was fetched lately. All clones share these times.
     requests: Arc<Mutex<BTreeMap<String, Instant>>>,
     /// The number of chunks into which even a short increment is divided.
@@ -147,9 +151,15 @@ impl SnapshotDir {
             path,
             cluster,
             machine,
+            program: None,
             requests: Arc::default(),
             least_chunks: 1,
         }
+    }
+
+    /// Lets backups name the program that has saved them.
+    pub fn of_program(self, program: Option<Arc<String>>) -> Self {
+        SnapshotDir { program, ..self }
     }
 
     pub(super) fn environment(&self) -> &Environment {
@@ -443,8 +453,14 @@ impl SnapshotDir {
         progress: Option<&Progress>,
     ) -> io::Result<()> {
         let rest = if progress.is_some() { REST_FACTOR } else { 0 };
+        let program = self.program.as_deref().map(String::as_str);
+        // Leaders of 0.1.3 would take a snapshot with an origin for that of another cluster.
+        let origin = match form {
+            Form::Backup => Origin::of(&self.cluster, &self.machine, program),
+            _ => Origin::default(),
+        };
         self.write_file(form, stored.snapshot.until, progress, rest, |out| {
-            write(&self.cluster, stored, out)
+            write(&origin.added_to(&self.cluster), stored, out)
         })
     }
 
@@ -595,6 +611,7 @@ pub struct SnapshotFile {
     folder: Box<dyn Folder>,
     name: String,
     cluster: ClusterIdentity,
+    origin: Origin,
     state: State<'static>,
     /// The active version of the state machine.
     active: u32,
@@ -659,12 +676,14 @@ impl SnapshotFile {
         }
         codec::decode::<()>(rest, 0)?;
         state.sessions.invariants().map_err(SnapshotError::Unsound)?;
-        let cluster = state.cluster.parse()?;
+        let mut cluster = state.cluster.parse()?;
+        let origin = Origin::take_from(&mut cluster);
         let (name, digest) = (name.to_owned(), StateDigest::of(&of_machine));
         Ok(SnapshotFile {
             folder,
             name,
             cluster,
+            origin,
             state,
             active,
             epoch,
@@ -682,6 +701,10 @@ impl SnapshotFile {
         &self.cluster
     }
 
+    pub(crate) fn origin(&self) -> &Origin {
+        &self.origin
+    }
+
     pub fn until(&self) -> Instance {
         self.state.until
     }
@@ -696,7 +719,7 @@ impl SnapshotFile {
         self.state.sessions.time.now()
     }
 
-    pub(super) fn active(&self) -> u32 {
+    pub(crate) fn active(&self) -> u32 {
         self.active
     }
 
@@ -749,11 +772,26 @@ impl SnapshotFile {
         if !differences.is_empty() {
             return Err(SnapshotError::Foreign(differences.join("; ")));
         }
-        let machine = Arc::new(self.machine_observed(machine, observe)?);
-        let State { until, applied, chain, sessions, .. } = self.state;
-        let (sessions, chain) = (sessions.into_owned(), chain.into_owned());
-        let snapshot = Arc::new(Snapshot { until, applied, sessions, machine, epoch: self.epoch });
-        Ok(Stored { snapshot, chain })
+        let machine = self.machine_observed(machine, observe)?;
+        Ok(self.with_machine(machine))
+    }
+
+    /// Reads the whole snapshot, whichever cluster it belongs to.
+    #[cfg(feature = "operator")]
+    pub(crate) fn load(&self, machine: &AnyStateMachine) -> Result<Stored, SnapshotError> {
+        Ok(self.with_machine(self.machine(machine)?))
+    }
+
+    fn with_machine(&self, machine: AnyStateMachine) -> Stored {
+        let State { until, applied, ref chain, ref sessions, .. } = self.state;
+        let snapshot = Snapshot {
+            until,
+            applied,
+            sessions: Sessions::clone(sessions),
+            machine: Arc::new(machine),
+            epoch: self.epoch.clone(),
+        };
+        Stored { snapshot: Arc::new(snapshot), chain: Chain::clone(chain) }
     }
 }
 
