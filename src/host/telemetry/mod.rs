@@ -6,6 +6,7 @@ mod finding_log;
 pub mod meter;
 mod monitor;
 mod progress;
+mod state_size;
 
 use std::time::{Duration, Instant};
 
@@ -17,6 +18,7 @@ use self::finding_log::FindingLog;
 use self::meter::{LastReading, Meter, Reading};
 use self::monitor::Monitor;
 use self::progress::{Progress, Signs};
+use self::state_size::StateSize;
 use super::disk_latency::DiskLatency;
 use super::outbox::{Input, Tally};
 use super::view::View;
@@ -39,6 +41,7 @@ pub struct Telemetry {
     drops: Drops,
     disk_watch: DiskWatch,
     progress: Progress,
+    state_size: StateSize,
     /// The result of the last check of progress.
     findings: Vec<RoleFinding>,
     finding_log: FindingLog,
@@ -59,6 +62,7 @@ impl Telemetry {
             drops: Drops::new(network, view.now),
             disk_watch: DiskWatch::new(election),
             progress: Progress::new(election, network.datagram, view.now),
+            state_size: StateSize::default(),
             findings: Vec::new(),
             finding_log: FindingLog::default(),
             checks_at: view.now,
@@ -138,6 +142,7 @@ impl Telemetry {
             is_store_full: store(view).is_some_and(|store| store.bytes >= store.limit),
         };
         self.findings = self.progress.check(signs, view);
+        self.findings.extend(self.state_size.finding(view));
         let all = [self.findings.clone(), of_services].concat();
         self.finding_log.update(&view.me.name(), &all, view.now);
     }

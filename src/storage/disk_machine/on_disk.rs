@@ -266,6 +266,11 @@ impl OnDisk {
         self.live().ok().map(|live| Arc::clone(&live.place))
     }
 
+    /// Returns the size of the machine's files now, in bytes.
+    pub fn measure(&self) -> u64 {
+        self.live().map_or(0, |live| bytes_in(&live.place.home.folder(live.place.number)))
+    }
+
     /// Drops the view of a frozen copy, which may keep the machine from reusing its files.
     pub fn release(&self) {
         if let Some(view) = &self.view {
@@ -461,7 +466,7 @@ impl Object for OnDisk {
         let view = self.ask("view", |machine| machine.view());
         let view = Some(Arc::new(Mutex::new(view.map_or(FrozenView::Missing, FrozenView::Held))));
         if let Ok(live) = self.live() {
-            live.bytes.store(bytes_in(&live.place.home.folder(live.place.number)), Relaxed);
+            live.bytes.store(self.measure(), Relaxed);
         }
         Box::new(OnDisk { view, ..self.clone() })
     }
