@@ -8,7 +8,8 @@ use synod_sqlite::{Sqlite, View};
 fn main() -> Result<ExitCode, DiskError> {
     let machine = AnyStateMachine::on_disk(Sqlite::open);
     if env::args_os().len() > 1 {
-        return Ok(Application::new("synod-sqlite", machine).main());
+        let application = Application::new("synod-sqlite", machine);
+        return Ok(application.version(env!("CARGO_PKG_VERSION")).main());
     }
     let config: ClusterConfig = ClusterConfig::sample("demo", 3, 7301)?.parse()?;
     let base = env::temp_dir().join(format!("synod-sqlite-{}", std::process::id()));

@@ -19,6 +19,7 @@ struct Cramped(Sqlite, std::path::PathBuf);
 
 impl DiskMachine for Cramped {
     const NAME: &str = Sqlite::NAME;
+    const VERSION: u32 = Sqlite::VERSION;
     type View = View;
 
     fn apply(&mut self, context: Context, command: &[u8]) -> Result<Vec<u8>, DiskError> {

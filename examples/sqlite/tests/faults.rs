@@ -22,6 +22,7 @@ struct Faulty<const FAULT: u8>(Sqlite, u64);
 
 impl<const FAULT: u8> DiskMachine for Faulty<FAULT> {
     const NAME: &str = Sqlite::NAME;
+    const VERSION: u32 = Sqlite::VERSION;
     type View = View;
 
     fn applied(&self) -> Result<Instance, DiskError> {
