@@ -10,7 +10,7 @@ pub mod endpoint;
 pub mod front;
 pub mod http;
 pub mod import;
-mod listeners;
+pub mod listeners;
 pub mod manual;
 pub mod options;
 pub mod settings;

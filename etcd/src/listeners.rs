@@ -74,19 +74,24 @@ fn open_first(url: &Url, earlier: &[Listener]) -> io::Result<Listener> {
     })
 }
 
-/// Adds ::1 to `localhost`, and :: to 0.0.0.0. A machine without IPv6 does without.
-fn add_ipv6(listener: &mut Listener, taken: &[SocketAddr]) {
-    let ip = if is_localhost(&listener.url) {
-        Ipv6Addr::LOCALHOST
-    } else if listener.address.ip() == Ipv4Addr::UNSPECIFIED {
-        Ipv6Addr::UNSPECIFIED
+/// Returns the address that belongs to the URL beside that of IPv4: ::1 for `localhost`, and :: for 0.0.0.0.
+pub fn ipv6_twin(url: &Url) -> Option<SocketAddr> {
+    if is_localhost(url) {
+        Some((Ipv6Addr::LOCALHOST, url.port).into())
+    } else if url.host.parse() == Ok(Ipv4Addr::UNSPECIFIED) {
+        Some((Ipv6Addr::UNSPECIFIED, url.port).into())
     } else {
-        return;
+        None
+    }
+}
+
+/// Listens at the twin too, if there is one. A machine without IPv6 does without.
+fn add_ipv6(listener: &mut Listener, taken: &[SocketAddr]) {
+    let Some(address) = ipv6_twin(&listener.url) else { return };
+    let covers = |other: &SocketAddr| {
+        *other == address || (other.ip().is_unspecified() && other.port() == address.port())
     };
-    let address = SocketAddr::from((ip, listener.url.port));
-    let covers = |other: &SocketAddr| other.ip() == ip || other.ip().is_unspecified();
-    if taken.iter().any(|other| other.port() == address.port() && covers(other)) && ip.is_loopback()
-    {
+    if is_localhost(&listener.url) && taken.iter().any(covers) {
         return;
     }
     match bind(address, true) {

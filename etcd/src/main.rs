@@ -140,8 +140,13 @@ struct Prepared {
 
 fn prepare_node(arguments: Vec<OsString>) -> Result<Prepared, Error> {
     let mut settings = Settings::read(Mode::Node, arguments, env::vars_os())?;
-    let endpoint = Endpoint::new(settings.options()?)?;
+    let endpoint = checked_endpoint(settings.options()?, &settings)?;
     Ok(Prepared { for_node: settings.others.clone(), settings, endpoint })
+}
+
+/// The log has not begun, so after an error this prints the warnings. One may name the cause, such as a misspelling.
+fn checked_endpoint(options: Options, settings: &Settings) -> Result<Endpoint, Error> {
+    Endpoint::new(options).inspect_err(|_| settings.warnings().iter().for_each(|it| complain(it)))
 }
 
 /// The command line without a command, with the options for clients in its help.
@@ -163,7 +168,7 @@ fn prepare_alone(arguments: Vec<OsString>) -> Result<Prepared, Error> {
     let alone = Alone::from_arg_matches(&command.try_get_matches_from(&settings.others)?)?;
     let options = settings.options()?;
     let port = options.urls()[0].port;
-    let endpoint = Endpoint::new(options)?;
+    let endpoint = checked_endpoint(options, &settings)?;
     settings.check_alone(&alone.data_dir)?;
     let config = create_once(&alone.data_dir, port)?;
     let mut for_node = vec!["n1".into(), "--config".into(), config.into()];

@@ -60,6 +60,7 @@ pub struct Options {
     pub limits: Limits,
 }
 
+/// The options that the front needs while it serves.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct Limits {
     /// The memory for keys, history and leases, above which the alarm NOSPACE is raised. 0 means 2 GiB, and -1 no quota
@@ -136,6 +137,12 @@ impl Options {
         if matches!(self.auto_compaction_mode, Mode::Revision) && self.retention() == Ok(None) {
             let idle = "--auto-compaction-mode has no effect without --auto-compaction-retention";
             warnings.push(idle.into());
+        }
+        if self.trusted_ca_file.is_some() {
+            for url in self.urls().iter().filter(|url| !url.is_tls) {
+                warnings
+                    .push(format!("--trusted-ca-file has no effect at {url}, which serves all"));
+            }
         }
         warnings
     }

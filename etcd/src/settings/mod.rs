@@ -51,7 +51,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Reads the arguments after the command. The error names all options that are refused.
+    /// Reads the arguments after the command. The error has a line for each option that is refused.
     pub fn read(
         mode: Mode,
         arguments: Vec<OsString>,
@@ -143,8 +143,9 @@ impl Settings {
     }
 
     fn set_log_level(&mut self, option: &Given, level: &str, variables: &Variables) {
-        let is_level = ["off", "error", "warn", "info", "debug", "trace"].contains(&level);
-        let is_above_error = ["dpanic", "panic", "fatal"].contains(&level);
+        let is_among = |names: &[&str]| names.iter().any(|name| name.eq_ignore_ascii_case(level));
+        let is_level = is_among(&["off", "error", "warn", "info", "debug", "trace"]);
+        let is_above_error = is_among(&["dpanic", "panic", "fatal"]);
         if self.has_other("--log") {
             self.warn(option, "--log overrules it");
         } else if !option.is_flag && variables.contains_key("SYNOD_LOG") {
@@ -208,6 +209,11 @@ impl Settings {
             ));
         }
         Ok(())
+    }
+
+    /// Returns the warnings so far. One of them may say why a start fails.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
     }
 
     /// Checks what depends on the cluster's file, and returns all warnings.

@@ -146,6 +146,10 @@ fn what_is_misspelt_overruled_or_idle_gets_a_warning_without_its_value() {
         ("ETCD_METRICS=secret", "ETCD_METRICS has no effect"),
         ("ETCD_TLS_MIN_VERSION=TLS1.3", "no URL has https"),
         ("--cert-file a --cipher-suites TLS_RSA_WITH_RC4_128_SHA", "not offered: TLS_RSA_WITH_RC4"),
+        (
+            "--cert-file a --trusted-ca-file b --listen-client-urls https://a:1,http://a:2",
+            "at http://a:2",
+        ),
         ("--auto-compaction-mode revision", "without --auto-compaction-retention"),
         ("--initial-cluster a=http://a:1,a=http://b:1", "--initial-cluster has no effect"),
     ] {

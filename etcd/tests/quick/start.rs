@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use synod_etcd::api::*;
+use synod_etcd::listeners::ipv6_twin;
 
 use crate::common::cluster::*;
 use crate::services::http;
@@ -127,4 +128,20 @@ fn the_manual_page_has_the_options_of_both_programs() {
     {
         assert!(page.contains(words), "{words}");
     }
+}
+
+#[test]
+fn all_addresses_of_ipv4_stand_for_those_of_ipv6_too() {
+    let twin = |url: &str| ipv6_twin(&url.parse().unwrap()).map(|address| address.to_string());
+    assert_eq!(twin("http://0.0.0.0:2379").unwrap(), "[::]:2379");
+    assert_eq!(twin("http://127.0.0.1:2379"), None);
+}
+
+#[test]
+fn a_start_that_fails_names_the_misspelt_variable() {
+    let mut command = std::process::Command::new(PROGRAM);
+    command.args(["node", "n1", "--listen-client-urls", "https://127.0.0.1:0"]);
+    let output = command.env("ETCD_CERTFILE", "a").output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(said.contains("needs --cert-file") && said.contains("mean ETCD_CERT_FILE?"), "{said}");
 }
