@@ -5,6 +5,7 @@
 mod cluster;
 mod compactor;
 mod election;
+mod findings;
 mod hub;
 mod kv;
 mod lease;
@@ -48,6 +49,7 @@ pub struct Front {
     member_id: u64,
     client: SharedClient,
     reader: Reader<Store>,
+    reporter: synod::Reporter,
     hub: hub::Hub,
     /// The bytes of commands that may still be proposed.
     proposing: Semaphore,
@@ -81,6 +83,7 @@ impl Front {
             member_id: cluster::member_id(config, member.name()),
             client,
             reader: member.reader(),
+            reporter: member.reporter(),
             hub: hub::Hub::default(),
             proposing: Semaphore::new(synod::MOST_BYTES / 4 * 3),
             workers: Arc::new(Semaphore::new(2)),
@@ -101,7 +104,7 @@ impl Front {
             crate::systemd::notify_ready();
             self.compact_by(retention).await;
         };
-        tokio::join!(once_ready, self.follow(), self.probe());
+        tokio::join!(once_ready, self.follow(), self.probe(), self.report_health());
     }
 
     fn header(&self, revision: i64, raft_term: u64) -> Header {

@@ -293,7 +293,8 @@ impl StateMachine for Store {
 
     fn bump_revision(&mut self, by: u64) -> Option<u64> {
         if by > 0 {
-            self.keys.revision = self.keys.revision.checked_add_unsigned(by).filter(|it| *it <= MAX_REVISION)?;
+            self.keys.revision =
+                self.keys.revision.checked_add_unsigned(by).filter(|it| *it <= MAX_REVISION)?;
             // Watchers and caches must not take the history for what they have seen.
             self.keys.compacted = self.keys.revision;
             self.plan_sweep(self.meta.time);
@@ -350,6 +351,17 @@ impl StateMachine for Store {
 
     fn size(&self) -> u64 {
         self.keys.size + self.leases.size()
+    }
+
+    /// The length and the checksum of a snapshot, which has all that makes up the state.
+    fn digest(&self) -> Option<u64> {
+        let mut checksum = crc32fast::Hasher::new();
+        let mut length = 0_u64;
+        for piece in self.pieces() {
+            checksum.update(&piece);
+            length += piece.len() as u64;
+        }
+        Some(length << 32 | u64::from(checksum.finalize()))
     }
 
     fn snapshot_interval(&self) -> u64 {

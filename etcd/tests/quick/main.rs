@@ -6,6 +6,7 @@ mod common;
 mod compaction;
 mod connections;
 mod decoders;
+mod health;
 mod import;
 mod large;
 mod limits;

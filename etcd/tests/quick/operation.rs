@@ -183,7 +183,7 @@ async fn a_replaced_member_a_backup_and_a_recovery_have_all() {
     must_have(&etcd, &(filled.0, RangeResponse { header, ..filled.1 })).await;
 }
 
-async fn abandon_an_import(cluster: &Cluster) {
+pub async fn abandon_an_import(cluster: &Cluster) {
     let file = fs::read(cluster.path("c/cluster.toml")).unwrap();
     let mut config = ClusterConfig::from_bytes(&file).unwrap();
     config.set_key_file(&cluster.path("c/cluster.keys"));

@@ -1,0 +1,62 @@
+//! Tells the member when the store refuses writes or soon will, so that the log, `status` and the alerts say so.
+
+use std::time::Duration;
+
+use synod::{HealthState, Reporter, StateMachine};
+use tokio::time::interval;
+
+use super::Front;
+use crate::store::Store;
+
+const INTERVAL: Duration = Duration::from_millis(250);
+
+impl Front {
+    /// Keeps the member's findings and metrics up to date with its store.
+    pub(super) async fn report_health(&self) {
+        let quota = self.limits.quota();
+        let gauge = |name, help| self.reporter.gauge(name, help, &[]).unwrap_or_default();
+        gauge("etcd_server_quota_backend_bytes", "The quota of the store").set(quota as f64);
+        let size = gauge("etcd_mvcc_db_total_size_in_bytes", "The size that the quota counts");
+        let mut interval = interval(INTERVAL);
+        loop {
+            interval.tick().await;
+            if let Ok(store) = self.local().await {
+                size.set(store.size() as f64);
+                report(&store, quota, &self.reporter);
+            }
+        }
+    }
+}
+
+fn report(store: &Store, quota: u64, reporter: &Reporter) {
+    let update = |name, holds: bool, state, words: &dyn std::fmt::Display| {
+        if holds {
+            reporter.raise(name, state, words);
+        } else {
+            reporter.clear(name);
+        }
+    };
+    let has_alarm = !store.meta.alarms.is_empty();
+    update(
+        "nospace",
+        has_alarm,
+        HealthState::Down,
+        &"the alarm NOSPACE refuses puts and new leases. Delete keys or raise --quota-backend-bytes, compact, and run \
+          `etcdctl alarm disarm`. See \"A full store\" in docs/etcd.md",
+    );
+    update(
+        "quota",
+        !has_alarm && store.size() > quota / 5 * 4,
+        HealthState::Degraded,
+        &format_args!(
+            "the store has more than 80 % of its quota of {quota} bytes. Compact, delete keys, or raise \
+             --quota-backend-bytes"
+        ),
+    );
+    update(
+        "import",
+        store.meta.import != 0,
+        HealthState::Down,
+        &"clients are refused, because an import is not finished. If none runs, run `synod-etcd import` again",
+    );
+}
