@@ -38,7 +38,7 @@ const GREETING: Duration = Duration::from_secs(30);
 const WINDOW: u32 = 16 << 20;
 /// The memory for requests, in bytes. The first bytes of each do not count.
 const INPUT: usize = 128 << 20;
-/// At a stop, the time for brief calls to finish and for candidates to withdraw. Only a lack of a quorum makes it pass.
+/// At a stop, the time for brief calls to finish and for candidates to withdraw.
 const DRAIN: Duration = Duration::from_secs(3);
 /// The time after that for clients to take their responses and leave.
 const FAREWELL: Duration = Duration::from_millis(500);

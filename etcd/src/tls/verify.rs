@@ -206,6 +206,8 @@ impl Usage {
             Err(format!("{certificate} has expired at {}", date(certificate.not_after)))
         } else if !certificate.is_for(*purpose) {
             Err(format!("{certificate} lacks {name} in its extended key usage"))
+        } else if certificate.has_unknown_restriction {
+            Err(format!("{certificate} has a critical extension that is not known"))
         } else {
             Ok(())
         }

@@ -18,6 +18,19 @@ const BASIC_CONSTRAINTS: ObjectIdentifier = oid("2.5.29.19");
 const EXTENDED_KEY_USAGE: ObjectIdentifier = oid("2.5.29.37");
 const RSA: ObjectIdentifier = oid("1.2.840.113549.1.1.1");
 const ELLIPTIC_CURVE: ObjectIdentifier = oid("1.2.840.10045.2.1");
+/// The extensions that may be critical: those above, and those for names, distribution points and policies.
+const KNOWN_EXTENSIONS: [ObjectIdentifier; 10] = [
+    KEY_USAGE,
+    BASIC_CONSTRAINTS,
+    EXTENDED_KEY_USAGE,
+    oid("2.5.29.17"),
+    oid("2.5.29.30"),
+    oid("2.5.29.31"),
+    oid("2.5.29.32"),
+    oid("2.5.29.33"),
+    oid("2.5.29.36"),
+    oid("2.5.29.54"),
+];
 /// The bit of `KEY_USAGE` that allows to sign certificates.
 const KEY_CERT_SIGN: usize = 5;
 
@@ -67,6 +80,8 @@ pub struct Certificate {
     must_not_sign: bool,
     /// Its extended key usage. Without one, it is good for all purposes.
     purposes: Vec<ObjectIdentifier>,
+    /// True if it has a critical extension that is not known, which may restrict it in any way.
+    pub has_unknown_restriction: bool,
 }
 
 impl Certificate {
@@ -105,8 +120,11 @@ impl Certificate {
     }
 
     fn read_extension(&mut self, extension: AnyRef<'_>) -> Option<()> {
-        let [id, .., value] = children(extension)?[..] else { return None };
+        let [id, ref flags @ .., value] = children(extension)?[..] else { return None };
         let id = id.decode_as::<ObjectIdentifier>().ok();
+        let is_critical = flags.iter().any(|flag| flag.value() != [0]);
+        let is_known = id.is_some_and(|id| KNOWN_EXTENSIONS.contains(&id));
+        self.has_unknown_restriction |= is_critical && !is_known;
         let value = AnyRef::from_der(value.value()).ok();
         if id == Some(BASIC_CONSTRAINTS) {
             for field in children(value?)? {

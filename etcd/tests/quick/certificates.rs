@@ -289,11 +289,18 @@ async fn only_a_valid_authority_admits_others() {
         authority(params);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     };
+    let restricted: Change = |params| {
+        authority(params);
+        let mut extension = rcgen::CustomExtension::from_oid_content(&[1, 2, 3, 4], vec![5, 0]);
+        extension.set_criticality(true);
+        params.custom_extensions.push(extension);
+    };
     let root = Holder::root("root");
     for (change, words) in [
         ((|_| ()) as Change, "not that of an authority"),
         (signs_no_certificates, "not that of an authority"),
         (expired, "has expired"),
+        (restricted, "critical extension"),
         (for_servers, "lacks clientAuth"),
     ] {
         let trusted = Holder::new("trusted", None, change);
