@@ -3,6 +3,7 @@
 mod common;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -18,6 +19,11 @@ use synod_etcd::store::{Command, Reply, Store};
 const WATCH: u8 = 0;
 static EVENTS: AtomicU64 = AtomicU64::new(0);
 static ENDED: AtomicU64 = AtomicU64::new(0);
+static INTERRUPTED: AtomicU64 = AtomicU64::new(0);
+
+const MILLISECOND: u64 = 1_000_000;
+/// Marks the replies from before leases have a clock of their own.
+const OLD_RULES: &str = "version 0";
 
 /// The store, with watchers as queries, since the simulator has no front.
 #[derive(Clone, Default)]
@@ -31,6 +37,9 @@ impl StateMachine for Watched {
     fn apply_at(&mut self, context: Context, command: &[u8], reply: &mut Vec<u8>) {
         if !self.query(command, reply) {
             self.0.apply_at(context, command, reply);
+            if self.0.meta.lease_clock.is_none() {
+                Reply { error: OLD_RULES.into(), ..default() }.encode(reply).unwrap();
+            }
         }
     }
 
@@ -52,6 +61,18 @@ impl StateMachine for Watched {
 
     fn elected(&self, member: &str) -> Option<Vec<u8>> {
         self.0.elected(member)
+    }
+
+    fn name() -> Option<&'static str> {
+        Store::name()
+    }
+
+    fn version() -> u32 {
+        Store::version()
+    }
+
+    fn upgrade(&mut self, version: u32) {
+        self.0.upgrade(version);
     }
 
     fn reads_time() -> bool {
@@ -98,16 +119,18 @@ impl Workload for Client {
         let (mut draw, mut command) =
             (Draw { revision: self.revision, ..Draw::new(random(u64::MAX)) }, Command::default());
         self.is_watching = random(4) == 0;
+        // Such a client lets each of its leases end.
+        let is_dead = client.is_multiple_of(2);
         match random(8) {
             _ if self.is_watching => {
                 return [vec![WATCH], (self.watched.max(1) + 1).encode_to_vec()].concat();
             }
-            0 if self.lease == 0 || random(10) == 0 => {
+            0 if self.lease == 0 || (!is_dead && random(10) == 0) => {
                 self.lease = ((client + 1) << 32 | number) as i64;
                 command.grant = Some(LeaseGrantRequest { ttl: 2, id: self.lease });
             }
             0 => command.time_to_live = Some(LeaseId { id: self.lease }),
-            1 if random(10) == 0 => command.renew = vec![self.lease],
+            1 if !is_dead && random(10) == 0 => command.renew = vec![self.lease],
             _ => command = draw.command(),
         }
         command.encode_to_vec()
@@ -120,7 +143,11 @@ impl Workload for Client {
     fn on_answer(&mut self, answer: &Answer) {
         let Answer::Reply(bytes) = answer else { return };
         if !self.is_watching {
-            self.revision = Reply::decode(&**bytes).map_or(self.revision, |it| it.revision);
+            let Ok(reply) = Reply::decode(&**bytes) else { return };
+            self.revision = reply.revision;
+            if reply.leases.iter().any(|lease| lease.id == self.lease && lease.ttl < 0) {
+                self.lease = 0;
+            }
         } else if let Ok(response) = WatchResponse::decode(&**bytes) {
             let last =
                 response.events.iter().flat_map(|it| &it.kv).map(|it| it.mod_revision).next_back();
@@ -128,7 +155,8 @@ impl Workload for Client {
         }
     }
 
-    /// All watchers see the same events for a revision, and skip none. No lease ends early by the clocks of clients.
+    /// All watchers see the same events for a revision, and skip none. No lease ends early or late by the clocks of
+    /// clients.
     fn judge(&self, exchanges: &[Exchange]) -> Option<String> {
         let (mut revisions, mut promised, mut ended) =
             (BTreeMap::new(), BTreeMap::new(), Vec::new());
@@ -174,6 +202,9 @@ impl Workload for Client {
             }
         }
         EVENTS.fetch_add(revisions.len() as u64, Relaxed);
+        if let Some(words) = find_overdue_lease(exchanges) {
+            return Some(words);
+        }
         ended.into_iter().find_map(|(id, asked, answered)| {
             let renewed =
                 promised.get(&id)?.iter().filter(|it| it.1 <= asked).map(|it| it.0).max()?;
@@ -184,10 +215,77 @@ impl Workload for Client {
     }
 }
 
+/// Returns the command of an exchange, and its reply if it has one. Queries of watchers have neither.
+fn decoded(exchange: &Exchange) -> Option<(Command, Option<Reply>)> {
+    let command = Command::decode(&exchange.command[..]).ok()?;
+    let Told::Done(synod::Done { answer: Answer::Reply(bytes), .. }) = &exchange.told else {
+        return Some((command, None));
+    };
+    Some((command, Reply::decode(&**bytes).ok()))
+}
+
+/// Returns the times in which one primary has answered write after write without delay.
+fn times_of_service(exchanges: &[Exchange]) -> Vec<Range<u64>> {
+    const PROMPT: u64 = 100 * MILLISECOND;
+    let mut writes: Vec<_> = exchanges
+        .iter()
+        .filter(|exchange| exchange.answered - exchange.asked <= PROMPT)
+        .filter_map(|exchange| {
+            Some((exchange.asked, exchange.answered, decoded(exchange)?.1?.term))
+        })
+        .collect();
+    writes.sort_unstable();
+    writes
+        .chunk_by(|(_, answered, term), (asked, _, next_term)| {
+            *asked <= answered + PROMPT && term == next_term
+        })
+        .map(|run| run[0].1..run[run.len() - 1].0)
+        .collect()
+}
+
+/// Looks for a lease that has outlived its time while the cluster served, however often that was interrupted.
+fn find_overdue_lease(exchanges: &[Exchange]) -> Option<String> {
+    /// The time to live and the grace.
+    const LIFE: u64 = 2250 * MILLISECOND;
+    /// An outage is measured to within a pulse and a heartbeat, at either end.
+    const UNCERTAIN: u64 = 500 * MILLISECOND;
+
+    let service = times_of_service(exchanges);
+    let mut renewed = BTreeMap::new();
+    let mut alive = Vec::new();
+    for exchange in exchanges {
+        let Some((command, reply)) = decoded(exchange) else { continue };
+        // A renewal without an answer may be applied at any time.
+        let is_known = reply.as_ref().is_some_and(|reply| reply.error != OLD_RULES);
+        for id in command.grant.iter().map(|grant| grant.id).chain(command.renew) {
+            let last = renewed.entry(id).or_insert(0);
+            *last = if is_known { exchange.answered.max(*last) } else { u64::MAX };
+        }
+        if let Some(LeaseId { id }) = command.time_to_live
+            && reply.is_some_and(|reply| reply.leases.iter().any(|lease| lease.ttl >= 0))
+        {
+            alive.push((id, exchange.asked));
+        }
+    }
+    alive.into_iter().find_map(|(id, asked)| {
+        let since = *renewed.get(&id)?;
+        let parts: Vec<u64> = service
+            .iter()
+            .map(|time| time.end.min(asked).saturating_sub(time.start.max(since)))
+            .filter_map(|length| length.checked_sub(UNCERTAIN))
+            .collect();
+        INTERRUPTED.fetch_add(u64::from(parts.len() > 1), Relaxed);
+        let served: u64 = parts.iter().sum();
+        (served > LIFE).then(|| format!("lease {id} is alive after {served} ns of service"))
+    })
+}
+
 #[test]
 fn the_store_survives_all_faults() {
     let seeds = std::env::var("SYNOD_SEEDS").map_or(200, |it| it.parse().unwrap());
     let report = Simulation::new(Client::default()).run(0..seeds).unwrap();
     println!("{report:?}; watched revisions: {EVENTS:?}; leases seen to have ended: {ENDED:?}");
+    println!("leases seen alive across an interruption: {INTERRUPTED:?}");
     assert!(EVENTS.load(Relaxed) > seeds && ENDED.load(Relaxed) > 0);
+    assert!(INTERRUPTED.load(Relaxed) > 0);
 }
