@@ -73,6 +73,7 @@ pub struct Gossip {
     interval: Duration,
     rounds: usize,
     warnings: RateLimit,
+    refusals: RateLimit,
 }
 
 impl Gossip {
@@ -82,6 +83,7 @@ impl Gossip {
         Gossip {
             observer: None,
             warnings: RateLimit::default(),
+            refusals: RateLimit::default(),
             saved: found.as_ref().map_or((0, true), Membership::stage),
             folder,
             disk,
@@ -118,6 +120,12 @@ fn reached(state: &State) -> Option<(&Epoch, bool)> {
 
 fn may_upgrade(view: View<'_>) -> bool {
     view.me.speaks > view.membership().version && view.membership().is_released && view.is_primary()
+}
+
+/// The learners that may become primary in a later membership.
+fn promoted<'m>(before: &'m Membership, after: &Membership) -> Vec<&'m str> {
+    let is_electable = |name: &&str| after.electable().any(|role| role.member == *name);
+    before.learners().filter(is_electable).collect()
 }
 
 fn submit_close(close: &[u8], view: View<'_>, out: &mut Outbox) {
@@ -170,6 +178,14 @@ impl Gossip {
                 membership.members().join(", "),
                 membership.version
             );
+            // A primary of 0.1.2 lets a tool of that version promote learners, and neither says so.
+            for name in promoted(view.membership(), &membership) {
+                tracing::info!(
+                    event = "epoch",
+                    role,
+                    "{role}: {name} is no longer a learner, and may become primary"
+                );
+            }
         }
         let (party, since) =
             (own.map_or(me.party(), |listed| listed.party), own.map(|listed| listed.since));
@@ -220,10 +236,8 @@ impl Gossip {
             }
             _ => None,
         };
-        if from == Party::Client
-            && membership.after(&heard.close).is_some_and(|next| next.version == membership.version)
-        {
-            submit_close(&heard.close, view, out);
+        if from == Party::Client {
+            self.on_change(heard, view, out);
         }
         if let Some(successor) =
             heard.successor.filter(|_| from == Party::Client && view.is_primary())
@@ -255,6 +269,29 @@ impl Gossip {
             out.answer(address, Parcel::Gossip(answer));
         }
         self.upgrade(view, out);
+    }
+
+    /// Submits the Close that a tool has sent, if there is one, unless it changes more than the tool knows of.
+    fn on_change(&mut self, heard: &GossipMessage, view: View<'_>, out: &mut Outbox) {
+        let membership = view.membership();
+        let Some(next) = membership.after(&heard.close) else { return };
+        if next.version != membership.version {
+            return;
+        }
+        // Trials came with learners, and since then each change has one. An older tool writes a Close without learners.
+        let promoted = promoted(membership, &next);
+        if heard.trial.is_some() || promoted.is_empty() {
+            submit_close(&heard.close, view, out);
+        } else if self.refusals.allows(view.now) {
+            let role = view.me.name();
+            tracing::warn!(
+                event = "epoch",
+                role,
+                "{role}: refuses a change of members from synod 0.1.2, which knows no learners and would promote {}. \
+                 Make the change with a newer program",
+                promoted.join(", ")
+            );
+        }
     }
 
     /// Sends the probes that a tool asks for, and returns the answer to the tool.
