@@ -9,6 +9,8 @@
 //! **Architecture invariant: only [`Session`] decides what a client concludes from an answer or from silence.** The
 //! driver only measures how long it has waited, so the model checks the logic of `synod put`.
 
+mod retry_timeout;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
@@ -16,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use thiserror::Error;
 
+use self::retry_timeout::RetryTimeout;
 use super::net::{Inbox, Net};
 use crate::config::ClusterConfig;
 use crate::membership::party::Party;
@@ -127,10 +130,11 @@ struct Driven {
 impl Driver {
     pub(crate) fn new(net: Arc<Net>, config: &ClusterConfig) -> Self {
         let least = config.timing.retry.as_ref().map_or(Duration::from_millis(100), |r| r.start);
+        let retry_timeout = RetryTimeout::new(least, net.now());
         Driver {
             net,
             inbox: Inbox::default(),
-            retry_timeout: RetryTimeout::new(least),
+            retry_timeout,
             window: config.limits.client_window,
             sessions: Vec::new(),
             numbers: Table::default(),
@@ -380,6 +384,9 @@ impl Driver {
         let (was_idle, asking) = (driven.session.is_idle(), &mut self.asking);
         if let Some((handle, deadline)) = input(&mut driven.session, asking) {
             driven.timers.wait(handle, now, deadline);
+            if was_idle {
+                self.retry_timeout.expire(now);
+            }
         }
         let is_sent_again = !was_idle && !asking.sends.is_empty();
         let width = if self.wary_until.is_some() { Width::Narrow } else { Width::Wide };
@@ -398,7 +405,7 @@ impl Driver {
             let since = driven.timers.end(settled.handle).unwrap_or(now);
             let took = now.saturating_duration_since(since);
             if let Outcome::Done(_) = &settled.outcome {
-                self.retry_timeout.observe(took);
+                self.retry_timeout.observe(took, since, now);
             }
             if !self.resumed.is_empty() {
                 settled.id.and_then(|id| self.resumed.remove(&id));
@@ -540,51 +547,6 @@ impl OpenFrames {
     }
 }
 
-/// The maximum time between two retries, as a multiple of the minimum.
-const LONGEST_RETRY: u64 = 20;
-
-/// The minimum time between two retries.
-const SHORTEST_RETRY: Duration = Duration::from_millis(1);
-
-/// The time after which a client asks another leader. This time grows with the response time, so that clients do not
-/// overload a slow cluster.
-#[derive(Debug)]
-struct RetryTimeout {
-    /// Both times are in nanoseconds, because dividing a `Duration` is slow.
-    least: u64,
-    /// The smoothed response time, in which each new measurement has a weight of one eighth, as in RFC 6298.
-    answer: u64,
-}
-
-impl RetryTimeout {
-    /// Creates a timeout that is never shorter than `least`.
-    fn new(least: Duration) -> Self {
-        let least = least.as_nanos() as u64;
-        RetryTimeout { least, answer: least / 2 }
-    }
-
-    fn observe(&mut self, answer: Duration) {
-        self.answer = self.answer / 8 * 7 + answer.as_nanos() as u64 / 8;
-    }
-
-    /// The time until the next retry. The session resends its request at the second retry, so each retry takes half of
-    /// the timeout. After the first leader has not answered, the session gives each of the next leaders less time,
-    /// because one of them will soon be primary. The session always gives a leader enough time for one response.
-    fn until_retry(&self, is_sent_again: bool) -> Duration {
-        let wait = self
-            .answer
-            .saturating_mul(2)
-            .clamp(self.least, self.least.saturating_mul(LONGEST_RETRY));
-        let turn = if is_sent_again { self.answer.clamp(wait / 4, wait / 2) } else { wait / 2 };
-        Duration::from_nanos(turn).max(SHORTEST_RETRY)
-    }
-
-    /// The time until the next retry if the operating system refuses to send to the leader.
-    fn if_unreachable(&self) -> Duration {
-        Duration::from_nanos(self.least / 20).max(SHORTEST_RETRY)
-    }
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Due {
     Retry,
@@ -683,26 +645,6 @@ impl Timers {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_leader_is_waited_for_twice_as_long_as_answers_take_within_bounds() {
-        let millis = Duration::from_millis;
-        let mut retry_timeout = RetryTimeout::new(millis(40));
-        let noted = |retry_timeout: &mut RetryTimeout, answer| {
-            (0..100).for_each(|_| retry_timeout.observe(millis(answer)));
-            retry_timeout.until_retry(false).as_millis()
-        };
-        assert_eq!(noted(&mut retry_timeout, 1), 20, "never less than the least");
-        assert!((99..=100).contains(&noted(&mut retry_timeout, 100)));
-        retry_timeout.observe(millis(3));
-        assert!(retry_timeout.until_retry(false) > millis(80), "one answer changes little");
-        assert_eq!(noted(&mut retry_timeout, 9_000), 400, "never more than the most");
-        assert_eq!(
-            (retry_timeout.until_retry(true), retry_timeout.if_unreachable()),
-            (millis(400), millis(2))
-        );
-        assert_eq!(RetryTimeout::new(Duration::ZERO).until_retry(false), SHORTEST_RETRY);
-    }
 
     #[test]
     fn what_is_due_is_taken_once_and_nothing_before_its_time() {
