@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use stateright::actor::{Actor, Command as Effect, Id, Out};
 
@@ -313,6 +314,10 @@ impl Actor for Watched {
 }
 
 impl HostedActor for Watched {
+    fn heartbeat_interval(&self) -> Option<Duration> {
+        self.node.timing().heartbeat.as_ref().map(|range| range.start)
+    }
+
     fn leader_setup(&self) -> Option<&Setup> {
         self.node.leader_setup()
     }

@@ -42,7 +42,7 @@ impl ClusterConfig {
     /// for the leader and one for the acceptor.
     ///
     /// Members with a host name listen on all addresses of their machine, since many machines resolve their own name to
-    /// a loopback address.
+    /// a loopback address. The timing is for machines that are busy now and then: a primary is replaced after a second.
     pub fn sample_on(cluster: &str, machines: &[(Address, Address)]) -> io::Result<String> {
         let mut text = head("A cluster of machines. All of them have this very file.", cluster)?;
         let ips = || machines.iter().map(|(leader, _)| leader.ip());
@@ -57,7 +57,7 @@ impl ClusterConfig {
             text.push_str(&format!("bind = \"{bind}\"  # where it listens: everywhere\n"));
         }
         text.push_str(SETTINGS);
-        Ok(text)
+        Ok(with_tolerant_timing(&text))
     }
 }
 
@@ -144,6 +144,17 @@ pub fn begin_with(
     text.replacen("machine = \"kv\"\n", &begins, 1)
 }
 
+/// Replaces the default timing in the configuration of a new cluster by [`TOLERANT_TIMING`].
+pub fn with_tolerant_timing(text: &str) -> String {
+    let default = "[timing]\nheartbeat = 30\nelection = 120\nresend = 20\nretry = 50\n";
+    let tolerant = format!(
+        "# These values outlast a busy moment. The defaults, 120 for `election` and 20 for `resend`, replace a primary\n\
+         # sooner, but also one that has only stood still for a moment.\n\
+         [timing]\n{TOLERANT_TIMING}"
+    );
+    text.replacen(default, &tolerant, 1)
+}
+
 /// Names the key file in a configuration, for programs that know its text and not its folder.
 #[cfg(feature = "operator")]
 pub fn with_key_file(text: &str, path: &std::path::Path) -> String {
@@ -181,9 +192,13 @@ fn member(text: &mut String, number: u16, leader: &str, acceptor: &str) {
     ));
 }
 
+/// The lines under `[timing]` with which a primary outlasts a second in which it, or a quorum, stands still. Heartbeats
+/// stay frequent, because followers learn of commands with them.
+pub const TOLERANT_TIMING: &str = "heartbeat = 30\nelection = 1000\nresend = 100\nretry = 50\n";
+
 /// The optional settings of the configuration file, with their defaults.
 const SETTINGS: &str = "
-# All settings below are optional. They have their default values here.
+# All settings below are optional. They have their default values here, unless a comment says otherwise.
 
 # How many acceptors must promise (phase 1) and vote (phase 2). By default a majority for both.
 # [quorums]

@@ -30,6 +30,11 @@ pub trait HostedActor:
         None
     }
 
+    /// The shortest time between two heartbeats of a primary; `None` if there are none.
+    fn heartbeat_interval(&self) -> Option<Duration> {
+        None
+    }
+
     /// The settings of a leader whose host reports the size of its store, and tells it the time.
     fn leader_setup(&self) -> Option<&Setup> {
         None
@@ -57,6 +62,10 @@ impl HostedActor for Node {
 
     fn election_timeout(&self) -> Option<Duration> {
         self.timing().election.as_ref().map(|range| range.start)
+    }
+
+    fn heartbeat_interval(&self) -> Option<Duration> {
+        self.timing().heartbeat.as_ref().map(|range| range.start)
     }
 
     fn leader_setup(&self) -> Option<&Setup> {

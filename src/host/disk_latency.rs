@@ -3,9 +3,16 @@
 //! Leaders extend their timeouts by the disk latency, so that they do not consider a member dead while it waits for its
 //! disk. Safety never depends on time, but progress does. If a leader's timeout were shorter than a disk sync, the
 //! leader would always give up before the answer arrives.
+//!
+//! Long timeouts also delay a failover, so slowness counts only while it lasts:
+//!
+//! - One slow sync is a stall that is over. It takes two to set the estimate.
+//! - Measurements and reports expire. An idle role whose disk was slow makes a sync now and then, so its estimate falls
+//!   once the disk is fast again, and stays as long as it is not.
+//! - An acceptor that is silent for longer than its disk explains does not count. So a primary that hears nobody steps
+//!   down at its usual pace.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use super::view::View;
@@ -15,12 +22,27 @@ use crate::membership::party::Party;
 use crate::paxos::Timer;
 use crate::wire::Header;
 
-/// The number of recent disk syncs that determine the latency. A member's latency is the duration of its slowest recent
-/// sync.
+/// The number of recent disk syncs that determine the latency.
 const RECENT: usize = 8;
 
-/// An acceptor does not count any more if a slower one answers this much later than its disk explains.
-const OVERTAKEN: Duration = Duration::from_secs(1);
+/// Older measurements do not count. Two probes of the slowest disk fit into this time.
+const MAX_AGE: Duration = Duration::from_secs(25);
+
+/// The latency of a disk that is not known to be slow. Zero would mean that it has never been measured.
+const MIN_LATENCY: Duration = Duration::from_micros(1);
+
+/// A disk is probed if its syncs take this long. Shorter ones make no leader give up.
+const SLOW: Duration = Duration::from_millis(100);
+
+/// The pause before a probe, after a slow sync and after a fast one.
+const PAUSE_AFTER_SLOW: Duration = Duration::from_secs(5);
+const PAUSE_AFTER_FAST: Duration = Duration::from_millis(100);
+
+/// An acceptor may be silent for two of its syncs, and for this time more.
+const SILENCE: Duration = Duration::from_secs(1);
+
+/// The time between two searches for what has expired.
+const REFRESH: Duration = Duration::from_millis(100);
 
 /// The number of disk syncs by which an election timeout is extended.
 pub const ELECTION_SYNCS: u32 = 4;
@@ -31,88 +53,166 @@ pub struct DiskLatency {
     epoch: u32,
     /// The number of acceptors in the larger of the two quorums.
     quorum_size: usize,
-    /// The durations of this member's recent disk syncs, with the newest last.
-    own: VecDeque<Duration>,
-    /// Invariant: this is the longest of them.
-    slowest: Duration,
-    /// The latency that each acceptor reported last, and when.
-    peers: BTreeMap<Party, (Duration, Instant)>,
+    /// This member's recent disk syncs, with the newest last.
+    syncs: VecDeque<Sample>,
+    reports: BTreeMap<Party, Report>,
+    /// The estimates as of the last refresh. Each frame and each turn reads them.
+    own: Duration,
+    quorum: Duration,
+    /// `None` if the estimates are outdated.
+    refreshed_at: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    took: Duration,
+    ended: Instant,
+}
+
+/// What an acceptor has said last about its disk.
+#[derive(Clone, Copy, Debug)]
+struct Report {
+    latency: Duration,
+    entry_count: u64,
+    /// The time at which the latency or the entry count last changed. An idle acceptor of 0.1.3 repeats its slowest
+    /// sync for ever.
+    measured_at: Instant,
+    heard_at: Instant,
+}
+
+/// Returns `latency`, unless its measurement has expired.
+fn aged(latency: Duration, measured_at: Instant, now: Instant) -> Duration {
+    if now < measured_at + MAX_AGE { latency } else { latency.min(MIN_LATENCY) }
+}
+
+impl Report {
+    /// The latency that counts now; `None` if the acceptor is gone, or has saved nothing yet.
+    fn current(&self, now: Instant) -> Option<Duration> {
+        let latency = aged(self.latency, self.measured_at, now);
+        let is_silent = now >= self.heard_at + 2 * latency + SILENCE;
+        (!is_silent && !latency.is_zero()).then_some(latency)
+    }
 }
 
 impl DiskLatency {
-    pub fn new(membership: &Membership) -> Self {
-        let ((phase1, phase2), epoch) = (membership.sizes(), membership.epoch.number);
-        DiskLatency { epoch, quorum_size: phase1.max(phase2), ..DiskLatency::default() }
-    }
-
     /// Continues with the acceptors of the last epoch.
     pub fn follow(&mut self, membership: &Membership) {
-        if self.epoch != membership.epoch.number {
-            let DiskLatency { own, slowest, mut peers, .. } = std::mem::take(self);
-            peers.retain(|peer, _| membership.acceptors().any(|role| role.party == *peer));
-            *self = DiskLatency { own, slowest, peers, ..DiskLatency::new(membership) };
+        if self.quorum_size == 0 || self.epoch != membership.epoch.number {
+            let (phase1, phase2) = membership.sizes();
+            self.epoch = membership.epoch.number;
+            self.quorum_size = phase1.max(phase2);
+            self.reports.retain(|peer, _| membership.acceptors().any(|role| role.party == *peer));
+            self.refreshed_at = None;
         }
     }
 
-    /// Notes the latency in the header of an acceptor. One that is leaving still decides its epoch.
+    /// Notes the latency in the header of an acceptor. One that is leaving still decides its epoch. No role waits for a
+    /// leader's disk.
     pub(super) fn hear(&mut self, header: &Header, view: View<'_>) {
         if view.membership().roles.iter().any(|it| it.party == header.from && !it.is_leader()) {
-            self.add_peer(header.from, Duration::from_millis(header.sync.into()), view.now);
+            let latency = Duration::from_millis(header.sync.into());
+            self.add_report(header.from, latency, header.entry_count, view.now);
         }
     }
 
-    pub fn add_own(&mut self, took: Duration) {
-        if self.own.len() == RECENT {
-            self.own.pop_front();
+    fn add_report(&mut self, from: Party, latency: Duration, entry_count: u64, now: Instant) {
+        let latency = latency.min(SLOWEST);
+        let mut report = Report { latency, entry_count, measured_at: now, heard_at: now };
+        let before = self.reports.get(&from);
+        if let Some(before) = before
+            && (before.latency, before.entry_count) == (latency, entry_count)
+        {
+            report.measured_at = before.measured_at;
         }
-        self.own.push_back(took.min(SLOWEST));
-        self.slowest = self.own.iter().copied().max().unwrap_or_default();
+        if before.is_none_or(|before| before.current(now) != report.current(now)) {
+            self.refreshed_at = None;
+        }
+        self.reports.insert(from, report);
     }
 
-    /// The duration of this member's slowest recent disk sync.
+    /// Notes a sync of this member's disk, which has ended now.
+    pub fn add_own(&mut self, took: Duration, now: Instant) {
+        // This role has not listened during the sync, so that time is nobody's silence.
+        for report in self.reports.values_mut() {
+            report.heard_at = now.min(report.heard_at + took);
+        }
+        if self.syncs.len() == RECENT {
+            self.syncs.pop_front();
+        }
+        self.syncs.push_back(Sample { took: took.min(SLOWEST), ended: now });
+        self.own = self.estimate_own(now);
+    }
+
+    /// Brings the estimates up to date.
+    pub fn refresh(&mut self, now: Instant) {
+        if self.refreshed_at.is_none_or(|at| now >= at + REFRESH) {
+            self.own = self.estimate_own(now);
+            self.quorum = self.estimate_quorum(now);
+            self.refreshed_at = Some(now);
+        }
+    }
+
+    /// The second slowest recent sync. The very first one counts by itself, because nothing else is known.
+    fn estimate_own(&self, now: Instant) -> Duration {
+        let mut slowest = Duration::ZERO;
+        let mut second = Duration::ZERO;
+        for sync in &self.syncs {
+            let took = aged(sync.took, sync.ended, now);
+            second = second.max(took.min(slowest));
+            slowest = slowest.max(took);
+        }
+        if self.syncs.len() == 1 { slowest } else { second }
+    }
+
+    /// The time that the fastest quorum of acceptors needs to save a record. While fewer acceptors count, this is the
+    /// highest latency among them. A leader that catches up with an earlier epoch asks only some of them.
+    fn estimate_quorum(&self, now: Instant) -> Duration {
+        let current = self.reports.values().filter_map(|report| report.current(now));
+        let mut latencies: Vec<Duration> = current.collect();
+        latencies.sort_unstable();
+        latencies.truncate(self.quorum_size);
+        latencies.pop().unwrap_or_default()
+    }
+
+    /// The latency of this member's disk; zero until it has been measured.
     pub fn own(&self) -> Duration {
-        self.slowest
+        self.own
+    }
+
+    /// The duration of this member's slowest recent disk sync, even if it is an outlier.
+    pub fn slowest(&self) -> Duration {
+        self.syncs.iter().map(|sync| sync.took).max().unwrap_or_default()
     }
 
     /// The duration of this member's fastest recent disk sync; zero until there are [`ELECTION_SYNCS`] measurements.
     pub fn fastest(&self) -> Duration {
-        let is_measured = self.own.len() >= ELECTION_SYNCS as usize;
-        self.own.iter().copied().min().filter(|_| is_measured).unwrap_or_default()
+        if self.syncs.len() < ELECTION_SYNCS as usize {
+            return Duration::ZERO;
+        }
+        self.syncs.iter().map(|sync| sync.took).min().unwrap_or_default()
     }
 
-    /// Stores the disk latency that an acceptor has reported. No role waits for a leader's disk.
-    pub fn add_peer(&mut self, from: Party, took: Duration, now: Instant) {
-        let took = took.min(SLOWEST);
-        // Otherwise a fast acceptor that is gone keeps the timeouts too short for the quorum that is left.
-        self.peers.retain(|_, (other, at)| {
-            *other >= took || now < *at + took * ELECTION_SYNCS + OVERTAKEN
-        });
-        self.peers.insert(from, (took, now));
+    /// The time at which the role must make a sync only to measure it; `None` if its disk is fast.
+    pub fn probe_at(&self) -> Option<Instant> {
+        let last = self.syncs.back()?;
+        if last.took >= SLOW {
+            Some(last.ended + PAUSE_AFTER_SLOW)
+        } else {
+            (self.own >= SLOW).then(|| last.ended + PAUSE_AFTER_FAST)
+        }
     }
 
-    /// The time that the fastest quorum of acceptors needs to save a record. Until a quorum of acceptors has reported
-    /// its latencies, this is the highest that is known. A leader that catches up with an earlier epoch asks only some
-    /// of them.
-    pub fn quorum(&self) -> Duration {
-        // An acceptor that has saved nothing yet reports zero.
-        let known = self.peers.values().map(|(took, _)| *took).filter(|took| !took.is_zero());
-        let mut all: Vec<Duration> = known.collect();
-        all.sort_unstable();
-        let last = self.quorum_size.checked_sub(1).and_then(|last| all.get(last)).copied();
-        last.unwrap_or_else(|| all.into_iter().fold(self.own(), Duration::max))
-    }
-
-    /// The duration of a timer, extended by the disk latency if the timer covers a disk sync.
-    pub fn extend(&self, timer: Timer, Range { start, end }: Range<Duration>) -> Range<Duration> {
-        let more = match timer {
+    /// The time by which a running timer is extended now, because it covers a disk sync.
+    pub fn extension(&self, timer: Timer, awaits_acceptors: bool) -> Duration {
+        match timer {
             // A member receives nothing while its own disk is busy.
-            Timer::Election => self.quorum().max(self.own()) * ELECTION_SYNCS,
-            Timer::Resend => self.quorum(),
-            Timer::Heartbeat | Timer::Propose | Timer::Handover => Duration::ZERO,
+            Timer::Election => self.quorum.max(self.own) * ELECTION_SYNCS,
+            // An idle primary keeps asking at its usual pace, or the acceptors would seem silent.
+            Timer::Resend if awaits_acceptors => self.quorum,
+            Timer::Resend | Timer::Heartbeat | Timer::Propose | Timer::Handover => Duration::ZERO,
             Timer::Retry | Timer::GiveUp | Timer::Idle => Duration::ZERO,
             Timer::Snapshot | Timer::HandoverTo(_) | Timer::Flush => Duration::ZERO,
-        };
-        start + more..end + more
+        }
     }
 }
 
@@ -125,26 +225,71 @@ mod tests {
         Duration::from_millis(millis)
     }
 
+    fn of_three() -> DiskLatency {
+        DiskLatency { quorum_size: 2, ..DiskLatency::default() }
+    }
+
+    fn acceptor(place: u8) -> Party {
+        Party::Acceptor(AcceptorId(place))
+    }
+
+    fn quorum(latency: &mut DiskLatency, now: Instant) -> Duration {
+        latency.refresh(now);
+        latency.extension(Timer::Resend, true)
+    }
+
     #[test]
-    fn the_slowest_of_the_recent_syncs_counts() {
-        let mut latency = DiskLatency { quorum_size: 2, ..DiskLatency::default() };
+    fn it_takes_two_slow_syncs_to_set_the_estimate() {
+        let mut latency = of_three();
+        let now = Instant::now();
         assert_eq!(latency.own(), millis(0));
-        for (took, slowest) in [(3, 3), (500, 500), (1, 500), (90_000, 5000)] {
-            latency.add_own(millis(took));
-            assert_eq!(latency.own(), millis(slowest));
+        for (took, own) in [(3, 3), (500, 3), (1, 3), (90_000, 500), (90_000, 5000)] {
+            latency.add_own(millis(took), now);
+            assert_eq!(latency.own(), millis(own));
         }
-        (0..RECENT).for_each(|_| latency.add_own(millis(2)));
-        assert_eq!(latency.own(), millis(2), "older syncs do not count");
+        (1..RECENT).for_each(|_| latency.add_own(millis(2), now));
+        assert_eq!((latency.own(), latency.slowest()), (millis(2), SLOWEST));
+    }
+
+    #[test]
+    fn old_syncs_do_not_count_and_do_not_confirm_a_new_outlier() {
+        let mut latency = of_three();
+        let start = Instant::now();
+        (0..2).for_each(|_| latency.add_own(millis(500), start));
+        latency.refresh(start + MAX_AGE);
+        assert_eq!(latency.own(), MIN_LATENCY);
+        latency.add_own(millis(500), start + MAX_AGE);
+        assert_eq!(latency.own(), MIN_LATENCY);
+    }
+
+    #[test]
+    fn a_disk_is_probed_until_it_is_fast_again() {
+        let mut latency = of_three();
+        let mut now = Instant::now();
+        (0..2).for_each(|_| latency.add_own(SLOWEST, now));
+        for _ in 0..10 {
+            now = latency.probe_at().unwrap() + SLOWEST;
+            latency.refresh(now);
+            assert_eq!(latency.own(), SLOWEST, "the estimate has expired between two probes");
+            latency.add_own(SLOWEST, now);
+        }
+        let recovered = now;
+        while let Some(at) = latency.probe_at() {
+            now = at;
+            latency.add_own(millis(1), now);
+        }
+        assert_eq!(latency.own(), millis(1));
+        assert!(now < recovered + PAUSE_AFTER_SLOW + Duration::from_secs(1));
     }
 
     /// One slow disk among three does not delay a quorum, but two slow disks do.
     #[test]
     fn a_leader_waits_as_long_as_a_quorum_takes() {
-        let mut latency = DiskLatency { quorum_size: 2, ..DiskLatency::default() };
+        let mut latency = of_three();
         let now = Instant::now();
-        latency.add_own(millis(7));
+        latency.add_own(millis(7), now);
         let cases = [
-            (0, 3, 7),
+            (0, 3, 3),
             (0, 300, 300),
             (1, 0, 300),
             (1, 2, 300),
@@ -152,16 +297,39 @@ mod tests {
             (1, 200, 200),
             (0, 70_000, 200),
         ];
-        for (acceptor, took, expected) in cases {
-            latency.add_peer(Party::Acceptor(AcceptorId(acceptor)), millis(took), now);
-            assert_eq!(latency.quorum(), millis(expected), "{acceptor} {took}");
+        for (place, took, expected) in cases {
+            latency.add_report(acceptor(place), millis(took), 0, now);
+            assert_eq!(quorum(&mut latency, now), millis(expected), "{place} {took}");
         }
+        let extensions = [Timer::Election, Timer::Resend, Timer::Heartbeat];
+        assert_eq!(
+            extensions.map(|timer| latency.extension(timer, false)),
+            [800, 0, 0].map(millis)
+        );
+    }
 
-        let election = latency.extend(Timer::Election, millis(120)..millis(240));
-        assert_eq!(election, millis(920)..millis(1040));
-        let resend = latency.extend(Timer::Resend, millis(20)..millis(25));
-        assert_eq!(resend, millis(220)..millis(225));
-        let heartbeat = millis(30)..millis(38);
-        assert_eq!(latency.extend(Timer::Heartbeat, heartbeat.clone()), heartbeat);
+    #[test]
+    fn an_acceptor_counts_only_while_its_disk_or_the_own_one_explains_its_silence() {
+        let mut latency = of_three();
+        let start = Instant::now();
+        for (place, took) in [(0, 1), (1, 1), (2, 3000)] {
+            latency.add_report(acceptor(place), millis(took), 0, start);
+        }
+        latency.add_own(millis(4000), start + millis(4000));
+        let later = [4000, 5100, 10_900, 11_000].map(|at| quorum(&mut latency, start + millis(at)));
+        assert_eq!(later, [1, 3000, 3000, 0].map(millis));
+    }
+
+    /// That is what an idle acceptor of 0.1.3 does after one slow sync.
+    #[test]
+    fn a_report_that_is_only_repeated_expires() {
+        let mut latency = of_three();
+        let start = Instant::now();
+        for second in 0..60 {
+            let now = start + Duration::from_secs(second);
+            latency.add_report(acceptor(0), SLOWEST, second / 50, now);
+            let expected = if (25..50).contains(&second) { MIN_LATENCY } else { SLOWEST };
+            assert_eq!(quorum(&mut latency, now), expected, "after {second} s");
+        }
     }
 }

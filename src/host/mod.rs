@@ -15,6 +15,7 @@
 
 pub mod actor;
 pub mod admission;
+mod campaigns;
 pub mod clients;
 mod core;
 pub mod digests;
@@ -36,6 +37,7 @@ pub mod snapshots;
 pub mod stop;
 pub mod submitter;
 pub mod telemetry;
+mod timers;
 mod view;
 
 use std::sync::Arc;
@@ -46,6 +48,7 @@ use stateright::actor::Id;
 
 use self::actor::HostedActor;
 use self::admission::Admission;
+use self::campaigns::Campaigns;
 use self::core::Core;
 use self::gossip::Gossip;
 use self::inbound::{Arrival, Content, Inbound};
@@ -120,7 +123,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Turn for Host<A, T, J> {
 
     /// A leader's turn may apply any number of commands.
     fn is_quick(&self) -> bool {
-        self.services.leader.is_none() && self.outbound.latency.own() < QUICK
+        self.services.leader.is_none() && self.outbound.latency.slowest() < QUICK
     }
 }
 
@@ -138,6 +141,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             (core.view(), services.admission.as_ref().map_or(0, Admission::incarnation));
         let mut outbound = Outbound::new(journal, transport, incarnation, view);
         outbound.neighbour = std::mem::take(&mut services.neighbour);
+        services.campaigns = Campaigns::new(core.actor.heartbeat_interval());
         let telemetry =
             Telemetry::new(core.actor.election_timeout(), outbound.network(view.now), view);
         let found = services.gossip.as_mut().map(|gossip| gossip.recall(view));
@@ -354,8 +358,10 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             self.core.step(input, &mut self.outbox);
             let Some(leader) = &mut self.services.leader else { return };
             leader.digests.after_step(self.core.view());
-            if let Some(command) = leader.submitter.on_campaign(self.core.view()) {
-                self.step(Input::Own(command));
+            if let Some(commands) = leader.submitter.on_campaign(self.core.view()) {
+                for command in commands {
+                    self.step(Input::Own(command));
+                }
             }
         }
     }

@@ -1,22 +1,22 @@
 //! Empties an outbox: into the journal, the network and the timers. Nothing else writes to them, and this file decides
 //! nothing.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
 
 use super::disk_latency::DiskLatency;
 use super::neighbour::Neighbour;
-use super::outbox::{Outbox, Parcel, TimerOrder, To};
+use super::outbox::{Outbox, Parcel, To};
 use super::stop::Stop;
+use super::timers::Timers;
 use super::view::View;
 use crate::env::counters::Counters;
+use crate::env::earlier;
 use crate::membership::party::Party;
 use crate::net::udp::{Network, Transport};
-use crate::paxos::{Invariants, Timer, holds};
+use crate::paxos::{Invariants, Timer};
 use crate::storage::journal::{Journal, JournalStats};
 use crate::wire::{Frame, Framed, Header, Width, WireError, encode_one};
 
@@ -27,11 +27,10 @@ const CACHED_FOR: Duration = Duration::from_secs(1);
 pub struct Outbound<T, J> {
     pub journal: J,
     transport: T,
-    /// The time at which each running timer runs out.
-    timers: BTreeMap<Timer, Instant>,
-    /// Invariant: this is the earliest of these times.
-    deadline: Option<Instant>,
+    timers: Timers,
     pub latency: DiskLatency,
+    /// The time of the next sync that only measures the disk.
+    probes_at: Option<Instant>,
     /// The end and the duration of the journal's last sync.
     last_sync: Option<(Instant, Duration)>,
     /// What the system has last said about the socket, and when.
@@ -59,20 +58,17 @@ enum Socket {
 
 impl<T: Transport, J: Journal> Outbound<T, J> {
     pub fn new(journal: J, transport: T, incarnation: u32, view: View<'_>) -> Self {
-        let (timers, latency) = (BTreeMap::new(), DiskLatency::new(view.membership()));
-        let network = (transport.network(), view.now);
-        let (deadline, last_sync, neighbour, wide) = Default::default();
         Outbound {
             journal,
+            timers: Timers::default(),
+            latency: DiskLatency::default(),
+            probes_at: None,
+            last_sync: None,
+            network: (transport.network(), view.now),
             transport,
-            timers,
-            deadline,
-            latency,
-            last_sync,
-            network,
             incarnation,
-            neighbour,
-            wide,
+            neighbour: Neighbour::default(),
+            wide: Vec::new(),
         }
     }
 
@@ -85,20 +81,30 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         }
     }
 
-    /// Makes the records durable. Returns the duration of the sync, if there were any.
+    /// Makes the records durable, or else probes the disk if that is due. Returns the duration of the sync, if any.
     pub fn save(&mut self, outbox: &mut Outbox, view: View<'_>) -> Result<Option<Duration>, Stop> {
-        outbox.synced.take().into_iter().for_each(|took| self.latency.add_own(took));
+        if let Some(took) = outbox.synced.take() {
+            self.latency.add_own(took, view.environment.now());
+        }
         if std::mem::take(&mut outbox.marks_start) {
             self.journal.mark_start().map_err(Stop::Journal)?;
         }
-        if outbox.records.is_empty() {
+        let is_probe = outbox.records.is_empty();
+        if is_probe && self.probes_at.is_none_or(|at| view.now < at) {
             return Ok(None);
         }
         let began = view.environment.now();
-        self.journal.append(std::mem::take(&mut outbox.records)).map_err(Stop::Journal)?;
-        let took = view.environment.now().saturating_duration_since(began);
-        self.latency.add_own(took);
-        self.last_sync = Some((began + took, took));
+        let saved = if is_probe {
+            // A sync without a write would not reach the disk.
+            self.journal.mark_start()
+        } else {
+            self.journal.append(std::mem::take(&mut outbox.records))
+        };
+        saved.map_err(Stop::Journal)?;
+        let ended = view.environment.now();
+        let took = ended.saturating_duration_since(began);
+        self.latency.add_own(took, ended);
+        self.last_sync = Some((ended, took));
         Ok(Some(took))
     }
 
@@ -203,36 +209,19 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
 
     pub fn set_timers(&mut self, outbox: &mut Outbox, view: View<'_>) {
         self.latency.follow(view.membership());
-        if outbox.timers.is_empty() {
-            return;
-        }
-        while let Some((timer, change)) = outbox.timers.pop_first() {
-            match change {
-                TimerOrder::Set(after) => {
-                    let Range { start, end } = self.latency.extend(timer, after);
-                    let spread = end.saturating_sub(start).mul_f64(view.environment.fraction());
-                    self.timers.insert(timer, view.now + start + spread);
-                }
-                TimerOrder::Start(after) => {
-                    _ = self.timers.entry(timer).or_insert(view.now + after)
-                }
-                TimerOrder::Cancel => _ = self.timers.remove(&timer),
-            }
-        }
-        self.deadline = self.timers.values().min().copied();
+        self.latency.refresh(view.now);
+        self.timers.update(&mut outbox.timers, &self.latency, view);
+        // The journal of a role that is not admitted must not grow: it may be an older copy.
+        self.probes_at = if view.takes_part { self.latency.probe_at() } else { None };
     }
 
     /// Removes the timers that had run out at this time.
     pub fn take_timers(&mut self, now: Instant) -> impl Iterator<Item = Timer> {
-        let due = (self.deadline <= Some(now)).then(|| {
-            self.deadline = self.timers.values().copied().filter(|due| *due > now).min();
-            self.timers.extract_if(.., move |_, due| *due <= now).map(|(timer, _)| timer)
-        });
-        due.into_iter().flatten()
+        self.timers.take(now)
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        self.deadline
+        earlier(self.timers.deadline(), self.probes_at)
     }
 
     pub fn id(&self, address: SocketAddr) -> Id {
@@ -257,8 +246,7 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
     }
 
     pub fn invariants(&self, view: View<'_>) -> Invariants {
-        holds(view.takes_part || self.timers.is_empty(), "a timer is set before it takes part")?;
-        holds(self.deadline == self.timers.values().min().copied(), "another timer is the next")?;
+        self.timers.invariants(view)?;
         self.journal.invariants()
     }
 }

@@ -60,8 +60,10 @@ pub enum To {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TimerOrder {
-    /// The timer runs out after a random time from this range, whatever was set before.
+    /// The timer runs out after a random time from this range, whatever was set before. Slow disks may extend it.
     Set(Range<Duration>),
+    /// The timer runs out after this time, whatever was set before.
+    SetExactly(Duration),
     /// The timer runs out after this time, unless it is running.
     Start(Duration),
     Cancel,

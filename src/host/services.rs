@@ -5,6 +5,7 @@ use std::time::Instant;
 use stateright::actor::Id;
 
 use super::admission::Admission;
+use super::campaigns::Campaigns;
 use super::clients::Clients;
 use super::digests::Digests;
 use super::divergence::Divergence;
@@ -44,6 +45,7 @@ pub struct Services {
     pub admission: Option<Admission>,
     pub gossip: Option<Gossip>,
     pub replication: Replication,
+    pub campaigns: Campaigns,
     pub leader: Option<LeaderServices>,
     pub neighbour: Neighbour,
     /// Rings when the role begins to take part.
@@ -154,8 +156,9 @@ impl Services {
         self.leader.iter_mut().for_each(|it| it.readers.deliver(state, view, out));
     }
 
-    /// Gives the messages in the outbox the form in which they travel.
+    /// Gives the messages in the outbox the form in which they travel, and the election timer its duration.
     pub fn route(&mut self, view: View<'_>, out: &mut Outbox) {
+        self.campaigns.pace(view, out);
         self.replication.route(view, out);
         self.leader.iter_mut().for_each(|it| it.snapshots.route(view, out));
     }

@@ -5,19 +5,20 @@ use std::time::Duration;
 
 use stateright::actor::Id;
 
+use super::campaigns::Campaigns;
 use super::clients::Clients;
 use super::core::Core;
 use super::divergence::Divergence;
 use super::gossip::Gossip;
-use super::outbox::{Input, Outbox, Parcel};
+use super::outbox::{Input, Outbox, Parcel, TimerOrder};
 use super::replication::Replication;
 use super::snapshots::Snapshots;
 use super::stop::Stop;
 use super::submitter::Submitter;
 use super::view::{Soundness, View};
 use crate::config::ClusterConfig;
-use crate::membership::VERSION;
 use crate::membership::party::Party;
+use crate::membership::{MemberRole, VERSION};
 use crate::model::simulation::disk::Disk;
 use crate::model::simulation::environment::VirtualClock;
 use crate::paxos::machine::Skipped;
@@ -28,6 +29,7 @@ use crate::storage::snapshots::Transfer;
 use crate::tests::common::{Sum, Touchy, environment};
 use crate::wire::gossip::GossipMessage;
 use crate::wire::me::Me;
+use crate::wire::trial::Trial;
 
 const BALLOT: Ballot = Ballot { round: 1, leader: LeaderId(0) };
 const PEERS: [Party; 2] = [Party::Leader(LeaderId(1)), Party::Leader(LeaderId(2))];
@@ -219,4 +221,70 @@ fn gossip_upgrades_once_all_roles_speak_the_next_version_and_stops_a_role_that_d
     assert_eq!((next.epoch.number, next.version), (1, VERSION + 1));
     bench.core.me.speaks = VERSION;
     assert!(matches!(gossip.adopt(next, bench.core.view()), Err(Stop::OldProtocol { .. })));
+}
+
+#[test]
+fn gossip_refuses_a_change_in_which_a_tool_of_0_1_2_has_lost_a_learner() {
+    let mut bench = Bench::primary(Sum::<1>::default());
+    let mut members = bench.core.me.membership().clone();
+    members.roles.iter_mut().for_each(|role| role.is_learner = role.party == PEERS[1]);
+    bench.core.me = bench.core.me.clone().with_members(bench.core.me.party(), members.clone());
+    let mut gossip = Gossip::new(Box::new(Disk::default()), DiskId::FOUNDER, bench.core.view().now);
+    let mut is_submitted = |trial: Option<Trial>, change: fn(&mut MemberRole)| {
+        let mut draft = members.draft();
+        draft.roles.iter_mut().for_each(change);
+        let told = GossipMessage { close: draft.close().unwrap(), trial, ..Default::default() };
+        let address = ([127, 0, 0, 1], 9).into();
+        let out =
+            bench.call(|view, out| gossip.hear(address, Party::Client, &told, Vec::new, view, out));
+        !out.inputs.is_empty()
+    };
+    let promote = |role: &mut MemberRole| role.is_learner = false;
+    let remove = |role: &mut MemberRole| role.is_leaving = std::mem::take(&mut role.is_learner);
+    assert!(!is_submitted(None, promote));
+    assert!(is_submitted(None, remove), "an older tool may remove the only learner");
+    let trial = Trial::Ask { number: 1, addresses: Vec::new() };
+    assert!(is_submitted(Some(trial), promote), "a tool of 0.1.3 means what it says");
+}
+
+const HEARTBEAT: Duration = Duration::from_millis(30);
+const ELECTION: Duration = Duration::from_secs(1);
+
+/// What becomes of an election timer whose range ends at this time.
+fn paced(campaigns: &mut Campaigns, bench: &Bench, end: Duration) -> TimerOrder {
+    let mut out = bench.call(|view, out| {
+        out.timers.insert(Timer::Election, TimerOrder::Set(ELECTION..end));
+        campaigns.pace(view, out);
+    });
+    out.timers.remove(&Timer::Election).unwrap()
+}
+
+#[test]
+fn campaigns_come_soon_after_a_start_and_never_back_off_for_long() {
+    let bench = Bench::follower(Sum::<1>::default());
+    let mut campaigns = Campaigns::new(Some(HEARTBEAT));
+    let orders = [2, 2, 96].map(|factor| paced(&mut campaigns, &bench, factor * ELECTION));
+    let expected = [8 * HEARTBEAT..12 * HEARTBEAT, ELECTION..2 * ELECTION, ELECTION..4 * ELECTION];
+    assert_eq!(orders, expected.map(TimerOrder::Set));
+}
+
+#[test]
+fn a_primary_that_has_resigned_tries_again_first_unless_that_has_decided_nothing() {
+    let mut bench = Bench::primary(Sum::<1>::default());
+    let mut campaigns = Campaigns::new(Some(HEARTBEAT));
+    let mut is_first = |commands: &[Command]| {
+        for command in commands {
+            bench.step(Input::Message(client(), Message::Request(command.clone())));
+            bench.step(Input::Timer(Timer::Propose));
+        }
+        while bench.core.view().is_primary() {
+            // No acceptor gets these questions.
+            bench.core.step(Input::Timer(Timer::Resend), &mut Outbox::default());
+        }
+        let order = paced(&mut campaigns, &bench, 2 * ELECTION);
+        bench.step(Input::Timer(Timer::Election));
+        assert!(bench.core.view().is_primary());
+        order == TimerOrder::SetExactly(8 * HEARTBEAT)
+    };
+    assert_eq!([is_first(&[]), is_first(&[]), is_first(&[command(1)])], [true, false, true]);
 }

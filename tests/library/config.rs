@@ -294,6 +294,7 @@ fn the_file_for_several_machines_is_a_cluster() {
         let text = ClusterConfig::sample_on("prod", &machines).unwrap();
         let config = parse(&text).unwrap_or_else(|error| panic!("{error}: {text}"));
         assert_eq!(config.path(), PATH, "datagrams for machines");
+        assert_eq!(config.timing.election.clone().unwrap().start.as_millis(), 1000);
         assert_eq!(config.members[2].name, "n3");
         assert_eq!(config.members[2].acceptor.as_ref().unwrap(), &at(hosts[2], 7102));
         let bind = |member: &MemberConfig| member.bind.map_or(String::new(), |ip| ip.to_string());

@@ -8,6 +8,7 @@ use super::common::environment;
 use super::host::{Sent, received};
 use super::unlike::Watch;
 use crate::config::ClusterConfig;
+use crate::env::Clock;
 use crate::host::Host;
 use crate::host::services::Prepared;
 use crate::membership::party::Party;
@@ -164,6 +165,64 @@ fn repeated_requests_do_not_fill_the_queue_with_ticks() {
     primary.request(1..2);
     let (pending, _) = primary.host.state().as_leader().unwrap().unanswered(false);
     assert_eq!(pending, 4, "two commands, each after a tick");
+}
+
+/// Has an alarm, which only the time of the log can end. Notes each command with that time.
+#[derive(Clone, Default)]
+struct Alarm {
+    rings_at: Option<Duration>,
+    applied: Vec<(Vec<u8>, Duration)>,
+}
+
+impl StateMachine for Alarm {
+    fn apply(&mut self, _: &[u8]) -> Vec<u8> {
+        unreachable!("members know the context")
+    }
+
+    fn apply_at(&mut self, context: Context, command: &[u8], _: &mut Vec<u8>) {
+        self.applied.push((command.to_vec(), context.time));
+        match command {
+            b"elected" => self.rings_at = Some(context.time + Duration::from_secs(5)),
+            _ => self.rings_at = self.rings_at.filter(|at| context.time < *at),
+        }
+    }
+
+    fn due(&self, time: Duration) -> Option<Vec<u8>> {
+        self.rings_at.filter(|at| *at <= time).map(|_| b"ring".to_vec())
+    }
+
+    fn elected(&self, _: &str) -> Option<Vec<u8>> {
+        Some(b"elected".to_vec())
+    }
+
+    fn reads_time() -> bool {
+        true
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn restore(_: &[u8]) -> Result<Self, RestoreError> {
+        Ok(Alarm::default())
+    }
+}
+
+#[test]
+fn the_commands_of_elected_and_due_get_a_fresh_time_without_any_client() {
+    let mut primary = Primary::with(Limits::default(), AnyStateMachine::new(Alarm::default()));
+    let elected_at = primary.clock.since_1970();
+    for _ in 0..300 {
+        primary.vote(ACCEPTOR, BALLOT, 0..u64::MAX);
+        primary.hear(ACCEPTOR, &Message::Confirmed { ballot: BALLOT, poll: 0 });
+        primary.wait(Duration::from_millis(20));
+    }
+    let machine = primary.host.state().as_leader().unwrap().executor().machine();
+    let expected = [
+        (b"elected".to_vec(), elected_at),
+        (b"ring".to_vec(), elected_at + Duration::from_secs(5)),
+    ];
+    assert_eq!(machine.downcast_ref::<Alarm>().unwrap().applied, expected);
 }
 
 #[test]

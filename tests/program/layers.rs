@@ -28,6 +28,7 @@ const EXCEPTIONS: [&str; 2] =
 
 const SERVICES: &[&str] = &[
     "host::admission",
+    "host::campaigns",
     "host::clients",
     "host::digests",
     "host::divergence",

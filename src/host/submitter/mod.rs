@@ -139,16 +139,17 @@ impl Submitter {
         self.tick_for_leases(view, out);
     }
 
-    /// If the leader has just begun a campaign, returns the command that tells the state machine of its election. A
-    /// candidate proposes its commands in order, so this one comes first.
+    /// If the leader has just begun a campaign, returns the commands that tell the state machine of its election. A
+    /// candidate proposes its commands in order, so these come first.
     #[inline]
-    pub(super) fn on_campaign(&mut self, view: View<'_>) -> Option<Command> {
+    pub(super) fn on_campaign(&mut self, view: View<'_>) -> Option<Vec<Command>> {
         let leader = view.leader().filter(|leader| leader.round() != self.campaign.0)?;
         self.campaign = (leader.round(), None);
         let (ballot, name) = (leader.stance().ballot()?, view.me.name());
         let payload = leader.executor().machine().elected(name.split('/').next()?)?;
-        self.campaign.1 = Some(Command::elected(&payload, ballot, view.end()));
-        self.campaign.1.clone()
+        let elected = Command::elected(&payload, ballot, view.end());
+        self.campaign.1 = Some(elected.clone());
+        Some(self.tick_for_own(view).into_iter().chain([elected]).collect())
     }
 
     /// True until the state machine has heard of this primary. A candidate that was far behind has given that command a
@@ -162,18 +163,27 @@ impl Submitter {
             self.campaign.1 = None;
         } else if !leader.is_pending(command.id) {
             command.id.client.lease_start = view.end();
-            out.submit(Input::Own(command.clone()));
+            let elected = command.clone();
+            out.inputs.extend(self.tick_for_own(view).map(Input::Own));
+            out.submit(Input::Own(elected));
         }
         self.campaign.1.is_some()
     }
 
-    fn tick(&mut self, view: View<'_>, out: &mut Outbox) {
+    fn tick(&mut self, view: View<'_>) -> Command {
         let time = self.millis(view);
         self.tick = (view.end(), time);
         // Ticks that wait together need different names.
         let mut tick = Command::tick(time, view.end());
         (tick.id.sequence, tick.acknowledged) = (time, time);
-        out.submit(Input::Own(tick));
+        tick
+    }
+
+    /// The tick that goes before commands which the state machine has asked for, if it reads the time. In an idle
+    /// cluster, they would otherwise get the time of the last client's command.
+    fn tick_for_own(&mut self, view: View<'_>) -> Option<Command> {
+        let reads_time = view.leader()?.executor().machine().reads_time();
+        reads_time.then(|| self.tick(view))
     }
 
     /// Adds a tick to other commands, several times in each lease.
@@ -185,7 +195,7 @@ impl Submitter {
         };
         let last = leader.executor().sessions().time.last_tick().unwrap_or_default();
         if view.end() >= last.max(self.tick.0).plus(interval) {
-            self.tick(view, out);
+            out.submit(Input::Own(self.tick(view)));
         }
     }
 
@@ -197,7 +207,7 @@ impl Submitter {
             && leader.executor().machine().reads_time()
             && self.millis(view).abs_diff(self.tick.1) >= RESOLUTION
         {
-            self.tick(view, out);
+            out.submit(Input::Own(self.tick(view)));
         }
     }
 
@@ -218,6 +228,9 @@ impl Submitter {
         let due = leader.executor().machine().due(time, self.due_bytes.clamp(1, 2 * window));
         let bytes: usize = due.iter().map(|payload| payload.len().max(LEAST_DUE)).sum();
         self.due_bytes = 2 * bytes;
+        if !due.is_empty() {
+            out.inputs.extend(self.tick_for_own(view).map(Input::Own));
+        }
         for (sequence, payload) in (0..).zip(due) {
             let mut command = Command::due(&payload, view.end());
             // The commands of a round need different names, and nobody waits for their answers.

@@ -10,7 +10,7 @@ use crate::status::SlowDisk;
 ///
 /// While a member syncs, it neither sends nor receives. On a faster disk, the election timeout covers the syncs of a
 /// healthy primary. On a slower disk, a healthy primary stays in place only because the leaders
-/// [extend their timeouts](DiskLatency::extend).
+/// [extend their timeouts](DiskLatency::extension).
 #[derive(Debug)]
 pub(super) struct DiskWatch {
     /// The shortest election timeout.
@@ -51,6 +51,10 @@ impl DiskWatch {
     }
 
     pub(super) fn slow_disk(&self, latency: &DiskLatency, now: Instant) -> Option<SlowDisk> {
+        // The estimate also falls by syncs that `look` is not told of, and by age.
+        if latency.own() < self.limit? {
+            return None;
+        }
         let seconds = now.saturating_duration_since(self.slow_since?).as_secs();
         Some(SlowDisk { sync_ms: latency.own().as_millis() as u64, seconds })
     }
@@ -69,7 +73,7 @@ mod tests {
         let mut watch = DiskWatch::new(Some(limit));
         let mut logged = |syncs: &[u64], watch: &mut DiskWatch| {
             let lines = syncs.iter().filter_map(|sync| {
-                latency.add_own(Duration::from_millis(*sync));
+                latency.add_own(Duration::from_millis(*sync), start);
                 watch.look(&latency, start)
             });
             let lines: Vec<String> = lines.collect();
@@ -77,7 +81,7 @@ mod tests {
         };
         let (lines, words, is_slow) = logged(&[400; 30], &mut watch);
         assert!(lines == 1 && is_slow && words.contains("took 400 ms or more"), "{words}");
-        assert_eq!(logged(&[5, 400, 5, 5, 5, 5, 5, 5, 5], &mut watch), (0, String::new(), true));
+        assert_eq!(logged(&[5, 400, 5, 400, 5, 5, 5, 5, 5], &mut watch), (0, String::new(), true));
         assert_eq!(logged(&[5], &mut watch).0, 1);
         assert_eq!(logged(&[5, 5, 5, 400, 5, 5], &mut watch), (0, String::new(), false));
         let mut unlimited = DiskWatch::new(None);

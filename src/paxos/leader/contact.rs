@@ -34,6 +34,15 @@ pub struct PreVote {
     is_overdue: bool,
 }
 
+impl State {
+    /// False for a primary that has nothing open, and whose last check of the quorum is not overdue.
+    pub fn awaits_acceptors(&self) -> bool {
+        let Stance::Primary(primary) = &self.stance else { return true };
+        // The second resend timeout asks, and the third finds the answers.
+        primary.contact.quiet > 2 || primary.open.first().is_some() || self.unanswered(true).0 > 0
+    }
+}
+
 impl Leader {
     /// An acceptor has answered a message of this ballot, with a vote or with a confirmation.
     #[inline]
