@@ -40,6 +40,8 @@ struct State {
     /// The number of system calls so far, including failed calls.
     calls: usize,
     sync_takes: Option<(VirtualClock, Duration)>,
+    /// No sync returns before the clock shows this time.
+    stalls_until: Duration,
     is_full: bool,
     copies_on_write: bool,
     /// True if the disk has room for everything but snapshots.
@@ -292,6 +294,12 @@ impl Disk {
 
     pub fn syncs_take(&self, clock: &VirtualClock, time: Duration) {
         locked(&self.state).sync_takes = Some((clock.clone(), time));
+    }
+
+    /// Holds up each sync until the disk's clock shows this time.
+    pub(super) fn stall_until(&self, ends: Duration) {
+        let mut state = locked(&self.state);
+        state.stalls_until = state.stalls_until.max(ends);
     }
 
     /// Makes the disk full, or frees its space again. While the disk is full, files cannot grow.
@@ -556,7 +564,7 @@ impl Medium for DiskFile {
         let result =
             if failed { Err(io::Error::other("the disk has failed")) } else { state.call() };
         if let Some((clock, time)) = &state.sync_takes {
-            clock.pass(*time);
+            clock.pass(state.stalls_until.saturating_sub(clock.elapsed()) + *time);
         }
         let fault = state.fault;
         let file = state.contents(self.file)?;

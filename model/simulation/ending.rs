@@ -69,6 +69,7 @@ impl World<'_> {
             let what = format!("{} campaigns since the last fault", self.late_rounds());
             return Err(Failure::new(what).at(self.now));
         }
+        self.check_deadlines().map_err(|failure| failure.at(self.now))?;
         let judged = self.verdict().and_then(|()| self.judge_disks()).and_then(|()| self.replay());
         judged.map_err(|failure| failure.at(self.now))
     }
@@ -179,6 +180,8 @@ impl World<'_> {
         }
     }
 
+    /// The time in which the cluster must recover. It depends on the machines and on the work that is left, and not on
+    /// faults that are over.
     pub(super) fn patience(&self) -> Duration {
         let election = self.config.timing.election.as_ref().map_or(Duration::ZERO, |it| it.end);
         let slowest = self.scenario.machines.iter().map(|it| it.sync).max().unwrap_or_default();
@@ -194,17 +197,7 @@ impl World<'_> {
         let again = again + Duration::from_micros(50) * self.scenario.past as u32;
         // Votes are sent in pages. A short queue drops some pages, so the time limit allows for a megabyte per second.
         let told = Duration::from_micros(asked.map(|it| it.command.len() as u64).sum());
-        // Until its next sync, a member still treats its disk as slow.
-        let slow = self.scenario.faults.iter().map(|planned| match planned.fault.bare() {
-            Fault::Slow(_, time) => *time,
-            _ => Duration::ZERO,
-        });
-        // Behind a cut that stays, a primary may hear nothing. `docs/architecture.md` says how long it keeps its place.
-        let is_cut = |it: &Fault| matches!(it, Fault::Cut(links, _) if !links.is_empty());
-        let may_be_deaf = self.ongoing.values().any(is_cut);
-        let deaf = if may_be_deaf { 2 * (self.config.limits.patience + 2) } else { 0 };
-        let remembered = (10 + deaf) * slow.max().unwrap_or_default();
-        Duration::from_secs(10) + 10 * election + 40 * slowest + again + told + remembered
+        Duration::from_secs(10) + 10 * election + 40 * slowest + again + told
     }
 
     /// Splits the clients into the clients of this cluster, and those that must not write.

@@ -25,6 +25,8 @@ pub enum Fault {
     Cut(Vec<(usize, usize)>, u32),
     /// Sets the time that each sync of a member's disk takes.
     Slow(usize, Duration),
+    /// No sync of any disk returns before the fault ends.
+    Stall,
     Full(usize),
     Fail(usize),
     /// Flips a bit on the disk of a member while the member is down.
@@ -203,6 +205,7 @@ impl Fault {
             Fault::Pause(_) => "processes paused",
             Fault::Cut(..) => "links cut",
             Fault::Slow(..) => "disks slow for a while",
+            Fault::Stall => "all disks stalled",
             Fault::Full(_) | Fault::Fail(_) => "disks full or failing",
             Fault::Flood(..) => "floods of noise",
             Fault::Flip(_) => "bits flipped on disk",
@@ -260,6 +263,14 @@ impl Fault {
             Some(mistake) if random.u8(..10) > 0 => Fault::Mistake(member, mistake),
             _ => Fault::Flip(member),
         }
+    }
+}
+
+impl Planned {
+    /// A fault that begins just before the clients' last requests at the time `calm`, and stays until these are done.
+    pub fn until_served(fault: Fault, calm: Time) -> Self {
+        let lasts = Duration::from_millis(1);
+        Planned { at: calm - lasts, lasts, fault: Fault::Stays(Box::new(fault)) }
     }
 }
 

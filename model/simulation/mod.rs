@@ -10,6 +10,7 @@
 //! | --- | --- |
 //! | [`scenario`], `faults` | all that a seed decides before a run: cluster, machines, network, load, faults |
 //! | `duel` | short runs with many elections |
+//! | `stalls` | runs in which all disks stall, and in which requests have deadlines |
 //! | `staying`, `moments` | faults that stay at a minority, and the moments at which faults aim |
 //! | [`steering`], `reduction` | the choice of seeds, and a smaller run that fails too |
 //! | `world` | the event loop, and the starts of members |
@@ -60,6 +61,7 @@ mod recovery;
 mod reduction;
 pub mod replay;
 pub mod scenario;
+mod stalls;
 mod staying;
 pub mod steering;
 mod store;

@@ -96,6 +96,13 @@ impl World<'_> {
             }
             Fault::Cut(links, percent) => self.links.cut(&links, percent),
             Fault::Slow(member, time) => self.roles_of(member, |role| role.syncs_take(time)),
+            Fault::Stall => {
+                let lasts = self.scenario.faults.get(number).map_or(Time::ZERO, |it| it.lasts);
+                for member in &self.members {
+                    let ends = member.local(self.now + lasts);
+                    member.roles.iter().for_each(|role| role.disk.stall_until(ends));
+                }
+            }
             Fault::Full(member) => self.roles_of(member, |role| role.disk.fill(true)),
             Fault::Fail(member) => self.roles_of(member, |role| role.disk.fail_sync()),
             Fault::Flood(member, datagrams) => self.flood(member, datagrams),
@@ -167,6 +174,7 @@ impl World<'_> {
             }
             Fault::Full(member) => self.roles_of(member, |role| role.disk.fill(false)),
             Fault::Fail(_)
+            | Fault::Stall
             | Fault::Flood(..)
             | Fault::Twice(_)
             | Fault::At(..)

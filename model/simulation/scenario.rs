@@ -86,6 +86,8 @@ pub struct Uses {
     pub on_disk: bool,
     /// True if new members begin as learners, and if primaries are told to hand over.
     pub learners: bool,
+    /// True if each request must be answered [soon](super::stalls) after the fault that has held it up.
+    pub deadlines: bool,
 }
 
 impl Uses {
@@ -256,14 +258,17 @@ impl Scenario {
             gaps,
             own: None,
         };
+        if Self::is_stall(seed) {
+            return scenario.into_stall();
+        }
         scenario.with_theme().with_application()
     }
 
     fn with_theme(self) -> Self {
         match Self::changes_members(self.seed) {
-            true => self.with_changes(),
+            true => self.with_changes().with_stalls(),
             false if Self::is_duel(self.seed) => self.into_duel(),
-            false => self.with_panics().with_faults_that_stay(),
+            false => self.with_stalls().with_panics().with_faults_that_stay(),
         }
     }
 
@@ -455,6 +460,7 @@ impl Scenario {
             ("a store that gets full", file.settings.contains("store")),
             ("recordings", self.is_recorded()),
             ("duels of primaries", Self::is_duel(self.seed)),
+            ("requests with deadlines", self.uses.deadlines),
             ("changes of members", !self.spares.is_empty()),
         ];
         let is_so = kinds.into_iter().filter(|(_, is_so)| *is_so).map(|(kind, _)| kind);

@@ -10,7 +10,7 @@ use crate::model::paxos::mutants::mutant;
 use crate::model::paxos::systems::system;
 use crate::model::simulation::coverage::{Choice, Covered, Runs};
 use crate::model::simulation::mutants::{SHELL_MUTANTS, ShellFault};
-use crate::model::simulation::scenario::{Reduction, Scenario};
+use crate::model::simulation::scenario::{Fault, Reduction, Scenario};
 use crate::model::simulation::trace::TraceLevel;
 use crate::model::simulation::{Found, Options, Report, Simulator};
 use crate::paxos::Answer;
@@ -253,12 +253,13 @@ fn a_change_of_members_waits_for_a_snapshot_that_is_tried_again() {
     assert!(healed >= RETRY_AFTER, "this seed does not wait any more: {healed:?}");
 }
 
-/// The only acceptor has needed three seconds for its last sync, and then nothing reaches the primary any more.
+/// The gate runs these seeds, and `.ci/faults` too.
 #[test]
-fn a_deaf_primary_steps_down_after_a_slow_sync() {
-    let primaries = is_sound(131_799_376_004_955).primaries;
-    let [.., (deaf, _), (next, _)] = primaries[..] else { panic!("{primaries:?}") };
-    assert!((60..100).contains(&(next - deaf).as_secs()), "{primaries:?}");
+fn the_first_seeds_have_stalls_with_and_without_deadlines() {
+    let has_stall = |it: &Scenario| it.faults.iter().any(|it| matches!(it.fault, Fault::Stall));
+    let stalled = (1..=150).map(Scenario::draw).filter(has_stall);
+    let (timed, mixed): (Vec<_>, Vec<_>) = stalled.partition(|it| it.uses.deadlines);
+    assert!(timed.len() >= 5 && mixed.len() >= 5, "{} and {}", timed.len(), mixed.len());
 }
 
 /// Its sync takes longer than an election timeout.
