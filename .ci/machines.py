@@ -1,11 +1,13 @@
 """Machines that are network namespaces on a bridge, for scripts whose first argument is the synod program."""
 
 import os
+import re
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from pathlib import Path
 
 SYNOD = os.path.realpath(sys.argv[1])
 
@@ -19,10 +21,10 @@ def synod(*words: str) -> "subprocess.CompletedProcess[str]":
 
 
 @contextmanager
-def running(*words: str) -> Iterator[None]:
+def running(*words: str) -> Iterator["subprocess.Popen[bytes]"]:
     with subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
         try:
-            yield
+            yield process
         finally:
             process.kill()
 
@@ -55,14 +57,19 @@ def wait_until_healthy() -> None:
 
 
 @contextmanager
-def cluster(folder: str, size: int) -> Iterator[None]:
-    """Runs a cluster on the first machines, as `synod init` makes it. Its files are in this folder."""
+def cluster(folder: str, size: int, names_timing: bool = True) -> Iterator[dict[str, "subprocess.Popen[bytes]"]]:
+    """Runs a cluster on the first machines, as `synod init` makes it, or without its timing. Its files are in this folder."""
     members = range(1, size + 1)
     os.chdir(folder)
     os.environ["SYNOD_CONFIG"] = "cluster/cluster.toml"
     synod("init", "cluster", *(f"--host=10.9.0.{n}" for n in members)).check_returncode()
+    if not names_timing:
+        config = Path(os.environ["SYNOD_CONFIG"])
+        config.write_text(re.sub(r"\[timing\]\n(.+\n)+", "", config.read_text()))
     with ExitStack() as processes:
-        for n in members:
-            processes.enter_context(running("ip", "netns", "exec", f"n{n}", SYNOD, "node", f"n{n}", "--new"))
+        started = {
+            name: processes.enter_context(running("ip", "netns", "exec", name, SYNOD, "node", name, "--new"))
+            for name in (f"n{n}" for n in members)
+        }
         wait_until_healthy()
-        yield
+        yield started
