@@ -558,7 +558,7 @@ impl Change {
             && self.new_roles(now).any(|(kind, _)| kind == RoleKind::Acceptor)
             && self
                 .role(now, RoleKind::Leader)
-                .is_some_and(|leader| leader.since > 0 && !has_arrived(leader, census))
+                .is_some_and(|it| it.since > 0 && !it.is_learner && !has_arrived(it, census))
     }
 }
 
