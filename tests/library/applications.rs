@@ -11,7 +11,7 @@ use super::common::{Cluster, three_members};
 use super::members::run;
 use crate::model::lab::processes::free_ports;
 use crate::storage::disk_machine::OnDisk;
-use crate::storage::snapshots::is_snapshot;
+use crate::storage::snapshots::{PREFIX, is_snapshot};
 use crate::*;
 
 const WITHIN: Duration = Duration::from_secs(30);
@@ -353,6 +353,21 @@ fn a_learner_that_runs_an_acceptor_gets_a_new_disk() {
     assert!(list.members[3].learner && list.members[3].acceptor.is_none());
 }
 
+/// Sends commands until this member has a snapshot on disk.
+fn await_snapshot(cluster: &Cluster, name: &str) {
+    let folder = cluster.folder.join("data").join(name).join("leader");
+    let is_full = |entry: fs::DirEntry| {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        name.starts_with(PREFIX) && is_snapshot(&name)
+    };
+    let mut client = Client::new(&cluster.config).unwrap();
+    let deadline = Instant::now() + WITHIN;
+    while !fs::read_dir(&folder).unwrap().flatten().any(is_full) {
+        assert!(Instant::now() < deadline);
+        done(&mut client, &[0; 200]);
+    }
+}
+
 /// A state machine that cannot be restored until [`HAS_ROOM`] is set. Only one test uses it.
 #[derive(Clone)]
 struct Bulky;
@@ -379,31 +394,26 @@ fn a_promotion_waits_for_a_learner_that_is_behind() {
     let mut config = three_members("slow-learner");
     config.limits.snapshot = 100;
     let mut cluster = Cluster::start_with(config, Bulky);
-    done(&mut Client::new(&cluster.config).unwrap(), &[0; 200]);
     // After a restart, the leaders have only their snapshots to give.
     HAS_ROOM.store(true, Ordering::Relaxed);
-    let is_snapshot = |entry: fs::DirEntry| is_snapshot(&entry.file_name().to_string_lossy());
-    let deadline = Instant::now() + WITHIN;
-    for name in ["n1", "n2", "n3"] {
-        let folder = cluster.folder.join("data").join(name).join("leader");
-        while !fs::read_dir(&folder).unwrap().flatten().any(is_snapshot) {
-            assert!(Instant::now() < deadline);
-            done(&mut Client::new(&cluster.config).unwrap(), &[0; 200]);
-        }
-    }
+    ["n1", "n2", "n3"].into_iter().for_each(|name| await_snapshot(&cluster, name));
     cluster.stop();
     cluster.start_all();
     HAS_ROOM.store(false, Ordering::Relaxed);
 
     let (n4, own) = new_learner(&cluster);
     let _learner = Member::start(&own, &cluster.folder, "n4", &cluster.machine).unwrap();
+    let deadline = Instant::now() + WITHIN;
     while MemberList::ask(&cluster.config, WITHIN).unwrap().members.len() < 4 {
         assert!(Instant::now() < deadline);
         Change::add_learner(&n4)
             .apply(&cluster.config, Duration::from_secs(1), |_| {})
             .unwrap_err();
     }
-    let (began, within) = (Instant::now(), Duration::from_secs(4));
+    let mistaken = Change::add(&n4).apply(&cluster.config, WITHIN, |_| {}).unwrap_err();
+    assert!(mistaken.to_string().contains("member promote n4"), "{mistaken}");
+    let began = Instant::now();
+    let within = Duration::from_secs(4);
     let refused = Change::promote(&n4).apply(&cluster.config, within, |_| {}).unwrap_err();
     assert!(
         began.elapsed() >= within && refused.to_string().contains("n4 has not caught up"),
@@ -420,15 +430,9 @@ fn a_start_without_room_for_the_state_may_pass_and_keeps_its_snapshot() {
     let mut config = three_members("no-room");
     config.limits.snapshot = 100;
     let mut cluster = Cluster::start_any(config, Listed::machine(Arc::default()));
-    let mut client = Client::new(&cluster.config).unwrap();
-    let (data, deadline) = (cluster.folder.join("data/n1"), Instant::now() + WITHIN);
-    let is_snapshot = |entry: fs::DirEntry| is_snapshot(&entry.file_name().to_string_lossy());
-    while !fs::read_dir(data.join("leader")).unwrap().flatten().any(is_snapshot) {
-        assert!(Instant::now() < deadline);
-        done(&mut client, &[0; 200]);
-    }
+    await_snapshot(&cluster, "n1");
     drop(cluster.members.remove(0));
-    fs::remove_dir_all(data.join("machine")).unwrap();
+    fs::remove_dir_all(cluster.folder.join("data/n1/machine")).unwrap();
 
     // An empty machine opens, and a restored one does not.
     let cramped = AnyStateMachine::on_disk(|folder| match folder.join("list") {

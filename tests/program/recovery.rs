@@ -134,6 +134,34 @@ fn last_snapshot(leader: &Path) -> Option<PathBuf> {
     files.filter(is_snapshot).max()
 }
 
+#[test]
+fn a_start_says_that_it_restores_a_snapshot() {
+    let (cluster, log) = (Cluster::of("restores", "1"), Log::new());
+    cluster.edit(|file| file.replace("snapshot = 8388608", "snapshot = 100"));
+    let member = Member::start(&cluster, "n1", &log);
+    while last_snapshot(&cluster.data("n1/leader")).is_none() {
+        cluster.put("colour", "blue");
+    }
+    drop(member);
+    let _member = Member::start(&cluster, "n1", &log);
+    log.says("restores the state machine from");
+}
+
+/// A full disk leaves the same traces as a power failure.
+#[test]
+fn a_start_after_a_torn_write_names_all_that_can_cause_one() {
+    let (cluster, log) = (Cluster::of("torn", "1"), Log::new());
+    let member = Member::start(&cluster, "n1", &log);
+    cluster.put("colour", &"x".repeat(2000));
+    drop(member);
+    let journal = cluster.data("n1/acceptor/journal-00000001");
+    let mut bytes = fs::read(&journal).unwrap();
+    bytes[1536..1 << 16].fill(0);
+    fs::write(journal, bytes).unwrap();
+    let _member = Member::start(&cluster, "n1", &log);
+    log.says("cut short, as by a crash, a power failure or a full disk");
+}
+
 /// The member was moved to another directory, where two files are damaged that it can do without.
 #[test]
 fn a_moved_and_mended_member_votes_again() {

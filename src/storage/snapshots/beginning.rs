@@ -15,10 +15,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::snapshot_dir::{SnapshotError, SnapshotFile, Stored};
+use super::snapshot_dir::{Observer, SnapshotError, SnapshotFile, Stored};
 use crate::membership::identity::StateDigest;
 use crate::paxos::learner::Learner;
-use crate::paxos::{AnyStateMachine, Command, Decree, Instance, RestoreError, Retention, Snapshot};
+use crate::paxos::{AnyStateMachine, Command, Decree, Instance, Retention, Snapshot};
 use crate::storage::history_hash::Chain;
 
 /// No cluster that begins with a given state decides an instance below this one.
@@ -51,11 +51,12 @@ impl SnapshotFile {
     }
 
     /// The first snapshot of the cluster with this value of `begins`, which must have been made for this file.
-    pub(crate) fn first_snapshot(
+    pub(super) fn first_snapshot(
         &self,
         begins: StateDigest,
         machine: &AnyStateMachine,
         retention: Retention,
+        observe: Observer<'_>,
     ) -> Result<Stored, SnapshotError> {
         let first = Instance((begins.0 >> 64) as u64);
         let (first, applied, time) = match begins {
@@ -68,7 +69,7 @@ impl SnapshotFile {
             }
         };
         let own_name = machine.name().unwrap_or(&self.cluster().machine);
-        self.origin().check(own_name).map_err(RestoreError::new)?;
+        self.origin().check(own_name).map_err(SnapshotError::Foreign)?;
         // The last instance before the first one stands for the state, and brings the time into the log.
         let until = Instance(first.0.saturating_sub(1));
         let decree =
@@ -76,7 +77,8 @@ impl SnapshotFile {
         let (mut log, mut chain) = (Learner::after(until), Chain::after(until));
         log.learn(until, &[decree].into_iter().collect());
         chain.follow(&log, first);
-        let (machine, (sessions, epoch)) = (Arc::new(self.machine(machine)?), Default::default());
+        let machine = Arc::new(self.machine_observed(machine, observe)?);
+        let (sessions, epoch) = Default::default();
         if machine.is_ahead_of(first) {
             let words =
                 "a state machine on disk needs the value of `begins(now)`, and not its digest";
@@ -148,7 +150,7 @@ mod tests {
     }
 
     fn begin(file: &SnapshotFile, begins: StateDigest) -> Result<Stored, SnapshotError> {
-        file.first_snapshot(begins, &AnyStateMachine::default(), RETENTION)
+        file.first_snapshot(begins, &AnyStateMachine::default(), RETENTION, &mut |_| Ok(()))
     }
 
     #[test]

@@ -327,24 +327,38 @@ impl SnapshotDir {
     /// and returns an error once it is told to stop.
     fn read(&self, name: &str, progress: &Progress) -> Result<Stored, SnapshotError> {
         let total = self.folder().length(name)?;
-        let path = self.path.join(name);
-        let path = path.display();
-        tracing::info!("{path}: restores the state machine from these {} bytes", grouped(total));
-        let mut log = ProgressLog::new(self.environment.now());
-        let mut observe = |bytes| {
-            if log.is_due(self.environment.now()) {
-                let status = TaskProgress { task: Task::Restore, done: progress.bytes(), total };
-                tracing::info!("{path}: {status}");
-            }
-            progress.add(bytes)
-        };
+        let mut observe = self.observer(self.path.join(name), total, progress);
         let file = SnapshotFile::open_observed(self.folder(), name, &mut |_| observe(0))?;
         file.stored(&self.cluster, &self.machine, &mut observe)
     }
 
+    /// Logs that a restore from this file of `total` bytes begins. Returns the [`Observer`] that logs its progress.
+    fn observer(
+        &self,
+        path: PathBuf,
+        total: u64,
+        progress: &Progress,
+    ) -> impl FnMut(usize) -> io::Result<()> {
+        tracing::info!(
+            "{}: restores the state machine from these {} bytes",
+            path.display(),
+            grouped(total)
+        );
+        let mut log = ProgressLog::new(self.environment.now());
+        move |bytes| {
+            if log.is_due(self.environment.now()) {
+                let status = TaskProgress { task: Task::Restore, done: progress.bytes(), total };
+                tracing::info!("{}: {status}", path.display());
+            }
+            progress.add(bytes)
+        }
+    }
+
     /// The first snapshot of a cluster that [begins](super::beginning) with the state in this file.
     pub fn first(&self, file: &SnapshotFile, begins: StateDigest) -> Result<Stored, SnapshotError> {
-        file.first_snapshot(begins, &self.machine, self.retention())
+        let progress = Progress::default();
+        let mut observe = self.observer(PathBuf::from(&file.name), file.bytes(), &progress);
+        file.first_snapshot(begins, &self.machine, self.retention(), &mut observe)
     }
 
     fn retention(&self) -> Retention {
@@ -386,6 +400,10 @@ impl SnapshotDir {
         until: Instance,
         progress: &Progress,
     ) -> Result<Stored, SnapshotError> {
+        // Until the restore is complete, the disk has the old state and the new one.
+        if OnDisk::of(&self.machine).is_some() {
+            self.prune(1)?;
+        }
         let name = Form::Fetched.name(until);
         self.read(&name, progress).and_then(|stored| {
             if stored.snapshot.until != until {
@@ -603,7 +621,7 @@ fn write(
 }
 
 /// Is told the size of each part of a file that has been read. Its error ends the reading.
-type Observer<'a> = &'a mut dyn FnMut(usize) -> io::Result<()>;
+pub(super) type Observer<'a> = &'a mut dyn FnMut(usize) -> io::Result<()>;
 
 /// A snapshot file whose digest is correct.
 #[derive(Debug)]
@@ -742,7 +760,7 @@ impl SnapshotFile {
         self.machine_observed(machine, &mut |_| Ok(()))
     }
 
-    fn machine_observed(
+    pub(super) fn machine_observed(
         &self,
         machine: &AnyStateMachine,
         observe: Observer<'_>,
@@ -837,5 +855,38 @@ impl Iterator for Pieces<'_> {
     fn next(&mut self) -> Option<Self::Item> {
         let end = self.file.machine.1;
         (self.at < end).then(|| self.piece().inspect_err(|_| self.at = end))
+    }
+}
+
+#[cfg(all(test, feature = "full"))]
+mod tests {
+    use super::*;
+    use crate::tests::common::{Temporary, identity_of};
+
+    #[test]
+    fn a_restore_counts_its_bytes_and_ends_when_it_is_told_to() {
+        let folder = Temporary::new("restore-stops");
+        let cluster = Arc::new(identity_of(&[("n1", true, true)]));
+        let dir = SnapshotDir::new(
+            &Environment::system(),
+            &folder,
+            &cluster,
+            &AnyStateMachine::default(),
+        );
+        let snapshot = Arc::new(Snapshot {
+            until: Instance(0),
+            applied: 0,
+            sessions: Sessions::default(),
+            machine: Arc::default(),
+            epoch: Epoch::default(),
+        });
+        dir.put(&Stored { snapshot, chain: Chain::default() }, None).unwrap();
+
+        let progress = Progress::default();
+        dir.read(&name(Instance(0)), &progress).unwrap();
+        assert!(progress.bytes() > 0);
+        progress.stop();
+        let error = dir.read(&name(Instance(0)), &progress).unwrap_err();
+        assert!(error.to_string().contains("interrupted"), "{error}");
     }
 }
