@@ -89,7 +89,8 @@ fn parse<T: Args + FromArgMatches>(
 
 /// An error comes with its exit code.
 fn run(mut arguments: Vec<OsString>) -> Result<ExitCode, (u8, Error)> {
-    let application = Application::new(NAME, AnyStateMachine::new(Store::default()));
+    let application =
+        Application::new(NAME, AnyStateMachine::new(Store::default())).tolerant_timing();
     let prepared = match arguments.get(1).and_then(|it| it.to_str()) {
         Some("import") => {
             synod::cli::misspelt_variables().iter().for_each(|warning| complain(warning));

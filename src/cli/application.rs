@@ -63,6 +63,7 @@ pub struct Application {
     version: Option<&'static str>,
     /// `None` for the state machine that the cluster's file names.
     machine: Option<AnyStateMachine>,
+    pub(super) has_tolerant_timing: bool,
     pub(super) preflight: Option<Box<Preflight>>,
     pub(super) beside: Option<Box<Beside>>,
     pub(super) before_stop: Option<Box<BeforeStop>>,
@@ -73,6 +74,7 @@ impl Application {
         name: "synod",
         version: None,
         machine: None,
+        has_tolerant_timing: false,
         preflight: None,
         beside: None,
         before_stop: None,
@@ -86,6 +88,12 @@ impl Application {
     /// Sets the version that `--version` prints before that of synod, such as `env!("CARGO_PKG_VERSION")`.
     pub fn version(self, version: &'static str) -> Self {
         Application { version: Some(version), ..self }
+    }
+
+    /// Lets `init` write the timing for real machines even if all members are on this one. A primary is then replaced
+    /// after a second of silence, and not after 120 ms, so it outlasts a long command or a busy moment.
+    pub fn tolerant_timing(self) -> Self {
+        Application { has_tolerant_timing: true, ..self }
     }
 
     /// Lets `node` call this function before the member creates or opens anything, to check the program's own settings.

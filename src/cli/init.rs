@@ -15,7 +15,7 @@ use super::output::{Exit, Verdict, fail, fail_by, grouped, say, warn};
 use super::restore::{Restore, explain_revision};
 use super::snapshot::open;
 use crate::config::key_file::{KEY_FILE, KeyFile};
-use crate::config::sample::{begin_with, with_key_file};
+use crate::config::sample::{begin_with, with_key_file, with_tolerant_timing};
 use crate::config::{
     Address, BEGINS, ClusterConfig, ConfigError, MemberConfig, check_name, unclear_number,
 };
@@ -56,7 +56,7 @@ const MAX_BUMP: u64 = 1 << 53;
 pub(super) const PORT: u16 = 7101;
 
 /// The name and the machines of a new cluster.
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub(super) struct Layout {
     /// The name of the cluster. The command creates a folder with this name, which must not exist yet.
     name: String,
@@ -73,6 +73,15 @@ pub(super) struct Layout {
     /// Create no keys. Whoever can listen to the network can then write to the cluster.
     #[arg(long)]
     no_keys: bool,
+    #[arg(skip)]
+    has_tolerant_timing: bool,
+}
+
+impl Layout {
+    /// Returns the same layout, with the timing for real machines even if all members are on this one.
+    pub(super) fn with_tolerant_timing(&self) -> Self {
+        Layout { has_tolerant_timing: true, ..self.clone() }
+    }
 }
 
 /// If the journals take at least this many MiB, the command prints a warning.
@@ -108,6 +117,9 @@ pub(super) fn found(
     };
     let mut text =
         text.map_err(|error| fail(format_args!("cannot draw an id: {error}"), Verdict::NotDone))?;
+    if args.has_tolerant_timing || application.has_tolerant_timing {
+        text = with_tolerant_timing(&text);
+    }
     let mut first = None;
     if let Some((_, state)) = state {
         let now = Environment::system().since_1970();

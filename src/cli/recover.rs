@@ -59,7 +59,8 @@ pub(super) fn run(args: &Args, application: &Application) -> Exit {
         revision = Some(state.bump_revision(by).map_err(refuse)?);
     }
     let file = StateFile::write(&state, &rescued.identity(&config))?;
-    let verdict = found(&args.layout, Some((file.path(), &open(file.path())?)), application)?;
+    let layout = args.layout.with_tolerant_timing();
+    let verdict = found(&layout, Some((file.path(), &open(file.path())?)), application)?;
     if let Some(revision) = revision {
         explain_revision(revision);
     }
@@ -126,7 +127,7 @@ fn explain(name: &str, rescued: &Rescued) {
     ));
     doubts(name, rescued).iter().for_each(say);
     say(
-        "Give all clients the new file and new keys, and never start the old members again. The file has default settings.",
+        "Give all clients the new file and new keys, and never start the old members again. The file has the settings of a new cluster.",
     );
 }
 

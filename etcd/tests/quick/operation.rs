@@ -32,6 +32,8 @@ async fn without_a_command_it_is_a_durable_cluster_of_one() {
             .must(&["status", "--config", "default.synod/etcd/cluster.toml"])
             .contains("primary")
     );
+    let file = fs::read_to_string(cluster.path("default.synod/etcd/cluster.toml")).unwrap();
+    assert!(file.contains("\nelection = 1000\nresend = 100\n"), "{file}");
     let second = cluster.output(&["--listen-client-urls", &url, "--data-dir", "other"]);
     assert!(String::from_utf8_lossy(&second.stderr).contains("cannot listen at"), "{second:?}");
 }
