@@ -11,6 +11,7 @@ mod import;
 mod large;
 mod limits;
 mod operation;
+mod restore;
 mod services;
 mod settings;
 mod start;
