@@ -29,15 +29,20 @@ pub fn write_field<T: Json + Default + PartialEq>(
     }
 }
 
-/// Takes `rangeEnd` for `range_end` too. Any other spelling is an unknown field, as at etcd.
+/// Takes `rangeEnd` for `range_end` too. Any other spelling is an unknown field, as at etcd, but for `ttl` and `id`:
+/// programs for 0.1.3 may spell them so, and would get leases that end at once.
 pub fn read_field<T: Json + Default>(
     name: &str,
     object: &Map<String, Value>,
     names: &[&str],
 ) -> Result<T> {
     let invalid = |why: &dyn Display| Status::new(INVALID, format_args!("{name}: {why}"));
-    let mut found =
-        object.iter().filter(|(key, _)| *key == name || key.bytes().eq(in_camel_case(name)));
+    let is_meant = |key: &str| {
+        key == name
+            || key.bytes().eq(in_camel_case(name))
+            || matches!((key, name), ("ttl", "TTL") | ("id", "ID"))
+    };
+    let mut found = object.iter().filter(|(key, _)| is_meant(key));
     match (found.next(), found.next()) {
         (_, Some(_)) => Err(invalid(&"it is given in both spellings")),
         (None | Some((_, Value::Null)), None) => Ok(T::default()),

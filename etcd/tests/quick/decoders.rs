@@ -105,6 +105,8 @@ fn json_is_read_as_people_write_it() {
         assert_eq!(read(text).unwrap_err().code, INVALID, "{text}");
     }
     assert!(read("\u{fffd}{}").unwrap_err().message.contains("UTF-8"));
+    let grant = decode(Format::Json, br#"{"ttl":60,"id":7}"#, &mut Rng::with_seed(1));
+    assert_eq!(grant, Ok(vec![LeaseGrantRequest { ttl: 60, id: 7 }]));
 }
 
 async fn through_filter(bytes: &[u8], part: usize) -> Vec<u8> {
