@@ -179,19 +179,13 @@ impl Member {
         let keys = config
             .member_keys(base, installation.member)
             .map_err(|error| MemberError::Unknown(error.to_string()))?;
-        let (mut roles, mut events, mut desk, news) = (Vec::new(), None, None, News::default());
+        let (mut roles, mut events, news) = (Vec::new(), None, News::default());
         // All sockets are open before any role starts, so that the roles receive each other's handshakes.
         for (kind, address) in installation.roles() {
             let mut prepared = installation.prepare(kind, machine, &conditions.without)?;
             let socket =
                 Arc::new(config.bind(installation.member, kind, address)?.with_keys(&keys, true));
             (prepared.role.me.speaks, prepared.role.services.bell) = (speaks, news.bell.clone());
-            desk = desk.or(prepared
-                .role
-                .services
-                .leader
-                .as_ref()
-                .map(|it| Arc::clone(&it.readers.desk)));
             if let Some(gossip) = &mut prepared.role.services.gossip {
                 let role = (format!("{name}/{}", kind.name()), installation.path(kind));
                 let memory = config.memory_allows(installation.member);
@@ -209,6 +203,8 @@ impl Member {
         }
         Prepared::together(roles.iter_mut().map(|(_, it, _)| &mut it.role).collect());
         let first = roles.first().map(|(_, prepared, _)| &prepared.role.services);
+        // The leader comes first, if there is one.
+        let desk = first.and_then(|services| Some(Arc::clone(&services.leader.as_ref()?.readers.desk)));
         let reporter = first.map(|services| services.reporter.clone()).unwrap_or_default();
         let mut doors = (roles.len() > 1).then(Door::pairs).into_iter().flatten();
         let play = |(kind, prepared, socket)| {
