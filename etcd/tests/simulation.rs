@@ -243,12 +243,12 @@ fn times_of_service(exchanges: &[Exchange]) -> Vec<Range<u64>> {
         .collect()
 }
 
-/// Looks for a lease that has outlived its time while the cluster served, however often that was interrupted.
+/// Looks for a lease that has more time left than the cluster's service allows, however often that was interrupted.
 fn find_overdue_lease(exchanges: &[Exchange]) -> Option<String> {
     /// The time to live and the grace.
     const LIFE: u64 = 2250 * MILLISECOND;
-    /// An outage is measured to within a pulse and a heartbeat, at either end.
-    const UNCERTAIN: u64 = 500 * MILLISECOND;
+    /// An outage may count from a pulse and a heartbeat before its beginning.
+    const UNCERTAIN: u64 = 350 * MILLISECOND;
 
     let service = times_of_service(exchanges);
     let mut renewed = BTreeMap::new();
@@ -262,12 +262,14 @@ fn find_overdue_lease(exchanges: &[Exchange]) -> Option<String> {
             *last = if is_known { exchange.answered.max(*last) } else { u64::MAX };
         }
         if let Some(LeaseId { id }) = command.time_to_live
-            && reply.is_some_and(|reply| reply.leases.iter().any(|lease| lease.ttl >= 0))
+            && let Some(lease) = reply.and_then(|mut reply| reply.leases.pop())
+            && lease.ttl >= 0
         {
-            alive.push((id, exchange.asked));
+            let max_age = LIFE - lease.ttl as u64 * 1000 * MILLISECOND;
+            alive.push((id, exchange.asked, max_age));
         }
     }
-    alive.into_iter().find_map(|(id, asked)| {
+    alive.into_iter().find_map(|(id, asked, max_age)| {
         let since = *renewed.get(&id)?;
         let parts: Vec<u64> = service
             .iter()
@@ -276,7 +278,8 @@ fn find_overdue_lease(exchanges: &[Exchange]) -> Option<String> {
             .collect();
         INTERRUPTED.fetch_add(u64::from(parts.len() > 1), Relaxed);
         let served: u64 = parts.iter().sum();
-        (served > LIFE).then(|| format!("lease {id} is alive after {served} ns of service"))
+        (served > max_age)
+            .then(|| format!("lease {id} has aged too little in {served} ns of service"))
     })
 }
 

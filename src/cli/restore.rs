@@ -50,7 +50,9 @@ impl Restore<'_> {
     /// Names the command that can restore the backup.
     fn advice(&self) -> String {
         match &self.backup.origin().program {
-            Some(program) if program != self.application.name => format!("use `{program} init`"),
+            Some(program) if program != self.application.name => {
+                format!("use the program {program}")
+            }
             _ => "use the program that has run the cluster".to_owned(),
         }
     }

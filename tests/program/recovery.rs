@@ -90,7 +90,7 @@ fn a_backup_names_its_state_machine_and_synod_founds_no_cluster_of_another_progr
     let backup = cluster.folder.join("backup");
     let of_program = "machine:db\nmember program:my-db";
     relabel(&backup, "machine:kv\nmember program:synod", of_program);
-    must_refuse(&[], "state machine db, and this program runs kv: use `my-db init`");
+    must_refuse(&[], "state machine db, and this program runs kv: use the program my-db");
 
     // A program without a command line of its own needs `synod init`, and then only its members start.
     relabel(&backup, of_program, "machine:of-an-embedder-s-making");

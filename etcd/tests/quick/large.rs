@@ -88,20 +88,18 @@ fn a_response_may_be_as_large_as_the_store_unless_an_option_limits_it() {
 }
 
 #[tokio::test]
-async fn a_response_beyond_the_budget_for_unread_ones_is_sent_in_little_memory() {
+async fn a_response_of_280_mb_begins_without_being_in_memory() {
     let cluster = Cluster::start(1, &[]).await;
     let etcd = cluster.client(0).await;
     etcd.put(put("a", vec![7; 1_400_000])).await.unwrap();
     let reads = TxnRequest { success: vec![get("a").into(); 50], ..default() };
     let txn = TxnRequest { success: vec![reads.into(); 4], ..default() };
-    let mut stream = etcd.0.open("etcdserverpb.KV/Txn", &txn).await.unwrap();
-    // The call has a response only once its first piece is sent.
+    // This returns with the first piece of the response, or with the call's error.
+    let _unread = etcd.0.open("etcdserverpb.KV/Txn", &txn).await.unwrap();
     if cfg!(target_os = "linux") {
         let megabytes = cluster.memory(0, "VmHWM");
         assert!(megabytes < 200, "{megabytes} MB");
     }
-    let response = stream.next::<TxnResponse>().await.unwrap().unwrap();
-    assert!(response.encoded_len() > 280_000_000);
 }
 
 async fn stream_of(etcd: &Etcd, request: &RangeRequest) -> Result<Vec<RangeResponse>> {

@@ -63,9 +63,8 @@ pub trait Object: Send + Sync {
     fn may_grow(&self, command: &[u8]) -> bool;
     fn elected(&self, member: &str) -> Option<Vec<u8>>;
     fn largest_command(&self) -> usize;
-    fn bump_revision(&mut self, _by: u64) -> Result<Option<u64>, String> {
-        Ok(None)
-    }
+    #[cfg_attr(not(feature = "operator"), allow(dead_code))]
+    fn bump_revision(&mut self, by: u64) -> Result<Option<u64>, String>;
     /// A state machine on disk is shared, and not copied.
     fn copy(&self) -> Box<dyn Object>;
     /// A copy whose snapshot stays as it is now.
