@@ -522,3 +522,21 @@ fn the_time_of_the_log_goes_on_evenly_through_steps_and_restarts() {
     }
     assert!(seconds.windows(2).all(|it| (it[0] + 1..=it[0] + 3).contains(&it[1])), "{seconds:?}");
 }
+
+#[test]
+fn a_command_that_waits_for_a_new_cluster_gets_the_newest_version() {
+    let mut lab = Lab::new(3, u64::MAX);
+    for member in 0..3 {
+        lab.start(member, super::common::Sum::<2>::default());
+    }
+    let id = RequestId { client: ClientId::original(1), sequence: 0 };
+    let request = Message::Request(Command { id, acknowledged: 0, payload: [].into() });
+    let first_reply = (0..2000).find_map(|_| {
+        lab.exchange(&[0, 1, 2], &request, 1).into_iter().find_map(|answer| match answer {
+            Message::Reply { done, .. } => Some(done.answer),
+            _ => None,
+        })
+    });
+    let in_version_2 = [&2_u32.to_le_bytes()[..], &2_u64.to_le_bytes()].concat();
+    assert_eq!(first_reply, Some(Answer::Reply(in_version_2.into())));
+}

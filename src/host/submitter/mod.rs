@@ -139,17 +139,21 @@ impl Submitter {
         self.tick_for_leases(view, out);
     }
 
-    /// If the leader has just begun a campaign, returns the commands that tell the state machine of its election. A
-    /// candidate proposes its commands in order, so these come first.
+    /// If the leader has just begun a campaign, returns the commands that activate a new version, and that tell the state
+    /// machine of the election. A candidate proposes its commands in order, so these come first.
     #[inline]
     pub(super) fn on_campaign(&mut self, view: View<'_>) -> Option<Vec<Command>> {
         let leader = view.leader().filter(|leader| leader.round() != self.campaign.0)?;
         self.campaign = (leader.round(), None);
         let (ballot, name) = (leader.stance().ballot()?, view.me.name());
-        let payload = leader.executor().machine().elected(name.split('/').next()?)?;
-        let elected = Command::elected(&payload, ballot, view.end());
-        self.campaign.1 = Some(elected.clone());
-        Some(self.tick_for_own(view).into_iter().chain([elected]).collect())
+        let mut commands = Vec::from_iter(self.rollout.activation(view));
+        if let Some(payload) = leader.executor().machine().elected(name.split('/').next()?) {
+            let elected = Command::elected(&payload, ballot, view.end());
+            self.campaign.1 = Some(elected.clone());
+            commands.extend(self.tick_for_own(view));
+            commands.push(elected);
+        }
+        Some(commands)
     }
 
     /// True until the state machine has heard of this primary. A candidate that was far behind has given that command a

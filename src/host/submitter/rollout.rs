@@ -4,6 +4,9 @@
 //! newest versions. Once all leaders have answered, the primary proposes a command that activates the newest common
 //! version. All leaders activate this version at the same place in the log. A leader that has restarted with an older
 //! program in the meantime stops there.
+//!
+//! A leader that knows no primary asks too, and proposes that command first if it is elected. Otherwise the commands
+//! that wait for a new cluster would get the behaviour of version 0.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -11,7 +14,7 @@ use std::time::{Duration, Instant};
 use crate::host::outbox::{Input, Outbox, Parcel};
 use crate::host::view::View;
 use crate::membership::party::Party;
-use crate::paxos::Command;
+use crate::paxos::{Command, Stance};
 use crate::status::StatusRequest;
 
 /// The interval at which a primary asks the other leaders for their versions.
@@ -32,37 +35,57 @@ impl Rollout {
         self.newest.insert(from, newest);
     }
 
-    /// Returns true if all leaders have answered with a newer version. Waiting for the next poll would give the first
-    /// commands of a new cluster the behaviour of version 0.
-    fn may_end_early(&self, active: u32, view: View<'_>) -> bool {
-        !self.has_submitted
-            && view.other_leaders().all(|peer| self.newest.get(&peer) > Some(&active))
+    /// Asks the other leaders for their versions if it is time to do so. A primary submits a version that all have.
+    pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
+        let Some(leader) = view.leader().filter(|_| view.takes_part) else { return };
+        let machine = leader.executor().machine();
+        if machine.version() <= machine.active() {
+            return;
+        }
+        let is_due = self.asks_at <= Some(view.now);
+        if leader.is_current() {
+            // A version that all have named need not wait for the next poll.
+            if is_due || !self.has_submitted && self.common_version(view).is_some() {
+                out.inputs.extend(self.activation(view).map(Input::Own));
+                self.ask(view, out);
+            }
+        } else if is_due && matches!(leader.stance(), Stance::Follower(None)) {
+            self.ask(view, out);
+        }
     }
 
-    /// Asks the other leaders for their versions if it is time to do so, and submits a version that all leaders have.
-    pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
-        let Some(leader) = view.leader().filter(|it| view.takes_part && it.is_current()) else {
-            return;
-        };
-        let machine = leader.executor().machine();
-        let (newest, active) = (machine.version(), machine.active());
-        if newest <= active || self.asks_at > Some(view.now) && !self.may_end_early(active, view) {
-            return;
+    /// Returns the command that activates a newer version, if all leaders have one. The caller must submit it.
+    pub(super) fn activation(&mut self, view: View<'_>) -> Option<Command> {
+        let version = self.common_version(view);
+        self.has_submitted = version.is_some();
+        let version = version?;
+        tracing::info!(
+            "{}: all leaders have version {version} of the state machine",
+            view.me.name()
+        );
+        Some(Command::activate(version, view.end()))
+    }
+
+    /// Returns the newest version that all leaders have named in the last poll, if it is not active yet.
+    fn common_version(&self, view: View<'_>) -> Option<u32> {
+        let machine = view.leader()?.executor().machine();
+        // A leader may have gone back to an older program since a poll of long ago.
+        let is_recent = self.asks_at.is_some_and(|at| view.now < at + INTERVAL);
+        let mut version = machine.version();
+        for peer in view.other_leaders() {
+            if !is_recent {
+                return None;
+            }
+            version = version.min(*self.newest.get(&peer)?);
         }
+        (version > machine.active()).then_some(version)
+    }
+
+    fn ask(&mut self, view: View<'_>, out: &mut Outbox) {
         self.asks_at = Some(view.now + INTERVAL);
-        let answers = std::mem::take(&mut self.newest);
-        let common = view
-            .other_leaders()
-            .try_fold(newest, |newest, it| Some(newest.min(*answers.get(&it)?)));
-        self.has_submitted = common > Some(active);
-        if let Some(version) = common.filter(|version| *version > active) {
-            tracing::info!(
-                "{}: all leaders have version {version} of the state machine",
-                view.me.name()
-            );
-            out.submit(Input::Own(Command::activate(version, view.end())));
+        self.newest.clear();
+        for leader in view.other_leader_ids() {
+            out.send(leader, Parcel::StatusRequest(StatusRequest::Versions));
         }
-        view.other_leader_ids()
-            .for_each(|to| out.send(to, Parcel::StatusRequest(StatusRequest::Versions)));
     }
 }
