@@ -25,6 +25,7 @@ use crate::model::lab::chaos::workload::StoreWorkload;
 use crate::net::pump::BATCH;
 use crate::paxos::leader::{self, Stance};
 use crate::paxos::{Decree, Instance, State};
+use crate::status::{HealthState, topic};
 use crate::storage::recording::{INCARNATIONS, RecordingName};
 use crate::storage::snapshots::RETRY_AFTER;
 
@@ -299,7 +300,20 @@ impl World<'_> {
             (from.plus(votes) < end)
                 .then(|| format!("{} has {votes} votes in the instances {from}..{end}", role.party))
         });
-        missed.or_else(|| self.lost_vote())
+        missed.or_else(|| self.lost_vote()).or_else(|| self.lasting_finding())
+    }
+
+    /// Finds a role that is not healthy by its own account, such as one whose digest differs. A full store stays full, and
+    /// a failed compaction is tried again only with the next snapshot.
+    fn lasting_finding(&self) -> Option<String> {
+        self.listed_roles().find_map(|role| {
+            let findings = role.running.as_ref()?.host.noticed().findings;
+            let lasting = findings.into_iter().find(|finding| {
+                finding.state > HealthState::Healthy
+                    && ![topic::STORE, topic::SNAPSHOTS].contains(&&*finding.about)
+            })?;
+            Some(format!("{} reports that it {}", role.party, lasting.words))
+        })
     }
 
     /// The first instance whose decree the primary can still give to an acceptor. After a restart, it has none from

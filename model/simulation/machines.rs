@@ -121,6 +121,10 @@ impl<const TIME: bool, const NEWEST: u32> DiskMachine for Lazy<TIME, NEWEST> {
         Ok(self.state.query(command, &mut reply).then_some(reply))
     }
 
+    fn digest(view: &Self) -> Result<Option<u64>, DiskError> {
+        Ok(view.state.digest())
+    }
+
     fn due(&self, time: Duration) -> Option<Vec<u8>> {
         self.state.due(time)
     }
@@ -223,6 +227,10 @@ impl<const READS_TIME: bool, const VERSION: u32> StateMachine for Fragile<READS_
             trail: u64::from_le_bytes(*trail),
             ..Self::default()
         })
+    }
+
+    fn digest(&self) -> Option<u64> {
+        Some(FxBuildHasher.hash_one((self.trail, self.store.size())))
     }
 
     /// The stores of simulations are small, so they claim to be larger. Many snapshots are incremental then.

@@ -432,7 +432,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         self.outbox.send(to, Parcel::Report(report));
     }
 
-    fn noticed(&self) -> Noticed {
+    /// Returns what the role would tell `synod status`, beside its state.
+    pub fn noticed(&self) -> Noticed {
         let view = self.core.view();
         let refused = self.services.admission.as_ref().map(Admission::refused).unwrap_or_default();
         let concerns = self.services.concerns(view);

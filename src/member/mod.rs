@@ -204,7 +204,8 @@ impl Member {
         Prepared::together(roles.iter_mut().map(|(_, it, _)| &mut it.role).collect());
         let first = roles.first().map(|(_, prepared, _)| &prepared.role.services);
         // The leader comes first, if there is one.
-        let desk = first.and_then(|services| Some(Arc::clone(&services.leader.as_ref()?.readers.desk)));
+        let desk =
+            first.and_then(|services| Some(Arc::clone(&services.leader.as_ref()?.readers.desk)));
         let reporter = first.map(|services| services.reporter.clone()).unwrap_or_default();
         let mut doors = (roles.len() > 1).then(Door::pairs).into_iter().flatten();
         let play = |(kind, prepared, socket)| {
