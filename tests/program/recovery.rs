@@ -59,6 +59,8 @@ fn a_new_cluster_has_all_data_after_the_loss_of_one_disk_or_of_a_majority() {
     fs::remove_dir_all(cluster.data("n1")).unwrap();
     shown("A majority of disks is lost").lines().for_each(|line| run(&cluster, line));
     begins_with(&cluster, "rescue", "red");
+    let file = fs::read_to_string(cluster.folder.join("test/rescue/cluster.toml")).unwrap();
+    assert!(file.contains("\nelection = 1000\nresend = 100\n"), "{file}");
 }
 
 /// Rewrites the names at the end of a backup's identity with others of the same length.
