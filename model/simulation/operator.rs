@@ -96,13 +96,7 @@ impl World<'_> {
             }
             Fault::Cut(links, percent) => self.links.cut(&links, percent),
             Fault::Slow(member, time) => self.roles_of(member, |role| role.syncs_take(time)),
-            Fault::Stall => {
-                let lasts = self.scenario.faults.get(number).map_or(Time::ZERO, |it| it.lasts);
-                for member in &self.members {
-                    let ends = member.local(self.now + lasts);
-                    member.roles.iter().for_each(|role| role.disk.stall_until(ends));
-                }
-            }
+            Fault::Stall => self.stall(number),
             Fault::Full(member) => self.roles_of(member, |role| role.disk.fill(true)),
             Fault::Fail(member) => self.roles_of(member, |role| role.disk.fail_sync()),
             Fault::Flood(member, datagrams) => self.flood(member, datagrams),
@@ -184,6 +178,15 @@ impl World<'_> {
             Fault::Mistake(_, mistake) => return self.put_right(mistake.refusal()),
         }
         Ok(())
+    }
+
+    /// Holds up the syncs of all disks for as long as the fault with this number lasts.
+    fn stall(&self, number: usize) {
+        let lasts = self.scenario.faults.get(number).map_or(Time::ZERO, |it| it.lasts);
+        for member in &self.members {
+            let ends = member.local(self.now + lasts);
+            member.roles.iter().for_each(|role| role.disk.stall_until(ends));
+        }
     }
 
     /// Switches the machine of a member off or on.

@@ -364,7 +364,7 @@ impl Scenario {
 
     /// The times at which the machine with this number starts the old program: before its upgrade, or after an operator
     /// has gone back. The member may then end, so the second is not mixed with mistakes, which need all others.
-    pub(super) fn old_program_of(&self, machine: usize) -> Range<Time> {
+    pub(crate) fn old_program_of(&self, machine: usize) -> Range<Time> {
         let random = &mut Rng::with_seed(self.seed ^ (machine as u64 + 1) << 40);
         let (kind, at) = (random.u8(..6), self.calm.mul_f64(random.f64()));
         match kind {

@@ -32,5 +32,6 @@ mod shares;
 mod simulation;
 mod snapshots;
 mod speed;
+mod stalls;
 mod unlike;
 mod versions;

@@ -3,6 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use crate::model::lab::chaos::plan::Mistake;
 use crate::model::lab::chaos::verdict::{Exchange, Told};
@@ -10,7 +11,7 @@ use crate::model::paxos::mutants::mutant;
 use crate::model::paxos::systems::system;
 use crate::model::simulation::coverage::{Choice, Covered, Runs};
 use crate::model::simulation::mutants::{SHELL_MUTANTS, ShellFault};
-use crate::model::simulation::scenario::{Fault, Reduction, Scenario};
+use crate::model::simulation::scenario::{Fault, Planned, Reduction, Scenario};
 use crate::model::simulation::trace::TraceLevel;
 use crate::model::simulation::{Found, Options, Report, Simulator};
 use crate::paxos::Answer;
@@ -19,8 +20,13 @@ use crate::storage::snapshots::RETRY_AFTER;
 /// Checks that the run of this seed shows no fault.
 #[track_caller]
 fn is_sound(seed: u64) -> Report {
-    let report = Simulator::default().run(&Scenario::draw(seed), &Options::default());
-    assert!(report.failure.is_none(), "seed {seed}: {:?}", report.failure);
+    ends_well(&Scenario::draw(seed), &Options::default())
+}
+
+#[track_caller]
+fn ends_well(scenario: &Scenario, options: &Options) -> Report {
+    let report = Simulator::default().run(scenario, options);
+    assert!(report.failure.is_none(), "seed {}: {:?}", scenario.seed, report.failure);
     report
 }
 
@@ -195,25 +201,50 @@ fn a_run_without_a_primary_for_long_can_be_sound() {
     is_sound(700_003_491);
 }
 
-/// One of two members is being removed, and restarts with an old program before its Close is chosen. The operator must
-/// give it the new one again.
+/// A member is being removed, and restarts with an old program before its Close is chosen. The operator must give it the
+/// new one again.
 #[test]
 fn a_member_that_is_being_removed_is_still_needed() {
     let options = Options::default().with_trace(TraceLevel::Words(usize::MAX));
-    let scenario = Scenario { seed: 2_102_335_628, ..Scenario::draw(2_102_302_388) };
-    let report = Simulator::default().run(&scenario, &options);
-    assert!(report.failure.is_none(), "{:?}", report.failure);
-    let mut rest = report.words.iter().skip_while(|it| !it.contains("asks for remove"));
-    assert!(rest.any(|it| it.contains("ends: the cluster runs version 1")));
+    let mut quiet = Scenario::draw(2_102_302_388);
+    quiet.file.members.truncate(2);
+    quiet.machines.remove(2);
+    quiet.faults.clear();
+    quiet.calm = Duration::from_secs(4);
+    quiet.load.commands = 5;
+    let shows_the_case = |seed| {
+        let mut scenario = Scenario { seed, ..quiet.clone() };
+        // The new version becomes active only if no machine begins with the old program.
+        let old: Vec<_> = (0..2).map(|it| scenario.old_program_of(it)).collect();
+        if old.iter().any(|times| times.contains(&Duration::ZERO)) || old[0].is_empty() {
+            return false;
+        }
+        let words = ends_well(&scenario, &options).words;
+        let Some(removal) = words.iter().find(|it| it.ends_with("asks for remove n1")) else {
+            return false;
+        };
+        let seconds: f64 = removal.split_whitespace().next().unwrap().parse().unwrap();
+        let at = Duration::from_secs_f64(seconds) + Duration::from_micros(2);
+        let lasts = Duration::from_millis(1);
+        scenario.faults.push(Planned { at, lasts, fault: Fault::Kill(0, 0) });
+        let words = ends_well(&scenario, &options).words;
+        let mut rest = words.iter().skip_while(|it| *it != removal);
+        rest.any(|it| it.contains("n1 ends: the cluster runs version 1"))
+    };
+    // The first seed shows the case. The others are for the day on which members behave a little differently.
+    let mut seeds = (952..10_000_u64).map(|it| it.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    assert!(seeds.any(shows_the_case));
 }
 
 /// Pages overtake each other on their way to a new member, which needs longer than the judge's patience.
 #[test]
 fn a_leader_that_gets_on_is_waited_for() {
-    let scenario = Scenario { seed: 2_202_601_589, ..Scenario::draw(2_202_601_349) };
-    let report = Simulator::default().run(&scenario, &Options::default());
-    assert!(report.failure.is_none(), "{:?}", report.failure);
-    assert!(report.healed.as_secs() >= 19, "this seed is not slow any more: {:?}", report.healed);
+    let scenario = Scenario::draw(2_202_601_349);
+    let is_slow = |seed| {
+        let report = ends_well(&Scenario { seed, ..scenario.clone() }, &Options::default());
+        report.healed.as_secs() >= 19
+    };
+    assert!((scenario.seed..).take(30).any(is_slow), "these seeds are not slow any more");
 }
 
 /// Two acceptors miss instances below and above the snapshot from which the primary restarts.
@@ -249,8 +280,14 @@ fn a_refused_copy_of_a_learner_leaves_the_promoted_disk_valid() {
 /// The primary's disk refuses a snapshot in the last moment before it has room again.
 #[test]
 fn a_change_of_members_waits_for_a_snapshot_that_is_tried_again() {
-    let healed = is_sound(450_022_155_000_020).healed;
-    assert!(healed >= RETRY_AFTER, "this seed does not wait any more: {healed:?}");
+    let scenario = Scenario::draw(450_022_155_000_020);
+    // Until the faults end, the attempt at which this run recovers fails too. So they should end right after it.
+    let recovered = scenario.calm + is_sound(scenario.seed).healed;
+    let waits = |tenths| {
+        let calm = recovered - Duration::from_millis(100) * tenths;
+        ends_well(&Scenario { calm, ..scenario.clone() }, &Options::default()).healed >= RETRY_AFTER
+    };
+    assert!((0..20).any(waits), "this seed does not wait any more");
 }
 
 /// The gate runs these seeds, and `.ci/faults` too.
