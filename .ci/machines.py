@@ -58,7 +58,7 @@ def wait_until_healthy() -> None:
 
 @contextmanager
 def cluster(folder: str, size: int, names_timing: bool = True) -> Iterator[dict[str, "subprocess.Popen[bytes]"]]:
-    """Runs a cluster on the first machines, as `synod init` makes it, or without its timing. Its files are in this folder."""
+    """Runs a cluster in this folder on the first machines, as `synod init` makes it, or without its timing."""
     members = range(1, size + 1)
     os.chdir(folder)
     os.environ["SYNOD_CONFIG"] = "cluster/cluster.toml"

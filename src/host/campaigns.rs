@@ -1,7 +1,7 @@
 //! Shortens a leader's wait for its next campaign where a long one would only delay service.
 //!
-//! An election timeout is long so that it outlasts a primary that is busy. The protocol may have the timer run out at any
-//! time, so this changes nothing that is checked.
+//! An election timeout is long so that it outlasts a primary that is busy. The protocol may have the timer run out at
+//! any time, so this changes nothing that is checked.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -62,7 +62,7 @@ impl Campaigns {
         };
     }
 
-    /// Returns true if the leader has resigned, has heard of no other campaign since, and may be the first to try again.
+    /// Returns true if the leader has resigned, has heard of no other campaign since, and may try again first.
     fn tries_again_soon(&mut self, view: View<'_>) -> bool {
         let Some(leader) = view.leader() else { return false };
         let ballot = leader.seen();
