@@ -580,7 +580,7 @@ fn a_follower_knows_the_decrees_after_a_fetched_snapshot_at_once() {
     };
     assert_eq!(known(&host), Instance(0));
     let ask = Transfer::Ask { until: Instance(5), at: 0, pieces: 1 };
-    let pieces = other.hear(Id::from(1), ask, Instance(5)).unwrap();
+    let pieces = other.hear(leader(0).id().unwrap(), ask, Instance(5)).unwrap();
     for transfer in other.offer(Instance(5)).into_iter().chain(pieces) {
         let bytes = encode_one(header, &transfer).unwrap();
         host.turn(&mut vec![received(bytes)]).unwrap();

@@ -17,6 +17,7 @@ use crate::env::Environment;
 use crate::env::folder::Medium;
 use crate::machine::kv::{KvCommand, KvStore};
 use crate::membership::identity::{ClusterId, ClusterIdentity};
+use crate::membership::party::Party;
 use crate::model::lab::cleanup::Scratch;
 use crate::model::simulation::disk::Disk;
 use crate::model::simulation::environment::{Disks, Seeded, VirtualClock};
@@ -24,8 +25,8 @@ use crate::paxos::executor::Sessions;
 use crate::paxos::learner::Learner;
 use crate::paxos::spans::Spans;
 use crate::paxos::{
-    AnyStateMachine, Block, Command, Context, Decree, Instance, RestoreError, Retention, Snapshot,
-    StateMachine,
+    AnyStateMachine, Block, Command, Context, Decree, Instance, LeaderId, RestoreError, Retention,
+    Snapshot, StateMachine,
 };
 use crate::storage::disk_machine::{DiskError, DiskMachine};
 use crate::storage::history_hash::Chain;
@@ -84,6 +85,10 @@ fn snapshot(until: u64, machine: AnyStateMachine) -> Arc<Snapshot> {
     })
 }
 
+fn a_leader() -> Id {
+    Party::Leader(LeaderId(2)).id().unwrap()
+}
+
 fn put(shelf: &SnapshotDir, stored: &Stored) {
     shelf.put(stored, None).unwrap();
 }
@@ -114,7 +119,7 @@ fn a_snapshot_is_read_from_a_real_disk() {
     assert_eq!(shelf.last().unwrap().unwrap().snapshot, stored.snapshot);
     let Some(Transfer::Offer { until, bytes }) = snapshotter.offer(Instance(40)) else { panic!() };
     let ask = Transfer::Ask { until, at: bytes - 7, pieces: 9 };
-    let last = snapshotter.hear(Id::from(1), ask, until).unwrap();
+    let last = snapshotter.hear(a_leader(), ask, until).unwrap();
     assert!(matches!(&last[..], [Transfer::Piece { bytes, .. }] if bytes.len() == 7), "{last:?}");
 }
 
@@ -169,7 +174,7 @@ fn a_snapshot_that_cannot_be_written_is_tried_again() {
 fn fetch(giver: &mut Snapshotter, taker: &mut Snapshotter, mut meanwhile: impl FnMut()) -> Stored {
     for _ in 0..1000 {
         if let Some((_, question)) = taker.next_question(Instance(3)).unwrap() {
-            for answer in giver.hear(Id::from(2), question, Instance(3)).unwrap() {
+            for answer in giver.hear(a_leader(), question, Instance(3)).unwrap() {
                 taker.hear(Id::from(0), answer, Instance(3)).unwrap();
             }
         }
@@ -318,7 +323,7 @@ impl Pair {
             while let Some((_, question)) = self.taker.next_question(known).unwrap() {
                 assert_eq!(self.taker.progress().unwrap().task, Task::Fetch);
                 attempts.fetches += usize::from(matches!(question, Transfer::Ask { at: 0, .. }));
-                for piece in self.giver.hear(Id::from(2), question, known).unwrap() {
+                for piece in self.giver.hear(a_leader(), question, known).unwrap() {
                     self.taker.hear(Id::from(0), piece, known).unwrap();
                 }
             }
@@ -465,7 +470,7 @@ impl Gate {
             *RESTORED.lock().unwrap() = Some(gate.clone());
             snapshotter.hear(Id::from(0), giver.offer(Instance(5)).unwrap(), Instance(3)).unwrap();
             let (_, question) = snapshotter.next_question(Instance(3)).unwrap().unwrap();
-            for answer in giver.hear(Id::from(2), question, Instance(3)).unwrap() {
+            for answer in giver.hear(a_leader(), question, Instance(3)).unwrap() {
                 snapshotter.hear(Id::from(0), answer, Instance(3)).unwrap();
             }
             assert!(snapshotter.next_question(Instance(3)).unwrap().is_none());
@@ -561,6 +566,28 @@ fn backups_are_kept_only_while_clients_fetch_them() {
     assert!(disk.files().is_empty(), "nothing is left on a full disk");
 }
 
+#[test]
+fn a_leader_gets_the_snapshot_and_a_client_the_backup_of_one_instance() {
+    let Machine { disk, shelf, .. } = machine();
+    let until = Instance(10);
+    put(&shelf, &stored(10, 100));
+    let mut snapshotter = Snapshotter::new(shelf);
+    let fetch = |snapshotter: &mut Snapshotter, by: Id| {
+        let pieces = snapshotter.hear(by, Transfer::Ask { until, at: 0, pieces: 1 }, until);
+        match pieces.unwrap().pop()? {
+            Transfer::Piece { bytes, .. } => Some(bytes),
+            other => panic!("{other:?}"),
+        }
+    };
+    let client = Id::from(2);
+    assert_eq!(fetch(&mut snapshotter, client), None, "there is no backup yet");
+    // Another state stands for the names that only a backup has.
+    while snapshotter.back_up(until, || stored(10, 200)) == Some(Transfer::Soon) {}
+    let files: Vec<_> = disk.files().into_values().map(Some).collect();
+    assert_ne!(files[0], files[1]);
+    assert_eq!(files, [a_leader(), client].map(|by| fetch(&mut snapshotter, by)));
+}
+
 /// A client gives up if a leader makes no progress, and says why.
 #[test]
 fn a_backup_ends_in_time_if_there_is_no_progress() {
@@ -635,7 +662,7 @@ proptest! {
             }
             if let Some((whom, question)) = taker.next_question(Instance(3)).unwrap() {
                 let giver = if whom == Id::from(0) { &mut one } else { &mut two };
-                let answers = giver.hear(Id::from(2), question, Instance(50)).unwrap();
+                let answers = giver.hear(a_leader(), question, Instance(50)).unwrap();
                 for answer in answers.into_iter().filter(|_| arrives()) {
                     taker.hear(whom, answer, Instance(3)).unwrap();
                 }

@@ -50,6 +50,7 @@ pub use self::snapshot_dir::{
 use super::disk_machine::OnDisk;
 use super::history_hash::Chain;
 use crate::env::folder::Medium;
+use crate::membership::party::Party;
 use crate::paxos::spans::Spans;
 use crate::paxos::{Block, Instance, Snapshot};
 use crate::wire::{Framed, Kind};
@@ -471,11 +472,18 @@ impl Snapshotter {
     }
 
     /// Reads the pieces of a snapshot file that another leader or a client has requested.
-    fn pieces(&mut self, until: Instance, at: u64, pieces: u32) -> Vec<Transfer> {
+    ///
+    /// A backup names its [origin], so its bytes differ from those of the snapshot at the same instance. Clients get only
+    /// the one, and leaders only the other.
+    fn pieces(&mut self, to: Id, until: Instance, at: u64, pieces: u32) -> Vec<Transfer> {
         let Some(dir) = &self.dir else { return Vec::new() };
-        let is_backup = |it: &&mut Backup| it.until == until && it.writing.is_none();
-        let mut backup = self.backups.iter_mut().find(is_backup);
-        let form = if backup.is_some() { Form::Backup } else { Form::Complete };
+        let (form, mut backup) = if Party::of(to) == Party::Client {
+            let is_ready = |backup: &&mut Backup| backup.until == until && backup.writing.is_none();
+            let Some(backup) = self.backups.iter_mut().find(is_ready) else { return Vec::new() };
+            (Form::Backup, Some(backup))
+        } else {
+            (Form::Complete, None)
+        };
         let piece = |number: u32| {
             let at = at.saturating_add(u64::from(number) * PIECE);
             let bytes = dir.read_part(form, until, (at, PIECE)).ok()?;
@@ -495,7 +503,7 @@ impl Snapshotter {
         known: Instance,
     ) -> io::Result<Vec<Transfer>> {
         if let Transfer::Ask { until, at, pieces } = transfer {
-            return Ok(self.pieces(until, at, pieces));
+            return Ok(self.pieces(from, until, at, pieces));
         }
         let Some(dir) = &self.dir else { return Ok(Vec::new()) };
         let now = dir.environment().now();
