@@ -30,7 +30,9 @@ place. Without --follow, the exit code is then 1.
 
 With --json, the output has one object for each instance. The field `operation` is \"propose\", \"piece\" for a part of a \
 large command, or \"no-op\". The field `bytes` has the command: a string if it is UTF-8, and {\"hex\": \"00ff\"} \
-otherwise. The field `applied` is false for a no-op, and for a command that was already applied in an earlier instance.";
+otherwise. The field `applied` is false for a no-op, and for a command that was already applied in an earlier instance. \
+A `KvCommand` is shown with its keys, because a state machine may wrap `KvStore`.";
+const ABOUT_PREFIX: &str = "For a state machine that wraps `KvStore`: print only the commands that may change keys with this prefix";
 const ABOUT_PROPOSE: &str = "Send a command to the replicated state machine, and print its reply.
 
 A long reply is shortened, except with --json.";
@@ -167,7 +169,8 @@ impl Application {
         }
         command
             .mut_subcommand("log", |log| {
-                log.long_about(ABOUT_LOG).mut_arg("prefix", |prefix| prefix.hide(true))
+                log.long_about(ABOUT_LOG)
+                    .mut_arg("prefix", |prefix| prefix.help(ABOUT_PREFIX).long_help(None))
             })
             .mut_subcommand("propose", |propose| propose.long_about(ABOUT_PROPOSE))
     }
@@ -177,7 +180,7 @@ impl Application {
         self.machine.as_ref().is_some_and(|machine| machine.downcast_ref::<KvStore>().is_none())
     }
 
-    /// The built-in state machine in whose terms commands and replies are shown. Those of a ledger are any bytes.
+    /// The built-in state machine in whose terms replies are shown. Those of a ledger are any bytes.
     pub(super) fn shown_as(&self, config: &ClusterConfig) -> Machine {
         if self.has_own_commands() { Machine::Ledger } else { config.machine }
     }

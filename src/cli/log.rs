@@ -8,7 +8,6 @@ use clap::Parser;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::Application;
 use super::bytes::{JsonBytes, word};
 use super::config::{ConfigFile, check_leader};
 use super::output::{Exit, Verdict, fail, fail_by, is_lost, json, say, warn};
@@ -76,14 +75,12 @@ const TURN: Duration = Duration::from_millis(300);
 /// The longest wait for the other leaders, if one has trimmed what is asked for.
 const SEARCH: Duration = Duration::from_secs(1);
 
-pub(super) fn run(args: &Args, application: &Application) -> Exit {
+pub(super) fn run(args: &Args) -> Exit {
     let file = args.file.read_for_client().map_err(fail_by(Verdict::BadUse))?;
-    let machine = application.shown_as(&file);
     let (config, end) = file.current_with_end();
     check_leader(&config, args.leader.as_deref()).map_err(fail_by(Verdict::BadUse))?;
     let mut printer = Printer {
         args,
-        machine,
         within: Duration::from_secs_f64(args.timeout),
         config,
         cursor: Cursor::at(Instance(args.from)),
@@ -110,8 +107,6 @@ pub(super) fn run(args: &Args, application: &Application) -> Exit {
 
 struct Printer<'a> {
     args: &'a Args,
-    /// Decides whether commands are decoded as those of the key-value store.
-    machine: Machine,
     within: Duration,
     config: ClusterConfig,
     cursor: Cursor,
@@ -223,7 +218,7 @@ impl Printer<'_> {
                     }
                 }
                 Seen::Entry(instance, decree, applied) => {
-                    let mut line = Line::new(self.machine, instance.0, decree, *applied);
+                    let mut line = Line::new(self.config.machine, instance.0, decree, *applied);
                     let prefix = self.args.prefix.as_ref();
                     if prefix.is_none_or(|prefix| line.keep_writes(prefix.as_encoded_bytes())) {
                         json_or_text(line);

@@ -175,7 +175,7 @@ fn run(cli: Cli, application: Application, warnings: &[String]) -> Exit {
         Command::Cas(args) => kv::cas(args),
         Command::Keys(args) => kv::keys(args),
         Command::Propose(args) => kv::propose(args, &application),
-        Command::Log(args) => log::run(&args, &application),
+        Command::Log(args) => log::run(&args),
         Command::Status(args) => status::run(&args),
         Command::Snapshot(args) => snapshot::run(&args, &application),
         Command::Member(args) => member::run(&args),
