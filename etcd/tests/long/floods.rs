@@ -189,13 +189,9 @@ async fn a_member_with_little_memory_refuses_and_serves_on() {
         writers
             .spawn(async move { own.put(PutRequest { lease: 1, ..large() }).await.unwrap_err() });
     }
-    assert!(
-        writers.join_all().await.iter().all(|it| [
-            status::LEASE_NOT_FOUND,
-            status::TOO_MANY_REQUESTS
-        ]
-        .contains(it))
-    );
+    let mut errors = writers.join_all().await;
+    errors.retain(|error| ![status::LEASE_NOT_FOUND, status::TOO_MANY_REQUESTS].contains(error));
+    assert_eq!(errors, []);
     serves("200 writes of 1 MiB at once").await;
 
     streams_and_connections(&cluster, &etcd).await;
