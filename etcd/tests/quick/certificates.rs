@@ -19,11 +19,11 @@ use crate::common::cluster::*;
 use crate::decoders::{rounds, spoil};
 
 /// A certificate with its key.
-struct Holder {
+pub struct Holder {
     params: CertificateParams,
-    key: KeyPair,
+    pub key: KeyPair,
     /// The certificate, and those of its issuers without the root.
-    pem: String,
+    pub pem: String,
     is_root: bool,
 }
 
@@ -44,7 +44,7 @@ impl Holder {
         Holder { params, key, pem, is_root: by.is_none() }
     }
 
-    fn root(name: &str) -> Self {
+    pub fn root(name: &str) -> Self {
         Holder::new(name, None, authority)
     }
 
@@ -52,12 +52,12 @@ impl Holder {
         Issuer::from_params(&self.params, &self.key)
     }
 
-    fn issue(&self, name: &str) -> Holder {
+    pub fn issue(&self, name: &str) -> Holder {
         Holder::new(name, Some(self), |_| ())
     }
 
     /// A revocation list in PEM.
-    fn revoke(&self, holder: &Holder) -> String {
+    pub fn revoke(&self, holder: &Holder) -> String {
         let revoked = RevokedCertParams {
             serial_number: holder.params.serial_number.clone().unwrap(),
             revocation_time: date_time_ymd(2020, 1, 1),

@@ -3,10 +3,6 @@
 use std::fs;
 use std::time::Duration;
 
-use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, IsCa, Issuer,
-    KeyIdMethod, KeyPair, RevokedCertParams, date_time_ymd,
-};
 use synod::{ClusterConfig, SharedClient};
 use synod_etcd::api::*;
 use synod_etcd::client::Client;
@@ -14,6 +10,7 @@ use synod_etcd::options::{Options, Url};
 use synod_etcd::store::{Command, Import};
 use synod_etcd::{front, tls};
 
+use crate::certificates::Holder;
 use crate::common::cluster::*;
 use crate::common::*;
 
@@ -69,32 +66,13 @@ fn certify(cluster: &Cluster, name: &str) {
         let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
         fs::write(cluster.path(&format!("{name}.{ending}")), text).unwrap();
     };
-    let (own_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
-    let mut authority = CertificateParams::default();
-    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    write("ca", authority.self_signed(&own_key).unwrap().pem());
-    let issuer = Issuer::new(authority, own_key);
-    let mut holder = CertificateParams::new(["127.0.0.1".into()]).unwrap();
-    holder.serial_number = Some(1.into());
-    write("crt", holder.signed_by(&key, &issuer).unwrap().pem());
-    write("key", key.serialize_pem());
-    for (ending, serial) in [("crl", 2), ("revoked", 1)] {
-        let revoked = RevokedCertParams {
-            serial_number: serial.into(),
-            revocation_time: date_time_ymd(2020, 1, 1),
-            reason_code: None,
-            invalidity_date: None,
-        };
-        let list = CertificateRevocationListParams {
-            this_update: date_time_ymd(2020, 1, 1),
-            next_update: date_time_ymd(2020, 1, 2),
-            crl_number: 1.into(),
-            issuing_distribution_point: None,
-            revoked_certs: vec![revoked],
-            key_identifier_method: KeyIdMethod::Sha256,
-        };
-        write(ending, list.signed_by(&issuer).unwrap().pem().unwrap());
-    }
+    let authority = Holder::root("authority");
+    let holder = authority.issue("holder");
+    write("ca", authority.pem.clone());
+    write("crt", holder.pem.clone());
+    write("key", holder.key.serialize_pem());
+    write("crl", authority.revoke(&authority.issue("another")));
+    write("revoked", authority.revoke(&holder));
 }
 
 #[tokio::test]
