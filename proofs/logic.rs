@@ -116,7 +116,6 @@ impl Formula {
         Formula::Implies(Box::new(self), Box::new(then))
     }
 
-    #[cfg(feature = "full")]
     fn map(&self, part: &mut dyn FnMut(&Formula) -> Formula) -> Formula {
         match self {
             Formula::Holds(..) | Formula::Equal(..) => self.clone(),
@@ -131,7 +130,6 @@ impl Formula {
         }
     }
 
-    #[cfg(feature = "full")]
     fn parts(&self) -> Vec<&Formula> {
         match self {
             Formula::Holds(..) | Formula::Equal(..) => Vec::new(),
@@ -154,7 +152,6 @@ impl Formula {
         own && self.parts().into_iter().all(Formula::is_well_sorted)
     }
 
-    #[cfg(feature = "full")]
     pub fn relations(&self) -> BTreeSet<&'static Relation> {
         let own = match self {
             Formula::Holds(relation, _) => Some(*relation),
@@ -164,7 +161,6 @@ impl Formula {
     }
 
     /// Returns the free variables of this formula, which are its constants.
-    #[cfg(feature = "full")]
     pub fn constants(&self) -> BTreeSet<Var> {
         match self {
             Formula::Holds(_, args) => args.iter().copied().collect(),
@@ -178,7 +174,6 @@ impl Formula {
         }
     }
 
-    #[cfg(feature = "full")]
     pub fn with(&self, values: &dyn Fn(Var) -> Var) -> Formula {
         match self {
             Formula::Holds(relation, args) => {
@@ -195,7 +190,6 @@ impl Formula {
 
     /// Renames the bound variables, so that no two quantifiers bind the same variable. The new variables have indexes
     /// above `used`, and `used` is then set to the highest new index.
-    #[cfg(feature = "full")]
     pub fn apart(&self, used: &mut u32) -> Formula {
         let (Formula::Forall(vars, body) | Formula::Exists(vars, body)) = self else {
             return self.map(&mut |f| f.apart(used));
@@ -219,7 +213,6 @@ impl Formula {
     /// If the function `other` returns `None`, the application stays as it is. All applications are replaced at the
     /// same time, so nothing is replaced inside the new formulas. A free variable of a new formula must not be bound in
     /// the original formula; see [`Formula::apart`].
-    #[cfg(feature = "full")]
     pub fn where_holds(
         &self,
         other: &dyn Fn(&'static Relation, &[Var]) -> Option<Formula>,
@@ -252,7 +245,6 @@ impl Structure {
         0..self.sizes.get(&sort).copied().unwrap_or(0)
     }
 
-    #[cfg(feature = "full")]
     pub fn sizes(&self) -> &BTreeMap<Sort, Element> {
         &self.sizes
     }
@@ -264,13 +256,11 @@ impl Structure {
     }
 
     /// Removes a tuple of elements, so that the relation no longer holds between them.
-    #[cfg(feature = "full")]
     pub fn remove(&mut self, relation: &'static Relation, tuple: &[Element]) {
         self.tuples.entry(relation).or_default().remove(tuple);
     }
 
     /// The relations that have an entry in this structure, even if the entry is empty.
-    #[cfg(feature = "full")]
     pub fn relations(&self) -> Vec<&'static Relation> {
         self.tuples.keys().copied().collect()
     }
@@ -279,7 +269,6 @@ impl Structure {
         self.tuples.get(relation).is_some_and(|tuples| tuples.contains(tuple))
     }
 
-    #[cfg(feature = "full")]
     pub fn tuples(&self, relation: &Relation) -> impl Iterator<Item = &[Element]> {
         self.tuples.get(relation).into_iter().flatten().map(Vec::as_slice)
     }
@@ -289,7 +278,6 @@ impl Structure {
         self.tuples.insert(relation, tuples);
     }
 
-    #[cfg(feature = "full")]
     pub fn all(&self, sorts: &[Sort]) -> Vec<Vec<Element>> {
         sorts.iter().fold(vec![Vec::new()], |lists, sort| {
             let longer = |list: Vec<Element>| {

@@ -23,6 +23,9 @@
     not(test),
     warn(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)
 )]
+// Features select modules, public items, and code that needs an optional crate or module. All other items are always
+// compiled, so only `full`, which has all their callers, can tell which of them are dead.
+#![cfg_attr(not(feature = "full"), allow(dead_code))]
 
 #[cfg(feature = "operator")]
 pub mod cli;

@@ -60,7 +60,6 @@ pub(crate) fn grouped(number: impl Display) -> String {
 }
 
 /// A number with a noun, which gets an `s` unless the number is 1.
-#[cfg(any(feature = "operator", feature = "check"))]
 pub(crate) fn counted(number: impl Display, noun: &str) -> String {
     let number = grouped(number);
     format!("{number} {noun}{}", if number == "1" { "" } else { "s" })

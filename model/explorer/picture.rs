@@ -118,7 +118,6 @@ impl Picture {
         }
     }
 
-    #[cfg(feature = "full")]
     pub fn is_up(&self) -> bool {
         let (Picture::Leader { up, .. }
         | Picture::Acceptor { up, .. }
@@ -143,7 +142,6 @@ impl Picture {
     }
 
     /// Returns an acceptor's votes, or the decrees that a leader knows to be chosen.
-    #[cfg(feature = "full")]
     pub fn cells(&mut self) -> &mut [Cell] {
         match self {
             Picture::Leader { chosen: cells, .. } | Picture::Acceptor { votes: cells, .. } => cells,

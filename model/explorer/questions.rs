@@ -57,7 +57,6 @@ pub enum Answer {
 
 impl Place {
     /// The fragment of the page's address that opens the run to this place at its start.
-    #[cfg(feature = "full")]
     pub fn link(&self, refinement: bool) -> String {
         let Place { system, fault, run } = self;
         let parts = [("system", system.as_str()), ("fault", fault), ("run", run)];

@@ -84,7 +84,6 @@ impl ChildProcess {
     /// Starts a child process that leads a process group and does not call [`obey_parent`]. Callers must not wait for
     /// the child alone, without the rest of its process group. To end the child and its group, callers use
     /// [`kill`](ChildProcess::kill), or drop this value.
-    #[cfg(feature = "full")]
     pub fn start_group(command: &mut Command) -> io::Result<Self> {
         children::lead_group(command);
         Self::spawn(command, true)
@@ -108,7 +107,6 @@ impl ChildProcess {
         act(&mut self.lock().child)
     }
 
-    #[cfg(feature = "full")]
     pub fn take_stdin(&mut self) -> Option<ChildStdin> {
         self.stdin.take()
     }

@@ -1,7 +1,6 @@
 //! Defines the back ends that explore states, and the two kinds of check: against properties, and against the
 //! specification.
 
-#[cfg(feature = "full")]
 use super::properties::Kind;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +16,6 @@ pub enum Backend {
 }
 
 impl Backend {
-    #[cfg(feature = "full")]
     pub fn name(self) -> &'static str {
         match self {
             Backend::Explicit => "explicit",
@@ -29,7 +27,6 @@ impl Backend {
 
     /// Returns the reason why this back end cannot judge this kind of property, or `None` if the back end can judge
     /// this kind.
-    #[cfg(feature = "full")]
     pub(super) fn cannot_look_at(self, kind: Kind) -> Option<&'static str> {
         match (self, kind) {
             (Backend::Stateright, Kind::AlwaysWithHistory) => {
@@ -44,7 +41,6 @@ impl Backend {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg(feature = "full")]
 pub enum Held {
     ToProperties,
     /// The system is checked against the proved specification; see [`refinement`](super::refinement).

@@ -12,7 +12,6 @@ use super::backend::Backend;
 use super::error::CheckError;
 use super::properties::{Kind, Property};
 use super::property_observer::{PropertyObserver, watch};
-#[cfg(any(feature = "full", feature = "page"))]
 use super::refinement::{STATES, STEPS};
 use super::stock::{self, StockHunt};
 use super::system::System;
@@ -28,7 +27,6 @@ use crate::model::checker::engine::universe::{DiskModel, Universe};
 use crate::paxos::{Members, Node, Rulebook};
 
 #[derive(Debug)]
-#[cfg_attr(not(feature = "full"), allow(dead_code, reason = "commands print these fields"))]
 pub struct Hunt {
     pub system: &'static System,
     pub property: &'static Property,
@@ -134,7 +132,6 @@ pub(crate) fn search_in<R: Rulebook>(
 }
 
 /// Prepares a system for Stateright's Explorer, with all properties that Stateright can judge.
-#[cfg(feature = "full")]
 pub fn explorable<R: Rulebook>(
     system: &'static System,
     rulebook: &R,
@@ -239,16 +236,13 @@ fn throughout<R: Rulebook>(
 /// The first state or step that the specification does not allow, and the property that this state or step violates.
 /// The specification and its checks are described in [`refinement`](super::refinement). If the specification allows all
 /// states and steps, the field `property` contains the first of the checked properties.
-#[cfg(any(feature = "full", feature = "page"))]
 pub(crate) struct Strayed {
     pub property: &'static Property,
     pub run: Option<Run>,
     pub states: usize,
-    #[cfg_attr(not(feature = "full"), allow(dead_code))]
     pub looked: u64,
 }
 
-#[cfg(any(feature = "full", feature = "page"))]
 pub(crate) fn stray<R: Rulebook>(
     universe: &mut Universe<Node<R>>,
     members: &Members,

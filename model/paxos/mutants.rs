@@ -6,7 +6,6 @@
 
 use std::borrow::Cow;
 
-#[cfg(feature = "full")]
 use super::error::CheckError;
 use crate::model::checker::engine::universe::DiskModel;
 use crate::paxos::executor::Sessions;
@@ -63,11 +62,8 @@ pub struct Mutant {
     pub rules: Rules,
     /// The model of the disk. Some mutants have their fault in the model of the disk instead of the protocol's rules.
     pub machine: DiskModel,
-    #[cfg_attr(not(any(feature = "full", feature = "page")), allow(dead_code))]
     pub system: &'static str,
-    #[cfg_attr(not(any(feature = "full", feature = "page")), allow(dead_code))]
     pub property: &'static str,
-    #[cfg_attr(not(feature = "full"), allow(dead_code))]
     pub strays: Strays,
 }
 
@@ -84,7 +80,6 @@ pub const SOUND: Mutant = Mutant {
 };
 
 impl Mutant {
-    #[cfg(feature = "full")]
     pub(crate) fn misnamed(&self, missing: &'static str) -> CheckError {
         CheckError::Misnamed { mutant: self.name, missing }
     }

@@ -61,7 +61,6 @@ pub struct Property {
     pub finds: Find,
     /// True if the property judges proposals one by one. If a property judges proposals one by one, the checker may
     /// judge each ballot and instance separately on decision diagrams.
-    #[cfg_attr(not(feature = "full"), allow(dead_code))]
     pub one_by_one: bool,
     /// Returns the facts to remember after a step. The arguments are the facts before the step and the facts after the
     /// step.
@@ -398,7 +397,6 @@ pub static PROPERTIES: [Property; 54] = [
 
 const CHAIN: &[Topic] = &[Topic::Epochs, Topic::Cast];
 
-#[cfg(feature = "full")]
 pub fn property(name: &str) -> Option<&'static Property> {
     PROPERTIES.iter().find(|property| property.name == name)
 }

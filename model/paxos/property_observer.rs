@@ -33,7 +33,6 @@ impl PropertyObserver {
         PropertyObserver { property, members: members.clone(), roles, insists, place: None }
     }
 
-    #[cfg(feature = "full")]
     pub fn at(self, place: Place) -> Self {
         PropertyObserver { place: Some(place), ..self }
     }

@@ -15,7 +15,6 @@ use super::system::System;
 use super::trace::Trace;
 
 #[derive(Debug)]
-#[cfg_attr(not(feature = "full"), allow(dead_code, reason = "commands print these fields"))]
 pub struct Report {
     pub system: &'static System,
     pub backend: Backend,
@@ -49,7 +48,6 @@ pub struct Outcome {
     /// The number of states or steps in which the property had something to judge. With decision diagrams, this field
     /// counts distinct sets of facts. For details of the count, see
     /// [`Monitor::looked`](crate::model::checker::engine::observe::Monitor::looked).
-    #[cfg_attr(not(feature = "full"), allow(dead_code))]
     pub looked: u64,
     pub counterexample: Option<Trace>,
 }
@@ -75,7 +73,6 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    #[cfg(feature = "full")]
     pub fn is_failure(&self) -> bool {
         matches!(self, Verdict::Fails | Verdict::Vacuous)
     }
@@ -111,7 +108,6 @@ impl Outcome {
         Outcome { property, verdict, looked, counterexample }
     }
 
-    #[cfg(feature = "full")]
     pub(super) fn not_looked_at(property: &'static Property, why: &'static str) -> Self {
         let verdict = Verdict::NotLookedAt(why.into());
         Outcome { property, verdict, looked: 0, counterexample: None }
@@ -141,13 +137,11 @@ impl Report {
     /// True if the check visited every state, found the expected number of states, and found no property that fails.
     /// Each property must also have had something to judge, unless the definition of the system leaves the property
     /// out.
-    #[cfg(feature = "full")]
     pub fn passes(&self) -> bool {
         let fails = |outcome: &Outcome| outcome.verdict.is_failure();
         self.complete && self.as_expected() && !self.outcomes.iter().any(fails)
     }
 
-    #[cfg(feature = "full")]
     pub fn expected(&self) -> Option<BigUint> {
         match self.backend {
             Backend::Stateright => self.system.stock.map(BigUint::from),
@@ -157,7 +151,6 @@ impl Report {
         }
     }
 
-    #[cfg(feature = "full")]
     pub fn as_expected(&self) -> bool {
         self.expected().as_ref() == Some(&self.states)
     }

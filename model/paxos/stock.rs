@@ -58,7 +58,6 @@ pub type StockState<R> = ActorModelState<Node<R>>;
 impl System {
     /// Creates the model of the system under the rules of [`crate::paxos::Paxos`] or of a mutant, with all properties
     /// of the system.
-    #[cfg(feature = "full")]
     pub fn model<R: Rulebook>(&'static self, rulebook: &R) -> Result<Stock<R>, CheckError> {
         self.model_of(rulebook, self.properties())
     }
@@ -221,10 +220,8 @@ fn run_through<R: Rulebook>(model: &Stock<R>, states: Vec<StockState<R>>) -> Opt
 pub struct Finished<M: Model> {
     pub unique_states: usize,
     /// The number of steps taken, including steps that lead to known states.
-    #[cfg_attr(not(feature = "full"), allow(dead_code))]
     pub total_states: usize,
     /// The number of steps from the start to the most distant state.
-    #[cfg_attr(not(feature = "full"), allow(dead_code))]
     pub depth: usize,
     pub complete: bool,
     /// For each property with a finding, a run that leads to the finding. If the search stops at the first finding, the

@@ -8,14 +8,12 @@ use stateright::actor::{Id, model_timeout};
 
 use super::application::{Kept, piece};
 use super::error::CheckError;
-#[cfg(feature = "full")]
 use super::facts::Place;
 use super::facts::Topic;
 use super::properties::{Kind, PROPERTIES, Property};
 use crate::machine::Machine;
 use crate::machine::kv::KvCommand;
 use crate::model::checker::engine::universe::{DiskModel, Faults, Universe};
-#[cfg(feature = "full")]
 use crate::paxos::Ballot;
 use crate::paxos::{
     Acceptor, AcceptorId, AnyStateMachine, Client, ClientId, Command, DiskId, Instance, Leader,
@@ -182,10 +180,8 @@ pub struct System {
     pub left_out: &'static [LeftOut],
     /// The number of the system's reachable states. A check fails if it finds a different number of reachable states.
     pub states: u128,
-    #[cfg_attr(not(any(feature = "full", feature = "page")), allow(dead_code))]
     pub effort: Effort,
     /// The number of the system's states in stock Stateright, or `None` if stock Stateright cannot visit all states.
-    #[cfg_attr(not(feature = "full"), allow(dead_code))]
     pub stock: Option<u64>,
 }
 
@@ -405,7 +401,6 @@ impl Bounds {
 
     /// Returns all places at which something can be proposed, where a place is a ballot of a leader together with an
     /// instance.
-    #[cfg(feature = "full")]
     pub fn places(&self) -> Vec<Place> {
         let leaders = (0..self.leaders.len() as u16).map(LeaderId);
         let rounds = 1..=self.rounds;

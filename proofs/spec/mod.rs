@@ -24,12 +24,10 @@ pub mod faults;
 pub(super) mod invariant;
 pub mod vocabulary;
 
-#[cfg(feature = "full")]
 use std::collections::BTreeSet;
 
 use self::vocabulary::{BALLOT, INSTANCE, NODE, QUORUM1, QUORUM2, VALUE};
 use super::logic::{Element, Formula, Relation, Sort, Var};
-#[cfg(feature = "full")]
 use super::logic::{Structure, Valuation};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,7 +59,6 @@ pub struct Change {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     Adds,
-    #[cfg_attr(not(feature = "full"), allow(dead_code))]
     Drops,
 }
 
@@ -158,7 +155,6 @@ impl Specification {
 impl Change {
     /// Creates the statement that the relation holds between the variables `args` after the change. The argument `held`
     /// is the statement that the relation held between the variables `args` before the change.
-    #[cfg(feature = "full")]
     pub fn after(&self, held: &Formula, args: &[Var]) -> Formula {
         let value = |var| {
             let place = self.vars.iter().position(|other| *other == var);
@@ -176,7 +172,6 @@ impl Action {
     /// Returns the weakest precondition of `formula` for this action (Dijkstra, "Guarded commands", 1975). The action's
     /// parameters are constants in the result. All changes are made at the same time, so each change depends only on
     /// the state before the action.
-    #[cfg(feature = "full")]
     pub fn before(&self, formula: &Formula) -> Formula {
         let vars = self.changes.iter().flat_map(|change| &change.vars).chain(&self.parameters);
         let mut used = vars.map(|var| var.index).max().unwrap_or(0);
@@ -198,7 +193,6 @@ impl Action {
         self.guards.iter().find(|guard| !met(guard))
     }
 
-    #[cfg(feature = "full")]
     pub fn perform(&self, state: &Structure, values: &Valuation) -> Structure {
         let mut after = state.clone();
         for change in &self.changes {

@@ -73,7 +73,6 @@ pub const V: Var = Var::new("v", VALUE);
 pub const W: Var = Var::new("w", VALUE);
 
 /// The name under which an element of a sort is displayed; the argument is the element's number.
-#[cfg(feature = "full")]
 pub fn name(sort: Sort, number: usize) -> String {
     let letter = match sort {
         NODE => "n",

@@ -81,7 +81,6 @@ impl ConfigFile {
 
     /// The option as text, for printed commands that the user can copy. The text is empty if the printed commands work
     /// without the option `--config`.
-    #[cfg(feature = "full")]
     pub(crate) fn option(&self) -> String {
         use super::bytes::for_shell;
         match self.path.to_str() {

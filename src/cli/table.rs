@@ -183,7 +183,6 @@ pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
 }
 
 /// Wraps a paragraph to the width of the terminal. If the output is not a terminal, the paragraph stays on one line.
-#[cfg(feature = "full")]
 pub(crate) fn paragraph(text: &str) -> String {
     columns().map_or_else(|| text.to_owned(), |width| wrap(text, width).join("\n"))
 }

@@ -399,7 +399,6 @@ const BRIEFLY: Duration = Duration::from_millis(500);
 
 impl ClusterConfig {
     /// Like [`current`](Self::current), with an instance above all writes so far, if a quorum confirms one.
-    #[cfg(feature = "operator")]
     pub(crate) fn current_with_end(&self) -> (Self, Option<crate::paxos::Instance>) {
         let within = Duration::from_secs(1);
         match Census::take(self, within, |it| it.confirmed().is_some()) {

@@ -191,7 +191,6 @@ impl Change {
     }
 
     /// True if this change removes a member that the cluster has forgotten, or has never known.
-    #[cfg(feature = "full")]
     pub(crate) fn removes_nobody_of(&self, membership: &Membership) -> bool {
         self.verb == Verb::Remove
             && membership.roles.iter().all(|role| role.member != self.member.name)

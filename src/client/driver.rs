@@ -82,7 +82,6 @@ pub(crate) struct EndedRequest {
     pub(crate) session: SessionKey,
     pub(crate) settled: Settled,
     /// The time from the proposal of the command to its outcome.
-    #[cfg_attr(not(feature = "operator"), allow(dead_code))]
     pub(crate) took: Duration,
     /// The reason why the command was refused, if the store is full.
     pub(crate) full: Option<StoreFull>,

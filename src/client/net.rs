@@ -44,7 +44,6 @@ pub(crate) trait Link: Debug + Send + Sync {
         (Access::Member, None)
     }
 
-    #[cfg(feature = "operator")]
     fn is_refused(&self) -> bool {
         false
     }
@@ -91,7 +90,6 @@ impl Link for Socket {
             .map_or((Access::Member, None), |own| (own.access, keys.quotas.get(&own.id).cloned()))
     }
 
-    #[cfg(feature = "operator")]
     fn is_refused(&self) -> bool {
         self.udp.unauthenticated.get() > 0
     }
@@ -239,7 +237,6 @@ impl Net {
     }
 
     /// Whether a member has said that it does not accept this client's key, or its lack of one.
-    #[cfg(feature = "operator")]
     pub(crate) fn is_refused(&self) -> bool {
         self.link.is_refused()
     }

@@ -191,7 +191,6 @@ pub struct Endpoint {
 }
 
 impl StatusClient {
-    #[cfg(feature = "operator")]
     pub(crate) fn is_refused(&self) -> bool {
         self.net.is_refused()
     }
@@ -223,7 +222,6 @@ impl StatusClient {
 
     /// Returns the latest members that this client has heard of, and asks all roles for later ones without waiting.
     /// Their answers arrive together with those of the next requests.
-    #[cfg(feature = "operator")]
     pub(crate) fn watch_members(&self) -> Result<Membership, StatusError> {
         let latest = self.latest().clone();
         let gossip =
@@ -334,7 +332,6 @@ impl StatusClient {
     }
 
     /// Asks all leaders for a page. Returns the one with decrees that begins soonest, if any.
-    #[cfg(feature = "operator")]
     pub(crate) fn earliest_page(
         &self,
         from: Instance,
@@ -477,7 +474,6 @@ impl StatusClient {
 
     /// The cluster's time since 1970; `None` if this leader does not tell it in time. Each question needs a
     /// number of its own, so that a late answer is not taken for a new one.
-    #[cfg(feature = "operator")]
     pub(crate) fn time(
         &self,
         leader: &Endpoint,

@@ -41,7 +41,6 @@ pub struct KeyEntry {
 }
 
 impl KeyEntry {
-    #[cfg(feature = "operator")]
     pub fn draw(name: &str, access: Access, from: Option<SystemTime>) -> io::Result<Self> {
         use crate::env::Environment;
         let mut secret = [0; 32];
@@ -103,7 +102,6 @@ fn instant(written: &Datetime) -> Option<SystemTime> {
 
 impl KeyFile {
     /// A new key for each role, named after it.
-    #[cfg(feature = "operator")]
     pub fn draw(from: Option<SystemTime>) -> io::Result<Self> {
         let entries = [Access::Member, Access::Writer, Access::Reader]
             .map(|it| KeyEntry::draw(it.name(), it, from));
@@ -115,7 +113,6 @@ impl KeyFile {
 
     /// Gives a successor to each key with this name, or to all. Senders switch after `overlap`, and the old keys count for
     /// as long again.
-    #[cfg(feature = "operator")]
     pub fn rotate(
         &mut self,
         name: Option<&str>,

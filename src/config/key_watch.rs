@@ -100,7 +100,6 @@ impl ClusterConfig {
 
     /// Looks for keys in the folder of the configuration file too, and returns the path of the key file. It need not exist
     /// yet.
-    #[cfg(feature = "operator")]
     pub(crate) fn find_key_file(&mut self, folder: &Path) -> PathBuf {
         let source = self.member_key_source().in_folder(folder);
         self.carry_keys(&source);
@@ -108,7 +107,6 @@ impl ClusterConfig {
     }
 
     /// Returns a warning if `key_file` names other keys than those beside the configuration file, which win.
-    #[cfg(feature = "operator")]
     pub(crate) fn overruled_key_file(&self) -> Option<String> {
         let source = self.member_key_source();
         let mut usual = source.usual();

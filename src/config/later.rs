@@ -62,7 +62,6 @@ impl ClusterConfig {
     }
 
     /// The same cluster with only this member in it, for reading the member's files.
-    #[cfg(feature = "operator")]
     pub(crate) fn with_only(&self, member: MemberConfig) -> Self {
         self.with_members(vec![member], self.epoch())
     }

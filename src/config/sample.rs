@@ -129,7 +129,6 @@ pub(super) fn quoted(text: impl fmt::Display) -> String {
 }
 
 /// Changes the configuration so that the cluster begins with the given state of a state machine.
-#[cfg(feature = "operator")]
 pub fn begin_with(
     text: &str,
     machine: &str,
@@ -156,7 +155,6 @@ pub fn with_tolerant_timing(text: &str) -> String {
 }
 
 /// Names the key file in a configuration, for programs that know its text and not its folder.
-#[cfg(feature = "operator")]
 pub fn with_key_file(text: &str, path: &std::path::Path) -> String {
     use super::key_file::KEY_FILE;
     let line = format!(

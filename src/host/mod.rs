@@ -460,7 +460,6 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
     }
 
-    #[cfg(feature = "full")]
     pub fn state(&self) -> &State {
         self.core.view().state
     }
@@ -470,7 +469,6 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     }
 
     /// True if the role takes part, and all other roles know of its start.
-    #[cfg(feature = "full")]
     pub fn has_told_all(&self) -> bool {
         let admission = self.services.admission.as_ref();
         self.core.view().takes_part && admission.is_none_or(Admission::is_confirmed_by_all)

@@ -54,7 +54,6 @@ type Labels = Vec<(&'static str, String)>;
 
 /// A metric with one set of labels.
 #[derive(Clone, Debug)]
-#[cfg_attr(not(feature = "operator"), allow(dead_code))]
 pub struct Series {
     /// A counter's name lacks its suffix `_total`.
     pub name: &'static str,
@@ -152,7 +151,6 @@ impl Reporter {
         findings
     }
 
-    #[cfg(feature = "operator")]
     pub(crate) fn series(&self) -> Vec<Series> {
         self.lock().metrics.values().cloned().collect()
     }

@@ -66,7 +66,6 @@ pub struct LeaderServices {
 
 impl<A, J> Prepared<A, J> {
     /// Prepares a role without a folder, which has saved nothing yet.
-    #[cfg(feature = "operator")]
     pub fn new(me: Me, actor: A, journal: J, environment: &crate::env::Environment) -> Self {
         let leader = matches!(me.party(), Party::Leader(_)).then(|| LeaderServices {
             clients: Clients::default(),
@@ -100,7 +99,6 @@ impl<A, J> Prepared<A, J> {
 
 impl Services {
     /// Shrinks what a simulated load is too light to fill: the window, the queue of requests, and the chunks of files.
-    #[cfg(feature = "full")]
     pub fn narrow(&mut self) {
         if let Some(leader) = &mut self.leader {
             leader.clients.narrow();

@@ -166,7 +166,6 @@ fn write_put(number: u64, keys: u64, size: usize, out: &mut Vec<u8>) -> Result<(
 }
 
 /// The puts with these numbers, each with a value of `size` bytes.
-#[cfg(any(test, feature = "full"))]
 pub fn puts(
     numbers: std::ops::Range<u64>,
     keys: u64,

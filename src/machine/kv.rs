@@ -116,7 +116,6 @@ impl ValueReply {
 }
 
 /// The indexes of [`KvCommand::Get`] and [`KvCommand::Put`] in their enum.
-#[cfg(feature = "operator")]
 pub(crate) const GET: u8 = 0;
 const PUT: u8 = 1;
 

@@ -332,7 +332,6 @@ impl Member {
     }
 
     /// Waits until a role ends by itself or `interrupt` has a message, which stays in its channel.
-    #[cfg(any(feature = "operator", feature = "lab"))]
     pub(crate) fn wait_for_end<T>(&self, interrupt: &Receiver<T>) {
         let mut select = crossbeam_channel::Select::new();
         select.recv(interrupt);
@@ -343,7 +342,6 @@ impl Member {
     }
 
     /// Stops the member when a role ends by itself or `interrupt` receives a message. Returns the failed roles.
-    #[cfg(any(feature = "operator", feature = "lab"))]
     pub(crate) fn run_until<T>(self, interrupt: &Receiver<T>) -> Vec<FailedRole> {
         self.wait_for_end(interrupt);
         let ended = self.stop().into_iter().map(|(kind, ended)| FailedRole::new(kind, ended));
@@ -534,14 +532,12 @@ impl<'a> Installation<'a> {
     }
 
     /// Sets the size of each segment in new journals, in bytes.
-    #[cfg(feature = "full")]
     pub fn with_segments(self, segment: usize) -> Self {
         Installation { segment, ..self }
     }
 
     /// Replaces the identity of the cluster. Only the simulator uses this method, to show what goes wrong if members
     /// have different identities.
-    #[cfg(feature = "full")]
     pub(crate) fn with_identity(self, identity: ClusterIdentity) -> Self {
         Installation { cluster: Arc::new(identity), ..self }
     }

@@ -187,7 +187,6 @@ impl Rescued {
         )
     }
 
-    #[cfg(feature = "full")]
     pub(crate) fn snapshot(&self) -> &Snapshot {
         &self.snapshot
     }

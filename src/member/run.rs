@@ -46,7 +46,6 @@ pub struct Running {
 
 /// What another thread can see of a role. It does not keep the socket open.
 #[derive(Clone, Debug)]
-#[cfg_attr(not(feature = "operator"), allow(dead_code))]
 pub struct Probe {
     pub counters: Arc<Counters>,
     pub reading: LastReading,

@@ -7,7 +7,6 @@ use serde::Serialize;
 use super::Membership;
 use super::party::Party;
 use crate::paxos::{Ballot, Decree, Instance, LeaderId};
-#[cfg(feature = "operator")]
 use crate::paxos::{Record, Vote};
 
 /// Replaces the protocol's names by the members' names from the configuration file, for display: for example `L2` by
@@ -41,7 +40,6 @@ impl Names {
     }
 
     /// A record for display, with one item for each of its votes.
-    #[cfg(feature = "operator")]
     pub fn records(&self, record: &Record) -> Vec<NamedRecord> {
         let voted = |Vote { instance, ballot, decree }| NamedRecord::Voted {
             instance,
@@ -82,7 +80,6 @@ impl fmt::Display for NamedBallot {
 
 /// A record with the names of leaders, for display.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[cfg_attr(not(feature = "operator"), allow(dead_code))]
 pub enum NamedRecord {
     /// A leader has started to use this round.
     Round(u32),

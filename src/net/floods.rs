@@ -162,7 +162,6 @@ impl Floods {
     }
 
     /// The number of datagrams that the system has dropped at all lanes so far.
-    #[cfg(feature = "operator")]
     pub(super) fn dropped(&self) -> u64 {
         let lanes = self.lanes();
         let before = self.dropped_before.load(Ordering::Relaxed);

@@ -112,7 +112,6 @@ fn is_everywhere(address: SocketAddr) -> bool {
 impl Udp {
     /// Binds a socket to an address. With port 0, the operating system chooses a port. On a loopback address, datagrams
     /// have at most [`loopback_path`] bytes, and otherwise at most [`PATH`] bytes.
-    #[cfg(feature = "operator")]
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
         let path = if address.ip().is_loopback() { loopback_path() } else { PATH };
         Udp::bind_to_path(address, path)
@@ -189,7 +188,6 @@ impl Udp {
     }
 
     /// The actor id of the socket's own address.
-    #[cfg(feature = "operator")]
     pub fn id(&self) -> Id {
         self.addresses.id(self.address)
     }
@@ -345,7 +343,6 @@ impl Udp {
     }
 
     /// The number of datagrams of floods that the operating system has dropped at their lanes.
-    #[cfg(feature = "operator")]
     pub fn dropped_of_floods(&self) -> u64 {
         self.floods.dropped()
     }

@@ -34,7 +34,6 @@ pub struct Script {
     /// The reads that follow the commands, each after a pause.
     pub reads: Vec<Arc<[u8]>>,
     /// Whether the reads are local ones.
-    #[cfg(feature = "check")]
     pub reads_locally: bool,
 }
 
@@ -73,7 +72,6 @@ impl Script {
 impl Client {
     /// Creates a client that has a lease from the start. The client proposes `commands` commands,
     /// with at most `window` of them unanswered at a time.
-    #[cfg(feature = "operator")]
     pub fn new(
         number: u128,
         first: super::message::LeaderId,
@@ -141,7 +139,6 @@ impl Client {
                 state.session.close(asking);
                 let read = state.asked.checked_sub(self.script.commands);
                 match read.and_then(|read| self.script.reads.get(read as usize)) {
-                    #[cfg(feature = "check")]
                     Some(query) if self.script.reads_locally => {
                         state.session.read_locally(query, asking);
                         state.asked += 1;

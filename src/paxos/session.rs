@@ -242,7 +242,6 @@ impl Session {
 
     /// Returns the same session with a lease that starts at instance 0, for clients that exist from
     /// the start.
-    #[cfg(any(feature = "operator", feature = "check"))]
     pub fn open_from_the_start(self) -> Self {
         Session { lease: Lease::Held(Instance(0)), ..self }
     }
@@ -308,7 +307,6 @@ impl Session {
     }
 
     /// Like [`read`](Self::read), from the state of whichever leader the client asks.
-    #[cfg(feature = "check")]
     pub fn read_locally(&mut self, query: &[u8], asking: &mut Asking) -> Handle {
         self.send_read(|id| Command::local_read(id, query), asking)
     }

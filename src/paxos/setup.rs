@@ -101,12 +101,10 @@ pub struct Reductions {
 impl Reductions {
     pub const NONE: Reductions = Reductions { off: 0 };
 
-    #[cfg(feature = "check")]
     pub const fn without(self, switches: &[Switch]) -> Self {
         Reductions { off: self.off | bits(switches) }
     }
 
-    #[cfg(feature = "check")]
     pub const fn with(self, switches: &[Switch]) -> Self {
         Reductions { off: self.off & !bits(switches) }
     }
@@ -117,13 +115,11 @@ impl Reductions {
     }
 
     /// The switches that are off, in words.
-    #[cfg(feature = "full")]
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         NAMES.into_iter().filter(move |(switch, _)| !self.keeps(*switch)).map(|(_, name)| name)
     }
 }
 
-#[cfg(feature = "full")]
 pub const NAMES: [(Switch, &str); Switch::Audits as usize + 1] = [
     (Switch::DistinguishedLearner, "a distinguished learner"),
     (Switch::BroadcastCommits, "announcements"),
@@ -136,7 +132,6 @@ pub const NAMES: [(Switch, &str); Switch::Audits as usize + 1] = [
     (Switch::Audits, "audits"),
 ];
 
-#[cfg(feature = "check")]
 const fn bits(switches: &[Switch]) -> u16 {
     match switches {
         [] => 0,

@@ -57,7 +57,6 @@ enum Entry<'a> {
 }
 
 impl Entry<'_> {
-    #[cfg(feature = "full")]
     fn add_to(self, inputs: &mut Vec<RecordedInput>) -> Result<(), DecodeError> {
         match self {
             Entry::Input(input) => inputs.push(input.into_owned()),
@@ -83,7 +82,6 @@ pub struct RecordedBlock {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[cfg_attr(not(feature = "full"), allow(dead_code))]
 pub enum RecordingError {
     /// The checksum of a block is wrong.
     #[error("a block is damaged")]
@@ -116,7 +114,6 @@ impl RecordedBlock {
     }
 
     /// Decodes the next block, and moves `bytes` past this block. Returns `None` if no complete block is left.
-    #[cfg(feature = "full")]
     pub fn next(bytes: &mut &[u8]) -> Result<Option<RecordedBlock>, RecordingError> {
         let Some((length, rest)) = bytes.split_first_chunk() else { return Ok(None) };
         let Some((checksum, rest)) = rest.split_first_chunk() else { return Ok(None) };

@@ -4,7 +4,6 @@
 
 use std::io;
 use std::process::Child;
-#[cfg(feature = "full")]
 use std::process::Command;
 use std::time::Duration;
 
@@ -12,7 +11,6 @@ pub use imp::*;
 
 #[cfg(unix)]
 mod imp {
-    #[cfg(feature = "full")]
     use std::os::unix::process::CommandExt;
 
     use rustix::process::{self, Pid, Signal};
@@ -33,7 +31,6 @@ mod imp {
     }
 
     /// Makes the child lead a group, so that [`kill_group`] ends its own children too.
-    #[cfg(feature = "full")]
     pub fn lead_group(command: &mut Command) {
         command.process_group(0);
     }
@@ -44,7 +41,6 @@ mod imp {
     }
 
     /// Whether a child has ended with 0; `None` while it runs. The child keeps its id, for [`kill_group`].
-    #[cfg(feature = "full")]
     pub fn has_ended_well(child: &mut Child) -> io::Result<Option<bool>> {
         use process::{WaitId, WaitIdOptions};
         let look = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
@@ -77,12 +73,10 @@ mod imp {
     }
 
     /// Groups are not killed here, so what the child starts may outlive it.
-    #[cfg(feature = "full")]
     pub fn lead_group(_: &mut Command) {}
 
     pub fn kill_group(_: &Child) {}
 
-    #[cfg(feature = "full")]
     pub fn has_ended_well(child: &mut Child) -> io::Result<Option<bool>> {
         Ok(child.try_wait()?.map(|status| status.success()))
     }

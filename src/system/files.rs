@@ -65,7 +65,6 @@ mod imp {
     }
 
     /// Gives a file the owner and the mode of another.
-    #[cfg(feature = "operator")]
     pub fn copy_access(from: &fs::Metadata, to: &File) -> io::Result<()> {
         use std::os::unix::fs::fchown;
         fchown(to, Some(from.uid()), Some(from.gid()))?;

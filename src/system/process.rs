@@ -10,7 +10,6 @@ pub fn resident_bytes() -> Option<u64> {
 }
 
 /// The most memory that this process has had in bytes, if the system tells it.
-#[cfg(feature = "full")]
 pub fn peak_bytes() -> Option<u64> {
     memory("VmHWM:")
 }

@@ -8,7 +8,5 @@ pub mod http;
 pub const STYLE: &str = concat!(include_str!("base.css"), include_str!("cluster.css"));
 pub const SCRIPT: &str = concat!(include_str!("dom.js"), include_str!("cluster.js"));
 
-#[cfg(feature = "operator")]
 pub const DASHBOARD: &str = include_str!("dashboard.html");
-#[cfg(feature = "operator")]
 pub const DASHBOARD_SCRIPT: &str = include_str!("dashboard.js");

@@ -179,7 +179,6 @@ pub fn room(key: Option<Key>, path: usize) -> usize {
 }
 
 /// The frame in a datagram, whether its tag is right or not.
-#[cfg(feature = "full")]
 pub fn untagged(datagram: &[u8]) -> &[u8] {
     Tagged::read(datagram).map_or(datagram, |tagged| tagged.frame)
 }

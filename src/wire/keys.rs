@@ -179,7 +179,6 @@ impl Keyring {
     }
 
     /// Describes the last refusal of the current keys.
-    #[cfg(feature = "operator")]
     pub fn refusal(&self) -> Option<String> {
         let refuser = *self.refuser.lock().unwrap_or_else(PoisonError::into_inner);
         Some(self.read().refused_by(refuser?))

@@ -123,12 +123,10 @@ impl<A: CheckableActor, O: Remember<A>> Bridge<A, O> {
     }
 
     /// Converts a run to a Stateright path. Returns an error if the model has no path for this run.
-    #[cfg(feature = "full")]
     pub fn path(&self, run: &Run) -> Result<Path<BridgeState<O::Fact>, BridgeStep>, UniverseError> {
         self.walk(run).ok_or(UniverseError::LostRun)
     }
 
-    #[cfg(feature = "full")]
     fn walk(&self, run: &Run) -> Option<Path<BridgeState<O::Fact>, BridgeStep>> {
         let place = self.starts().iter().position(|(_, cuts)| *cuts == run.starts)?;
         let start = self.init_states().into_iter().nth(place)?;

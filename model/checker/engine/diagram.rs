@@ -461,13 +461,11 @@ impl Diagram {
         self.edges.shrink_to_fit();
     }
 
-    #[cfg(feature = "full")]
     pub fn peak(&self) -> usize {
         self.peak
     }
 
     /// The number of nodes reachable from this node, not counting the terminal nodes.
-    #[cfg(feature = "full")]
     pub fn size(&self, node: Node) -> usize {
         self.mark([node]).0.iter().filter(|live| **live).count().saturating_sub(2)
     }

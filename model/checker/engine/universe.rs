@@ -411,7 +411,6 @@ impl<A: CheckableActor> Universe<A> {
     }
 
     /// The numbers of the timers that a step starts or restarts. The step must have been taken.
-    #[cfg(any(feature = "full", feature = "page"))]
     pub fn timers_started(&self, actor: usize, core: CoreId, stimulus: Stimulus) -> Vec<u32> {
         let table = &self.tables[actor];
         let LocalState { state, storage, .. } = table.cores[core as usize];

@@ -13,7 +13,6 @@ use crate::web;
 const DOCUMENT: &str = include_str!("page.html");
 
 /// The script that runs the engine in a browser.
-#[cfg(feature = "full")]
 pub const ENGINE: &str = include_str!("engine.js");
 
 /// Creates the explorer's page as one HTML document.
@@ -37,7 +36,6 @@ pub fn page() -> String {
 }
 
 /// Creates the page for a folder that also contains the engine, which the page then loads.
-#[cfg(feature = "full")]
 pub fn page_with_engine() -> String {
     page().replacen("<html ", "<html data-engine=\"engine.js\" ", 1)
 }

@@ -178,7 +178,6 @@ pub enum Mistake {
     /// The data directory is that of another member.
     Exchanged,
     /// The program has another state machine. Only simulated members can make this mistake.
-    #[cfg_attr(not(feature = "full"), allow(dead_code))]
     OtherMachine,
 }
 

@@ -102,7 +102,6 @@ pub static STEPS: [Property; 4] = [
 ];
 
 /// The only property of acceptors' steps that can be judged for each acceptor separately.
-#[cfg(feature = "full")]
 pub static ALONE: Property =
     always("acceptors keep their promises", &[Pledged, Told], InSteps(votes_below_promise));
 
@@ -178,7 +177,6 @@ const PROPOSE: [&str; 3] = ["propose", "propose again", "propose what is chosen"
 const FRESH: &str = "one proposal";
 
 /// The name of the guard that compares an acceptor's vote with the acceptor's own promises.
-#[cfg(feature = "full")]
 const PROMISED: &str = "no higher ballot was promised";
 
 type Known = [(Var, Element)];
@@ -276,7 +274,6 @@ fn votes(members: &Members, step: &StepSeen<'_>) -> Judged<String> {
     unexplained_vote(members, step, any)
 }
 
-#[cfg(feature = "full")]
 fn votes_below_promise(members: &Members, step: &StepSeen<'_>) -> Judged<String> {
     unexplained_vote(members, step, |guard| guard == PROMISED)
 }

@@ -522,7 +522,6 @@ impl Admission {
         })
     }
 
-    #[cfg(feature = "full")]
     pub(super) fn is_confirmed_by_all(&self) -> bool {
         self.missing().next().is_none()
     }

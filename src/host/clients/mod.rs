@@ -144,7 +144,6 @@ pub fn within_quota<'a>(
 
 impl Clients {
     /// Shrinks what a simulated load is too light to fill: the window, and the queue of requests.
-    #[cfg(feature = "full")]
     pub fn narrow(&mut self) {
         (self.is_narrow, self.commands.waiting) = (true, Waiting::short(8));
     }

@@ -38,7 +38,6 @@ impl Default for Waiting {
 
 impl Waiting {
     /// A queue for only this many requests.
-    #[cfg(feature = "full")]
     pub(super) fn short(items: usize) -> Self {
         Waiting { queue: FairQueue::new(Amount { items, ..ROOM }), arrived: AHashMap::new() }
     }

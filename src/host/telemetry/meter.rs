@@ -15,7 +15,6 @@ use crate::status::{Noticed, RoleStatus, Work};
 pub type LastReading = Arc<Mutex<Option<Reading>>>;
 
 #[derive(Clone, Debug)]
-#[cfg_attr(not(feature = "operator"), allow(dead_code))]
 pub struct Reading {
     pub at: Instant,
     pub takes_part: bool,
@@ -64,7 +63,6 @@ impl Histogram {
     }
 
     /// Each bucket with its upper bound in seconds, which is infinite for the last.
-    #[cfg(feature = "operator")]
     pub fn buckets(&self) -> Vec<(f64, u64)> {
         (0..17)
             .map(|bucket| f64::from(125 << bucket) / 1e6)

@@ -54,7 +54,6 @@ use super::succession::Seated;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    #[cfg_attr(not(any(feature = "operator", feature = "check")), allow(dead_code))]
     Campaign,
     /// The leader waits for a heartbeat, and campaigns if no heartbeat comes.
     Follow,

@@ -63,7 +63,6 @@ pub trait Object: Send + Sync {
     fn may_grow(&self, command: &[u8]) -> bool;
     fn elected(&self, member: &str) -> Option<Vec<u8>>;
     fn largest_command(&self) -> usize;
-    #[cfg_attr(not(feature = "operator"), allow(dead_code))]
     fn bump_revision(&mut self, by: u64) -> Result<Option<u64>, String>;
     /// A state machine on disk is shared, and not copied.
     fn copy(&self) -> Box<dyn Object>;
@@ -237,13 +236,11 @@ impl AnyStateMachine {
         ask(|| self.object.digest_job()).map_err(|error| error.to_string())?
     }
 
-    #[cfg(feature = "operator")]
     pub(crate) fn bump_revision(&mut self, by: u64) -> Result<Option<u64>, String> {
         self.object.bump_revision(by)
     }
 
     /// Whether the state machine has revisions of its own.
-    #[cfg(feature = "operator")]
     pub(crate) fn has_revision(&self) -> bool {
         self.clone().bump_revision(0).is_ok_and(|revision| revision.is_some())
     }

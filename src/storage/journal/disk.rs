@@ -175,7 +175,6 @@ impl DiskJournal {
 
     /// True if this journal knows about its files what `opened` has just read from them. A power cut may have brought
     /// deleted segments back.
-    #[cfg(feature = "full")]
     pub(crate) fn agrees_with(&self, opened: &DiskJournal) -> bool {
         let end = |it: &DiskJournal| (it.next, it.open.number, it.open.end, it.open.last);
         end(self) == end(opened)
@@ -488,7 +487,6 @@ pub struct Recovered {
 
 /// The result of [`inspect`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(not(any(feature = "operator", feature = "lab")), allow(dead_code))]
 pub struct Inspected {
     /// The role that the journal belongs to, such as "n1/leader".
     pub member: String,
@@ -506,7 +504,6 @@ pub struct Inspected {
 
 /// Reads the journal of any member without changing anything. If a node is writing to the journal at the same time, the
 /// result may show damage that the next call no longer finds.
-#[cfg(any(feature = "operator", feature = "lab"))]
 pub fn inspect(folder: &dyn Folder) -> Result<Inspected, JournalError> {
     use super::identity::Bound;
     let read = read(folder, None)?;

@@ -251,7 +251,6 @@ pub(super) struct Owner {
     pub(super) label: LabelFile,
     /// The contents of the file `cluster`, or `None` if the file is missing or unreadable. For a journal of version 1,
     /// the contents are also `None` until this program has added the file.
-    #[cfg_attr(not(any(feature = "operator", feature = "lab")), allow(dead_code))]
     pub(super) cluster: Option<ClusterIdentity>,
 }
 

@@ -81,7 +81,6 @@ pub struct JournalStats {
 /// A journal that keeps its records in memory. Records in memory survive the end of a node, but not the end of the
 /// process.
 #[derive(Clone, Debug, Default)]
-#[cfg_attr(not(feature = "operator"), allow(dead_code))]
 pub struct MemoryJournal(Arc<Mutex<Option<Storage>>>);
 
 impl MemoryJournal {

@@ -89,7 +89,6 @@ impl SnapshotFile {
     }
 }
 
-#[cfg(feature = "operator")]
 impl Stored {
     /// Returns more revisions than the cluster can have had after this state, at this time since 1970. As with instances,
     /// that is the margin, and one for each microsecond. So a later recovery from the same disk goes on higher.
@@ -118,7 +117,6 @@ mod tests {
     use super::*;
     use crate::membership::identity::{ClusterId, ClusterIdentity};
     use crate::paxos::executor::Sessions;
-    #[cfg(feature = "operator")]
     use crate::storage::disk_machine::DiskError;
 
     const RETENTION: Retention = Retention { lease: 8, reply_bytes: 0 };
@@ -169,10 +167,8 @@ mod tests {
     }
 
     /// Has only a revision, in a file.
-    #[cfg(feature = "operator")]
     struct Revision(PathBuf);
 
-    #[cfg(feature = "operator")]
     impl crate::DiskMachine for Revision {
         const NAME: &str = "revision";
         type View = u64;
@@ -205,7 +201,6 @@ mod tests {
     }
 
     #[test]
-    #[cfg(feature = "operator")]
     fn a_recovery_skips_more_revisions_the_later_it_is_also_on_disk() {
         let path = temporary("bump");
         let mut state = saved(&path).load(&AnyStateMachine::default()).unwrap();

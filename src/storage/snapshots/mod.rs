@@ -285,7 +285,6 @@ impl Snapshotter {
         self
     }
 
-    #[cfg(feature = "full")]
     pub fn narrow(&mut self) {
         self.dir.iter_mut().for_each(|dir| dir.least_chunks = 3);
     }

@@ -795,7 +795,6 @@ impl SnapshotFile {
     }
 
     /// Reads the whole snapshot, whichever cluster it belongs to.
-    #[cfg(feature = "operator")]
     pub(crate) fn load(&self, machine: &AnyStateMachine) -> Result<Stored, SnapshotError> {
         Ok(self.with_machine(self.machine(machine)?))
     }

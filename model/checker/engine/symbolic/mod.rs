@@ -172,7 +172,6 @@ impl<'u, A: CheckableActor> Symbolic<'u, A> {
         self.universe
     }
 
-    #[cfg(feature = "full")]
     pub fn diagram(&self) -> &Diagram {
         &self.diagram
     }

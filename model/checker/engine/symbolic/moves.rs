@@ -76,7 +76,6 @@ impl<A: CheckableActor> Symbolic<'_, A> {
         }
     }
 
-    #[cfg(feature = "full")]
     pub(super) fn filter(&mut self, states: Node, message: MessageId) -> Node {
         self.note_offers(states);
         self.filter_noted(states, message)
