@@ -4,8 +4,9 @@ use std::fs;
 use std::path::Path;
 
 use super::MemberError;
-use crate::config::ClusterConfig;
-
+use crate::config::{ClusterConfig, MemberConfig};
+use crate::env::panics::holding_panics;
+use crate::paxos::AnyStateMachine;
 use crate::system::memory_of_bsd;
 
 /// The memory that a member needs for each byte of its store, at most: three versions of the store while a snapshot is
@@ -30,6 +31,27 @@ impl ClusterConfig {
     pub fn store_limit_of(&self, member: &str) -> Result<u64, MemberError> {
         let member = self.member(member)?;
         Ok(self.store_limit().unwrap_or_else(|| self.memory_allows(member)))
+    }
+
+    /// Returns this configuration with a limit for the store of this member. If the configuration has no limit, the
+    /// limit follows from the memory of the machine, provided that the state machine was written for a limit.
+    pub(super) fn with_store_limit(
+        &self,
+        name: &str,
+        machine: &AnyStateMachine,
+    ) -> Result<Self, MemberError> {
+        let (member, mut config) = (self.member(name)?, self.clone());
+        if config.store_limit().is_none() && holding_panics(|| machine.expects_limit()) {
+            let store = Some(self.memory_allows(member));
+            config.change_settings(|it| it.store = store);
+        }
+        Ok(config)
+    }
+
+    /// The largest store that the memory of this machine allows a member, beside the others that run here.
+    pub(super) fn memory_allows(&self, member: &MemberConfig) -> u64 {
+        let host = |member: &MemberConfig| member.addresses().next().map(|at| at.host().to_owned());
+        store_limit(self.members.iter().filter(|other| host(other) == host(member)).count() as u64)
     }
 }
 

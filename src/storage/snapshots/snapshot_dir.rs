@@ -26,7 +26,8 @@ use thiserror::Error;
 
 use super::origin::Origin;
 use super::progress::{Progress, ProgressLog, Task, TaskProgress};
-use super::{LONGEST_WAIT, checkpoint, history, increment};
+use super::transfer::LONGEST_WAIT;
+use super::{checkpoint, history, increment};
 use crate::codec::{self, DecodeError};
 use crate::env::Environment;
 use crate::env::folder::{Directory, Folder, Medium, UNFINISHED};

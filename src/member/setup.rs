@@ -1,0 +1,60 @@
+//! Turns a cluster's configuration into the settings of the protocol.
+
+use std::sync::Arc;
+
+use crate::config::ClusterConfig;
+use crate::membership::party::Party;
+use crate::paxos::limits::MAX_COMMAND;
+use crate::paxos::{
+    Acceptor, AcceptorSet, AnyStateMachine, DiskId, Leader, Limits, MAX_ACCEPTORS, Members,
+    MembersError, Role, Setup, Start,
+};
+use crate::wire::{HEADER, WIDE_DATAGRAMS};
+
+/// The maximum size of a frame with a batch that is sent again, in bytes. Stored recordings depend on it.
+const RESENT_FRAME: usize = 8 * 1024;
+
+impl ClusterConfig {
+    /// The founders of the cluster, in the form that the protocol uses.
+    pub(crate) fn roster(&self) -> Result<Members, MembersError> {
+        let (leaders, acceptors): (Vec<Party>, Vec<Party>) = self
+            .identity()
+            .roles()
+            .map(|(party, ..)| party)
+            .partition(|it| matches!(it, Party::Leader(_)));
+        let ids = |parties: Vec<Party>| parties.into_iter().filter_map(Party::id).collect();
+        Members::new(ids(leaders), ids(acceptors), self.founders().quorums.clone())
+    }
+
+    /// The member's role of this kind, in the form that the protocol uses. The role applies commands to the state
+    /// machine `machine`.
+    pub(crate) fn role(
+        &self,
+        party: Party,
+        disk: DiskId,
+        machine: AnyStateMachine,
+    ) -> Result<Role, MembersError> {
+        let members = self.roster()?;
+        let asks = AcceptorSet::all(MAX_ACCEPTORS);
+        // A batch is a message with the decrees of several instances. A batch may take several datagrams at first,
+        // which share a system call. If it must be sent again, each batch fits into one datagram.
+        let block = self.path().saturating_mul(WIDE_DATAGRAMS).min(MAX_COMMAND);
+        let run = self.path().min(RESENT_FRAME).saturating_sub(HEADER);
+        let setup = Setup::new(members, Limits { run, ..self.limits.clone() });
+        let setup = Arc::new(Setup {
+            store: self.store_limit().unwrap_or(u64::MAX),
+            block,
+            disk,
+            may_be_member: |id| Party::of(id) != Party::Client,
+            ..setup
+        });
+        Ok(match party {
+            Party::Acceptor(me) => Role::Acceptor(Acceptor { me, setup }),
+            Party::Leader(me) => {
+                let (start, backlog) = (Start::Follow, Vec::new());
+                Role::Leader(Leader { me, start, asks, backlog, machine, setup })
+            }
+            Party::Client => return Err(MembersError::Nobody("role")),
+        })
+    }
+}

@@ -1,0 +1,222 @@
+//! Fetches a snapshot from another leader, and restores the state machine from it.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use stateright::actor::Id;
+
+use super::Snapshotter;
+use super::background::Background;
+use super::progress::{Task, TaskProgress, Trouble};
+use super::snapshot_dir::{Form, SnapshotError, Stored};
+use super::transfer::{Fetch, LONGEST_WAIT, Transfer};
+use crate::paxos::Instance;
+
+/// The pause after a restore has failed. It doubles with each further failure, up to [`MAX_RESTORE_PAUSE`].
+const FIRST_RESTORE_PAUSE: Duration = Duration::from_secs(2);
+const MAX_RESTORE_PAUSE: Duration = Duration::from_secs(30);
+
+/// The interval at which the leader checks whether a background thread has ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The failures on the way to a snapshot from another leader. They are forgotten once the leader has that state.
+#[derive(Debug, Default)]
+pub(super) struct Setbacks {
+    /// The first instance after the last snapshot that the leader has tried to fetch.
+    until: Instance,
+    /// Why the file cannot be written.
+    pub(super) fetch: Option<Trouble>,
+    pub(super) restore: Option<Trouble>,
+    /// No restore begins before this time, and a file that was refused is not fetched again.
+    rests_until: Option<Instant>,
+}
+
+impl Setbacks {
+    fn on_write<T>(&mut self, written: io::Result<T>) -> io::Result<T> {
+        match &written {
+            Ok(_) => self.fetch = None,
+            Err(error) => Trouble::note(&mut self.fetch, Task::Fetch, error),
+        }
+        written
+    }
+
+    fn on_failed_restore(&mut self, error: &SnapshotError, now: Instant) {
+        let earlier = self.restore.as_ref().map_or(0, |trouble| trouble.failures);
+        let pause = FIRST_RESTORE_PAUSE.saturating_mul(2_u32.saturating_pow(earlier));
+        self.rests_until = Some(now + pause.min(MAX_RESTORE_PAUSE));
+        Trouble::note(&mut self.restore, Task::Restore, error);
+    }
+}
+
+/// A snapshot that this leader is receiving from another leader.
+#[derive(Debug)]
+pub(super) enum Incoming {
+    Fetch(Fetch),
+    /// The file is complete, and waits for the next attempt to restore it.
+    Waiting {
+        file: Fetched,
+        due: Instant,
+    },
+    /// A background thread restores the file. At `poll_at`, the leader checks whether the thread has ended.
+    Restore {
+        file: Fetched,
+        thread: Background<Stored, SnapshotError>,
+        poll_at: Instant,
+    },
+}
+
+/// A snapshot file that has arrived completely.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Fetched {
+    /// The leader that has sent it.
+    from: Id,
+    until: Instance,
+    bytes: u64,
+}
+
+impl Snapshotter {
+    /// Handles a message from another leader, or from a client that makes a backup, and returns the answers.
+    pub fn hear(
+        &mut self,
+        from: Id,
+        transfer: Transfer,
+        known: Instance,
+    ) -> io::Result<Vec<Transfer>> {
+        if let Transfer::Ask { until, at, pieces } = transfer {
+            return Ok(self.pieces(from, until, at, pieces));
+        }
+        let Some(dir) = &self.dir else { return Ok(Vec::new()) };
+        let now = dir.environment().now();
+        match (transfer, &mut self.incoming) {
+            (Transfer::Piece { until, at, bytes }, Some(Incoming::Fetch(fetch)))
+                if fetch.until() == until =>
+            {
+                self.setbacks.on_write(fetch.add(at, &bytes, now))?;
+            }
+            (Transfer::Offer { until, bytes }, Some(Incoming::Fetch(fetch)))
+                if (until, bytes) == (fetch.until(), fetch.bytes()) =>
+            {
+                fetch.offered_by(from);
+            }
+            (Transfer::Offer { until, bytes }, incoming) if until > known => {
+                match incoming {
+                    // The leaders that had this snapshot may have deleted it.
+                    Some(Incoming::Fetch(fetch)) if fetch.is_stuck() => {
+                        dir.remove(Form::Fetched, fetch.until());
+                    }
+                    // A later state saves the increments in between, and may not have what the machine refuses.
+                    Some(Incoming::Waiting { file, .. }) if until > file.until => {
+                        dir.remove(Form::Fetched, file.until);
+                    }
+                    Some(_) => return Ok(Vec::new()),
+                    None if self.setbacks.rests_until > Some(now) => return Ok(Vec::new()),
+                    None => {}
+                }
+                self.incoming = None;
+                self.setbacks.until = until;
+                let file = self.setbacks.on_write(dir.begin(until))?;
+                let fetch = Fetch::new(until, bytes, file, from, now);
+                self.incoming = Some(Incoming::Fetch(fetch));
+            }
+            _ => {}
+        }
+        Ok(Vec::new())
+    }
+
+    /// The fetch or the restore that is under way.
+    pub fn progress(&self) -> Option<TaskProgress> {
+        let (task, done, total) = match self.incoming.as_ref()? {
+            Incoming::Fetch(fetch) => (Task::Fetch, fetch.has_come(), fetch.bytes()),
+            Incoming::Waiting { .. } => return None,
+            Incoming::Restore { file, thread, .. } => {
+                (Task::Restore, thread.progress.bytes(), file.bytes)
+            }
+        };
+        Some(TaskProgress { task, done, total })
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        Some(match self.incoming.as_ref()? {
+            Incoming::Fetch(fetch) => fetch.due(),
+            Incoming::Waiting { due, .. } => *due,
+            Incoming::Restore { poll_at, .. } => *poll_at,
+        })
+    }
+
+    /// The next request to another leader, if one is due. The argument `known` is the first instance whose chosen
+    /// decree this leader does not know. If the leader has learned everything in the snapshot, the fetch ends.
+    pub fn next_question(&mut self, known: Instance) -> io::Result<Option<(Id, Transfer)>> {
+        if self.setbacks.until <= known {
+            self.setbacks = Setbacks::default();
+        }
+        let (Some(dir), Some(incoming)) = (&self.dir, &mut self.incoming) else { return Ok(None) };
+        let now = dir.environment().now();
+        let file = match incoming {
+            Incoming::Fetch(fetch) => {
+                Fetched { from: fetch.from(), until: fetch.until(), bytes: fetch.bytes() }
+            }
+            Incoming::Waiting { file, .. } => *file,
+            Incoming::Restore { .. } => return Ok(None),
+        };
+        if file.until <= known {
+            self.incoming = None;
+            dir.remove(Form::Fetched, file.until);
+            return Ok(None);
+        }
+        if let Incoming::Fetch(fetch) = incoming
+            && !fetch.is_whole()
+        {
+            return Ok(fetch.next_question(now).map(|question| (file.from, question)));
+        }
+        if let Some(due) = self.setbacks.rests_until.filter(|due| now < *due) {
+            *incoming = Incoming::Waiting { file, due };
+            return Ok(None);
+        }
+        match Background::begin(dir, move |dir, progress| dir.take_on(file.until, progress)) {
+            Ok(thread) => *incoming = Incoming::Restore { file, thread, poll_at: now },
+            Err(error) => {
+                let due = now + LONGEST_WAIT;
+                self.setbacks.rests_until = Some(due);
+                *incoming = Incoming::Waiting { file, due };
+                return Err(error);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns a snapshot that was fetched and is durable, with the leader that sent the snapshot. After an error, the
+    /// snapshotter tries again later.
+    pub fn take_fetched(&mut self) -> Result<Option<(Id, Stored)>, SnapshotError> {
+        let Some((dir, Incoming::Restore { file, thread, poll_at })) =
+            self.dir.as_ref().zip(self.incoming.as_mut())
+        else {
+            return Ok(None);
+        };
+        let now = dir.environment().now();
+        let Some(restored) = thread.result() else {
+            *poll_at = now + POLL_INTERVAL;
+            return Ok(None);
+        };
+        let file = *file;
+        self.incoming = None;
+        let error = match restored {
+            Ok(stored) => {
+                self.compaction.follow(None);
+                self.compaction.trouble = None;
+                self.setbacks = Setbacks::default();
+                return Ok(Some((file.from, stored)));
+            }
+            Err(error) => error,
+        };
+        self.setbacks.on_failed_restore(&error, now);
+        match (&error, self.setbacks.rests_until) {
+            // The file's digest is correct, so another fetch would bring the same bytes.
+            (SnapshotError::Machine(_), Some(due)) => {
+                self.incoming = Some(Incoming::Waiting { file, due });
+            }
+            // This includes a failed sync: a second one may succeed although the bytes are lost.
+            _ => dir.remove(Form::Fetched, file.until),
+        }
+        Err(error)
+    }
+}

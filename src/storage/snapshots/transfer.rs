@@ -1,0 +1,179 @@
+//! The messages by which a snapshot file is copied, and the receiver's side of a copy.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+use stateright::actor::Id;
+
+use crate::env::folder::Medium;
+use crate::paxos::Instance;
+use crate::wire::{Framed, Kind};
+
+/// The size of a piece of a snapshot file, in bytes.
+pub const PIECE: u64 = 16 * 1024;
+
+/// The maximum number of pieces in one request.
+pub const MOST: u32 = 64;
+
+/// The time to wait for the first answer. The waiting time doubles after each request without an answer.
+const FIRST_WAIT: Duration = Duration::from_millis(100);
+pub(super) const LONGEST_WAIT: Duration = Duration::from_secs(3);
+
+/// A message about a snapshot file, between two leaders, or between a leader and a client that makes a backup.
+///
+/// The leader that has the file keeps no state about a transfer, because the receiver asks for each piece. If two
+/// leaders have a snapshot file for the same instance, these files are equal, and each ends with a digest. The pieces
+/// of a snapshot can come from any leader, and an interrupted transfer can continue where it stopped. The files of a
+/// state machine on disk may differ. The digest then refuses a mixture, and the transfer begins again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Transfer {
+    /// A client asks for a snapshot that covers at least the history before this instance. If the leader has no
+    /// snapshot that covers this history, it makes a new snapshot.
+    Want(Instance),
+    /// The snapshot is not ready, but has progressed since the leader's last answer. The client must ask again.
+    Soon,
+    /// The sender has a snapshot that the addressee lacks.
+    Offer {
+        /// The first instance after the snapshot.
+        until: Instance,
+        /// The size of the snapshot file, in bytes.
+        bytes: u64,
+    },
+    /// The sender asks for pieces of a snapshot file.
+    Ask {
+        /// The first instance after the snapshot.
+        until: Instance,
+        /// The offset of the first requested piece.
+        at: u64,
+        /// The number of requested pieces.
+        pieces: u32,
+    },
+    /// A piece of a snapshot file.
+    Piece {
+        /// The first instance after the snapshot.
+        until: Instance,
+        /// The offset of the piece in the file.
+        at: u64,
+        /// The contents of the piece.
+        #[serde(with = "serde_bytes")]
+        bytes: Vec<u8>,
+    },
+    /// The leader lacks a part of the history that the client wants. The field is the first instance whose chosen
+    /// decree the leader does not know.
+    Behind(Instance),
+    /// The leader cannot make the snapshot, for this reason.
+    Failed(String),
+}
+
+impl Framed for Transfer {
+    const KIND: Kind = Kind::Transfer;
+}
+
+/// A snapshot file that is being fetched.
+#[derive(Debug)]
+pub struct Fetch {
+    until: Instance,
+    bytes: u64,
+    file: Box<dyn Medium>,
+    /// The leader from which the pieces are requested.
+    from: Id,
+    /// The offset before which all bytes have arrived.
+    at: u64,
+    /// The offsets of later pieces that have already arrived.
+    beyond: BTreeSet<u64>,
+    /// The offset at which the requested pieces end.
+    asked: u64,
+    /// The number of pieces in the last request.
+    pieces: u32,
+    wait: Duration,
+    /// The time of the next request, if no answer arrives before.
+    due: Instant,
+}
+
+impl Fetch {
+    pub fn new(until: Instance, bytes: u64, file: Box<dyn Medium>, from: Id, now: Instant) -> Self {
+        let (at, asked, beyond) = (0, 0, BTreeSet::new());
+        Fetch { until, bytes, file, from, at, beyond, asked, pieces: 1, wait: FIRST_WAIT, due: now }
+    }
+
+    pub fn until(&self) -> Instance {
+        self.until
+    }
+
+    pub fn from(&self) -> Id {
+        self.from
+    }
+
+    /// Remembers that another leader offers the same snapshot file. If the current leader does not answer, the next
+    /// requests go to the other leader.
+    pub fn offered_by(&mut self, from: Id) {
+        if self.wait > FIRST_WAIT {
+            self.from = from;
+        }
+    }
+
+    /// True if several requests in a row got no answer.
+    pub fn is_stuck(&self) -> bool {
+        self.wait >= LONGEST_WAIT
+    }
+
+    pub fn is_whole(&self) -> bool {
+        self.at >= self.bytes
+    }
+
+    /// The number of bytes that have arrived without a gap, counted from the start of the file.
+    pub fn has_come(&self) -> u64 {
+        self.at.min(self.bytes)
+    }
+
+    /// The size of the file, in bytes.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub fn finish(mut self) -> io::Result<()> {
+        self.file.sync()
+    }
+
+    pub fn due(&self) -> Instant {
+        self.due
+    }
+
+    /// Writes a piece to the file. If the write fails, the piece is requested again.
+    pub fn add(&mut self, at: u64, bytes: &[u8], now: Instant) -> io::Result<()> {
+        let expected = PIECE.min(self.bytes.saturating_sub(at));
+        let is_piece = at.is_multiple_of(PIECE) && bytes.len() as u64 == expected;
+        if !is_piece || at < self.at || at >= self.asked || self.beyond.contains(&at) {
+            return Ok(());
+        }
+        let offset = usize::try_from(at).map_err(io::Error::other)?;
+        self.file.write_at(offset, bytes)?;
+        self.beyond.insert(at);
+        while self.beyond.remove(&self.at) {
+            self.at += PIECE;
+        }
+        let wait = if self.is_whole() { Duration::ZERO } else { FIRST_WAIT };
+        (self.wait, self.due) = (FIRST_WAIT, now + wait);
+        Ok(())
+    }
+
+    /// The next request, if all pieces of the last request have arrived, or if the time to wait for them is over. Each
+    /// request asks for more pieces than the previous request, as long as no piece is lost.
+    pub fn next_question(&mut self, now: Instant) -> Option<Transfer> {
+        let has_come = self.at >= self.asked;
+        if self.is_whole() || !has_come && now < self.due {
+            return None;
+        }
+        if has_come {
+            self.pieces = (self.pieces * 2).min(MOST);
+        } else {
+            self.pieces = (self.pieces / 2).max(1);
+            self.wait = (self.wait * 2).min(LONGEST_WAIT);
+        }
+        self.due = now + self.wait;
+        self.asked = self.at + u64::from(self.pieces) * PIECE;
+        Some(Transfer::Ask { until: self.until, at: self.at, pieces: self.pieces })
+    }
+}
