@@ -32,7 +32,8 @@ In a Slurm array, or an indexed job of Kubernetes, --shard need not be given: th
 from SLURM_ARRAY_TASK_ID, SLURM_ARRAY_TASK_MIN and SLURM_ARRAY_TASK_COUNT, or from
 JOB_COMPLETION_INDEX and JOB_COMPLETIONS, which the job's template must set.")]
 pub(crate) struct Args {
-    /// The system to explore: everything, everything-flexible, or a system that `synod check --list` prints.
+    /// The system to explore: everything, everything-flexible, member-everything, member-everything-on-disk, or a
+    /// system that `synod check --list` prints.
     system: String,
     /// The number of walks in all parts together.
     #[arg(long, default_value_t = 1000)]

@@ -2,8 +2,13 @@
 
 use super::facts::{Fact, Facts};
 use crate::model::checker::engine::observe::Judged;
-use crate::paxos::pieces::Piece;
-use crate::paxos::{AnyStateMachine, Context, Instance, Members, RestoreError, StateMachine};
+use crate::paxos::executor::Sessions;
+use crate::paxos::limits::MAX_COMMAND;
+use crate::paxos::pieces::{INCOMPLETE, Piece};
+use crate::paxos::{
+    Answer, AnyStateMachine, Context, Epoch, Executor, Instance, Members, Outcome, RestoreError,
+    Snapshot, StateMachine,
+};
 
 /// A command of two pieces.
 pub(super) static LARGE: [u8; 40_000] = [7; 40_000];
@@ -16,7 +21,7 @@ pub enum Kept {
     OnDisk,
 }
 
-/// Lists the instance and the size of each command that it gets.
+/// Lists the instance and the size of each command that it gets. A read returns the list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tally(Vec<[u64; 2]>);
 
@@ -29,6 +34,25 @@ impl Kept {
     }
 }
 
+impl Tally {
+    /// Decodes the answer to a read. Returns `None` if it lists no command.
+    pub(super) fn from_answer(answer: &Answer) -> Option<Tally> {
+        let Answer::Reply(reply) = answer else { return None };
+        let (numbers, _) = reply.as_chunks();
+        let numbers: Vec<u64> = numbers.iter().copied().map(u64::from_le_bytes).collect();
+        let (commands, _) = numbers.as_chunks();
+        (!commands.is_empty()).then(|| Tally(commands.to_vec()))
+    }
+
+    pub(super) fn has_large_command(&self) -> bool {
+        self.0.iter().any(|[_, size]| *size == LARGE.len() as u64)
+    }
+
+    fn below(&self, end: Instance) -> Vec<[u64; 2]> {
+        self.0.iter().copied().filter(|[at, _]| *at < end.0).collect()
+    }
+}
+
 impl StateMachine for Tally {
     fn apply(&mut self, _: &[u8]) -> Vec<u8> {
         Vec::new()
@@ -36,6 +60,11 @@ impl StateMachine for Tally {
 
     fn apply_at(&mut self, context: Context, command: &[u8], _: &mut Vec<u8>) {
         self.0.push([context.instance.0, command.len() as u64]);
+    }
+
+    fn query(&self, _: &[u8], reply: &mut Vec<u8>) -> bool {
+        *reply = self.snapshot();
+        true
     }
 
     fn largest_command(&self) -> usize {
@@ -56,10 +85,66 @@ pub(super) fn piece(number: u64) -> std::sync::Arc<[u8]> {
     Piece::of(&LARGE, (0, 0), number as usize)
 }
 
+/// What a leader or a snapshot has made of the log.
+pub(super) struct Applied<'a> {
+    count: u64,
+    epoch: &'a Epoch,
+    sessions: &'a Sessions,
+    machine: &'a AnyStateMachine,
+}
+
+impl<'a> Applied<'a> {
+    pub(super) fn of_executor(executor: &'a Executor) -> Self {
+        Applied {
+            count: executor.count(),
+            epoch: executor.epoch(),
+            sessions: executor.sessions(),
+            machine: executor.machine(),
+        }
+    }
+
+    pub(super) fn of_snapshot(snapshot: &'a Snapshot) -> Self {
+        Applied {
+            count: snapshot.applied,
+            epoch: &snapshot.epoch,
+            sessions: &snapshot.sessions,
+            machine: &snapshot.machine,
+        }
+    }
+
+    /// Compares the results of the log below `end`, if both have a [`Tally`] on disk. They need not be equal: after a
+    /// restart, such a machine may have later commands too, and the replies to those that it had are lost.
+    pub(super) fn agrees_on_disk(&self, other: &Applied<'a>, end: Instance) -> bool {
+        let (Some(own_tally), Some(other_tally)) = (self.on_disk(), other.on_disk()) else {
+            return false;
+        };
+        let mut answers = self.sessions.answers().zip(other.sessions.answers());
+        let answers_agree = answers.all(|((own_id, own), (other_id, other))| {
+            (own_id, own.instance, own.position) == (other_id, other.instance, other.position)
+                && own.answer.agrees_with(&other.answer)
+        });
+        answers_agree
+            && self.sessions.answers().count() == other.sessions.answers().count()
+            && self.sessions.clients() == other.sessions.clients()
+            && self.sessions.time == other.sessions.time
+            && self.sessions.pieces == other.sessions.pieces
+            && self.count == other.count
+            && self.epoch == other.epoch
+            && own_tally.below(end) == other_tally.below(end)
+    }
+
+    fn on_disk(&self) -> Option<&Tally> {
+        self.machine.has_applied()?;
+        self.machine.downcast_ref()
+    }
+}
+
+/// Finds a command that is neither a small one nor all of [`LARGE`].
 pub(super) fn half_applied(_: &Members, facts: &Facts) -> Judged<String> {
     let each = facts.iter().filter_map(|fact| {
         let Fact::Holds(leader, Tally(commands), ..) = fact else { return None };
-        let part = commands.iter().find(|[_, size]| *size != LARGE.len() as u64);
+        let is_part = |size: u64| size >= MAX_COMMAND as u64 && size != LARGE.len() as u64;
+        let part = commands.iter().find(|[_, size]| is_part(*size));
         let words = |[at, size]: &[u64; 2]| {
             format!("{leader} has applied {size} of {} bytes at {at}", LARGE.len())
         };
@@ -77,6 +162,48 @@ pub(super) fn not_once(_: &Members, facts: &Facts) -> Judged<String> {
         Some((!is_right).then(|| {
             format!("{leader} has applied {count} commands below {end}, and its machine has those of {instances:?}")
         }))
+    });
+    each.collect()
+}
+
+/// Finds a command that is done for its client, and that the state machine of a leader has passed without getting it.
+pub(super) fn done_but_missing(_: &Members, facts: &Facts) -> Judged<String> {
+    let mut each = Vec::new();
+    for told in facts {
+        let Fact::Settled { name, outcome: Outcome::Done(done), .. } = told else { continue };
+        let instance = done.instance;
+        for fact in facts {
+            if let Fact::Holds(leader, Tally(commands), end, _) = fact
+                && instance < *end
+            {
+                let is_missing = commands.iter().all(|[at, _]| *at != instance.0);
+                each.push(is_missing.then(|| {
+                    format!(
+                        "{name} was told done at {instance}, and the machine of {leader} lacks it"
+                    )
+                }));
+            }
+        }
+    }
+    each.into_iter().collect()
+}
+
+/// Finds an answer to a read that has a command from beyond the instance that it names.
+pub(super) fn read_is_ahead(_: &Members, facts: &Facts) -> Judged<String> {
+    let each = facts.iter().filter_map(|fact| {
+        let Fact::Showed(id, end, Tally(commands)) = fact else { return None };
+        let later = commands.iter().find(|[at, _]| *at >= end.0);
+        Some(later.map(|[at, _]| {
+            format!("{id} is answered from the log below {end}, with the command of {at}")
+        }))
+    });
+    each.collect()
+}
+
+pub(super) fn piece_is_dropped(_: &Members, facts: &Facts) -> Judged<String> {
+    let each = facts.iter().filter_map(|fact| {
+        let Fact::Answered(id, done) = fact else { return None };
+        Some((done.answer == INCOMPLETE).then(|| format!("{id} is a last piece without effect")))
     });
     each.collect()
 }

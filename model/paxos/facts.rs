@@ -66,6 +66,8 @@ pub enum Topic {
     OwnReads,
     /// The topic of [`Fact::Holds`]. Only systems that name a property with this topic have it.
     Machine,
+    /// The topic of [`Fact::Showed`]. Only systems that name a property with this topic have it.
+    Shown,
     /// The topic of [`Fact::Kept`], [`Fact::Resumed`] and [`Fact::Trimmed`].
     Snapshots,
     /// The topic of [`Fact::InPrefix`] and [`Fact::Reached`].
@@ -132,6 +134,8 @@ pub enum Fact {
     /// This command was submitted by a leader that campaigns again whenever it hears from no other leader.
     Insisted(Command),
     Requested(RequestId),
+    /// A client has sent a piece of this large command. Until its last piece is sent, it has the name of their label.
+    SentInPart(RequestName),
     Answered(RequestId, Done),
     Refused(RequestId, Refusal),
     /// A client believes that one of its requests has this outcome.
@@ -159,6 +163,8 @@ pub enum Fact {
     Reached(LeaderId, Instance, Epoch),
     /// The leader's state machine has these commands. Its log ends at this instance, after so many applied commands.
     Holds(LeaderId, Tally, Instance, u64),
+    /// A leader has answered this read from the state before this instance, in which its machine had these commands.
+    Showed(RequestId, Instance, Tally),
     Serves(AcceptorId, DiskId, Epoch),
     /// Somebody takes this later epoch to have begun.
     Began(Epoch),
@@ -431,18 +437,26 @@ fn said_by(acceptor: Option<AcceptorId>, message: &Message, topics: &[Topic]) ->
             [shown(Topic::Reads, Some(Fact::Queried(query.id))), None]
         }
         Message::Reply { id, done } if id.is_read() => {
-            [shown(Topic::Reads, Some(Fact::Read(*id, done.instance))), None]
+            let tally = Tally::from_answer(&done.answer);
+            [
+                shown(Topic::Reads, Some(Fact::Read(*id, done.instance))),
+                shown(Topic::Shown, tally.map(|tally| Fact::Showed(*id, done.instance, tally))),
+            ]
         }
-        // A client has no outcome for the pieces before the last one.
-        Message::Request(command)
-            if Piece::decode(&command.payload).is_some_and(|it| !it.is_last()) =>
-        {
-            [shown(Topic::Submitted, Some(Fact::Submitted(command.clone()))), None]
+        Message::Request(command) => {
+            let requested = match Piece::decode(&command.payload) {
+                // A client has no outcome for the pieces before the last one.
+                Some(piece) if !piece.is_last() => {
+                    let (number, sequence) = piece.label;
+                    Fact::SentInPart(RequestName { number, sequence })
+                }
+                _ => Fact::Requested(command.id),
+            };
+            [
+                shown(Topic::Submitted, Some(Fact::Submitted(command.clone()))),
+                shown(Topic::Requested, Some(requested)),
+            ]
         }
-        Message::Request(command) => [
-            shown(Topic::Submitted, Some(Fact::Submitted(command.clone()))),
-            shown(Topic::Requested, Some(Fact::Requested(command.id))),
-        ],
         Message::Reply { id, done } => {
             [shown(Topic::Answered, Some(Fact::Answered(*id, done.clone()))), None]
         }

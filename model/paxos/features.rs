@@ -9,10 +9,13 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 use stateright::actor::{Actor, Command, Out};
 
+use super::application::Tally;
 use crate::model::checker::engine::symbolic::Marks;
 use crate::model::checker::engine::universe::{CoreId, MessageId, Universe};
 use crate::paxos::spans::ALL;
-use crate::paxos::{Message, Node, Role, Rulebook, Stance, Start, State, Timer, leader};
+use crate::paxos::{
+    Answer, Leader, Message, Node, Role, Rulebook, Stance, Start, State, Timer, leader,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -41,6 +44,7 @@ pub enum Feature {
     Heartbeats,
     /// A leader is about to repeat a prepare or a proposal.
     Resending,
+    /// A primary has asked all other leaders to take over.
     Handovers,
     /// A promise has had several pages.
     Pages,
@@ -52,6 +56,7 @@ pub enum Feature {
     Epochs,
     /// A leader has answered a client's command.
     Writes,
+    /// A primary has answered a read that is not a local one.
     Reads,
     /// A leader has forgotten a client.
     Leases,
@@ -61,10 +66,20 @@ pub enum Feature {
     Crashes,
     /// A third acceptor has voted.
     ThreeAcceptors,
+    /// A primary has confirmed a read that a follower has passed on.
+    LocalReads,
+    /// A learner has learned a decree of the epoch in which it is one.
+    Learners,
+    /// A primary has asked one leader by name to take over.
+    Successors,
+    /// A state machine has got a command that came in pieces.
+    Pieces,
+    /// A leader has restarted with a state machine on disk that was ahead of its log.
+    DiskMachines,
 }
 
 impl Feature {
-    pub const ALL: [Feature; Feature::ThreeAcceptors as usize + 1] = {
+    pub const ALL: [Feature; Feature::DiskMachines as usize + 1] = {
         use Feature::*;
         [
             Votes,
@@ -91,9 +106,16 @@ impl Feature {
             Ticks,
             Crashes,
             ThreeAcceptors,
+            LocalReads,
+            Learners,
+            Successors,
+            Pieces,
+            DiskMachines,
         ]
     };
 }
+
+const _: () = assert!(Feature::ALL.len() <= Marks::BITS as usize);
 
 /// The pairs of features that have met.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -131,7 +153,7 @@ fn marks(signs: impl IntoIterator<Item = (Feature, bool)>) -> Marks {
 
 /// The features that a sent message shows.
 pub(super) fn of_message<R: Rulebook>(universe: &Universe<Node<R>>, message: MessageId) -> Marks {
-    let (from, _, message) = universe.message(message);
+    let (from, to, message) = universe.message(message);
     let Some(sender) = universe.actors().get(from) else { return 0 };
     let (epoch, message) = message.parts();
     match (sender.role(), message) {
@@ -152,14 +174,23 @@ pub(super) fn of_message<R: Rulebook>(universe: &Universe<Node<R>>, message: Mes
         (_, Message::Chosen { decrees, .. }) => {
             marks([(Feature::BroadcastCommits, true), (Feature::Blocks, decrees.len() > 1)])
         }
-        (_, Message::Reply { id, .. }) => {
-            marks([(Feature::Reads, id.is_read()), (Feature::Writes, !id.is_read())])
+        (_, Message::Reply { id, .. }) if id.is_read() => {
+            match universe.actors().get(to).map(Node::role) {
+                Some(Role::Client(client)) => {
+                    marks([(Feature::Reads, !client.script.reads_locally)])
+                }
+                _ => marks([(Feature::LocalReads, true)]),
+            }
         }
+        (_, Message::Reply { .. }) => marks([(Feature::Writes, true)]),
         (_, Message::Confirmed { poll, .. }) => marks([(Feature::QuorumChecks, *poll == 0)]),
         (_, Message::Promise { next, .. }) => marks([(Feature::Pages, next.is_some())]),
         (_, Message::Nack { .. }) => marks([(Feature::Nacks, true)]),
         (_, Message::Candidacy { .. }) => marks([(Feature::Candidacies, true)]),
-        (_, Message::Handover { .. }) => marks([(Feature::Handovers, true)]),
+        (Role::Leader(leader), Message::Handover { .. }) => {
+            let is_by_name = !leader.setup.successors.is_empty();
+            marks([(Feature::Handovers, !is_by_name), (Feature::Successors, is_by_name)])
+        }
         _ => 0,
     }
 }
@@ -182,7 +213,12 @@ pub(super) fn of_core<R: Rulebook>(
         }
         out.iter().any(|it| matches!(it, Command::Send(_, message) if is_it(message.parts().1)))
     };
-    let of_leader = state.as_leader().zip(node.leader_setup());
+    let of_leader = match (node.role(), state) {
+        (Role::Leader(leader), State::Leader(state)) => {
+            of_log(state, leader.setup.limits.window) | of_application(leader, state)
+        }
+        _ => 0,
+    };
     marks([
         (Feature::Crashes, universe.crashes(actor, core) > 0),
         (Feature::Audits, matches!(state, State::Acceptor(acceptor) if acceptor.has_doubts())),
@@ -194,7 +230,23 @@ pub(super) fn of_core<R: Rulebook>(
                 matches!(it, Message::Prepare { .. } | Message::Accept(_))
             }),
         ),
-    ]) | of_leader.map_or(0, |(leader, setup)| of_log(leader, setup.limits.window))
+    ]) | of_leader
+}
+
+fn of_application(leader: &Leader, state: &leader::State) -> Marks {
+    let end = state.learner().first_unchosen();
+    let epoch = state.epoch();
+    let is_learner = epoch.roster().is_some_and(|roster| roster.learners.contains(&leader.me));
+    let machine = state.executor().machine();
+    // Once the log has caught up, only the lack of a reply shows that the machine had the command already.
+    let mut answers = state.executor().sessions().answers();
+    let was_ahead = machine.has_applied().is_some()
+        && answers.any(|(_, done)| done.answer == Answer::NotKept(0));
+    marks([
+        (Feature::Learners, is_learner && end > epoch.begin),
+        (Feature::Pieces, machine.downcast_ref().is_some_and(Tally::has_large_command)),
+        (Feature::DiskMachines, machine.is_ahead_of(end) || was_ahead),
+    ])
 }
 
 fn of_log(leader: &leader::State, window: u64) -> Marks {

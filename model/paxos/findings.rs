@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::application::Applied;
 use super::facts::{Fact, Facts, Memory, RequestName};
 use crate::model::checker::engine::observe::Judged;
 use crate::paxos::{
@@ -257,7 +258,10 @@ pub(super) fn histories_differ(_: &Members, facts: &Facts) -> Judged<String> {
     let mut seen = BTreeMap::new();
     let each = executed(facts).filter_map(|(leader, log, history)| {
         let (first, same) = *seen.entry(log).or_insert((leader, history));
-        let differ = (same != history).then(|| {
+        let end = Instance(log.len() as u64);
+        let agree = same == history
+            || Applied::of_executor(same).agrees_on_disk(&Applied::of_executor(history), end);
+        let differ = (!agree).then(|| {
             let (one, two) = (remembered(same), remembered(history));
             format!("after the same {log:?}, {first} remembers {one}, and {leader} {two}")
         });
@@ -361,6 +365,7 @@ pub(super) fn unknown_but_never_sent(_: &Members, facts: &Facts) -> Judged<Strin
         let Outcome::Unknown(why) = outcome else { return None };
         let mut requests = facts.iter().filter_map(|fact| match fact {
             Fact::Requested(id) => Some(RequestName::from(*id)),
+            Fact::SentInPart(name) => Some(*name),
             _ => None,
         });
         let mut own = settled(facts).filter(|(who, which, _)| (*who, *which) == (asker, name));
@@ -443,11 +448,13 @@ fn dropped(facts: &Facts) -> impl Iterator<Item = (AcceptorId, Instance)> {
 /// Finds an acceptor that deleted votes before a majority of the leaders had a snapshot of the chosen decrees. If an
 /// acceptor deletes votes too early, crashes of some leaders could make it impossible to learn the chosen decrees.
 pub(super) fn trimmed_but_not_kept(members: &Members, facts: &Facts) -> Judged<String> {
+    // Not `Members::copies`: a fault there would excuse itself.
+    let needed = members.electable().count() / 2 + 1;
     let each = dropped(facts).map(|(acceptor, until)| {
         let having = kept(facts).filter(|(_, snapshot)| snapshot.until >= until);
         let leaders: BTreeSet<LeaderId> = having.map(|(leader, _)| leader).filter(|it| members.is_electable(*it)).collect();
-        (leaders.len() < members.copies()).then(|| {
-            let (count, needed) = (leaders.len(), members.copies());
+        (leaders.len() < needed).then(|| {
+            let count = leaders.len();
             format!(
                 "{acceptor} has dropped its votes below {until}; leaders with a snapshot of all that: {count}, \
                  needed: {needed}"
@@ -461,8 +468,10 @@ pub(super) fn snapshots_differ(_: &Members, facts: &Facts) -> Judged<String> {
     let mut seen: BTreeMap<Instance, (LeaderId, &Snapshot)> = BTreeMap::new();
     let each = kept(facts).map(|(leader, snapshot)| {
         let (first, same) = *seen.entry(snapshot.until).or_insert((leader, snapshot));
-        (same != snapshot).then(|| {
-            let until = snapshot.until;
+        let until = snapshot.until;
+        let agree = same == snapshot
+            || Applied::of_snapshot(same).agrees_on_disk(&Applied::of_snapshot(snapshot), until);
+        (!agree).then(|| {
             format!(
                 "the snapshots of {first} and {leader} differ, which are both of all below {until}"
             )

@@ -11,6 +11,7 @@ use crate::model::checker::engine::universe::DiskModel;
 use crate::paxos::executor::Sessions;
 use crate::paxos::leader::promise_pages::PromisePages;
 use crate::paxos::learner::Learner;
+use crate::paxos::pieces::Pieces;
 use crate::paxos::spans::ALL;
 use crate::paxos::{
     AcceptorId, AcceptorSet, Adopted, AfterRefusal, Answer, Batch, Block, Decree, Done, Epoch,
@@ -866,7 +867,7 @@ const ON_DISK: Mutant = Mutant {
     ..SOUND
 };
 
-pub static APPLICATIONS: [Mutant; 7] = [
+pub static APPLICATIONS: [Mutant; 9] = [
     Mutant {
         name: "follower-reads-early",
         fault: "a follower answers a confirmed read before it has applied the log up to there",
@@ -921,4 +922,26 @@ pub static APPLICATIONS: [Mutant; 7] = [
         rules: Rules { outlasts: |_, _| true, ..PAXOS },
         ..ON_DISK
     },
+    Mutant {
+        name: "follower-reads-ahead",
+        fault: "a follower answers a read from a state machine on disk that is ahead of its log",
+        rules: Rules { is_readable: |_, _| true, ..PAXOS },
+        system: "member-local-on-disk",
+        property: "a read shows the log up to its instance",
+        ..SOUND
+    },
+    Mutant {
+        name: "pieces-left-out",
+        fault: "a snapshot lacks the pieces that wait for the last one of their command",
+        rules: Rules { sessions_kept: sessions_without_pieces, ..PAXOS },
+        system: "member-pieces-on-disk",
+        property: "one snapshot per instance",
+        ..ON_DISK
+    },
 ];
+
+fn sessions_without_pieces(sessions: &Sessions) -> Sessions {
+    let mut kept = sessions.clone();
+    kept.pieces = Pieces::default();
+    kept
+}

@@ -5,7 +5,9 @@
 
 use std::fmt;
 
-use super::application::{half_applied, not_once};
+use super::application::{
+    done_but_missing, half_applied, not_once, piece_is_dropped, read_is_ahead,
+};
 use super::epochs::{
     self, begun_wrongly, has_later, learner_campaigns, next_epoch_decides, strays_from_the_chain,
     void_chosen,
@@ -179,7 +181,7 @@ impl Property {
 
 /// All properties of the protocol. Every system is checked against all properties of kind [`Kind::Always`]. Properties
 /// about snapshots or epochs apply only to systems that have them.
-pub static PROPERTIES: [Property; 54] = [
+pub static PROPERTIES: [Property; 58] = [
     Property::new("one value per instance", Kind::Always, &[Topic::Cast], two_values_chosen),
     Property::new(
         "only what is chosen is learned",
@@ -393,6 +395,20 @@ pub static PROPERTIES: [Property; 54] = [
     ),
     Property::of_each("half a command is never applied", &[Topic::Machine], half_applied),
     Property::of_each("a machine has each command once", &[Topic::Machine], not_once),
+    Property::new(
+        "what is done has reached the machine",
+        Kind::Always,
+        &[Topic::Machine, Topic::Settled],
+        done_but_missing,
+    ),
+    Property::of_each("a read shows the log up to its instance", &[Topic::Shown], read_is_ahead),
+    Property::new("a piece is dropped", Kind::Sometimes, &[Topic::Answered], piece_is_dropped),
+    Property::new(
+        "a primary can still lose its quorum",
+        Kind::AlwaysReachable,
+        &[Topic::Follower],
+        all_follow,
+    ),
 ];
 
 const CHAIN: &[Topic] = &[Topic::Epochs, Topic::Cast];

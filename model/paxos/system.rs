@@ -192,10 +192,9 @@ impl System {
         let concerns = move |p: &Property| {
             (has_snapshots || !p.topics.contains(&Topic::Snapshots))
                 && (has_epochs || !p.topics.contains(&Topic::Epochs))
-                && !p
-                    .topics
-                    .iter()
-                    .any(|it| matches!(it, Topic::Campaigns | Topic::OwnReads | Topic::Machine))
+                && !p.topics.iter().any(|it| {
+                    matches!(it, Topic::Campaigns | Topic::OwnReads | Topic::Machine | Topic::Shown)
+                })
         };
         let held =
             move |p: &&Property| p.kind == Kind::Always && concerns(p) || also.contains(&p.name);

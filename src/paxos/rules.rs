@@ -22,7 +22,7 @@ use super::leader::{Stance, State};
 use super::learner::Learner;
 use super::limits::Limits;
 use super::log_time::LogTime;
-use super::machine::Answer;
+use super::machine::{Answer, AnyStateMachine};
 use super::message::{
     Ballot, Batch, ClientId, CommandRef, Decree, DecreeRef, Instance, LeaderId, Message, Refusal,
     RequestId, Vote,
@@ -217,6 +217,9 @@ pub struct Rules {
     pub beyond_history: fn(&Executor, &Learner, CommandRef<'_>, &Limits) -> Message,
     /// Whether a follower whose log ends at `end` answers a read for which the primary has named `index` (Ongaro 6.4).
     pub may_read: fn(end: Instance, index: Instance) -> bool,
+    /// Whether a follower whose log ends at `end` reads from its state machine. One on disk may have later commands
+    /// after a restart, and an answer names the end of the log that it shows.
+    pub is_readable: fn(&AnyStateMachine, end: Instance) -> bool,
     /// Whether a leader campaigns at all. A learner does not (PMS 2.3; Ongaro 4.2.1, "non-voting member").
     pub stands: fn(&Members, LeaderId) -> bool,
     /// Whether a leader's snapshot counts for the trim point. A learner may be switched off at any time.
@@ -300,6 +303,7 @@ pub const PAXOS: Rules = Rules {
     may_campaign: Members::phase1,
     beyond_history,
     may_read: |end, index| index <= end,
+    is_readable: |machine, end| !machine.is_ahead_of(end),
     stands: Members::is_electable,
     keeps_a_copy: Members::is_electable,
     resigns: || false,

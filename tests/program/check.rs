@@ -208,12 +208,15 @@ fn listed_systems() -> Vec<Value> {
 /// A check passes if it finds the expected number of states, and if no property fails or has nothing to judge.
 #[test]
 fn all_systems_that_take_seconds_are_exhausted() {
-    let quick: Vec<Value> = listed_systems().into_iter().filter(|it| it["quick"] == true).collect();
+    let mut quick = listed_systems();
+    quick.retain(|system| system["quick"] == true);
+    // The library's test of the pairs of features exhausts these, and asks the same of them.
+    quick.retain(|system| !system["name"].as_str().unwrap().starts_with("member-"));
     let names = quick.iter().map(|system| system["name"].as_str().unwrap());
     let check = ["check", "--backend", "symbolic", "--json"];
     let output = synod(&check.into_iter().chain(names).collect::<Vec<_>>());
     let reports = entries(&output);
-    assert!(quick.len() >= 90 && reports.len() == quick.len(), "{}", err(&output));
+    assert!(quick.len() >= 85 && reports.len() == quick.len(), "{}", err(&output));
     for system in &quick {
         let report = reports.iter().find(|it| it["name"] == system["name"]).unwrap();
         assert_eq!(report["passes"], true, "{report}");

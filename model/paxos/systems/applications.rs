@@ -1,9 +1,10 @@
 //! Systems with a member's settings, for what applications need.
 
 use super::members::{
-    ANSWERED, CHOSEN, CLOSE, LISTENER, ONE, OWN_READS, READER, TRIMS, crash_of, founded, with,
+    ANSWERED, CHOSEN, CLOSE, DECIDES, LISTENER, ONE, OWN_READS, READER, TRIMS, crash_of, founded,
+    ticking, with,
 };
-use super::reads::FRESH;
+use super::reads::{FRESH, SEES};
 use super::{
     ALONE, CLIENT, NONE_BIND, NONE_FINAL, NONE_OVER, NONE_REJECTED, NONE_TRUE, NONE_UNKNOWN,
     SYSTEM, campaigner, follower, founder,
@@ -15,10 +16,22 @@ use crate::model::paxos::system::{
 use crate::paxos::LeaderId;
 use crate::paxos::Timer::{Election, Handover, Heartbeat, Snapshot};
 
-const WHOLE: &str = "half a command is never applied";
+pub(super) const WHOLE: &str = "half a command is never applied";
+pub(super) const REACHED: &str = "what is done has reached the machine";
+pub(super) const NO_CAMPAIGN: &str = "a learner never campaigns";
+const CAN_BEGIN: &str = "the next epoch can begin";
+
+/// Reads once, at any time, from the state of the second leader.
+pub(super) const LOCAL_READER: ClientBounds =
+    ClientBounds { first: LeaderId(1), reads_locally: true, ..READER };
+
+/// Lets a leader hand over to the second leader by name, instead of to all.
+pub(super) const fn to_second(leader: LeaderBounds) -> LeaderBounds {
+    LeaderBounds { successors: &[LeaderId(1)], ..leader }
+}
 
 /// The only founder adds two leaders, of which the last one only follows.
-const WITH_LEARNER: &[Close] = &[Close { leaders: &[1, 2, 3], learners: &[3], ..CLOSE }];
+pub(super) const WITH_LEARNER: &[Close] = &[Close { leaders: &[1, 2, 3], learners: &[3], ..CLOSE }];
 
 const NO_COMMANDS: &[LeftOut] = no_clients_and![
     LeftOut { property: "nothing is applied twice", why: "there is only a Close" },
@@ -32,18 +45,32 @@ const NO_COMMANDS: &[LeftOut] = no_clients_and![
 const ONE_LEADER: &[LeftOut] =
     &[NONE_REJECTED, NONE_UNKNOWN, ALONE, NONE_FINAL, NONE_TRUE, NONE_OVER];
 
-pub(super) static APPLICATIONS: [System; 7] = [
+pub(super) static APPLICATIONS: [System; 10] = [
     System {
         name: "member-local-read",
         about: "a client reads from the state of a follower",
         bounds: Bounds {
             leaders: &[founder(&[1], 1), follower(&[1], &[])],
-            clients: &[ClientBounds { first: LeaderId(1), reads_locally: true, ..READER }],
+            clients: &[LOCAL_READER],
             ..ONE
         },
-        also: &[FRESH, "a read sees a command"],
+        also: &[FRESH, SEES],
         left_out: no_clients_and![NONE_BIND, NONE_FINAL, NONE_TRUE, NONE_OVER],
         states: 1_600,
+        ..SYSTEM
+    },
+    System {
+        name: "member-local-twice",
+        about: "a client reads twice from a follower that has room for one read, while another client writes",
+        bounds: Bounds {
+            leaders: &[founder(&[1], 0), LISTENER],
+            // A command of the primary itself would be below the index of both reads.
+            clients: &[ClientBounds { reads: 2, ..LOCAL_READER }, CLIENT],
+            ..ONE
+        },
+        also: &[FRESH, SEES],
+        left_out: &[NONE_REJECTED, NONE_UNKNOWN, NONE_BIND, NONE_FINAL, NONE_TRUE, NONE_OVER],
+        states: 13_120,
         ..SYSTEM
     },
     System {
@@ -74,7 +101,7 @@ pub(super) static APPLICATIONS: [System; 7] = [
             epochs: founded(1, 1, WITH_LEARNER),
             ..ONE
         },
-        also: &[TRIMS, "a learner never campaigns"],
+        also: &[TRIMS, NO_CAMPAIGN],
         left_out: NO_COMMANDS,
         states: 144_728,
         ..SYSTEM
@@ -96,9 +123,29 @@ pub(super) static APPLICATIONS: [System; 7] = [
             epochs: founded(1, 1, WITH_LEARNER),
             ..ONE
         },
-        also: &["the next epoch can begin", "the next epoch decides", "a learner never campaigns"],
+        also: &[CAN_BEGIN, DECIDES, NO_CAMPAIGN],
         left_out: no_clients_and![NONE_FINAL, NONE_TRUE, NONE_OVER],
         states: 2_983_738,
+        ..SYSTEM
+    },
+    System {
+        name: "member-failed-handover",
+        about: "a primary names a learner as its successor, and must go on deciding and trimming without it",
+        bounds: Bounds {
+            leaders: &[
+                to_second(with(&[Heartbeat, Handover, Snapshot], founder(&[1], 0))),
+                LISTENER,
+            ],
+            instances: 2,
+            rounds: 2,
+            snapshot: 1,
+            clients: &[CLIENT],
+            epochs: founded(1, 1, &[Close { learners: &[2], ..CLOSE }]),
+            ..ONE
+        },
+        also: &[CAN_BEGIN, DECIDES, TRIMS, NO_CAMPAIGN],
+        left_out: &[NONE_REJECTED, NONE_UNKNOWN],
+        states: 770_312,
         ..SYSTEM
     },
     System {
@@ -130,6 +177,26 @@ pub(super) static APPLICATIONS: [System; 7] = [
         },
         also: &[WHOLE, CHOSEN, "a gap is filled by a no-op"],
         states: 5_788,
+        ..SYSTEM
+    },
+    System {
+        name: "member-dropped-piece",
+        about: "the tick of a successor drops a stored piece, while a second command keeps its client's session open",
+        bounds: Bounds {
+            leaders: &[
+                to_second(with(&[Handover], founder(&[1], 0))),
+                ticking(follower(&[1], &[])),
+            ],
+            instances: 4,
+            window: 1,
+            lease: 2,
+            tally: Some(Kept::InMemory),
+            clients: &[ClientBounds { commands: 2, payloads: &[&LARGE], at_once: 2, ..CLIENT }],
+            ..ONE
+        },
+        also: &["a piece is dropped", REACHED, WHOLE],
+        left_out: &[],
+        states: 52_152_132,
         ..SYSTEM
     },
     System {

@@ -1,7 +1,10 @@
 //! Systems whose leaders lead and campaign only while they hear a quorum.
 
+use super::members::{ONE, with};
 use super::reads::{FRESH, NO_LOGS, ONE_LEARNS, RIVALS};
-use super::{ALONE, BASIC, REDUCED, SYSTEM, campaigner};
+use super::{
+    ALONE, BASIC, NONE_BIND, NONE_FINAL, NONE_OVER, NONE_TRUE, REDUCED, SYSTEM, campaigner, founder,
+};
 use crate::model::paxos::system::{Bounds, LeaderBounds, LeftOut, System};
 use crate::paxos::Switch::{AcceptorRepair, Candidacies, DistinguishedLearner, QuorumChecks};
 use crate::paxos::{Quorums, Start, Timer};
@@ -62,7 +65,7 @@ const fn follower(asks: &'static [u8], commands: u64) -> LeaderBounds {
     LeaderBounds { start: Start::Follow, timers, ..campaigner(asks, commands) }
 }
 
-pub(super) static CONTACT: [System; 3] = [
+pub(super) static CONTACT: [System; 4] = [
     System {
         name: "deaf-primary",
         about: "an idle primary hears two acceptors, which were enough to elect it, and needs all three to decide",
@@ -103,6 +106,15 @@ pub(super) static CONTACT: [System; 3] = [
         also: &[FRESH, "a command is chosen"],
         left_out: ONE_LEARNS,
         states: 13_392,
+        ..SYSTEM
+    },
+    System {
+        name: "member-cut-off",
+        about: "a primary that has heard a quorum stops hearing it",
+        bounds: Bounds { leaders: &[with(&[Timer::Resend], founder(&[1], 1))], ..ONE },
+        also: &["a command is chosen", "a primary can still lose its quorum"],
+        left_out: no_clients_and![ALONE, NONE_BIND, NONE_FINAL, NONE_TRUE, NONE_OVER],
+        states: 164,
         ..SYSTEM
     },
 ];

@@ -1,7 +1,9 @@
 //! The largest systems that were exhausted, and those that only random walks explore.
 
+use super::applications::{NO_CAMPAIGN, REACHED, WHOLE, to_second};
 use super::members::{CHOSEN, CLOSE, crash_of, founded};
 use super::*;
+use crate::model::paxos::application::{self, Kept};
 use crate::model::paxos::system::Close;
 use crate::paxos::Timer::{Election, Handover, Heartbeat, Idle, Resend, Snapshot};
 
@@ -67,7 +69,7 @@ const LOOKED_FOR: [&str; 6] = [
 const WALKED: System = System { also: &LOOKED_FOR, left_out: &[], effort: Effort::Never, ..SYSTEM };
 
 /// Systems that have too many states to visit them all, so only random walks explore them.
-pub static LARGE: [System; 3] = [
+pub static LARGE: [System; 4] = [
     System {
         name: "everything",
         about: "three leaders, clients that retry, resending, small windows, crashes of everybody",
@@ -109,7 +111,7 @@ pub static LARGE: [System; 3] = [
     },
     System {
         name: "member-everything",
-        about: "a member's settings, and all features at once",
+        about: "a member's settings, and all features but those for applications at once",
         bounds: EVERYTHING,
         also: &[
             "a request is answered",
@@ -119,6 +121,34 @@ pub static LARGE: [System; 3] = [
             "what was chosen stays chosen",
             "clients see one order",
             "reads see all that was applied",
+        ],
+        ..WALKED
+    },
+    System {
+        name: "member-everything-on-disk",
+        about: "the same with local reads, a learner, a named successor, pieces and state machines on disk",
+        bounds: Bounds {
+            leaders: &[to_second(LEADER_OF_ALL), LEADER_OF_ALL, LEADER_OF_ALL],
+            tally: Some(Kept::OnDisk),
+            instances: 10,
+            clients: &[
+                ClientBounds { first: LeaderId(1), reads_locally: true, ..CLIENT_OF_ALL },
+                ClientBounds { payloads: &[&application::LARGE], at_once: 2, ..CLIENT_OF_ALL },
+            ],
+            epochs: founded(2, 3, &[Close { learners: &[3], ..CLOSE_OF_ALL }]),
+            ..EVERYTHING
+        },
+        also: &[
+            "a request is answered",
+            "the next epoch decides",
+            "an acceptor trims",
+            "a read sees a command",
+            "what was chosen stays chosen",
+            "reads see all that was applied",
+            "a read shows the log up to its instance",
+            NO_CAMPAIGN,
+            REACHED,
+            WHOLE,
         ],
         ..WALKED
     },
@@ -153,7 +183,10 @@ const LEADER_OF_ALL: LeaderBounds = LeaderBounds {
 const CLIENT_OF_ALL: ClientBounds =
     ClientBounds { commands: 2, reads: 2, timers: &[Timer::Retry, Idle], ..CLIENT };
 
-/// All features at once, for random walks.
+const CLOSE_OF_ALL: Close =
+    Close { by: &[1, 2], after: 2, leaders: &[1, 2, 3], acceptors: &[1, 2, 4], ..CLOSE };
+
+/// All features but those for applications at once, for random walks.
 const EVERYTHING: Bounds = Bounds {
     leaders: &[LEADER_OF_ALL, LEADER_OF_ALL, LEADER_OF_ALL],
     acceptors: 4,
@@ -169,10 +202,6 @@ const EVERYTHING: Bounds = Bounds {
     waiting_reads: 2,
     clients: &[CLIENT_OF_ALL, ClientBounds { at_once: 2, ..CLIENT_OF_ALL }],
     crashes: Crashes { who: &["L1", "L2", "L3", "A1", "A2", "A3", "A4"], total: 4 },
-    epochs: founded(
-        2,
-        3,
-        &[Close { by: &[1, 2], after: 2, leaders: &[1, 2, 3], acceptors: &[1, 2, 4], ..CLOSE }],
-    ),
+    epochs: founded(2, 3, &[CLOSE_OF_ALL]),
     ..BASE
 };

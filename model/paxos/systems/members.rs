@@ -1,4 +1,5 @@
-//! Systems with a member's settings. Together they let every pair of [features](crate::model::paxos::features) meet.
+//! Systems with a member's settings. With those of `applications` and `combinations`, they let every pair of
+//! [features](crate::model::paxos::features) meet.
 //!
 //! The states multiply with each acceptor that is asked, so most of these systems ask one or two.
 
@@ -13,7 +14,7 @@ use crate::paxos::Timer::{self, Election, Handover, Heartbeat, Idle, Resend, Sna
 
 pub(super) const CHOSEN: &str = "a command is chosen";
 pub(super) const ANSWERED: &str = "a request is answered";
-const DECIDES: &str = "the next epoch decides";
+pub(super) const DECIDES: &str = "the next epoch decides";
 pub(super) const TRIMS: &str = "an acceptor trims";
 pub(super) const OWN_READS: &str = "a client reads what it was told";
 
@@ -32,7 +33,7 @@ const TICKING: Bounds = Bounds { instances: 3, lease: 1, ..ONE };
 pub(super) const READER: ClientBounds =
     ClientBounds { commands: 0, reads: 1, timers: &[Idle], ..CLIENT };
 
-const WRITER_AND_READER: ClientBounds = ClientBounds { commands: 1, ..READER };
+pub(super) const WRITER_AND_READER: ClientBounds = ClientBounds { commands: 1, ..READER };
 
 /// Learns what the primary tells it, and asks no acceptor.
 pub(super) const LISTENER: LeaderBounds = follower(&[], &[]);
@@ -64,7 +65,7 @@ pub(super) const fn with(timers: &'static [Timer], leader: LeaderBounds) -> Lead
     LeaderBounds { timers, ..leader }
 }
 
-const fn ticking(leader: LeaderBounds) -> LeaderBounds {
+pub(super) const fn ticking(leader: LeaderBounds) -> LeaderBounds {
     LeaderBounds { ticks: &[0], ..leader }
 }
 
@@ -306,4 +307,4 @@ pub(super) static MEMBERS: [System; 13] = [
     },
 ];
 
-const TOO_LATE: &str = "the client's lease ends before its command is chosen";
+pub(super) const TOO_LATE: &str = "the client's lease ends before its command is chosen";

@@ -3,8 +3,9 @@
 //! | file | what it holds |
 //! | --- | --- |
 //! | this file | shared bounds |
-//! | `members` | systems with a member's settings, in which every pair of features meets |
+//! | `members` | systems with a member's settings, in which the features of the protocol meet in pairs |
 //! | `applications` | more of them: local reads, learners, a named successor, pieces, a state machine on disk |
+//! | `combinations` | more of them, in which those five meet each other and all other features |
 //! | `protocol` | leaders and acceptors: campaigns, crashes, quorums, promises in pages, announced campaigns |
 //! | `clients` | clients that retry, give up or are forgotten; leaders that make snapshots |
 //! | `epochs` | members that change |
@@ -25,6 +26,7 @@ macro_rules! no_clients_and {
 mod applications;
 mod audit;
 mod clients;
+mod combinations;
 mod contact;
 mod epochs;
 #[cfg(feature = "full")]
@@ -62,6 +64,7 @@ pub fn systems() -> impl Iterator<Item = &'static System> {
         .chain(&audit::AUDIT)
         .chain(&members::MEMBERS)
         .chain(&applications::APPLICATIONS)
+        .chain(&combinations::COMBINATIONS)
 }
 
 pub fn system(name: &str) -> Option<&'static System> {

@@ -8,7 +8,7 @@ use crate::paxos::Switch::{Batching, DistinguishedLearner, Nacks};
 use crate::paxos::{LeaderId, Quorums, Timer};
 
 pub(super) const FRESH: &str = "reads see all that was applied";
-const SEES: &str = "a read sees a command";
+pub(super) const SEES: &str = "a read sees a command";
 const CHOSEN: &str = "a command is chosen";
 
 pub(super) const NO_LOGS: LeftOut =

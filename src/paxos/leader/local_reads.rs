@@ -15,8 +15,9 @@ use super::{Leader, State};
 use crate::paxos::message::{Command, CommandRef, Instance, LeaderId, Message, RequestId};
 use crate::paxos::node::Step;
 
-/// A member has one local read at a time, for all its readers together. Beyond this number, the oldest one is lost.
-const MOST: usize = 4;
+/// A member has one local read at a time, for all its readers together. Beyond this number, or beyond
+/// [`Setup::reads`](crate::paxos::Setup::reads), the oldest one is lost.
+const MAX_LOCAL_READS: usize = 4;
 
 /// The local reads that a follower has not answered yet, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -45,9 +46,11 @@ impl Leader {
             Some(_) => {}
             None => reads.push_back(LocalRead { client, query: query.to_command(), index: None }),
         }
-        if reads.len() > MOST {
+        if reads.len() > MAX_LOCAL_READS.min(self.setup.reads) {
             reads.pop_front();
         }
+        // Nothing else removes a read that its client has given up, so the new one must not be the one that is lost.
+        debug_assert!(reads.iter().any(|read| read.query.id == query.id));
         if let Some(primary) = self.setup.members.leader(primary) {
             step.send(primary, Message::Request(Command::local_read(query.id, &[])));
         }
@@ -69,7 +72,7 @@ impl State {
         let end = learner.first_unchosen();
         reads.retain(|LocalRead { client, query, index }| {
             let is_due = index.is_some_and(|index| (step.rules.may_read)(end, index))
-                && !executor.machine().is_ahead_of(end);
+                && (step.rules.is_readable)(executor.machine(), end);
             if is_due {
                 step.send(*client, answer(query.view(), end, executor, &mut Vec::new()));
             }

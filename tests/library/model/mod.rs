@@ -3,7 +3,7 @@
 
 mod mutants;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -71,7 +71,8 @@ fn passes(system: &'static System, backend: Backend) -> Report {
     report
 }
 
-/// The systems that take only seconds. The tests of the program exhaust each of them on decision diagrams.
+/// The systems that take only seconds. The test of the pairs of features exhausts those with a member's settings on
+/// decision diagrams, and the tests of the program exhaust the others.
 fn quick() -> impl Iterator<Item = &'static System> {
     systems().filter(|system| system.effort == Effort::Seconds)
 }
@@ -154,13 +155,16 @@ fn systems_differ_from_a_member_only_in_bounds_and_in_the_reductions_that_they_n
 #[test]
 fn every_pair_of_features_meets_in_a_system_with_a_members_settings() {
     let each = systems().filter(|system| with_a_members_settings(system));
-    let each: Vec<Matrix> = each.map(|system| passes(system, Backend::Symbolic).matrix).collect();
-    let all = each.iter().copied().fold(Matrix::default(), Matrix::union);
+    let each: BTreeMap<&str, Matrix> =
+        each.map(|system| (system.name, passes(system, Backend::Symbolic).matrix)).collect();
+    let all = each.values().copied().fold(Matrix::default(), Matrix::union);
     assert_eq!(all.empty_cells(), []);
     // A feature that a system only switches on does not count: `member` has blocks, but only one instance.
-    let first = each.first().unwrap();
-    assert!(first.meet(Feature::Reads, Feature::Crashes));
-    assert!(!first.meet(Feature::Reads, Feature::Blocks));
+    assert!(each["member"].meet(Feature::Reads, Feature::Crashes));
+    assert!(!each["member"].meet(Feature::Reads, Feature::Blocks));
+    // Nor does one kind of read or handover count for the other.
+    assert!(!each["member-applications"].features().any(|it| it == Feature::Reads));
+    assert!(!each["member-applications"].features().any(|it| it == Feature::Handovers));
 }
 
 /// Stateright's explorer can also show the runs in which mutants violate their properties.

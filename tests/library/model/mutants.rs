@@ -143,6 +143,8 @@ mutants! {
     half_a_command: "half-a-command" in 7;
     disk_ahead_applies_again: "disk-ahead-applies-again" in 8;
     disk_behind_goes_on: "disk-behind-goes-on" in 14;
+    follower_reads_ahead: "follower-reads-ahead" in 19;
+    pieces_left_out: "pieces-left-out" in 19;
 }
 
 /// No single state shows these faults. Only a whole run can show that something never happens.
@@ -205,6 +207,12 @@ fn no_property_is_trivial() {
             Rules { read_index: |_, _| Instance(0), ..PAXOS },
             "member",
         ),
+        (
+            "what is done has reached the machine",
+            Rules { has_command: |_, _| true, ..PAXOS },
+            "member-local-on-disk",
+        ),
+        ("a primary can still lose its quorum", rules_of("deaf-primary-stays"), "member-cut-off"),
         ("clients see one order", rules_of("double-decide"), "retry"),
         ("a stable leader's commands are chosen", rules_of("silent-reject"), "comeback"),
         ("every request is answered", Rules { is_chosen: |_, _| false, ..PAXOS }, "retry"),
