@@ -49,7 +49,7 @@ pub struct Udp {
     socket: UdpSocket,
     offload: Offload,
     address: SocketAddr,
-    /// The sockets that send to other members.
+    /// The sockets that send to other members. Those of former members are closed when the next one is opened.
     outgoing: Mutex<BTreeMap<Party, Arc<Outgoing>>>,
     addresses: Addresses,
     /// The maximum size of a sent datagram, in bytes.
@@ -263,9 +263,11 @@ impl Transport for Arc<Udp> {
         match Party::of(to) {
             Party::Client => Udp::send(self, to, frame),
             member => {
+                // Any frame can name a member. Only one with an address may cost a socket.
+                let destination = self.destination(to)?;
                 let key = self.authenticator.key_for(None);
                 let Outgoing { socket, offload } = &*self.outgoing(member)?;
-                self.send_through(socket, offload, key, self.destination(to)?, frame)
+                self.send_through(socket, offload, key, destination, frame)
             }
         }
     }
@@ -353,6 +355,7 @@ impl Udp {
         if let Some(known) = outgoing.get(&member) {
             return Ok(Arc::clone(known));
         }
+        outgoing.retain(|known, _| self.addresses.met().members.contains_key(known));
         let new = Arc::new(Outgoing::bind(self.address.ip())?);
         outgoing.insert(member, Arc::clone(&new));
         Ok(new)
@@ -693,6 +696,22 @@ mod tests {
         let client = Transport::id(&one, two.address());
         assert_eq!(source(Transport::send(&one, client, b"a reply")), one.address());
         assert_eq!(source(one.ask(leader, b"a stranger may answer")), one.address());
+    }
+
+    #[test]
+    fn only_members_with_an_address_keep_a_socket() {
+        let bind = || Udp::bind("127.0.0.1:0".parse().unwrap()).map(Arc::new).unwrap();
+        let sender = bind();
+        let receiver = bind();
+        for place in 0..10 {
+            let member = Party::Leader(LeaderId(place));
+            sender.addresses().renew(|_| false);
+            sender.addresses().place(member, receiver.address());
+            Transport::send(&sender, member.id().unwrap(), b"to a member").unwrap();
+            let unknown = Party::Leader(LeaderId(100 + place)).id().unwrap();
+            Transport::send(&sender, unknown, b"to nobody").unwrap_err();
+            assert!(sender.outgoing.lock().unwrap().keys().eq([&member]));
+        }
     }
 
     /// Sends frames that are larger than the maximum size of a datagram.
