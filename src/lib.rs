@@ -27,6 +27,8 @@
 // compiled, so only `full`, which has all their callers, can tell which of them are dead.
 #![cfg_attr(not(feature = "full"), allow(dead_code))]
 
+#[cfg(not(target_family = "wasm"))]
+mod bounded;
 #[cfg(feature = "operator")]
 pub mod cli;
 /// Checks your state machine in all states that a small cluster can reach. The checked cluster runs the same actors as

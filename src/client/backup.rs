@@ -13,6 +13,7 @@ use super::net::{Inbox, Net};
 use super::status_client::{Endpoint, StatusClient, StatusError};
 use crate::config::ClusterConfig;
 use crate::env::LONGEST;
+use crate::env::buggify::Buggify;
 use crate::env::folder::{Directory, Folder, Medium, UNFINISHED};
 use crate::membership::identity::shown;
 use crate::membership::party::Party;
@@ -206,6 +207,7 @@ pub(crate) struct Download {
     gives_up_at: Instant,
     /// The first instance that the leader does not know; `None` if the leader knows enough.
     behind: Option<Instance>,
+    buggify: Buggify,
 }
 
 impl Download {
@@ -224,7 +226,12 @@ impl Download {
             within,
             gives_up_at: now + within,
             behind: None,
+            buggify: Buggify::NONE,
         }
+    }
+
+    pub(crate) fn buggified(self, buggify: Buggify) -> Self {
+        Download { buggify, ..self }
     }
 
     pub(crate) fn is_whole(&self) -> bool {
@@ -285,7 +292,8 @@ impl Download {
             // A late answer to an earlier backup may offer a state that lacks acknowledged commands.
             (Transfer::Offer { until, bytes }, None) if until >= self.below => {
                 let file = self.file.take();
-                self.fetch = file.map(|it| Fetch::new(until, bytes, it, Id::default(), now));
+                let fetch = file.map(|file| Fetch::new(until, bytes, file, Id::default(), now));
+                self.fetch = fetch.map(|fetch| fetch.buggified(self.buggify));
                 true
             }
             (Transfer::Piece { until, at, bytes }, Some(fetch)) if until == fetch.until() => {

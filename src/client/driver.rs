@@ -9,6 +9,7 @@
 //! **Architecture invariant: only [`Session`] decides what a client concludes from an answer or from silence.** The
 //! driver only measures how long it has waited, so the model checks the logic of `synod put`.
 
+mod invariants;
 mod retry_timeout;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,13 +19,14 @@ use std::time::{Duration, Instant};
 
 use thiserror::Error;
 
-use self::retry_timeout::RetryTimeout;
+use self::retry_timeout::{RetryTimeout, SHORTEST_RETRY};
 use super::net::{Inbox, Net};
 use crate::config::ClusterConfig;
+use crate::env::buggify::{Limit, Site};
 use crate::membership::party::Party;
 use crate::paxos::{
-    Asking, Handle, LeaderId, Message, Outcome, Refusal, Rejected, RequestId, Session, Settled,
-    StoreFull,
+    Asking, Handle, LeaderId, Message, Outcome, PieceSettings, Refusal, Rejected, RequestId,
+    Session, Settled, StoreFull,
 };
 use crate::queue_map::QueueMap;
 use crate::table::Table;
@@ -34,7 +36,11 @@ use crate::wire::{Frame, Kind, Opened, Width, WireError};
 /// The idle time after which a session gives up its lease. A request sent under an expired lease has an unknown
 /// outcome. An idle session gives up its lease before the lease can expire: a lease lasts 30 seconds, unless other
 /// clients fill the leaders' memory. A new lease costs one round trip.
-const IDLE: Duration = Duration::from_secs(1);
+const IDLE: Limit<Duration> =
+    Limit::new(Duration::from_secs(1), Site::ShortIdleness, Duration::from_millis(1));
+
+/// See [`PieceSettings::at_once`].
+const PIECES_AT_ONCE: Limit = Limit::new(PieceSettings::USUAL.at_once, Site::OnePiece, 1);
 
 /// After a retry, frames are [narrow](Width) for this time, because the network may lose datagrams.
 const WARY: Duration = Duration::from_secs(2);
@@ -163,7 +169,12 @@ impl Driver {
         let all = (0..leaders as u16).map(LeaderId);
         let first = all.into_iter().find(|leader| self.net.knows(Party::Leader(*leader)));
         let first = first.unwrap_or_default();
-        Ok(Session::new(number, first, leaders, self.window))
+        let buggify = self.net.environment().buggify();
+        let pieces = PieceSettings {
+            at_once: buggify.limit(PIECES_AT_ONCE),
+            loses_pieces: buggify.has(Site::LostPieces),
+        };
+        Ok(Session::new(number, first, leaders, self.window).with_piece_settings(pieces))
     }
 
     /// The session with this key. Returns `None` if the key belongs to another driver.
@@ -419,12 +430,13 @@ impl Driver {
         if let Some(is_set) = asking.retry.take() {
             let wait = || match driven.is_cut_off {
                 true => self.retry_timeout.if_unreachable(),
+                false if self.net.environment().happens(Site::HastyRetries, 0.25) => SHORTEST_RETRY,
                 false => self.retry_timeout.until_retry(is_sent_again),
             };
             driven.timers.set_retry(is_set.then(|| now + wait()));
         }
         let is_at_rest = driven.session.is_idle() && driven.session.client().is_some();
-        driven.timers.rest(is_at_rest, now, IDLE);
+        driven.timers.rest(is_at_rest, now, self.net.environment().buggify().limit(IDLE));
         if driven.alarm.is_none_or(|alarm| driven.timers.is_due_before(alarm)) {
             self.arm(key);
         }

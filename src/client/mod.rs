@@ -32,7 +32,8 @@ use self::net::Net;
 use crate::config::ClusterConfig;
 use crate::env::LONGEST;
 use crate::paxos::{
-    ClientId, Handle, Instance, LeaderId, Outcome, Rejected, RequestId, Session, StoreFull, Unknown,
+    ClientId, Handle, Instance, Invariants, LeaderId, Outcome, Rejected, RequestId, Session,
+    StoreFull, Unknown, holds,
 };
 use crate::queue_map::QueueMap;
 use crate::wire::keys::Access;
@@ -222,6 +223,9 @@ pub const MOST_REQUESTS: usize = 8192;
 
 /// The maximum total size of the commands that have no outcome yet, in bytes.
 pub const MOST_BYTES: usize = 32 << 20;
+
+/// A debug build checks the invariants of a [`SharedClient`] while it has at most this many requests under way.
+const MAX_CHECKED: usize = 16;
 
 /// The longest time for which requests gather. The system may round it up to a few milliseconds.
 const GATHER: Duration = Duration::from_millis(1);
@@ -459,7 +463,27 @@ impl Worker {
             self.driver.turn(self.deadlines.first().map_or(until, |(at, _)| until.min(*at)))?;
             self.settle();
             self.expire();
+            // The check takes as long as there are requests, and a leak is still there when few are left.
+            if self.waiting.len() <= MAX_CHECKED {
+                debug_assert_eq!(self.invariants(), Ok(()));
+            }
         }
+    }
+
+    /// Checks that the queue counts exactly the requests that have no outcome.
+    fn invariants(&self) -> Invariants {
+        let state = self.queue.state();
+        let taken = self.waiting.values().flatten().chain(&self.submissions);
+        let mut requests = 0;
+        let mut bytes = 0;
+        for submission in taken.chain(&state.submissions) {
+            requests += 1;
+            bytes += submission.command.len();
+        }
+        holds((requests, bytes) == (state.requests, state.bytes), "requests are miscounted")?;
+        holds(requests <= MOST_REQUESTS && bytes <= MOST_BYTES, "too many requests are taken")?;
+        drop(state);
+        self.driver.invariants()
     }
 
     fn ask(&mut self, submission: Submission, now: Instant) -> Result<(), ClientError> {

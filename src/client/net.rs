@@ -10,12 +10,14 @@ use std::time::Instant;
 use crate::config::resolver::{keep_placed, place};
 use crate::config::{Address, ClusterConfig};
 use crate::env::Environment;
+use crate::env::buggify::Site;
 use crate::machine::kv::KvStore;
 use crate::membership::Membership;
 use crate::membership::party::Party;
 use crate::net::pump::{Received, Source};
 use crate::net::udp::{Udp, canonical};
 use crate::net::waiter::Waiter;
+use crate::paxos::Invariants;
 use crate::paxos::limits::MAX_DATAGRAM;
 use crate::wire::datagram::Datagram;
 use crate::wire::fragments::Assembly;
@@ -130,6 +132,12 @@ impl Default for Inbox {
     fn default() -> Self {
         let (buffer, came) = (vec![0; MAX_DATAGRAM + 1], VecDeque::new());
         Inbox { buffer, came, assembly: Assembly::default() }
+    }
+}
+
+impl Inbox {
+    pub(crate) fn invariants(&self) -> Invariants {
+        self.assembly.invariants()
     }
 }
 
@@ -272,6 +280,9 @@ impl Net {
     /// Sends a frame to a role of a member. Returns false if the operating system refused to send the frame. A refusal
     /// by the operating system is not an error, since UDP may lose any datagram.
     pub(crate) fn send(&self, to: Party, frame: &[u8]) -> bool {
+        if self.environment.happens(Site::RefusedSends, 0.05) {
+            return false;
+        }
         let sent = self.link.send(to, frame);
         if let Err(error) = &sent {
             tracing::debug!(%to, %error, "cannot send");

@@ -15,6 +15,8 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
 use tracing::warn;
 
+use super::buggify::{Buggify, Limit, Site};
+use super::tree::{DurableTree, Tree};
 use crate::system::files::{self, create_private_folder, private, sync_folder};
 use crate::system::require_unix;
 
@@ -109,6 +111,13 @@ pub trait FileSystem: Debug + Send + Sync {
     /// The folder of the operating system that stands for this one, for code that opens its files by itself.
     fn real(&self, path: &Path) -> PathBuf {
         path.to_owned()
+    }
+
+    /// Opens the folder of a state machine on disk. A missing folder is created as by [`create`](FileSystem::create).
+    fn open_tree(&self, path: &Path) -> io::Result<Arc<dyn Tree>> {
+        let root = self.real(path);
+        create_private(&root)?;
+        Ok(Arc::new(DurableTree { root }))
     }
 }
 
@@ -298,7 +307,7 @@ impl Medium for File {
 pub(crate) const SPARE: &str = "spare.unfinished";
 
 /// The number of bytes written between two disk syncs; a larger number would delay the disk syncs of the journal.
-const PIECE: usize = 1 << 20;
+const PIECE: Limit = Limit::new(1 << 20, Site::SlowFilling, 48 << 10);
 
 /// The maximum time that a turn waits for a segment that is being prepared.
 pub(crate) const LONGEST_WAIT: Duration = Duration::from_secs(60);
@@ -310,12 +319,18 @@ pub struct Filling {
     size: usize,
     written: usize,
     synced: usize,
+    /// The number of zeros in one step.
+    piece: usize,
 }
 
 impl Filling {
     /// Starts to fill an empty file with `size` zeros.
     pub fn new(file: Box<dyn Medium>, size: usize) -> Self {
-        Filling { file, size, written: 0, synced: 0 }
+        Filling { file, size, written: 0, synced: 0, piece: PIECE.usual }
+    }
+
+    pub fn buggified(self, buggify: Buggify) -> Self {
+        Filling { piece: buggify.limit(PIECE), ..self }
     }
 
     /// Writes only the last zero. Most file systems keep the rest as a hole, which takes no room until it is written.
@@ -331,7 +346,7 @@ impl Filling {
             self.file.sync()?;
             self.synced = self.written;
         } else {
-            let piece = PIECE.min(self.size - self.written);
+            let piece = self.piece.min(self.size - self.written);
             self.file.write_at(self.written, &vec![0; piece])?;
             self.written += piece;
         }

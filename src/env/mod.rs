@@ -8,22 +8,26 @@
 //! `tests/program/house.rs` lists the few files that call the operating system directly.
 
 pub mod bell;
+pub mod buggify;
 pub mod counters;
 pub mod folder;
 pub mod panics;
 pub mod rate_limit;
 pub mod threads;
+pub mod tree;
 
 use std::fmt::Debug;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use crossbeam_channel::{Receiver, bounded};
 
+use self::buggify::{Buggify, Site};
 use self::folder::{FileSystem, Folder, SystemFiles};
+use self::tree::Tree;
 
 /// The maximum time to wait for an outcome: a year.
 pub const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -95,12 +99,44 @@ pub struct Environment {
     files: Arc<dyn FileSystem>,
     /// False in a simulation, where everything runs in one thread.
     has_threads: bool,
+    buggify: Buggify,
+    checks_invariants: bool,
 }
 
 impl Environment {
     /// Creates an environment from these parts. Everything in this environment runs in one thread.
     pub fn new(clock: Arc<dyn Clock>, random: Arc<dyn Random>, files: Arc<dyn FileSystem>) -> Self {
-        Environment { clock, random, files, has_threads: false }
+        Environment {
+            clock,
+            random,
+            files,
+            has_threads: false,
+            buggify: Buggify::NONE,
+            checks_invariants: cfg!(debug_assertions),
+        }
+    }
+
+    /// Returns the same environment for code under test. That code takes the rare branches at these sites, and hosts
+    /// check their invariants in release builds too.
+    pub fn under_test(self, buggify: Buggify) -> Self {
+        Environment { buggify, checks_invariants: true, ..self }
+    }
+
+    #[inline]
+    pub fn buggify(&self) -> Buggify {
+        self.buggify
+    }
+
+    /// Returns true with this probability if the site is on, and never otherwise.
+    #[inline]
+    pub fn happens(&self, site: Site, probability: f64) -> bool {
+        self.buggify.has(site) && self.fraction() < probability
+    }
+
+    /// Returns true if a host must check its invariants after each turn.
+    #[inline]
+    pub fn checks_invariants(&self) -> bool {
+        self.checks_invariants
     }
 
     pub fn system() -> Self {
@@ -122,6 +158,11 @@ impl Environment {
             false => work(),
         }
         Ok(told)
+    }
+
+    /// Returns true if the result of [background work](Self::in_background) must be treated as not ready yet.
+    pub fn is_thread_late(&self) -> bool {
+        self.happens(Site::LateThreads, 0.75)
     }
 
     /// Pauses a background thread, so that others can use the processors and the disk. The pause is `times` times as
@@ -160,9 +201,9 @@ impl Environment {
         self.files.share(path)
     }
 
-    /// The folder of the operating system that stands for this one, and whether its files must be synced.
-    pub fn real_folder(&self, path: &Path) -> (PathBuf, bool) {
-        (self.files.real(path), self.has_threads)
+    /// Opens the folder of a state machine on disk, as described at [`FileSystem::open_tree`].
+    pub fn open_tree(&self, path: &Path) -> io::Result<Arc<dyn Tree>> {
+        self.files.open_tree(path)
     }
 
     pub fn is_folder(&self, path: &Path) -> bool {

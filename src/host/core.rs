@@ -137,7 +137,7 @@ impl<A: HostedActor> Core<A> {
                 machine.keep();
             }
         }
-        if cfg!(debug_assertions) {
+        if self.environment.checks_invariants() {
             self.saved.add(&outbox.records);
             let mut messages = outbox.messages.iter();
             messages.try_for_each(|(_, it)| self.saved.covers(it)).map_err(Stop::Broken)?;

@@ -15,13 +15,15 @@ use crossbeam_channel::{Receiver, TryRecvError};
 
 use super::outbox::{Outbox, Parcel};
 use super::view::{Soundness, View};
+use crate::env::buggify::{Limit, Site};
 use crate::membership::names::Names;
 use crate::membership::party::Party;
-use crate::paxos::{AnyStateMachine, Instance};
+use crate::paxos::{AnyStateMachine, Instance, Invariants, holds};
 use crate::status::{HealthState, MachineDigest, Report, RoleFinding, StatusRequest, topic};
 
 /// The time between two questions of the primary, and the time for which a leader waits for the others' digests.
-const INTERVAL: Duration = Duration::from_secs(2);
+const INTERVAL: Limit<Duration> =
+    Limit::new(Duration::from_secs(2), Site::FrequentDigests, Duration::from_millis(200));
 
 /// The pause after a digest is this many times as long as the digest has taken.
 const PAUSE_FACTOR: u32 = 100;
@@ -77,8 +79,21 @@ impl Digests {
 
     pub(super) fn on_digest(&mut self, from: Party, digest: MachineDigest, view: View<'_>) {
         self.peers.insert(from, digest);
-        self.peers.retain(|peer, _| view.other_leaders().any(|leader| leader == *peer));
+        self.forget_former_members(view);
         self.compare_if_complete(view);
+    }
+
+    pub(super) fn forget_former_members(&mut self, view: View<'_>) {
+        self.peers.retain(|peer, _| view.other_leaders().any(|leader| leader == *peer));
+    }
+
+    pub(super) fn invariants(&self, view: View<'_>) -> Invariants {
+        let are_members = self.peers.keys().all(|peer| view.has_role(*peer));
+        holds(are_members, "the digest of a former member is kept")?;
+        let end = view.end();
+        holds(self.wanted.is_none_or(|at| end < at), "a digest is wanted that the log has passed")?;
+        let mut begun = self.own.iter().map(|own| own.at).chain(self.job.iter().map(|job| job.at));
+        holds(begun.all(|at| at <= end), "a digest is ahead of the log")
     }
 
     /// Begins the digest that the primary has asked for, if the log ends at its instance now.
@@ -102,7 +117,7 @@ impl Digests {
         self.finish(view, out);
         let is_current = view.leader().is_some_and(|leader| leader.is_current());
         if is_current && soundness == Soundness::Sound && self.next_question <= Some(view.now) {
-            self.next_question = Some(view.now + INTERVAL);
+            self.next_question = Some(view.now + view.limit(INTERVAL));
             self.ask(view, out);
         }
     }
@@ -158,6 +173,9 @@ impl Digests {
 
     fn finish(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(job) = &self.job else { return };
+        if view.environment.is_thread_late() {
+            return;
+        }
         let at = job.at;
         let (digest, took) = match job.result.try_recv() {
             Ok(result) => result,
@@ -172,7 +190,7 @@ impl Digests {
                 self.compare(view);
                 self.own = Some(MachineDigest { at, digest });
                 self.failure = None;
-                self.compare_at = Some(view.now + INTERVAL.max(took));
+                self.compare_at = Some(view.now + view.limit(INTERVAL).max(took));
                 self.broadcast(view, out);
                 self.compare_if_complete(view);
             }

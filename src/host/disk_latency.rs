@@ -12,14 +12,15 @@
 //! - An acceptor that is silent for longer than its disk explains does not count. So a primary that hears nobody steps
 //!   down at its usual pace.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use super::view::View;
+use crate::bounded::BoundedQueue;
 use crate::env::folder::SLOWEST;
 use crate::membership::Membership;
 use crate::membership::party::Party;
-use crate::paxos::Timer;
+use crate::paxos::{Invariants, Timer, holds};
 use crate::wire::Header;
 
 /// The number of recent disk syncs that determine the latency.
@@ -48,19 +49,36 @@ const REFRESH: Duration = Duration::from_millis(100);
 pub const ELECTION_SYNCS: u32 = 4;
 
 /// The durations of disk syncs at this member, and the disk latencies that acceptors have reported.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct DiskLatency {
     epoch: u32,
     /// The number of acceptors in the larger of the two quorums.
     quorum_size: usize,
     /// This member's recent disk syncs, with the newest last.
-    syncs: VecDeque<Sample>,
+    syncs: BoundedQueue<Sample>,
+    /// True after an odd number of syncs.
+    is_odd: bool,
     reports: BTreeMap<Party, Report>,
     /// The estimates as of the last refresh. Each frame and each turn reads them.
     own: Duration,
     quorum: Duration,
     /// `None` if the estimates are outdated.
     refreshed_at: Option<Instant>,
+}
+
+impl Default for DiskLatency {
+    fn default() -> Self {
+        DiskLatency {
+            epoch: 0,
+            quorum_size: 0,
+            syncs: BoundedQueue::new(RECENT),
+            is_odd: false,
+            reports: BTreeMap::new(),
+            own: Duration::ZERO,
+            quorum: Duration::ZERO,
+            refreshed_at: None,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -85,10 +103,24 @@ fn aged(latency: Duration, measured_at: Instant, now: Instant) -> Duration {
     if now < measured_at + MAX_AGE { latency } else { latency.min(MIN_LATENCY) }
 }
 
+/// Returns true if `value` is the latency with this rank, counted from 1 for the lowest. With fewer latencies it must be
+/// the highest, and without any it must be zero.
+fn has_rank(value: Duration, rank: usize, latencies: impl Iterator<Item = Duration>) -> bool {
+    let mut all = 0;
+    let mut lower = 0;
+    let mut equal = 0;
+    for latency in latencies {
+        all += 1;
+        lower += usize::from(latency < value);
+        equal += usize::from(latency == value);
+    }
+    if all == 0 { value.is_zero() } else { (lower + 1..=lower + equal).contains(&rank.min(all)) }
+}
+
 impl Report {
     /// The latency that counts now; `None` if the acceptor is gone, or has saved nothing yet.
     fn current(&self, now: Instant) -> Option<Duration> {
-        let latency = aged(self.latency, self.measured_at, now);
+        let latency = aged(self.latency.min(SLOWEST), self.measured_at, now);
         let is_silent = now >= self.heard_at + 2 * latency + SILENCE;
         (!is_silent && !latency.is_zero()).then_some(latency)
     }
@@ -116,7 +148,6 @@ impl DiskLatency {
     }
 
     fn add_report(&mut self, from: Party, latency: Duration, entry_count: u64, now: Instant) {
-        let latency = latency.min(SLOWEST);
         let mut report = Report { latency, entry_count, measured_at: now, heard_at: now };
         let before = self.reports.get(&from);
         if let Some(before) = before
@@ -124,7 +155,10 @@ impl DiskLatency {
         {
             report.measured_at = before.measured_at;
         }
-        if before.is_none_or(|before| before.current(now) != report.current(now)) {
+        let is_known = |before: &Report| {
+            before.latency == latency && before.current(now) == report.current(now)
+        };
+        if !before.is_some_and(is_known) {
             self.refreshed_at = None;
         }
         self.reports.insert(from, report);
@@ -136,27 +170,47 @@ impl DiskLatency {
         for report in self.reports.values_mut() {
             report.heard_at = now.min(report.heard_at + took);
         }
-        if self.syncs.len() == RECENT {
-            self.syncs.pop_front();
-        }
-        self.syncs.push_back(Sample { took: took.min(SLOWEST), ended: now });
-        self.own = self.estimate_own(now);
+        self.syncs.push_evicting(Sample { took: took.min(SLOWEST), ended: now });
+        self.is_odd = !self.is_odd;
+        self.estimate(now);
     }
 
     /// Brings the estimates up to date.
     pub fn refresh(&mut self, now: Instant) {
         if self.refreshed_at.is_none_or(|at| now >= at + REFRESH) {
-            self.own = self.estimate_own(now);
-            self.quorum = self.estimate_quorum(now);
-            self.refreshed_at = Some(now);
+            self.estimate(now);
         }
+    }
+
+    fn estimate(&mut self, now: Instant) {
+        self.own = self.estimate_own(now);
+        self.quorum = self.estimate_quorum(now);
+        self.refreshed_at = Some(now);
+    }
+
+    /// Checks that the estimates are recent, and have the right rank among the measurements.
+    pub(super) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
+        self.syncs.invariants("too many syncs are remembered")?;
+        let are_members = self.reports.keys().all(|peer| view.has_role(*peer));
+        holds(are_members, "the disk of a former member counts")?;
+        let refreshed_at = self.refreshed_at.filter(|at| began < *at + REFRESH);
+        let at = refreshed_at.ok_or("the estimates of disks are outdated")?;
+
+        let syncs = self.syncs.iter().map(|sync| aged(sync.took, sync.ended, at));
+        let rank = self.syncs.len().saturating_sub(1).max(1);
+        holds(has_rank(self.own, rank, syncs), "the own latency is not that of the recent syncs")?;
+        let reports = self.reports.values().filter_map(|report| report.current(at));
+        holds(
+            has_rank(self.quorum, self.quorum_size, reports),
+            "the latency is not that of a quorum",
+        )
     }
 
     /// The second slowest recent sync. The very first one counts by itself, because nothing else is known.
     fn estimate_own(&self, now: Instant) -> Duration {
         let mut slowest = Duration::ZERO;
         let mut second = Duration::ZERO;
-        for sync in &self.syncs {
+        for sync in self.syncs.iter() {
             let took = aged(sync.took, sync.ended, now);
             second = second.max(took.min(slowest));
             slowest = slowest.max(took);
@@ -177,6 +231,15 @@ impl DiskLatency {
     /// The latency of this member's disk; zero until it has been measured.
     pub fn own(&self) -> Duration {
         self.own
+    }
+
+    /// Returns the latency of this member's disk for the header of a frame, in milliseconds.
+    pub fn for_header(&self) -> u16 {
+        // The duration is rounded up, because 0 means that the member has saved nothing yet. The maximum disk latency
+        // fits into a u16.
+        let millis = self.own.as_micros().div_ceil(1000) as u16;
+        // A probe adds no entry. If it changed nothing else, leaders would let the report expire.
+        millis + u16::from(self.is_odd && self.own >= SLOW)
     }
 
     /// The duration of this member's slowest recent disk sync, even if it is an outlier.
@@ -318,6 +381,19 @@ mod tests {
         latency.add_own(millis(4000), start + millis(4000));
         let later = [4000, 5100, 10_900, 11_000].map(|at| quorum(&mut latency, start + millis(at)));
         assert_eq!(later, [1, 3000, 3000, 0].map(millis));
+    }
+
+    #[test]
+    fn the_report_of_a_disk_whose_probes_all_take_equally_long_does_not_expire() {
+        let mut leader = of_three();
+        let mut prober = of_three();
+        let mut now = Instant::now();
+        for _ in 0..10 {
+            prober.add_own(SLOWEST, now);
+            leader.add_report(acceptor(0), millis(prober.for_header().into()), 0, now);
+            assert_eq!(quorum(&mut leader, now), SLOWEST);
+            now = prober.probe_at().unwrap() + SLOWEST;
+        }
     }
 
     /// That is what an idle acceptor of 0.1.3 does after one slow sync.

@@ -14,7 +14,7 @@
 //! A leader that differs serves nobody until it is restarted, and has replayed the log as the others did. To the
 //! protocol, all this is a network that delays and loses messages.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -22,12 +22,13 @@ use stateright::actor::Id;
 
 use super::outbox::{Input, Outbox, Parcel};
 use super::view::{Soundness, View};
+use crate::bounded::BoundedQueue;
+use crate::env::buggify::{Buggify, Limit, Site};
 use crate::env::folder::Folder;
 use crate::env::rate_limit::RateLimit;
 use crate::membership::party::Party;
-use crate::paxos::limits::LOG_SLACK;
 use crate::paxos::machine::{MOST_SKIPPED, Skipped};
-use crate::paxos::{Instance, Message, Timer};
+use crate::paxos::{Instance, Invariants, Message, Timer, holds};
 use crate::status::{Panics, Report, StatusRequest, differs_in_words};
 use crate::storage::journal::identity::PANICS;
 
@@ -39,7 +40,7 @@ const SOON: Duration = Duration::from_millis(20);
 const RARELY: Duration = Duration::from_secs(1);
 
 /// Further replies are dropped, and their clients ask again. The delayed ones have at most 32 MiB.
-const MOST_DELAYED: usize = 1024;
+const MAX_DELAYED: Limit = Limit::new(1024, Site::FewDelayedReplies, 1);
 
 #[derive(Clone, Copy, Debug)]
 struct Panic {
@@ -84,7 +85,7 @@ pub struct Divergence {
     /// The number of panics at the last look.
     count: u64,
     /// Each reply with the end of the history from which it comes.
-    delayed: VecDeque<(Instance, Id, Message)>,
+    delayed: BoundedQueue<(Instance, Id, Message)>,
     warnings: RateLimit,
 }
 
@@ -120,9 +121,13 @@ impl Divergence {
             looks_at: None,
             next_final: None,
             count: 0,
-            delayed: VecDeque::new(),
+            delayed: BoundedQueue::new(MAX_DELAYED.usual),
             warnings: RateLimit::default(),
         })
+    }
+
+    pub fn buggified(self, buggify: Buggify) -> Self {
+        Divergence { delayed: BoundedQueue::new(buggify.limit(MAX_DELAYED)), ..self }
     }
 
     /// The instances whose commands a replay must skip.
@@ -294,11 +299,12 @@ impl Divergence {
         let doubt = self.first_doubt();
         if doubt.is_some() {
             let replies = sends.extract_if(.., |(_, it)| matches!(it, Message::Reply { .. }));
-            self.delayed.extend(replies.map(|(to, reply)| (end, to, reply)));
-            self.delayed.truncate(MOST_DELAYED);
+            for (to, reply) in replies {
+                self.delayed.push_if_room((end, to, reply));
+            }
         }
         while let Some((_, to, reply)) =
-            self.delayed.pop_front_if(|(end, ..)| doubt.is_none_or(|doubt| *end <= doubt))
+            self.delayed.pop_if(|(end, ..)| doubt.is_none_or(|doubt| *end <= doubt))
         {
             sends.push((to, reply));
         }
@@ -307,7 +313,8 @@ impl Divergence {
 
 /// A leader that differs makes no snapshots, so its log only grows.
 fn is_full(view: View<'_>) -> bool {
-    view.leader().is_some_and(|leader| leader.learner().bytes() > LOG_SLACK)
+    let Some((leader, setup)) = view.leader().zip(view.setup) else { return false };
+    leader.learner().bytes() > setup.capacities.log_slack
 }
 
 /// The service.
@@ -325,6 +332,24 @@ impl Divergence {
                 },
                 Input::Requests(..) | Input::Own(_) => false,
             }
+    }
+
+    pub(super) fn forget_former_members(&mut self, view: View<'_>) {
+        self.heard.retain(|peer, _| view.has_role(*peer));
+        self.overdue.retain(|peer| view.has_role(*peer));
+    }
+
+    pub(super) fn invariants(&self, view: View<'_>) -> Invariants {
+        let are_members = self.heard.keys().chain(&self.overdue).all(|peer| view.has_role(*peer));
+        holds(are_members, "the panics of a former member are kept")?;
+        let are_few = self.finals.len() <= MOST_SKIPPED && self.panics.len() <= MOST_SKIPPED;
+        holds(are_few, "too many panics are kept")?;
+        self.delayed.invariants("too many replies are delayed")?;
+        let doubt = self.first_doubt();
+        let is_doubted = |(end, ..): &(Instance, Id, Message)| doubt.is_some_and(|at| at < *end);
+        holds(self.delayed.iter().all(is_doubted), "a reply is delayed that no panic concerns")?;
+        holds(doubt.is_none() || self.looks_at.is_some(), "a panic in doubt has no deadline")?;
+        holds(doubt.is_none() || self.differs.is_none(), "a leader that differs is still in doubt")
     }
 
     pub(super) fn resign(&self, view: View<'_>, out: &mut Outbox) {

@@ -12,9 +12,10 @@ use stateright::actor::Id;
 use super::handshake::Handshake;
 use super::outbox::{Outbox, Parcel};
 use super::view::View;
+use crate::env::buggify::{Limit, Site};
 use crate::env::rate_limit::RateLimit;
 use crate::membership::party::Party;
-use crate::paxos::{CommandRef, Invariants, Message};
+use crate::paxos::{CommandRef, Invariants, Message, holds};
 use crate::status::{Report, StatusRequest};
 use crate::storage::snapshots::Transfer;
 use crate::wire::datagram::Datagram;
@@ -26,7 +27,7 @@ use crate::wire::reference::Reference;
 use crate::wire::{Header, Kind, Opened, WireError, open, requests};
 
 /// What a client may ask in one turn apart from requests, as a number of leases. A page costs as much as many leases.
-const QUESTIONS: usize = 4096;
+const QUESTIONS: Limit = Limit::new(4096, Site::FewQuestions, 2 * PAGE_COST);
 const PAGE_COST: usize = 128;
 
 #[derive(Debug)]
@@ -89,11 +90,17 @@ impl Inbound {
 
     /// Drops all that this client sends in the rest of the turn.
     pub fn exhaust(&mut self, client: Id, out: &mut Outbox) {
-        self.spent.insert(client, QUESTIONS);
+        self.spent.insert(client, QUESTIONS.usual);
         out.tally.beyond_share += 1;
     }
 
-    pub fn invariants(&self) -> Invariants {
+    pub fn invariants(&self, view: View<'_>) -> Invariants {
+        let max = view.limit(QUESTIONS) + PAGE_COST;
+        let is_within = |spent: &usize| *spent < max || *spent == QUESTIONS.usual;
+        holds(
+            self.spent.values().all(is_within),
+            "a client has had more than its share of a turn",
+        )?;
         self.assemblies.values().try_for_each(Assembly::invariants)
     }
 
@@ -155,13 +162,14 @@ impl Inbound {
         // An address gets an id only if its datagram is meant for this role.
         let src = header.from.id().unwrap_or_else(|| id_of(datagram.from));
         let cost = if matches!(kind, Kind::Protocol | Kind::Fragment) { 0 } else { PAGE_COST };
-        if is_client && !self.may_spend(src, cost, out) {
+        if is_client && !self.may_spend(src, cost, view, out) {
             return Ok(None);
         }
         let mut content = self.decode(datagram, opened, view, out)?;
         if let Some(Content::Messages(messages)) = content.as_mut().filter(|_| is_client) {
-            messages
-                .retain(|it| !matches!(it, Message::Open { .. }) || self.may_spend(src, 1, out));
+            messages.retain(|it| {
+                !matches!(it, Message::Open { .. }) || self.may_spend(src, 1, view, out)
+            });
         }
         Ok(content.map(|content| Arrival { header, src, is_behind, content }))
     }
@@ -190,15 +198,7 @@ impl Inbound {
             }
             (Kind::Report, Party::Leader(_)) => Content::Report(opened.message()?),
             (Kind::Fragment, _) => {
-                let (from, access, quota) =
-                    (datagram.from, datagram.access, datagram.quota.clone());
-                let assembly = self.assemblies.entry((access, quota.clone())).or_default();
-                let given_up = assembly.given_up();
-                let added = assembly.add(from, &opened, view.now);
-                out.counters.incomplete.add(assembly.given_up() - given_up);
-                return Ok(
-                    added?.map(|bytes| Content::Assembled(Datagram { from, bytes, access, quota }))
-                );
+                return Ok(self.assemble(datagram, &opened, view, out)?.map(Content::Assembled));
             }
             (kind @ (Kind::Report | Kind::Notice | Kind::Transfer), from) => {
                 out.reject(from, &kind);
@@ -207,9 +207,37 @@ impl Inbound {
         }))
     }
 
+    /// Adds a fragment to its frame, and returns the frame if that completes it.
+    fn assemble(
+        &mut self,
+        datagram: &Datagram,
+        fragment: &Opened<'_>,
+        view: View<'_>,
+        out: &mut Outbox,
+    ) -> Result<Option<Datagram>, WireError> {
+        let Datagram { from, access, .. } = *datagram;
+        let quota = datagram.quota.clone();
+        let known = self.assemblies.len();
+        let new = || Assembly::new(view.environment.buggify());
+        let assembly = self.assemblies.entry((access, quota.clone())).or_insert_with(new);
+        let given_up = assembly.given_up();
+        let added = assembly.add(from, fragment, view.now);
+        out.counters.incomplete.add(assembly.given_up() - given_up);
+        // Quotas change with the key file, and no fragment ever comes to the assembly of a former one.
+        if self.assemblies.len() > known {
+            self.assemblies.retain(|_, assembly| {
+                let given_up = assembly.given_up();
+                assembly.give_up_the_old(view.now);
+                out.counters.incomplete.add(assembly.given_up() - given_up);
+                !assembly.is_empty()
+            });
+        }
+        Ok(added?.map(|bytes| Datagram { from, bytes, access, quota }))
+    }
+
     /// Returns false, and counts a drop, if this client has had its share of the turn.
-    fn may_spend(&mut self, client: Id, cost: usize, out: &mut Outbox) -> bool {
-        let may = self.spent.get(&client).is_none_or(|spent| *spent < QUESTIONS);
+    fn may_spend(&mut self, client: Id, cost: usize, view: View<'_>, out: &mut Outbox) -> bool {
+        let may = self.spent.get(&client).is_none_or(|spent| *spent < view.limit(QUESTIONS));
         if !may {
             out.tally.beyond_share += 1;
         } else if cost > 0 {

@@ -1,4 +1,4 @@
-//! Debug builds check that an actor says only what it has saved.
+//! Debug builds and simulations check that an actor says only what it has saved.
 
 use crate::paxos::{Ballot, Batch, Checks, Invariants, Message, Record, Standing, Storage, holds};
 

@@ -65,8 +65,8 @@ use crate::membership::Membership;
 use crate::membership::party::Party;
 use crate::net::pump::Turn;
 use crate::net::udp::Transport;
-use crate::paxos::{CommandRef, Message, State, Timer};
-use crate::status::{Noticed, Report, RoleStatus, Status, StatusRequest};
+use crate::paxos::{CommandRef, Invariants, Message, State, Timer};
+use crate::status::{Noticed, Report, RoleFinding, RoleStatus, Status, StatusRequest};
 use crate::storage::journal::Journal;
 use crate::wire::datagram::Datagram;
 use crate::wire::gossip::GossipMessage;
@@ -108,11 +108,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Turn for Host<A, T, J> {
         self.report(replays);
         turned?;
         self.core.end_turn()?;
-        if cfg!(debug_assertions) {
-            let view = self.core.view();
-            let hash = self.services.leader.iter().try_for_each(|it| it.snapshots.invariants(view));
-            let edges = self.inbound.invariants().and(self.outbound.invariants(view));
-            hash.and(edges).map_err(Stop::Broken)?;
+        if self.core.view().environment.checks_invariants() {
+            self.invariants(began).map_err(Stop::Broken)?;
         }
         Ok(())
     }
@@ -145,12 +142,27 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let telemetry =
             Telemetry::new(core.actor.election_timeout(), outbound.network(view.now), view);
         let found = services.gossip.as_mut().map(|gossip| gossip.recall(view));
-        let (inbound, outbox) = (Inbound::default(), Outbox { counters, ..Outbox::default() });
+        let inbound = Inbound::default();
+        let outbox = Outbox { counters, ..Outbox::default() };
         let mut host = Host { inbound, services, core, outbox, outbound, telemetry };
         host.adopt(found)?;
         host.adopt(Gossip::news_of_actor(host.core.view()))?;
         host.admit()?;
         host.commit().map(|()| host)
+    }
+
+    /// Checks the bounds and invariants of all parts, after a turn that `began` at this time. What had expired by then
+    /// must be gone. What has expired since may wait for the next turn.
+    fn invariants(&self, began: Instant) -> Invariants {
+        let view = self.core.view();
+        if let Some((leader, setup)) = view.leader().zip(view.setup) {
+            leader.is_within(setup)?;
+        }
+        self.inbound.invariants(view)?;
+        self.services.invariants(began, view)?;
+        self.outbox.invariants()?;
+        self.outbound.invariants(began, view)?;
+        self.telemetry.invariants(view)
     }
 
     /// Handles the datagrams first, and then the timers that had run out when the turn began.
@@ -161,7 +173,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         for datagram in datagrams.drain(..) {
             self.receive(&datagram)?;
             self.settle();
-            if self.outbox.is_full() {
+            if self.outbox.is_full(self.core.view()) {
                 self.commit()?;
             }
         }
@@ -282,7 +294,9 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             }
             (_, from @ Party::Client, Some(_)) => return out.reject(from, &message),
             (_, from, _) if !self.core.admits(src, &message) => return out.reject(from, &message),
-            (_, _, leader) => leader.iter_mut().for_each(|it| it.snapshots.hear(src, &message)),
+            (_, _, leader) => {
+                leader.iter_mut().for_each(|it| it.snapshots.hear(src, &message, view))
+            }
         }
         let (may_ask, sent) =
             (self.services.replication.hear(src, &mut message, view), out.messages.len());
@@ -389,6 +403,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     fn adopt(&mut self, news: Option<Membership>) -> Result<(), Stop> {
         if let Some((membership, gossip)) = news.zip(self.services.gossip.as_mut()) {
             self.core.me = gossip.adopt(membership, self.core.view())?;
+            self.services.forget_former_members(self.core.view());
         }
         Ok(())
     }
@@ -434,11 +449,15 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
 
     /// Returns what the role would tell `synod status`, beside its state.
     pub fn noticed(&self) -> Noticed {
+        self.noticed_with(self.services.findings(self.core.view()))
+    }
+
+    fn noticed_with(&self, of_services: Vec<RoleFinding>) -> Noticed {
         let view = self.core.view();
         let refused = self.services.admission.as_ref().map(Admission::refused).unwrap_or_default();
         let concerns = self.services.concerns(view);
         let mut noticed = self.telemetry.noticed(&self.outbound.latency, view);
-        noticed.findings.extend(self.services.findings(view));
+        noticed.findings.extend(of_services);
         Noticed { refused, concerns, ..noticed }
     }
 
@@ -446,16 +465,21 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     fn report(&mut self, replays: bool) {
         let view = self.core.view();
         self.telemetry.end_turn(replays, view);
-        if self.telemetry.is_check_due(view.now) {
-            self.telemetry.check(self.services.transferred(), self.services.findings(view), view);
+        let is_check_due = self.telemetry.is_check_due(view.now);
+        let is_reading_due = self.telemetry.is_reading_due(view.now);
+        let findings =
+            if is_check_due || is_reading_due { self.services.findings(view) } else { Vec::new() };
+        if is_check_due {
+            self.telemetry.check(self.services.transferred(), &findings, view);
         }
         self.telemetry.look_at_drops(
             || self.outbound.network(view.now),
             &self.outbox.counters,
             view,
         );
-        if self.telemetry.is_reading_due(view.now) {
-            let (noticed, journal) = (self.noticed(), self.outbound.journal_stats(view.now));
+        if is_reading_due {
+            let noticed = self.noticed_with(findings);
+            let journal = self.outbound.journal_stats(view.now);
             self.telemetry.leave_reading(noticed, journal, self.outbox.tally, view);
         }
     }

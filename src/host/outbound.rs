@@ -12,6 +12,8 @@ use super::outbox::{Outbox, Parcel, To};
 use super::stop::Stop;
 use super::timers::Timers;
 use super::view::View;
+use crate::bounded::BoundedQueue;
+use crate::env::buggify::{Limit, Site};
 use crate::env::counters::Counters;
 use crate::env::earlier;
 use crate::membership::party::Party;
@@ -39,11 +41,11 @@ pub struct Outbound<T, J> {
     incarnation: u32,
     pub neighbour: Neighbour,
     /// The last clients that have sent a [wide](crate::wire::Width) frame, and no other since.
-    wide: Vec<Id>,
+    wide: BoundedQueue<Id>,
 }
 
 /// The number of clients that get wide frames at the same time.
-const WIDE_CLIENTS: usize = 16;
+const WIDE_CLIENTS: Limit = Limit::new(16, Site::OneWideClient, 1);
 
 /// The outbox keeps the memory for so many messages from turn to turn.
 const KEPT: usize = 1024;
@@ -68,16 +70,15 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
             transport,
             incarnation,
             neighbour: Neighbour::default(),
-            wide: Vec::new(),
+            wide: BoundedQueue::new(view.limit(WIDE_CLIENTS)),
         }
     }
 
     /// Lets the answers to a client have the width of its frame with these requests. Only the client notices losses.
     pub fn mirror(&mut self, client: Id, bytes: usize, requests: usize) {
-        self.wide.retain(|it| *it != client);
+        self.wide.remove(&client);
         if requests > 1 && bytes > Width::Narrow.bytes(self.network.0.datagram) {
-            self.wide.truncate(WIDE_CLIENTS - 1);
-            self.wide.insert(0, client);
+            self.wide.push_evicting(client);
         }
     }
 
@@ -95,8 +96,7 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         }
         let began = view.environment.now();
         let saved = if is_probe {
-            // A sync without a write would not reach the disk.
-            self.journal.mark_start()
+            self.journal.probe()
         } else {
             self.journal.append(std::mem::take(&mut outbox.records))
         };
@@ -187,12 +187,9 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
     }
 
     fn header(&self, to: Id, view: View<'_>) -> Header {
-        // The duration is rounded up, because 0 means that the member has saved nothing yet. The maximum disk latency
-        // fits into a u16.
-        let sync = self.latency.own().as_micros().div_ceil(1000) as u16;
         Header {
             incarnation: self.incarnation,
-            sync,
+            sync: self.latency.for_header(),
             ..view.me.header(Party::of(to), self.journal.entry_count())
         }
     }
@@ -211,7 +208,7 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         self.latency.follow(view.membership());
         self.latency.refresh(view.now);
         self.timers.update(&mut outbox.timers, &self.latency, view);
-        // The journal of a role that is not admitted must not grow: it may be an older copy.
+        // Nobody waits for the disk of a role that is not admitted.
         self.probes_at = if view.takes_part { self.latency.probe_at() } else { None };
     }
 
@@ -245,8 +242,10 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         })
     }
 
-    pub fn invariants(&self, view: View<'_>) -> Invariants {
-        self.timers.invariants(view)?;
+    pub fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
+        self.timers.invariants(&self.latency, view)?;
+        self.latency.invariants(began, view)?;
+        self.wide.invariants("too many clients get wide frames")?;
         self.journal.invariants()
     }
 }

@@ -10,9 +10,11 @@ use std::time::Duration;
 use stateright::actor::{self, Id};
 
 use super::handshake::Handshake;
+use super::view::View;
+use crate::env::buggify::{Limit, Site};
 use crate::env::counters::Counters;
 use crate::membership::party::Party;
-use crate::paxos::{Command, CommandRef, Message, Record, Storage, Timer};
+use crate::paxos::{Command, CommandRef, Invariants, Message, Record, Storage, Timer, holds};
 use crate::status::{Report, StatusRequest};
 use crate::storage::snapshots::Transfer;
 use crate::wire::gossip::GossipMessage;
@@ -21,8 +23,8 @@ use crate::wire::reference::Reference;
 
 /// Above these numbers, a turn commits before it handles the next datagram. A datagram may contain tens of thousands of
 /// short requests, or ask for a megabyte, so the answers take more memory than the questions.
-const MOST_MESSAGES: usize = 16 * 1024;
-const MOST_PARCELS: usize = 256;
+const MAX_MESSAGES: Limit = Limit::new(16 * 1024, Site::SmallOutbox, 2);
+const MAX_PARCELS: Limit = Limit::new(256, Site::SmallOutbox, 1);
 
 /// The cause of one step of the actor.
 #[derive(Debug)]
@@ -141,8 +143,17 @@ impl Outbox {
         self.inputs.extend(immediate.map(|(timer, _)| Input::Timer(timer)));
     }
 
-    pub fn is_full(&self) -> bool {
-        self.messages.len() > MOST_MESSAGES || self.parcels.len() > MOST_PARCELS
+    #[inline]
+    pub fn is_full(&self, view: View<'_>) -> bool {
+        self.messages.len() > view.limit(MAX_MESSAGES)
+            || self.parcels.len() > view.limit(MAX_PARCELS)
+    }
+
+    /// Checks that a turn has left nothing behind, because nothing would cause the next turn.
+    pub fn invariants(&self) -> Invariants {
+        holds(self.inputs.is_empty(), "an input is left for the next turn")?;
+        let is_committed = self.is_empty() && self.references.is_empty() && !self.marks_start;
+        holds(is_committed, "an effect is left for the next turn")
     }
 
     pub fn is_empty(&self) -> bool {

@@ -16,12 +16,18 @@ use std::time::{Duration, Instant};
 use super::outbox::{Input, Outbox};
 use super::view::{Soundness, View};
 use crate::env::bell::wake;
+use crate::env::buggify::{Limit, Site};
 use crate::paxos::machine::AnyView;
-use crate::paxos::{Ballot, Command, Instance, Message, RequestId, Stance};
+use crate::paxos::{Ballot, Command, Instance, Invariants, Message, RequestId, Stance, holds};
 use crate::storage::disk_machine::{OnDisk, Place};
 
 /// The time after which a local read is repeated at first, and at the most.
-const REPEATED: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(800)];
+const FIRST_PAUSE: Limit<Duration> =
+    Limit::new(Duration::from_millis(50), Site::HastyReaders, Duration::from_millis(1));
+const MAX_PAUSE: Duration = Duration::from_millis(800);
+
+/// Abandoned orders are dropped after as many new orders as were left the last time, and this many more.
+const SWEEP_SLACK: Limit = Limit::new(1024, Site::HastyReaders, 1);
 
 /// The time between two local reads that no order needs.
 const REMINDED: Duration = Duration::from_millis(500);
@@ -155,6 +161,9 @@ impl Readers {
     pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
         if self.desk.has_orders.load(Ordering::SeqCst) {
             self.take_orders();
+            if self.sweeps_in == 0 {
+                self.sweep(view);
+            }
         }
         let Some(leader) = view.leader().filter(|_| view.takes_part) else { return };
         let reminds = || {
@@ -168,18 +177,17 @@ impl Readers {
                 id,
                 orders,
                 seen: leader.seen(),
-                pause: REPEATED[0],
+                pause: view.limit(FIRST_PAUSE),
                 repeats_at: view.now,
             });
             (self.next.sequence, self.reminds_at) = (id.sequence + 1, Some(view.now + REMINDED));
         }
         let Some(read) = &mut self.read else { return };
         if std::mem::replace(&mut read.seen, leader.seen()) != leader.seen() {
-            (read.pause, read.repeats_at) = (REPEATED[0], view.now);
+            (read.pause, read.repeats_at) = (view.limit(FIRST_PAUSE), view.now);
         }
         if read.repeats_at <= view.now {
-            (read.repeats_at, read.pause) =
-                (view.now + read.pause, REPEATED[1].min(2 * read.pause));
+            (read.repeats_at, read.pause) = (view.now + read.pause, MAX_PAUSE.min(2 * read.pause));
             out.submit(Input::Own(Command::local_read(read.id, &[])));
         }
     }
@@ -192,14 +200,35 @@ impl Readers {
                 Wanted::Current => self.gathered.push(order),
             }
         }
-        if self.sweeps_in == 0 {
-            let sweep = |orders: &mut Vec<Arc<Order>>| {
-                orders.retain(|order| Arc::strong_count(order) > 1);
-                orders.len()
-            };
-            self.sweeps_in = 1024 + self.lists().map(sweep).sum::<usize>();
-            self.waiting.retain(|_, orders| !orders.is_empty());
+    }
+
+    /// Drops the orders that their readers have abandoned.
+    fn sweep(&mut self, view: View<'_>) {
+        let mut left = 0;
+        for orders in self.lists() {
+            orders.retain(|order| Arc::strong_count(order) > 1);
+            left += orders.len();
         }
+        self.sweeps_in = left + view.limit(SWEEP_SLACK);
+        self.waiting.retain(|_, orders| !orders.is_empty());
+    }
+
+    pub(super) fn invariants(
+        &self,
+        soundness: Soundness,
+        began: Instant,
+        view: View<'_>,
+    ) -> Invariants {
+        let are_used = self.waiting.values().all(|orders| !orders.is_empty());
+        holds(are_used, "an instance is kept for which no order waits")?;
+        let applied = view.leader().and_then(|leader| leader.executor().machine().has_applied());
+        let end = view.end().max(applied.unwrap_or_default());
+        let is_due = self.waiting.first_key_value().is_some_and(|(until, _)| *until <= end);
+        holds(!is_due || !soundness.covers(end), "an order that is due gets no view")?;
+        let Some(read) = &self.read else { return Ok(()) };
+        holds(read.id.sequence < self.next.sequence, "the name of a local read is given again")?;
+        let is_repeated = began < read.repeats_at && read.repeats_at <= view.now + MAX_PAUSE;
+        holds(is_repeated, "a local read is not repeated in time")
     }
 
     fn lists(&mut self) -> impl Iterator<Item = &mut Vec<Arc<Order>>> {

@@ -14,15 +14,17 @@ use super::neighbour::Neighbour;
 use super::outbox::{Input, Outbox, Parcel};
 use super::readers::Readers;
 use super::replication::Replication;
+use super::replication::references::Proposals;
 use super::replication::shared::{Common, Shared};
 use super::reporter::Reporter;
 use super::snapshots::Snapshots;
 use super::submitter::Submitter;
 use super::view::{Soundness, View};
 use crate::env::bell::Bell;
+use crate::env::buggify::Buggify;
 use crate::env::earlier;
 use crate::membership::party::Party;
-use crate::paxos::{Instance, Storage};
+use crate::paxos::{Instance, Invariants, Storage};
 use crate::status::{Concerns, HealthState, Report, RoleFinding, StatusRequest, topic};
 use crate::storage::recording::Recorder;
 use crate::wire::me::Me;
@@ -52,6 +54,8 @@ pub struct Services {
     pub bell: Bell,
     /// The application's findings. Only the first role of a member has them.
     pub reporter: Reporter,
+    /// For the services that [`Prepared::together`] creates.
+    pub buggify: Buggify,
 }
 
 #[derive(Debug)]
@@ -83,11 +87,12 @@ impl<A, J> Prepared<A, J> {
     /// caller must carry their [local frames](crate::net::pump::Turn::take_local).
     pub fn together(roles: Vec<&mut Self>) {
         let kept = (roles.len() > 1).then_some(Instance(0));
-        let (shared, mut admissions) =
-            (Shared::new(Common { kept, ..Common::default() }), Vec::new());
+        let buggify = roles.first().map_or(Buggify::NONE, |role| role.services.buggify);
+        let shared = Shared::new(Common { kept, proposals: Proposals::new(buggify) });
+        let mut admissions = Vec::new();
         for (Prepared { me, services, .. }, neighbour) in roles.into_iter().zip(Neighbour::pair()) {
             services.neighbour = neighbour;
-            services.replication = Replication::new(me, shared.clone());
+            services.replication = Replication::new(me, shared.clone(), buggify);
             if let Some(admission) = &mut services.admission {
                 admission.was_named = services.gossip.as_ref().is_none_or(|it| it.was_named(me));
                 admissions.push(admission);
@@ -98,11 +103,35 @@ impl<A, J> Prepared<A, J> {
 }
 
 impl Services {
-    /// Shrinks what a simulated load is too light to fill: the window, the queue of requests, and the chunks of files.
-    pub fn narrow(&mut self) {
-        if let Some(leader) = &mut self.leader {
-            leader.clients.narrow();
-            leader.snapshots.snapshotter.narrow();
+    /// Does nothing: [sites](crate::env::buggify) have taken its place.
+    pub fn narrow(&mut self) {}
+
+    /// See [`Host::invariants`](super::Host::invariants).
+    pub fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
+        if let Some(admission) = &self.admission {
+            admission.invariants(began, view)?;
+        }
+        if let Some(gossip) = &self.gossip {
+            gossip.invariants(began, view)?;
+        }
+        self.replication.invariants(began, view)?;
+        let Some(leader) = &self.leader else { return Ok(()) };
+        leader.clients.invariants()?;
+        leader.submitter.invariants(view)?;
+        leader.snapshots.invariants(view)?;
+        leader.readers.invariants(self.soundness(), began, view)?;
+        leader.digests.invariants(view)?;
+        leader.divergence.as_ref().map_or(Ok(()), |divergence| divergence.invariants(view))
+    }
+
+    /// Drops what the services know of roles that are gone, so that it does not pile up.
+    pub fn forget_former_members(&mut self, view: View<'_>) {
+        let Some(leader) = &mut self.leader else { return };
+        leader.submitter.forget_former_members(view);
+        leader.snapshots.forget_former_members(view);
+        leader.digests.forget_former_members(view);
+        if let Some(divergence) = &mut leader.divergence {
+            divergence.forget_former_members(view);
         }
     }
 
@@ -162,6 +191,10 @@ impl Services {
     }
 
     pub fn on_report(&mut self, from: Party, report: Report, view: View<'_>) {
+        // The services keep the last report of each sender.
+        if !view.has_role(from) {
+            return;
+        }
         match (report, &mut self.leader) {
             (Report::Panics(panics), Some(LeaderServices { divergence: Some(it), .. })) => {
                 it.hear(from, panics);

@@ -12,11 +12,12 @@ use stateright::actor::Id;
 use super::outbox::{Input, Outbox, Parcel};
 use super::stop::Stop;
 use super::view::{Soundness, View};
+use crate::env::buggify::Site;
 use crate::env::rate_limit::RateLimit;
 use crate::membership::party::Party;
 use crate::paxos::limits::PAGE;
 use crate::paxos::spans::{Spans, places};
-use crate::paxos::{Instance, Invariants, Message, Snapshot, Timer, leader};
+use crate::paxos::{Instance, Invariants, Message, Snapshot, Timer, holds, leader};
 use crate::status::{Page, Report, differs_in_words};
 use crate::storage::history_hash::Chain;
 use crate::storage::snapshots::{
@@ -38,6 +39,10 @@ pub struct Snapshots {
     warnings: RateLimit,
     /// `None` unless a fetch is under way.
     fetch_log: Option<ProgressLog>,
+}
+
+fn page_size(view: View<'_>) -> usize {
+    view.setup.map_or(PAGE, |setup| setup.limits.page)
 }
 
 impl Snapshots {
@@ -62,12 +67,26 @@ impl Snapshots {
     }
 
     pub fn invariants(&self, view: View<'_>) -> Invariants {
+        let are_members = self.asked.keys().all(|peer| view.has_role(Party::of(*peer)));
+        holds(are_members, "the request of a former member for decrees is kept")?;
+        let is_passed_on = self.fetched.is_none() && self.replaced.is_none();
+        holds(is_passed_on, "a snapshot that is done with stays in memory")?;
+        let saving = view.leader().and_then(|leader| leader.snapshots().saving());
+        let is_written = saving.is_none_or(|saving| self.snapshotter.has(saving.until));
+        holds(is_written, "the leader waits for a snapshot that nobody writes")?;
+        self.snapshotter.invariants()?;
         self.chain.invariants(view.end())
     }
 
+    pub fn forget_former_members(&mut self, view: View<'_>) {
+        self.asked.retain(|peer, _| view.has_role(Party::of(*peer)));
+    }
+
     #[inline]
-    pub fn hear(&mut self, from: Id, message: &Message) {
-        if let Message::CatchUp { from: first, until } = message.parts().1 {
+    pub fn hear(&mut self, from: Id, message: &Message, view: View<'_>) {
+        if let Message::CatchUp { from: first, until } = message.parts().1
+            && view.has_role(Party::of(from))
+        {
             self.asked.insert(from, *first..*until);
         }
     }
@@ -114,7 +133,8 @@ impl Snapshots {
         };
         let interval = view.setup.map_or(u64::MAX, |setup| setup.limits.snapshot);
         // A full snapshot of a small state costs little more than an increment.
-        let is_large = saving.machine.size() / 2 > interval.max(saving.machine.snapshot_interval());
+        let is_large = saving.machine.size() / 2 > interval.max(saving.machine.snapshot_interval())
+            || view.environment.happens(Site::SmallIncrements, 0.75);
         self.snapshotter.keep(saving, self.chain.end(), is_large.then(since).unwrap_or_default());
         let of_change = (kept < saving.epoch.begin).then(since);
         if let Some(decrees) = of_change.filter(|it| (it.size() as u64) < interval) {
@@ -191,7 +211,7 @@ impl Snapshots {
                 Ok(Some(decrees)) => {
                     let most = view.setup.map_or(PAGE, |setup| setup.limits.resend);
                     let decrees = decrees.slice(places(asked.start, &asked)).up_to(most);
-                    let pages = leader::pages(asked, decrees, PAGE);
+                    let pages = leader::pages(asked, decrees, page_size(view));
                     out.messages.extend(pages.map(|page| (to, page.in_epoch(epoch))));
                 }
                 Ok(None) | Err(_) => {
@@ -208,7 +228,13 @@ impl Snapshots {
         let found = (asked < trimmed).then(|| self.snapshotter.history(asked))?;
         let found = found.inspect_err(|error| self.fail(error, view)).ok()?;
         let Excerpt { first, decrees, applied } = found.filter(|it| it.first < trimmed)?;
-        Some(Report::Log(Page::new(asked, first, &decrees.up_to(PAGE), &applied, view.end())))
+        Some(Report::Log(Page::new(
+            asked,
+            first,
+            &decrees.up_to(page_size(view)),
+            &applied,
+            view.end(),
+        )))
     }
 
     pub fn digest(&self, at: Instance, view: View<'_>) -> Option<Report> {

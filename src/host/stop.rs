@@ -12,7 +12,7 @@ pub enum Stop {
     Journal(io::Error),
     /// A state machine on disk has failed, for this reason.
     Machine(String),
-    /// An invariant is violated, which only debug builds check.
+    /// An invariant is violated, which only debug builds and simulations check.
     Broken(&'static str),
     /// The cluster runs a newer state machine than this program has.
     OldMachine(Outdated),

@@ -10,6 +10,7 @@ use super::clients::Clients;
 use super::core::Core;
 use super::divergence::Divergence;
 use super::gossip::Gossip;
+use super::inbound::Inbound;
 use super::outbox::{Input, Outbox, Parcel, TimerOrder};
 use super::replication::Replication;
 use super::snapshots::Snapshots;
@@ -27,9 +28,12 @@ use crate::status::{Panics, Report, StatusRequest, Versions};
 use crate::storage::recording::Recorder;
 use crate::storage::snapshots::Transfer;
 use crate::tests::common::{Sum, Touchy, environment};
+use crate::wire::datagram::Datagram;
 use crate::wire::gossip::GossipMessage;
+use crate::wire::keys::Quota;
 use crate::wire::me::Me;
 use crate::wire::trial::Trial;
+use crate::wire::{encode_one, fragments};
 
 const BALLOT: Ballot = Ballot { round: 1, leader: LeaderId(0) };
 const PEERS: [Party; 2] = [Party::Leader(LeaderId(1)), Party::Leader(LeaderId(2))];
@@ -104,6 +108,26 @@ fn command(client: u128) -> Command {
 
 fn parcels(out: Outbox) -> Vec<Parcel> {
     out.parcels.into_iter().map(|(_, parcel)| parcel).collect()
+}
+
+#[test]
+fn the_fragments_under_a_former_quota_are_given_up() {
+    let mut bench = Bench::follower(Sum::<1>::default());
+    let mut inbound = Inbound::default();
+    let header = Me::new(Party::Client, bench.core.me.cluster().clone().into())
+        .header(bench.core.me.party(), 0);
+    let request = Message::Request(Command { payload: [7; 2000].into(), ..command(1) });
+    let parts = fragments::cut(&encode_one(header, &request).unwrap(), 1000, 0).unwrap();
+    for (bytes, given_up) in [(1, 0), (2, 1), (3, 1)] {
+        let quota = Some(Arc::new(Quota { prefix: "own/".to_owned(), bytes }));
+        let first = Datagram::new("10.0.0.1:1".parse().unwrap(), parts[0].clone());
+        let first = Datagram { quota, ..first };
+        let out = bench.call(|view, out| {
+            assert!(inbound.receive(&first, |_| client(), view, out).is_none());
+        });
+        assert_eq!(out.counters.incomplete.get(), given_up);
+        bench.pass(2 * fragments::LONGEST.as_millis() as u64);
+    }
 }
 
 #[test]

@@ -72,7 +72,13 @@ impl Timers {
         self.running.values().map(|running| running.ends)
     }
 
-    pub(super) fn invariants(&self, view: View<'_>) -> Invariants {
+    pub(super) fn invariants(&self, latency: &DiskLatency, view: View<'_>) -> Invariants {
+        let awaits_acceptors = view.leader().is_some_and(|leader| leader.awaits_acceptors());
+        for (timer, running) in &self.running {
+            let extension = latency.extension(*timer, awaits_acceptors);
+            let is_current = running.unextended.is_none_or(|end| end + extension == running.ends);
+            holds(is_current, "a timer is extended by a latency that is over")?;
+        }
         holds(view.takes_part || self.running.is_empty(), "a timer is set before it takes part")?;
         holds(self.deadline == self.ends().min(), "another timer is the next")
     }

@@ -6,6 +6,7 @@ use stateright::actor::Id;
 
 use super::lag::Lag;
 use crate::env::Environment;
+use crate::env::buggify::Limit;
 use crate::membership::Membership;
 use crate::membership::party::Party;
 use crate::paxos::{Instance, Setup, Stance, State, leader};
@@ -30,6 +31,17 @@ pub struct View<'a> {
 impl<'a> View<'a> {
     pub fn membership(self) -> &'a Membership {
         self.me.membership()
+    }
+
+    /// Returns true if the members have this role, even if it is leaving.
+    pub fn has_role(self, party: Party) -> bool {
+        self.membership().roles.iter().any(|role| role.party == party)
+    }
+
+    /// Returns the value of a limit that holds in this environment.
+    #[inline]
+    pub fn limit<T>(self, limit: Limit<T>) -> T {
+        self.environment.buggify().limit(limit)
     }
 
     pub fn leader(self) -> Option<&'a leader::State> {

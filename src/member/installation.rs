@@ -152,6 +152,8 @@ impl<'a> Installation<'a> {
         let (folder, identity) = (self.lock(&path)?, self.journal_identity(kind));
         let (journal, mut recovered) = DiskJournal::open(folder, &identity)
             .map_err(|source| MemberError::Journal { path: path.clone(), source })?;
+        let buggify = self.environment.buggify();
+        let journal = journal.buggified(buggify);
         let name = self.name_of(machine)?;
         let peers = Peers::open(self.environment.look_at_folder(&path), &identity)
             .and_then(|peers| peers.with_machine(name))
@@ -184,11 +186,12 @@ impl<'a> Installation<'a> {
             }
             RoleKind::Acceptor => (machine.clone(), None, Vec::new()),
         };
-        let role = self.config.role(party, disk, machine).map_err(MemberError::from)?;
+        let role = self.config.buggified_role(party, disk, machine, buggify);
+        let role = role.map_err(MemberError::from)?;
         let actor = Node::new(role, Saving::Changes, self.config.timing.clone());
         let mut storage = recovered.storage.take();
         recalled.into_iter().for_each(|record| storage.get_or_insert_default().0.push(record));
-        let services = Services { admission, gossip, leader, ..Services::default() };
+        let services = Services { admission, gossip, leader, buggify, ..Services::default() };
         let role =
             Prepared { me, actor, storage, journal, recorder: Recorder::default(), services };
         Ok(PreparedRole { recovered, role })
@@ -217,10 +220,10 @@ impl<'a> Installation<'a> {
         }
         let clock = ClockFile::open(self.environment.look_at_folder(&path));
         let services = LeaderServices {
-            clients: Clients::default(),
+            clients: Clients::new(self.environment.buggify()),
             submitter: Submitter::new(self.environment, Some(clock)),
             snapshots: Snapshots::new(Snapshotter::new(folder), last),
-            divergence: Some(divergence),
+            divergence: Some(divergence.buggified(self.environment.buggify())),
             readers: Readers::new(incarnation),
             digests: Digests::new(&machine),
         };
@@ -262,14 +265,16 @@ impl<'a> Installation<'a> {
         journal: JournalId,
     ) -> Result<AnyStateMachine, MemberError> {
         let path = self.machine_folder();
-        let (real, syncs) = self.environment.real_folder(&path);
         let cannot = |words| {
             io::Error::other(format!(
                 "the state machine does not open: {words}. If the disk is full, make room. If the machine's files are \
                  damaged, remove this folder: the member fills it again"
             ))
         };
-        let opened = Home::open(&real, journal.0, syncs)
+        let opened = self
+            .environment
+            .open_tree(&path)
+            .and_then(|tree| Home::open(tree, journal.0, self.environment.buggify()))
             .and_then(|home| machine.open_at(home).map_err(cannot));
         opened.map_err(|source| MemberError::Folder { path, source })
     }

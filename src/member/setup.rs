@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use crate::config::ClusterConfig;
+use crate::env::buggify::{Buggify, Site};
 use crate::membership::party::Party;
 use crate::paxos::limits::MAX_COMMAND;
+use crate::paxos::pieces::PIECE;
 use crate::paxos::{
     Acceptor, AcceptorSet, AnyStateMachine, DiskId, Leader, Limits, MAX_ACCEPTORS, Members,
     MembersError, Role, Setup, Start,
@@ -34,6 +36,17 @@ impl ClusterConfig {
         disk: DiskId,
         machine: AnyStateMachine,
     ) -> Result<Role, MembersError> {
+        self.buggified_role(party, disk, machine, Buggify::NONE)
+    }
+
+    /// Returns a [`role`](Self::role) with tiny settings at the sites that are on.
+    pub(super) fn buggified_role(
+        &self,
+        party: Party,
+        disk: DiskId,
+        machine: AnyStateMachine,
+        buggify: Buggify,
+    ) -> Result<Role, MembersError> {
         let members = self.roster()?;
         let asks = AcceptorSet::all(MAX_ACCEPTORS);
         // A batch is a message with the decrees of several instances. A batch may take several datagrams at first,
@@ -41,13 +54,17 @@ impl ClusterConfig {
         let block = self.path().saturating_mul(WIDE_DATAGRAMS).min(MAX_COMMAND);
         let run = self.path().min(RESENT_FRAME).saturating_sub(HEADER);
         let setup = Setup::new(members, Limits { run, ..self.limits.clone() });
-        let setup = Arc::new(Setup {
+        let mut setup = Setup {
             store: self.store_limit().unwrap_or(u64::MAX),
             block,
             disk,
             may_be_member: |id| Party::of(id) != Party::Client,
             ..setup
-        });
+        };
+        for site in buggify.sites() {
+            shrink(&mut setup, site);
+        }
+        let setup = Arc::new(setup);
         Ok(match party {
             Party::Acceptor(me) => Role::Acceptor(Acceptor { me, setup }),
             Party::Leader(me) => {
@@ -56,5 +73,37 @@ impl ClusterConfig {
             }
             Party::Client => return Err(MembersError::Nobody("role")),
         })
+    }
+}
+
+/// Makes the settings of a site tiny. The protocol itself knows nothing of sites.
+fn shrink(setup: &mut Setup, site: Site) {
+    let Setup { limits, capacities, .. } = setup;
+    match site {
+        Site::ShortBlocks => {
+            setup.block = 200;
+            limits.run = 100;
+        }
+        Site::ShortPages => {
+            limits.page = 256;
+            limits.pages = 16;
+        }
+        Site::ShortResends => limits.resend = 4 << 10,
+        Site::ShortAudits => {
+            limits.missed = 1;
+            capacities.scanned_votes = 4;
+            capacities.audited_instances = 16;
+        }
+        Site::ShortTrims => setup.trims = 16,
+        Site::FewReads => setup.reads = 4,
+        Site::OneReadPerStep => capacities.read_weight = 1,
+        Site::OneLocalRead => capacities.local_reads = 1,
+        Site::FewEarlyDecrees => capacities.beyond_bytes = 256,
+        Site::FewOpenBytes => capacities.open_bytes = 1 << 10,
+        // With less than a piece, a large command would never be taken.
+        Site::FewPendingBytes => capacities.pending_bytes = 4 * PIECE,
+        Site::ShortKeptLog => capacities.kept_bytes = 128,
+        Site::LogSlack => capacities.log_slack = 4 << 10,
+        _ => {}
     }
 }

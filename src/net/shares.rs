@@ -8,6 +8,8 @@ use std::hash::Hash;
 
 use ahash::AHashMap;
 
+use crate::paxos::{Invariants, holds};
+
 /// A sender with fewer items than this may use any free place, so that a short queue is not wasted.
 const FEW: usize = 8;
 
@@ -18,17 +20,37 @@ pub struct Amount {
     pub bytes: usize,
 }
 
+impl Amount {
+    fn sum(amounts: impl IntoIterator<Item = Amount>) -> Amount {
+        amounts.into_iter().fold(Amount::default(), |sum, more| Amount {
+            items: sum.items + more.items,
+            bytes: sum.bytes + more.bytes,
+        })
+    }
+}
+
 /// How much of a queue each sender holds.
 #[derive(Debug)]
 pub struct Shares<K> {
     /// Invariant: each sender in this table holds at least one item.
     held: AHashMap<K, Amount>,
+    /// Invariant: this is what the senders leave of `room`.
     free: Amount,
+    room: Amount,
 }
 
 impl<K: Copy + Eq + Hash> Shares<K> {
-    pub fn new(free: Amount) -> Self {
-        Shares { held: AHashMap::new(), free }
+    pub fn new(room: Amount) -> Self {
+        Shares { held: AHashMap::new(), free: room, room }
+    }
+
+    /// Checks the shares against the sizes of the items that are in the queue.
+    pub fn invariants(&self, sizes: impl Iterator<Item = usize>) -> Invariants {
+        let queued = Amount::sum(sizes.map(|bytes| Amount { items: 1, bytes }));
+        let held = Amount::sum(self.held.values().copied());
+        holds(held == queued, "senders hold other shares than they have items in the queue")?;
+        holds(Amount::sum([queued, self.free]) == self.room, "a queue has gained or lost room")?;
+        holds(self.held.values().all(|share| share.items > 0), "an empty share is kept")
     }
 
     /// Takes the room for an item. Returns false if there is none for this sender.
@@ -73,6 +95,15 @@ impl<K: Copy + Eq + Hash, T> FairQueue<K, T> {
     pub fn new(room: Amount) -> Self {
         let (items, ends) = Default::default();
         FairQueue { shares: Shares::new(room), items, ends, time: 0, arrivals: 0 }
+    }
+
+    pub fn len(&self) -> usize {
+        self.items.len()
+    }
+
+    pub fn invariants(&self) -> Invariants {
+        self.shares.invariants(self.items.values().map(|(_, bytes, _)| *bytes))?;
+        holds(self.ends.len() == self.shares.held.len(), "a sender without items has a start time")
     }
 
     /// Returns false if the sender has used up its share.

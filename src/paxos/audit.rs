@@ -20,9 +20,6 @@ use super::rules::Rules;
 use super::setup::Switch;
 use super::spans::{ALL, Spans, span};
 
-/// The maximum number of decided instances that an acceptor asks for at a heartbeat.
-const ASKED: u64 = 512;
-
 /// What an acceptor knows about the outcome of its votes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Audit {
@@ -54,12 +51,12 @@ impl Audit {
     }
 
     /// The instances to ask for: the last doubted ones that are decided, and the undecided ones. The last come first,
-    /// because the proposals that lose are the last of their primary.
-    pub(super) fn questions(&self) -> impl Iterator<Item = Range<Instance>> {
-        [Instance(0)..self.chosen, self.chosen..ALL.end].into_iter().filter_map(|part| {
+    /// because the proposals that lose are the last of their primary. Each range has at most `max` instances.
+    pub(super) fn questions(&self, max: u64) -> impl Iterator<Item = Range<Instance>> {
+        [Instance(0)..self.chosen, self.chosen..ALL.end].into_iter().filter_map(move |part| {
             let (first, (), last) = self.doubted.spans(part.clone()).next_back()?;
             let end = span(first, &last).end;
-            let from = part.start.max(Instance(end.0.saturating_sub(ASKED)));
+            let from = part.start.max(Instance(end.0.saturating_sub(max)));
             Some(self.doubted.spans(from..end).next()?.0..end)
         })
     }

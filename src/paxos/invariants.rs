@@ -7,8 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::leader;
-use super::message::{DecreeRef, Instance};
+use super::message::{Decree, DecreeRef, Instance};
 use super::node::State;
+use super::setup::{Setup, Switch};
 use super::spans::ALL;
 
 /// `Ok`, or an error that names the first broken invariant.
@@ -62,6 +63,27 @@ impl State {
 }
 
 impl leader::State {
+    /// Checks that the leader's buffers are within the bounds of its settings. The check takes constant time.
+    pub fn is_within(&self, setup: &Setup) -> Invariants {
+        let capacities = &setup.capacities;
+        holds(self.local_reads.count() <= capacities.local_reads, "too many local reads wait")?;
+        let leader::Stance::Primary(primary) = &self.stance else { return Ok(()) };
+        let (reads, bytes) = primary.reads.unanswered();
+        holds(reads <= setup.reads && bytes <= capacities.pending_bytes, "too many reads wait")?;
+        let open = &primary.open;
+        holds(
+            open.len() as u64 <= setup.limits.window,
+            "more instances are open than the window has",
+        )?;
+        // The last proposal may exceed the bound.
+        let last = open.end().and_then(|end| open.get(Instance(end.0.checked_sub(1)?)));
+        let bytes = open.size() - last.map_or(0, |((), decree)| Decree::size_of(decree));
+        holds(
+            bytes <= capacities.open_bytes || !setup.has(Switch::Blocks),
+            "too many bytes are open",
+        )
+    }
+
     fn invariants(&self) -> Invariants {
         holds(!self.is_closed(), "it acts in an epoch that is closed")?;
         let acts = self.stance.ballot();
@@ -87,6 +109,7 @@ impl leader::State {
                 holds(!open().any(known), "an instance is open, and known to be chosen")?;
                 holds(open().all(|at| at < primary.next), "an instance is open that is ahead")?;
                 primary.pending.invariants()?;
+                primary.reads.invariants()?;
             }
         }
         self.learner.invariants()?;

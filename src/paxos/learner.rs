@@ -5,7 +5,6 @@ use std::ops::Range;
 
 use super::block::Block;
 use super::invariants::{Invariants, holds};
-use super::limits::BEYOND;
 use super::message::{Ballot, Batch, Decree, DecreeRef, Instance};
 use super::quorum::{AcceptorId, AcceptorSet, Members};
 use super::rules::Rules;
@@ -77,9 +76,9 @@ impl Learner {
     }
 
     /// The first decrees of a page from another leader, as many as the learner has room for. The
-    /// buffer for out-of-order decrees has a size limit.
-    pub(super) fn with_room(&self, first: Instance, decrees: Block) -> Block {
-        match BEYOND.saturating_sub(self.beyond.size()) {
+    /// buffer for out-of-order decrees takes `max_bytes`.
+    pub(super) fn with_room(&self, first: Instance, decrees: Block, max_bytes: usize) -> Block {
+        match max_bytes.saturating_sub(self.beyond.size()) {
             _ if first <= self.first_unchosen() => decrees,
             0 => decrees.slice(0..0),
             room => decrees.up_to(room),

@@ -56,6 +56,49 @@ const OVERHEAD: usize = 256;
 const _: () = assert!(PAGE + MAX_COMMAND + OVERHEAD <= MAX_DATAGRAM);
 const _: () = assert!(MAX_REPLY + OVERHEAD <= MAX_DATAGRAM);
 
+/// The limits that no configuration changes. Only simulations have other values than the default, so that a light load
+/// reaches them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Capacities {
+    /// See [`BEYOND`].
+    pub beyond_bytes: usize,
+    /// See [`PENDING_BYTES`].
+    pub pending_bytes: usize,
+    /// See [`WINDOW_BYTES`].
+    pub open_bytes: usize,
+    /// See [`KEPT_BYTES`].
+    pub kept_bytes: u64,
+    /// See [`LOG_SLACK`].
+    pub log_slack: u64,
+    /// A member has one local read at a time, for all its readers together. Beyond this number, or beyond
+    /// [`Setup::reads`](super::Setup::reads), a follower loses the oldest one.
+    pub local_reads: usize,
+    /// A primary that gathers requests goes on in its next step once the answered reads weigh this much, so that
+    /// heartbeats are sent in between.
+    pub read_weight: usize,
+    /// The maximum number of votes that an acceptor examines at each heartbeat, to find the instances that it has
+    /// missed.
+    pub scanned_votes: usize,
+    /// The maximum number of decided instances that an acceptor [audits](super::audit) at a heartbeat.
+    pub audited_instances: u64,
+}
+
+impl Default for Capacities {
+    fn default() -> Self {
+        Capacities {
+            beyond_bytes: BEYOND,
+            pending_bytes: PENDING_BYTES,
+            open_bytes: WINDOW_BYTES,
+            kept_bytes: KEPT_BYTES,
+            log_slack: LOG_SLACK,
+            local_reads: 4,
+            read_weight: 1 << 20,
+            scanned_votes: 4096,
+            audited_instances: 512,
+        }
+    }
+}
+
 /// The limits of a running node. A request that exceeds a limit is refused with an error that gives
 /// the reason.
 ///

@@ -80,7 +80,7 @@ pub use message::{
 pub use node::{Node, Role, State, Timer, Timing};
 pub use quorum::{AcceptorId, AcceptorSet, MAX_ACCEPTORS, Members, MembersError, Quorums};
 pub use rules::PAXOS;
-pub use session::{Asking, Handle, Outcome, Rejected, Session, Settled, Unknown};
+pub use session::{Asking, Handle, Outcome, PieceSettings, Rejected, Session, Settled, Unknown};
 pub use setup::Setup;
 pub use storage::{Record, Saving, Standing, Storage};
 

@@ -15,12 +15,13 @@
 
 mod large;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use thiserror::Error;
 
 use self::large::Large;
+pub use self::large::PieceSettings;
 use super::executor::Done;
 use super::invariants::{Invariants, holds};
 use super::limits::{MAX_COMMAND, MAX_JOINED};
@@ -216,6 +217,7 @@ pub struct Session {
     sent: QueueMap<RequestId, Sent>,
     /// The commands that go in pieces. Invariant: each has a piece that waits or was sent.
     large: Vec<Large>,
+    piece_settings: PieceSettings,
     route: Route,
 }
 
@@ -236,6 +238,7 @@ impl Session {
             waiting: VecDeque::new(),
             sent: QueueMap::default(),
             large: Vec::new(),
+            piece_settings: PieceSettings::USUAL,
             route: Route::new(leaders, first),
         }
     }
@@ -244,6 +247,10 @@ impl Session {
     /// the start.
     pub fn open_from_the_start(self) -> Self {
         Session { lease: Lease::Held(Instance(0)), ..self }
+    }
+
+    pub fn with_piece_settings(self, piece_settings: PieceSettings) -> Self {
+        Session { piece_settings, ..self }
     }
 
     pub fn number(&self) -> u128 {
@@ -272,9 +279,26 @@ impl Session {
         self.waiting.is_empty() && self.sent.is_empty()
     }
 
-    pub fn oldest(&self) -> Option<Handle> {
+    /// Returns the handles that callers have got for requests without an outcome, in no order.
+    pub fn unsettled(&self) -> impl Iterator<Item = Handle> {
+        let is_piece = |handle: &Handle| self.large.iter().any(|large| large.open.contains(handle));
+        let small = self.handles().filter(move |handle| !is_piece(handle));
+        small.chain(self.large.iter().map(|large| large.handle))
+    }
+
+    /// Returns true if a request with this name was sent, and has no outcome yet.
+    pub fn awaits(&self, id: RequestId) -> bool {
+        self.sent.get(&id).is_some()
+    }
+
+    /// Returns the handles of the requests and pieces that wait or were sent.
+    fn handles(&self) -> impl Iterator<Item = Handle> {
         let waiting = self.waiting.iter().map(|(handle, _)| *handle);
-        waiting.chain(self.sent.values().map(|sent| sent.handle)).min()
+        waiting.chain(self.sent.values().map(|sent| sent.handle))
+    }
+
+    pub fn oldest(&self) -> Option<Handle> {
+        self.handles().min()
     }
 
     #[inline]
@@ -467,14 +491,23 @@ impl Session {
             "a lease is asked for, and nothing waits for it",
         )?;
         holds(!waits || self.lease != Lease::Closed, "a request waits, and no lease is asked for")?;
-        let waiting = self.waiting.iter().map(|(handle, _)| *handle);
-        let all: Vec<Handle> = waiting.chain(self.sent.values().map(|sent| sent.handle)).collect();
+        let mut all: Vec<Handle> = self.handles().collect();
         holds(
             all.iter().all(|handle| handle.0 < self.next || handle.0 >= APART),
             "a request has a number that is still to be given",
         )?;
-        let different: BTreeSet<&Handle> = all.iter().collect();
-        holds(different.len() == all.len(), "two requests have one handle")
+        all.sort_unstable();
+        holds(all.is_sorted_by(|one, next| one < next), "two requests have one handle")?;
+        for large in &self.large {
+            let is_under_way = |piece| all.binary_search(piece).is_ok();
+            let count = 1..=self.piece_settings.at_once;
+            holds(
+                count.contains(&large.open.len()),
+                "a large command has no piece under way, or too many",
+            )?;
+            holds(large.open.iter().all(is_under_way), "a large command waits for a lost piece")?;
+        }
+        Ok(())
     }
 
     /// Checks that the session uses no sequence number again, and accepts no lease that has ended.

@@ -6,7 +6,7 @@
 use stateright::actor::Id;
 
 use super::epoch::DiskId;
-use super::limits::{Limits, MOST_READS, TRIMMED};
+use super::limits::{Capacities, Limits, MOST_READS, TRIMMED};
 use super::message::LeaderId;
 use super::quorum::Members;
 
@@ -19,6 +19,7 @@ pub struct Setup {
     /// Whether an id may belong to a member of a later epoch.
     pub may_be_member: fn(Id) -> bool,
     pub limits: Limits,
+    pub capacities: Capacities,
     /// Once the state machine has this [size in memory](super::StateMachine::footprint), a primary
     /// refuses commands that [may grow](super::StateMachine::may_grow) the state. Only primaries
     /// apply this limit, and only before they propose a command, so members may have different
@@ -45,6 +46,7 @@ impl Setup {
             members,
             disk: DiskId::FOUNDER,
             may_be_member: |_| false,
+            capacities: Capacities::default(),
             store: u64::MAX,
             trims: TRIMMED,
             block: limits.run,

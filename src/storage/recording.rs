@@ -19,6 +19,7 @@ use stateright::actor::{Command, Id};
 
 use crate::codec::{self, DecodeError};
 use crate::env::Environment;
+use crate::env::buggify::{Limit, Site};
 use crate::env::folder::Medium;
 use crate::membership::party::Party;
 use crate::paxos::epoch::actor_id::number_of;
@@ -216,9 +217,9 @@ pub const MOST: usize = 256 << 20;
 /// The number of recordings to keep for each role.
 pub const INCARNATIONS: u64 = 8;
 /// The size in bytes at which a block is written even if no message depends on the block.
-const FULL_BLOCK: usize = 64 << 10;
+const FULL_BLOCK: Limit = Limit::new(64 << 10, Site::ShortRecordings, 256);
 /// The maximum number of records in one entry of a recording.
-const RECORDS_PER_ENTRY: usize = 256;
+const RECORDS_PER_ENTRY: Limit = Limit::new(256, Site::ShortRecordings, 2);
 
 /// Writes a recording of the inputs that an actor receives in one incarnation. By default, a recorder records nothing.
 /// After an error, or once the recording is full, the recorder stops recording. The node never stops because of its
@@ -296,7 +297,8 @@ impl Recorder {
             return self.stop_recording();
         }
         self.with(|writer| {
-            for records in storage.iter().flat_map(|storage| storage.0.chunks(RECORDS_PER_ENTRY)) {
+            let per_entry = writer.environment.buggify().limit(RECORDS_PER_ENTRY);
+            for records in storage.iter().flat_map(|storage| storage.0.chunks(per_entry)) {
                 writer.add(&RecordedInput::Found(records.to_vec()))?;
             }
             writer.add(&RecordedInput::Start(storage.is_some()))?;
@@ -343,9 +345,9 @@ impl Recorder {
     /// Ends a turn after its records have become durable. The recorder writes the block to the file if a message
     /// depends on it. Otherwise the block may continue to grow in the next turn.
     pub fn end_turn(&mut self) {
-        self.with(|writer| match writer.is_due || writer.block.len() >= FULL_BLOCK {
-            true => writer.write_block(),
-            false => Ok(()),
+        self.with(|writer| {
+            let is_full = writer.block.len() >= writer.environment.buggify().limit(FULL_BLOCK);
+            if writer.is_due || is_full { writer.write_block() } else { Ok(()) }
         });
     }
 }

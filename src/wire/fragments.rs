@@ -22,6 +22,7 @@ use std::time::{Duration, Instant};
 
 use super::authenticator::OVERHEAD;
 use super::{HEADER, Kind, Opened, WIDE_DATAGRAMS, WireError, is_fragment, write_checksum};
+use crate::env::buggify::{Buggify, Limit, Site};
 use crate::env::folder::SLOWEST;
 use crate::paxos::limits::MAX_DATAGRAM;
 use crate::paxos::{Invariants, holds};
@@ -38,6 +39,7 @@ const _: () = assert!(MAX_DATAGRAM.div_ceil(LEAST_PATH - OVERHEAD - PREFIX) <= u
 
 /// The maximum number of incomplete frames at the same time.
 pub const MOST: usize = 256;
+const MAX_FRAMES: Limit = Limit::new(MOST, Site::FewAssemblies, 64);
 
 /// The maximum size of the fragments of all incomplete frames together, in bytes. With the room that is reserved for
 /// their rest, it is [`MOST`] times [`MAX_DATAGRAM`].
@@ -123,6 +125,7 @@ pub struct Assembly {
     frames: VecDeque<Incomplete>,
     bytes: usize,
     given_up: u64,
+    buggify: Buggify,
 }
 
 #[derive(Debug)]
@@ -141,6 +144,13 @@ struct Incomplete {
 }
 
 impl Incomplete {
+    fn invariants(&self) -> Invariants {
+        let early: usize = self.early.values().map(Vec::len).sum();
+        holds(self.joined.len() + early == self.bytes, "a frame has other bytes than are counted")?;
+        let are_early = self.early.keys().all(|number| self.next < *number && *number < self.count);
+        holds(self.next < self.count && are_early, "a fragment that could be joined still waits")
+    }
+
     /// Returns the number of new bytes. A fragment may come twice. If its bytes differ, the checksum of the frame will be
     /// wrong.
     fn add(&mut self, &Fragment { number, bytes, .. }: &Fragment<'_>) -> usize {
@@ -166,6 +176,10 @@ impl Incomplete {
 }
 
 impl Assembly {
+    pub fn new(buggify: Buggify) -> Self {
+        Assembly { buggify, ..Assembly::default() }
+    }
+
     /// Adds a fragment that arrived from this address. Returns the whole frame if this fragment completes it.
     pub fn add(
         &mut self,
@@ -194,7 +208,15 @@ impl Assembly {
 
     pub fn invariants(&self) -> Invariants {
         let bytes: usize = self.frames.iter().map(|frame| frame.bytes).sum();
-        holds(bytes == self.bytes, "the parts of frames have another size than is counted")
+        holds(bytes == self.bytes, "the parts of frames have another size than is counted")?;
+        let is_within = self.frames.len() <= self.buggify.limit(MAX_FRAMES) && bytes <= MOST_BYTES;
+        holds(is_within, "too many frames are incomplete")?;
+        // Only the newest frame is examined, so that the check stays cheap on a network that loses much.
+        self.frames.back().map_or(Ok(()), Incomplete::invariants)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.frames.is_empty()
     }
 
     /// The number of frames that were given up because fragments were missing.
@@ -221,14 +243,14 @@ impl Assembly {
         })
     }
 
-    fn give_up_the_old(&mut self, now: Instant) {
+    pub fn give_up_the_old(&mut self, now: Instant) {
         while self.frames.front().is_some_and(|frame| now.duration_since(frame.since) > LONGEST) {
             self.give_up_the_oldest();
         }
     }
 
     fn keep_within_bounds(&mut self) {
-        while self.frames.len() > MOST || self.bytes > MOST_BYTES {
+        while self.frames.len() > self.buggify.limit(MAX_FRAMES) || self.bytes > MOST_BYTES {
             self.give_up_the_oldest();
         }
     }

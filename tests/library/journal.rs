@@ -613,6 +613,38 @@ fn history(sizes: &[usize], lag: u64) -> Vec<Record> {
     records.flatten().collect()
 }
 
+/// A leader has no trim point, and saves a round at each campaign.
+#[test]
+fn a_journal_without_votes_keeps_only_its_last_segment() {
+    let (disk, mut journal) = journal_with(&[]);
+    let mut round = 0;
+    while !disk.files().contains_key("journal-00000003") {
+        let rounds = (round..round + 1000).map(|round| Record::Round(round + 1));
+        journal.append(rounds.collect()).unwrap();
+        round += 1000;
+        assert_eq!(disk.segments(), 1);
+    }
+    // Marks of starts fill a segment that has no round of its own.
+    while !disk.files().contains_key("journal-00000004") {
+        journal.append(vec![Record::Round(0); 10_000]).unwrap();
+    }
+    assert_eq!(open(&disk.copy()).unwrap().1, [Record::Round(round)]);
+}
+
+#[test]
+fn a_probe_reaches_the_disk_and_changes_nothing() {
+    let (disk, mut journal) = journal_with(&[vec![vote(0, vec![7; 100])]]);
+    let before = (disk.files(), journal.entry_count());
+    let calls = disk.calls();
+    journal.probe().unwrap();
+    assert_eq!(disk.calls(), calls + 2, "a write and a sync");
+    assert!((disk.files(), journal.entry_count()) == before);
+
+    disk.fail_sync();
+    journal.probe().unwrap_err();
+    journal.append(vec![vote(1, Vec::new())]).expect_err("the journal has failed");
+}
+
 #[test]
 fn a_journal_does_not_grow_as_long_as_its_history_is_trimmed() {
     let (disk, mut journal) = journal_with(&[]);

@@ -158,12 +158,40 @@ fn no_fault_can_be_switched_on_where_nodes_run() {
         "const FAULT: Option<Fault> = Some",
         ".with_identity",
         "model::simulation",
+        "Buggify::of",
+        ".under_test(",
     ];
-    for (path, text) in
-        sources(&[&OF_MEMBERS[..], &["src/load", "src/demo", "src/cli", "model/lab"]].concat())
-    {
+    for (path, text) in sources(
+        &[&OF_MEMBERS[..], &["src/load", "src/gateway", "src/demo", "src/cli", "model/lab"]]
+            .concat(),
+    ) {
         let found = offences(&text, &forbidden);
         assert!(found.is_empty() || is_test(&path), "{}: {found:?}", path.display());
+    }
+}
+
+/// The compiler takes each site for used, because the simulator can switch it on.
+#[test]
+fn each_site_of_a_rare_branch_is_in_the_code() {
+    let (lists, others): (Vec<_>, Vec<_>) =
+        sources(&["src"]).into_iter().partition(|(path, _)| path.ends_with("env/buggify.rs"));
+    let list = code(&lists[0].1);
+    let list = list.split("\nsites! {").nth(1).unwrap().split('}').next().unwrap();
+    let sites: Vec<&str> = list.split_whitespace().map(|site| site.trim_end_matches(',')).collect();
+    assert!(sites.contains(&"LateThreads"), "{sites:?}");
+    let product: String = others.iter().map(|(_, text)| code(text)).collect();
+    for site in sites {
+        assert!(product.contains(&format!("Site::{site}")), "{site} does nothing");
+    }
+}
+
+/// The simulator checks only the changes and syncs that it sees.
+#[test]
+fn the_folders_of_a_machine_on_disk_change_only_through_the_environment() {
+    let forbidden =
+        ["fs::create", "fs::write", "fs::rename", "fs::remove", "File::", "system::files"];
+    for (path, text) in sources(&["src/storage/disk_machine"]) {
+        assert_eq!(offences(&text, &forbidden), [""; 0], "{}", path.display());
     }
 }
 

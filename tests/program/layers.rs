@@ -6,7 +6,7 @@ use super::house::{code, root, sources};
 
 /// From the bottom to the top. A part imports only parts in earlier rows.
 const LAYERS: &[&[&str]] = &[
-    &["codec", "queue_map", "system", "table", "text", "web", "proof"],
+    &["bounded", "codec", "queue_map", "system", "table", "text", "web", "proof"],
     &["paxos", "tcp", "model::checker"],
     &["machine", "env"],
     &["membership", "model::paxos"],

@@ -2,11 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use crate::paxos::{Invariants, holds};
+
 /// The maximum time between two retries, as a multiple of the minimum.
 const LONGEST_RETRY: u64 = 20;
 
 /// The minimum time between two retries.
-const SHORTEST_RETRY: Duration = Duration::from_millis(1);
+pub(super) const SHORTEST_RETRY: Duration = Duration::from_millis(1);
 
 /// If no answer comes for this time, the client is idle or the cluster stalls.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -59,6 +61,10 @@ impl RetryTimeout {
         if self.answer > self.least / 2 && now >= self.answered_at + MAX_AGE {
             self.answer = self.least / 2;
         }
+    }
+
+    pub(super) fn invariants(&self) -> Invariants {
+        holds(self.answer <= self.longest(), "the estimated response time exceeds its bound")
     }
 
     fn longest(&self) -> u64 {

@@ -51,7 +51,7 @@
 //!
 //! - Every datagram contains the entry count of the sender's journal. A role remembers the highest journal entry count
 //!   that it has received from another role, but only if the sender has sent a handshake in the same incarnation. The
-//!   role saves this entry count within [`LAG`](crate::storage::journal::peers::LAG), or at an orderly stop.
+//!   role saves this entry count within [`LAG`], or at an orderly stop.
 //! - A copy that was made after the last start lacks only the entries since then. Peers that were away when these
 //!   entries were written cannot tell that they are missing. The role can take part if no peer that remembers the
 //!   missing entries answers in time. Such a peer objects when it comes back, but the messages that the role has sent
@@ -77,9 +77,9 @@ use super::view::View;
 use crate::env::rate_limit::RateLimit;
 use crate::membership::party::Party;
 use crate::membership::{MemberRole, Membership, Stage};
-use crate::paxos::DiskId;
+use crate::paxos::{DiskId, Invariants, holds};
 use crate::storage::journal::identity::JournalId;
-use crate::storage::journal::peers::{Peers, Remembered};
+use crate::storage::journal::peers::{LAG, Peers, Remembered};
 use crate::wire::Header;
 use crate::wire::notice::Notice;
 
@@ -608,6 +608,22 @@ impl Admission {
             to.id().into_iter().for_each(|to| out.send(to, Parcel::Handshake(handshake.clone())));
         }
         Ok(decision == Decision::TakePart)
+    }
+
+    pub(super) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
+        holds(self.takes_part() == view.takes_part, "a role takes part, and is not admitted")?;
+        holds(!self.marks, "the mark of a start is left for the next turn")?;
+        let is_sound =
+            |other: &Other| !other.confirmed || matches!(other.heard, Heard::Sound { .. });
+        holds(self.others.values().all(is_sound), "a peer without a sound journal has confirmed")?;
+        let is_next = |at: Instant| began <= at && at <= view.now + LAG;
+        holds(self.peers.save_at().is_none_or(is_next), "the peers' entry counts are saved late")?;
+        // The admission follows a change of members at its next call.
+        if self.followed == Some(view.membership().stage()) {
+            let are_members = self.others.keys().all(|peer| view.has_role(*peer));
+            holds(are_members, "a former member is asked for its confirmation")?;
+        }
+        Ok(())
     }
 
     pub(super) fn deadline(&self, view: View<'_>) -> Option<Instant> {

@@ -18,14 +18,18 @@ use self::waiting::{Waiting, WaitingRequest};
 use self::window::Window;
 use super::outbox::{Outbox, TimerOrder};
 use super::view::View;
+use crate::env::buggify::{Buggify, Limit, Site};
 use crate::machine::kv::KvStore;
 use crate::paxos::limits::{MOST_READS, WINDOW_BYTES};
 use crate::paxos::log_time::LEASE_TIME;
-use crate::paxos::{CommandRef, Message, Refusal, RequestId, StoreFull, Timer, leader};
+use crate::paxos::{CommandRef, Invariants, Message, Refusal, RequestId, StoreFull, Timer, leader};
 use crate::wire::keys::Quota;
 
 /// With a shorter window, a leader gets so many commands all the same, and its own limits apply.
-const LEAST_WINDOW: usize = 1024;
+const MIN_WINDOW: Limit = Limit::new(1024, Site::NarrowWindow, 1);
+
+/// The number of unanswered reads from which further ones wait.
+const MAX_READS: Limit = Limit::new(MOST_READS, Site::NarrowWindow, 2);
 
 /// The number of open blocks that keep acceptors busy: they save one while the next is on its way.
 const BUSY: usize = 2;
@@ -36,7 +40,7 @@ const LINGER: Duration = Duration::from_millis(1);
 const PERIOD: u64 = 250;
 
 /// The number of sessions that a machine may open in a period, however short the lease.
-const LEAST_OPENED: u64 = 1024;
+const MIN_OPENED: Limit<u64> = Limit::new(1024, Site::FewOpens, 8);
 
 #[derive(Debug, Default)]
 pub struct Clients {
@@ -44,8 +48,6 @@ pub struct Clients {
     commands: Line,
     reads: Line,
     window: Window,
-    /// True if only the leader's own window counts.
-    is_narrow: bool,
     /// The end of this period, and the number of sessions that each machine has opened in it.
     period_ends: Option<Instant>,
     opened: AHashMap<IpAddr, u64>,
@@ -143,9 +145,20 @@ pub fn within_quota<'a>(
 }
 
 impl Clients {
-    /// Shrinks what a simulated load is too light to fill: the window, and the queue of requests.
-    pub fn narrow(&mut self) {
-        (self.is_narrow, self.commands.waiting) = (true, Waiting::short(8));
+    pub fn new(buggify: Buggify) -> Self {
+        let line = || Line { waiting: Waiting::new(buggify), ..Line::default() };
+        Clients {
+            commands: line(),
+            reads: line(),
+            window: Window::new(buggify),
+            ..Clients::default()
+        }
+    }
+
+    pub fn invariants(&self) -> Invariants {
+        self.commands.waiting.invariants()?;
+        self.reads.waiting.invariants()?;
+        self.window.invariants()
     }
 
     pub fn begin_turn(&mut self) {
@@ -165,8 +178,8 @@ impl Clients {
     fn room(&self, is_read: bool, passed: usize, view: View<'_>) -> Room {
         let window = view.setup.map_or(0, |setup| setup.limits.window as usize);
         let (most, most_bytes) = match is_read {
-            true => (MOST_READS, WINDOW_BYTES),
-            false => (window.max(if self.is_narrow { 1 } else { LEAST_WINDOW }), self.window.bytes),
+            true => (view.limit(MAX_READS), WINDOW_BYTES),
+            false => (window.max(view.limit(MIN_WINDOW)), self.window.bytes),
         };
         let (open, bytes) = view.leader().map(|it| it.unanswered(is_read)).unwrap_or_default();
         Room {
@@ -257,6 +270,6 @@ impl Clients {
         }
         let opened = self.opened.entry(machine).or_default();
         *opened += 1;
-        *opened <= LEAST_OPENED.max(lease / 2 / (LEASE_TIME / PERIOD))
+        *opened <= view.limit(MIN_OPENED).max(lease / 2 / (LEASE_TIME / PERIOD))
     }
 }

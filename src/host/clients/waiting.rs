@@ -6,19 +6,22 @@ use std::time::{Duration, Instant};
 use ahash::AHashMap;
 use stateright::actor::Id;
 
+use crate::env::buggify::{Buggify, Limit, Site};
 use crate::net::shares::{Amount, FairQueue};
 use crate::paxos::limits::PENDING_BYTES;
-use crate::paxos::{Command, CommandRef, RequestId};
+use crate::paxos::{Command, CommandRef, Invariants, RequestId, holds};
 use crate::wire::keys::Quota;
 
-/// One sender can have half of this.
-const ROOM: Amount = Amount { items: 32 * 1024, bytes: 2 * PENDING_BYTES };
+/// One sender can have half of each.
+const MAX_REQUESTS: Limit = Limit::new(32 * 1024, Site::ShortQueue, 8);
+const MAX_BYTES: usize = 2 * PENDING_BYTES;
 
 /// The work for a request apart from its payload, as a number of bytes.
 const REQUEST: usize = 256;
 
 /// A request that was not repeated for so long is dropped, because its client has probably given up.
-const ABANDONED: Duration = Duration::from_secs(3);
+const ABANDONED: Limit<Duration> =
+    Limit::new(Duration::from_secs(3), Site::EarlyAbandonment, Duration::from_millis(20));
 
 /// A request, and the quota of its sender.
 pub type WaitingRequest = (Command, Option<Arc<Quota>>);
@@ -28,18 +31,28 @@ pub(super) struct Waiting {
     queue: FairQueue<Id, WaitingRequest>,
     /// When each request in the queue has last arrived. Repetitions take no room.
     arrived: AHashMap<(Id, RequestId), Instant>,
+    abandoned_after: Duration,
 }
 
 impl Default for Waiting {
     fn default() -> Self {
-        Waiting { queue: FairQueue::new(ROOM), arrived: AHashMap::new() }
+        Waiting::new(Buggify::NONE)
     }
 }
 
 impl Waiting {
-    /// A queue for only this many requests.
-    pub(super) fn short(items: usize) -> Self {
-        Waiting { queue: FairQueue::new(Amount { items, ..ROOM }), arrived: AHashMap::new() }
+    pub(super) fn new(buggify: Buggify) -> Self {
+        Waiting {
+            queue: FairQueue::new(Amount { items: buggify.limit(MAX_REQUESTS), bytes: MAX_BYTES }),
+            arrived: AHashMap::new(),
+            abandoned_after: buggify.limit(ABANDONED),
+        }
+    }
+
+    pub(super) fn invariants(&self) -> Invariants {
+        let are_equal = self.arrived.len() == self.queue.len();
+        holds(are_equal, "a request waits twice, or is remembered after it has left the queue")?;
+        self.queue.invariants()
     }
 
     #[inline]
@@ -67,7 +80,8 @@ impl Waiting {
     pub(super) fn pop(&mut self, now: Instant) -> Option<(Id, WaitingRequest)> {
         loop {
             let (src, request) = self.queue.pop()?;
-            if self.arrived.remove(&(src, request.0.id)).is_some_and(|at| now < at + ABANDONED) {
+            let arrived = self.arrived.remove(&(src, request.0.id));
+            if arrived.is_some_and(|at| now < at + self.abandoned_after) {
                 return Some((src, request));
             }
         }

@@ -5,17 +5,18 @@
 
 use std::time::{Duration, Instant};
 
-use crate::paxos::Instance;
+use crate::env::buggify::{Buggify, Limit, Site};
 use crate::paxos::limits::WINDOW_BYTES;
+use crate::paxos::{Instance, Invariants, holds};
 
-const LEAST: usize = 512 << 10;
+const LEAST: Limit = Limit::new(512 << 10, Site::SmallByteWindow, 256);
 
 /// Commands may take three times the shortest round trip, and this time more.
 const SLACK: Duration = Duration::from_millis(2);
 
 /// After so many samples, the window begins at [`LEAST`] again, and so shows the round trip without a queue. On a slow
 /// link or disk, fewer samples do if they have taken this time.
-const SAMPLES: u32 = 256;
+const SAMPLES: Limit<u32> = Limit::new(256, Site::SmallByteWindow, 8);
 const SLOW_SAMPLES: (u32, Duration) = (16, Duration::from_secs(10));
 
 #[derive(Debug)]
@@ -28,21 +29,33 @@ pub(super) struct Window {
     shortest: Duration,
     /// The number of samples, and their total time.
     samples: (u32, Duration),
+    buggify: Buggify,
 }
 
 impl Default for Window {
     fn default() -> Self {
-        Window {
-            bytes: LEAST,
-            sample: None,
-            end: Instance(0),
-            shortest: Duration::MAX,
-            samples: (0, Duration::ZERO),
-        }
+        Window::new(Buggify::NONE)
     }
 }
 
 impl Window {
+    pub(super) fn new(buggify: Buggify) -> Self {
+        Window {
+            bytes: buggify.limit(LEAST),
+            sample: None,
+            end: Instance(0),
+            shortest: Duration::MAX,
+            samples: (0, Duration::ZERO),
+            buggify,
+        }
+    }
+
+    pub(super) fn invariants(&self) -> Invariants {
+        let sizes = self.buggify.limit(LEAST)..=WINDOW_BYTES;
+        holds(sizes.contains(&self.bytes), "the window in bytes is out of range")?;
+        holds(self.samples.0 < self.buggify.limit(SAMPLES), "the shortest round trip never expires")
+    }
+
     /// Takes note of the number of chosen instances, and of the number and the size of the commands in flight.
     pub(super) fn look(&mut self, now: Instant, chosen: Instance, commands: usize, bytes: usize) {
         if let Some((since, sampled, _)) = self.sample.take_if(|(.., end)| *end <= chosen) {
@@ -50,9 +63,11 @@ impl Window {
             let (samples, time) = (self.samples.0 + 1, self.samples.1 + took);
             (self.shortest, self.samples) = (self.shortest.min(took), (samples, time));
             let wanted = sampled as f64 * (3 * self.shortest + SLACK).div_duration_f64(took);
-            self.bytes = (wanted as usize).clamp(LEAST, WINDOW_BYTES);
-            if samples >= SAMPLES || samples >= SLOW_SAMPLES.0 && time >= SLOW_SAMPLES.1 {
-                *self = Window { end: self.end, ..Window::default() };
+            self.bytes = (wanted as usize).clamp(self.buggify.limit(LEAST), WINDOW_BYTES);
+            if samples >= self.buggify.limit(SAMPLES)
+                || samples >= SLOW_SAMPLES.0 && time >= SLOW_SAMPLES.1
+            {
+                *self = Window { end: self.end, ..Window::new(self.buggify) };
             }
         }
         let end = chosen.plus(commands as u64);
@@ -82,7 +97,7 @@ mod tests {
             window.look(now, Instance(at + 1), 0, 0);
             window.bytes
         };
-        (0..4 * u64::from(SAMPLES)).map(round).collect()
+        (0..4 * u64::from(SAMPLES.usual)).map(round).collect()
     }
 
     #[test]
@@ -90,7 +105,7 @@ mod tests {
         let long = windows(|_| 50_000, 1e9);
         assert!(long.iter().filter(|it| **it == WINDOW_BYTES).count() > long.len() * 98 / 100);
         let busy = windows(|_| 300, 1e8);
-        assert!(busy.iter().all(|it| *it <= 4 * LEAST), "{busy:?}");
+        assert!(busy.iter().all(|it| *it <= 4 * LEAST.usual), "{busy:?}");
         let slowed = windows(|at| if at < 5 { 500 } else { 500_000 }, 1e9);
         assert_eq!(slowed[30], WINDOW_BYTES);
     }
@@ -100,8 +115,13 @@ mod tests {
         let (mut window, start) = (Window::default(), Instant::now());
         let looks = [(0, 0, 1), (1, 0, 2), (50, 1, 1), (51, 2, 0), (52, 2, 1), (102, 3, 0)];
         for (millis, chosen, commands) in looks {
-            window.look(start + Duration::from_millis(millis), Instance(chosen), commands, LEAST);
+            window.look(
+                start + Duration::from_millis(millis),
+                Instance(chosen),
+                commands,
+                LEAST.usual,
+            );
         }
-        assert!(window.bytes > 3 * LEAST, "{window:?}");
+        assert!(window.bytes > 3 * LEAST.usual, "{window:?}");
     }
 }

@@ -23,7 +23,9 @@ use crate::env::rate_limit::RateLimit;
 use crate::membership::names::Names;
 use crate::membership::party::Party;
 use crate::membership::{MemberRole, Membership, Stage};
-use crate::paxos::{AcceptorId, Command, DiskId, Epoch, LeaderId, Stance, State, Timer};
+use crate::paxos::{
+    AcceptorId, Command, DiskId, Epoch, Invariants, LeaderId, Stance, State, Timer, holds,
+};
 use crate::storage::epoch;
 use crate::wire::gossip::GossipMessage;
 use crate::wire::me::Me;
@@ -136,6 +138,16 @@ fn submit_close(close: &[u8], view: View<'_>, out: &mut Outbox) {
 
 /// The service.
 impl Gossip {
+    pub(super) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
+        let mut peers = self.stages.keys().chain(self.versions.keys());
+        holds(peers.all(|peer| view.has_role(*peer)), "the gossip of a former member is kept")?;
+        let is_next = began <= self.sends_at && self.interval <= RARELY;
+        holds(is_next, "the next round of gossip is overdue, or too far off")?;
+        let stage = view.membership().stage();
+        holds(self.saved <= stage, "the members are older than the saved ones")?;
+        self.trials.invariants()
+    }
+
     /// The members with which the role starts.
     pub(super) fn recall(&mut self, view: View<'_>) -> Membership {
         self.found.take().unwrap_or_else(|| view.membership().clone())

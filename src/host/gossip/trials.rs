@@ -1,9 +1,10 @@
 //! A role's part in [trials](crate::wire::trial).
 
-use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use crate::bounded::BoundedQueue;
 use crate::membership::party::Party;
+use crate::paxos::{Invariants, holds};
 
 /// Other addresses replace the ones on trial only after this time, so two tools take turns.
 const TURN: Duration = Duration::from_millis(500);
@@ -18,10 +19,16 @@ const MOST_ADDRESSES: usize = 2;
 const MOST_PROBES: usize = 512;
 
 /// The addresses that a role probes, and the probes that have reached it.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Trials {
     tried: Option<Tried>,
-    probes: VecDeque<(u64, String)>,
+    probes: BoundedQueue<(u64, String)>,
+}
+
+impl Default for Trials {
+    fn default() -> Self {
+        Trials { tried: None, probes: BoundedQueue::new(MOST_PROBES) }
+    }
 }
 
 #[derive(Debug)]
@@ -69,9 +76,14 @@ impl Trials {
     pub fn on_probe(&mut self, number: u64, role: String) {
         let probe = (number, role);
         if !self.probes.contains(&probe) {
-            self.probes.truncate(MOST_PROBES - 1);
-            self.probes.push_front(probe);
+            self.probes.push_evicting(probe);
         }
+    }
+
+    pub fn invariants(&self) -> Invariants {
+        let addresses = self.tried.as_ref().map_or(0, |tried| tried.addresses.len());
+        holds(addresses <= MOST_ADDRESSES, "too many addresses are on trial")?;
+        self.probes.invariants("too many probes are kept")
     }
 
     pub fn reached_by(&self, number: u64) -> Vec<String> {

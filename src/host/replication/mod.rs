@@ -16,9 +16,10 @@ use self::shared::Shared;
 use self::thrift::{Reach, Thrift};
 use super::outbox::Outbox;
 use super::view::View;
+use crate::env::buggify::Buggify;
 use crate::membership::party::Party;
 use crate::paxos::limits::PAGE;
-use crate::paxos::{Message, State};
+use crate::paxos::{Invariants, Message, State, holds};
 use crate::wire::me::Me;
 use crate::wire::reference::Reference;
 
@@ -40,9 +41,20 @@ pub struct Replication {
 }
 
 impl Replication {
-    pub fn new(me: &Me, shared: Shared) -> Self {
-        let (references, thrift) = (References::new(me), Thrift::new(me));
+    pub fn new(me: &Me, shared: Shared, buggify: Buggify) -> Self {
+        let references = References::new(me, buggify);
+        let thrift = Thrift::new(me, buggify);
         Replication { references, thrift, shared, ..Replication::default() }
+    }
+
+    pub fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
+        let epoch = view.membership().epoch.number;
+        holds(self.references.epoch() == epoch, "messages are routed as in an earlier epoch")?;
+        let are_watched = self.watched.values().all(|until| began < *until);
+        holds(are_watched, "a follower without readers stays watched")?;
+        self.references.invariants(view.is_primary())?;
+        self.thrift.invariants(view.is_primary(), began)?;
+        self.shared.lock().proposals.invariants()
     }
 
     pub fn deadline(&self) -> Option<Instant> {
@@ -71,7 +83,8 @@ impl Replication {
                 self.shared.lock().hold_back(message, acceptor);
             }
             ((_, Message::Chosen { first, decrees, .. }), State::Leader(_))
-                if *first <= view.end() && decrees.size() >= PAGE =>
+                if *first <= view.end()
+                    && decrees.size() >= view.setup.map_or(PAGE, |setup| setup.limits.page) =>
             {
                 self.paged_at = Some(view.now);
             }
@@ -153,7 +166,8 @@ impl Replication {
         if self.references.epoch() != view.membership().epoch.number {
             self.announce(true, out);
             self.thrift.due(false, view.now, &mut out.messages);
-            (self.references, self.thrift) = (References::new(view.me), Thrift::new(view.me));
+            self.references = References::new(view.me, view.environment.buggify());
+            self.thrift = Thrift::new(view.me, view.environment.buggify());
         }
     }
 

@@ -17,46 +17,65 @@ use std::ops::Range;
 
 use stateright::actor::Id;
 
-use super::joining::join;
+use super::joining::{WaitingBatches, join};
 use super::shared::Shared;
+use crate::bounded::BoundedQueue;
+use crate::env::buggify::{Buggify, Limit, Site};
 use crate::membership::MemberRole;
 use crate::membership::party::Party;
 use crate::paxos::limits::{MAX_DATAGRAM, WINDOW_BYTES};
 use crate::paxos::spans::{Spans, span};
-use crate::paxos::{Ballot, Batch, Block, Instance, Message, leader};
+use crate::paxos::{Ballot, Batch, Block, Instance, Invariants, Message, holds, leader};
 use crate::wire::me::Me;
 use crate::wire::reference::Reference;
 
 /// A primary announces chosen blocks once they have this many bytes, so that followers wake rarely.
-const ANNOUNCED_BYTES: usize = 128 << 10;
+const ANNOUNCED_BYTES: Limit = Limit::new(128 << 10, Site::EarlyAnnouncements, 128);
 /// The maximum size of the chosen blocks that wait for the vote of a follower's acceptor, in bytes.
-const WAITING_BYTES: usize = 2 << 20;
+const WAITING_BYTES: Limit = Limit::new(2 << 20, Site::EarlyAnnouncements, 512);
 /// The maximum size of a member's [`Proposals`], in bytes. They share their memory with the log.
-const PROPOSED_BYTES: usize = WINDOW_BYTES + 2 * WAITING_BYTES;
+const PROPOSED_BYTES: Limit =
+    Limit::new(WINDOW_BYTES + 2 * WAITING_BYTES.usual, Site::FewProposals, 4 << 10);
 /// The number of separate ranges of votes that a primary remembers for each acceptor.
-const RANGES: usize = 32;
+const RANGES: Limit = Limit::new(32, Site::OneVoteRange, 1);
 
 /// The latest proposals under the highest ballot that a member has seen. Its leader and its acceptor share them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Proposals((u32, Ballot), Spans);
+pub struct Proposals {
+    /// The epoch and the ballot.
+    highest: (u32, Ballot),
+    spans: Spans,
+    buggify: Buggify,
+}
 
 impl Proposals {
+    pub fn new(buggify: Buggify) -> Self {
+        Proposals { buggify, ..Proposals::default() }
+    }
+
     pub fn add(&mut self, epoch: u32, batch: &Batch) {
-        let Proposals(ballot, spans) = self;
-        if (epoch, batch.ballot) > *ballot {
-            (*ballot, *spans) = ((epoch, batch.ballot), Spans::default());
+        if (epoch, batch.ballot) > self.highest {
+            self.highest = (epoch, batch.ballot);
+            self.spans = Spans::default();
         }
-        if (epoch, batch.ballot) == *ballot {
-            spans.insert(batch.first, (), &batch.decrees);
+        if (epoch, batch.ballot) == self.highest {
+            self.spans.insert(batch.first, (), &batch.decrees);
         }
-        while spans.size() > PROPOSED_BYTES {
-            spans.pop_first();
+        while self.spans.size() > self.buggify.limit(PROPOSED_BYTES) {
+            self.spans.pop_first();
         }
+    }
+
+    pub fn invariants(&self) -> Invariants {
+        holds(
+            self.spans.size() <= self.buggify.limit(PROPOSED_BYTES),
+            "too many proposals are kept",
+        )
     }
 
     /// The batch to which this reference refers; `None` unless all its decrees are here.
     fn get(&self, Reference { epoch, ballot, instances }: Reference) -> Option<Batch> {
-        let Proposals(highest, spans) = self;
+        let Proposals { highest, spans, .. } = self;
         let blocks = || spans.spans(instances.clone()).map(|(.., block)| block);
         let is_whole = |block: &Block| span(instances.start, block) == instances;
         let mut decrees = blocks().next().filter(|_| (epoch, ballot) == *highest)?;
@@ -86,35 +105,38 @@ pub struct References {
     /// The highest ballot under which this leader has proposed, and the end of these proposals.
     proposed: (Ballot, Instance),
     followers: Vec<Follower>,
+    buggify: Buggify,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Follower {
     id: Id,
     /// The acceptor of the follower's member.
     acceptor: Option<Party>,
     /// The latest votes of that acceptor, in order of arrival.
-    votes: VecDeque<Reference>,
-    /// The chosen blocks that are not announced yet, in order, and their total size in bytes.
-    waiting: VecDeque<Batch>,
-    bytes: usize,
+    votes: BoundedQueue<Reference>,
+    /// The chosen blocks that are not announced yet, in order.
+    waiting: WaitingBatches,
     /// The end of all blocks that have ever waited.
     end: Instance,
 }
 
 impl References {
-    pub fn new(me: &Me) -> Self {
+    pub fn new(me: &Me, buggify: Buggify) -> Self {
         let membership = me.membership();
         let beside = |leader: &MemberRole| {
             membership.acceptors().find(|it| it.member == leader.member).map(|it| it.party)
         };
-        let mut references = References { epoch: membership.epoch.number, ..References::default() };
+        let mut references =
+            References { epoch: membership.epoch.number, buggify, ..References::default() };
         for role in membership.active().filter(|role| role.is_leader()) {
             match role.party.id().filter(|_| role.party != me.party()) {
                 Some(id) => references.followers.push(Follower {
                     id,
                     acceptor: beside(role),
-                    ..Follower::default()
+                    votes: BoundedQueue::new(buggify.limit(RANGES)),
+                    waiting: WaitingBatches::new(buggify.limit(WAITING_BYTES)),
+                    end: Instance(0),
                 }),
                 None => references.own_acceptor = beside(role),
             }
@@ -124,6 +146,17 @@ impl References {
 
     pub fn epoch(&self) -> u32 {
         self.epoch
+    }
+
+    pub fn invariants(&self, is_primary: bool) -> Invariants {
+        for Follower { votes, waiting, end, .. } in &self.followers {
+            votes.invariants("too many ranges of votes are kept")?;
+            waiting.invariants("too many chosen bytes wait for their announcement")?;
+            holds(is_primary || waiting.is_empty(), "a former primary holds back chosen blocks")?;
+            let borders = waiting.iter().flat_map(|batch| [batch.first, batch.end()]);
+            holds(borders.chain([*end]).is_sorted(), "chosen blocks wait twice, or out of order")?;
+        }
+        Ok(())
     }
 
     /// Remembers that an acceptor has voted, so that its member has these decrees.
@@ -138,16 +171,13 @@ impl References {
         if has_voted(&follower.votes, votes) {
             return;
         }
-        match follower.votes.back_mut() {
+        match follower.votes.newest_mut() {
             Some(last)
                 if (last.ballot, last.instances.end) == (votes.ballot, votes.instances.start) =>
             {
                 last.instances.end = votes.instances.end;
             }
-            _ => follower.votes.push_back(votes.clone()),
-        }
-        if follower.votes.len() > RANGES {
-            follower.votes.pop_front();
+            _ => follower.votes.push_evicting(votes.clone()),
         }
     }
 
@@ -217,8 +247,8 @@ impl References {
             shared.lock().proposals.get(Reference::of(self.epoch, &batch)).as_ref() == Some(&batch)
         };
         let Some(follower) = follower.filter(|_| is_own()) else { return Route::Whole };
-        (follower.end, follower.bytes) = (batch.end(), follower.bytes + batch.decrees.size());
-        follower.waiting.push_back(batch);
+        follower.end = batch.end();
+        follower.waiting.push_overfilling(batch);
         Route::Later
     }
 
@@ -228,23 +258,24 @@ impl References {
         let mut due = Vec::new();
         for follower in &mut self.followers {
             let all = !follower.waiting.is_empty() && is_urgent(follower.id);
-            if !all && follower.bytes < ANNOUNCED_BYTES {
+            if !all && follower.waiting.weight() < self.buggify.limit(ANNOUNCED_BYTES) {
                 continue;
             }
-            let Follower { id, acceptor, votes, waiting, bytes, .. } = follower;
+            let Follower { id, acceptor, votes, waiting, .. } = follower;
             let last = votes.back().map(|last| (last.ballot, last.instances.end));
             let may_vote =
                 |batch: &Batch| acceptor.is_some() && last < Some((batch.ballot, batch.end()));
             let (mut known, mut unknown) = (Vec::new(), Vec::new());
-            while let Some(batch) =
-                waiting.pop_front_if(|batch| all || *bytes > WAITING_BYTES || !may_vote(batch))
-            {
-                *bytes -= batch.decrees.size();
+            loop {
+                let must_go = all || waiting.is_overfull();
+                let Some(batch) = waiting.pop_if(|batch| must_go || !may_vote(batch)) else {
+                    break;
+                };
                 let has_decrees = has_voted(votes, &Reference::of(self.epoch, &batch));
                 if has_decrees { &mut known } else { &mut unknown }.push(batch);
             }
             for (batches, has_decrees) in [(known, true), (unknown, false)] {
-                for batch in join(batches) {
+                for batch in join(batches, self.buggify) {
                     let reference = has_decrees.then(|| Reference::of(self.epoch, &batch));
                     due.push((*id, chosen(batch).in_epoch(self.epoch), reference));
                 }
@@ -293,7 +324,7 @@ mod tests {
 
     fn primary() -> (References, Shared) {
         let cluster = identity_of(&[("n1", true, true), ("n2", true, true)]);
-        (References::new(&Me::new(LEADERS[0], Arc::new(cluster))), Shared::default())
+        (References::new(&Me::new(LEADERS[0], Arc::new(cluster)), Buggify::NONE), Shared::default())
     }
 
     fn propose((primary, shared): &mut (References, Shared), batch: &Batch) -> [Route; 2] {
@@ -351,10 +382,8 @@ mod tests {
                 primary.0.on_votes(ACCEPTORS[1], &Reference::of(0, &batch(1, at..at + 1)));
             }
         }
-        assert!(
-            primary.0.followers[0].bytes <= WAITING_BYTES
-                && primary.1.lock().proposals.1.size() <= PROPOSED_BYTES
-        );
+        assert_eq!(primary.0.invariants(true), Ok(()));
+        assert_eq!(primary.1.lock().proposals.invariants(), Ok(()));
         announced.extend(primary.0.due(|_| true));
         let mut are_references = BTreeMap::new();
         for (_, message, reference) in announced {

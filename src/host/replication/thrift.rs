@@ -9,15 +9,16 @@ use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
 
-use super::joining::join;
+use super::joining::{WaitingBatches, join};
+use crate::env::buggify::{Buggify, Limit, Site};
 use crate::env::earlier;
 use crate::membership::MemberRole;
-use crate::paxos::{Ballot, Batch, Instance, Message};
+use crate::paxos::{Ballot, Instance, Invariants, Message, holds};
 use crate::wire::me::Me;
 
 /// The longest time for which a message waits, and the most bytes that wait for one acceptor.
 const LONGEST: Duration = Duration::from_millis(5);
-const MOST_BYTES: usize = 64 << 10;
+const MAX_BYTES: Limit = Limit::new(64 << 10, Site::EarlyProposals, 256);
 
 /// An answer is late after twice its usual time, but not before this one. A thread wakes that often to look.
 const LEAST_LATE: Duration = Duration::from_millis(3);
@@ -40,9 +41,10 @@ pub struct Thrift {
     since: Option<Instant>,
     /// True if all must be sent in this commit.
     is_due: bool,
+    buggify: Buggify,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Acceptor {
     id: Id,
     /// The acceptor of the primary's own member gets all at once, because that costs no datagram.
@@ -50,8 +52,7 @@ struct Acceptor {
     /// How far the messages so far reach, whether they are sent or wait.
     proposed: (Ballot, Instance),
     polled: (Ballot, u64),
-    waiting: Vec<Batch>,
-    bytes: usize,
+    waiting: WaitingBatches,
     has_poll: bool,
     /// The smoothed time of its answers.
     usual: Duration,
@@ -67,6 +68,19 @@ struct Timed {
 }
 
 impl Acceptor {
+    fn new(id: Id, is_own: bool, buggify: Buggify) -> Self {
+        Acceptor {
+            id,
+            is_own,
+            proposed: Default::default(),
+            polled: Default::default(),
+            waiting: WaitingBatches::new(buggify.limit(MAX_BYTES)),
+            has_poll: false,
+            usual: Duration::ZERO,
+            timed: None,
+        }
+    }
+
     /// Returns false for all but new proposals and new polls.
     fn advance(&mut self, message: &Message) -> bool {
         match message {
@@ -103,17 +117,31 @@ impl Acceptor {
 }
 
 impl Thrift {
-    pub fn new(me: &Me) -> Self {
+    pub fn new(me: &Me, buggify: Buggify) -> Self {
         let membership = me.membership();
         let own = membership.active().find(|it| it.party == me.party()).map(|it| &it.member);
         let acceptor = |role: &MemberRole| {
             let is_own = Some(&role.member) == own;
-            Some(Acceptor { id: role.party.id()?, is_own, ..Acceptor::default() })
+            Some(Acceptor::new(role.party.id()?, is_own, buggify))
         };
         let mut acceptors: Vec<Acceptor> = membership.acceptors().filter_map(acceptor).collect();
         acceptors.sort_by_key(|it| !it.is_own);
         let (epoch, quorum) = (membership.epoch.number, membership.sizes().1);
-        Thrift { epoch, quorum, acceptors, ..Thrift::default() }
+        Thrift { epoch, quorum, acceptors, buggify, ..Thrift::default() }
+    }
+
+    /// Checks the state after a turn that `began` at this time.
+    pub fn invariants(&self, is_primary: bool, began: Instant) -> Invariants {
+        let mut any_waits = false;
+        for (rank, acceptor) in self.acceptors.iter().enumerate() {
+            acceptor.waiting.invariants("too many proposed bytes wait for an acceptor")?;
+            let waits = acceptor.has_poll || !acceptor.waiting.is_empty();
+            let may_wait = is_primary && rank >= self.quorum && !acceptor.is_own;
+            holds(may_wait || !waits, "a message waits that must go at once")?;
+            any_waits |= waits;
+        }
+        holds(any_waits == self.since.is_some(), "a message waits without a deadline")?;
+        holds(self.since.is_none_or(|since| began < since + LONGEST), "a message waits too long")
     }
 
     /// Returns true if this message waits, and [`due`](Self::due) returns it later.
@@ -134,12 +162,11 @@ impl Thrift {
             return false;
         }
         if let Message::Accept(batch) = message {
-            acceptor.bytes += batch.decrees.size();
-            acceptor.waiting.push(batch.clone());
+            acceptor.waiting.push_overfilling(batch.clone());
         } else {
             acceptor.has_poll = true;
         }
-        self.is_due = acceptor.bytes >= MOST_BYTES;
+        self.is_due = acceptor.waiting.is_overfull();
         self.since.get_or_insert(now);
         true
     }
@@ -175,11 +202,12 @@ impl Thrift {
         let mut due = Vec::new();
         for acceptor in &mut self.acceptors {
             let (id, (ballot, poll)) = (acceptor.id, acceptor.polled);
-            let (has_batches, has_poll) = (acceptor.bytes > 0, acceptor.has_poll);
+            let (has_batches, has_poll) = (!acceptor.waiting.is_empty(), acceptor.has_poll);
             let confirm = has_poll.then_some(Message::Confirm { ballot, poll });
-            let all = join(acceptor.waiting.drain(..)).map(Message::Accept).chain(confirm);
+            let all =
+                join(acceptor.waiting.drain(), self.buggify).map(Message::Accept).chain(confirm);
             due.extend(all.map(|message| (id, message.in_epoch(self.epoch))));
-            (acceptor.bytes, acceptor.has_poll) = (0, false);
+            acceptor.has_poll = false;
             if !is_primary {
                 acceptor.timed = None;
             } else if has_batches || has_poll {
@@ -205,6 +233,7 @@ mod tests {
 
     use super::*;
     use crate::membership::party::Party;
+    use crate::paxos::Batch;
     use crate::paxos::{AcceptorId, Command, Decree, LeaderId};
     use crate::tests::common::identity_of;
 
@@ -231,7 +260,7 @@ mod tests {
             let cluster =
                 identity_of(&names.iter().map(|it| (&**it, true, true)).collect::<Vec<_>>());
             let me = Me::new(Party::Leader(LeaderId(1)), Arc::new(cluster));
-            Primary(Thrift::new(&me), Instant::now(), size)
+            Primary(Thrift::new(&me, Buggify::NONE), Instant::now(), size)
         }
 
         /// What leaves in a commit that has these messages for all acceptors.
@@ -300,19 +329,19 @@ mod tests {
     fn what_waits_is_bounded_in_time_and_in_bytes_and_leaves_with_the_office() {
         let waiting = || {
             let mut primary = Primary::new(3);
-            primary.commit(&[accept(0..1, MOST_BYTES / 2)]);
+            primary.commit(&[accept(0..1, MAX_BYTES.usual / 2)]);
             (0..2).for_each(|from| {
                 primary.0.hear(id(from), 0, Reach::Votes(BALLOT, Instance(1)), primary.1)
             });
             primary
         };
-        let (mut primary, waited) = (waiting(), (id(2), accept(0..1, MOST_BYTES / 2)));
+        let (mut primary, waited) = (waiting(), (id(2), accept(0..1, MAX_BYTES.usual / 2)));
         assert_eq!(primary.0.deadline(), Some(primary.1 + LONGEST));
         primary.1 += LONGEST - Duration::from_nanos(1);
         assert_eq!(primary.commit(&[]), []);
         primary.1 += Duration::from_nanos(1);
         assert_eq!(primary.commit(&[]), std::slice::from_ref(&waited));
-        assert!(waiting().commit(&[accept(1..2, MOST_BYTES / 2)]).contains(&waited));
+        assert!(waiting().commit(&[accept(1..2, MAX_BYTES.usual / 2)]).contains(&waited));
         let mut messages = Vec::new();
         waiting().0.due(false, primary.1, &mut messages);
         assert_eq!(messages, [waited]);

@@ -22,7 +22,7 @@ use crate::membership::party::Party;
 use crate::paxos::limits::MAX_COMMAND;
 use crate::paxos::log_time::{RESOLUTION, tick_interval};
 use crate::paxos::machine::LEAST_DUE;
-use crate::paxos::{Command, Instance, RequestId, Stance, Timer};
+use crate::paxos::{Command, Instance, Invariants, RequestId, Stance, Timer, holds};
 use crate::status::{ClockConcerns, Clocks, Report, StatusRequest, offset_in_words};
 
 /// If nothing is due even this much later, nothing waits for the time.
@@ -54,6 +54,17 @@ impl Submitter {
         let (rollout, tick, due, due_bytes, campaign, warnings) = Default::default();
         let clock = SteadyClock::new(Now::of(environment), file);
         Submitter { clock, rollout, tick, due, due_bytes, campaign, warnings }
+    }
+
+    pub(super) fn forget_former_members(&mut self, view: View<'_>) {
+        self.clock.retain_peers(|peer| view.has_role(peer));
+        self.rollout.retain_peers(|peer| view.has_role(peer));
+    }
+
+    pub(super) fn invariants(&self, view: View<'_>) -> Invariants {
+        let mut peers = self.clock.peers().chain(self.rollout.peers());
+        let are_members = peers.all(|peer| view.has_role(peer));
+        holds(are_members, "the clock or the version of a former member is kept")
     }
 
     fn millis(&self, view: View<'_>) -> u64 {

@@ -35,6 +35,14 @@ impl Rollout {
         self.newest.insert(from, newest);
     }
 
+    pub(super) fn peers(&self) -> impl Iterator<Item = Party> {
+        self.newest.keys().copied()
+    }
+
+    pub(super) fn retain_peers(&mut self, keeps: impl Fn(Party) -> bool) {
+        self.newest.retain(|peer, _| keeps(*peer));
+    }
+
     /// Asks the other leaders for their versions if it is time to do so. A primary submits a version that all have.
     pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = view.leader().filter(|_| view.takes_part) else { return };

@@ -172,6 +172,14 @@ impl SteadyClock {
         ((before != 0) != counts).then_some(offset)
     }
 
+    pub(super) fn peers(&self) -> impl Iterator<Item = Party> {
+        self.offsets.keys().copied()
+    }
+
+    pub(super) fn retain_peers(&mut self, keeps: impl Fn(Party) -> bool) {
+        self.offsets.retain(|peer, _| keeps(*peer));
+    }
+
     pub(super) fn concerns(&self, now: Now) -> ClockConcerns {
         let age = |at: Instant| now.monotonic.saturating_duration_since(at);
         let offsets = self.offsets.iter().filter(|(_, (by, at))| *by != 0 && age(*at) < VALID);

@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 use stateright::actor::Id;
 
 use crate::host::outbox::Tally;
+use crate::host::view::View;
 use crate::membership::party::Party;
-use crate::paxos::{Ballot, Instance, Message, Refusal};
+use crate::paxos::{Ballot, Instance, Invariants, Message, Refusal, holds};
 use crate::status::{Noticed, RoleStatus, Work};
 
 pub type LastReading = Arc<Mutex<Option<Reading>>>;
@@ -86,6 +87,16 @@ pub(super) struct Meter {
 }
 
 impl Meter {
+    /// Checks that the open batches lie in the window, which bounds their number.
+    pub(super) fn invariants(&self, view: View<'_>) -> Invariants {
+        let window = view.setup.map_or(u64::MAX, |setup| setup.limits.window);
+        let ends = || self.open.iter().map(|(end, ..)| *end);
+        holds(ends().is_sorted_by(|one, next| one < next), "a batch is timed twice")?;
+        let applied = view.end();
+        let are_open = ends().all(|end| applied < end && end <= applied.plus(window));
+        holds(are_open, "a batch is timed that is not open")
+    }
+
     pub(super) fn on_applied(&mut self, applied: Instance, now: Instant) {
         while let Some((_, commands, since)) = self.open.pop_front_if(|(end, ..)| *end <= applied) {
             self.totals.commits.add(now.saturating_duration_since(since), commands);

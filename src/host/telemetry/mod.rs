@@ -27,7 +27,7 @@ use crate::env::rate_limit::RateLimit;
 use crate::membership::MemberRole;
 use crate::membership::party::Party;
 use crate::net::udp::Network;
-use crate::paxos::{AcceptorId, Message, Panic, Timer};
+use crate::paxos::{AcceptorId, Invariants, Message, Panic, Timer};
 use crate::status::{Noticed, RoleFinding, RoleStatus, StoreStatus};
 use crate::storage::journal::JournalStats;
 
@@ -120,6 +120,11 @@ impl Telemetry {
         }
     }
 
+    pub(super) fn invariants(&self, view: View<'_>) -> Invariants {
+        self.monitor.invariants(view.membership())?;
+        self.meter.invariants(view)
+    }
+
     pub(super) fn is_check_due(&self, now: Instant) -> bool {
         self.checks_at <= now
     }
@@ -129,7 +134,7 @@ impl Telemetry {
     pub(super) fn check(
         &mut self,
         transfer: Option<u64>,
-        of_services: Vec<RoleFinding>,
+        of_services: &[RoleFinding],
         view: View<'_>,
     ) {
         self.checks_at = view.now + EVERY;
@@ -143,7 +148,7 @@ impl Telemetry {
         };
         self.findings = self.progress.check(signs, view);
         self.findings.extend(self.state_size.finding(view));
-        let all = [self.findings.clone(), of_services].concat();
+        let all = [&self.findings, of_services].concat();
         self.finding_log.update(&view.me.name(), &all, view.now);
     }
 

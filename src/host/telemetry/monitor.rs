@@ -15,7 +15,7 @@ use crate::membership::names::Names;
 use crate::membership::party::Party;
 use crate::membership::{MemberRole, Membership};
 use crate::paxos::leader::State;
-use crate::paxos::{AcceptorId, Ballot, Instance, LeaderId, Message, Stance};
+use crate::paxos::{AcceptorId, Ballot, Instance, Invariants, LeaderId, Message, Stance, holds};
 use crate::wire::me::Me;
 
 /// The minimum time for which a peer must have owed an answer before the peer counts as silent.
@@ -110,6 +110,15 @@ impl Monitor {
         (self.names, self.needed, self.quorum_lost) =
             (Names::of(membership), phase1.max(phase2), false);
         self.is_new_epoch = membership.epoch.number > 0;
+    }
+
+    pub(super) fn invariants(&self, membership: &Membership) -> Invariants {
+        let watched = self.acceptors.iter().map(|peer| peer.party);
+        let are_current = watched.eq(membership.acceptors().map(|role| role.party));
+        holds(are_current, "other acceptors are watched than the epoch has")?;
+        let answering = self.acceptors.iter().filter(|peer| !peer.silent).count();
+        let is_lost = answering < self.needed;
+        holds(self.quorum_lost == is_lost, "the reported quorum is not that of the acceptors")
     }
 
     /// Records that a role has sent something, so that it owes no message.

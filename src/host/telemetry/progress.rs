@@ -166,7 +166,7 @@ impl Progress {
         leader: &leader::State,
         view: View<'_>,
     ) -> Option<RoleFinding> {
-        let must_wait = view.setup.is_some_and(|setup| leader.must_wait_for_snapshot(setup.store));
+        let must_wait = view.setup.is_some_and(|setup| leader.must_wait_for_snapshot(setup));
         if signs.answered != self.before.answered || !leader.is_current() {
             self.refusing = Streak::default();
         } else if must_wait || signs.overloaded != self.before.overloaded {

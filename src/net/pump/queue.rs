@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 use crate::net::shares::{Amount, Shares};
+use crate::paxos::Invariants;
 use crate::paxos::limits::MAX_DATAGRAM;
 use crate::wire::datagram::{BATCH_BYTES, Datagram};
 
@@ -36,6 +37,10 @@ impl Queue {
 
     pub(crate) fn len(&self) -> usize {
         usize::from(self.first.is_some()) + self.others.len()
+    }
+
+    pub(crate) fn invariants(&self) -> Invariants {
+        self.shares.invariants(self.others.iter().map(|datagram| datagram.bytes.len()))
     }
 
     /// Appends a datagram to the queue. Returns false if the queue has no space for the datagram.

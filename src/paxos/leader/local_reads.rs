@@ -15,10 +15,6 @@ use super::{Leader, State};
 use crate::paxos::message::{Command, CommandRef, Instance, LeaderId, Message, RequestId};
 use crate::paxos::node::Step;
 
-/// A member has one local read at a time, for all its readers together. Beyond this number, or beyond
-/// [`Setup::reads`](crate::paxos::Setup::reads), the oldest one is lost.
-const MAX_LOCAL_READS: usize = 4;
-
 /// The local reads that a follower has not answered yet, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LocalReads(VecDeque<LocalRead>);
@@ -29,6 +25,12 @@ struct LocalRead {
     query: Command,
     /// The end of the log, once a primary has named it.
     index: Option<Instance>,
+}
+
+impl LocalReads {
+    pub(crate) fn count(&self) -> usize {
+        self.0.len()
+    }
 }
 
 impl Leader {
@@ -46,7 +48,7 @@ impl Leader {
             Some(_) => {}
             None => reads.push_back(LocalRead { client, query: query.to_command(), index: None }),
         }
-        if reads.len() > MAX_LOCAL_READS.min(self.setup.reads) {
+        if reads.len() > self.setup.capacities.local_reads.min(self.setup.reads) {
             reads.pop_front();
         }
         // Nothing else removes a read that its client has given up, so the new one must not be the one that is lost.

@@ -38,7 +38,7 @@ use self::snapshot::KnownSnapshots;
 use super::block::Block;
 use super::executor::Executor;
 use super::learner::Learner;
-use super::limits::{Limits, WINDOW_BYTES};
+use super::limits::Limits;
 use super::machine::AnyStateMachine;
 use super::message::{
     Ballot, Batch, BatchesBuilder, ClientId, Command, CommandRef, Decree, DecreeRef, Instance,
@@ -410,7 +410,7 @@ impl Leader {
         let first = state.learner.first_unchosen();
         let is_current = state.is_current();
         let admitted = state.executor.admit(command, first, limits, step.rules);
-        let must_wait = state.must_wait_for_snapshot(self.setup.store);
+        let must_wait = state.must_wait_for_snapshot(&self.setup);
         let taken = match (admitted, &mut state.stance) {
             (
                 Ok(()) | Err(Refusal::WindowExceeded | Refusal::Overloaded),
@@ -459,7 +459,10 @@ impl Leader {
         let limits = &self.setup.limits;
         let reach = learner.first_unchosen().plus(limits.window).min(Instance(limits.instances));
         let (bytes, mut room) = match self.setup.has(Switch::Blocks) {
-            true => (self.setup.block, WINDOW_BYTES.saturating_sub(primary.open.size())),
+            true => (
+                self.setup.block,
+                self.setup.capacities.open_bytes.saturating_sub(primary.open.size()),
+            ),
             false => (limits.run, usize::MAX),
         };
         let mut batches =
@@ -717,7 +720,7 @@ impl Leader {
         step: &mut Step,
     ) {
         let before = state.learner.first_unchosen();
-        let decrees = state.learner.with_room(first, decrees);
+        let decrees = state.learner.with_room(first, decrees, self.setup.capacities.beyond_bytes);
         state.learner.learn(first, &decrees);
         self.close_proposals(state, span(first, &decrees));
         self.advance(state, before, step);

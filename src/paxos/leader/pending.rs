@@ -7,7 +7,6 @@ use stateright::actor::Id;
 use super::command_queue::CommandQueue;
 use crate::paxos::block::BlockBuilder;
 use crate::paxos::executor::Executor;
-use crate::paxos::limits::PENDING_BYTES;
 use crate::paxos::message::{Command, CommandRef, Decree, DecreeRef, Message, Refusal, RequestId};
 use crate::paxos::node::Step;
 use crate::paxos::setup::Setup;
@@ -35,7 +34,7 @@ impl PendingRequests {
         command: CommandRef<'_>,
         executor: &Executor,
         must_wait: bool,
-        Setup { limits, store, .. }: &Setup,
+        Setup { limits, capacities, store, .. }: &Setup,
     ) -> Result<(), Refusal> {
         let new = match self.in_flight.entry(command.id) {
             Entry::Vacant(new) => new,
@@ -50,7 +49,9 @@ impl PendingRequests {
         if !command.is_reserved() {
             executor.has_memory(command.payload, must_wait, *store)?;
             // A tick goes before the command that has caused it, and must not take its place.
-            if self.waiting.len() >= limits.waiting && !follows_tick() || bytes > PENDING_BYTES {
+            if self.waiting.len() >= limits.waiting && !follows_tick()
+                || bytes > capacities.pending_bytes
+            {
                 return Err(Refusal::Overloaded);
             }
         }

@@ -20,16 +20,16 @@ use super::command_queue::CommandQueue;
 use super::{Leader, Stance, State};
 use crate::paxos::acceptor::{self, Acceptor};
 use crate::paxos::executor::{Done, Executor};
-use crate::paxos::limits::{MAX_COMMAND, PENDING_BYTES};
+use crate::paxos::invariants::{Invariants, holds};
+use crate::paxos::limits::MAX_COMMAND;
 use crate::paxos::machine::Answer;
 use crate::paxos::message::{Ballot, CommandRef, Instance, LeaderId, Message, Refusal};
 use crate::paxos::node::{Step, Timer};
 use crate::paxos::quorum::{AcceptorId, AcceptorSet};
 use crate::paxos::setup::Switch;
 
-/// A primary that gathers requests goes on in its next step once the answered reads weigh this much, so that heartbeats
-/// are sent in between. A read weighs its reply, and [`QUERY_WEIGHT`] times its query, which may name many keys.
-const STEP_WEIGHT: usize = 1 << 20;
+/// A read [weighs](crate::paxos::limits::Capacities::read_weight) its reply, and this many times its query, which may
+/// name many keys.
 const QUERY_WEIGHT: usize = 16;
 
 /// The reads that a primary has not answered yet.
@@ -62,6 +62,21 @@ impl Reads {
     /// The number of reads, and their total size.
     pub(crate) fn unanswered(&self) -> (usize, usize) {
         (self.clients.len(), self.bytes)
+    }
+
+    pub(crate) fn invariants(&self) -> Invariants {
+        let polled: usize = self.polls.iter().map(|poll| poll.reads).sum();
+        holds(
+            self.clients.len() == self.queries.len(),
+            "a read has no client, or a client no read",
+        )?;
+        holds(polled + self.gathered == self.clients.len(), "a read is in no poll, or in two")?;
+        holds(self.polls.iter().all(|poll| poll.reads > 0), "a poll has outlasted its reads")?;
+        let numbers =
+            self.polls.iter().map(|poll| poll.number).chain([self.polled.saturating_add(1)]);
+        holds(numbers.is_sorted_by(|one, next| one < next), "the number of a poll is used twice")?;
+        let bytes: usize = self.queries.iter().map(|query| query.payload.len()).sum();
+        holds(bytes == self.bytes, "the reads have another number of bytes")
     }
 
     /// The number of the last poll; 0 before the first.
@@ -127,7 +142,9 @@ impl Leader {
         if bytes > MAX_COMMAND {
             return step.send(src, Message::Refused { id, reason: Refusal::TooLarge });
         }
-        if reads.clients.len() >= self.setup.reads || reads.bytes + bytes > PENDING_BYTES {
+        if reads.clients.len() >= self.setup.reads
+            || reads.bytes + bytes > self.setup.capacities.pending_bytes
+        {
             return step.send(src, Message::Refused { id, reason: Refusal::Overloaded });
         }
         if reads.polled < self.setup.polls {
@@ -168,7 +185,7 @@ impl Leader {
         };
         let mut weight = 0;
         while let Some(poll) = reads.polls.front_mut().filter(is_ready) {
-            if self.setup.has(Switch::Batching) && weight >= STEP_WEIGHT {
+            if self.setup.has(Switch::Batching) && weight >= self.setup.capacities.read_weight {
                 return step.set(Timer::Propose);
             }
             poll.reads -= 1;

@@ -35,7 +35,6 @@ use crate::paxos::epoch::Epoch;
 use crate::paxos::executor::{Executor, Retention, Sessions};
 use crate::paxos::invariants::{Invariants, holds};
 use crate::paxos::learner::Learner;
-use crate::paxos::limits::{KEPT_BYTES, LOG_SLACK};
 use crate::paxos::machine::AnyStateMachine;
 use crate::paxos::message::{Decree, DecreeRef, Instance, LeaderId, Message};
 use crate::paxos::node::{Step, Timer};
@@ -202,8 +201,8 @@ impl KnownSnapshots {
 
 impl State {
     /// Whether the log has become too long for the memory while a snapshot is being written.
-    pub(crate) fn must_wait_for_snapshot(&self, store: u64) -> bool {
-        let most = store.saturating_mul(2).saturating_add(LOG_SLACK);
+    pub(crate) fn must_wait_for_snapshot(&self, setup: &Setup) -> bool {
+        let most = setup.store.saturating_mul(2).saturating_add(setup.capacities.log_slack);
         self.snapshots.saving.is_some() && self.learner.bytes() > most
     }
 
@@ -247,14 +246,16 @@ impl State {
     }
 
     /// The snapshot that was being written is now durable.
-    pub(crate) fn on_snapshot_saved(&mut self, step: &mut Step) {
+    pub(crate) fn on_snapshot_saved(&mut self, setup: &Setup, step: &mut Step) {
         let Some(saved) = self.snapshots.saving.take() else { return };
-        let last = self.learner.last_within(saved.until, KEPT_BYTES);
+        let last = self.learner.last_within(saved.until, setup.capacities.kept_bytes);
         self.snapshots.before = last.max(self.snapshots.kept_until());
         step.save(Record::Snapshot(Arc::clone(&saved)));
         self.snapshots.kept = Some(saved);
         // A follower that catches up in an earlier epoch hears of no trim point. It drops what a restart would drop.
-        if matches!(self.stance, Stance::Follower(_)) && self.learner.bytes() > LOG_SLACK / 2 {
+        if matches!(self.stance, Stance::Follower(_))
+            && self.learner.bytes() > setup.capacities.log_slack / 2
+        {
             self.learner.trim(self.snapshots.before, usize::MAX);
             self.executor.forget(self.learner.trimmed());
         }

@@ -10,8 +10,18 @@ use super::{Asking, Handle, Outcome, Rejected, Session, Settled, Unknown};
 use crate::paxos::message::RequestId;
 use crate::paxos::pieces::{INCOMPLETE, Label, Piece};
 
-/// The number of pieces of one command that are under way at a time. More could overflow a socket's buffer.
-const AT_ONCE: usize = 16;
+/// How a session sends pieces. Only simulations have other settings than the [usual](Self::USUAL) ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct PieceSettings {
+    /// The number of pieces of one command that are under way at a time. More could overflow a socket's buffer.
+    pub at_once: usize,
+    /// True if some commands lack their first piece at the first attempt, as they do after an eviction.
+    pub loses_pieces: bool,
+}
+
+impl PieceSettings {
+    pub const USUAL: PieceSettings = PieceSettings { at_once: 16, loses_pieces: false };
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Large {
@@ -51,7 +61,10 @@ impl Session {
     ) -> Handle {
         let (idle, handle) = (self.is_idle(), self.number_apart());
         let (label, open) = ((self.number, handle.0), BTreeSet::new());
-        self.large.push(Large { handle, command, name, label, proposed: 0, open });
+        // A resumed command has no second attempt.
+        let is_lost = self.piece_settings.loses_pieces && name.is_none() && self.apart % 3 == 1;
+        let proposed = usize::from(is_lost);
+        self.large.push(Large { handle, command, name, label, proposed, open });
         self.go_on(idle, asking);
         handle
     }
@@ -89,7 +102,7 @@ impl Session {
 
     fn propose_pieces(&mut self, mut large: Large, asking: &mut Asking) {
         let last = Piece::count(large.command.len()) - 1;
-        while large.proposed < last && large.open.len() < AT_ONCE
+        while large.proposed < last && large.open.len() < self.piece_settings.at_once
             || large.proposed == last && large.open.is_empty()
         {
             let piece = Piece::of(&large.command, large.label, large.proposed);

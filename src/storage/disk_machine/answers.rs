@@ -12,10 +12,10 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::codec::{self, checksum::crc};
+use crate::env::tree::Tree;
 use crate::paxos::{Answer, Instance};
 
 /// The name of the file in a [home](super::Home).
@@ -23,7 +23,7 @@ const FILE: &str = "answers";
 
 #[derive(Debug)]
 pub(super) struct SavedAnswers {
-    path: PathBuf,
+    tree: Arc<dyn Tree>,
     /// The id of the leader's journal. A file from another cluster has other answers at the same instances.
     owner: u128,
     /// The answers from the file that the leader may still need.
@@ -31,12 +31,11 @@ pub(super) struct SavedAnswers {
 }
 
 impl SavedAnswers {
-    /// Reads the answers that this owner has saved in a folder, if any.
-    pub(super) fn open(folder: &Path, owner: u128) -> Self {
-        let path = folder.join(FILE);
-        let bytes = fs::read(&path).unwrap_or_default();
+    /// Reads the answers that this owner has saved in the root of a tree, if any.
+    pub(super) fn open(tree: Arc<dyn Tree>, owner: u128) -> Self {
+        let bytes = fs::read(tree.root().join(FILE)).unwrap_or_default();
         let unused = Mutex::new(decode(&bytes, owner).unwrap_or_default());
-        SavedAnswers { path, owner, unused }
+        SavedAnswers { tree, owner, unused }
     }
 
     fn unused(&self) -> MutexGuard<'_, BTreeMap<Instance, Answer>> {
@@ -61,7 +60,7 @@ impl SavedAnswers {
         // A leader that stops before it has caught up must not lose the answers of its last run.
         let mut all = self.unused().split_off(&end);
         all.extend(answers);
-        fs::write(&self.path, encode(&all, self.owner)?)
+        self.tree.write(&self.tree.root().join(FILE), &encode(&all, self.owner)?)
     }
 }
 
@@ -82,6 +81,7 @@ fn decode(bytes: &[u8], owner: u128) -> Option<BTreeMap<Instance, Answer>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::env::tree::TemporaryTree;
 
     fn answers(instances: &[u8]) -> BTreeMap<Instance, Answer> {
         instances.iter().map(|&at| (Instance(at.into()), Answer::Reply([at].into()))).collect()
@@ -102,14 +102,13 @@ mod tests {
 
     #[test]
     fn a_leader_that_stops_before_it_has_caught_up_keeps_the_later_answers() {
-        let folder = std::env::temp_dir().join(format!("synod-answers-{}", std::process::id()));
-        fs::create_dir_all(&folder).unwrap();
-        SavedAnswers::open(&folder, 7).save(answers(&[1, 3, 5]).into_iter(), Instance(6)).unwrap();
+        let tree = Arc::new(TemporaryTree::create(&std::env::temp_dir()).unwrap());
+        let open = || SavedAnswers::open(tree.clone(), 7);
+        open().save(answers(&[1, 3, 5]).into_iter(), Instance(6)).unwrap();
 
-        let saved = SavedAnswers::open(&folder, 7);
+        let saved = open();
         assert_eq!(saved.take(Instance(3)), Some(Answer::Reply([3].into())));
         saved.save(answers(&[3]).into_iter(), Instance(4)).unwrap();
-        assert_eq!(*SavedAnswers::open(&folder, 7).unused(), answers(&[3, 5]));
-        fs::remove_dir_all(folder).unwrap();
+        assert_eq!(*open().unused(), answers(&[3, 5]));
     }
 }

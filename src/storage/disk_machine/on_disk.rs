@@ -18,13 +18,14 @@ use std::time::Duration;
 
 use super::home::{Home, bytes_in};
 use super::{DiskError, DiskMachine};
+use crate::env::buggify::{Buggify, Limit, Site};
 use crate::paxos::executor::Sessions;
 use crate::paxos::limits::MAX_JOINED;
 use crate::paxos::machine::{AnyView, DigestJob, Object, Panicked};
 use crate::paxos::{Answer, AnyStateMachine, Context, Instance, RestoreError};
 
 /// The size of the pieces of a snapshot, in bytes.
-const PIECE: usize = 1 << 20;
+const PIECE: Limit = Limit::new(1 << 20, Site::ShortSnapshotParts, 200);
 
 /// An object-safe version of [`DiskMachine`].
 trait Open: Send {
@@ -297,7 +298,8 @@ impl OnDisk {
             FrozenView::Missing => self.view().map_err(io::Error::other)?,
             FrozenView::Released => return Err(io::Error::other("its view is gone")),
         };
-        let mut to = BufWriter::with_capacity(PIECE, Sink { write, failure: None });
+        let max_piece = self.home.as_ref().map_or(Buggify::NONE, |home| home.buggify).limit(PIECE);
+        let mut to = BufWriter::with_capacity(max_piece, Sink { write, max_piece, failure: None });
         let saved = guarded(|| (self.kind.save)(&view, &mut to)).map_err(io::Error::other);
         let saved = saved.and_then(|()| to.flush());
         // The machine may have ignored the error, and the file would then lack a part.
@@ -324,12 +326,13 @@ impl OnDisk {
 
 struct Sink<'a> {
     write: &'a mut dyn FnMut(&[u8]) -> io::Result<()>,
+    max_piece: usize,
     failure: Option<io::Error>,
 }
 
 impl Write for Sink<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let piece = bytes.get(..PIECE).unwrap_or(bytes);
+        let piece = bytes.get(..self.max_piece).unwrap_or(bytes);
         if self.failure.is_none() {
             self.failure = (self.write)(piece).err();
         }

@@ -22,10 +22,11 @@ use super::identity::{
 };
 use super::peers::has_joined;
 use super::segment::{
-    self, Damage, Payload, Position, SEAL, SMALLEST_SEGMENT, STANDING, Scanned, Why,
+    self, Damage, EntryError, Payload, Position, SEAL, SMALLEST_SEGMENT, STANDING, Scanned, Why,
 };
 use super::{Journal, JournalStats};
 use crate::codec::DecodeError;
+use crate::env::buggify::{Buggify, Limit, Site};
 use crate::env::folder::{Filling, Folder, LONGEST_WAIT, Made, Maker, Medium, SPARE};
 use crate::membership::identity::ClusterIdentity;
 use crate::paxos::{DiskId, Instance, Invariants, Record, Standing, Storage, holds};
@@ -54,6 +55,7 @@ pub struct DiskJournal {
     /// nothing more.
     failed: bool,
     syncs: u64,
+    buggify: Buggify,
 }
 
 /// The record that marks each start of the journal's role. Leaders save rounds from 1 on, so a role that finds round 0
@@ -74,7 +76,13 @@ struct Ahead {
 
 /// After batches of this average size, the next segment is a hole instead of zeros. A sync then also records new blocks
 /// of the file, which costs less than writing so many bytes twice.
-const LARGE_BATCH: usize = 24 << 10;
+const LARGE_BATCH: Limit = Limit::new(24 << 10, Site::SparseSegments, 0);
+
+/// A segment with more bytes in use than this takes no further batch, even if it has room.
+const MAX_USED: Limit = Limit::new(usize::MAX, Site::ShortSegments, 8 << 10);
+
+/// The space for the entries of one batch, in bytes, unless a segment has less. A longer entry is a batch by itself.
+const MAX_BATCH: Limit = Limit::new(usize::MAX, Site::OneEntryPerBatch, 0);
 
 /// The segment to which the journal appends entries.
 #[derive(Debug)]
@@ -158,9 +166,14 @@ impl DiskJournal {
             next,
             failed,
             syncs,
+            buggify: Buggify::NONE,
         };
         journal.begin_ahead();
         Ok((journal, read.recovered()))
+    }
+
+    pub(crate) fn buggified(self, buggify: Buggify) -> Self {
+        DiskJournal { buggify, ..self }
     }
 
     /// The id of this journal.
@@ -187,10 +200,28 @@ impl DiskJournal {
         self.size.saturating_sub(segment::START + STANDING + SEAL)
     }
 
+    fn refuse_after_failure(&self) -> io::Result<()> {
+        if self.failed { Err(io::Error::other("this journal has failed before")) } else { Ok(()) }
+    }
+
+    /// Encodes records as the payloads of entries.
+    fn payloads(&self, records: &[Record]) -> Result<Vec<Payload>, EntryError> {
+        let most = segment::payload_within(self.room()).min(segment::MOST_PAYLOAD);
+        if !self.buggify.has(Site::OneRecordPerEntry) {
+            return segment::payloads(records, most);
+        }
+        let mut payloads = Vec::new();
+        for record in records.chunks(1) {
+            payloads.extend(segment::payloads(record, most)?);
+        }
+        Ok(payloads)
+    }
+
     /// Writes these records in one batch if a segment has enough space, and otherwise in several batches. All records
     /// are durable when the call returns.
     fn write(&mut self, mut records: &[Record], payloads: &[Payload]) -> io::Result<()> {
-        let (room, mut rest) = (self.room(), payloads);
+        let room = self.room().min(self.buggify.limit(MAX_BATCH));
+        let mut rest = payloads;
         while !rest.is_empty() {
             let mut space = 0;
             let fits = rest.iter().take_while(|payload| {
@@ -209,7 +240,8 @@ impl DiskJournal {
     fn write_batch(&mut self, records: &[Record], payloads: &[Payload]) -> io::Result<()> {
         let space: usize = payloads.iter().map(Payload::space).sum();
         let (mut again, mut oldest) = (Vec::new(), FIRST);
-        if self.open.end + space + SEAL > self.size {
+        if self.open.end + space + SEAL > self.size || self.open.end > self.buggify.limit(MAX_USED)
+        {
             let standing = self.standing.records();
             // The members of several epochs may not fit beside this batch. Old segments then stay until the next one.
             let parts =
@@ -250,11 +282,11 @@ impl DiskJournal {
         let Open { number, last, .. } = self.open;
         self.sealed.push_back((number, last));
         let (number, first) = (number + 1, self.next + 1);
-        let needed = self.sealed.iter().find(|(_, last)| *last >= self.standing.trimmed());
-        let oldest = match self.standing.trimmed().filter(|_| may_delete) {
-            Some(_) => needed.map_or(number, |(number, _)| *number),
-            None => self.sealed.front().map_or(FIRST, |(number, _)| *number),
-        };
+        // Without a trim point, all votes are needed. A leader has neither, and needs only its last round.
+        let trimmed = self.standing.trimmed();
+        let stays = |last: Option<Instance>| !may_delete || last.is_some() && last >= trimmed;
+        let needed = self.sealed.iter().find(|(_, last)| stays(*last));
+        let oldest = needed.map_or(number, |(number, _)| *number);
         let file = self.spare()?;
         let position = Position { number, first, oldest };
         let file = begin_segment(&mut *self.folder, file, &self.owner, position)?;
@@ -293,13 +325,17 @@ impl DiskJournal {
     /// Starts to prepare the next segment if half of the open segment is full. Errors are only logged here, because an
     /// error does not matter until the segment is needed.
     fn begin_ahead(&mut self) {
-        if self.ahead.tried || self.open.end < self.size / 2 {
+        if self.ahead.tried || self.open.end < self.size.min(self.buggify.limit(MAX_USED)) / 2 {
             return;
         }
         self.ahead.tried = true;
+        if self.buggify.has(Site::LateSegments) && self.open.number % 2 == 1 {
+            return;
+        }
         let begun = self.folder.make(SPARE).and_then(|file| {
-            let (filling, (batches, bytes)) = (Filling::new(file, self.size), self.ahead.written);
-            let has_large_batches = bytes > batches * LARGE_BATCH;
+            let filling = Filling::new(file, self.size).buggified(self.buggify);
+            let (batches, bytes) = self.ahead.written;
+            let has_large_batches = bytes > batches * self.buggify.limit(LARGE_BATCH);
             self.ahead.maker.begin(if has_large_batches { filling.sparse() } else { filling })
         });
         if let Err(error) = begun {
@@ -361,12 +397,10 @@ impl Journal for DiskJournal {
         if records.is_empty() {
             return Ok(());
         }
-        if self.failed {
-            return Err(io::Error::other("this journal has failed before"));
-        }
+        self.refuse_after_failure()?;
         // If a record is too long, the error is returned before anything is written, so the journal stays usable.
-        let most = segment::payload_within(self.room()).min(segment::MOST_PAYLOAD);
-        let payloads = segment::payloads(&records, most)
+        let payloads = self
+            .payloads(&records)
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
         self.failed = true;
         self.write(&records, &payloads)?;
@@ -377,6 +411,19 @@ impl Journal for DiskJournal {
 
     fn mark_start(&mut self) -> io::Result<()> {
         self.append(vec![START])
+    }
+
+    /// An entry would do too, but an idle acceptor could never delete it: it keeps all segments from its first
+    /// untrimmed vote on.
+    fn probe(&mut self) -> io::Result<()> {
+        self.refuse_after_failure()?;
+        self.failed = true;
+        // A sync without a write would not reach the disk. The place of the seal has zeros anyway.
+        self.open.file.write_at(self.open.end, &[0; SEAL])?;
+        self.open.file.sync()?;
+        self.failed = false;
+        self.syncs += 1;
+        Ok(())
     }
 
     fn entry_count(&self) -> u64 {
@@ -391,6 +438,12 @@ impl Journal for DiskJournal {
         // Every segment but the last ends with a seal.
         let seals = number.checked_sub(FIRST).ok_or("the first segment is not reached")?;
         holds(self.next >= FIRST + seals, "there are fewer entries than seals")?;
+        let numbers = self.sealed.iter().map(|(number, _)| *number);
+        let before = number.saturating_sub(self.sealed.len() as u64)..number;
+        holds(
+            self.failed || numbers.eq(before),
+            "the sealed segments do not lead to the open one",
+        )?;
         let begins = self.ahead.tried || end < self.size / 2;
         holds(self.failed || begins, "the next segment is not made ahead")
     }

@@ -40,6 +40,11 @@ pub trait Journal: Send {
         Ok(())
     }
 
+    /// Writes and syncs as an append does, so that the caller can measure the disk. The journal does not change.
+    fn probe(&mut self) -> io::Result<()> {
+        self.mark_start()
+    }
+
     /// The entry count of the journal, which is the number of entries ever written to it; 0 if the journal is not on
     /// disk. The entry count of a journal never decreases, so a journal with a lower entry count than its peers
     /// remember must be an older copy.

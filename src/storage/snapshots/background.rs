@@ -7,6 +7,7 @@ use crossbeam_channel::{Receiver, TryRecvError};
 
 use super::progress::Progress;
 use super::snapshot_dir::SnapshotDir;
+use crate::env::Environment;
 
 /// A background thread that uses the folder of the snapshots. Dropping this value tells the thread to stop, and waits
 /// until it has ended.
@@ -14,6 +15,7 @@ use super::snapshot_dir::SnapshotDir;
 pub(super) struct Background<V, E = io::Error> {
     result: Receiver<Result<V, E>>,
     pub(super) progress: Arc<Progress>,
+    environment: Environment,
 }
 
 impl<V: Send + 'static, E: From<io::Error> + Send + 'static> Background<V, E> {
@@ -27,11 +29,15 @@ impl<V: Send + 'static, E: From<io::Error> + Send + 'static> Background<V, E> {
         Ok(Background {
             result: dir.environment().in_background("synod-snapshot", work)?,
             progress,
+            environment: dir.environment().clone(),
         })
     }
 
     /// The result of the thread; `None` if the thread has not ended yet.
     pub(super) fn result(&self) -> Option<Result<V, E>> {
+        if self.environment.is_thread_late() {
+            return None;
+        }
         match self.result.try_recv() {
             Ok(result) => Some(result),
             Err(TryRecvError::Empty) => None,

@@ -7,10 +7,11 @@ use super::background::Background;
 use super::progress::Progress;
 use super::snapshot_dir::{Form, SnapshotDir, Stored};
 use super::transfer::Transfer;
-use crate::paxos::Instance;
+use crate::env::buggify::{Limit, Site};
+use crate::paxos::{Instance, Invariants, holds};
 
 /// The maximum number of snapshots for backups. While one client fetches a snapshot, the leader can write the next one.
-const MOST_BACKUPS: usize = 2;
+const MAX_BACKUPS: Limit = Limit::new(2, Site::OneBackup, 1);
 
 /// A snapshot for clients that make a backup. Its file is separate from the leader's own snapshots, because a backup
 /// must not change how much of the log the members keep.
@@ -28,6 +29,13 @@ pub(super) struct Backup {
 }
 
 impl Snapshotter {
+    pub(super) fn invariants_of_backups(&self) -> Invariants {
+        let max = self.dir.as_ref().map_or(0, |dir| dir.buggify().limit(MAX_BACKUPS));
+        holds(self.backups.len() <= max, "too many backups are kept")?;
+        let is_sorted = self.backups.is_sorted_by(|one, next| one.until < next.until);
+        holds(is_sorted, "two backups share a file, or are out of order")
+    }
+
     /// Deletes the snapshots for backups that no client has requested lately.
     pub(super) fn remove_backups(&mut self) {
         let Some(dir) = &self.dir else { return };
@@ -53,7 +61,7 @@ impl Snapshotter {
         let dir = self.dir.as_ref()?;
         let failed = |error: io::Error| Some(Transfer::Failed(error.to_string()));
         let Some(at) = self.backups.iter().position(|backup| backup.until >= below) else {
-            if self.backups.len() >= MOST_BACKUPS {
+            if self.backups.len() >= dir.buggify().limit(MAX_BACKUPS) {
                 let is_done = |it: &Backup| it.is_sent && dir.is_idle(Form::Backup, it.until);
                 let Some(sent) = self.backups.iter().position(is_done) else {
                     return Some(Transfer::Soon);

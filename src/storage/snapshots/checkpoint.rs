@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use super::snapshot_dir::{Form, SnapshotDir, SnapshotError, SnapshotFile, Stored};
+use crate::env::buggify::Site;
 use crate::paxos::{AnyStateMachine, Instance, PAXOS, RestoreError, Snapshot, StateMachine};
 
 const PREFIX: &str = "checkpoint-";
@@ -50,6 +51,9 @@ impl SnapshotDir {
     /// Adds a checkpoint to a snapshot that is durable, if its state machine is on disk.
     pub(super) fn put_checkpoint(&self, Stored { snapshot, chain }: &Stored) {
         let Some(applied) = snapshot.machine.has_applied() else { return };
+        if self.environment().happens(Site::LostCheckpoints, 0.5) {
+            return;
+        }
         let machine =
             Arc::new(AnyStateMachine::new(Applied(applied)).with_active(snapshot.machine.active()));
         let (until, mut folder) = (snapshot.until, self.folder());

@@ -3,11 +3,10 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use super::RETRY_AFTER;
 use super::background::Background;
 use super::progress::{Progress, Task, Trouble};
 use super::snapshot_dir::{SnapshotDir, Stored};
-use crate::paxos::Instance;
+use crate::paxos::{Instance, Invariants, holds};
 use crate::storage::disk_machine::OnDisk;
 
 /// A failed compaction is reported for this long. It is tried again only with the next snapshot, so a cluster without
@@ -65,7 +64,18 @@ impl Compaction {
         last.iter().filter_map(|it| OnDisk::of(&it.snapshot.machine)).for_each(OnDisk::release);
     }
 
-    pub(super) fn go_on(&mut self, now: Instant) -> io::Result<()> {
+    pub(super) fn invariants(&self) -> Invariants {
+        let Some(last) = &self.last else { return Ok(()) };
+        holds(
+            last.snapshot.until == self.until,
+            "the last snapshot has another end than is noted",
+        )?;
+        let is_on_disk = last.snapshot.machine.has_applied().is_some();
+        holds(!is_on_disk, "the view of a machine on disk is kept after its snapshot")
+    }
+
+    /// Takes the result of the thread. After an error, the next attempt waits for `pause`.
+    pub(super) fn go_on(&mut self, now: Instant, pause: Duration) -> io::Result<()> {
         let Some(written) = self.writing.as_ref().and_then(Background::result) else {
             return Ok(());
         };
@@ -73,7 +83,7 @@ impl Compaction {
         match &written {
             Ok(()) => self.trouble = None,
             Err(error) => {
-                self.rests_until = Some(now + RETRY_AFTER);
+                self.rests_until = Some(now + pause);
                 Trouble::note(&mut self.trouble, Task::Save, error);
             }
         }

@@ -14,6 +14,7 @@ use std::ops::Range;
 use super::increment;
 use super::progress::Progress;
 use super::snapshot_dir::{Form, SnapshotDir, SnapshotError};
+use crate::env::buggify::{Limit, Site};
 use crate::env::folder::Folder;
 use crate::paxos::spans::Spans;
 use crate::paxos::{Block, Instance};
@@ -22,6 +23,7 @@ const PREFIX: &str = "history-";
 
 /// The maximum number of histories that a leader keeps.
 pub const MOST_HISTORIES: usize = 64;
+const KEPT: Limit = Limit::new(MOST_HISTORIES, Site::OneHistory, 1);
 
 /// Consecutive decrees, and the instances among them whose commands were applied, in order.
 #[derive(Debug)]
@@ -45,13 +47,13 @@ pub(super) fn instances(name: &str) -> Option<Range<Instance>> {
     increment::instances_after(PREFIX, name)
 }
 
-/// Deletes the oldest histories, until the others have room. The newest one always stays.
-fn trim(folder: &mut dyn Folder, room: u64) -> io::Result<()> {
+/// Deletes the oldest histories, until at most `kept` are left, and have room. The newest one always stays.
+fn trim(folder: &mut dyn Folder, kept: usize, room: u64) -> io::Result<()> {
     let names = folder.names()?.into_iter().filter(|name| instances(name).is_some());
     let mut taken = 0;
     for (newer, name) in names.rev().enumerate() {
         taken += folder.length(&name)?;
-        if newer >= MOST_HISTORIES || (newer > 0 && taken > room) {
+        if newer >= kept || (newer > 0 && taken > room) {
             folder.remove(&name)?;
         }
     }
@@ -73,7 +75,7 @@ impl SnapshotDir {
         let mut folder = self.folder();
         folder.rename(&Form::Written.name(end), &increment::name_after(PREFIX, &(first..end)))?;
         folder.sync()?;
-        trim(&mut *folder, *room)
+        trim(&mut *folder, self.buggify().limit(KEPT), *room)
     }
 
     /// If a file cannot be deleted, the next snapshot tries again.

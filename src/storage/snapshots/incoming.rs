@@ -7,13 +7,15 @@ use stateright::actor::Id;
 
 use super::Snapshotter;
 use super::background::Background;
-use super::progress::{Task, TaskProgress, Trouble};
-use super::snapshot_dir::{Form, SnapshotError, Stored};
+use super::progress::{Progress, Task, TaskProgress, Trouble};
+use super::snapshot_dir::{Form, SnapshotDir, SnapshotError, Stored};
 use super::transfer::{Fetch, LONGEST_WAIT, Transfer};
-use crate::paxos::Instance;
+use crate::env::buggify::{Buggify, Limit, Site};
+use crate::paxos::{Instance, RestoreError};
 
 /// The pause after a restore has failed. It doubles with each further failure, up to [`MAX_RESTORE_PAUSE`].
-const FIRST_RESTORE_PAUSE: Duration = Duration::from_secs(2);
+const FIRST_RESTORE_PAUSE: Limit<Duration> =
+    Limit::new(Duration::from_secs(2), Site::FailedRestores, Duration::from_millis(50));
 const MAX_RESTORE_PAUSE: Duration = Duration::from_secs(30);
 
 /// The interval at which the leader checks whether a background thread has ended.
@@ -40,9 +42,10 @@ impl Setbacks {
         written
     }
 
-    fn on_failed_restore(&mut self, error: &SnapshotError, now: Instant) {
+    fn on_failed_restore(&mut self, error: &SnapshotError, now: Instant, buggify: Buggify) {
         let earlier = self.restore.as_ref().map_or(0, |trouble| trouble.failures);
-        let pause = FIRST_RESTORE_PAUSE.saturating_mul(2_u32.saturating_pow(earlier));
+        let pause =
+            buggify.limit(FIRST_RESTORE_PAUSE).saturating_mul(2_u32.saturating_pow(earlier));
         self.rests_until = Some(now + pause.min(MAX_RESTORE_PAUSE));
         Trouble::note(&mut self.restore, Task::Restore, error);
     }
@@ -115,7 +118,7 @@ impl Snapshotter {
                 self.incoming = None;
                 self.setbacks.until = until;
                 let file = self.setbacks.on_write(dir.begin(until))?;
-                let fetch = Fetch::new(until, bytes, file, from, now);
+                let fetch = Fetch::new(until, bytes, file, from, now).buggified(dir.buggify());
                 self.incoming = Some(Incoming::Fetch(fetch));
             }
             _ => {}
@@ -172,7 +175,14 @@ impl Snapshotter {
             *incoming = Incoming::Waiting { file, due };
             return Ok(None);
         }
-        match Background::begin(dir, move |dir, progress| dir.take_on(file.until, progress)) {
+        let fails = dir.buggify().has(Site::FailedRestores) && self.setbacks.restore.is_none();
+        let restore = move |dir: &SnapshotDir, progress: &Progress| {
+            if fails {
+                return Err(RestoreError::new("the first attempt fails on purpose").into());
+            }
+            dir.take_on(file.until, progress)
+        };
+        match Background::begin(dir, restore) {
             Ok(thread) => *incoming = Incoming::Restore { file, thread, poll_at: now },
             Err(error) => {
                 let due = now + LONGEST_WAIT;
@@ -208,7 +218,7 @@ impl Snapshotter {
             }
             Err(error) => error,
         };
-        self.setbacks.on_failed_restore(&error, now);
+        self.setbacks.on_failed_restore(&error, now, dir.buggify());
         match (&error, self.setbacks.rests_until) {
             // The file's digest is correct, so another fetch would bring the same bytes.
             (SnapshotError::Machine(_), Some(due)) => {

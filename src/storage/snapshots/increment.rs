@@ -22,6 +22,7 @@ use serde::de::DeserializeOwned;
 use super::snapshot_dir::{SnapshotDir, SnapshotError, read};
 use crate::codec;
 use crate::codec::checksum::crc;
+use crate::env::buggify::{Limit, Site};
 use crate::env::folder::Folder;
 use crate::membership::identity::ClusterDigest;
 use crate::paxos::spans::{ALL, Spans, places, span};
@@ -35,6 +36,8 @@ const VERSION: u32 = 4;
 const HEAD: u64 = 8;
 /// A chunk ends once its decrees have this many bytes, at the latest.
 const CHUNK: usize = 256 << 10;
+/// The number of chunks into which even a short increment is divided.
+const MIN_CHUNKS: Limit = Limit::new(1, Site::ShortChunks, 3);
 /// The maximum number of chunks in a file that is read. They would have 256 GiB.
 const MOST_CHUNKS: u32 = 1 << 20;
 
@@ -66,7 +69,8 @@ pub(super) fn write<N: Serialize>(
     note: impl Fn(Range<Instance>) -> N,
     write: &mut dyn FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
-    let (cluster, most) = (dir.cluster.digest(), CHUNK.min(decrees.size() / dir.least_chunks));
+    let cluster = dir.cluster.digest();
+    let most = CHUNK.min(decrees.size() / dir.buggify().limit(MIN_CHUNKS));
     let (mut first, mut table) = (decrees.first().unwrap_or_default(), Vec::new());
     write([*MAGIC, VERSION.to_le_bytes()].as_flattened())?;
     let mut chunk = Vec::new();

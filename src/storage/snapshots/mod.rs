@@ -52,15 +52,18 @@ use self::snapshot_dir::Form;
 pub use self::snapshot_dir::{
     PREFIX, SnapshotDir, SnapshotError, SnapshotFile, Stored, is_snapshot, is_temporary,
 };
-use self::transfer::MOST;
 pub use self::transfer::{Fetch, PIECE, Transfer};
+use self::transfer::{MOST, PIECE_SIZE};
 use super::history_hash::Chain;
+use crate::env::buggify::{Limit, Site};
 use crate::membership::party::Party;
 use crate::paxos::spans::Spans;
-use crate::paxos::{Block, Instance, Snapshot};
+use crate::paxos::{Block, Instance, Invariants, Snapshot, holds};
 
 /// The time after which a leader tries again to write a snapshot, if the first attempt has failed.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Limit<Duration> =
+    Limit::new(RETRY_AFTER, Site::EarlySnapshotRetries, Duration::from_millis(100));
 
 /// Writes a leader's snapshots, and fetches snapshots from other leaders, in the background. By default, a snapshotter
 /// has no folder, and no snapshot becomes durable.
@@ -97,10 +100,6 @@ impl Snapshotter {
         self
     }
 
-    pub fn narrow(&mut self) {
-        self.dir.iter_mut().for_each(|dir| dir.least_chunks = 3);
-    }
-
     /// True if the leader is writing the snapshot of the history before this instance.
     pub fn has(&self, until: Instance) -> bool {
         self.next.as_ref().is_some_and(|(next, _)| next.snapshot.until == until)
@@ -134,7 +133,8 @@ impl Snapshotter {
         self.remove_backups();
         let Some(dir) = &self.dir else { return Ok(false) };
         let now = dir.environment().now();
-        self.compaction.go_on(now)?;
+        let pause = dir.buggify().limit(RETRY_PAUSE);
+        self.compaction.go_on(now, pause)?;
         if let Some((until, writing)) = &self.writing {
             let (until, Some(written)) = (*until, writing.result()) else { return Ok(false) };
             self.writing = None;
@@ -147,14 +147,14 @@ impl Snapshotter {
             }
             // The result does not matter if the snapshotter has given up this snapshot.
             if self.has(until) {
-                let is_full_due =
-                    written.inspect_err(|_| self.rests_until = Some(now + RETRY_AFTER))?;
+                let is_full_due = written.inspect_err(|_| self.rests_until = Some(now + pause))?;
                 self.compaction.follow(self.next.take().map(|(stored, _)| stored));
                 self.history = None;
                 if self.compaction.trouble.is_some() && dir.last_full(until) == Some(until) {
                     self.compaction.trouble = None;
                 }
-                if std::mem::take(&mut self.compaction.is_wanted) || is_full_due {
+                let is_early = dir.environment().happens(Site::EarlyCompactions, 0.25);
+                if std::mem::take(&mut self.compaction.is_wanted) || is_full_due || is_early {
                     self.compaction.begin(dir);
                 }
                 self.compaction.release();
@@ -165,7 +165,7 @@ impl Snapshotter {
             && self.rests_until.is_none_or(|until| until <= now)
         {
             // If no thread can be started, the next attempt comes later, too.
-            self.rests_until = Some(now + RETRY_AFTER);
+            self.rests_until = Some(now + pause);
             // During a compaction, the folder still has the increments that it replaces.
             let is_compacting = self.compaction.writing.is_some();
             let (until, (next, since)) = (next.0.snapshot.until, next.clone());
@@ -228,15 +228,26 @@ impl Snapshotter {
         } else {
             (Form::Complete, None)
         };
+        let size = dir.buggify().limit(PIECE_SIZE);
         let piece = |number: u32| {
-            let at = at.saturating_add(u64::from(number) * PIECE);
-            let bytes = dir.read_part(form, until, (at, PIECE)).ok()?;
+            let at = at.saturating_add(u64::from(number) * size);
+            let bytes = dir.read_part(form, until, (at, size)).ok()?;
             if let Some(backup) = &mut backup {
-                backup.is_sent |= (bytes.len() as u64) < PIECE;
+                backup.is_sent |= (bytes.len() as u64) < size;
             }
             (!bytes.is_empty()).then_some(Transfer::Piece { until, at, bytes })
         };
         (0..pieces.min(MOST)).map_while(piece).collect()
+    }
+
+    pub fn invariants(&self) -> Invariants {
+        holds(self.history.is_none() || self.next.is_some(), "a history waits for no snapshot")?;
+        self.compaction.invariants()?;
+        self.invariants_of_backups()?;
+        match &self.incoming {
+            Some(Incoming::Fetch(fetch)) => fetch.invariants(),
+            _ => Ok(()),
+        }
     }
 
     /// The task whose last attempt has failed. If there are several, the one that keeps the leader behind comes first.

@@ -30,6 +30,7 @@ use super::transfer::LONGEST_WAIT;
 use super::{checkpoint, history, increment};
 use crate::codec::{self, DecodeError};
 use crate::env::Environment;
+use crate::env::buggify::{Buggify, Limit, Site};
 use crate::env::folder::{Directory, Folder, Medium, UNFINISHED};
 use crate::env::panics::holding_panics;
 use crate::membership::identity::{ClusterIdentity, NoIdentity, StateDigest};
@@ -47,7 +48,7 @@ use crate::text::grouped;
 pub const PREFIX: &str = "snapshot-";
 
 /// The number of bytes written between two disk syncs; a larger number would delay the disk syncs of the journal.
-const SYNCED_BYTES: usize = 256 << 10;
+const SYNCED_BYTES: Limit = Limit::new(256 << 10, Site::ShortSnapshotParts, 4 << 10);
 
 /// The pause of the background thread after each piece, as a multiple of the time that the piece took. The pauses help
 /// the journals on the same disk, but the old state stays in memory for longer.
@@ -132,8 +133,6 @@ pub struct SnapshotDir {
     program: Option<Arc<String>>,
     /// The time of the last request for each file that was fetched lately. All clones share these times.
     requests: Arc<Mutex<BTreeMap<String, Instant>>>,
-    /// The number of chunks into which even a short increment is divided.
-    pub(super) least_chunks: usize,
 }
 
 impl SnapshotDir {
@@ -147,15 +146,7 @@ impl SnapshotDir {
     ) -> Self {
         let (environment, machine) = (environment.clone(), Arc::new(OnDisk::prototype(machine)));
         let (path, cluster) = (path.to_owned(), Arc::clone(cluster));
-        SnapshotDir {
-            environment,
-            path,
-            cluster,
-            machine,
-            program: None,
-            requests: Arc::default(),
-            least_chunks: 1,
-        }
+        SnapshotDir { environment, path, cluster, machine, program: None, requests: Arc::default() }
     }
 
     /// Lets backups name the program that has saved them.
@@ -165,6 +156,10 @@ impl SnapshotDir {
 
     pub(super) fn environment(&self) -> &Environment {
         &self.environment
+    }
+
+    pub(super) fn buggify(&self) -> Buggify {
+        self.environment.buggify()
     }
 
     pub(super) fn folder(&self) -> Box<dyn Folder> {
@@ -329,7 +324,8 @@ impl SnapshotDir {
     fn read(&self, name: &str, progress: &Progress) -> Result<Stored, SnapshotError> {
         let total = self.folder().length(name)?;
         let mut observe = self.observer(self.path.join(name), total, progress);
-        let file = SnapshotFile::open_observed(self.folder(), name, &mut |_| observe(0))?;
+        let at_once = self.buggify().limit(READ_BYTES);
+        let file = SnapshotFile::open_observed(self.folder(), name, at_once, &mut |_| observe(0))?;
         file.stored(&self.cluster, &self.machine, &mut observe)
     }
 
@@ -494,12 +490,13 @@ impl SnapshotDir {
     ) -> io::Result<()> {
         let (mut file, mut at) = (self.folder().make(&form.name(until))?, 0);
         let (mut unsynced, mut since) = (0, self.environment.now());
+        let max_unsynced = self.buggify().limit(SYNCED_BYTES);
         let written = encode(&mut |part| {
-            for piece in part.chunks(SYNCED_BYTES) {
+            for piece in part.chunks(max_unsynced) {
                 file.write_at(at, piece)?;
                 (at, unsynced) = (at + piece.len(), unsynced + piece.len());
                 progress.map_or(Ok(()), |progress| progress.add(piece.len()))?;
-                if unsynced >= SYNCED_BYTES {
+                if unsynced >= max_unsynced {
                     file.sync()?;
                     self.environment.rest(since, rest);
                     (unsynced, since) = (0, self.environment.now());
@@ -518,7 +515,7 @@ const VERSION: u32 = 5;
 const HEAD: usize = 16;
 const DIGEST: usize = 32;
 /// The number of bytes to read at a time.
-const READ_BYTES: usize = 1 << 20;
+const READ_BYTES: Limit<u64> = Limit::new(1 << 20, Site::ShortSnapshotParts, 100);
 
 /// A snapshot, together with the hash chain of the history before it.
 #[derive(Clone, Debug)]
@@ -648,12 +645,14 @@ impl SnapshotFile {
 
     /// Opens a snapshot file, and reads the whole file to check the digest.
     pub fn open(folder: Box<dyn Folder>, name: &str) -> Result<Self, SnapshotError> {
-        SnapshotFile::open_observed(folder, name, &mut |_| Ok(()))
+        SnapshotFile::open_observed(folder, name, READ_BYTES.usual, &mut |_| Ok(()))
     }
 
+    /// Opens a snapshot file, of which it reads `at_once` bytes at a time.
     fn open_observed(
         folder: Box<dyn Folder>,
         name: &str,
+        at_once: u64,
         observe: Observer<'_>,
     ) -> Result<Self, SnapshotError> {
         let head = folder.read_part(name, 0, HEAD)?;
@@ -674,7 +673,7 @@ impl SnapshotFile {
         of_all.update(&state);
         let (mut of_machine, mut at) = (blake3::Hasher::new(), begins);
         while at < end {
-            let part = read(&*folder, name, at, end.min(at + READ_BYTES as u64))?;
+            let part = read(&*folder, name, at, end.min(at + at_once))?;
             observe(part.len())?;
             of_all.update(&part);
             of_machine.update(&part);

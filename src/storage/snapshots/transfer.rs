@@ -7,12 +7,14 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 
+use crate::env::buggify::{Buggify, Limit, Site};
 use crate::env::folder::Medium;
-use crate::paxos::Instance;
+use crate::paxos::{Instance, Invariants, holds};
 use crate::wire::{Framed, Kind};
 
 /// The size of a piece of a snapshot file, in bytes.
 pub const PIECE: u64 = 16 * 1024;
+pub(super) const PIECE_SIZE: Limit<u64> = Limit::new(PIECE, Site::ShortTransfers, 512);
 
 /// The maximum number of pieces in one request.
 pub const MOST: u32 = 64;
@@ -77,6 +79,8 @@ pub struct Fetch {
     until: Instance,
     bytes: u64,
     file: Box<dyn Medium>,
+    /// The size of a piece, which must be that of the sender.
+    piece_size: u64,
     /// The leader from which the pieces are requested.
     from: Id,
     /// The offset before which all bytes have arrived.
@@ -95,7 +99,32 @@ pub struct Fetch {
 impl Fetch {
     pub fn new(until: Instance, bytes: u64, file: Box<dyn Medium>, from: Id, now: Instant) -> Self {
         let (at, asked, beyond) = (0, 0, BTreeSet::new());
-        Fetch { until, bytes, file, from, at, beyond, asked, pieces: 1, wait: FIRST_WAIT, due: now }
+        Fetch {
+            until,
+            bytes,
+            file,
+            from,
+            at,
+            beyond,
+            asked,
+            pieces: 1,
+            piece_size: PIECE,
+            wait: FIRST_WAIT,
+            due: now,
+        }
+    }
+
+    pub fn buggified(self, buggify: Buggify) -> Self {
+        Fetch { piece_size: buggify.limit(PIECE_SIZE), ..self }
+    }
+
+    pub fn invariants(&self) -> Invariants {
+        holds((1..=MOST).contains(&self.pieces), "no pieces of a file are asked for, or too many")?;
+        let waits = FIRST_WAIT..=LONGEST_WAIT;
+        holds(waits.contains(&self.wait), "the wait for the pieces of a file is out of range")?;
+        let ahead = self.at + 1..self.at + u64::from(MOST) * self.piece_size;
+        let are_ahead = self.beyond.iter().all(|offset| ahead.contains(offset));
+        holds(are_ahead, "a piece of a file is noted that was not asked for, or is not early")
     }
 
     pub fn until(&self) -> Instance {
@@ -143,8 +172,8 @@ impl Fetch {
 
     /// Writes a piece to the file. If the write fails, the piece is requested again.
     pub fn add(&mut self, at: u64, bytes: &[u8], now: Instant) -> io::Result<()> {
-        let expected = PIECE.min(self.bytes.saturating_sub(at));
-        let is_piece = at.is_multiple_of(PIECE) && bytes.len() as u64 == expected;
+        let expected = self.piece_size.min(self.bytes.saturating_sub(at));
+        let is_piece = at.is_multiple_of(self.piece_size) && bytes.len() as u64 == expected;
         if !is_piece || at < self.at || at >= self.asked || self.beyond.contains(&at) {
             return Ok(());
         }
@@ -152,7 +181,7 @@ impl Fetch {
         self.file.write_at(offset, bytes)?;
         self.beyond.insert(at);
         while self.beyond.remove(&self.at) {
-            self.at += PIECE;
+            self.at += self.piece_size;
         }
         let wait = if self.is_whole() { Duration::ZERO } else { FIRST_WAIT };
         (self.wait, self.due) = (FIRST_WAIT, now + wait);
@@ -173,7 +202,7 @@ impl Fetch {
             self.wait = (self.wait * 2).min(LONGEST_WAIT);
         }
         self.due = now + self.wait;
-        self.asked = self.at + u64::from(self.pieces) * PIECE;
+        self.asked = self.at + u64::from(self.pieces) * self.piece_size;
         Some(Transfer::Ask { until: self.until, at: self.at, pieces: self.pieces })
     }
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use stateright::actor::{Actor, Command, Id, Out, model_timeout};
 
 use super::{Exhausted, exhaust};
+use crate::env::buggify::Buggify;
 use crate::host::replication::references::{References, Route};
 use crate::host::replication::shared::{Common, Shared};
 use crate::membership::party::Party;
@@ -134,7 +135,7 @@ impl Actor for Hosted {
         let mut effects = Out::new();
         let mut host = Cow::Owned(Host {
             actor: self.node.on_start(id, storage, &mut effects),
-            references: References::new(&self.me),
+            references: References::new(&self.me, Buggify::NONE),
             common: Common { kept: self.sibling.and(Some(Instance(0))), ..Common::default() },
             has_forged: false,
         });

@@ -140,11 +140,13 @@ fn systems_differ_from_a_member_only_in_bounds_and_in_the_reductions_that_they_n
             polls: _,
             successors: _,
             disk: _,
+            ref capacities,
             store,
             trims,
             block: _,
             reductions,
         } = *setup;
+        assert_eq!(*capacities, member.capacities, "{}", system.name);
         assert_eq!(trims, member.trims, "{}", system.name);
         assert!(store >= member.store, "the store of a system is never full");
         assert_eq!(reductions, system.bounds.reductions);
