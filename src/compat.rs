@@ -173,8 +173,8 @@ pub enum HostError {
     /// The journal could not make a record durable.
     #[error("cannot save, so nothing more is sent: {0}{remedy}", remedy = remedy(.0))]
     Journal(#[source] io::Error),
-    /// The program has violated one of its own invariants, which only debug builds check, or it is older
-    /// than the version that the cluster runs.
+    /// The program has violated one of its own invariants, which only debug builds and simulations check, or it is
+    /// older than the version that the cluster runs.
     #[error("{blame}{0}", blame = blame(.0))]
     Broken(&'static str),
     /// A peer remembers a different journal for this role, or an epoch has removed or replaced the role.

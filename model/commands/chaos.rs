@@ -16,8 +16,8 @@ use crate::model::lab::chaos::{Chaos, Report};
 use crate::model::lab::cleanup::Scratch;
 use crate::model::lab::member::Program;
 use crate::model::lab::processes::ExperimentError;
+use crate::model::simulation::cluster::traced::TraceLevel;
 use crate::model::simulation::replay::Replay;
-use crate::model::simulation::trace::TraceLevel;
 use crate::paxos::Limits;
 
 /// Kill, pause and cut off members of a real cluster under load, and check the answers that its clients get.

@@ -14,9 +14,9 @@ use std::{fmt, io};
 use serde::Serialize;
 use thiserror::Error;
 
-use super::environment::{Seeded, VirtualClock};
-use super::keys::Holder;
-use super::network::{End, Net, Place, Sent, address};
+use super::cluster::endpoint::{Endpoint, Place, Sent, Topology, address};
+use super::cluster::environment::{Seeded, VirtualClock};
+use super::cluster::keys::Holder;
 use crate::client::driver::ClientError;
 use crate::client::net::{Link, Net as ClientNet};
 use crate::compat::HostError;
@@ -83,8 +83,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const QUEUE: usize = 1 << 20;
 
 struct Role {
-    host: Host<Node, End, DiskJournal>,
-    end: End,
+    host: Host<Node, Endpoint, DiskJournal>,
+    end: Endpoint,
     inbox: Queue,
     /// The place of the member's other role.
     neighbour: Place,
@@ -112,7 +112,7 @@ impl Cluster {
         config: &ClusterConfig,
         folder: &Path,
         clock: &VirtualClock,
-        net: &Net,
+        net: &Topology,
     ) -> Result<Self, CostError> {
         let mut roles: BTreeMap<Place, Role> = BTreeMap::new();
         for (number, member) in (1..).zip(&config.members) {
@@ -133,7 +133,7 @@ impl Cluster {
             for (PreparedRole { role: prepared, .. }, (place, neighbour)) in
                 prepared.into_iter().zip(places.iter().zip(places.iter().rev()))
             {
-                let end = End::new(clock, net, Holder::Member);
+                let end = Endpoint::new(clock, net, Holder::Member);
                 let host = Host::start(prepared, end.clone(), Arc::default(), environment.clone())
                     .map_err(HostError::from)?;
                 let (inbox, deadline) = (Queue::new(QUEUE), host.deadline());
@@ -205,7 +205,7 @@ impl Cluster {
 
 /// The link from the clients to the cluster. While a client waits for an answer, the client's thread runs the members.
 #[derive(Clone)]
-struct ClientLink(Arc<Mutex<Cluster>>, End);
+struct ClientLink(Arc<Mutex<Cluster>>, Endpoint);
 
 impl fmt::Debug for ClientLink {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -257,9 +257,9 @@ pub fn measure(commands: &Commands, folder: &Path) -> Result<Cost, CostError> {
     let config: ClusterConfig =
         datagrams.in_file(&ClusterConfig::sample("cost", members, 7101)?).parse()?;
     let clock = VirtualClock::default();
-    let net = Net::new(&config, None).with_keys(datagrams.keys);
+    let net = Topology::new(&config, datagrams.keys, u64::MAX, None);
     let cluster = Arc::new(Mutex::new(Cluster::new(&config, folder, &clock, &net)?));
-    let link = ClientLink(cluster, End::new(&clock, &net, Holder::Writer));
+    let link = ClientLink(cluster, Endpoint::new(&clock, &net, Holder::Writer));
     let net = ClientNet::over(Box::new(link.clone()), &config, environment(&clock, 0));
     let mut clients = LoadGenerator::over(Arc::new(net), &config, clients)?;
     let mut ask = |numbers: Range<u64>| -> Result<Cost, CostError> {

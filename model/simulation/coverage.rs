@@ -12,8 +12,10 @@ use fastrand::Rng;
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 use serde::Serialize;
 
-use super::network::Links;
-use super::scenario::{Time, magnitude, network};
+use super::cluster::environment::Time;
+use super::cluster::links::Links;
+use super::random::magnitude;
+use super::scenario::hardware::{draw_network, draw_noise};
 use crate::model::checker::engine::local_states::{LocalStateId, Start, State, Steps};
 use crate::model::checker::engine::run::RunStep;
 use crate::model::checker::engine::swarm::{CRASH_ONE_IN, any_step};
@@ -126,7 +128,8 @@ struct Timing {
 
 impl Timing {
     fn new(random: &mut Rng) -> Self {
-        let links = Links::new(network(random), random.u64(..));
+        let mut links = Links::new(draw_network(random), random.fork());
+        links.noise = draw_noise(random);
         let least = magnitude(random, 1, 100);
         let timers = (least, magnitude(random, least, 20 * least));
         Timing { links, now: Time::ZERO, timers, due: FxHashMap::default() }
@@ -179,7 +182,7 @@ impl Timing {
                 // A lost message is sent again when a timer fires.
                 let mut waited = Duration::ZERO;
                 for _ in 0..10 {
-                    match self.links.carry((from, to), 0).next() {
+                    match self.links.delays((from, to), 0).pop() {
                         Some(after) => return waited + after,
                         None => waited += timer,
                     }

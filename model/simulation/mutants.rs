@@ -2,7 +2,6 @@
 //! actor. Some of the mutants' faults once existed in this project, and the others are mistakes that are easy to make.
 //! Only simulated members can have faults that lie outside the protocol.
 
-use super::scenario::{Fault, SLOW, Scenario};
 use crate::model::lab::chaos::plan::Mistake;
 
 /// A fault that lies outside the protocol.
@@ -52,31 +51,8 @@ pub enum ShellFault {
     /// Leaders do not compare the panics of their state machines.
     PanicsUncompared,
     /// A leader takes no turn while its reader visits the acceptor.
-    #[cfg(test)]
+    #[cfg_attr(not(test), allow(dead_code))]
     HeldInVisit,
-}
-
-impl ShellFault {
-    /// False if this fault certainly makes no difference in this scenario.
-    pub(super) fn may_matter(self, scenario: &Scenario) -> bool {
-        let mut planned = scenario.faults.iter().map(|planned| planned.fault.bare());
-        match self {
-            ShellFault::Unnoticed(mistake) => {
-                planned.any(|fault| matches!(fault, Fault::Mistake(_, made) if *made == mistake))
-            }
-            ShellFault::StartUnmarked => scenario.hides_a_copy(),
-            ShellFault::StartedTwice => planned.any(|fault| matches!(fault, Fault::Twice(_))),
-            ShellFault::FailedSyncIgnored => planned.any(|fault| matches!(fault, Fault::Fail(_))),
-            ShellFault::FailedWriteIgnored => planned.any(|fault| matches!(fault, Fault::Full(_))),
-            ShellFault::FolderNotSynced => planned.any(|fault| matches!(fault, Fault::Power(_))),
-            ShellFault::OneSocket => planned.any(|fault| matches!(fault, Fault::Power(_))),
-            ShellFault::PanicsUncompared => planned.any(|fault| matches!(fault, Fault::Panics(_))),
-            ShellFault::ConstantPatience => scenario.machines.iter().any(|it| it.sync > SLOW),
-            // Elsewhere, a campaign ends before another leader campaigns against it.
-            ShellFault::SilentCandidates => scenario.is_far_apart(),
-            _ => true,
-        }
-    }
 }
 
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! Replays recordings of real members in one process, and judges each step as in a simulation.
+//! Replays recordings of real members in one process, and checks each step as in a simulation.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
@@ -12,11 +12,12 @@ use rustc_hash::{FxBuildHasher, FxHashSet};
 use serde::Serialize;
 use stateright::actor::{Actor, Command, Out};
 
-use super::Failure;
-use super::judge::Judge;
-use super::member::Past;
-use super::trace::{TraceLevel, Tracer};
-use super::watched::{ActiveRules, Step, StepLog, Watched, votes_in};
+use super::checkers::steps::EpochChecker;
+use super::cluster::past::Past;
+use super::cluster::traced::TraceLevel;
+use super::cluster::watched::{ActiveRules, Step, StepLog, Watched, votes_in};
+use super::failure::Failure;
+use super::trace::Tracer;
 use crate::config::ClusterConfig;
 use crate::env::Environment;
 use crate::host::actor::HostedActor;
@@ -87,9 +88,10 @@ pub struct Replay {
     environment: Environment,
     nodes: BTreeMap<Party, Node<ActiveRules>>,
     playing: BTreeMap<Party, Playing>,
-    judge: Judge,
+    checker: EpochChecker,
     sent: Sent,
     tracer: Tracer,
+    level: TraceLevel,
     replayed: Replayed,
     failure: Option<Failure>,
 }
@@ -247,7 +249,7 @@ pub fn film(
         None => {
             let replay = Replay::whole(config, folders, TraceLevel::Nothing)?;
             let failed = replay.failure.as_ref().and_then(|failure| failure.instance);
-            failed.or(replay.judge.last()).unwrap_or_default()
+            failed.or(replay.checker.last()).unwrap_or_default()
         }
     };
     let replay = Replay::whole(config, folders, TraceLevel::Story(at))?;
@@ -285,9 +287,10 @@ impl Replay {
             environment: Environment::system(),
             nodes: config.parties().map(node).collect::<Result<_, MembersError>>()?,
             playing: BTreeMap::new(),
-            judge: Judge::new(config.roster()?, &Past::default()),
+            checker: EpochChecker::new(config.roster()?, &Past::default()),
             sent: Sent::default(),
             tracer: Tracer::new(level, config)?,
+            level,
             replayed: Replayed::default(),
             failure: None,
             config: config.clone(),
@@ -326,7 +329,7 @@ impl Replay {
                 self.failure = Some(Failure { what, ..failure });
             }
         }
-        self.replayed.acts_judged = self.judge.steps();
+        self.replayed.acts_judged = self.checker.steps();
         Ok(&self.replayed)
     }
 
@@ -352,7 +355,7 @@ impl Replay {
             Some((_, Item::Input(RecordedInput::Start(_)))) => self
                 .playing
                 .get(&party)
-                .is_none_or(|it| it.news.iter().all(|it| self.judge.knows(it))),
+                .is_none_or(|it| it.news.iter().all(|it| self.checker.knows(it))),
             _ => true,
         }
     }
@@ -368,7 +371,7 @@ impl Replay {
         };
         let tape = self.tapes.get(&who.0);
         let is_left =
-            |vote: &Vote| tape.is_some_and(|tape| tape.has_left(vote)) && self.judge.knows(vote);
+            |vote: &Vote| tape.is_some_and(|tape| tape.has_left(vote)) && self.checker.knows(vote);
         let votes: Vec<Vote> =
             run.votes().filter(|vote| !self.sent.has((who, Said::Vote(vote)))).collect();
         votes.iter().all(is_left).then_some(votes)
@@ -380,14 +383,14 @@ impl Replay {
             match self.unrecorded((Party::of(by), party), message) {
                 Some(voted) => {
                     let step = Step { by, voted, ..Step::default() };
-                    self.judge.see(step).inspect_err(|_| {
+                    self.checker.check_step(step).inspect_err(|_| {
                         let words = || format!("{party} hears from {}: {message}", Party::of(by));
                         self.tracer.event(at, words);
                     })?;
                 }
                 None => {
                     self.replayed.trusted += 1;
-                    self.judge.trust(by, message);
+                    self.checker.trust(by, message);
                 }
             }
         }
@@ -399,13 +402,13 @@ impl Replay {
         }
         let Some(playing) = self.playing.get_mut(&party) else { return Ok(()) };
         playing.done.add(effects.iter());
-        let record = playing.actor.record.clone();
-        record.traffic(std::mem::take);
-        for step in record.take_steps() {
+        let log = playing.actor.log.clone();
+        log.take_traffic();
+        for step in log.take_steps() {
             self.tracer.step(at, || self.config.identity().role_name(party), &step);
-            self.judge.see(step)?;
+            self.checker.check_step(step)?;
         }
-        record.invariants().map_err(Failure::new)
+        log.invariants().map_err(Failure::new)
     }
 
     fn compare(&mut self, party: Party, recorded: u64) -> Result<(), Failure> {
@@ -426,7 +429,7 @@ impl Replay {
         let mut out = Out::new();
         match input {
             RecordedInput::Incarnation(..) => self.begin_incarnation(party),
-            RecordedInput::Start(_) => self.judge_disk(party).inspect_err(|_| {
+            RecordedInput::Start(_) => self.check_disk(party).inspect_err(|_| {
                 self.tracer.event(at, || format!("{party} starts, and finds its disk"));
             })?,
             _ => {}
@@ -479,9 +482,9 @@ impl Replay {
 
     fn begin_incarnation(&mut self, party: Party) {
         let Some(node) = self.nodes.get(&party).map(|node| as_recorded(node, None)) else { return };
-        let (id, record) =
-            (party.id().unwrap_or_default(), StepLog::new(self.tracer.level(), None));
-        let actor = Watched { id, node, fault: None, record };
+        let id = party.id().unwrap_or_default();
+        let log = StepLog::new(self.level, None);
+        let actor = Watched { id, node, fault: None, log };
         let before = self.playing.remove(&party).and_then(Playing::saved);
         let (found, news, done) = (Storage::default(), Vec::new(), Digest::default());
         self.playing.insert(party, Playing { actor, state: None, found, before, news, done });
@@ -490,7 +493,7 @@ impl Replay {
 
     /// Checks the records that a role found on disk when it started. The role must find everything that it had saved,
     /// except trimmed votes.
-    fn judge_disk(&mut self, party: Party) -> Result<(), Failure> {
+    fn check_disk(&mut self, party: Party) -> Result<(), Failure> {
         let Some(playing) = self.playing.get_mut(&party) else { return Ok(()) };
         if let Some(before) = playing.before.take() {
             let found = Saved::new(std::mem::take(&mut playing.found));
@@ -504,14 +507,14 @@ impl Replay {
             }
             playing.found = found.records;
         } else {
-            votes_in(&playing.found).for_each(|vote| self.judge.assume_proposed(&vote));
+            votes_in(&playing.found).for_each(|vote| self.checker.assume_proposed(&vote));
         }
         let leaders = self.tapes.keys().filter(|role| matches!(role, Party::Leader(_)));
         for vote in std::mem::take(&mut playing.news) {
             // No recording shows which leader proposed this vote's decree.
-            if !self.judge.knows(&vote) {
+            if !self.checker.knows(&vote) {
                 self.replayed.trusted += 1;
-                self.judge.assume_proposed(&vote);
+                self.checker.assume_proposed(&vote);
             }
             // The role may have sent the vote before it was killed, and others may have received it.
             leaders.clone().for_each(|to| self.sent.add_vote((party, *to), &vote));

@@ -6,97 +6,20 @@
 //! messages. A story leaves out heartbeats and repeated messages.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use stateright::actor::{Command as Effect, Out};
-
-use super::Failure;
-use super::judge::judged;
-use super::watched::{ActiveRules, Step};
+use super::checkers::steps::checked_properties;
+use super::cluster::traced::{Cause, TraceLevel, TracedStep, shown_around};
+use super::cluster::watched::Step;
+use super::failure::Failure;
 use crate::config::ClusterConfig;
 use crate::membership::party::Party;
 use crate::model::checker::story;
 use crate::model::checker::story::{Cell, Frame, Held, Picture, Story, Verdict};
 use crate::model::paxos::facts::{Fact, Facts};
 use crate::model::paxos::findings::chosen;
-use crate::paxos::{Instance, Members, MembersError, Message, Node, Record, State, Timer, Vote};
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum TraceLevel {
-    #[default]
-    Nothing,
-    /// The simulator describes every event in words, and keeps the latest lines, up to this number.
-    Words(usize),
-    Story(Instance),
-}
-
-#[derive(Clone, Debug)]
-pub(super) enum Cause {
-    Start,
-    Heard(Party, Message),
-    Waited(Timer),
-}
-
-#[derive(Clone, Debug)]
-pub(super) struct TracedStep {
-    pub(super) cause: Cause,
-    pub(super) saved: Vec<Record>,
-    pub(super) sent: Vec<(Party, Message)>,
-    /// The state of the actor after the step, reduced to the instances that a story shows.
-    pub(super) after: Option<Picture>,
-}
-
-impl Cause {
-    fn in_words(&self, by: impl fmt::Display) -> String {
-        match self {
-            Cause::Start => format!("{by} starts"),
-            Cause::Heard(from, message) => format!("{by} hears from {from}: {message}"),
-            Cause::Waited(timer) => format!("{by} has waited: {timer:?}"),
-        }
-    }
-}
-
-impl TracedStep {
-    pub(super) fn new(
-        level: TraceLevel,
-        cause: Cause,
-        state: &State,
-        effects: &Out<Node<ActiveRules>>,
-    ) -> Self {
-        let (mut saved, mut sent) = (Vec::new(), Vec::new());
-        for effect in effects.iter() {
-            match effect {
-                Effect::Save(storage) => saved.extend(storage.vote_by_vote().0),
-                Effect::Send(to, message) => sent.push((Party::of(*to), message.clone())),
-                _ => {}
-            }
-        }
-        let after = match level {
-            TraceLevel::Story(at) => Some(Picture::of_state(state, &StoryBuilder::around(at))),
-            TraceLevel::Nothing | TraceLevel::Words(_) => None,
-        };
-        TracedStep { cause, saved, sent, after }
-    }
-
-    /// Returns this step without the details that are unknown because the step's turn failed. When a turn has failed,
-    /// it is unknown what the actor saved, and the actor has sent only the messages in `sent`.
-    pub(super) fn cut_off(self, sent: &[Message]) -> Self {
-        let left = self.sent.into_iter().filter(|(_, message)| sent.contains(message));
-        TracedStep { cause: self.cause, saved: Vec::new(), sent: left.collect(), after: None }
-    }
-
-    fn lines(&self, member: &str) -> Vec<String> {
-        let mut lines = vec![self.cause.in_words(member)];
-        if !self.saved.is_empty() {
-            lines.push(format!("{member}       saves {:?}", self.saved));
-        }
-        let sent = self.sent.iter();
-        lines.extend(sent.map(|(to, message)| format!("{member}       sends {to}: {message}")));
-        lines
-    }
-}
+use crate::paxos::{Instance, Members, MembersError, Message, Record, Vote};
 
 #[derive(Debug)]
 pub(super) enum Tracer {
@@ -114,14 +37,6 @@ impl Tracer {
         })
     }
 
-    pub(super) fn level(&self) -> TraceLevel {
-        match self {
-            Tracer::Silent => TraceLevel::Nothing,
-            Tracer::Words(_, most) => TraceLevel::Words(*most),
-            Tracer::Story(story) => TraceLevel::Story(story.at()),
-        }
-    }
-
     pub(super) fn event(&mut self, at: Duration, words: impl FnOnce() -> String) {
         match self {
             Tracer::Silent => {}
@@ -134,7 +49,7 @@ impl Tracer {
         match self {
             Tracer::Silent => {}
             Tracer::Words(lines, most) => {
-                let words = step.told.as_ref().map(|told| told.lines(&member()));
+                let words = step.traced.as_ref().map(|told| told.lines(&member()));
                 add(lines, *most, words.iter().flatten().map(|words| line(at, words)));
             }
             Tracer::Story(story) => story.step(at, step),
@@ -167,10 +82,7 @@ fn line(at: Duration, words: &str) -> String {
 
 /// The maximum number of steps in a story. If a story gets longer, the oldest steps that concern only ballots or faults
 /// are removed first.
-const MOST: usize = 300;
-
-/// A story shows its own instance, and this number of neighbouring instances on each side.
-const BESIDE: u64 = 2;
+const MAX_FRAMES: usize = 300;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Bearing {
@@ -250,14 +162,6 @@ impl StoryBuilder {
         })
     }
 
-    pub(super) fn at(&self) -> Instance {
-        self.at
-    }
-
-    fn around(at: Instance) -> Range<Instance> {
-        Instance(at.0.saturating_sub(BESIDE))..Instance(at.0.saturating_add(BESIDE + 1))
-    }
-
     fn lane(&self, party: Party) -> Option<usize> {
         self.parties.iter().position(|other| *other == party)
     }
@@ -278,7 +182,7 @@ impl StoryBuilder {
     pub(super) fn step(&mut self, at: Duration, step: &Step) {
         let by = Party::of(step.by);
         self.count(by, &step.voted);
-        let (Some(lane), Some(told)) = (self.lane(by), &step.told) else { return };
+        let (Some(lane), Some(told)) = (self.lane(by), &step.traced) else { return };
         let TracedStep { cause, saved, sent, after } = told;
         let heard = match cause {
             Cause::Heard(from, message) => {
@@ -309,7 +213,7 @@ impl StoryBuilder {
     /// Records the votes that an acceptor casts now, or has found on disk.
     fn count(&mut self, by: Party, votes: &[Vote]) {
         let Party::Acceptor(acceptor) = by else { return };
-        let shown = StoryBuilder::around(self.at);
+        let shown = shown_around(self.at);
         let near = votes.iter().filter(|vote| shown.contains(&vote.instance));
         self.votes.extend(near.map(|vote| Fact::Cast(acceptor, vote.clone())));
     }
@@ -326,7 +230,7 @@ impl StoryBuilder {
     }
 
     fn save(&mut self, by: Party, records: &[Record]) -> Vec<String> {
-        let shown = StoryBuilder::around(self.at);
+        let shown = shown_around(self.at);
         let matters = |record: &&Record| match record.parts().1 {
             Record::In(..) | Record::Began(_) | Record::Released(_) => false,
             Record::Voted(_) | Record::VotedBatch(_) => {
@@ -375,7 +279,7 @@ impl StoryBuilder {
             event: self.clients.shorten(words),
             actors: self.now.clone(),
             chosen,
-            verdicts: judged().map(|_| Verdict::Holds).collect(),
+            verdicts: checked_properties().map(|_| Verdict::Holds).collect(),
             ..Frame::default()
         }
     }
@@ -383,7 +287,7 @@ impl StoryBuilder {
     fn show(&mut self, bearing: Bearing, frame: Frame) {
         self.last = None;
         self.frames.push((bearing, frame));
-        if self.frames.len() > MOST {
+        if self.frames.len() > MAX_FRAMES {
             let spare = self.frames.iter().position(|(bearing, _)| *bearing < Bearing::Instances);
             self.frames.remove(spare.unwrap_or_default());
         }
@@ -398,17 +302,17 @@ impl StoryBuilder {
         let broken = failure.map_or(&[][..], |failure| &failure.broken);
         let broken: Vec<_> =
             broken.iter().map(|(name, words)| (*name, self.clients.shorten(words))).collect();
-        let shown = StoryBuilder::around(self.at);
+        let shown = shown_around(self.at);
         let mut story = Story {
             legend: format!(
-                "Shown is what has a bearing on the instances {} to {}, in {MOST} steps at most, without heartbeats \
+                "Shown is what has a bearing on the instances {} to {}, in {MAX_FRAMES} steps at most, without heartbeats \
                  and what is sent again. A property is marked as holding as long as no step has violated it. C1 is \
                  the first client that is heard of, C1#0 its first command",
                 shown.start,
                 shown.end.0 - 1
             ),
             actors: self.parties.iter().map(ToString::to_string).collect(),
-            properties: judged().map(|property| Held::of(property, false)).collect(),
+            properties: checked_properties().map(|property| Held::of(property, false)).collect(),
             frames: self.frames.into_iter().map(|(_, frame)| frame).collect(),
             ..Story::default()
         };
@@ -418,7 +322,7 @@ impl StoryBuilder {
 }
 
 fn bearing(message: &Message, at: Instance) -> Bearing {
-    let Range { start, end } = StoryBuilder::around(at);
+    let Range { start, end } = shown_around(at);
     let is_near = |from: Instance, until: Instance| from < end && start < until;
     let near = match message {
         Message::Accept(run) | Message::Accepted(run) => is_near(run.first, run.end()),
@@ -446,7 +350,7 @@ fn bearing(message: &Message, at: Instance) -> Bearing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::simulation::network::Sent;
+    use crate::model::simulation::cluster::endpoint::Sent;
     use crate::paxos::{AcceptorId, Ballot};
     use crate::wire::{Header, encode_one};
 
@@ -464,10 +368,10 @@ mod tests {
             sent: vec![(to, sent.clone()), (to, unsent)],
             after: Some(Picture::no_leader()),
         };
-        let step = Step { told: Some(told), ..Step::default() };
+        let step = Step { traced: Some(told), ..Step::default() };
         let bytes = encode_one(Header::NOBODYS, &sent).unwrap();
         let left = Step::cut_off(vec![step], &[Sent { at: Duration::ZERO, to: 0, bytes }]);
-        let told = left.into_iter().find_map(|step| step.told).unwrap();
+        let told = left.into_iter().find_map(|step| step.traced).unwrap();
         assert_eq!((told.saved, told.sent, told.after), (vec![], vec![(to, sent)], None));
     }
 

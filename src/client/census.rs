@@ -252,13 +252,21 @@ impl Census {
         within: Duration,
         is_enough: fn(&Census) -> bool,
     ) -> Result<Self, StatusError> {
-        let mut census = Census::new(config, Net::new(config)?)?;
-        let deadline = census.now() + within.min(LONGEST);
-        while !is_enough(&census) && census.now() < deadline {
-            census.greet(&[])?;
-            census.listen()?;
+        Census::new(config, Net::new(config)?)?.wait(within, is_enough)
+    }
+
+    /// Asks until the answers are enough, but for no longer than `within`.
+    fn wait(
+        mut self,
+        within: Duration,
+        is_enough: fn(&Census) -> bool,
+    ) -> Result<Self, StatusError> {
+        let deadline = self.now() + within.min(LONGEST);
+        while !is_enough(&self) && self.now() < deadline {
+            self.greet(&[])?;
+            self.listen()?;
         }
-        census.has_answers().map(|()| census)
+        self.has_answers().map(|()| self)
     }
 
     pub(super) fn list(&self) -> MemberList {
@@ -389,8 +397,16 @@ impl MemberList {
     /// Asks the cluster. One address of the configuration must answer. Waits at most `within` for silent members, and
     /// for the list to be [confirmed](MemberList::confirmed).
     pub fn ask(config: &ClusterConfig, within: Duration) -> Result<Self, StatusError> {
-        let is_enough = |it: &Census| it.is_complete() && it.primary().is_some();
-        Census::take(config, within, is_enough).map(|census| census.list())
+        MemberList::ask_over(Net::new(config)?, config, within)
+    }
+
+    pub(crate) fn ask_over(
+        net: Net,
+        config: &ClusterConfig,
+        within: Duration,
+    ) -> Result<Self, StatusError> {
+        let is_enough = |census: &Census| census.is_complete() && census.primary().is_some();
+        Ok(Census::new(config, net)?.wait(within, is_enough)?.list())
     }
 }
 

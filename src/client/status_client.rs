@@ -198,6 +198,10 @@ impl StatusClient {
     /// Creates a status client for the members in this configuration. If they may have changed, pass
     /// [`ClusterConfig::current`].
     pub fn new(config: &ClusterConfig) -> io::Result<Self> {
+        Ok(StatusClient::over(Net::new(config)?, config))
+    }
+
+    pub(crate) fn over(net: Net, config: &ClusterConfig) -> Self {
         let mut members = Vec::new();
         let mut places = [0, 0];
         for member in &config.members {
@@ -213,7 +217,7 @@ impl StatusClient {
                 *place += 1;
             }
         }
-        Ok(StatusClient { net: Net::new(config)?, members, latest: Mutex::new(config.listed()) })
+        StatusClient { net, members, latest: Mutex::new(config.listed()) }
     }
 
     fn latest(&self) -> MutexGuard<'_, Membership> {

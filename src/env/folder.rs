@@ -108,17 +108,8 @@ pub trait FileSystem: Debug + Send + Sync {
 
     fn is_folder(&self, path: &Path) -> bool;
 
-    /// The folder of the operating system that stands for this one, for code that opens its files by itself.
-    fn real(&self, path: &Path) -> PathBuf {
-        path.to_owned()
-    }
-
     /// Opens the folder of a state machine on disk. A missing folder is created as by [`create`](FileSystem::create).
-    fn open_tree(&self, path: &Path) -> io::Result<Arc<dyn Tree>> {
-        let root = self.real(path);
-        create_private(&root)?;
-        Ok(Arc::new(DurableTree { root }))
-    }
+    fn open_tree(&self, path: &Path) -> io::Result<Arc<dyn Tree>>;
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -143,6 +134,11 @@ impl FileSystem for SystemFiles {
 
     fn is_folder(&self, path: &Path) -> bool {
         path.is_dir()
+    }
+
+    fn open_tree(&self, path: &Path) -> io::Result<Arc<dyn Tree>> {
+        create_private(path)?;
+        Ok(Arc::new(DurableTree { root: path.to_owned() }))
     }
 }
 

@@ -103,9 +103,6 @@ impl<A, J> Prepared<A, J> {
 }
 
 impl Services {
-    /// Does nothing: [sites](crate::env::buggify) have taken its place.
-    pub fn narrow(&mut self) {}
-
     /// See [`Host::invariants`](super::Host::invariants).
     pub fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
         if let Some(admission) = &self.admission {

@@ -13,8 +13,8 @@ use crate::env::folder::SystemFiles;
 use crate::member::Member;
 use crate::membership::identity::{ClusterId, ClusterIdentity, Founder};
 use crate::model::lab::processes::free_ports;
-use crate::model::simulation::disk::Disk;
-use crate::model::simulation::environment::{Seeded, VirtualClock};
+use crate::model::simulation::cluster::disk::Disk;
+use crate::model::simulation::cluster::environment::{Seeded, VirtualClock};
 use crate::paxos::{
     AnyStateMachine, Ballot, ClientId, Decree, Instance, LeaderId, Message, Record, RequestId,
     RestoreError, StateMachine, Vote,

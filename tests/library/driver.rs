@@ -15,7 +15,7 @@ use crate::config::ClusterConfig;
 use crate::env::Clock;
 use crate::membership::identity::ClusterId;
 use crate::membership::party::Party;
-use crate::model::simulation::environment::VirtualClock;
+use crate::model::simulation::cluster::environment::VirtualClock;
 use crate::net::pump::Received;
 use crate::paxos::{
     Answer, ClientId, Command, Done, Instance, LeaderId, Message, Outcome, Refusal, Rejected,

@@ -1,76 +1,44 @@
-//! Tests that elections end, even with a long log, a slow network or slow disks. Whole members run in virtual time.
+//! Tests that elections end, even with a long log, a slow network or slow disks.
 //!
 //! The command `SYNOD_GRID=1 cargo test --release --lib elections -- --nocapture grid` tests up to 20,000 instances,
 //! and prints a table of the results.
 
 use std::time::Duration;
 
+use super::script::{MILLI, SECOND, Script, scenario};
 use crate::host::disk_latency::ELECTION_SYNCS;
-use crate::member::run::QUEUE;
-use crate::membership::identity::ClusterId;
-use crate::model::lab::chaos::plan::{File, FileMember};
-use crate::model::simulation::scenario::{Fault, Load, Machine, Network, Planned, Scenario, Time};
-use crate::model::simulation::{Options, Report, Simulator};
-use crate::paxos::*;
-use crate::storage::journal::segment::SMALLEST_SEGMENT;
+use crate::model::simulation::Options;
+use crate::model::simulation::cluster::links::Noise;
+use crate::model::simulation::cluster::settings::{Machine, Settings};
+use crate::model::simulation::scenario::Scenario;
+use crate::paxos::{Limits, Timing};
 
 fn millis(millis: f64) -> Duration {
     Duration::from_secs_f64(millis / 1000.0)
 }
 
-/// Creates a scenario with this number of leaders and three acceptors, each as a member of its own. The function `sync`
-/// returns the duration of a disk sync for each member, in milliseconds.
-pub(super) fn scenario(leaders: usize, one_way: f64, sync: impl Fn(usize) -> f64) -> Scenario {
-    let leader = |n: usize| FileMember {
-        name: format!("l{n}"),
-        leader: Some(7000 + n as u16),
-        acceptor: None,
-    };
-    let acceptor = |n: usize| FileMember {
-        name: format!("a{n}"),
-        leader: None,
-        acceptor: Some(8000 + n as u16),
-    };
-    let members: Vec<_> = (1..=leaders).map(leader).chain((1..=3).map(acceptor)).collect();
-    let machine = |at| Machine { drift: 0, sync: millis(sync(at)) };
-    let (delay, mtu) = (millis(one_way), 65_507);
-    Scenario {
-        spares: Vec::new(),
-        own: None,
-        seed: leaders as u64,
-        machines: (0..members.len()).map(machine).collect(),
-        file: File { id: ClusterId(7), members, quorums: None, settings: String::new() },
-        network: Network { delay, mtu, ..Network::default() },
-        load: Load {
-            clients: 0,
-            at_once: 1,
-            commands: 0,
-            rest: Duration::ZERO,
-            keys: 3,
-            value: 0,
-            locks: false,
-        },
-        has_stranger: false,
-        backups: None,
-        uses: Default::default(),
-        faults: Vec::new(),
-        calm: Duration::ZERO,
-        segment: 8 * SMALLEST_SEGMENT,
-        queue: QUEUE,
-        past: 0,
-        gaps: Vec::new(),
+/// Returns the settings for this number of leaders and three acceptors, each on a machine of its own. `sync` returns the
+/// duration of a sync of each machine, in milliseconds.
+fn apart(leaders: usize, one_way: f64, sync: impl Fn(usize) -> f64) -> Settings {
+    let mut settings =
+        Settings::new([vec![Machine::LEADER; leaders], vec![Machine::ACCEPTOR; 3]].concat());
+    settings.network.delay = millis(one_way);
+    for (number, machine) in settings.machines.iter_mut().enumerate() {
+        machine.sync = millis(sync(number));
     }
+    settings
 }
 
-/// Runs a scenario, and checks that the run has no failure.
-fn run(scenario: &Scenario) -> Report {
-    let report = Simulator::default().run(scenario, &Options::default());
-    assert!(report.failure.is_none(), "{:?}: {scenario:?}", report.failure);
-    report
-}
-
-fn lasting(fault: Fault, lasts: Time) -> Planned {
-    Planned { at: Time::ZERO, lasts, fault }
+/// Starts a cluster with a history. The first acceptor has all its votes, the second lacks those at multiples of `gap`,
+/// and the third has none and is down.
+fn with_history(mut settings: Settings, history: u64, gap: u64) -> Script {
+    let last = settings.machines.len() - 1;
+    settings.past = history;
+    settings.machines[last - 1].vote_gap = gap;
+    settings.machines[last].vote_gap = 1;
+    let mut cluster = Script::new(settings);
+    cluster.kill(last);
+    cluster
 }
 
 /// How many votes of the first acceptor the second acceptor lacks. The third acceptor is down.
@@ -125,15 +93,11 @@ impl Cell {
             Missing::Some => 10,
             Missing::All => 1,
         };
-        let calm = transfer(history, millis(one_way)) + self.timeout() * 4;
-        let scenario = Scenario {
-            past: history,
-            gaps: vec![0, gap, 1],
-            faults: vec![lasting(Fault::Stop(leaders + 2), calm)],
-            calm,
-            ..scenario(leaders, one_way, |_| sync)
-        };
-        let (at, ballot) = run(&scenario).primaries[0];
+        let mut cluster = with_history(apart(leaders, one_way, |_| sync), history, gap);
+        cluster.pass(transfer(history, millis(one_way)) + self.timeout() * 4);
+        cluster.start(leaders + 2);
+        cluster.finish();
+        let (at, ballot) = cluster.elections()[0];
         (at, ballot.round - u32::from(history > 0))
     }
 }
@@ -183,31 +147,28 @@ fn grid() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Adds clients to a scenario for a limited time. The clients send a request at each interval `every`, in milliseconds.
-pub(super) fn under_load(scenario: Scenario, every: f64, lasting: Duration) -> Scenario {
-    let load = Load {
-        clients: 1,
-        at_once: 64,
-        commands: u64::MAX,
-        rest: 2 * millis(every),
-        ..scenario.load
-    };
-    Scenario { load, calm: lasting, ..scenario }
-}
-
 /// Two leaders cannot reach each other, but both reach all acceptors. The test tries several loads.
 #[test]
 fn leaders_that_are_cut_off_from_one_another_do_not_take_turns() {
     for leaders in [2, 3] {
-        for every in [2.0, 300.0, 60_000.0] {
-            let calm = Duration::from_secs(20);
-            let mut scenario = under_load(scenario(leaders, 0.25, |_| 0.0), every, calm);
-            scenario.faults = vec![lasting(Fault::Cut(vec![(0, 1), (1, 0)], 100), calm)];
-            let report = run(&scenario);
-            assert!(report.primaries.len() <= 3, "{leaders}, {every} ms: {:?}", report.primaries);
-            // After the first command that panics, the primary waits a second for the leader that it cannot reach.
-            let asked = (19_000.0 / every) as u64;
-            assert!(report.commands * 10 >= asked * 8, "{} of {asked}", report.commands);
+        for interval in [2 * MILLI, 300 * MILLI, 60 * SECOND] {
+            let mut cluster = Script::new(apart(leaders, 0.25, |_| 0.0));
+            cluster.add_load(interval);
+            let links = cluster.separate(0, 1);
+            cluster.pass(20 * SECOND);
+            let asked = (19 * SECOND).div_duration_f64(interval) as usize;
+            assert!(
+                cluster.done().count() * 10 >= asked * 8,
+                "{} of {asked}",
+                cluster.done().count()
+            );
+            cluster.repair(&links);
+            cluster.finish();
+            assert!(
+                cluster.elections().len() <= 3,
+                "{leaders}, {interval:?}: {:?}",
+                cluster.elections()
+            );
         }
     }
 }
@@ -216,11 +177,14 @@ fn leaders_that_are_cut_off_from_one_another_do_not_take_turns() {
 fn slow_disks_depose_no_primary() {
     for sync in [100.0, 500.0] {
         for slow in [&[2][..], &[2, 3], &[2, 3, 4], &[0, 1, 2, 3, 4]] {
-            for every in [5.0, 2000.0] {
-                let scenario = scenario(2, 0.25, |at| if slow.contains(&at) { sync } else { 0.0 });
-                let report = run(&under_load(scenario, every, Duration::from_secs(30)));
-                let case = format!("{slow:?}, {sync} ms, each {every} ms");
-                assert_eq!(report.primaries.len(), 1, "{case}: {:?}", report.primaries);
+            for interval in [5 * MILLI, 2 * SECOND] {
+                let mut cluster =
+                    Script::new(apart(2, 0.25, |at| if slow.contains(&at) { sync } else { 0.0 }));
+                cluster.add_load(interval);
+                cluster.pass(30 * SECOND);
+                cluster.finish();
+                let case = format!("{slow:?}, {sync} ms, each {interval:?}");
+                assert_eq!(cluster.elections().len(), 1, "{case}: {:?}", cluster.elections());
             }
         }
     }
@@ -229,14 +193,17 @@ fn slow_disks_depose_no_primary() {
 /// Two fast acceptors have been the quorum. After the loss of one, leaders must wait for the slow third.
 #[test]
 fn a_fast_disk_that_is_gone_does_not_set_the_pace() {
-    let [lost, back] = [10, 40].map(Duration::from_secs);
-    let mut scenario =
-        under_load(scenario(2, 0.25, |at| if at == 2 { 500.0 } else { 1.0 }), 100.0, back);
-    let stop = |member, lasts| Planned { at: lost, lasts, fault: Fault::Stop(member) };
     for leader in [0, 1] {
-        scenario.faults = vec![stop(3, back - lost), stop(leader, back - lost)];
-        let primaries = run(&scenario).primaries;
-        assert!(primaries.iter().all(|(at, _)| *at < (lost + back) / 2), "{primaries:?}");
+        let mut cluster = Script::new(apart(2, 0.25, |at| if at == 2 { 500.0 } else { 1.0 }));
+        cluster.add_load(100 * MILLI);
+        cluster.pass(10 * SECOND);
+        cluster.stop(3);
+        cluster.stop(leader);
+        cluster.pass(15 * SECOND);
+        let elections = cluster.elections().len();
+        cluster.put();
+        cluster.pass(15 * SECOND);
+        assert_eq!(cluster.elections().len(), elections, "{:?}", cluster.elections());
     }
 }
 
@@ -244,18 +211,12 @@ fn a_fast_disk_that_is_gone_does_not_set_the_pace() {
 #[test]
 fn a_leader_becomes_primary_though_pages_are_lost() {
     for one_way in [0.25, 50.0] {
-        let calm = transfer(20_000, millis(one_way)) * 10 + Duration::from_secs(5);
-        let scenario = scenario(2, one_way, |_| 0.0);
-        let scenario = Scenario {
-            network: Network { lost: 100, ..scenario.network },
-            past: 20_000,
-            gaps: vec![0, 20_000, 1],
-            faults: vec![lasting(Fault::Stop(4), calm)],
-            calm,
-            ..scenario
-        };
-        let (at, ballot) = run(&scenario).primaries[0];
-        assert!(at < calm && ballot.round <= 5, "{one_way} ms: {ballot} at {at:?}");
+        let mut cluster = with_history(apart(2, one_way, |_| 0.0), 20_000, 20_000);
+        cluster.links.noise = Noise { lost: 100, ..Noise::default() };
+        let took = cluster.until(|cluster| !cluster.elections().is_empty());
+        let (_, ballot) = cluster.elections()[0];
+        let limit = transfer(20_000, millis(one_way)) * 10 + 5 * SECOND;
+        assert!(took < limit && ballot.round <= 5, "{one_way} ms: {ballot} after {took:?}");
     }
 }
 
@@ -264,11 +225,12 @@ fn a_leader_becomes_primary_though_pages_are_lost() {
 #[test]
 fn a_primary_far_away_is_heard_before_others_campaign() {
     for seed in 1..=4 {
-        let scenario = scenario(9, 45.0, |_| 0.0);
-        let network = Network { jitter: millis(10.0), lost: 50, ..scenario.network };
-        let calm = Duration::from_secs(20);
-        let report = run(&Scenario { seed, network, calm, ..scenario });
-        let rounds = report.primaries.last().map(|(_, ballot)| ballot.round);
-        assert!(rounds <= Some(4), "seed {seed}: {:?}", report.primaries);
+        let mut settings = apart(9, 45.0, |_| 0.0);
+        settings.network.jitter = 10 * MILLI;
+        let mut cluster = Script::of(&Scenario { seed, ..scenario(settings) }, Options::default());
+        cluster.links.noise = Noise { lost: 50, ..Noise::default() };
+        cluster.pass(20 * SECOND);
+        let (_, last) = cluster.elections().last().unwrap();
+        assert!(last.round <= 4, "seed {seed}: {:?}", cluster.elections());
     }
 }

@@ -25,7 +25,7 @@ use crate::host::snapshots::Snapshots;
 use crate::host::stop::Stop;
 use crate::machine::kv::KvStore;
 use crate::membership::party::Party;
-use crate::model::simulation::environment::{Disks, Seeded, VirtualClock};
+use crate::model::simulation::cluster::environment::{Disks, Seeded, VirtualClock};
 use crate::net::pump::Turn;
 use crate::net::udp::{Network, Transport};
 use crate::paxos::limits::{MAX_COMMAND, MAX_DATAGRAM};

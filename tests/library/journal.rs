@@ -9,7 +9,7 @@ use std::{fs, io, thread};
 use super::common::{Temporary, identity, new_journal, open, vote};
 use crate::compat::HostError;
 use crate::env::folder::{Directory, Folder};
-use crate::model::simulation::disk::{Disk, SECTOR};
+use crate::model::simulation::cluster::disk::{Disk, SECTOR};
 use crate::paxos::limits::{MAX_COMMAND, MAX_DATAGRAM};
 use crate::paxos::{Ballot, Decree, Instance, LeaderId, Record, Standing, Vote};
 use crate::storage::journal::Journal;

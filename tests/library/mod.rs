@@ -28,6 +28,7 @@ mod proof;
 mod recording;
 mod recovery;
 mod refinement;
+mod script;
 mod shares;
 mod simulation;
 mod snapshots;

@@ -12,7 +12,7 @@ use crate::env::Clock;
 use crate::host::Host;
 use crate::host::services::Prepared;
 use crate::membership::party::Party;
-use crate::model::simulation::environment::VirtualClock;
+use crate::model::simulation::cluster::environment::VirtualClock;
 use crate::net::pump::Turn;
 use crate::paxos::*;
 use crate::status::{Report, StatusRequest};

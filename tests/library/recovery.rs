@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use super::common::{Temporary, identity, open, vote};
 use crate::env::folder::{Directory, Folder};
-use crate::model::simulation::disk::Disk;
+use crate::model::simulation::cluster::disk::Disk;
 use crate::paxos::{
     Ballot, ClientId, Command, Decree, Instance, LeaderId, Record, RequestId, Vote,
 };

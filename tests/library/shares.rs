@@ -15,7 +15,7 @@ use crate::host::services::Prepared;
 use crate::machine::batch::{KvCondition, KvOperation};
 use crate::machine::kv::{KvCommand, KvStore};
 use crate::membership::party::Party;
-use crate::model::simulation::environment::VirtualClock;
+use crate::model::simulation::cluster::environment::VirtualClock;
 use crate::net::pump::Turn;
 use crate::net::udp::Transport;
 use crate::paxos::{

@@ -1,170 +1,157 @@
-//! Tests that a stall of all disks costs nothing once it is over. Whole members run in virtual time.
+//! Tests that a stall of all disks costs nothing once it is over.
 
 use std::time::Duration;
 
-use super::cuts::cluster;
-use super::elections::under_load;
-use crate::config::sample::TOLERANT_TIMING;
-use crate::model::lab::chaos::verdict::Told;
-use crate::model::simulation::scenario::{Fault, Planned, Scenario, Time};
-use crate::model::simulation::{Options, Report, Simulator};
+use super::script::{MILLI, SECOND, Script, members};
+use crate::model::simulation::clients::client::Pace;
+use crate::model::simulation::cluster::settings::{Settings, Timing};
 
-/// The timing of a file that names none, and that of a new cluster of machines.
-const TIMINGS: [&str; 2] = ["", TOLERANT_TIMING];
-const BEGINS: Time = Duration::from_secs(2);
-const SECOND: Duration = Duration::from_secs(1);
+const TIMINGS: [Timing; 2] = [Timing::Default, Timing::Tolerant];
 
-/// Three members that get 20 requests a second until this time.
-fn busy(timing: &str, until: Time) -> Scenario {
-    let mut scenario = under_load(cluster(3), 50.0, until);
-    scenario.file.settings = format!("[timing]\n{timing}");
-    scenario.uses.plain_store = true;
-    scenario
-}
-
-fn stall(lasts: Duration) -> Planned {
-    Planned { at: BEGINS, lasts, fault: Fault::Stall }
-}
-
-fn run(scenario: &Scenario) -> Report {
-    let report = Simulator::default().run(scenario, &Options::default());
-    assert!(report.failure.is_none(), "{:?}: {scenario:?}", report.failure);
-    report
-}
-
-/// The time at which each request was asked, and the time at which it was done.
-fn done(report: &Report) -> impl Iterator<Item = (Time, Time)> {
-    let done = report.exchanges.iter().filter(|it| matches!(it.told, Told::Done(_)));
-    done.map(|it| (Duration::from_nanos(it.asked), Duration::from_nanos(it.answered)))
-}
-
-/// Returns how long after the end of this stall all puts are done that came during it, or right after it.
-fn resumes_after(timing: &str, at: Time, lasts: Duration) -> Duration {
-    let ends = at + lasts;
-    let faults = vec![Planned { at, lasts, fault: Fault::Stall }];
-    let report = run(&Scenario { faults, ..busy(timing, ends + SECOND) });
-    let longest = report.exchanges.iter().map(|it| it.answered - it.asked).max().unwrap();
-    assert!(Duration::from_nanos(longest) > lasts / 3, "no put was held up");
-    let first = done(&report).filter(|(asked, _)| *asked < ends + SECOND / 5);
-    first.map(|(_, done)| done.saturating_sub(ends)).max().unwrap()
+/// Starts three members that get 20 requests a second, up to this number.
+fn busy(timing: Timing, commands: u64) -> Script {
+    let mut cluster = Script::new(Settings { timing, ..members(3) });
+    cluster.add_client(Pace { at_once: 64, commands, pause: 100 * MILLI, ..Pace::PROBE });
+    cluster
 }
 
 /// Leaders sync every two seconds. So the start of a stall decides whether the primary gives up, or is held up itself.
 #[test]
 fn puts_go_on_within_a_second_after_a_stall() {
     for timing in TIMINGS {
-        for at in [SECOND, SECOND * 5 / 2] {
+        for begins in [SECOND, SECOND * 5 / 2] {
             for lasts in [SECOND, SECOND * 3 / 2, 3 * SECOND, 5 * SECOND] {
-                let pause = resumes_after(timing, at, lasts);
-                assert!(pause < SECOND, "{timing:?}, {lasts:?} from {at:?}: {pause:?}");
+                let mut cluster = busy(timing, u64::MAX);
+                cluster.pass(begins);
+                cluster.stall(lasts);
+                let took = cluster.put();
+                assert!(
+                    (lasts..lasts + SECOND).contains(&took),
+                    "{timing:?}, {begins:?}, {lasts:?}: {took:?}"
+                );
+                cluster.pass(SECOND);
+                let ends = begins + lasts;
+                let held = cluster.done().filter(|(asked, _)| *asked < ends + SECOND / 5);
+                assert!(held.map(|(_, done)| done).max() < Some(ends + SECOND));
+                cluster.finish();
             }
         }
     }
 }
 
-fn crash(member: usize) -> Fault {
-    Fault::Power(vec![member])
-}
-
-fn deafness(member: usize) -> Fault {
-    Fault::Cut((0..3).filter(|other| *other != member).map(|other| (other, member)).collect(), 100)
-}
-
-/// Lets the primary fail at the end of this scenario, once in each way. Returns how long clients then go unserved.
-fn outages(scenario: &Scenario) -> [Duration; 2] {
-    let (_, ballot) = *run(scenario).primaries.last().unwrap();
-    [crash, deafness].map(|failure| {
-        let mut scenario = scenario.clone();
-        scenario.faults.push(Planned::until_served(failure(ballot.leader.0.into()), scenario.calm));
-        let report = run(&scenario);
-        assert!(report.primaries.last().unwrap().0 > scenario.calm, "the primary has stayed");
-        let later = done(&report).filter(|(asked, _)| *asked >= scenario.calm);
-        later.map(|(_, done)| done - scenario.calm).max().unwrap()
+/// Returns how long a put takes after the primary has lost its power, and after it has gone deaf.
+fn outages(prepare: impl Fn() -> Script) -> [Duration; 2] {
+    [false, true].map(|is_deaf| {
+        let mut cluster = prepare();
+        let primary = cluster.primary();
+        let elections = cluster.elections().len();
+        if is_deaf {
+            cluster.deafen(primary);
+        } else {
+            cluster.power_off(primary, 0.5);
+        }
+        let took = cluster.put();
+        assert!(cluster.elections().len() > elections, "the primary has stayed");
+        took
     })
 }
 
-fn outages_do_not_depend_on_an_earlier_stall(timing: &str, is_idle: bool) {
-    let outages_after = |faults: Vec<Planned>, pause: Duration| {
-        let mut scenario = Scenario { faults, ..busy(timing, BEGINS + pause) };
-        if is_idle {
-            // The last requests come during the stall.
-            scenario.load.commands = 50;
-        }
-        outages(&scenario)
+/// The clients send this number of commands.
+fn outages_do_not_depend_on_an_earlier_stall(timing: Timing, commands: u64) {
+    let outages_after = |stall: Duration, rest: Duration| {
+        outages(|| {
+            let mut cluster = busy(timing, commands);
+            cluster.pass(2 * SECOND);
+            cluster.stall(stall);
+            cluster.pass(stall + rest);
+            cluster
+        })
     };
     // Election timeouts are random, so one run says little about what is usual.
     let mut usual = [Duration::ZERO; 2];
     for tenths in 10..15 {
-        for (mean, outage) in usual.iter_mut().zip(outages_after(Vec::new(), SECOND * tenths / 10))
+        for (mean, outage) in
+            usual.iter_mut().zip(outages_after(Duration::ZERO, SECOND * tenths / 10))
         {
             *mean += outage / 5;
         }
     }
-    for lasts in [SECOND, 3 * SECOND, 5 * SECOND] {
-        let later = outages_after(vec![stall(lasts)], lasts + 30 * SECOND);
-        for (later, usual) in later.into_iter().zip(usual) {
-            assert!(later <= usual.mul_f64(1.5), "after {lasts:?}: {later:?}, usually {usual:?}");
+    for stall in [SECOND, 3 * SECOND, 5 * SECOND] {
+        for (later, usual) in outages_after(stall, 30 * SECOND).into_iter().zip(usual) {
+            assert!(later <= usual.mul_f64(1.5), "after {stall:?}: {later:?}, usually {usual:?}");
         }
     }
 }
 
+/// The last requests come during the stall.
 #[test]
 fn half_a_minute_after_a_stall_an_idle_cluster_replaces_its_primary_as_usual() {
     for timing in TIMINGS {
-        outages_do_not_depend_on_an_earlier_stall(timing, true);
+        outages_do_not_depend_on_an_earlier_stall(timing, 50);
     }
 }
 
 #[test]
 fn half_a_minute_after_a_stall_a_busy_cluster_replaces_its_primary_as_usual() {
     for timing in TIMINGS {
-        outages_do_not_depend_on_an_earlier_stall(timing, false);
+        outages_do_not_depend_on_an_earlier_stall(timing, u64::MAX);
     }
 }
 
 /// Several syncs in a row take three seconds, so they are no outliers. Nobody writes afterwards.
 #[test]
 fn disks_that_were_slow_for_a_while_are_measured_again() {
-    let lasts = 15 * SECOND;
-    let slow = |member| Planned { at: BEGINS, lasts, fault: Fault::Slow(member, 3 * SECOND) };
-    let mut scenario = busy("", BEGINS + lasts + 10 * SECOND);
-    scenario.load.commands = 50;
-    scenario.faults = (0..3).map(slow).collect();
-    let outages = outages(&scenario);
+    let outages = outages(|| {
+        let mut cluster = busy(Timing::Default, 50);
+        cluster.pass(2 * SECOND);
+        for member in 0..3 {
+            cluster.slow_down(member, 3 * SECOND);
+        }
+        cluster.pass(15 * SECOND);
+        for member in 0..3 {
+            cluster.speed_up(member);
+        }
+        cluster.pass(10 * SECOND);
+        cluster
+    });
     assert!(outages.iter().all(|outage| *outage < SECOND), "{outages:?}");
 }
 
 /// The pauses between requests are longer than any measurement counts.
 #[test]
 fn disks_that_stay_slow_keep_their_primary_through_long_pauses() {
-    for millis in [300, 5_000] {
-        let mut scenario = under_load(cluster(3), 40_000.0, 100 * SECOND);
-        scenario.uses.plain_store = true;
-        for machine in &mut scenario.machines {
-            machine.sync = Duration::from_millis(millis);
+    for sync in [300 * MILLI, 5 * SECOND] {
+        let mut settings = members(3);
+        for machine in &mut settings.machines {
+            machine.sync = sync;
         }
-        let primaries = run(&scenario).primaries;
-        assert_eq!(primaries.len(), 1, "{millis} ms: {primaries:?}");
+        let mut cluster = Script::new(settings);
+        for _ in 0..2 {
+            cluster.put();
+            cluster.pass(40 * SECOND);
+        }
+        cluster.finish();
+        assert_eq!(cluster.elections().len(), 1, "{sync:?}: {:?}", cluster.elections());
     }
 }
 
 #[test]
 fn disks_that_become_slow_for_good_elect_and_serve() {
     for timing in TIMINGS {
-        // Clients give up after ten seconds.
         for sync in [SECOND / 2, 3 * SECOND] {
-            let ends = BEGINS + 30 * sync;
-            let slow =
-                |member| Planned { at: BEGINS, lasts: ends, fault: Fault::Slow(member, sync) };
-            let mut scenario = busy(timing, BEGINS + ends);
-            scenario.load.at_once = 2;
-            scenario.faults = (0..3).map(slow).collect();
-            let report = run(&scenario);
-            let settled = BEGINS + 15 * sync;
-            let served = done(&report).filter(|(_, done)| (settled..ends).contains(done)).count();
-            let elections = report.primaries.iter().filter(|(at, _)| (settled..ends).contains(at));
-            let case = format!("{timing:?}, {sync:?}: {served} done, {:?}", report.primaries);
-            assert!(served > 0 && elections.count() == 0, "{case}");
+            let mut cluster = Script::new(Settings { timing, ..members(3) });
+            cluster.add_client(Pace { at_once: 2, pause: 100 * MILLI, ..Pace::PROBE });
+            cluster.pass(2 * SECOND);
+            for member in 0..3 {
+                cluster.slow_down(member, sync);
+            }
+            cluster.pass(15 * sync);
+            let served = cluster.done().count();
+            let elections = cluster.elections().len();
+            cluster.pass(14 * sync);
+            let case = format!("{timing:?}, {sync:?}: {:?}", cluster.elections());
+            assert!(cluster.done().count() > served, "{case}");
+            assert_eq!(cluster.elections().len(), elections, "{case}");
         }
     }
 }
@@ -173,17 +160,22 @@ fn disks_that_become_slow_for_good_elect_and_serve() {
 #[test]
 fn the_timing_of_new_clusters_outlasts_short_pauses() {
     let elections = |timing| {
-        let pause = |(second, member)| Planned {
-            at: second * SECOND,
-            lasts: Duration::from_millis(400),
-            fault: Fault::Pause(member),
-        };
-        let pauses = [(2, 0), (3, 1), (4, 2), (5, 0), (5, 1), (6, 1), (6, 2), (7, 0), (7, 2)];
-        let faults = pauses.map(pause).to_vec();
-        let primaries = run(&Scenario { faults, ..busy(timing, 8 * SECOND) }).primaries;
-        assert!(primaries[0].0 < SECOND, "the first election is late: {primaries:?}");
-        primaries.len()
+        let mut cluster = busy(timing, u64::MAX);
+        cluster.pass(SECOND);
+        assert!(!cluster.elections().is_empty(), "the first election is late");
+        for paused in [&[0][..], &[1], &[2], &[0, 1], &[1, 2], &[0, 2]] {
+            cluster.pass(600 * MILLI);
+            for member in paused {
+                cluster.pause(*member);
+            }
+            cluster.pass(400 * MILLI);
+            for member in paused {
+                cluster.resume(*member);
+            }
+        }
+        cluster.finish();
+        cluster.elections().len()
     };
-    assert!(elections("") > 1);
-    assert_eq!(elections(TOLERANT_TIMING), 1);
+    assert!(elections(Timing::Default) > 1);
+    assert_eq!(elections(Timing::Tolerant), 1);
 }

@@ -19,7 +19,7 @@ use crate::host::Host;
 use crate::host::services::Prepared;
 use crate::member::Installation;
 use crate::membership::party::Party;
-use crate::model::simulation::environment::{Disks, Seeded, VirtualClock};
+use crate::model::simulation::cluster::environment::{Disks, Seeded, VirtualClock};
 use crate::net::pump::Turn;
 use crate::net::udp::Transport;
 use crate::paxos::{Command, Message, Node, leader};
@@ -224,7 +224,10 @@ impl Lab {
         (0..3).filter(|member| self.concerns(*member).differs.is_some()).collect()
     }
 
-    pub(super) fn leaders_disk(&self, member: usize) -> crate::model::simulation::disk::Disk {
+    pub(super) fn leaders_disk(
+        &self,
+        member: usize,
+    ) -> crate::model::simulation::cluster::disk::Disk {
         let data = Path::new("/").join(&self.config.members[member].data);
         self.computers[member].disks.at(&data.join("leader"))
     }

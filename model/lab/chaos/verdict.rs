@@ -13,6 +13,7 @@
 //! in general.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -156,8 +157,20 @@ impl Judged {
 /// Judges the answers that clients got. The verdict depends on the logs of all leaders, and on the additional checks of
 /// the workload. The exchanges must include all requests whose commands may be in the logs.
 pub fn judge(workload: &impl Workload, exchanges: &[Exchange], histories: &[History]) -> Judged {
-    let logs: Vec<Applied> =
-        histories.iter().map(|log| Applied::of(workload, log, exchanges)).collect();
+    judge_with_gap(workload, exchanges, histories, Range::default())
+}
+
+/// Like [`judge`], for logs that skip the instances of `gap`, except its last one. A cluster that begins with a backup
+/// has such a log.
+pub fn judge_with_gap(
+    workload: &impl Workload,
+    exchanges: &[Exchange],
+    histories: &[History],
+    gap: Range<Instance>,
+) -> Judged {
+    let instances = (0..gap.start.0).chain(gap.end.0.saturating_sub(1)..).map(Instance);
+    let applied = |log| Applied::of(workload, instances.clone().zip(log), exchanges);
+    let logs: Vec<Applied> = histories.iter().map(applied).collect();
     let is_blind = histories.is_empty() && !exchanges.is_empty();
     let blind = is_blind.then(|| "there is no log by which to judge the answers".to_owned());
     let verdict = Verdict {
@@ -271,12 +284,16 @@ struct Applied {
 }
 
 impl Applied {
-    fn of(workload: &impl Workload, history: &[(Decree, bool)], exchanges: &[Exchange]) -> Self {
+    fn of<'h>(
+        workload: &impl Workload,
+        history: impl Iterator<Item = (Instance, &'h (Decree, bool))>,
+        exchanges: &[Exchange],
+    ) -> Self {
         let (mut machine, mut requests) = (workload.machine(), Requests::of(exchanges));
         let (mut done, mut unasked) = (BTreeMap::new(), Vec::new());
         done.extend(requests.read(0, &machine));
         let (mut log, mut position) = (PlainLog::default(), 0);
-        for (instance, (decree, is_applied)) in (0..).map(Instance).zip(history) {
+        for (instance, (decree, is_applied)) in history {
             let whole = log.next(instance, decree, *is_applied);
             let before = whole.is_some().then(|| machine.clone());
             let answer = whole.as_ref().zip(before).map(|((context, command), before)| {

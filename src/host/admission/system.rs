@@ -15,7 +15,7 @@ use super::*;
 use crate::membership::identity::ClusterIdentity;
 use crate::model::checker::engine::observe::{Judged, Observer};
 use crate::model::checker::engine::universe::{Faults, Universe};
-use crate::model::simulation::disk::Disk;
+use crate::model::simulation::cluster::disk::Disk;
 use crate::paxos::AcceptorId;
 use crate::storage::journal::identity::Label;
 use crate::tests::common::identity_of;

@@ -867,7 +867,7 @@ impl Damage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::simulation::disk::Disk;
+    use crate::model::simulation::cluster::disk::Disk;
     use crate::tests::common::identity;
 
     #[test]

@@ -42,7 +42,7 @@ pub trait Journal: Send {
 
     /// Writes and syncs as an append does, so that the caller can measure the disk. The journal does not change.
     fn probe(&mut self) -> io::Result<()> {
-        self.mark_start()
+        Ok(())
     }
 
     /// The entry count of the journal, which is the number of entries ever written to it; 0 if the journal is not on

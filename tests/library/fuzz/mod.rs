@@ -19,7 +19,7 @@ use crate::machine::Ledger;
 use crate::machine::kv::{KvCommand, KvReply, KvStore};
 use crate::membership::Membership;
 use crate::membership::identity::ClusterIdentity;
-use crate::model::simulation::disk::Disk;
+use crate::model::simulation::cluster::disk::Disk;
 use crate::paxos::{Message, Record, StateMachine};
 use crate::status::{Report, StatusRequest};
 use crate::storage::journal::disk::{JournalError, create, inspect};

@@ -1,0 +1,140 @@
+//! The checkers of a run. Each owns its state, and only reads the cluster.
+//!
+//! | checker | checks |
+//! | --- | --- |
+//! | [`steps`] | each step of an actor, against the model's properties and the proved specification |
+//! | [`messages`], [`trimming`] | an actor hears only what was sent, and the log is trimmed only below enough snapshots |
+//! | [`turns`] | a role keeps its invariants and bounds, and rests when it has nothing to do |
+//! | [`disks`] | a role that starts from a copy of its disk finds all that it relies on |
+//! | [`ledger`], [`store`] | each state is the one that the log gives, and the store's replies are those of a plain map |
+//! | [`quota`] | a primary takes nothing beyond a quota |
+//! | [`refusals`], [`answers`] | what clients are told is true |
+//! | [`progress`], [`quorums`] | while a quorum is sound, clients are served within one bound |
+//! | [`elections`] | nobody campaigns needlessly |
+//! | [`convergence`] | after the last fault, all members come to the same state |
+
+pub mod answers;
+pub mod convergence;
+pub mod disks;
+pub mod elections;
+pub mod ledger;
+pub mod messages;
+pub mod progress;
+pub mod quorums;
+pub mod quota;
+pub mod refusals;
+pub mod steps;
+pub mod store;
+pub mod trimming;
+pub mod turns;
+
+use std::sync::Arc;
+
+use fastrand::Rng;
+
+use self::disks::DiskChecker;
+use self::elections::ElectionChecker;
+use self::ledger::Ledger;
+use self::messages::MessageChecker;
+use self::progress::ProgressChecker;
+use self::quota::QuotaChecker;
+use self::refusals::RefusalChecker;
+use self::steps::{Cases, StepChecker};
+use self::turns::TurnChecker;
+use super::cluster::Cluster;
+use super::cluster::turn::Turn;
+use super::failure::Failure;
+
+/// What the checkers must know about a run, beside its cluster.
+#[derive(Clone, Debug, Default)]
+pub struct Expectations {
+    /// The queries by which the states of a user's machine are compared, or none to compare its snapshots. `None` for
+    /// the key-value store.
+    pub queries: Option<Arc<[Vec<u8>]>>,
+    /// True if a wrong clock may let keys expire at any time.
+    pub has_wrong_time: bool,
+    /// The size of the largest command, in bytes.
+    pub largest_command: usize,
+}
+
+#[derive(Debug)]
+pub struct Checkers {
+    pub expectations: Expectations,
+    pub steps: StepChecker,
+    pub messages: MessageChecker,
+    pub turns: TurnChecker,
+    pub disks: DiskChecker,
+    pub ledger: Ledger,
+    pub quota: QuotaChecker,
+    pub refusals: RefusalChecker,
+    pub progress: ProgressChecker,
+    pub elections: ElectionChecker,
+}
+
+impl Checkers {
+    /// `cases` are those that the checker of steps has checked in earlier runs.
+    pub fn new(
+        cluster: &Cluster,
+        expectations: Expectations,
+        cases: Vec<Cases>,
+        random: Rng,
+    ) -> Result<Self, Failure> {
+        let founders = cluster.config.roster().map_err(Failure::new)?;
+        Ok(Checkers {
+            steps: StepChecker::new(founders, &cluster.past, cases),
+            messages: MessageChecker::new(cluster),
+            turns: TurnChecker::new(cluster, expectations.largest_command),
+            disks: DiskChecker::new(cluster, random),
+            ledger: Ledger::new(&cluster.past, expectations.queries.clone()),
+            quota: QuotaChecker::new(cluster),
+            refusals: RefusalChecker::default(),
+            progress: ProgressChecker::new(cluster, expectations.largest_command),
+            elections: ElectionChecker::default(),
+            expectations,
+        })
+    }
+
+    pub fn check_turn(&mut self, cluster: &Cluster, turn: &mut Turn) -> Result<(), Failure> {
+        self.quota.check(cluster, turn)?;
+        for step in turn.steps.drain(..) {
+            self.ledger.learn(&step.learned, cluster.now())?;
+            self.steps.check(step)?;
+        }
+        self.messages.check_turn(cluster, turn)?;
+        self.turns.check(cluster, turn)?;
+        self.elections.check(cluster, turn)?;
+        self.refusals.observe(cluster, turn);
+        if turn.has_failed {
+            return Ok(());
+        }
+        if turn.before.chosen < turn.after.chosen
+            && let Some(leader) = cluster.role_at(turn.place).leader()
+        {
+            self.ledger.check_sessions(leader, &cluster.config.limits)?;
+        }
+        self.disks.check_turn(cluster, turn)
+    }
+
+    /// Checks the states of all leaders and disks of a cluster that has [converged](convergence), and all states that
+    /// anybody has seen during the run.
+    pub fn check_states(&mut self, cluster: &Cluster) -> Result<(), Failure> {
+        let end = self.ledger.end();
+        let log = convergence::first_at_primary(cluster)..end;
+        for member in cluster.listed() {
+            if let Some(rescued) = self.disks.check_member(cluster, member, log.clone())? {
+                self.ledger.claim(rescued);
+            }
+        }
+        for leader in cluster.leaders() {
+            self.ledger.claim(ledger::Claim {
+                by: "a leader".to_owned(),
+                until: end,
+                applied: Some(leader.executor().count()),
+                machine: leader.executor().machine().clone(),
+            });
+        }
+        let round_trip = cluster.settings.network.longest_round_trip();
+        let slack = (!self.expectations.has_wrong_time).then_some(round_trip);
+        self.ledger.audit(cluster.machine.clone(), slack)
+    }
+}

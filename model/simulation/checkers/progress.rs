@@ -1,0 +1,144 @@
+//! Checks the one bound on progress: while a [quorum](super::quorums) is sound and connected, nobody waits longer than
+//! [`CONSTANT`] and [`ELECTION_TIMEOUTS`] election timeouts for an answer, or for a [true refusal](super::refusals).
+//!
+//! The bound has no term for faults that are over. Work counts as service in two cases, where it is the only way to
+//! serve: while no leader with a ballot knows the whole log yet, and while more commands wait than the window holds.
+
+use std::time::Duration;
+
+use super::ledger::Ledger;
+use super::quorums::Quorums;
+use crate::host::disk_latency::ELECTION_SYNCS;
+use crate::model::simulation::cluster::Cluster;
+use crate::model::simulation::cluster::endpoint::Endpoint;
+use crate::model::simulation::cluster::environment::Time;
+use crate::model::simulation::failure::{Failure, fail};
+use crate::paxos::Instance;
+
+/// It covers the second for which a primary waits for a silent leader after a panic, and a client's pause before a retry.
+pub const CONSTANT: Duration = Duration::from_secs(2);
+
+/// A primary that hears nobody takes up to six to step down, and the campaign after it may fail once.
+pub const ELECTION_TIMEOUTS: u32 = 10;
+
+/// The time between two checks.
+pub const INTERVAL: Duration = Duration::from_millis(50);
+
+/// Somebody who waits for the cluster.
+#[derive(Debug)]
+pub struct Wait<'a> {
+    pub who: Waiter<'a>,
+    /// What it waits for, such as "a write".
+    pub what: &'static str,
+    /// The time of its oldest open request of this kind, or of its last answer if that is later.
+    pub since: Time,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Waiter<'a> {
+    /// The client with this number. It can be served by a quorum of which it knows a leader.
+    Client(u64, &'a Endpoint),
+    /// The program beside this member. It can be served by a quorum that has the member.
+    Reader(usize),
+}
+
+#[derive(Debug)]
+pub struct ProgressChecker {
+    quorums: Quorums,
+    /// The end of the log at the last check, and the sum of the ends that leaders knew.
+    log_end: Instance,
+    known: u64,
+    /// The last time at which work has counted as service.
+    worked_at: Time,
+    /// True if the bound applied to somebody at the last check.
+    pub is_timing: bool,
+    /// The longest wait while a quorum was sound.
+    pub longest_wait: Duration,
+}
+
+/// Returns the longest time for which a leader waits for a heartbeat, with the syncs and the round trip of a campaign.
+pub fn election_timeout(cluster: &Cluster) -> Duration {
+    let timer = cluster.config.timing.election.as_ref().map_or(Duration::ZERO, |range| range.end);
+    let settings = &cluster.settings;
+    timer + ELECTION_SYNCS * settings.slowest_sync() + settings.network.longest_round_trip()
+}
+
+pub fn bound(cluster: &Cluster) -> Duration {
+    CONSTANT + ELECTION_TIMEOUTS * election_timeout(cluster)
+}
+
+impl ProgressChecker {
+    pub(super) fn new(cluster: &Cluster, largest_command: usize) -> Self {
+        ProgressChecker {
+            quorums: Quorums::new(cluster, largest_command),
+            log_end: Instance(0),
+            known: 0,
+            worked_at: Time::ZERO,
+            is_timing: false,
+            longest_wait: Duration::ZERO,
+        }
+    }
+
+    /// Must be called at each [`INTERVAL`], and whenever a fault has begun or ended. `open_writes` is the number of
+    /// commands for which clients wait.
+    pub fn check(
+        &mut self,
+        cluster: &Cluster,
+        ledger: &Ledger,
+        waits: &[Wait<'_>],
+        open_writes: usize,
+    ) -> Result<(), Failure> {
+        self.quorums.observe(cluster);
+        if self.has_worked(cluster, ledger, open_writes) {
+            self.worked_at = cluster.now();
+        }
+        self.is_timing = false;
+        for wait in waits {
+            let Some(sound_since) = self.servable_since(cluster, wait.who) else { continue };
+            self.is_timing = true;
+            let waited = cluster.now() - wait.since.max(sound_since).max(self.worked_at);
+            self.longest_wait = self.longest_wait.max(waited);
+            if waited > bound(cluster) {
+                let who = match wait.who {
+                    Waiter::Client(number, _) => format!("client {number}"),
+                    Waiter::Reader(member) => {
+                        format!("a reader at {}", cluster.members[member].name)
+                    }
+                };
+                fail!(
+                    "a quorum has been sound since {sound_since:.3?}, and {who} has waited {waited:.1?} for {}",
+                    wait.what
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn servable_since(&mut self, cluster: &Cluster, who: Waiter<'_>) -> Option<Time> {
+        let endpoint = match who {
+            Waiter::Reader(member) => return self.quorums.since(cluster, member),
+            Waiter::Client(_, endpoint) => endpoint,
+        };
+        let known = cluster.listed_roles().filter(|role| {
+            role.leader().is_some()
+                && role.me().is_some_and(|me| endpoint.knows(me.party(), role.place))
+        });
+        known.filter_map(|role| self.quorums.since(cluster, cluster.member_at(role.place))).min()
+    }
+
+    /// Returns true if the cluster has done work since the last check that counts as service.
+    fn has_worked(&mut self, cluster: &Cluster, ledger: &Ledger, open_writes: usize) -> bool {
+        let leaders = || cluster.members.iter().filter_map(|member| member.leader());
+        let known = leaders().map(|leader| leader.learner().first_unchosen().0).sum();
+        let has_learned = std::mem::replace(&mut self.known, known) < known;
+        let has_chosen = std::mem::replace(&mut self.log_end, ledger.end()) < ledger.end();
+
+        let end = ledger.end().max(cluster.past.end());
+        let mut with_ballot = leaders().filter(|leader| leader.stance().ballot().is_some());
+        let is_catching_up = with_ballot.all(|leader| leader.learner().first_unchosen() < end);
+        let queued =
+            leaders().map(|leader| leader.unanswered(false).0).fold(open_writes, usize::max);
+        let is_overloaded = queued as u64 > cluster.config.limits.window;
+        is_catching_up && has_learned || is_overloaded && has_chosen
+    }
+}

@@ -1,0 +1,332 @@
+//! An administrator who changes the members again and again while there are faults, with the product's own tool.
+//!
+//! Members are added, removed, moved and upgraded, and disks are lost for good and replaced. Former members are left
+//! running or come back, until their machines are emptied for other members. Sometimes a new address is first given
+//! under a name that only the administrator's machine resolves, and that change must be refused.
+
+use std::time::Duration;
+
+use fastrand::Rng;
+
+use crate::client::census::Census;
+use crate::client::change::{Change, ChangeError, Changing};
+use crate::config::{ClusterConfig, MemberConfig};
+use crate::membership::{Membership, VERSION};
+use crate::model::simulation::cluster::Cluster;
+use crate::model::simulation::cluster::endpoint::alias;
+use crate::model::simulation::cluster::environment::Time;
+use crate::model::simulation::cluster::keys::Holder;
+use crate::model::simulation::cluster::member::{Member, Software, Standing};
+use crate::model::simulation::cluster::sockets::Socket;
+use crate::model::simulation::failure::{Failure, fail};
+use crate::model::simulation::random::{millis, one_in};
+use crate::paxos::Quorums;
+
+/// The time after which the administrator gives a command up, and says it again.
+const TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The checker of steps lists all quorums, and can number only those of so many acceptors.
+const MAX_ACCEPTORS: usize = 9;
+
+#[derive(Debug)]
+pub struct Administrator {
+    pub(super) socket: Socket,
+    random: Rng,
+    /// The addresses and the data directory of each machine.
+    machines: Vec<MemberConfig>,
+    has_learners: bool,
+    ongoing: Option<(Change, Changing)>,
+    /// The change that is meant, while the ongoing one has addresses that no member reaches.
+    meant: Option<Change>,
+    /// The member that has joined as a learner, and is promoted next.
+    learner: Option<MemberConfig>,
+    /// The members after the last change.
+    last: Option<Membership>,
+    /// What the ongoing change waits for.
+    waits_for: String,
+    /// True if the administrator goes on before the release of the ongoing change.
+    is_hasty: bool,
+    /// True if the ongoing change was given up, and said again.
+    is_repeated: bool,
+    /// The version of the protocol that new members speak.
+    protocol: u8,
+    begins_at: Time,
+    is_concluding: bool,
+}
+
+/// The number of a machine, and its entry in a file.
+type Candidate = (usize, MemberConfig);
+
+fn roles(member: &MemberConfig) -> (bool, bool) {
+    (member.leader.is_some(), member.acceptor.is_some())
+}
+
+impl Administrator {
+    pub(super) fn new(
+        cluster: &mut Cluster,
+        has_learners: bool,
+        random: Rng,
+    ) -> Result<Self, Failure> {
+        let all = cluster.parse(&cluster.settings.file_of_all_machines()).map_err(Failure::new)?;
+        Ok(Administrator {
+            socket: cluster.connect(Holder::Administrator),
+            random,
+            machines: all.members,
+            has_learners,
+            ongoing: None,
+            meant: None,
+            learner: None,
+            last: None,
+            waits_for: String::new(),
+            is_hasty: false,
+            is_repeated: false,
+            protocol: VERSION,
+            begins_at: Time::ZERO,
+            is_concluding: false,
+        })
+    }
+
+    /// Lets the administrator only finish what is begun.
+    pub(super) fn conclude(&mut self) {
+        self.is_concluding = true;
+    }
+
+    pub(super) fn waits_for(&self) -> Option<&str> {
+        (self.ongoing.is_some() || self.learner.is_some()).then_some(&*self.waits_for)
+    }
+
+    /// Returns the members after the last change, unless another change is under way.
+    pub(super) fn last_membership(&self) -> Option<&Membership> {
+        if self.ongoing.is_some() { None } else { self.last.as_ref() }
+    }
+
+    /// Does everything that is due, and returns the time of the next turn.
+    pub(super) fn take_turn(&mut self, cluster: &mut Cluster) -> Result<Time, Failure> {
+        let now = cluster.now();
+        let next_change_at = now + millis(&mut self.random, 5, 2_000);
+        if self.ongoing.is_none() && now >= self.begins_at {
+            self.begins_at = next_change_at;
+            if let Some(change) = self.prepare_change(cluster)? {
+                cluster.note(|| format!("the administrator asks for {change}"));
+                self.say(change.forced(), &cluster.current_config)?;
+            }
+        }
+        if let Some(membership) = self.go_on(&cluster.current_config)? {
+            cluster.current_config = cluster.current_config.at(&membership);
+            if membership.is_released {
+                start_former_members(cluster);
+            }
+            self.last = Some(membership);
+            self.begins_at = next_change_at;
+        }
+        Ok(match &self.ongoing {
+            Some((_, changing)) => self.socket.clock.until(changing.census.sends_at),
+            None => self.begins_at,
+        })
+    }
+
+    fn say(&mut self, change: Change, config: &ClusterConfig) -> Result<(), Failure> {
+        let census = Census::new(config, self.socket.net(config)).map_err(Failure::new)?;
+        self.is_repeated = self.ongoing.is_some();
+        self.ongoing = Some((change.clone(), Changing::new(change, census, TIMEOUT)));
+        Ok(())
+    }
+
+    /// Continues the ongoing change, and returns the new members once the administrator has finished with it.
+    fn go_on(&mut self, config: &ClusterConfig) -> Result<Option<Membership>, Failure> {
+        while let Some((change, changing)) = &mut self.ongoing {
+            let result = changing.turn(&mut |words| words.clone_into(&mut self.waits_for));
+            if self.meant.is_some() && changing.may_have_begun() {
+                fail!("nobody reaches '{change}', and it is proposed");
+            }
+            match result {
+                // An earlier try has removed the member, and an upgrade has closed another epoch since.
+                Err(ChangeError::Invalid(_))
+                    if self.is_repeated
+                        && change.removes_nobody_of(&changing.census.membership) =>
+                {
+                    changing.is_made = true;
+                }
+                Err(error @ ChangeError::Invalid(_)) => return Err(Failure::new(error)),
+                Err(_) => {
+                    let again = self.meant.take().unwrap_or_else(|| change.clone());
+                    self.say(again, config)?;
+                }
+                Ok(done) if done.is_some() || self.is_hasty && changing.is_made => {
+                    return Ok(self.ongoing.take().map(|(_, changing)| changing.census.membership));
+                }
+                Ok(_) if self.socket.endpoint.has_news() => {}
+                Ok(_) => break,
+            }
+        }
+        Ok(None)
+    }
+
+    /// Draws a change, and prepares the machines for it. Returns `None` if there is nothing to ask the cluster for.
+    fn prepare_change(&mut self, cluster: &mut Cluster) -> Result<Option<Change>, Failure> {
+        // Such a member relies on its peers, so none of them may go.
+        let relies = |member: &Member| member.has_damaged_snapshot || member.software.is_ailing;
+        if !cluster.has_begun || cluster.members.iter().any(|member| member.is_tampered) {
+            return Ok(None);
+        }
+        if let Some(learner) = self.learner.take() {
+            return Ok(Some(Change::promote(&learner).with_quorums(Quorums::Majority)));
+        }
+        if self.is_concluding || cluster.members.iter().any(relies) {
+            return Ok(None);
+        }
+        let Some((old, member)) = self.any_machine(cluster, &[Standing::Listed]) else {
+            return Ok(None);
+        };
+        let free = self.any_machine(cluster, &[Standing::Spare, Standing::Former]);
+        if self.has_learners && member.leader.is_some() && one_in(&mut self.random, 3) {
+            self.is_hasty = false;
+            return Ok(Some(Change::hand_over(&member.name)));
+        }
+
+        let config = &cluster.current_config;
+        // A handover ends without a release, so it may follow a hasty change.
+        let is_released = !self.is_hasty && self.last.as_ref().is_none_or(|last| last.is_released);
+        let may_fail = is_released && can_spare(config, &member.name);
+        let mut others = config.members.iter().filter(|other| other.name != member.name);
+        let has_equal = others.any(|other| roles(other) == roles(&member));
+        let has_room = config.listed().acceptors().count() < MAX_ACCEPTORS;
+        let kind = self.random.u8(..10);
+        let change = match (kind, free) {
+            (0..3, Some(new)) if has_room => self.prepare_addition(cluster, new)?,
+            (3..5, _) if has_equal => {
+                cluster.members[old].standing = Standing::Leaving;
+                Change::remove(&member.name).with_quorums(Quorums::Majority)
+            }
+            (5, _) if may_fail => {
+                self.install(cluster, old, &member)?;
+                Change::replace(&member.name)
+            }
+            (6 | 7, Some(new)) if may_fail && roles(&new.1) == roles(&member) => {
+                self.prepare_move(cluster, old, new, kind == 6)?
+            }
+            (8.., _) => {
+                self.change_program(cluster, old);
+                return Ok(None);
+            }
+            _ => return Ok(None),
+        };
+        self.is_hasty = kind < 5 && one_in(&mut self.random, 4);
+        Ok(Some(change))
+    }
+
+    fn prepare_addition(
+        &mut self,
+        cluster: &mut Cluster,
+        (new, machine): Candidate,
+    ) -> Result<Change, Failure> {
+        // Names come back too.
+        let is_free = |name: &String| {
+            cluster
+                .members
+                .iter()
+                .all(|other| other.name != *name || other.standing < Standing::Leaving)
+        };
+        let name = (1..).map(|number| format!("n{number}")).find(is_free).unwrap_or_default();
+        let added = MemberConfig { name, ..machine };
+        self.install(cluster, new, &added)?;
+        if self.has_learners && added.leader.is_some() {
+            self.learner = Some(added.clone());
+            Ok(self.place(&added, Change::add_learner))
+        } else {
+            Ok(self.place(&added, |added| Change::add(added).with_quorums(Quorums::Majority)))
+        }
+    }
+
+    /// Moves a member from the machine `old` to another one, with its disks or without them.
+    fn prepare_move(
+        &mut self,
+        cluster: &mut Cluster,
+        old: usize,
+        (new, machine): Candidate,
+        loses_disks: bool,
+    ) -> Result<Change, Failure> {
+        let moved = MemberConfig { name: cluster.members[old].name.clone(), ..machine };
+        self.install(cluster, new, &moved)?;
+        cluster.members[old].end();
+        if loses_disks {
+            cluster.members[old].standing = Standing::Lost;
+            Ok(self.place(&moved, Change::replace_at))
+        } else {
+            cluster.members[old].standing = Standing::Spare;
+            cluster.members[new].restore_disks(&cluster.members[old].copy_disks());
+            Ok(self.place(&moved, Change::move_to))
+        }
+    }
+
+    /// Returns the change that gives these addresses to a member, or sometimes one that names their aliases first.
+    fn place(&mut self, member: &MemberConfig, change: fn(&MemberConfig) -> Change) -> Change {
+        if !one_in(&mut self.random, 8) {
+            return change(member);
+        }
+        self.meant = Some(change(member).forced());
+        let [leader, acceptor] = [&member.leader, &member.acceptor].map(|at| alias(at.as_ref()?));
+        change(&MemberConfig { leader, acceptor, ..member.clone() })
+    }
+
+    fn any_machine(&mut self, cluster: &Cluster, standings: &[Standing]) -> Option<Candidate> {
+        let fits = |number: &usize| standings.contains(&cluster.members[*number].standing);
+        let number =
+            self.random.choice((0..cluster.members.len()).filter(fits).collect::<Vec<_>>())?;
+        let name = cluster.members[number].name.clone();
+        Some((number, MemberConfig { name, ..self.machines[number].clone() }))
+    }
+
+    /// Empties a machine, and starts it with `--join`.
+    fn install(
+        &self,
+        cluster: &mut Cluster,
+        number: usize,
+        own: &MemberConfig,
+    ) -> Result<(), Failure> {
+        let mut file = cluster.current_config.clone();
+        // Each data directory is on a machine of its own, and a file wants different names for them.
+        for other in &mut file.members {
+            other.data = format!("elsewhere/{}", other.name).into();
+        }
+        let member = &mut cluster.members[number];
+        member.end();
+        member.empty_disks();
+        member.joins_with = Some(file.with_member(own.clone()).map_err(Failure::new)?);
+        member.name.clone_from(&own.name);
+        member.standing = Standing::Listed;
+        member.software = Software::speaking(self.protocol);
+        member.installations += 1;
+        member.was_admitted = false;
+        cluster.restart(number);
+        Ok(())
+    }
+
+    /// Restarts a member with a program of a made-up next version, or sometimes with the old one again.
+    fn change_program(&mut self, cluster: &mut Cluster, member: usize) {
+        self.protocol = VERSION + 1;
+        cluster.stop(member);
+        let goes_back = one_in(&mut self.random, 5);
+        cluster.members[member].software.protocol = if goes_back { VERSION } else { VERSION + 1 };
+        cluster.start(member);
+    }
+}
+
+/// Returns true if the cluster works without the member of this name.
+fn can_spare(config: &ClusterConfig, name: &str) -> bool {
+    let listed = config.listed();
+    let others = listed.active().filter(|role| role.member != name);
+    let (leaders, acceptors): (Vec<_>, Vec<_>) = others.partition(|role| role.is_leader());
+    let (phase1, phase2) = listed.sizes();
+    !leaders.is_empty() && acceptors.len() >= phase1.max(phase2)
+}
+
+/// Starts the disks that are not needed any more.
+fn start_former_members(cluster: &mut Cluster) {
+    for number in 0..cluster.members.len() {
+        if matches!(cluster.members[number].standing, Standing::Lost | Standing::Leaving) {
+            cluster.members[number].standing = Standing::Former;
+            cluster.start_after(number, Duration::ZERO);
+        }
+    }
+}

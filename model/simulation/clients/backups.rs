@@ -1,0 +1,225 @@
+//! A simulated client that saves one backup after another, with the product's own code.
+//!
+//! A backup must contain all that any leader had learned when the backup began, and so every acknowledged write. Only
+//! the ledger knows how much that is: the client has to ask the cluster.
+
+use std::path::Path;
+use std::time::Duration;
+
+use fastrand::Rng;
+
+use crate::client::backup::{Download, answer, ask};
+use crate::client::census::Census;
+use crate::client::net::{Inbox, Net};
+use crate::client::status_client::StatusError;
+use crate::config::ClusterConfig;
+use crate::env::Clock;
+use crate::env::folder::Folder;
+use crate::membership::party::Party;
+use crate::model::simulation::checkers::ledger::{Claim, Ledger};
+use crate::model::simulation::cluster::Cluster;
+use crate::model::simulation::cluster::disk::Disk;
+use crate::model::simulation::cluster::environment::Time;
+use crate::model::simulation::cluster::keys::Holder;
+use crate::model::simulation::cluster::sockets::Socket;
+use crate::model::simulation::failure::{Failure, fail};
+use crate::model::simulation::random::up_to;
+use crate::paxos::{AnyStateMachine, Instance};
+use crate::storage::snapshots::{SnapshotFile, Transfer};
+
+/// The time without progress after which the client gives up a backup.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The maximum time for which a leader may tell the client to wait. A leader may have to wait until it counts two
+/// earlier backups as abandoned.
+const MAX_WAIT: Duration = Duration::from_secs(10);
+
+const NAME: &str = "backup";
+
+#[derive(Debug)]
+pub struct BackupClient {
+    pub(super) socket: Socket,
+    net: Net,
+    inbox: Inbox,
+    random: Rng,
+    asking: Option<Asking>,
+    current: Option<Current>,
+    begins_at: Time,
+    /// The maximum pause between two backups.
+    pause: Duration,
+    /// The number of complete backups since the faults ended; `None` while there are faults.
+    last: Option<u64>,
+}
+
+/// A backup that waits for a confirmed read.
+#[derive(Debug)]
+struct Asking {
+    census: Census,
+    /// The epoch of the file with which the client asks.
+    file: u32,
+    /// The backup must contain all instances before this one.
+    known: Instance,
+}
+
+#[derive(Debug)]
+struct Current {
+    leader: Party,
+    download: Download,
+    disk: Disk,
+    /// The backup must contain all instances before this one.
+    known: Instance,
+    /// The time at which the leader first told the client to wait.
+    waits_since: Option<Time>,
+}
+
+impl BackupClient {
+    pub(super) fn new(cluster: &mut Cluster, pause: Duration, random: Rng) -> Self {
+        let socket = cluster.connect(Holder::Reader);
+        BackupClient {
+            net: socket.net(&cluster.config),
+            socket,
+            inbox: Inbox::default(),
+            random,
+            asking: None,
+            current: None,
+            begins_at: Time::ZERO,
+            pause,
+            last: None,
+        }
+    }
+
+    /// Tells the client that the faults have ended. From now on, a backup must succeed.
+    pub(super) fn conclude(&mut self) {
+        self.last = Some(0);
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.last.is_some_and(|last| last > 0)
+    }
+
+    /// Does everything that is due, and returns the time of the next turn.
+    pub(super) fn take_turn(
+        &mut self,
+        cluster: &Cluster,
+        ledger: &mut Ledger,
+    ) -> Result<Time, Failure> {
+        let now = cluster.now();
+        let instant = self.socket.clock.now();
+        if self.current.is_none()
+            && now >= self.begins_at
+            && let Some(next) =
+                self.confirm(&cluster.current_config, ledger.end()).map_err(Failure::new)?
+        {
+            return Ok(next);
+        }
+        while self.socket.endpoint.has_news() {
+            let frame = self.net.receive_once(&mut self.inbox, instant + Duration::from_nanos(1));
+            if let Some(frame) = frame.map_err(Failure::new)?
+                && let Some(current) = &mut self.current
+                && let Some(answer) = answer(&self.net, current.leader, &frame)
+            {
+                current.check_wait(&answer, now)?;
+                if current.download.hear(answer, instant).is_err() {
+                    self.rest(now);
+                }
+            }
+        }
+        if let Some(current) = self.current.take_if(|current| current.download.is_whole()) {
+            ledger.claim(current.check(&cluster.machine)?);
+            self.last = self.last.map(|last| last + 1);
+            self.rest(now);
+        }
+        let Some(Current { leader, download, .. }) = &mut self.current else {
+            return Ok(self.begins_at);
+        };
+        let Ok(question) = download.next_question(instant) else {
+            self.rest(now);
+            return Ok(self.begins_at);
+        };
+        if let Some(question) = question {
+            ask(&self.net, *leader, &question).map_err(Failure::new)?;
+        }
+        Ok(self.socket.clock.until(download.due()))
+    }
+
+    /// Begins the download once a read is confirmed. Until then, returns the time of the next turn.
+    fn confirm(
+        &mut self,
+        config: &ClusterConfig,
+        known: Instance,
+    ) -> Result<Option<Time>, StatusError> {
+        let file = config.epoch();
+        let mut asking = match self.asking.take() {
+            Some(asking) if asking.file == file => asking,
+            _ => Asking { census: Census::new(config, self.socket.net(config))?, known, file },
+        };
+        let census = &mut asking.census;
+        census.greet(&[])?;
+        while self.socket.endpoint.has_news() {
+            census.listen()?;
+            // News of other members make the next round due, and a census does not listen beyond that.
+            census.greet(&[])?;
+        }
+        if let Some(confirmed) = census.confirmed() {
+            // The census has put its own addresses into the book of the shared socket.
+            let config = config.at(&census.membership);
+            self.socket.endpoint.learn(config.parties());
+            self.begin(&config, confirmed.until, asking.known)?;
+            return Ok(None);
+        }
+        let next = self.socket.clock.until(census.sends_at);
+        self.asking = Some(asking);
+        Ok(Some(next))
+    }
+
+    fn begin(
+        &mut self,
+        config: &ClusterConfig,
+        below: Instance,
+        known: Instance,
+    ) -> std::io::Result<()> {
+        let parties = config.parties().map(|(party, _)| party);
+        let leaders: Vec<Party> =
+            parties.filter(|party| matches!(party, Party::Leader(_))).collect();
+        let Some(leader) = self.random.choice(leaders) else { return Ok(()) };
+        let mut disk = Disk::default();
+        let file = (Path::new(NAME), disk.make(NAME)?);
+        let download =
+            Download::new(("the leader", below), file, (TIMEOUT, self.socket.clock.now()))
+                .buggified(self.socket.environment.buggify());
+        self.current = Some(Current { leader, download, disk, known, waits_since: None });
+        Ok(())
+    }
+
+    fn rest(&mut self, now: Time) {
+        self.current = None;
+        self.begins_at = now + up_to(&mut self.random, self.pause) + Duration::from_millis(1);
+    }
+}
+
+impl Current {
+    /// Checks that the leader does not put the client off for ever.
+    fn check_wait(&mut self, answer: &Transfer, now: Time) -> Result<(), Failure> {
+        if !matches!(answer, Transfer::Soon) {
+            self.waits_since = None;
+        } else if now > *self.waits_since.get_or_insert(now) + MAX_WAIT {
+            fail!("{} promises a backup for ever", self.leader);
+        }
+        Ok(())
+    }
+
+    fn check(self, machine: &AnyStateMachine) -> Result<Claim, Failure> {
+        self.download.finish().map_err(Failure::new)?;
+        let file = SnapshotFile::open(Box::new(self.disk), NAME)
+            .map_err(|error| Failure::new(format!("a backup is not sound: {error}")))?;
+        if file.until() < self.known {
+            fail!("a backup ends at {}, before {}", file.until(), self.known);
+        }
+        Ok(Claim {
+            by: "a backup".to_owned(),
+            until: file.until(),
+            applied: Some(file.applied()),
+            machine: file.machine(machine).map_err(Failure::new)?,
+        })
+    }
+}

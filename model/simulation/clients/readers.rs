@@ -1,0 +1,138 @@
+//! The programs beside the members, which order views of their member's state, and check what they see.
+
+use std::sync::Arc;
+use std::task::{Poll, Waker};
+
+use fastrand::Rng;
+
+use crate::host::readers::{Failure as NoView, Order, Wanted};
+use crate::machine::kv::KvStore;
+use crate::model::simulation::checkers::ledger::{Claim, Ledger};
+use crate::model::simulation::checkers::progress::{Wait, Waiter};
+use crate::model::simulation::cluster::Cluster;
+use crate::model::simulation::cluster::endpoint::Place;
+use crate::model::simulation::cluster::environment::Time;
+use crate::model::simulation::cluster::keys::Holder;
+use crate::model::simulation::cluster::member::Standing;
+use crate::model::simulation::failure::{Failure, fail};
+use crate::model::simulation::random::micros;
+use crate::paxos::{AnyStateMachine, Instance};
+
+#[derive(Debug)]
+pub struct Readers {
+    /// The place of a socket that serves only as their alarm clock.
+    pub(super) place: Place,
+    random: Rng,
+    open: Vec<OpenOrder>,
+    is_concluding: bool,
+}
+
+#[derive(Debug)]
+struct OpenOrder {
+    order: Arc<Order>,
+    member: usize,
+    /// The place of the member's leader.
+    place: Place,
+    /// The view must have all instances before this one.
+    least: Instance,
+    ordered_at: Time,
+    /// True if it must be confirmed by a quorum. Any other order waits until its member has caught up.
+    is_current: bool,
+}
+
+impl Readers {
+    pub(super) fn new(cluster: &mut Cluster, random: Rng) -> Self {
+        let place = cluster.connect(Holder::Nobody).place;
+        Readers { place, random, open: Vec::new(), is_concluding: false }
+    }
+
+    /// Lets each member order one last view.
+    pub(super) fn conclude(&mut self, cluster: &mut Cluster) {
+        self.is_concluding = true;
+        cluster.wake_client(self.place, cluster.now());
+    }
+
+    /// Orders a view at some member, and returns the time of the next order.
+    pub(super) fn order(&mut self, cluster: &mut Cluster, ledger: &Ledger) -> Option<Time> {
+        let end = ledger.end();
+        if self.is_concluding {
+            for member in 0..cluster.members.len() {
+                self.order_at(cluster, member, Wanted::Current, end);
+            }
+            return None;
+        }
+        let member = self.random.usize(..cluster.members.len());
+        match self.random.u8(..4) {
+            0 => self.order_at(cluster, member, Wanted::Until(end), end),
+            1 => self.order_at(cluster, member, Wanted::Until(Instance(0)), Instance(0)),
+            _ => self.order_at(cluster, member, Wanted::Current, end),
+        }
+        Some(cluster.now() + micros(&mut self.random, 1_000, 300_000))
+    }
+
+    fn order_at(&mut self, cluster: &mut Cluster, member: usize, wanted: Wanted, least: Instance) {
+        let role = &cluster.members[member].roles[0];
+        let Some((desk, _)) = role.running.as_ref().and_then(|running| running.desk.as_ref())
+        else {
+            return;
+        };
+        let place = role.place;
+        let is_current = matches!(wanted, Wanted::Current);
+        let order = desk.order(wanted);
+        self.open.push(OpenOrder {
+            order,
+            member,
+            place,
+            least,
+            ordered_at: cluster.now(),
+            is_current,
+        });
+        cluster.wake(place);
+    }
+
+    /// Checks the views that the role at this place has delivered, and forgets the orders of its earlier processes.
+    pub(super) fn check_views(&mut self, place: Place, ledger: &mut Ledger) -> Result<(), Failure> {
+        let mut delivered = Vec::new();
+        self.open.retain(|open| {
+            if open.place != place {
+                return true;
+            }
+            let Poll::Ready(delivery) = open.order.poll(Waker::noop()) else { return true };
+            delivered.push((delivery, open.least));
+            false
+        });
+        for (delivery, least) in delivered {
+            match delivery {
+                Ok((_, end, _)) if end < least => {
+                    fail!("a reader sees the log below {end}, and must see it below {least}")
+                }
+                Ok((view, until, _)) => {
+                    if let Some(store) = view.downcast_ref::<KvStore>() {
+                        let machine = AnyStateMachine::new(store.clone());
+                        ledger.claim(Claim {
+                            by: "a reader".to_owned(),
+                            until,
+                            applied: None,
+                            machine,
+                        });
+                    }
+                }
+                Err(NoView::Machine(words)) => fail!("a reader gets no view: {words}"),
+                Err(NoView::Differs | NoView::Ended) => {}
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn waits(&self) -> impl Iterator<Item = Wait<'_>> {
+        self.open.iter().filter(|open| open.is_current).map(|open| Wait {
+            who: Waiter::Reader(open.member),
+            what: "a view",
+            since: open.ordered_at,
+        })
+    }
+
+    pub(super) fn is_done(&self, cluster: &Cluster) -> bool {
+        self.open.iter().all(|open| cluster.members[open.member].standing != Standing::Listed)
+    }
+}

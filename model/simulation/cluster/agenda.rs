@@ -1,0 +1,41 @@
+//! What is going to happen in a cluster, in the order of virtual time.
+
+use std::collections::BTreeMap;
+
+use super::endpoint::Place;
+use super::environment::Time;
+use crate::wire::datagram::Datagram;
+
+#[derive(Debug)]
+pub(super) enum Due {
+    Arrival(Place, Datagram),
+    /// A role or a client takes its turn, unless that turn has been moved to another time.
+    Turn(Place),
+    /// The member with this number starts, unless something keeps it down.
+    Start(usize),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Agenda {
+    /// What is due at the same time happens in the order in which it was added.
+    entries: BTreeMap<(Time, u64), Due>,
+    added: u64,
+}
+
+impl Agenda {
+    pub(super) fn add(&mut self, at: Time, due: Due) {
+        self.added += 1;
+        self.entries.insert((at, self.added), due);
+    }
+
+    /// Removes the next entry, if it is due before this time.
+    pub(super) fn take_before(&mut self, limit: Time) -> Option<(Time, Due)> {
+        let next = self.entries.first_entry().filter(|next| next.key().0 < limit)?;
+        let ((at, _), due) = next.remove_entry();
+        Some((at, due))
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+}

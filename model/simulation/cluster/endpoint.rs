@@ -1,0 +1,433 @@
+//! The sockets of the simulated network. An endpoint seals and splits frames as a real socket does, and keeps the
+//! datagrams until the cluster carries them.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use stateright::actor::Id;
+
+use super::environment::VirtualClock;
+use super::keys::{Holder, KeyFile, tenant_quota};
+use crate::client::net::Link;
+use crate::config::{Address, ClusterConfig};
+use crate::host::gossip::Observer;
+use crate::membership::Membership;
+use crate::membership::party::Party;
+use crate::model::simulation::mutants::ShellFault;
+use crate::net::pump::Received;
+use crate::net::udp::{self, Transport};
+use crate::paxos::Instance;
+use crate::paxos::limits::MAX_DATAGRAM;
+use crate::storage::snapshots::Transfer;
+use crate::wire::authenticator::{Authenticator, room, untagged};
+use crate::wire::datagram::Datagram;
+use crate::wire::fragments::Assembly;
+use crate::wire::keys::{Access, Keyring, Quota};
+use crate::wire::me::Me;
+use crate::wire::reference::Reference;
+use crate::wire::{Framed, Kind, encode_one, open};
+
+/// The number of a party in a run. A party is either a role of a member, or a client. The members' roles get the first
+/// numbers, in the order of [`ClusterConfig::parties`], and the clients get the numbers after them.
+pub type Place = usize;
+
+const FIRST: u32 = u32::from_be_bytes([10, 0, 0, 1]);
+const PORT: u16 = 7000;
+
+pub fn address(place: Place) -> SocketAddrV4 {
+    SocketAddrV4::new(Ipv4Addr::from_bits(FIRST + place as u32), PORT)
+}
+
+pub fn place_of(address: SocketAddr) -> Place {
+    match address {
+        SocketAddr::V4(address) => address.ip().to_bits().wrapping_sub(FIRST) as Place,
+        SocketAddr::V6(_) => Place::MAX,
+    }
+}
+
+/// Another name for an address, which no member can resolve.
+pub fn alias(of: &Address) -> Option<Address> {
+    format!("alias-of-{of}").parse().ok()
+}
+
+#[derive(Debug)]
+pub struct Sent {
+    /// The time on the sender's clock when the datagram was sent.
+    pub at: Duration,
+    pub to: Place,
+    pub bytes: Vec<u8>,
+}
+
+/// What all endpoints of a cluster share.
+#[derive(Clone, Debug)]
+pub struct Topology {
+    /// The maximum size of a sent datagram, in bytes.
+    datagram: usize,
+    pub places: Arc<BTreeMap<Party, Place>>,
+    /// The place of each configured address.
+    addresses: Arc<BTreeMap<Address, Place>>,
+    /// The places of roles on machines that are off.
+    off: Arc<Mutex<BTreeSet<Place>>>,
+    pub(super) fault: Option<ShellFault>,
+    has_keys: bool,
+    quota: Arc<Quota>,
+    /// The number of times that half of the key files have changed.
+    pub(super) key_steps: u8,
+    /// The number of endpoints so far.
+    opened: Arc<AtomicU64>,
+}
+
+impl Topology {
+    pub fn new(
+        config: &ClusterConfig,
+        has_keys: bool,
+        quota: u64,
+        fault: Option<ShellFault>,
+    ) -> Self {
+        let is_too_large = fault == Some(ShellFault::FragmentsNeeded);
+        Topology {
+            datagram: if is_too_large { MAX_DATAGRAM } else { config.path() },
+            places: Arc::new(config.parties().map(|(party, _)| party).zip(0..).collect()),
+            addresses: Arc::new(config.parties().map(|(_, at)| at.clone()).zip(0..).collect()),
+            off: Arc::default(),
+            fault,
+            has_keys,
+            quota: Arc::new(tenant_quota(quota)),
+            key_steps: 0,
+            opened: Arc::default(),
+        }
+    }
+
+    /// Returns the same network for a machine that also knows each address by its [`alias`].
+    pub(super) fn with_aliases(&self) -> Self {
+        let aliases = self.addresses.iter().filter_map(|(at, place)| Some((alias(at)?, *place)));
+        let addresses = Arc::new(aliases.chain(BTreeMap::clone(&self.addresses)).collect());
+        Topology { addresses, ..self.clone() }
+    }
+
+    /// Switches the machine of the role at this place off or on.
+    pub(super) fn switch(&self, place: Place, is_off: bool) {
+        let mut off = self.off.lock().unwrap_or_else(PoisonError::into_inner);
+        if is_off {
+            off.insert(place);
+        } else {
+            off.remove(&place);
+        }
+    }
+
+    fn is_off(&self, place: Place) -> bool {
+        self.off.lock().unwrap_or_else(PoisonError::into_inner).contains(&place)
+    }
+}
+
+/// The time for which the operating system keeps datagrams to a machine that is off.
+const KEPT: Duration = Duration::from_secs(3);
+/// The number of datagrams to machines that are off for which a socket has room.
+const ROOM: usize = 100;
+
+#[derive(Clone, Debug)]
+pub struct Endpoint(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    clock: VirtualClock,
+    topology: Topology,
+    holder: Holder,
+    /// A number that no other endpoint of the cluster has.
+    number: u64,
+    keyring: Arc<Keyring>,
+    authenticator: Authenticator,
+    boxes: Mutex<Boxes>,
+}
+
+#[derive(Debug, Default)]
+struct Boxes {
+    /// The places at which this party expects the members.
+    book: BTreeMap<Party, Place>,
+    sent: Vec<Sent>,
+    /// The number of the last frame that was split into several datagrams.
+    last_split: u64,
+    /// Datagrams that have arrived at a client's endpoint, but that the client has not received yet.
+    arrived: VecDeque<Datagram>,
+    /// The datagrams to machines that are off: each with its destination, and with the time at which the operating
+    /// system drops it.
+    kept: VecDeque<(Duration, Place)>,
+    /// The total time for which sends have waited.
+    waited: Duration,
+}
+
+impl Endpoint {
+    pub fn new(clock: &VirtualClock, topology: &Topology, holder: Holder) -> Self {
+        let number = topology.opened.fetch_add(1, Ordering::Relaxed);
+        let keyring = Arc::new(Keyring::default());
+        let boxes = Boxes {
+            book: BTreeMap::clone(&topology.places),
+            // This is higher than all frame numbers that earlier processes of this party have used.
+            last_split: clock.elapsed().as_nanos() as u64,
+            ..Boxes::default()
+        };
+        let endpoint = Endpoint(Arc::new(Inner {
+            clock: clock.clone(),
+            topology: topology.clone(),
+            holder,
+            number,
+            authenticator: Authenticator::new(
+                Arc::clone(&keyring),
+                number,
+                holder == Holder::Member,
+            ),
+            keyring,
+            boxes: Mutex::new(boxes),
+        }));
+        endpoint.read_keys(topology.key_steps);
+        endpoint
+    }
+
+    /// Takes the keys that the endpoint has after this number of steps. Every second endpoint is one step ahead.
+    pub(super) fn read_keys(&self, steps: u8) {
+        let Inner { topology, holder, number, keyring, .. } = &*self.0;
+        if topology.has_keys {
+            let file = KeyFile((steps + (number % 2) as u8) / 2);
+            keyring.set(holder.keys(file, &topology.quota));
+        }
+    }
+
+    fn boxes(&self) -> MutexGuard<'_, Boxes> {
+        self.0.boxes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes all datagrams that this party has sent since the last call.
+    pub fn take_sent(&self) -> Vec<Sent> {
+        std::mem::take(&mut self.boxes().sent)
+    }
+
+    pub fn bring(&self, datagram: Datagram) {
+        self.boxes().arrived.push_back(datagram);
+    }
+
+    /// Lets a frame arrive that is sealed with this party's own key.
+    pub fn bring_frame(&self, from: Place, frame: &[u8]) {
+        let sealed = self.0.authenticator.seal(self.0.authenticator.key_for(None), frame);
+        self.bring(Datagram::new(address(from).into(), sealed.into_owned()));
+    }
+
+    /// Returns a datagram without its tag, unless it is forged or replayed.
+    pub fn open(&self, datagram: Datagram) -> Option<Datagram> {
+        if self.0.topology.has_keys {
+            self.0.authenticator.open(datagram.from, &datagram.bytes).ok()
+        } else {
+            Some(datagram)
+        }
+    }
+
+    pub fn has_news(&self) -> bool {
+        !self.boxes().arrived.is_empty()
+    }
+
+    /// Returns the total time for which sends have waited.
+    pub fn waited(&self) -> Duration {
+        self.boxes().waited
+    }
+
+    /// Fails if the socket that sends to this place has no room. Each place has a socket of its own.
+    fn make_room(&self, boxes: &mut Boxes, to: Place) -> io::Result<()> {
+        let Inner { clock, topology, .. } = &*self.0;
+        let now = clock.elapsed();
+        boxes.kept.retain(|(until, _)| *until > now);
+        let has_one_socket = topology.fault == Some(ShellFault::OneSocket);
+        let same = |kept: &&(Duration, Place)| has_one_socket || kept.1 == to;
+        if boxes.kept.iter().filter(same).count() >= ROOM {
+            let Some((until, _)) = boxes.kept.pop_front().filter(|_| has_one_socket) else {
+                return Err(io::ErrorKind::WouldBlock.into());
+            };
+            boxes.waited += until - now;
+            clock.pass(until - now);
+        }
+        if topology.is_off(to) {
+            boxes.kept.push_back((clock.elapsed() + KEPT, to));
+        }
+        Ok(())
+    }
+
+    /// `asker` is the address of the addressee if the frame is an answer, which gets the key of its question.
+    pub fn send_to(&self, to: Place, asker: Option<SocketAddr>, frame: &[u8]) -> io::Result<()> {
+        let Inner { clock, topology, authenticator, .. } = &*self.0;
+        let mut boxes = self.boxes();
+        self.make_room(&mut boxes, to)?;
+        let at = clock.elapsed();
+        let key = authenticator.key_for(asker);
+        if frame.len() <= room(key, topology.datagram) {
+            boxes.sent.push(Sent { at, to, bytes: authenticator.seal(key, frame).into_owned() });
+            return Ok(());
+        }
+        boxes.last_split += 1;
+        let parts = authenticator.seal_parts(key, frame, topology.datagram, boxes.last_split)?;
+        boxes.sent.extend(parts.chunks(topology.datagram).map(|it| Sent {
+            at,
+            to,
+            bytes: it.to_vec(),
+        }));
+        Ok(())
+    }
+
+    /// Like [`send_to`](Self::send_to), with the faults that change a member's frames.
+    pub(super) fn send_of_member(
+        &self,
+        to: Place,
+        asker: Option<SocketAddr>,
+        frame: &[u8],
+    ) -> io::Result<()> {
+        let changed = match self.0.topology.fault {
+            Some(ShellFault::ConstantPatience) => Some(without_sync(frame)),
+            Some(ShellFault::VotesForUnseen) => with_votes_from_the_start(frame),
+            _ => None,
+        };
+        self.send_to(to, asker, changed.as_deref().unwrap_or(frame))
+    }
+
+    fn place(&self, of: Party) -> io::Result<Place> {
+        self.boxes().book.get(&of).copied().ok_or(io::ErrorKind::NotFound.into())
+    }
+
+    pub fn knows_place(&self, place: Place) -> bool {
+        self.boxes().book.values().any(|known| *known == place)
+    }
+
+    /// Returns true if the endpoint has the address of this place for this party.
+    pub fn knows(&self, party: Party, place: Place) -> bool {
+        self.boxes().book.get(&party) == Some(&place)
+    }
+
+    pub fn learn<'a>(&self, book: impl Iterator<Item = (Party, &'a Address)>) {
+        self.boxes().book = book
+            .filter_map(|(party, at)| Some((party, *self.0.topology.addresses.get(at)?)))
+            .collect();
+    }
+}
+
+impl Observer for (Endpoint, ClusterConfig) {
+    fn on_members(&mut self, membership: &Membership) -> Vec<Party> {
+        let (book, seeds) = self.1.address_book(membership);
+        self.0.learn(book.iter().map(|(party, at)| (*party, at)));
+        seeds
+    }
+
+    fn on_trial(&mut self, membership: &Membership, addresses: &[String]) -> Vec<Party> {
+        let (book, tried) = self.1.trial_book(membership, addresses);
+        self.0.learn(book.iter().map(|(party, at)| (*party, at)));
+        tried
+    }
+}
+
+impl Transport for Endpoint {
+    fn id(&self, address: SocketAddr) -> Id {
+        match address {
+            SocketAddr::V4(address) => Id::from(address),
+            SocketAddr::V6(_) => Id::default(),
+        }
+    }
+
+    fn send(&self, to: Id, frame: &[u8]) -> io::Result<()> {
+        if self.0.topology.fault == Some(ShellFault::FailureUntold) && is_failure(frame) {
+            return Ok(());
+        }
+        let asker = (Party::of(to) == Party::Client).then(|| SocketAddrV4::from(to).into());
+        let place = match asker {
+            Some(asker) => {
+                place_of(asker)
+                    + usize::from(self.0.topology.fault == Some(ShellFault::WrongClient))
+            }
+            None => self.place(Party::of(to))?,
+        };
+        self.send_of_member(place, asker, frame)
+    }
+
+    fn network(&self) -> udp::Network {
+        udp::Network {
+            datagram: self.0.topology.datagram,
+            dropped: Some(0),
+            ..udp::Network::default()
+        }
+    }
+}
+
+impl Link for Endpoint {
+    fn place(&self, _: &Me, book: &[(Party, Address)]) {
+        self.learn(book.iter().map(|(party, at)| (*party, at)));
+    }
+
+    fn send(&self, to: Party, frame: &[u8]) -> io::Result<()> {
+        self.send_to(self.place(to)?, None, frame)
+    }
+
+    fn admit(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
+        self.open(Datagram::new(from, bytes.to_vec()))
+    }
+
+    /// An intruder ignores what its key allows.
+    fn rights(&self) -> (Access, Option<Arc<Quota>>) {
+        let is_tenant = self.0.holder == Holder::Tenant;
+        (Access::Member, is_tenant.then(|| Arc::clone(&self.0.topology.quota)))
+    }
+
+    /// Returns without waiting, because only the simulator advances the time.
+    fn receive(&self, buffer: &mut [u8], _: Instant) -> io::Result<Received> {
+        let Some(Datagram { from, bytes, .. }) = self.boxes().arrived.pop_front() else {
+            return Ok(Received::Nothing);
+        };
+        let room = buffer.get_mut(..bytes.len()).ok_or(io::ErrorKind::InvalidData)?;
+        room.copy_from_slice(&bytes);
+        Ok(Received::one(bytes.len(), from))
+    }
+
+    fn address(&self, of: Party) -> Option<SocketAddr> {
+        self.place(of).ok().map(|place| address(place).into())
+    }
+}
+
+/// True if this frame tells a client that its backup has failed.
+fn is_failure(frame: &[u8]) -> bool {
+    open(frame).is_ok_and(|it| matches!(it.message(), Ok(Transfer::Failed(_))))
+}
+
+/// Copies the frame, but sets the latency of the sender's disk to 0.
+fn without_sync(frame: &[u8]) -> Vec<u8> {
+    let mut frame = frame.to_vec();
+    if let Some(sync) = frame.get_mut(41..43) {
+        sync.fill(0);
+    }
+    if let Some((checksum, rest)) = frame.split_first_chunk_mut::<4>() {
+        *checksum = crc32fast::hash(rest).to_le_bytes();
+    }
+    frame
+}
+
+/// Lets an acceptor's first reference in this frame begin at instance 0.
+fn with_votes_from_the_start(frame: &[u8]) -> Option<Vec<u8>> {
+    let opened = open(frame).ok().filter(|it| matches!(it.header.from, Party::Acceptor(_)))?;
+    let mut votes: Reference = opened.messages().ok()?.into_iter().next()?;
+    votes.instances.start = Instance(0);
+    encode_one(opened.header, &votes).ok()
+}
+
+pub fn messages_in<M: Framed>(sent: &[Sent]) -> Vec<M> {
+    let mut assembly = Assembly::default();
+    let mut messages = Vec::new();
+    for Sent { bytes, to, .. } in sent {
+        let bytes = untagged(bytes);
+        let Ok(opened) = open(bytes) else { continue };
+        let whole = match opened.kind {
+            Kind::Fragment => {
+                assembly.add(address(*to).into(), &opened, Instant::now()).ok().flatten()
+            }
+            _ => Some(bytes.to_vec()),
+        };
+        let opened = whole.as_deref().and_then(|whole| open(whole).ok());
+        messages.extend(opened.and_then(|opened| opened.messages().ok()).unwrap_or_default());
+    }
+    messages
+}

@@ -1,0 +1,110 @@
+//! The links between machines, which delay, lose, repeat and corrupt datagrams.
+
+use std::time::Duration;
+
+use fastrand::Rng;
+use smallvec::SmallVec;
+
+use super::settings::Network;
+use crate::model::simulation::random::{micros, up_to};
+use crate::paxos::limits::MAX_DATAGRAM;
+
+/// The direction from one machine to another. Machines have the numbers of their members.
+pub type Link = (usize, usize);
+
+/// The number of the machine on which all clients run.
+pub const CLIENTS: usize = usize::MAX;
+
+/// The maximum delay of a late datagram, which is longer than an election.
+pub const MAX_DELAY: Duration = Duration::from_secs(2);
+
+const LOOPBACK_DELAY: Duration = Duration::from_micros(10);
+
+/// What goes wrong on all links. Each field is a number of datagrams in 1,000.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Noise {
+    pub lost: u32,
+    pub repeated: u32,
+    /// They arrive after up to [`MAX_DELAY`].
+    pub late: u32,
+    /// They have a flipped bit.
+    pub corrupted: u32,
+}
+
+#[derive(Debug)]
+pub struct Links {
+    random: Rng,
+    network: Network,
+    pub noise: Noise,
+    /// The percentage of datagrams that each faulty link loses. A link may be listed several times.
+    cuts: Vec<(Link, u32)>,
+}
+
+impl Links {
+    pub fn new(network: Network, random: Rng) -> Self {
+        Links { random, network, noise: Noise::default(), cuts: Vec::new() }
+    }
+
+    /// Lets these links lose this percentage of their datagrams.
+    pub fn cut(&mut self, links: &[Link], percent: u32) {
+        let between_machines = links.iter().filter(|(from, to)| from != to);
+        self.cuts.extend(between_machines.map(|link| (*link, percent)));
+    }
+
+    /// Undoes one call of [`cut`](Self::cut).
+    pub fn repair(&mut self, links: &[Link], percent: u32) {
+        for link in links {
+            if let Some(index) = self.cuts.iter().position(|cut| *cut == (*link, percent)) {
+                self.cuts.swap_remove(index);
+            }
+        }
+    }
+
+    /// Returns the links that lose datagrams, beside the noise.
+    pub fn faulty(&self) -> impl Iterator<Item = Link> {
+        self.cuts.iter().map(|(link, _)| *link)
+    }
+
+    /// Flips a bit of a datagram, as often as the noise says.
+    pub(super) fn corrupt(&mut self, bytes: &mut [u8]) {
+        if self.happens(self.noise.corrupted) && !bytes.is_empty() {
+            bytes[self.random.usize(..bytes.len())] ^= 1 << self.random.u8(..8);
+        }
+    }
+
+    /// Returns the delay of each copy of a datagram that arrives: none if it is lost, and two if it is repeated.
+    pub fn delays(&mut self, link: Link, bytes: usize) -> SmallVec<[Duration; 2]> {
+        if self.loses(link, bytes) {
+            return SmallVec::new();
+        }
+        let copies = if self.happens(self.noise.repeated) { 2 } else { 1 };
+        (0..copies).map(|_| self.delay(link)).collect()
+    }
+
+    fn loses(&mut self, link: Link, bytes: usize) -> bool {
+        if link.0 == link.1 {
+            return false;
+        }
+        for (cut, percent) in &self.cuts {
+            if *cut == link && self.random.u32(..100) < *percent {
+                return true;
+            }
+        }
+        bytes > self.network.mtu.min(MAX_DATAGRAM) || self.happens(self.noise.lost)
+    }
+
+    fn delay(&mut self, (from, to): Link) -> Duration {
+        let Network { delay, jitter, .. } = self.network;
+        if from == to {
+            LOOPBACK_DELAY
+        } else if self.happens(self.noise.late) {
+            micros(&mut self.random, delay.as_micros() as u64, MAX_DELAY.as_micros() as u64)
+        } else {
+            delay + up_to(&mut self.random, jitter)
+        }
+    }
+
+    fn happens(&mut self, per_mille: u32) -> bool {
+        per_mille > 0 && self.random.u32(..1000) < per_mille
+    }
+}

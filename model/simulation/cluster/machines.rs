@@ -1,0 +1,291 @@
+//! The state machines of simulated members.
+
+use std::fs;
+use std::hash::BuildHasher;
+use std::io::{self, Read, Write};
+use std::panic::resume_unwind;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rustc_hash::FxBuildHasher;
+
+use crate::machine::kv::{KvCommand, KvStore};
+use crate::paxos::limits::{MAX_COMMAND, MAX_JOINED};
+use crate::paxos::{AnyStateMachine, Context, Instance, RestoreError, StateMachine};
+use crate::storage::disk_machine::{DiskError, DiskMachine};
+
+/// The state machine that the members of a cluster run.
+#[derive(Clone, Debug)]
+pub enum Program {
+    /// The key-value store itself.
+    Store,
+    /// A key-value store that panics at some commands, takes large ones, and whose state depends on their context.
+    Fragile(Features),
+    Given(AnyStateMachine),
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Features {
+    pub reads_time: bool,
+    /// True if there is a version 1.
+    pub has_versions: bool,
+    pub on_disk: bool,
+}
+
+impl Program {
+    pub fn features(&self) -> Features {
+        match self {
+            Program::Store => Features::default(),
+            Program::Fragile(features) => *features,
+            Program::Given(machine) => Features {
+                reads_time: machine.reads_time(),
+                has_versions: machine.version() > 0,
+                on_disk: machine.has_applied().is_some(),
+            },
+        }
+    }
+
+    /// Returns the newest state machine, before its first command.
+    pub fn machine(&self) -> AnyStateMachine {
+        self.build(false, false)
+    }
+
+    /// Returns a state machine that may lack the newest version, and may fail at every put.
+    pub(super) fn build(&self, is_old: bool, is_ailing: bool) -> AnyStateMachine {
+        let Features { reads_time, has_versions, on_disk } = match self {
+            Program::Store => return AnyStateMachine::new(KvStore::default()),
+            Program::Given(machine) => return machine.clone(),
+            Program::Fragile(features) => *features,
+        };
+        match (reads_time, has_versions && !is_old) {
+            (false, false) => Fragile::<false, 0>::wrapped(on_disk, is_ailing),
+            (false, true) => Fragile::<false, 1>::wrapped(on_disk, is_ailing),
+            (true, false) => Fragile::<true, 0>::wrapped(on_disk, is_ailing),
+            (true, true) => Fragile::<true, 1>::wrapped(on_disk, is_ailing),
+        }
+    }
+}
+
+/// A key-value store that panics after writing the key [`PANICS`].
+#[derive(Clone, Debug, Default)]
+struct Fragile<const READS_TIME: bool, const VERSION: u32> {
+    store: KvStore,
+    /// A hash of the place, the time and the version of each command, so that the state depends on all three.
+    trail: u64,
+    active: u32,
+    is_ailing: bool,
+}
+
+impl<const READS_TIME: bool, const VERSION: u32> Fragile<READS_TIME, VERSION> {
+    fn wrapped(on_disk: bool, is_ailing: bool) -> AnyStateMachine {
+        let open = move |folder: &Path| {
+            let file = folder.join(FILE);
+            let (applied, state) = match file.exists() {
+                true => fs::read(&file)?
+                    .split_first_chunk()
+                    .map(|(applied, state)| (u64::from_le_bytes(*applied), Self::restore(state)))
+                    .ok_or("it is cut short")?,
+                false => (0, Ok(Self::default())),
+            };
+            Ok(Lazy { state: state?, applied: Instance(applied), file, is_ailing })
+        };
+        if on_disk {
+            AnyStateMachine::on_disk(open)
+        } else {
+            AnyStateMachine::new(Self { is_ailing, ..Self::default() })
+        }
+    }
+}
+
+const FILE: &str = "state";
+
+/// The error of a machine on disk that is meant to fail.
+pub(super) const AILING: &str = "its disk is full";
+
+/// The same store on disk. It writes its file only now and then, so a restart finds it ahead of its snapshot, or behind.
+#[derive(Clone)]
+struct Lazy<const READS_TIME: bool, const VERSION: u32> {
+    state: Fragile<READS_TIME, VERSION>,
+    applied: Instance,
+    file: PathBuf,
+    is_ailing: bool,
+}
+
+impl<const TIME: bool, const NEWEST: u32> DiskMachine for Lazy<TIME, NEWEST> {
+    const NAME: &'static str = NAME;
+    const VERSION: u32 = NEWEST;
+    const READS_TIME: bool = TIME;
+    type View = Self;
+
+    fn applied(&self) -> Result<Instance, DiskError> {
+        Ok(self.applied)
+    }
+
+    fn apply(&mut self, context: Context, command: &[u8]) -> Result<Vec<u8>, DiskError> {
+        self.state.active = context.version;
+        self.applied = context.instance.next();
+        self.state.leave_trail(context, command);
+        let reply = self.state.store.apply(command);
+        if self.is_ailing {
+            return Err(AILING.into());
+        }
+        if self.state.trail.is_multiple_of(8 + context.instance.0 / 64) {
+            Self::save(self, &mut fs::File::create(&self.file)?)?;
+        }
+        Ok(reply)
+    }
+
+    fn view(&self) -> Result<Self, DiskError> {
+        Ok(self.clone())
+    }
+
+    fn save(view: &Self, to: &mut dyn Write) -> Result<(), DiskError> {
+        Ok(to.write_all(&[&view.applied.0.to_le_bytes()[..], &view.state.snapshot()].concat())?)
+    }
+
+    fn restore(folder: &Path, from: &mut dyn Read) -> Result<(), DiskError> {
+        Ok(io::copy(from, &mut fs::File::create(folder.join(FILE))?).map(drop)?)
+    }
+
+    fn query(&self, command: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
+        let mut reply = Vec::new();
+        Ok(self.state.query(command, &mut reply).then_some(reply))
+    }
+
+    fn digest(view: &Self) -> Result<Option<u64>, DiskError> {
+        Ok(view.state.digest())
+    }
+
+    fn due(&self, time: Duration) -> Option<Vec<u8>> {
+        self.state.due(time)
+    }
+
+    fn elected(&self, member: &str) -> Option<Vec<u8>> {
+        Some(format!("{member} is elected").into_bytes())
+    }
+}
+
+impl<const READS_TIME: bool, const VERSION: u32> Fragile<READS_TIME, VERSION> {
+    fn leave_trail(&mut self, context: Context, command: &[u8]) {
+        self.trail =
+            FxBuildHasher.hash_one((self.trail, context.instance, context.time, self.active));
+        if command.len() > MAX_COMMAND {
+            self.trail = FxBuildHasher.hash_one((self.trail, command));
+        }
+    }
+}
+
+const NAME: &str = "fragile";
+const PANICS: &[u8] = b"panic";
+
+/// A command that makes the state machine panic. Each value of the argument gives a different command.
+pub fn command_that_panics(number: u64) -> Vec<u8> {
+    let put = KvCommand::Put { key: PANICS.to_vec(), value: number.to_string().into_bytes() };
+    put.encode().unwrap_or_default()
+}
+
+/// A state machine that has the name of another one, but ignores all commands.
+#[derive(Clone, Debug)]
+struct Impostor(KvStore);
+
+pub fn impostor() -> AnyStateMachine {
+    AnyStateMachine::new(Impostor(KvStore::default()))
+}
+
+impl StateMachine for Impostor {
+    fn name() -> Option<&'static str> {
+        Some(NAME)
+    }
+
+    fn apply(&mut self, _: &[u8]) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        self.0.snapshot()
+    }
+
+    fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
+        KvStore::restore(snapshot).map(Impostor)
+    }
+}
+
+impl<const READS_TIME: bool, const VERSION: u32> StateMachine for Fragile<READS_TIME, VERSION> {
+    fn name() -> Option<&'static str> {
+        Some(NAME)
+    }
+
+    fn reads_time() -> bool {
+        READS_TIME
+    }
+
+    fn version() -> u32 {
+        VERSION
+    }
+
+    fn upgrade(&mut self, version: u32) {
+        self.active = version;
+    }
+
+    fn apply(&mut self, command: &[u8]) -> Vec<u8> {
+        let reply = self.store.apply(command);
+        if matches!(KvCommand::decode(command), Some(KvCommand::Put { key, .. }) if key == PANICS || self.is_ailing)
+        {
+            // This way to panic prints no message.
+            resume_unwind(Box::new("this key cannot be written"));
+        }
+        reply
+    }
+
+    fn apply_at(&mut self, context: Context, command: &[u8], reply: &mut Vec<u8>) {
+        self.leave_trail(context, command);
+        *reply = self.apply(command);
+    }
+
+    fn largest_command(&self) -> usize {
+        MAX_JOINED
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        [&self.trail.to_le_bytes()[..], &self.store.snapshot()].concat()
+    }
+
+    fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
+        let (trail, store) =
+            snapshot.split_first_chunk().ok_or_else(|| RestoreError::new("it is cut short"))?;
+        Ok(Self {
+            store: KvStore::restore(store)?,
+            trail: u64::from_le_bytes(*trail),
+            ..Self::default()
+        })
+    }
+
+    fn digest(&self) -> Option<u64> {
+        Some(FxBuildHasher.hash_one((self.trail, self.store.size())))
+    }
+
+    /// The stores of simulations are small, so they claim to be larger. Many snapshots are incremental then.
+    fn size(&self) -> u64 {
+        8 * self.store.size()
+    }
+
+    fn snapshot_interval(&self) -> u64 {
+        0
+    }
+
+    fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> bool {
+        self.store.query(command, reply)
+    }
+
+    fn due(&self, time: Duration) -> Option<Vec<u8>> {
+        self.store.due(time)
+    }
+
+    fn footprint(&self) -> u64 {
+        self.store.footprint()
+    }
+
+    fn may_grow(&self, command: &[u8]) -> bool {
+        self.store.may_grow(command)
+    }
+}

@@ -1,0 +1,303 @@
+//! A cluster in virtual time, with members, disks, clocks and a network.
+//!
+//! Members run the product's hosts, journals and actors. The cluster knows no seed and no checker. Its owner causes
+//! faults by the [`verbs`], and lets time pass by calling [`Cluster::next_event`] in a loop.
+//!
+//! **Architecture invariant: faults lie in the simulator's disks, its network and its wrapper of the actor.** The
+//! product's only switch for a fault drops datagrams: `Conditions::losses`, or `synod node --faults`.
+
+mod agenda;
+pub mod disk;
+pub mod endpoint;
+pub mod environment;
+pub mod exit;
+pub mod keys;
+pub mod links;
+mod machine_folder;
+pub mod machines;
+pub mod member;
+pub mod past;
+pub mod role;
+pub mod settings;
+pub mod sockets;
+pub mod summary;
+pub mod traced;
+pub mod turn;
+mod verbs;
+pub mod watched;
+
+use std::collections::VecDeque;
+use std::hash::BuildHasher;
+use std::path::Path;
+use std::time::Duration;
+
+use fastrand::Rng;
+use rustc_hash::FxBuildHasher;
+use stateright::actor::Id;
+
+use self::agenda::{Agenda, Due};
+use self::disk::Disk;
+use self::endpoint::{Place, Sent, Topology, address};
+use self::environment::{Disks, Time};
+use self::exit::Exit;
+use self::links::{CLIENTS, Links};
+use self::member::{Member, Standing, base};
+use self::past::Past;
+use self::role::{RECORDINGS, Role};
+use self::settings::Settings;
+use self::sockets::Slot;
+use self::traced::TraceLevel;
+use self::turn::{Turn, Unfinished};
+use self::watched::{ActiveRules, Traffic};
+use super::failure::Failure;
+use super::mutants::ShellFault;
+use crate::config::{BEGINS, ClusterConfig, ConfigError};
+use crate::env::folder::Folder;
+use crate::model::lab::chaos::plan::File;
+use crate::paxos::{AnyStateMachine, leader};
+use crate::wire::datagram::Datagram;
+
+/// The code that the cluster runs: the product or a mutant, and how much it tells about its steps.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Variant {
+    pub rules: ActiveRules,
+    pub fault: Option<ShellFault>,
+    pub level: TraceLevel,
+}
+
+/// Something that has happened in a cluster.
+#[derive(Debug)]
+pub enum Event {
+    /// A role has taken a turn. Its datagrams leave once the owner asks for the next event.
+    Turn(Box<Turn>),
+    /// A role has shut down in good order, with these last messages.
+    Stop(Id, Traffic),
+    /// The process of this member has ended by itself, or has not started.
+    Exit(usize, Exit),
+    /// It is the turn of the client at this place, which must call [`Cluster::end_client_turn`].
+    Client(Place),
+    /// A line for the trace.
+    Note(String),
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Statistics {
+    pub turns: u64,
+    /// The number of datagrams that have arrived.
+    pub datagrams: u64,
+    /// A hash of these datagrams and their times of arrival.
+    pub digest: u64,
+}
+
+#[derive(Debug)]
+pub struct Cluster {
+    pub settings: Settings,
+    pub variant: Variant,
+    /// The file of the founders.
+    pub config: ClusterConfig,
+    /// The file of the current members, which an administrator keeps up to date.
+    pub current_config: ClusterConfig,
+    /// The state machine of all members, before the first command.
+    pub machine: AnyStateMachine,
+    pub past: Past,
+    pub members: Vec<Member>,
+    pub links: Links,
+    pub recordings: Disk,
+    pub statistics: Statistics,
+    /// True once all founders have been admitted at the same time.
+    pub has_begun: bool,
+    topology: Topology,
+    /// The member and the index of the role at each place. The places after these are those of clients.
+    roles: Vec<(usize, usize)>,
+    clients: Vec<Slot>,
+    now: Time,
+    random: Rng,
+    agenda: Agenda,
+    events: VecDeque<Event>,
+    unfinished: Option<Unfinished>,
+}
+
+impl Cluster {
+    /// Creates the machines. No member runs yet.
+    pub fn new(settings: &Settings, variant: Variant, mut random: Rng) -> Result<Self, Failure> {
+        let machine = settings.program.machine();
+        let plain_config = parse(&settings.file(), &Past::default()).map_err(Failure::new)?;
+        let past = Past::new(settings, &plain_config, &machine).map_err(Failure::new)?;
+        let config = parse(&settings.file(), &past).map_err(Failure::new)?;
+        let all = parse(&settings.file_of_all_machines(), &past).map_err(Failure::new)?;
+        let topology = Topology::new(&all, settings.has_keys, settings.quota, variant.fault);
+        let recordings = Disk::default();
+
+        // The other leaders must fetch the state of the backup.
+        let leaders = settings.founders().iter().filter(|machine| machine.has_leader).count();
+        let with_backup = random.usize(leaders / 2 + 1..=leaders);
+        let mut members = Vec::new();
+        let mut roles = vec![(0, 0); topology.places.len()];
+        for (number, (entry, machine)) in all.members.iter().zip(&settings.machines).enumerate() {
+            let disks = Disks::default();
+            disks.mount(Path::new(RECORDINGS), &recordings);
+            if let Some(backup) = &past.backup
+                && number < with_backup
+            {
+                disks.at(base()).replace(BEGINS, &backup.bytes).map_err(Failure::new)?;
+            }
+            let member = Member::new(
+                &entry.name,
+                *machine,
+                &all,
+                &topology,
+                &disks,
+                settings.buggify,
+                &mut random,
+            )
+            .map_err(Failure::new)?;
+            for (index, role) in member.roles.iter().enumerate() {
+                roles[role.place] = (number, index);
+            }
+            members.push(member);
+        }
+        Ok(Cluster {
+            settings: settings.clone(),
+            variant,
+            current_config: config.clone(),
+            config,
+            machine,
+            past,
+            members,
+            links: Links::new(settings.network, random.fork()),
+            recordings,
+            statistics: Statistics::default(),
+            has_begun: false,
+            topology,
+            roles,
+            clients: Vec::new(),
+            now: Time::ZERO,
+            random,
+            agenda: Agenda::default(),
+            events: VecDeque::new(),
+            unfinished: None,
+        })
+    }
+
+    pub fn now(&self) -> Time {
+        self.now
+    }
+
+    /// Lets time pass until something happens. Returns `None` if nothing happens before `limit`, which is then the time.
+    pub fn next_event(&mut self, limit: Time) -> Option<Event> {
+        loop {
+            if let Some(event) = self.events.pop_front() {
+                return Some(event);
+            }
+            if let Some(turn) = self.unfinished.take() {
+                self.finish_turn(turn);
+                continue;
+            }
+            let Some((at, due)) = self.agenda.take_before(limit) else {
+                self.now = self.now.max(limit);
+                return None;
+            };
+            self.now = at;
+            match due {
+                Due::Arrival(place, datagram) => self.deliver(place, datagram),
+                Due::Turn(place) if place < self.roles.len() => self.take_turn(place),
+                Due::Turn(place) => self.begin_client_turn(place),
+                Due::Start(member) => self.start_unless_kept_down(member),
+            }
+        }
+    }
+
+    /// Adds a line to the trace, if there is one.
+    pub fn note(&mut self, words: impl FnOnce() -> String) {
+        if self.variant.level != TraceLevel::Nothing {
+            self.events.push_back(Event::Note(words()));
+        }
+    }
+
+    /// Parses another file for this cluster, such as one with an operator's mistake.
+    pub fn parse(&self, file: &File) -> Result<ClusterConfig, ConfigError> {
+        parse(file, &self.past)
+    }
+
+    /// Returns the number of datagrams in flight, and of the few turns that are planned.
+    pub fn in_flight(&self) -> usize {
+        self.agenda.len()
+    }
+
+    /// Returns the number of the member that has a role at this place.
+    pub fn member_at(&self, place: Place) -> usize {
+        self.roles[place].0
+    }
+
+    pub fn role_at(&self, place: Place) -> &Role {
+        let (member, index) = self.roles[place];
+        &self.members[member].roles[index]
+    }
+
+    fn role_at_mut(&mut self, place: Place) -> &mut Role {
+        let (member, index) = self.roles[place];
+        &mut self.members[member].roles[index]
+    }
+
+    /// Returns the roles of all machines.
+    pub fn roles(&self) -> impl Iterator<Item = &Role> {
+        self.members.iter().flat_map(|member| &member.roles)
+    }
+
+    /// Returns the members that the administrator wants the cluster to have.
+    pub fn listed(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.standing == Standing::Listed)
+    }
+
+    pub fn listed_roles(&self) -> impl Iterator<Item = &Role> {
+        self.listed().flat_map(|member| &member.roles)
+    }
+
+    /// Returns the states of the running leaders of the listed members.
+    pub fn leaders(&self) -> impl Iterator<Item = &leader::State> {
+        self.listed().filter_map(Member::leader)
+    }
+
+    pub fn all_are_admitted(&self) -> bool {
+        self.listed_roles().all(Role::is_admitted)
+    }
+
+    /// Sends datagrams from this place. `local` is what the sender's clock shows now.
+    fn carry(&mut self, from: Place, local: Duration, sent: Vec<Sent>) {
+        let sender = self.machine_at(from);
+        for Sent { at, to, mut bytes } in sent {
+            let sent_at = self.now + at.saturating_sub(local);
+            let mut delays = self.links.delays((sender, self.machine_at(to)), bytes.len());
+            while let Some(delay) = delays.pop() {
+                let mut copy =
+                    if delays.is_empty() { std::mem::take(&mut bytes) } else { bytes.clone() };
+                self.links.corrupt(&mut copy);
+                let datagram = Datagram::new(address(from).into(), copy);
+                self.agenda.add(sent_at + delay, Due::Arrival(to, datagram));
+            }
+        }
+    }
+
+    fn machine_at(&self, place: Place) -> usize {
+        self.roles.get(place).map_or(CLIENTS, |(member, _)| *member)
+    }
+
+    fn deliver(&mut self, place: Place, datagram: Datagram) {
+        // A frame begins with its checksum, and a sealed one ends with its tag.
+        let ends = (datagram.bytes.first_chunk::<4>(), datagram.bytes.last_chunk::<4>());
+        let Statistics { digest, datagrams, .. } = &mut self.statistics;
+        *digest = FxBuildHasher.hash_one((*digest, self.now, place as u64, ends));
+        *datagrams += 1;
+        if place < self.roles.len() {
+            self.deliver_to_role(place, datagram);
+        } else {
+            self.deliver_to_client(place, datagram);
+        }
+    }
+}
+
+fn parse(file: &File, past: &Past) -> Result<ClusterConfig, ConfigError> {
+    let mut config: ClusterConfig = file.to_string().parse()?;
+    config.begins = past.backup.as_ref().map(|backup| backup.begins);
+    Ok(config)
+}

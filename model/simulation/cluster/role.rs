@@ -1,0 +1,205 @@
+//! One role of a simulated member: its disk and its clock, and the host that runs on them.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::disk::Disk;
+use super::endpoint::{Endpoint, Place};
+use super::environment::{Time, VirtualClock};
+use super::keys::Holder;
+use super::member::Launch;
+use super::watched::{StepLog, Watched};
+use crate::config::ClusterConfig;
+use crate::env::Environment;
+use crate::host::Host;
+use crate::host::readers::Desk;
+use crate::host::services::Prepared;
+use crate::host::stop::Stop;
+use crate::membership::party::{Party, RoleKind};
+use crate::model::simulation::mutants::ShellFault;
+use crate::net::pump::Queue;
+use crate::net::pump::door::GLANCE;
+use crate::paxos::{Invariants, Node, Record, Saving, State, leader};
+use crate::storage::journal::disk::DiskJournal;
+use crate::storage::journal::{Journal, JournalStats};
+use crate::storage::recording::{MOST, Recorder};
+use crate::wire::me::Me;
+
+/// The folder of recordings, which all machines share, and which no fault reaches.
+pub const RECORDINGS: &str = "/recordings";
+
+#[derive(Debug)]
+pub struct Role {
+    pub place: Place,
+    /// The party that the role has in a file of all machines. A running role knows its [own](Role::me).
+    pub party: Party,
+    pub kind: RoleKind,
+    /// Each role has a clock of its own, because a sync of one role takes no time of the other.
+    pub(super) clock: VirtualClock,
+    pub(super) environment: Environment,
+    pub disk: Disk,
+    pub running: Option<Running>,
+}
+
+#[derive(Debug)]
+pub struct Running {
+    pub host: Host<Watched, Endpoint, SimulatedJournal>,
+    pub endpoint: Endpoint,
+    pub(super) log: StepLog,
+    pub(super) inbox: Queue,
+    /// Where the member's own program orders views of the state, with the token that says that it has readers.
+    pub desk: Option<(Arc<Desk>, Arc<()>)>,
+    /// The time at which the role has finished its last turn.
+    pub(super) free_at: Time,
+    pub(super) wakes_at: Option<Time>,
+    pub(super) receiver: Receiver,
+}
+
+/// Where the thread is that reads a role's socket. It may take a turn of the member's other role: see
+/// [`door`](crate::net::pump::door).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Receiver {
+    /// It is about to take the turn of the other role.
+    Leaving,
+    /// It is back at this time, which is mostly past.
+    BackAt(Time),
+}
+
+impl Running {
+    /// Returns the time at which the role can handle a datagram that arrives now.
+    pub(super) fn reads_at(&self, now: Time) -> Time {
+        let received_at = match self.receiver {
+            Receiver::BackAt(back) if now < back => back.min(now + GLANCE),
+            _ => now,
+        };
+        received_at.max(self.free_at)
+    }
+}
+
+impl Role {
+    pub fn state(&self) -> Option<&State> {
+        Some(self.running.as_ref()?.host.state())
+    }
+
+    pub fn leader(&self) -> Option<&leader::State> {
+        self.state()?.as_leader()
+    }
+
+    pub fn me(&self) -> Option<&Me> {
+        Some(self.running.as_ref()?.host.me())
+    }
+
+    /// Returns true if the role runs, and its peers have admitted it.
+    pub fn is_admitted(&self) -> bool {
+        self.running.as_ref().is_some_and(|running| running.host.core.view().takes_part)
+    }
+
+    /// Returns true if the role is admitted, and all its peers know of its last start.
+    pub fn is_known_to_all(&self) -> bool {
+        self.running.as_ref().is_some_and(|running| running.host.has_told_all())
+    }
+
+    /// Starts the host. `protocol` is the newest version that the program speaks.
+    pub(super) fn run(
+        &mut self,
+        prepared: Prepared<Node, DiskJournal>,
+        launch: &Launch<'_>,
+        config: &ClusterConfig,
+        protocol: u8,
+    ) -> Result<(), Stop> {
+        let Launch { settings, variant, options, .. } = launch;
+        let Prepared { mut me, actor, storage, journal, mut recorder, mut services } = prepared;
+        let fault = variant.fault;
+        let endpoint = Endpoint::new(&self.clock, launch.topology, Holder::Member);
+        if settings.records {
+            recorder = Recorder::begin(&self.environment, Path::new(RECORDINGS), &me, MOST)
+                .map_err(Stop::Journal)?;
+        }
+        me.speaks = protocol;
+        if options.skips_admission {
+            services.admission = None;
+        }
+        if let Some(gossip) = &mut services.gossip {
+            gossip.observer = Some(Box::new((endpoint.clone(), config.clone())));
+        }
+        let mut desk = None;
+        if let Some(leader) = &mut services.leader {
+            if fault == Some(ShellFault::PanicsUncompared) {
+                leader.divergence = None;
+            }
+            if settings.has_readers {
+                let own = &leader.readers.desk;
+                desk = Some((Arc::clone(own), Arc::clone(&own.token)));
+            }
+        }
+
+        let timing = actor.timing().clone();
+        let node =
+            Node::with_rulebook(actor.role().clone(), Saving::Changes, timing, variant.rules);
+        let log = StepLog::new(variant.level, fault);
+        let actor = Watched { id: me.id(), node, fault, log: log.clone() };
+        let journal = SimulatedJournal::new(journal, fault);
+        let prepared = Prepared { me, actor, storage, journal, recorder, services };
+        let host =
+            Host::start(prepared, endpoint.clone(), Arc::default(), self.environment.clone())?;
+        let is_unbounded = fault == Some(ShellFault::UnboundedQueue);
+        self.running = Some(Running {
+            host,
+            endpoint,
+            log,
+            inbox: Queue::new(if is_unbounded { usize::MAX } else { settings.queue }),
+            desk,
+            free_at: Time::ZERO,
+            wakes_at: None,
+            receiver: Receiver::BackAt(Time::ZERO),
+        });
+        Ok(())
+    }
+}
+
+/// The product's journal. A mutant can make it save each batch too late, or let it start without growing.
+#[derive(Debug)]
+pub struct SimulatedJournal {
+    pub journal: DiskJournal,
+    /// The last batch, if a mutant saves it only together with the next one.
+    late: Option<Vec<Record>>,
+    marks_starts: bool,
+}
+
+impl SimulatedJournal {
+    fn new(journal: DiskJournal, fault: Option<ShellFault>) -> Self {
+        let late = (fault == Some(ShellFault::SentBeforeSync)).then(Vec::new);
+        SimulatedJournal { journal, late, marks_starts: fault != Some(ShellFault::StartUnmarked) }
+    }
+}
+
+impl Journal for SimulatedJournal {
+    fn append(&mut self, records: Vec<Record>) -> io::Result<()> {
+        let due = match &mut self.late {
+            Some(late) => std::mem::replace(late, records),
+            None => records,
+        };
+        self.journal.append(due)
+    }
+
+    fn mark_start(&mut self) -> io::Result<()> {
+        if self.marks_starts { self.journal.mark_start() } else { Ok(()) }
+    }
+
+    fn probe(&mut self) -> io::Result<()> {
+        self.journal.probe()
+    }
+
+    fn entry_count(&self) -> u64 {
+        self.journal.entry_count()
+    }
+
+    fn invariants(&self) -> Invariants {
+        self.journal.invariants()
+    }
+
+    fn stats(&self) -> Option<JournalStats> {
+        self.journal.stats()
+    }
+}

@@ -1,0 +1,199 @@
+//! The mistakes of an operator. After each, the member must refuse to start, and its message must name the mistake.
+
+use fastrand::Rng;
+
+use crate::config::ClusterConfig;
+use crate::model::lab::chaos::plan::{Mistake, OLDER, entries};
+use crate::model::simulation::cluster::Cluster;
+use crate::model::simulation::cluster::disk::Disk;
+use crate::model::simulation::cluster::machines::impostor;
+use crate::model::simulation::cluster::member::{Member, Standing, StartOptions};
+use crate::model::simulation::cluster::role::Role;
+use crate::model::simulation::failure::{Failure, fail};
+use crate::model::simulation::mutants::ShellFault;
+use crate::paxos::AnyStateMachine;
+use crate::storage::journal::segment::used;
+
+/// In a cluster of fewer members than this, there may be too few others to refuse a member.
+pub const MIN_MEMBERS: usize = 3;
+
+#[derive(Debug)]
+pub(super) struct OngoingMistake {
+    member: usize,
+    /// `None` for a flipped bit.
+    mistake: Option<Mistake>,
+    /// The member's disks when the fault began, and the number of its installation.
+    older: Vec<Disk>,
+    installation: u32,
+    /// True if nobody needs to notice the mistake: a peer was stopped before it could hear of the member's last start,
+    /// or the member may have been alone at the time of the copy. It then asks nobody, and its file is too old to tell.
+    is_hidden: bool,
+    /// The member's disks as they were before the mistake; empty until then.
+    right: Vec<Disk>,
+    /// True if the member was started with the mistake.
+    is_made: bool,
+    /// The message with which the member has refused to start, or has ended.
+    pub(super) refusal: Option<String>,
+}
+
+impl OngoingMistake {
+    pub(super) fn new(cluster: &Cluster, member: usize, mistake: Option<Mistake>) -> Self {
+        let acceptors = cluster.listed().filter(|listed| listed.machine.has_acceptor).count();
+        let may_be_alone = cluster.settings.has_spares() && acceptors < MIN_MEMBERS;
+        OngoingMistake {
+            member,
+            mistake,
+            older: cluster.members[member].copy_disks(),
+            installation: cluster.members[member].installations,
+            is_hidden: mistake == Some(Mistake::OlderCopy) && may_be_alone,
+            right: Vec::new(),
+            is_made: false,
+            refusal: None,
+        }
+    }
+
+    pub(super) fn on_stop_of_peer(&mut self, cluster: &Cluster) {
+        self.is_hidden |= !cluster.members[self.member].roles.iter().all(Role::is_known_to_all);
+    }
+
+    /// While members change, a mistake is made only between two changes, and once all members know each other's disks.
+    fn would_be_noticed(&self, cluster: &Cluster, is_changing: bool) -> bool {
+        let member = &cluster.members[self.member];
+        if member.has_damaged_snapshot || !cluster.has_begun {
+            return false;
+        }
+        !cluster.settings.has_spares()
+            || member.standing == Standing::Listed
+                && member.installations == self.installation
+                && !self.is_hidden
+                && !is_changing
+                && cluster.listed().count() >= MIN_MEMBERS
+                && cluster.listed_roles().all(Role::is_known_to_all)
+    }
+
+    /// Kills the member, makes the mistake, and starts the member again.
+    pub(super) fn make(
+        &mut self,
+        cluster: &mut Cluster,
+        is_changing: bool,
+        random: &mut Rng,
+    ) -> Result<(), Failure> {
+        let would_be_noticed = self.would_be_noticed(cluster, is_changing);
+        cluster.kill(self.member);
+        if !would_be_noticed {
+            return Ok(());
+        }
+        cluster.members[self.member].is_tampered = true;
+        let member = &cluster.members[self.member];
+        self.right = member.copy_disks();
+        let mut config = Some(cluster.config.clone());
+        self.is_made = match self.mistake {
+            None => flip(member, random),
+            Some(Mistake::OlderCopy) => {
+                member.restore_disks(&self.older);
+                let mut pairs = self.right.iter().zip(&self.older);
+                !self.is_hidden && pairs.any(|(now, then)| entries(now) >= entries(then) + OLDER)
+            }
+            // The only founder asks nobody, and its file is the first one.
+            Some(Mistake::MadeAnew) if self.member == 0 && cluster.config.members.len() == 1 => {
+                false
+            }
+            Some(Mistake::Emptied | Mistake::MadeAnew) => {
+                member.empty_disks();
+                true
+            }
+            Some(Mistake::Exchanged) => exchange(cluster, self.member),
+            Some(Mistake::OtherMachine) => has_named_machine(member),
+            Some(mistake) => {
+                let file =
+                    mistake.file(&cluster.settings.file(), &member.name).map_err(Failure::new)?;
+                config = file.and_then(|file| cluster.parse(&file).ok());
+                // The changed quorums may be equal to the old ones.
+                config.as_ref().is_none_or(|wrong| wrong.identity() != cluster.config.identity())
+            }
+        };
+        match config {
+            Some(config) if self.is_made => self.start(cluster, &config),
+            Some(_) => {}
+            // The file cannot even be parsed.
+            None => self.refusal = Some(String::new()),
+        }
+        Ok(())
+    }
+
+    fn start(&mut self, cluster: &mut Cluster, config: &ClusterConfig) {
+        let is_unnoticed = self
+            .mistake
+            .is_some_and(|mistake| cluster.variant.fault == Some(ShellFault::Unnoticed(mistake)));
+        let options = StartOptions {
+            is_new: self.mistake == Some(Mistake::MadeAnew),
+            identity: is_unnoticed.then(|| cluster.config.identity()),
+            skips_admission: is_unnoticed,
+            machine: match self.mistake {
+                Some(Mistake::OtherMachine) if is_unnoticed => Some(impostor()),
+                Some(Mistake::OtherMachine) => Some(AnyStateMachine::default()),
+                _ => None,
+            },
+        };
+        if let Err(exit) = cluster.start_with(self.member, config, options) {
+            cluster.members[self.member].end();
+            self.refusal = Some(exit.words);
+        }
+    }
+
+    /// Checks that the member has refused to take part. Then undoes the mistake, and starts the member.
+    pub(super) fn undo(self, cluster: &mut Cluster) -> Result<(), Failure> {
+        let member = &mut cluster.members[self.member];
+        let is_admitted = member.roles.iter().any(Role::is_admitted);
+        member.end();
+        member.restore_disks(&self.right);
+        member.is_tampered = false;
+        cluster.start(self.member);
+
+        let expected = self.mistake.map_or("", Mistake::refusal);
+        let is_refused = if cluster.settings.has_spares() {
+            // The words depend on who is left. The member may also wait for an operator.
+            !is_admitted
+        } else {
+            self.refusal.as_ref().is_some_and(|words| words.is_empty() || words.contains(expected))
+        };
+        if self.is_made && !is_refused {
+            let words = self.refusal.as_deref().unwrap_or("nothing, and takes part");
+            fail!("a mistake is not refused by '{expected}': {words}");
+        }
+        Ok(())
+    }
+}
+
+/// Replaces the data of a member by that of another one. Returns false if no other member has the same roles.
+fn exchange(cluster: &Cluster, number: usize) -> bool {
+    let roles = |member: &Member| (member.machine.has_leader, member.machine.has_acceptor);
+    let member = &cluster.members[number];
+    let mut others = cluster.members.iter().filter(|other| other.name != member.name);
+    let Some(other) = others.find(|other| roles(other) == roles(member)) else { return false };
+    member.restore_disks(&other.copy_disks());
+    true
+}
+
+/// Returns true if the files of a member have the name of its state machine, because the member has taken part.
+fn has_named_machine(member: &Member) -> bool {
+    member.disks().any(|disk| {
+        disk.files()
+            .get("peers")
+            .is_some_and(|peers| String::from_utf8_lossy(peers).contains("\nmachine "))
+    })
+}
+
+/// Flips a bit in a journal or an identity file of a member. Returns false if it has no such file.
+fn flip(member: &Member, random: &mut Rng) -> bool {
+    let disk = &member.roles[random.usize(..member.roles.len())].disk;
+    let mut files = disk.files();
+    files.retain(|name, _| name.starts_with("journal") || name == "identity");
+    let Some((name, contents)) = random.choice(files) else { return false };
+    let at = random.usize(..used(&contents).max(1));
+    disk.corrupt(&name, |bytes| {
+        if let Some(byte) = bytes.get_mut(at) {
+            *byte ^= 1 << random.u8(..8);
+        }
+    })
+}

@@ -1,0 +1,145 @@
+//! Draws what a cluster is used for: its state machine, its features, and its clients.
+
+use std::time::Duration;
+
+use fastrand::Rng;
+
+use super::{Application, Theme};
+use crate::env::buggify::{Buggify, Site};
+use crate::machine::kv::MAX_ENTRY;
+use crate::model::lab::chaos::workload::Workload;
+use crate::model::simulation::clients::Load;
+use crate::model::simulation::clients::client::Pace;
+use crate::model::simulation::clients::commands::Mix;
+use crate::model::simulation::cluster::keys::Holder;
+use crate::model::simulation::cluster::machines::{Features, Program};
+use crate::model::simulation::cluster::settings::Settings;
+use crate::model::simulation::random::{magnitude, micros, one_in, one_of};
+use crate::paxos::Limits;
+
+/// The time for which most clients wait for an answer while there are faults.
+pub(super) const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The keys of clients that try what they must not. A tenant gets furthest, so it counts twice.
+const INTRUDERS: [Holder; 5] =
+    [Holder::Tenant, Holder::Tenant, Holder::Reader, Holder::Forger, Holder::Nobody];
+
+/// Adds the features to the settings of a cluster, and returns its load.
+pub(super) fn draw(
+    random: &mut Rng,
+    theme: Theme,
+    cluster: &mut Settings,
+    application: Option<&Application>,
+) -> Load {
+    cluster.has_keys = random.bool();
+    cluster.has_readers = application.is_some() || one_in(random, 3);
+    if !one_in(random, 3) {
+        cluster.limits.snapshot = magnitude(random, 60, 100_000);
+    }
+    if one_in(random, 12) {
+        cluster.store_limit = Some(magnitude(random, 100, 10_000));
+    }
+    let backup_pause = Duration::from_millis(if theme == Theme::Duel { 100 } else { 2_000 });
+    let mut load = Load {
+        clients: if theme == Theme::Duel {
+            random.usize(2..=4)
+        } else {
+            magnitude(random, 1, 12) as usize
+        },
+        pace: draw_pace(random, theme),
+        mix: Mix::default(),
+        has_probe: theme != Theme::Duel && random.bool(),
+        has_stranger: one_in(random, 8),
+        intruder: None,
+        backup_pause: one_in(random, 5).then_some(backup_pause),
+        has_watcher: one_in(random, 3),
+        has_operator: one_in(random, 3),
+        has_learners: cluster.has_spares() && !one_in(random, 3),
+    };
+    match application {
+        Some(application) => {
+            cluster.program = Program::Given(application.workload.machine());
+            cluster.past = 0;
+            load.mix.own = Some(application.workload.clone());
+        }
+        None => draw_store(random, theme, cluster, &mut load),
+    }
+    if load.mix.has_pieces || application.is_some() {
+        // The checkers do not follow pieces that expire.
+        cluster.limits.lease = Limits::default().lease;
+    }
+    cluster.buggify = draw_rare_branches(random, cluster, &load);
+    load
+}
+
+/// Draws the sites at which the product takes rare branches: none, a few, or many.
+fn draw_rare_branches(random: &mut Rng, cluster: &Settings, load: &Load) -> Buggify {
+    let share = one_of(random, &[0.0, 0.1, 0.25, 0.5]);
+    let is_light = load.mix.largest_command() < 2_000 && cluster.past <= 100;
+    let fits = |site: &Site| {
+        (is_light || !site.needs_light_load()) && !(cluster.records && site.is_of_protocol())
+    };
+    Buggify::of(Site::ALL.iter().copied().filter(fits).filter(|_| random.f64() < share))
+}
+
+/// Draws the features that need the key-value store.
+fn draw_store(random: &mut Rng, theme: Theme, cluster: &mut Settings, load: &mut Load) {
+    let is_plain = one_in(random, 4);
+    if is_plain {
+        cluster.records = random.bool();
+    } else {
+        cluster.program = Program::Fragile(Features {
+            reads_time: one_in(random, 4),
+            has_versions: one_in(random, 3),
+            on_disk: one_in(random, 3),
+        });
+    }
+    if cluster.past == 0 && one_in(random, 10) {
+        cluster.past = magnitude(random, 1, 100);
+        cluster.begins_with_backup = true;
+    }
+    if cluster.has_keys && is_plain && random.bool() {
+        // Only the plain store has quotas.
+        load.intruder = Some(Holder::Tenant);
+        cluster.quota = magnitude(random, 100, 2_000);
+    } else if cluster.has_keys && !one_in(random, 3) {
+        load.intruder = Some(one_of(random, &INTRUDERS));
+    }
+    let is_duel = theme == Theme::Duel;
+    load.mix = Mix {
+        keys: magnitude(random, 1, if is_duel { 3 } else { 20 }),
+        value: match random.u8(..8) {
+            _ if is_duel => 0,
+            0 => magnitude(random, 1_000, MAX_ENTRY as u64 - 64) as usize,
+            1..4 => magnitude(random, 1, 1_000) as usize,
+            _ => 0,
+        },
+        has_hostile: true,
+        has_locks: one_in(random, 3),
+        has_pieces: !is_plain && one_in(random, 5),
+        own: None,
+    };
+}
+
+fn draw_pace(random: &mut Rng, theme: Theme) -> Pace {
+    // Some clients wait only about as long as a round trip or an election, so that they give up many requests.
+    let timeout =
+        if one_in(random, 10) { micros(random, 1_000, 1_000_000) } else { CLIENT_TIMEOUT };
+    if theme == Theme::Duel {
+        let pause = Duration::from_millis(random.u64(20..100));
+        return Pace {
+            at_once: random.usize(1..=3),
+            commands: 150,
+            pause,
+            timeout,
+            bursts: Vec::new(),
+        };
+    }
+    Pace {
+        at_once: magnitude(random, 1, 8) as usize,
+        commands: magnitude(random, 1, 400),
+        pause: micros(random, 100, 500_000),
+        timeout,
+        bursts: Vec::new(),
+    }
+}
