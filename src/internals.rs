@@ -1,7 +1,8 @@
-//! Internal items for this project's own tests, which write journals by hand, and run the pump under loom.
+//! Internal items for this project's own tests, which need temporary folders, write journals by hand, and run the pump under loom.
 
 pub use crate::env::folder::Directory;
 pub use crate::env::threads::{Fault, Lock, Native, Sleeper, Threads};
+pub use crate::model::lab::cleanup::Scratch;
 pub use crate::net::pump::door::{Door, GLANCE};
 pub use crate::net::pump::{Pump, Received, Source, Turn};
 pub use crate::paxos::{

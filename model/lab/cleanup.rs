@@ -230,6 +230,7 @@ impl Scratch {
         Err(io::ErrorKind::AlreadyExists.into())
     }
 
+    /// Returns the path of the folder, which has a lock file in it.
     pub fn path(&self) -> &Path {
         &self.path
     }

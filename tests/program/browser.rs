@@ -2,11 +2,11 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::common::Folder;
+use crate::common::{Folder, Spawned};
 
 /// The program names of browsers that support the DevTools protocol.
 const BROWSERS: [&str; 4] =
@@ -14,7 +14,7 @@ const BROWSERS: [&str; 4] =
 
 /// A browser with a single page.
 pub struct Browser {
-    browser: Child,
+    _process: Spawned,
     commands: File,
     answers: BufReader<File>,
     pub session: Option<String>,
@@ -25,13 +25,6 @@ pub struct Browser {
     pub fetched: Vec<String>,
     axe: String,
     _folder: Folder,
-}
-
-impl Drop for Browser {
-    fn drop(&mut self) {
-        let _ = self.browser.kill();
-        let _ = self.browser.wait();
-    }
 }
 
 /// Returns the name of an installed browser, and the source text of axe-core. The environment variable `SYNOD_AXE`
@@ -57,20 +50,20 @@ impl Browser {
         assert!(Command::new("mkfifo").args(&pipes).status().unwrap().success());
         // The browser reads commands from file descriptor 3, and writes answers to file descriptor 4.
         let script = r#"exec "$0" "$@" 3<commands 4>answers"#;
-        let browser = Command::new("sh")
+        let mut command = Command::new("sh");
+        command
             .args(["-c", script, program, "--headless", "--remote-debugging-pipe", "--no-sandbox"])
             .args(["--disable-gpu", "--no-first-run", "--disable-dev-shm-usage"])
             .arg(format!("--user-data-dir={}", folder.join("profile").display()))
             .current_dir(&*folder)
             .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
+            .stderr(Stdio::null());
+        let browser = Spawned::new(&mut command);
         let commands = OpenOptions::new().write(true).open(&pipes[0]).unwrap();
         let answers = BufReader::new(File::open(&pipes[1]).unwrap());
         let (errors, fetched) = (Vec::new(), Vec::new());
         let mut page = Browser {
-            browser,
+            _process: browser,
             commands,
             answers,
             session: None,
@@ -196,16 +189,9 @@ pub const PHONE: (u32, u32) = (390, 844);
 
 /// A running `synod explore`, which is killed when this value is dropped.
 pub struct Explorer {
-    pub program: Child,
+    pub program: Spawned,
     /// The link that the command has printed.
     pub link: String,
-}
-
-impl Drop for Explorer {
-    fn drop(&mut self) {
-        let _ = self.program.kill();
-        let _ = self.program.wait();
-    }
 }
 
 pub fn explore(args: &[&str]) -> Explorer {
@@ -216,12 +202,8 @@ pub fn explore(args: &[&str]) -> Explorer {
 
 /// Runs a command that serves the page, and reads the link that the command prints.
 pub fn served(mut command: Command) -> Explorer {
-    let mut program = command
-        .args(["--address", "127.0.0.1:0"])
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
+    command.args(["--address", "127.0.0.1:0"]).stdout(Stdio::piped()).stderr(Stdio::null());
+    let mut program = Spawned::new(&mut command);
     let mut lines = BufReader::new(program.stdout.take().unwrap()).lines().map(Result::unwrap);
     let link = lines.find(|line| line.starts_with("http://")).unwrap();
     Explorer { program, link }

@@ -44,7 +44,7 @@ fn a_table_claims_nothing_of_checks_that_died() {
         return eprintln!("left out: macOS does not limit the memory of a process");
     }
     let folder = Folder::new("starved");
-    let path = folder.0.join("lie.md");
+    let path = folder.join("lie.md");
     fs::write(&path, "what was there before").unwrap();
     let path_text = path.to_str().unwrap();
     let args = ["check", "--all", "--backend", "explicit", "--json", "--table", path_text];
@@ -126,13 +126,13 @@ fn a_check_that_cannot_run_says_why_in_words_and_in_the_report() {
 #[test]
 fn a_file_that_cannot_be_written_is_refused_before_hours_of_work() {
     let folder = Folder::new("unwritable");
-    let missing = folder.0.join("missing/lie.md");
+    let missing = folder.join("missing/lie.md");
     let missing = missing.to_str().unwrap();
     let table = ["check", "--all", "--backend", "explicit", "--table"];
     let walks = ["check", "swarm", "everything", "--walks", "100", "--output"];
     let written: [(&[&str], &str); 4] = [
         (&table, missing),
-        (&table, folder.0.to_str().unwrap()),
+        (&table, folder.to_str().unwrap()),
         (&table, "/dev/null/lie.md"),
         (&walks, missing),
     ];

@@ -11,7 +11,7 @@ use std::process::{Command, Output, Stdio};
 use serde_json::Value;
 
 use crate::common::{
-    CONFIG, Cluster, Folder, Log, Member, err, full_disk, has_keys, json, out, synod,
+    CONFIG, Cluster, Folder, Log, Member, Spawned, err, full_disk, has_keys, json, out, synod,
 };
 
 #[test]
@@ -190,7 +190,7 @@ fn init_says_what_is_wrong_and_what_to_do() {
     let made = init(&["local", "--members", "2"]);
     assert_eq!(made.status.code(), Some(0), "{}", err(&made));
     assert!(out(&made).contains("2 stand no more failures than 1 would"), "{}", out(&made));
-    let mode = fs::metadata(folder.0.join("local/cluster.toml")).unwrap().permissions().mode();
+    let mode = fs::metadata(folder.join("local/cluster.toml")).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600, "whoever reads the file can write to the cluster");
     let again = init(&["local"]);
     assert_eq!(again.status.code(), Some(2));
@@ -217,7 +217,7 @@ fn init_writes_no_journals_for_several_machines() {
     let line = "  node-3  synod node n3 --config cluster.toml --new\n";
     assert!(out(&made).contains(line), "{}", out(&made));
     assert!(out(&made).lines().all(|line| line.len() <= 80), "{}", out(&made));
-    let files: Vec<_> = fs::read_dir(folder.0.join("prod")).unwrap().collect();
+    let files: Vec<_> = fs::read_dir(folder.join("prod")).unwrap().collect();
     assert_eq!(files.len(), 2, "the journals of others are made where they run");
     for (args, words) in [
         (&["twice", "--host", "a", "--host", "a"][..], "--host a stands there twice"),
@@ -229,7 +229,7 @@ fn init_writes_no_journals_for_several_machines() {
         assert_eq!(output.status.code(), Some(2), "{args:?}");
         assert!(err(&output).contains(words), "{}", err(&output));
         assert!(!err(&output).contains("line "), "{}", err(&output));
-        assert!(!folder.0.join(args[0]).exists());
+        assert!(!folder.join(args[0]).exists());
     }
 }
 
@@ -415,16 +415,16 @@ fn the_history_is_followed_until_nobody_reads_it_whichever_leader_dies() {
     }
     // The command ends when it writes its next entry, as with `| head -1`.
     let mut command = running.command("log --follow");
-    let mut follower = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut follower = Spawned::new(command.stdout(Stdio::piped()).stderr(Stdio::piped()));
     let mut first = String::new();
     BufReader::new(follower.stdout.take().unwrap()).read_line(&mut first).unwrap();
     assert!(first.contains('0'), "{first}");
     running.cluster.put("k", "v");
-    let ended = follower.wait_with_output().unwrap();
+    let ended = follower.output();
     assert_eq!((ended.status.code(), err(&ended)), (Some(0), String::new()));
 
     let mut command = running.command("log --follow --json --timeout 600");
-    let mut follower = command.stdout(Stdio::piped()).spawn().unwrap();
+    let mut follower = Spawned::new(command.stdout(Stdio::piped()));
     let mut lines = BufReader::new(follower.stdout.take().unwrap()).lines().map(Result::unwrap);
     let shows = |value: &str, line: &String| line.contains(&format!("\"value\":\"{value}\""));
     assert!(lines.any(|line| shows("v", &line)));
@@ -438,6 +438,4 @@ fn the_history_is_followed_until_nobody_reads_it_whichever_leader_dies() {
         running.members.push(Member::start(&running.cluster, name, &running.log));
         running.cluster.put("again", value);
     }
-    follower.kill().unwrap();
-    follower.wait().unwrap();
 }

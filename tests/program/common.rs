@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
-use std::ops::Deref;
+use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -12,19 +12,24 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use synod::ClusterConfig;
+use synod::internals::Scratch;
 use synod::lab::free_ports;
 
 pub(crate) const CONFIG: [&str; 2] = ["--config", "test/cluster.toml"];
 
-/// A temporary folder, which is removed when this value is dropped.
-pub(crate) struct Folder(pub(crate) PathBuf);
+/// An empty temporary folder, which is removed when this value is dropped.
+pub(crate) struct Folder {
+    /// It is inside the scratch folder, which has a lock file too.
+    path: PathBuf,
+    _scratch: Scratch,
+}
 
 impl Folder {
     pub(crate) fn new(name: &str) -> Self {
-        let path = std::env::temp_dir().join(format!("synod-{name}-{}", std::process::id()));
-        let _ = fs::remove_dir_all(&path);
-        fs::create_dir_all(&path).unwrap();
-        Folder(path)
+        let scratch = Scratch::new(&std::env::temp_dir(), "test").unwrap();
+        let path = scratch.path().join(name);
+        fs::create_dir(&path).unwrap();
+        Folder { path, _scratch: scratch }
     }
 }
 
@@ -32,14 +37,53 @@ impl Deref for Folder {
     type Target = Path;
 
     fn deref(&self) -> &Path {
-        &self.0
+        &self.path
     }
 }
 
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
+/// A child process, which is killed when this value is dropped. So a test that fails leaves none behind.
+pub(crate) struct Spawned(Option<Child>);
+
+impl Spawned {
+    #[track_caller]
+    pub(crate) fn new(command: &mut Command) -> Self {
+        Spawned(Some(command.spawn().unwrap()))
     }
+
+    /// Waits until the process has ended, and returns what it has written to its pipes.
+    pub(crate) fn output(mut self) -> Output {
+        self.0.take().unwrap().wait_with_output().unwrap()
+    }
+}
+
+impl Deref for Spawned {
+    type Target = Child;
+
+    fn deref(&self) -> &Child {
+        self.0.as_ref().unwrap()
+    }
+}
+
+impl DerefMut for Spawned {
+    fn deref_mut(&mut self) -> &mut Child {
+        self.0.as_mut().unwrap()
+    }
+}
+
+impl Drop for Spawned {
+    fn drop(&mut self) {
+        if let Some(child) = &mut self.0 {
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
+}
+
+/// Sends the signal of this name, such as "TERM", to a process.
+#[track_caller]
+pub(crate) fn signal(process: u32, name: &str) {
+    let args = [format!("-{name}"), process.to_string()];
+    assert!(Command::new("kill").args(args).status().unwrap().success());
 }
 
 /// The files of a cluster with three members, as `synod init` writes them.
@@ -227,7 +271,7 @@ pub(crate) fn wait_until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> 
 /// A running member, which is killed when this value is dropped.
 pub(crate) struct Member {
     pub(crate) name: &'static str,
-    process: Child,
+    process: Spawned,
 }
 
 impl Member {
@@ -242,7 +286,7 @@ impl Member {
     }
 
     pub(crate) fn spawn(name: &'static str, mut command: Command, log: &Log) -> Self {
-        let mut process = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut process = Spawned::new(command.stdout(Stdio::piped()).stderr(Stdio::piped()));
         let (out, err) = (process.stdout.take().unwrap(), process.stderr.take().unwrap());
         pass_on(name, out, log.sender.clone());
         pass_on(name, err, log.sender.clone());
@@ -251,7 +295,7 @@ impl Member {
 
     /// Starts a member whose log goes to these files.
     pub(crate) fn logging_to(mut command: Command, out: Stdio, err: Stdio) -> Self {
-        Member { name: "n1", process: command.stdout(out).stderr(err).spawn().unwrap() }
+        Member { name: "n1", process: Spawned::new(command.stdout(out).stderr(err)) }
     }
 
     /// Waits until the member ends by itself, and returns its exit code.
@@ -266,15 +310,7 @@ impl Member {
     }
 
     pub(crate) fn signal(&self, name: &str) {
-        let (signal, id) = (format!("-{name}"), self.process.id().to_string());
-        assert!(Command::new("kill").args([signal, id]).status().unwrap().success());
-    }
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        signal(self.process.id(), name);
     }
 }
 

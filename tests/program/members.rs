@@ -13,7 +13,7 @@ use serde_json::Value;
 use synod::lab::free_ports;
 use synod::{Answer, Client, KvCommand, KvReply, Outcome};
 
-use crate::common::{CONFIG, Cluster, Log, Member, err, json, out, wait_until};
+use crate::common::{CONFIG, Cluster, Log, Member, Spawned, err, json, out, wait_until};
 
 /// The only clients of a cluster. Each counts up its own key, and never gets a new file.
 pub(crate) struct Load {
@@ -221,11 +221,12 @@ impl Turmoil<'_> {
         let args: Vec<&str> =
             ["member"].into_iter().chain(words.split(' ')).chain(CONFIG).collect();
         let mut command = self.cluster.command(&args);
-        let (mut tool, most) = (command.stdout(Stdio::null()).spawn().unwrap(), self.kills + 3);
+        let mut tool = Spawned::new(command.stdout(Stdio::null()));
+        let most = self.kills + 3;
         wait_until(words, || {
             match tool.try_wait().unwrap() {
                 Some(status) if status.success() => return Some(()),
-                Some(_) => tool = command.spawn().unwrap(),
+                Some(_) => tool = Spawned::new(&mut command),
                 None if self.kills < most && self.random.u8(..10) == 0 => {
                     self.kills += 1;
                     match self.running.keys().nth(self.random.usize(..=self.running.len())).cloned()

@@ -4,20 +4,20 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
-use crate::common::{Folder, err, wait_until};
+use crate::common::{Folder, Spawned, err, signal, wait_until};
 
 /// A command that runs in the background, with its own folder for temporary files.
 struct Running {
-    command: Child,
+    command: Spawned,
     folder: Folder,
 }
 
 impl Running {
     fn start(name: &str, args: &[&str]) -> Self {
         let folder = Folder::new(&format!("off-{name}"));
-        let command = with_temporary_files_in(&folder, args).spawn().unwrap();
+        let command = Spawned::new(&mut with_temporary_files_in(&folder, args));
         Running { command, folder }
     }
 
@@ -31,8 +31,8 @@ impl Running {
         })
     }
 
-    fn end(&mut self, signal: &str) {
-        kill(self.command.id(), signal);
+    fn end(&mut self, name: &str) {
+        signal(self.command.id(), name);
         self.command.wait().unwrap();
     }
 
@@ -43,22 +43,11 @@ impl Running {
     }
 }
 
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.command.kill();
-        let _ = self.command.wait();
-    }
-}
-
 fn with_temporary_files_in(folder: &Path, args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_synod"));
     command.args(args).env("TMPDIR", folder).env_remove("SYNOD_LOG");
     command.stdout(Stdio::null()).stderr(Stdio::piped());
     command
-}
-
-fn kill(id: u32, signal: &str) {
-    assert!(Command::new("kill").args([signal, &id.to_string()]).status().unwrap().success());
 }
 
 /// A process that has not ended. The start time distinguishes the process from later processes with the same id.
@@ -110,7 +99,7 @@ const CHECK: [&str; 5] = ["check", "dueling", "--backend", "stock", "--json"];
 fn a_signal_ends_all_processes_and_removes_the_files() {
     // `synod chaos` has a second folder for recordings.
     for (name, args, signal, folders) in
-        [("chaos-term", &CHAOS[..], "-TERM", 2), ("bench-int", &BENCH, "-INT", 1)]
+        [("chaos-term", &CHAOS[..], "TERM", 2), ("bench-int", &BENCH, "INT", 1)]
     {
         let mut running = Running::start(name, args);
         let children = running.children(3);
@@ -123,7 +112,7 @@ fn a_signal_ends_all_processes_and_removes_the_files() {
 
 #[test]
 fn the_processes_of_a_check_end_with_it() {
-    for signal in ["-TERM", "-KILL"] {
+    for signal in ["TERM", "KILL"] {
         let mut running = Running::start(&format!("check{signal}"), &CHECK);
         let children = running.children(1);
         running.end(signal);
@@ -138,8 +127,8 @@ fn after_a_kill_all_processes_end_and_the_next_run_removes_the_files() {
     let children = running.children(3);
     // A member that is paused before it watches its parent would not end.
     wait_until("a member waits for its parent's end", || children[0].listens().then_some(()));
-    kill(children[0].id, "-STOP");
-    running.end("-KILL");
+    signal(children[0].id, "STOP");
+    running.end("KILL");
     wait_until_gone(&children);
     let left = running.files();
     assert_eq!(left.len(), 2, "{left:?}");

@@ -11,7 +11,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::pty::{self, OpenptFlags};
 use serde_json::{Value, json};
 
-use crate::common::{self, CONFIG, Cluster, Log, Member, out, wait_until};
+use crate::common::{self, CONFIG, Cluster, Log, Member, Spawned, out, signal, wait_until};
 
 /// Waits until `synod status` ends with this exit code and prints these words. Returns the output.
 fn status(cluster: &Cluster, code: i32, words: &str) -> String {
@@ -70,13 +70,12 @@ fn the_verdict_says_who_is_missing_and_what_that_means() {
 fn a_cluster_is_watched_until_the_command_is_ended() {
     let cluster = Cluster::new("watch");
     let args = [&["status", "--timeout", "0.05", "--watch", "0.05"], &CONFIG[..]].concat();
-    let mut watch = cluster.command(&args).stdout(Stdio::piped()).spawn().unwrap();
+    let mut watch = Spawned::new(cluster.command(&args).stdout(Stdio::piped()));
     let lines = BufReader::new(watch.stdout.take().unwrap()).lines().map_while(Result::ok);
     let mut verdicts = lines.inspect(|line| assert!(!line.contains('\u{1b}'), "{line}"));
     assert_eq!(verdicts.by_ref().filter(|line| line == "test is down").take(3).count(), 3);
-    let id = watch.id().to_string();
     // A shell can make background processes ignore SIGINT, and this test may run in such a process.
-    assert!(Command::new("kill").args(["-TERM", &id]).status().unwrap().success());
+    signal(watch.id(), "TERM");
     assert_eq!(watch.wait().unwrap().code(), None);
 }
 

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use synod::MAX_ENTRY;
 use synod::lab::free_ports;
 
-use crate::common::{self, CONFIG, Cluster, Log, Member, err, out, text, wait_until};
+use crate::common::{self, CONFIG, Cluster, Log, Member, Spawned, err, out, text, wait_until};
 
 struct Store {
     cluster: Cluster,
@@ -30,10 +30,10 @@ impl Store {
         command.args(args.iter().map(|arg| OsStr::from_bytes(arg)));
         command.args(CONFIG).args(["--timeout", "10"]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut process = command.spawn().unwrap();
+        let mut process = Spawned::new(&mut command);
         // A command that refuses its input may end before it has read all of it.
         let _ = process.stdin.take().unwrap().write_all(input);
-        process.wait_with_output().unwrap()
+        process.output()
     }
 
     fn ok(&self, args: &[&[u8]], input: &[u8]) -> Vec<u8> {
@@ -242,7 +242,7 @@ fn load_comes_from_one_socket_or_many() {
 fn a_cluster_begins_with_the_backup_of_another() {
     let Store { cluster, members: _members } = Store::start("backup");
     let load = [&["load", "--commands", "5000", "--clients", "8"][..], &CONFIG].concat();
-    let mut load = cluster.command(&load).stdout(Stdio::null()).spawn().unwrap();
+    let mut load = Spawned::new(cluster.command(&load).stdout(Stdio::null()));
     let told = |args: &[&str]| {
         let output = cluster.synod(&[args, &["--json"]].concat());
         assert_eq!(output.status.code(), Some(0), "{args:?}: {}", err(&output));

@@ -13,7 +13,7 @@ use std::process::{Command, Output, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::common::{Folder, text};
+use crate::common::{Folder, Spawned, signal, text};
 use page::{blocks, commands, differs};
 use shell::Shell;
 use synod::ClusterConfig;
@@ -101,7 +101,7 @@ fn why_not_run(command: &str) -> Option<&'static str> {
 impl Folder {
     fn synod(&self, args: &[&str]) -> Output {
         let mut command = Command::new(SYNOD);
-        command.args(args).current_dir(&self.0).env_remove("SYNOD_CONFIG").output().unwrap()
+        command.args(args).current_dir(&**self).env_remove("SYNOD_CONFIG").output().unwrap()
     }
 }
 
@@ -118,7 +118,7 @@ fn parses(folder: &Folder, command: &str) {
 /// first difference. For `synod init`, the test chooses free ports, because the default ports may be in use.
 fn follow(page: &str, folder: &Folder) -> Result<String, String> {
     let here = Path::new(SYNOD).parent().unwrap().display().to_string();
-    let mut shell = Shell::new(&folder.0, &format!("{here}:{}", std::env::var("PATH").unwrap()));
+    let mut shell = Shell::new(folder, &format!("{here}:{}", std::env::var("PATH").unwrap()));
     let port = free_ports(16).unwrap()[0];
     let mut transcript = String::new();
     for page::Shown { command, sample } in commands(page) {
@@ -264,7 +264,7 @@ fn the_file_that_is_shown_is_written_and_read() {
     let init = shown.iter().find(|it| it.command.starts_with("synod init prod ")).unwrap();
     let args: Vec<&str> = init.command.split_whitespace().skip(1).collect();
     assert!(folder.synod(&args).status.success());
-    let file = fs::read_to_string(folder.0.join("prod/cluster.toml")).unwrap();
+    let file = fs::read_to_string(folder.join("prod/cluster.toml")).unwrap();
     assert!(file.contains(only(&page, "toml")), "{file}");
     // The settings in the table of round trips must also be valid in this file.
     let figures = read("docs/figures.md");
@@ -331,24 +331,24 @@ fn the_unit_starts_a_member_and_knows_when_not_to() {
         let args = line.strip_prefix("/usr/bin/synod ").unwrap();
         let args = args.replace("/var/lib/synod", "unit");
         let mut command = Command::new(SYNOD);
-        command.args(args.split_whitespace()).current_dir(&folder.0);
+        command.args(args.split_whitespace()).current_dir(&*folder);
         command.env_remove("SYNOD_CONFIG").env_remove("SYNOD_LOG");
         command
     };
-    let mut running = start("n1").stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    let mut running = Spawned::new(start("n1").stdout(Stdio::piped()).stderr(Stdio::null()));
     let said = BufReader::new(running.stdout.take().unwrap()).lines().next().unwrap().unwrap();
     let busy = start("n1").output().unwrap();
-    let ended = Command::new("kill").arg(running.id().to_string()).status().unwrap();
+    signal(running.id(), "TERM");
     let stopped = running.wait().unwrap();
     assert!(said.starts_with("n1: leader at 127.0.0.1:"), "{said}");
-    assert!(ended.success() && stopped.success(), "a stop is no failure: {stopped}");
+    assert!(stopped.success(), "a stop is no failure: {stopped}");
     let may_start_again = |output: &Output| {
         let code = output.status.code().unwrap();
         assert_ne!(code, 0, "{}", text(&output.stderr));
         !hopeless.contains(&code)
     };
     assert!(may_start_again(&busy), "{}", text(&busy.stderr));
-    fs::remove_dir_all(folder.0.join("unit/data/n2")).unwrap();
+    fs::remove_dir_all(folder.join("unit/data/n2")).unwrap();
     let lost = start("n2").output().unwrap();
     assert!(!may_start_again(&lost), "{}", text(&lost.stderr));
     let unknown = start("n9").output().unwrap();

@@ -3,10 +3,12 @@
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::Duration;
+
+use crate::common::Spawned;
 
 /// The beginning of the line that the shell prints after each command.
 const MARK: &str = "-- ended with ";
@@ -17,7 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(40);
 /// A shell that leads its own process group. When this value is dropped, the shell and all processes that it has
 /// started are killed.
 pub(crate) struct Shell {
-    process: Child,
+    process: Spawned,
     input: ChildStdin,
     lines: Receiver<String>,
 }
@@ -29,7 +31,7 @@ impl Shell {
         command.args(["--noprofile", "--norc", "-s"]).current_dir(folder).process_group(0);
         command.env("PATH", path).env_remove("SYNOD_LOG").env_remove("SYNOD_CONFIG");
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut process = command.spawn().expect("bash, which runs the commands");
+        let mut process = Spawned::new(&mut command);
         let (mut input, output) = (process.stdin.take().unwrap(), process.stdout.take().unwrap());
         writeln!(input, "exec 2>&1").unwrap();
         let (told, lines) = channel();
@@ -66,6 +68,5 @@ impl Drop for Shell {
     fn drop(&mut self) {
         let group = format!("-{}", self.process.id());
         let _ = Command::new("kill").args(["-KILL", "--", &group]).status();
-        let _ = self.process.wait();
     }
 }
