@@ -252,17 +252,11 @@ impl HistoryFile {
 mod tests {
     use super::*;
     use crate::paxos::{Done, Instance};
-
-    fn folder(name: &str) -> PathBuf {
-        let folder = std::env::temp_dir().join(format!("synod-{name}-{}", std::process::id()));
-        let _ = fs::remove_dir_all(&folder);
-        fs::create_dir_all(&folder).unwrap();
-        folder
-    }
+    use crate::tests::common::Temporary;
 
     #[test]
     fn what_was_there_stays_until_the_new_text_is_written() {
-        let folder = folder("new-file");
+        let folder = Temporary::new("new-file");
         let path = folder.join("page");
         for before in [None, Some("before")] {
             before.into_iter().for_each(|text| fs::write(&path, text).unwrap());
@@ -270,26 +264,24 @@ mod tests {
             assert_eq!(fs::read_to_string(&path).ok().as_deref(), before);
             file.write("after").unwrap();
             assert_eq!(fs::read_to_string(&path).unwrap(), "after");
-            assert_eq!(fs::read_dir(&folder).unwrap().count(), 1, "nothing is left beside it");
+            assert_eq!(fs::read_dir(&*folder).unwrap().count(), 1, "nothing is left beside it");
         }
         let link = folder.join("link");
         std::os::unix::fs::symlink(&path, &link).unwrap();
         NewFile::at(&link).unwrap().write("through the link").unwrap();
         assert!(fs::symlink_metadata(&link).unwrap().is_symlink());
         assert_eq!(fs::read_to_string(&path).unwrap(), "through the link");
-        fs::remove_dir_all(&folder).unwrap();
     }
 
     #[test]
     fn a_file_that_cannot_be_is_refused_before_anything_is_written() {
-        let folder = folder("no-file");
-        for path in [folder.clone(), folder.join("missing/page"), "/".into(), "".into()] {
+        let folder = Temporary::new("no-file");
+        for path in [folder.to_path_buf(), folder.join("missing/page"), "/".into(), "".into()] {
             let error = NewFile::at(&path).unwrap_err();
             assert!(error.contains("name a file that may be written"), "{error}");
         }
-        assert_eq!(fs::read_dir(&folder).unwrap().count(), 0);
+        assert_eq!(fs::read_dir(&*folder).unwrap().count(), 0);
         assert!(NewFile::at(Path::new("/dev/null")).unwrap().write("nothing").is_ok());
-        fs::remove_dir_all(&folder).unwrap();
     }
 
     fn exchange(client: u64, at: u64, command: KvCommand, told: Told) -> Exchange {

@@ -396,6 +396,7 @@ mod tests {
     use crate::machine::Machine;
     use crate::membership::party::ROLE_KINDS;
     use crate::paxos::Outcome;
+    use crate::tests::common::Temporary;
 
     /// Programs written for earlier versions can still start members with methods of the configuration.
     #[test]
@@ -406,13 +407,11 @@ mod tests {
         drop(free);
         let file = ClusterConfig::sample_at("earlier", 1, || ports.next().unwrap()).unwrap();
         let config: ClusterConfig = file.parse().unwrap();
-        let base = std::env::temp_dir().join(format!("synod-earlier-{}", std::process::id()));
+        let base = Temporary::new("earlier");
         config.create_journals(&base, "n1").unwrap();
         let roles = config.start(&base, "n1", &Machine::Ledger.start()).unwrap();
         assert_eq!(roles.iter().map(|role| role.kind).collect::<Vec<_>>(), ROLE_KINDS);
         let outcome = Client::new(&config).unwrap().propose(b"command", Duration::from_secs(20));
         assert!(matches!(outcome, Ok(Outcome::Done(_))), "{outcome:?}");
-        drop(roles);
-        std::fs::remove_dir_all(base).unwrap();
     }
 }

@@ -202,30 +202,13 @@ mod tests {
     use crate::paxos::message::{ClientId, Command, Decree, Instance, RequestId};
     use crate::paxos::quorum::{AcceptorId, AcceptorSet};
     use crate::paxos::{
-        AnyStateMachine, Ballot, Batch, LeaderId, Limits, Members, Message, Node, Quorums,
-        RestoreError, Role, Saving, Setup, StateMachine, Timing, Vote,
+        AnyStateMachine, Ballot, Batch, LeaderId, Limits, Members, Message, Node, Quorums, Role,
+        Saving, Setup, Timing, Vote,
     };
+    use crate::tests::machines::WELL;
     use stateright::actor::{Actor, Id, Out};
     use std::borrow::Cow;
     use std::sync::Arc;
-
-    #[derive(Clone)]
-    struct Counter(u8);
-
-    impl StateMachine for Counter {
-        fn apply(&mut self, _: &[u8]) -> Vec<u8> {
-            self.0 += 1;
-            vec![self.0]
-        }
-
-        fn snapshot(&self) -> Vec<u8> {
-            vec![self.0]
-        }
-
-        fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
-            Ok(Counter(snapshot[0]))
-        }
-    }
 
     fn command(sequence: u64) -> Command {
         let id = RequestId { client: ClientId::original(1), sequence };
@@ -247,7 +230,7 @@ mod tests {
             start: Start::Campaign,
             asks: AcceptorSet::all(2),
             backlog: Vec::new(),
-            machine: AnyStateMachine::new(Counter(0)),
+            machine: AnyStateMachine::new(WELL),
             setup: setup(),
         };
         let node = Node::new(Role::Leader(leader), Saving::Changes, Timing::NEVER);

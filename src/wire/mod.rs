@@ -442,151 +442,15 @@ mod tests {
     use crate::codec::tests::taken_by_bincode;
     use crate::paxos::limits::{MAX_COMMAND, MAX_REPLY, PAGE};
     use crate::paxos::{
-        AcceptorId, Answer, Ballot, Batch, ClientId, Command, Decree, Done, Instance, LeaderId,
-        Refusal, RequestId, Vote,
+        AcceptorId, Answer, Ballot, ClientId, Command, Decree, Done, Instance, LeaderId, RequestId,
+        Vote,
     };
     use crate::status::StatusRequest;
-    use crate::tests::common::{KINDS, kind_of};
+    use crate::tests::fuzz::samples::message_of_seed;
     use proptest::prelude::*;
-    use proptest::strategy::ValueTree;
-    use proptest::test_runner::TestRunner;
-
-    fn ballots() -> impl Strategy<Value = Ballot> + Clone {
-        (any::<u32>(), any::<u16>())
-            .prop_map(|(round, leader)| Ballot { round, leader: LeaderId(leader) })
-    }
-
-    fn commands() -> impl Strategy<Value = Command> + Clone {
-        let clients = (any::<u64>(), any::<u128>())
-            .prop_map(|(born, number)| ClientId { lease_start: Instance(born), number });
-        (clients, any::<u64>(), any::<u64>(), bytes(MAX_COMMAND)).prop_map(
-            |(client, sequence, acknowledged, payload)| Command {
-                id: RequestId { client, sequence },
-                acknowledged,
-                payload: payload.into(),
-            },
-        )
-    }
-
-    /// Random payloads of up to `most` bytes. Most of these payloads are short.
-    fn bytes(most: usize) -> impl Strategy<Value = Vec<u8>> + Clone {
-        prop_oneof![
-            12 => proptest::collection::vec(any::<u8>(), 0..64),
-            1 => proptest::sample::select(vec![0, 250, 251, most - 1, most]).prop_map(|n| vec![7; n]),
-            1 => (0..=most).prop_map(|length| vec![0; length]),
-        ]
-    }
-
-    /// Random items of a page. The page ends with the item that fills the page. Few of the generated pages are full.
-    fn page<T: Clone + std::fmt::Debug>(
-        items: impl Strategy<Value = T> + Clone,
-        size: impl Fn(&T) -> usize,
-    ) -> impl Strategy<Value = Vec<T>> {
-        let some = proptest::collection::vec(items.clone(), 0..4);
-        let many = proptest::collection::vec(items, 0..500);
-        prop_oneof![12 => some, 1 => many].prop_map(move |mut items| {
-            let mut left = PAGE;
-            items.retain(|item| {
-                let fits = left > 0;
-                left = left.saturating_sub(size(item));
-                fits
-            });
-            items
-        })
-    }
-
-    fn decrees() -> impl Strategy<Value = Decree> + Clone {
-        prop_oneof![Just(Decree::Noop), commands().prop_map(Decree::Command)]
-    }
-
-    fn instances() -> impl Strategy<Value = Instance> + Clone {
-        any::<u64>().prop_map(Instance)
-    }
-
-    fn votes() -> impl Strategy<Value = Vote> + Clone {
-        (instances(), ballots(), decrees()).prop_map(|(instance, ballot, decree)| Vote {
-            instance,
-            ballot,
-            decree,
-        })
-    }
-
-    fn answers() -> impl Strategy<Value = Answer> {
-        prop_oneof![
-            bytes(MAX_REPLY).prop_map(|bytes| Answer::Reply(bytes.into())),
-            any::<u64>().prop_map(Answer::TooLong),
-            Just(Answer::Panicked),
-        ]
-    }
-
-    fn batches() -> impl Strategy<Value = Batch> {
-        (ballots(), instances(), page(decrees(), Decree::size)).prop_map(
-            |(ballot, first, decrees)| Batch {
-                ballot,
-                first,
-                decrees: decrees.into_iter().collect(),
-            },
-        )
-    }
 
     fn messages() -> impl Strategy<Value = Message> {
-        let some_votes = page(votes(), |vote| vote.decree.size());
-        let some_decrees = page(decrees(), Decree::size);
-        let next = proptest::option::of(instances());
-        prop_oneof![
-            commands().prop_map(Message::Request),
-            batches().prop_map(Message::Accepted),
-            (ballots(), instances(), any::<u32>())
-                .prop_map(|(ballot, from, pages)| Message::Prepare { ballot, from, pages }),
-            (ballots(), instances(), some_votes, next.clone(), next).prop_map(
-                |(ballot, from, votes, next, end)| Message::Promise {
-                    ballot,
-                    from,
-                    votes,
-                    next,
-                    end
-                }
-            ),
-            batches().prop_map(Message::Accept),
-            (batches(), 1_u32..).prop_map(|(batch, epoch)| Message::Accept(batch).in_epoch(epoch)),
-            (any::<u32>(), instances(), commands()).prop_map(|(number, begin, it)| {
-                Message::Begin(crate::paxos::Epoch { number, begin, close: it.payload[..].into() })
-            }),
-            Just(Message::NotBegun),
-            (ballots(), any::<u64>()).prop_map(|(ballot, poll)| Message::Confirm { ballot, poll }),
-            (ballots(), any::<u64>())
-                .prop_map(|(ballot, poll)| Message::Confirmed { ballot, poll }),
-            (ballots(), ballots())
-                .prop_map(|(ballot, promised)| Message::Nack { ballot, promised }),
-            ballots().prop_map(|ballot| Message::Candidacy { ballot }),
-            ballots().prop_map(|ballot| Message::Handover { ballot }),
-            (ballots(), instances())
-                .prop_map(|(ballot, chosen)| Message::Heartbeat { ballot, chosen }),
-            (instances(), instances()).prop_map(|(from, until)| Message::CatchUp { from, until }),
-            instances().prop_map(|until| Message::Kept { until }),
-            instances().prop_map(|until| Message::Trimmed { until }),
-            (instances(), some_decrees, instances()).prop_map(|(first, decrees, until)| {
-                Message::Chosen { first, decrees: decrees.into_iter().collect(), until }
-            }),
-            commands().prop_map(|c| Message::Redirect { id: c.id, primary: Some(LeaderId(1)) }),
-            commands().prop_map(|c| Message::Refused { id: c.id, reason: Refusal::Overloaded }),
-            any::<u128>().prop_map(|number| Message::Open { number }),
-            commands().prop_map(|c| Message::Opened(c.id.client)),
-            any::<u128>()
-                .prop_map(|number| Message::NotOpened { number, primary: Some(LeaderId(1)) }),
-            (commands(), instances(), any::<u64>(), answers()).prop_map(
-                |(c, instance, position, answer)| {
-                    Message::Reply { id: c.id, done: Done { instance, position, answer } }
-                }
-            ),
-        ]
-    }
-
-    #[test]
-    fn every_message_is_tried() {
-        let (mut runner, messages) = (TestRunner::deterministic(), messages());
-        let tried = (0..1000).map(|_| kind_of(&messages.new_tree(&mut runner).unwrap().current()));
-        assert_eq!(tried.collect::<std::collections::BTreeSet<_>>().len(), KINDS);
+        any::<u64>().no_shrink().prop_map(message_of_seed)
     }
 
     const HEADERS: Header = Header {

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use super::common::{Cluster, three_members};
+use super::machines::Sizes;
 use super::members::run;
 use crate::model::lab::processes::free_ports;
 use crate::storage::disk_machine::OnDisk;
@@ -15,34 +16,6 @@ use crate::storage::snapshots::{PREFIX, is_snapshot};
 use crate::*;
 
 const WITHIN: Duration = Duration::from_secs(30);
-
-/// Lists the size of each command, and the primaries.
-#[derive(Clone, Debug, Default)]
-struct Sizes(Vec<String>);
-
-impl StateMachine for Sizes {
-    fn apply(&mut self, command: &[u8]) -> Vec<u8> {
-        let name = command.strip_prefix(b"elected ").map(|name| name.escape_ascii().to_string());
-        self.0.push(name.unwrap_or_else(|| command.len().to_string()));
-        blake3::hash(command).as_bytes().to_vec()
-    }
-
-    fn elected(&self, member: &str) -> Option<Vec<u8>> {
-        Some(format!("elected {member}").into_bytes())
-    }
-
-    fn largest_command(&self) -> usize {
-        LARGEST_COMMAND
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        self.0.join(" ").into_bytes()
-    }
-
-    fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
-        Ok(Sizes(String::from_utf8_lossy(snapshot).split_whitespace().map(str::to_owned).collect()))
-    }
-}
 
 fn done(client: &mut Client, command: &[u8]) -> Done {
     match client.propose(command, WITHIN).unwrap() {

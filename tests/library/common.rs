@@ -12,26 +12,31 @@ use crate::env::Environment;
 use crate::env::folder::SystemFiles;
 use crate::member::Member;
 use crate::membership::identity::{ClusterId, ClusterIdentity, Founder};
+use crate::model::lab::cleanup::Scratch;
 use crate::model::lab::processes::free_ports;
 use crate::model::simulation::cluster::disk::Disk;
 use crate::model::simulation::cluster::environment::{Seeded, VirtualClock};
 use crate::paxos::{
     AnyStateMachine, Ballot, ClientId, Decree, Instance, LeaderId, Message, Record, RequestId,
-    RestoreError, StateMachine, Vote,
+    StateMachine, Vote,
 };
 use crate::storage::journal::disk::{DiskJournal, JournalError, create};
 use crate::storage::journal::identity::{JournalId, Label};
 
 /// An empty temporary folder, which is removed when this value is dropped.
 #[derive(Debug)]
-pub(crate) struct Temporary(PathBuf);
+pub(crate) struct Temporary {
+    /// It is inside the scratch folder, which has a lock file too.
+    path: PathBuf,
+    _scratch: Scratch,
+}
 
 impl Temporary {
     pub(crate) fn new(name: &str) -> Self {
-        let path = std::env::temp_dir().join(format!("synod-test-{name}-{}", std::process::id()));
-        let _ = fs::remove_dir_all(&path);
-        fs::create_dir_all(&path).unwrap();
-        Temporary(path)
+        let scratch = Scratch::new(&std::env::temp_dir(), "test").unwrap();
+        let path = scratch.path().join(name);
+        fs::create_dir(&path).unwrap();
+        Temporary { path, _scratch: scratch }
     }
 }
 
@@ -39,13 +44,7 @@ impl Deref for Temporary {
     type Target = Path;
 
     fn deref(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for Temporary {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
+        &self.path
     }
 }
 
@@ -106,75 +105,6 @@ impl Cluster {
     }
 }
 
-/// A state machine that appends each command to its state, and replies with the whole state. For some commands, it
-/// panics after it has appended the first half of the command.
-#[derive(Clone)]
-pub(crate) struct Touchy {
-    panics: fn(&[u8]) -> bool,
-    kept: Vec<u8>,
-}
-
-impl Touchy {
-    pub(crate) fn new(panics: fn(&[u8]) -> bool) -> Self {
-        Touchy { panics, kept: Vec::new() }
-    }
-}
-
-impl StateMachine for Touchy {
-    fn apply(&mut self, command: &[u8]) -> Vec<u8> {
-        let (half, rest) = command.split_at(command.len() / 2);
-        self.kept.extend_from_slice(half);
-        assert!(!(self.panics)(command), "a command that this machine cannot stand");
-        self.kept.extend_from_slice(rest);
-        self.kept.clone()
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        self.kept.clone()
-    }
-
-    fn restore(_: &[u8]) -> Result<Self, RestoreError> {
-        Err(RestoreError::new("nobody asks for that"))
-    }
-}
-
-/// A state machine whose newest version is `NEWEST`. In version N, each command adds N to the sum. The reply contains
-/// the version and the sum.
-#[derive(Clone, Default)]
-pub(crate) struct Sum<const NEWEST: u32> {
-    version: u32,
-    sum: u64,
-}
-
-impl<const NEWEST: u32> StateMachine for Sum<NEWEST> {
-    fn name() -> Option<&'static str> {
-        Some("sum")
-    }
-
-    fn version() -> u32 {
-        NEWEST
-    }
-
-    fn upgrade(&mut self, version: u32) {
-        assert!(version <= NEWEST);
-        self.version = version;
-    }
-
-    fn apply(&mut self, _: &[u8]) -> Vec<u8> {
-        self.sum += u64::from(self.version);
-        [&self.version.to_le_bytes()[..], &self.sum.to_le_bytes()].concat()
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        self.sum.to_le_bytes().to_vec()
-    }
-
-    fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
-        let sum = snapshot.try_into().map_err(|_| RestoreError::new("not eight bytes"))?;
-        Ok(Sum { version: 0, sum: u64::from_le_bytes(sum) })
-    }
-}
-
 pub(crate) fn environment(clock: &VirtualClock, seed: u64) -> Environment {
     let (clock, random) = (Arc::new(clock.clone()), Arc::new(Seeded::new(seed)));
     Environment::new(clock, random, Arc::new(SystemFiles))
@@ -217,43 +147,17 @@ pub(crate) fn open(disk: &Disk) -> Result<(DiskJournal, Vec<Record>), JournalErr
     Ok((journal, recovered.storage.unwrap_or_default().0))
 }
 
+/// Returns the first request of the client with this number.
+pub(crate) fn first_request(client: u128, payload: &[u8]) -> Message {
+    let id = RequestId { client: ClientId::original(client), sequence: 0 };
+    Message::Request(crate::paxos::Command { id, acknowledged: 0, payload: payload.into() })
+}
+
 pub(crate) fn vote(instance: u64, payload: Vec<u8>) -> Record {
     let id = RequestId { client: ClientId::original(1), sequence: instance };
     let command = crate::paxos::Command { id, acknowledged: 0, payload: payload.into() };
     let ballot = Ballot { round: 1, leader: LeaderId(0) };
     Record::Voted(Vote { instance: Instance(instance), ballot, decree: Decree::Command(command) })
-}
-
-pub(crate) const KINDS: usize = 24;
-
-pub(crate) fn kind_of(message: &Message) -> usize {
-    match message {
-        Message::Request(_) => 0,
-        Message::Reply { .. } => 1,
-        Message::Redirect { .. } => 2,
-        Message::Refused { .. } => 3,
-        Message::Prepare { .. } => 4,
-        Message::Promise { .. } => 5,
-        Message::Accept(_) => 6,
-        Message::Accepted(_) => 7,
-        Message::Nack { .. } => 8,
-        Message::Candidacy { .. } => 9,
-        Message::Heartbeat { .. } => 10,
-        Message::CatchUp { .. } => 11,
-        Message::Chosen { .. } => 12,
-        Message::Open { .. } => 13,
-        Message::Opened(_) => 14,
-        Message::NotOpened { .. } => 15,
-        Message::Handover { .. } => 16,
-        Message::Kept { .. } => 17,
-        Message::Trimmed { .. } => 18,
-        Message::In { .. } => 19,
-        Message::Begin(_) => 20,
-        Message::NotBegun => 21,
-        Message::Confirm { .. } => 22,
-        Message::Confirmed { .. } => 23,
-        Message::Snapshot(_) => unreachable!("it is fetched in pieces"),
-    }
 }
 
 /// Runs the body of a test in a separate process, where no other test runs. The test starts its own program again as a

@@ -4,19 +4,19 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use super::common::{Temporary, environment, identity_of, new_journal, open as open_journal};
+use super::common::{
+    Temporary, environment, first_request, identity_of, new_journal, open as open_journal,
+};
+use super::peers::{ACCEPTOR, Frames, LEADER, Peers, Wire, received};
 use super::snapshots::{Gate, Incremental, numbered_put, stored};
 use crate::compat::HostError;
 use crate::env::Environment;
-use crate::env::counters::Counters;
 use crate::env::folder::Directory;
-use crate::host::Host;
 use crate::host::actor::HostedActor;
 use crate::host::admission::{Admission, OpenedJournal};
 use crate::host::handshake::Handshake;
@@ -26,8 +26,7 @@ use crate::host::stop::Stop;
 use crate::machine::kv::KvStore;
 use crate::membership::party::Party;
 use crate::model::simulation::cluster::environment::{Disks, Seeded, VirtualClock};
-use crate::net::pump::Turn;
-use crate::net::udp::{Network, Transport};
+use crate::net::udp::Network;
 use crate::paxos::limits::{MAX_COMMAND, MAX_DATAGRAM};
 use crate::paxos::{
     Acceptor, AcceptorId, AcceptorSet, AnyStateMachine, Ballot, Batch, ClientId, Command, Decree,
@@ -36,7 +35,7 @@ use crate::paxos::{
 };
 use crate::status::{Report, StatusRequest};
 use crate::storage::journal::identity::{JournalId, Label};
-use crate::storage::journal::peers::{Peers, Remembered};
+use crate::storage::journal::peers::{Peers as PeersFile, Remembered};
 use crate::storage::journal::segment::SEGMENT;
 use crate::storage::journal::{Journal, MemoryJournal};
 use crate::storage::snapshots::{SnapshotDir, Snapshotter, Stored, Transfer};
@@ -44,45 +43,20 @@ use crate::wire::datagram::{BATCH_BYTES, Datagram};
 use crate::wire::keys::Access;
 use crate::wire::me::Me;
 use crate::wire::notice::Notice;
-use crate::wire::{BUNDLE, Frame, Framed, Header, Kind, encode_one, open};
-use stateright::actor::{self, Actor, Id, Out};
+use crate::wire::{BUNDLE, Frame, Framed, Header, encode_one, open};
+use stateright::actor::{Actor, Id, Out};
 
-/// A log of all saved records and sent messages, in order.
+/// A journal that notes for each save how many frames have been sent before it.
 #[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<Event>>>);
-
-#[derive(Clone, Debug, PartialEq)]
-enum Event {
-    Saved(Vec<Record>),
-    Sent(Party, Vec<Message>),
+struct Noted {
+    wire: Wire,
+    saves: Arc<Mutex<Vec<(usize, Storage)>>>,
 }
 
-impl Log {
-    fn take(&self) -> Vec<Event> {
-        std::mem::take(&mut self.0.lock().unwrap())
-    }
-}
-
-impl Journal for Log {
+impl Journal for Noted {
     fn append(&mut self, records: Vec<Record>) -> io::Result<()> {
-        self.0.lock().unwrap().push(Event::Saved(records));
-        Ok(())
-    }
-}
-
-impl Transport for Log {
-    fn id(&self, _: SocketAddr) -> Id {
-        Id::from(1)
-    }
-
-    fn send(&self, to: Id, bytes: &[u8]) -> io::Result<()> {
-        let opened = open(bytes).unwrap();
-        let messages = match opened.kind {
-            Kind::Protocol => opened.messages().unwrap(),
-            _ => Vec::new(),
-        };
-        assert_eq!(opened.header.to, Party::of(to));
-        self.0.lock().unwrap().push(Event::Sent(Party::of(to), messages));
+        let sent = self.wire.sent.lock().unwrap().len();
+        self.saves.lock().unwrap().push((sent, Storage(records)));
         Ok(())
     }
 }
@@ -100,8 +74,6 @@ impl Journal for Full {
 fn leader(place: u16) -> Party {
     Party::Leader(LeaderId(place))
 }
-
-const ACCEPTOR: Party = Party::Acceptor(AcceptorId(0));
 
 /// The identity of one role in a cluster with two leaders and one acceptor.
 fn me(party: Party) -> Me {
@@ -130,7 +102,7 @@ fn datagram(by: u16, messages: &[Message]) -> Datagram {
 fn from(header: Header, messages: &[Message]) -> Datagram {
     let mut frame = Frame::new(header, BUNDLE);
     messages.iter().for_each(|message| assert!(frame.push(message).unwrap().is_none()));
-    Datagram::new("127.0.0.1:7".parse().unwrap(), frame.finish().unwrap())
+    received(frame.finish().unwrap())
 }
 
 fn prepare(leader: u16) -> Message {
@@ -161,62 +133,40 @@ fn with_snapshots<J>(
     prepared
 }
 
-fn start<J: Journal>(
-    storage: Option<Storage>,
-    journal: J,
-    log: &Log,
-    counters: Arc<Counters>,
-) -> Result<Host<Node, Log, J>, Stop> {
-    let ready = Prepared { storage, ..prepared(ACCEPTOR, acceptor(), journal) };
-    Host::start(ready, log.clone(), counters, environment(&VirtualClock::default(), 1))
+fn acceptor_with<J: Journal>(journal: J) -> Peers<Node, J> {
+    Peers::of(prepared(ACCEPTOR, acceptor(), journal))
 }
 
-fn host<J: Journal>(storage: Option<Storage>, journal: J, log: &Log) -> Host<Node, Log, J> {
-    start(storage, journal, log, Arc::default()).unwrap()
+/// The second leader, without timers.
+fn prepared_follower() -> Prepared<Node, MemoryJournal> {
+    prepared(leader(1), follower(Timing::NEVER), MemoryJournal::default())
 }
 
 #[test]
 fn a_batch_is_saved_once_before_anything_is_sent() {
-    let log = Log::default();
-    let mut host = host(None, log.clone(), &log);
-    let mut batch = vec![datagram(0, &[prepare(0), accept(0)]), datagram(1, &[prepare(1)])];
-    host.turn(&mut batch).unwrap();
-    assert!(batch.is_empty());
-    let events = log.take();
+    let journal = Noted::default();
+    let mut peers =
+        Peers::on(journal.wire.clone(), prepared(ACCEPTOR, acceptor(), journal.clone()));
+    peers.turn(vec![datagram(0, &[prepare(0), accept(0)]), datagram(1, &[prepare(1)])]);
     let vote = Vote { instance: Instance(0), ballot: ballot(0), decree: Decree::Noop };
     let saved = vec![
         Record::Promised(ballot(0)),
         Record::VotedBatch(Batch::of(vote)),
         Record::Promised(ballot(1)),
     ];
-    assert_eq!(events[0], Event::Saved(saved));
-    let destinations: Vec<Party> = events[1..]
-        .iter()
-        .map(|event| match event {
-            Event::Sent(to, _) => *to,
-            Event::Saved(_) => panic!("saved after sending: {events:?}"),
-        })
-        .collect();
-    assert_eq!(
-        destinations,
-        vec![leader(0), leader(0), leader(1)],
-        "votes have a frame of their own"
-    );
+    assert_eq!(*journal.saves.lock().unwrap(), [(0, Storage(saved))]);
+    let destinations: Vec<Party> = peers.frames().into_iter().map(|(to, _)| to).collect();
+    assert_eq!(destinations, [leader(0), leader(0), leader(1)], "votes have a frame of their own");
 }
 
 /// While the disk is slow, many heartbeats may arrive before the next turn.
 #[test]
 fn an_acceptor_asks_once_a_turn_for_what_it_has_missed() {
-    let log = Log::default();
-    let mut host = host(None, log.clone(), &log);
+    let mut peers = acceptor_with(MemoryJournal::default());
     let beat = |chosen| Message::Heartbeat { ballot: ballot(0), chosen: Instance(chosen) };
-    host.turn(&mut vec![datagram(0, &[beat(3)]), datagram(0, &[beat(3), beat(4)])]).unwrap();
-    let sent = log.take().into_iter().flat_map(|event| match event {
-        Event::Sent(_, messages) => messages,
-        Event::Saved(_) => Vec::new(),
-    });
-    let asked: Vec<Message> =
-        sent.filter(|message| matches!(message, Message::CatchUp { .. })).collect();
+    peers.turn(vec![datagram(0, &[beat(3)]), datagram(0, &[beat(3), beat(4)])]);
+    let mut asked = peers.said::<Message>();
+    asked.retain(|message| matches!(message, Message::CatchUp { .. }));
     assert_eq!(asked, [Message::CatchUp { from: Instance(0), until: Instance(3) }]);
 }
 
@@ -224,16 +174,15 @@ fn an_acceptor_asks_once_a_turn_for_what_it_has_missed() {
 #[test]
 fn a_disk_that_fails_stops_the_node_before_it_speaks() {
     for saves in 0..2 {
-        let log = Log::default();
-        let mut host = host(None, Full(saves), &log);
+        let mut peers = acceptor_with(Full(saves));
         for message in [prepare(0), accept(0)].into_iter().take(saves) {
-            host.turn(&mut vec![datagram(0, &[message])]).unwrap();
+            peers.turn(vec![datagram(0, &[message])]);
         }
-        assert_eq!(log.take().len(), saves, "each is answered");
-        let error = HostError::from(host.turn(&mut vec![datagram(1, &[prepare(1)])]).unwrap_err());
+        assert_eq!(peers.sent().len(), saves, "each is answered");
+        let error = HostError::from(peers.try_turn(vec![datagram(1, &[prepare(1)])]).unwrap_err());
         assert!(matches!(error, HostError::Journal(_)));
         assert!(error.to_string().contains("nothing more is sent"), "{error}");
-        assert_eq!(log.take(), vec![]);
+        assert_eq!(peers.sent(), vec![]);
     }
 }
 
@@ -270,10 +219,10 @@ fn the_largest_turn_is_in_the_journal_that_the_host_leaves() {
         |n: u64| (n * 120..(n + 1) * 120).map(|n| accept(n, Decree::Noop)).collect::<Vec<_>>();
     for messages in [&large as &dyn Fn(u64) -> Vec<Message>, &small] {
         let disk = new_journal(SEGMENT);
-        let mut host = host(None, open_journal(&disk).unwrap().0, &Log::default());
+        let mut peers = acceptor_with(open_journal(&disk).unwrap().0);
         let datagrams = 0..(BATCH_BYTES / MAX_DATAGRAM) as u64;
-        host.turn(&mut datagrams.clone().map(|n| datagram(0, &messages(n))).collect()).unwrap();
-        drop(host);
+        peers.turn(datagrams.clone().map(|n| datagram(0, &messages(n))).collect());
+        drop(peers);
         let asked = datagrams.flat_map(messages).map(|message| match message {
             Message::Accept(run) => Record::VotedBatch(run),
             _ => unreachable!(),
@@ -284,66 +233,64 @@ fn the_largest_turn_is_in_the_journal_that_the_host_leaves() {
 
 #[test]
 fn an_acceptor_remembers_over_a_crash_what_it_has_promised_and_voted() {
-    let (log, journal) = (Log::default(), MemoryJournal::default());
-    let mut first = host(None, journal.clone(), &log);
-    first.turn(&mut vec![datagram(1, &[prepare(1), accept(1)])]).unwrap();
+    let journal = MemoryJournal::default();
+    let mut first = acceptor_with(journal.clone());
+    first.turn(vec![datagram(1, &[prepare(1), accept(1)])]);
     drop(first);
-    log.take();
-    let mut second = host(journal.storage(), journal, &log);
-    second.turn(&mut vec![datagram(0, &[prepare(0)])]).unwrap();
+    let storage = journal.storage();
+    let mut peers = Peers::of(Prepared { storage, ..prepared(ACCEPTOR, acceptor(), journal) });
+    peers.turn(vec![datagram(0, &[prepare(0)])]);
     let nack = Message::Nack { ballot: ballot(0), promised: ballot(1) };
-    assert_eq!(log.take(), vec![Event::Sent(leader(0), vec![nack])]);
-    second.turn(&mut vec![datagram(1, &[prepare(1)])]).unwrap();
+    assert_eq!(peers.sent(), vec![(leader(0), vec![nack])]);
+    peers.turn(vec![datagram(1, &[prepare(1)])]);
     let vote = Vote { instance: Instance(0), ballot: ballot(1), decree: Decree::Noop };
     let (ballot, from) = (ballot(1), Instance(0));
     let promise = Message::Promise { ballot, from, votes: vec![vote], next: None, end: None };
-    assert_eq!(log.take(), vec![Event::Sent(leader(1), vec![promise])]);
+    assert_eq!(peers.sent(), vec![(leader(1), vec![promise])]);
 }
 
 #[test]
 fn malformed_and_forged_messages_are_counted_and_the_rest_is_heard() {
-    let log = Log::default();
-    let counters = Arc::new(Counters::default());
-    let journal = MemoryJournal::default();
-    let mut host = start(None, journal, &log, Arc::clone(&counters)).unwrap();
-    let noise = Datagram::new("127.0.0.1:7".parse().unwrap(), vec![7; 40]);
+    let mut peers = acceptor_with(MemoryJournal::default());
+    let noise = received(vec![7; 40]);
     let v6 = Datagram::new("[::1]:9".parse().unwrap(), noise.bytes.clone());
     let forged = datagram(1, &[prepare(0), prepare(1)]);
-    host.turn(&mut vec![noise, v6, forged]).unwrap();
-    let counts = counters.read();
+    peers.turn(vec![noise, v6, forged]);
+    let counts = peers.counters.read();
     assert_eq!((counts.malformed, counts.rejected, counts.sent), (2, 1, 1));
-    assert!(matches!(&log.take()[..], [Event::Sent(to, _)] if *to == leader(1)));
+    assert!(matches!(&peers.sent()[..], [(to, _)] if *to == leader(1)));
 }
 
 /// The host ignores datagrams from members of other clusters. The host tells clients of other clusters which cluster
 /// this is, but only a limited number of times per second.
 #[test]
 fn strangers_are_counted_and_their_clients_are_told_who_is_here() {
-    let log = Log::default();
-    let counters = Arc::new(Counters::default());
-    let journal = MemoryJournal::default();
-    let mut host = start(None, journal, &log, Arc::clone(&counters)).unwrap();
+    let mut peers = acceptor_with(MemoryJournal::default());
     let mut other = identity_of(&[("n1", true, true), ("n2", true, false)]);
     other.members.swap(0, 1);
     let other = Arc::new(other);
     let by = |party| Me::new(party, Arc::clone(&other)).header(ACCEPTOR, 0);
     let misled = Header { to: leader(1), ..me(leader(0)).header(ACCEPTOR, 0) };
     let silent = [from(by(leader(0)), &[prepare(0)]), from(misled, &[prepare(0)])];
-    host.turn(&mut silent.to_vec()).unwrap();
-    assert_eq!((counters.read().foreign, log.take()), (2, vec![]));
+    peers.turn(silent.to_vec());
+    assert_eq!((peers.counters.read().foreign, peers.sent()), (2, vec![]));
 
     let notice = Notice { here: "n9/leader".to_owned(), cluster: other.brief() };
     let notice = encode_one(Header::NOBODYS, &notice).unwrap();
-    let notice = Datagram::new("127.0.0.1:7".parse().unwrap(), notice);
-    host.turn(&mut vec![notice]).unwrap();
-    assert_eq!((counters.read().foreign, log.take()), (3, vec![]), "notices are not answered");
+    let notice = received(notice);
+    peers.turn(vec![notice]);
+    assert_eq!(
+        (peers.counters.read().foreign, peers.sent()),
+        (3, vec![]),
+        "notices are not answered"
+    );
 
     let ask = from(by(Party::Client), &[prepare(0)]);
-    host.turn(&mut vec![ask; 100]).unwrap();
-    assert_eq!(counters.read().foreign, 103);
-    let told = log.take();
+    peers.turn(vec![ask; 100]);
+    assert_eq!(peers.counters.read().foreign, 103);
+    let told = peers.sent();
     assert_eq!(told.len(), 10, "in one second");
-    assert!(told.iter().all(|event| *event == Event::Sent(Party::Client, Vec::new())));
+    assert!(told.iter().all(|event| *event == (Party::Client, Vec::new())));
 }
 
 /// A leader that saves a record at every client request.
@@ -359,39 +306,14 @@ impl Actor for SavesRequests {
     fn on_start(&self, id: Id, storage: &Option<Storage>, out: &mut Out<Self>) -> State {
         let mut of_node = Out::new();
         let state = self.0.on_start(id, storage, &mut of_node);
-        pass_on(of_node, out);
+        out.append(&mut of_node);
         state
-    }
-
-    fn on_msg(
-        &self,
-        _: Id,
-        state: &mut Cow<'_, State>,
-        src: Id,
-        message: Message,
-        out: &mut Out<Self>,
-    ) {
-        if self.admits(src, &message) {
-            self.on_admitted(state, src, message, out);
-        }
     }
 
     fn on_timeout(&self, id: Id, state: &mut Cow<'_, State>, timer: &Timer, out: &mut Out<Self>) {
         let mut of_node = Out::new();
         self.0.on_timeout(id, state, timer, &mut of_node);
-        pass_on(of_node, out);
-    }
-}
-
-fn pass_on(from: Out<Node>, to: &mut Out<SavesRequests>) {
-    for command in from {
-        match command {
-            actor::Command::Send(id, message) => to.send(id, message),
-            actor::Command::SetTimer(timer, range) => to.set_timer(timer, range),
-            actor::Command::CancelTimer(timer) => to.cancel_timer(timer),
-            actor::Command::Save(storage) => to.save(storage),
-            actor::Command::ChooseRandom(..) => {}
-        }
+        out.append(&mut of_node);
     }
 }
 
@@ -422,7 +344,7 @@ impl HostedActor for SavesRequests {
         }
         let mut of_node = Out::new();
         self.0.on_admitted(state, src, message, &mut of_node);
-        pass_on(of_node, out);
+        out.append(&mut of_node);
     }
 }
 
@@ -461,58 +383,32 @@ fn follower(timing: Timing) -> Node {
 fn messages_that_came_during_a_save_are_heard_before_timers_fire() {
     let timing = Timing { election: Some(ELECTION..2 * ELECTION), ..Timing::NEVER };
     let node = SavesRequests(follower(timing));
-    let (log, clock) = (Log::default(), VirtualClock::default());
-    let journal = Slow(clock.clone());
-    let ready = prepared(leader(1), node, journal);
-    let environment = environment(&clock, 1);
-    let mut host = Host::start(ready, log.clone(), Arc::default(), environment).unwrap();
-    let said = |messages| from(me(leader(0)).header(leader(1), 0), messages);
-    let id = RequestId { client: ClientId::original(1), sequence: 0 };
-    let request = Message::Request(Command { id, acknowledged: 0, payload: [].into() });
-    let asked = from(me(Party::Client).header(leader(1), 0), &[request]);
-    let heartbeat = Message::Heartbeat { ballot: ballot(0), chosen: Instance(0) };
-    host.turn(&mut vec![asked]).unwrap();
-    host.turn(&mut vec![said(&[heartbeat])]).unwrap();
+    let wire = Wire::default();
+    let journal = Slow(wire.clock.clone());
+    let mut peers = Peers::on(wire, prepared(leader(1), node, journal));
+    peers.hear(Party::Client, first_request(1, &[]));
+    assert_eq!(peers.wire.clock.elapsed(), 3 * ELECTION);
+    peers.hear(leader(0), Message::Heartbeat { ballot: ballot(0), chosen: Instance(0) });
     // A campaign begins with a pre-vote.
-    let campaigns = |events: Vec<Event>| {
-        let sent = events.into_iter().filter_map(|event| match event {
-            Event::Sent(ACCEPTOR, messages) => Some(messages),
-            _ => None,
-        });
-        sent.flatten().filter(|message| matches!(message, Message::Confirm { .. })).count()
+    let campaigns = |sent: Vec<Message>| {
+        sent.iter().filter(|message| matches!(message, Message::Confirm { .. })).count()
     };
-    assert_eq!(campaigns(log.take()), 0);
+    assert_eq!(campaigns(peers.said()), 0);
     // Without further heartbeats, the follower campaigns after an election timeout, which includes the duration of
     // several syncs.
-    clock.pass(20 * ELECTION);
-    host.turn(&mut Vec::new()).unwrap();
-    assert_eq!(campaigns(log.take()), 1);
-}
-
-/// A transport that drops everything.
-struct Nowhere;
-
-impl Transport for Nowhere {
-    fn id(&self, _: SocketAddr) -> Id {
-        Id::from(1)
-    }
-
-    fn send(&self, _: Id, _: &[u8]) -> io::Result<()> {
-        Ok(())
-    }
+    peers.wait(20 * ELECTION);
+    assert_eq!(campaigns(peers.said()), 1);
 }
 
 /// A request for a lease has two bytes in a datagram, and its answer takes fifty times as much memory until it is sent.
 #[test]
 fn a_turn_with_many_short_requests_sends_its_answers_before_they_pile_up() {
     let used = |datagrams: usize| {
-        let ready = prepared(leader(1), follower(Timing::NEVER), MemoryJournal::default());
-        let environment = environment(&VirtualClock::default(), 1);
-        let mut host = Host::start(ready, Nowhere, Arc::default(), environment).unwrap();
+        let mut peers = Peers::of(prepared_follower());
         let mut frame = Frame::new(me(Party::Client).header(leader(1), 0), usize::MAX);
         (0..20_000).for_each(|_| drop(frame.push(&Message::Open { number: 1 }).unwrap()));
-        let mut batch = vec![received(frame.finish().unwrap()); datagrams];
-        allocation_counter::measure(|| host.turn(&mut batch).unwrap()).bytes_max
+        let batch = vec![received(frame.finish().unwrap()); datagrams];
+        allocation_counter::measure(|| peers.turn(batch)).bytes_max
     };
     let (one, five) = (used(1), used(5));
     assert!(five < 2 * one, "{one} bytes for one datagram, and {five} for five");
@@ -520,24 +416,8 @@ fn a_turn_with_many_short_requests_sends_its_answers_before_they_pile_up() {
 
 #[test]
 fn a_client_gets_wide_frames_only_while_it_sends_them() {
-    struct Small(Log);
-    impl Transport for Small {
-        fn id(&self, address: SocketAddr) -> Id {
-            self.0.id(address)
-        }
-
-        fn send(&self, to: Id, bytes: &[u8]) -> io::Result<()> {
-            self.0.send(to, bytes)
-        }
-
-        fn network(&self) -> Network {
-            Network { datagram: 512, ..Network::default() }
-        }
-    }
-    let (log, ready) =
-        (Log::default(), prepared(leader(1), follower(Timing::NEVER), MemoryJournal::default()));
-    let environment = environment(&VirtualClock::default(), 1);
-    let mut host = Host::start(ready, Small(log.clone()), Arc::default(), environment).unwrap();
+    let network = Network { datagram: 512, ..Network::default() };
+    let mut peers = Peers::on(Wire { network, ..Wire::default() }, prepared_follower());
     let request = |sequence| {
         let id = RequestId { client: ClientId::original(u128::MAX / 3), sequence };
         Message::Request(Command { id, acknowledged: 0, payload: [][..].into() })
@@ -545,8 +425,8 @@ fn a_client_gets_wide_frames_only_while_it_sends_them() {
     let (header, requests) =
         (me(Party::Client).header(leader(1), 0), (0..60).map(request).collect::<Vec<_>>());
     let mut answering_frames = |each| {
-        host.turn(&mut requests.chunks(each).map(|it| from(header, it)).collect()).unwrap();
-        log.take().iter().filter(|it| matches!(it, Event::Sent(Party::Client, _))).count()
+        peers.turn(requests.chunks(each).map(|it| from(header, it)).collect());
+        peers.sent().iter().filter(|it| matches!(it, (Party::Client, _))).count()
     };
     assert_eq!([60, 10, 60].map(&mut answering_frames), [1, 3, 1]);
 }
@@ -565,7 +445,7 @@ fn a_follower_knows_the_decrees_after_a_fetched_snapshot_at_once() {
     other.put(&stored(5, 100), None).unwrap();
     let (mut other, snapshotter) = (Snapshotter::new(other), Snapshotter::new(own));
     let ready = with_snapshots(snapshotter, None, MemoryJournal::default());
-    let mut host = Host::start(ready, Log::default(), Arc::default(), environment).unwrap();
+    let mut peers = Peers::of(ready);
 
     let header = me(leader(0)).header(leader(1), 0);
     let decrees = vec![Decree::Noop; 4];
@@ -574,19 +454,17 @@ fn a_follower_knows_the_decrees_after_a_fetched_snapshot_at_once() {
         decrees: decrees.into_iter().collect(),
         until: Instance(9),
     };
-    host.turn(&mut vec![from(header, &[later])]).unwrap();
-    let known = |host: &Host<Node, Log, MemoryJournal>| {
-        host.state().as_leader().unwrap().learner().first_unchosen()
-    };
-    assert_eq!(known(&host), Instance(0));
+    peers.turn(vec![from(header, &[later])]);
+    let known = |peers: &Peers| peers.leader().learner().first_unchosen();
+    assert_eq!(known(&peers), Instance(0));
     let ask = Transfer::Ask { until: Instance(5), at: 0, pieces: 1 };
     let pieces = other.hear(leader(0).id().unwrap(), ask, Instance(5)).unwrap();
     for transfer in other.offer(Instance(5)).into_iter().chain(pieces) {
         let bytes = encode_one(header, &transfer).unwrap();
-        host.turn(&mut vec![received(bytes)]).unwrap();
+        peers.turn(vec![received(bytes)]);
     }
-    host.turn(&mut Vec::new()).unwrap();
-    assert_eq!(known(&host), Instance(9));
+    peers.turn(Vec::new());
+    assert_eq!(known(&peers), Instance(9));
 }
 
 #[test]
@@ -598,18 +476,15 @@ fn a_leader_sends_trimmed_decrees_from_its_increments() {
     let mut saved =
         Incremental::new(&SnapshotDir::new(&environment, Path::new("own"), &cluster, &machine));
     saved.apply(4, 5);
-    let (ready, log) = (
-        with_snapshots(saved.snapshotter, Some(saved.last), MemoryJournal::default()),
-        Log::default(),
-    );
-    let mut host = Host::start(ready, log.clone(), Arc::default(), environment).unwrap();
+    let ready = with_snapshots(saved.snapshotter, Some(saved.last), MemoryJournal::default());
+    let mut peers = Peers::of(ready);
 
     let (first, until) = (Instance(3), Instance(9));
     let header = me(leader(0)).header(leader(1), 0);
-    host.turn(&mut vec![from(header, &[Message::CatchUp { from: first, until }])]).unwrap();
+    peers.turn(vec![from(header, &[Message::CatchUp { from: first, until }])]);
     let page =
         Message::Chosen { first, decrees: (3..5).map(|at| numbered_put(at, 5)).collect(), until };
-    assert!(matches!(&log.take()[..], [Event::Sent(_, sent)] if *sent == [page]));
+    assert!(matches!(&peers.sent()[..], [(_, sent)] if *sent == [page]));
 }
 
 /// A backup changes neither the state of the leader nor the snapshot from which the leader starts again.
@@ -619,29 +494,26 @@ fn a_backup_leaves_the_log_as_it_is() {
     let environment = Environment::new(clock, Arc::new(Seeded::new(1)), Arc::new(Disks::default()));
     let (cluster, machine) = (Arc::new(me(ACCEPTOR).cluster().clone()), AnyStateMachine::default());
     let dir = SnapshotDir::new(&environment, Path::new("own"), &cluster, &machine);
-    let (sent, journal) = (Sent::default(), MemoryJournal::default());
     let snapshotter = Snapshotter::new(dir.clone());
-    let ready = with_snapshots(snapshotter, None, journal);
-    let mut host = Host::start(ready, sent.clone(), Arc::default(), environment).unwrap();
+    let ready = with_snapshots(snapshotter, None, MemoryJournal::default());
+    let mut peers = Peers::of(ready);
     let decrees = vec![Decree::Noop; 4];
     let chosen = Message::Chosen {
         first: Instance(0),
         decrees: decrees.into_iter().collect(),
         until: Instance(4),
     };
-    host.turn(&mut vec![from(me(leader(0)).header(leader(1), 0), &[chosen])]).unwrap();
-    let before = host.state().clone();
+    peers.turn(vec![from(me(leader(0)).header(leader(1), 0), &[chosen])]);
+    let before = peers.host.state().clone();
     let mut want = |below| {
-        sent.take();
-        let want = Transfer::Want(Instance(below));
-        let bytes = encode_one(me(Party::Client).header(leader(1), 0), &want).unwrap();
-        host.turn(&mut vec![received(bytes)]).unwrap();
-        open(&sent.take()[0].1).unwrap().message::<Transfer>().unwrap()
+        peers.frames();
+        peers.hear(Party::Client, Transfer::Want(Instance(below)));
+        peers.said::<Transfer>().remove(0)
     };
     assert_eq!(want(5), Transfer::Behind(Instance(4)));
     assert_eq!(want(4), Transfer::Soon);
     assert!(matches!(want(4), Transfer::Offer { until: Instance(4), .. }));
-    assert_eq!(*host.state(), before);
+    assert_eq!(*peers.host.state(), before);
     assert!(dir.last().unwrap().is_none());
 }
 
@@ -667,8 +539,7 @@ fn a_folder_is_unlocked_after_its_snapshot_threads_have_ended() {
     for reads in [false, true] {
         let (gate, snapshotter) = Gate::snapshotter(&folder, reads);
         let ready = with_snapshots(snapshotter, None, Unlocks(gate.clone()));
-        let environment = environment(&VirtualClock::default(), 1);
-        drop(Host::start(ready, Log::default(), Arc::default(), environment).unwrap());
+        drop(Peers::of(ready));
         assert!(!gate.was_in_time(), "reads: {reads}");
     }
 }
@@ -677,40 +548,16 @@ fn a_folder_is_unlocked_after_its_snapshot_threads_have_ended() {
 #[test]
 #[cfg(debug_assertions)]
 fn a_host_stops_before_it_says_what_it_has_not_saved() {
-    let log = Log::default();
     let Role::Acceptor(role) = acceptor().role().clone() else { unreachable!() };
     let actor = Node::new(Role::Acceptor(role), Saving::Nothing, Timing::NEVER);
     let storage = Some(Storage(vec![Record::Promised(ballot(0))]));
     let ready = Prepared { storage, ..prepared(ACCEPTOR, actor, MemoryJournal::default()) };
-    let environment = environment(&VirtualClock::default(), 1);
-    let mut host = Host::start(ready, log.clone(), Arc::default(), environment).unwrap();
-    host.turn(&mut vec![datagram(0, &[prepare(0)])]).unwrap();
-    assert_eq!(log.take().len(), 1, "that was saved in an earlier life");
-    let broken = host.turn(&mut vec![datagram(1, &[prepare(1)])]);
+    let mut peers = Peers::of(ready);
+    peers.turn(vec![datagram(0, &[prepare(0)])]);
+    assert_eq!(peers.sent().len(), 1, "that was saved in an earlier life");
+    let broken = peers.try_turn(vec![datagram(1, &[prepare(1)])]);
     assert!(matches!(broken, Err(Stop::Broken(_))));
-    assert_eq!(log.take(), []);
-}
-
-type Datagrams = Vec<(Party, Vec<u8>)>;
-
-#[derive(Clone, Default)]
-pub(super) struct Sent(Arc<Mutex<Datagrams>>);
-
-impl Sent {
-    pub(super) fn take(&self) -> Datagrams {
-        std::mem::take(&mut self.0.lock().unwrap())
-    }
-}
-
-impl Transport for Sent {
-    fn id(&self, _: SocketAddr) -> Id {
-        Id::from(1)
-    }
-
-    fn send(&self, to: Id, bytes: &[u8]) -> io::Result<()> {
-        self.0.lock().unwrap().push((Party::of(to), bytes.to_vec()));
-        Ok(())
-    }
+    assert_eq!(peers.sent(), []);
 }
 
 #[derive(Clone, Default)]
@@ -727,12 +574,7 @@ impl Journal for Counted {
     }
 }
 
-const OWN_LEADER: Party = Party::Leader(LeaderId(0));
 const PEER: Party = Party::Leader(LeaderId(1));
-
-pub(super) fn received(bytes: Vec<u8>) -> Datagram {
-    Datagram::new("127.0.0.1:7".parse().unwrap(), bytes)
-}
 
 /// The header of a datagram from n2/leader to the acceptor. The argument is the entry count of the sender's journal.
 fn header(entry_count: u64) -> Header {
@@ -773,10 +615,8 @@ fn accept_at(instance: u64) -> Message {
 
 /// An acceptor whose journal has the id 3. The acceptor asks all other roles what they remember about this journal.
 struct AcceptorHost {
-    host: Host<Node, Sent, Counted>,
-    sent: Sent,
+    peers: Peers<Node, Counted>,
     journal: Counted,
-    counters: Arc<Counters>,
     folder: Temporary,
 }
 
@@ -785,21 +625,19 @@ fn acceptor_host(name: &str, entry_count: u64) -> AcceptorHost {
     let folder = Temporary::new(&format!("hears-{name}"));
     let (me, node) = (me(ACCEPTOR), acceptor());
     let owner = Label { cluster: me.cluster().clone(), member: "n1/acceptor".to_owned() };
-    let peers = Peers::open(Box::new(Directory::look(&folder)), &owner).unwrap();
+    let file = PeersFile::open(Box::new(Directory::look(&folder)), &owner).unwrap();
     let opened =
         OpenedJournal { journal: JournalId(3), incarnation: INCARNATION, began: entry_count };
-    let admission = Admission::new(ACCEPTOR, opened, peers, &BTreeSet::new(), Instant::now());
-    let (sent, journal) = (Sent::default(), Counted::default());
+    let admission = Admission::new(ACCEPTOR, opened, file, &BTreeSet::new(), Instant::now());
+    let journal = Counted::default();
     *journal.1.lock().unwrap() = entry_count;
-    let counters = Arc::new(Counters::default());
     let mut ready = prepared(ACCEPTOR, node, journal.clone());
     ready.services.admission = Some(admission);
     // The clock does not advance in these tests.
-    let environment = environment(&VirtualClock::default(), 1);
-    let host = Host::start(ready, sent.clone(), Arc::clone(&counters), environment).unwrap();
-    let hello = sent.take();
+    let peers = Peers::of(ready);
+    let hello = peers.frames();
     let to: Vec<Party> = hello.iter().map(|(to, _)| *to).collect();
-    assert_eq!(to, [OWN_LEADER, PEER], "it asks all others once");
+    assert_eq!(to, [LEADER, PEER], "it asks all others once");
     let hello = open(&hello[1].1).unwrap();
     assert_eq!(
         (hello.header.from, hello.header.to, hello.header.entry_count),
@@ -814,22 +652,22 @@ fn acceptor_host(name: &str, entry_count: u64) -> AcceptorHost {
         asks: true,
     };
     assert_eq!(hello.message::<Handshake>().unwrap(), asks);
-    AcceptorHost { host, sent, journal, counters, folder }
+    AcceptorHost { peers, journal, folder }
 }
 
 impl AcceptorHost {
     /// Delivers a message from n2/leader, whose journal has this entry count.
     fn hear(&mut self, entry_count: u64, message: &impl Framed) -> Result<(), Stop> {
-        self.host.turn(&mut vec![received(encode_one(header(entry_count), message).unwrap())])
+        self.peers.try_turn(vec![received(encode_one(header(entry_count), message).unwrap())])
     }
 
     /// The datagrams to n2/leader since the last call, without the repeated questions about the acceptor's journal.
-    fn said(&self) -> Datagrams {
-        let mut sent = self.sent.take();
+    fn said(&self) -> Frames {
+        let mut sent = self.peers.frames();
         let asks = |handshake: Handshake| handshake.asks && handshake.remembers.is_none();
         sent.retain(|(to, bytes)| {
             let question = open(bytes).unwrap().message::<Handshake>().is_ok_and(asks);
-            !question && *to != OWN_LEADER
+            !question && *to != LEADER
         });
         sent
     }
@@ -856,8 +694,8 @@ fn handshakes_of_strangers_are_counted_and_not_answered() {
     let forged = Handshake { remembers: remembers(9, 0), ..handshake() };
     let rejected = [nobody, itself, client].map(|header| encode_one(header, &forged).unwrap());
     let batch = rejected.into_iter().chain([two.finish().unwrap(), cut]).map(received);
-    acceptor.host.turn(&mut batch.collect()).unwrap();
-    let counts = acceptor.counters.read();
+    acceptor.peers.turn(batch.collect());
+    let counts = acceptor.peers.counters.read();
     assert_eq!((counts.rejected, counts.malformed, counts.foreign), (3, 2, 0));
     assert!(acceptor.said().is_empty());
     let file = fs::read_to_string(acceptor.folder.join("peers")).unwrap_or_default();
@@ -888,9 +726,9 @@ fn an_empty_acceptor_promises_nothing_before_it_is_confirmed() {
     let mut acceptor = acceptor_host("waits", 0);
     acceptor.hear(0, &prepare(1)).unwrap();
     assert!(acceptor.said().is_empty() && acceptor.journal.0.storage().is_none());
-    assert_eq!(acceptor.counters.read().rejected, 1);
+    assert_eq!(acceptor.peers.counters.read().rejected, 1);
     acceptor.hear(0, &Handshake { remembers: remembers(3, 0), ..handshake() }).unwrap();
-    acceptor.sent.take();
+    acceptor.peers.frames();
     acceptor.hear(0, &prepare(1)).unwrap();
     let [(_, promise)] = &acceptor.said()[..] else { panic!("it does not answer once") };
     let promise = open(promise).unwrap();
@@ -907,7 +745,7 @@ fn the_age_of_the_journal_in_each_datagram_is_remembered() {
     acceptor.hear(6, &prepare(1)).unwrap();
     acceptor.hear(90, &accept_at(0)).unwrap();
     acceptor.hear(50, &accept_at(1)).unwrap();
-    acceptor.sent.take();
+    acceptor.peers.frames();
     acceptor.hear(90, &handshake()).unwrap();
     assert_eq!(acceptor.answer().1.remembers, known(90));
 }
@@ -919,13 +757,13 @@ fn a_leader_that_comes_with_another_journal_is_not_answered() {
     let offer = Transfer::Offer { until: Instance(9), bytes: 99 };
     acceptor.hear(5, &Handshake { remembers: remembers(3, 7), ..handshake() }).unwrap();
     acceptor.hear(5, &offer).unwrap();
-    assert_eq!(acceptor.counters.read().rejected, 0);
+    assert_eq!(acceptor.peers.counters.read().rejected, 0);
     acceptor.hear(5, &Handshake { journal: JournalId(2), ..handshake() }).unwrap();
-    acceptor.sent.take();
+    acceptor.peers.frames();
     acceptor.hear(5, &prepare(1)).unwrap();
     acceptor.hear(5, &offer).unwrap();
     assert!(acceptor.said().is_empty());
-    assert_eq!(acceptor.counters.read().rejected, 2);
+    assert_eq!(acceptor.peers.counters.read().rejected, 2);
 }
 
 /// The host also drops earlier messages of the same turn: it neither saves their records nor answers them.
@@ -943,7 +781,7 @@ fn a_member_that_has_lost_something_says_nothing_more() {
             let objection = Handshake { remembers: before, ..handshake() };
             let first = received(encode_one(header(0), &prepare(1)).unwrap());
             let second = received(encode_one(header(0), &objection).unwrap());
-            let error = HostError::from(acceptor.host.turn(&mut vec![first, second]).unwrap_err())
+            let error = HostError::from(acceptor.peers.try_turn(vec![first, second]).unwrap_err())
                 .to_string();
             assert!(error.contains(words), "{error}");
             assert!(error.contains("synod member replace"), "{error}");
@@ -958,23 +796,18 @@ fn leaders_with_different_histories_report_different_digests() {
     let id = RequestId { client: ClientId::original(1), sequence: 0 };
     let command = Decree::Command(Command { id, acknowledged: 0, payload: [].into() });
     let [one, other] = [Decree::Noop, command].map(|last| {
-        let (sent, journal) = (Sent::default(), MemoryJournal::default());
-        let ready = prepared(leader(1), follower(Timing::NEVER), journal);
-        let environment = environment(&VirtualClock::default(), 1);
-        let mut host = Host::start(ready, sent.clone(), Arc::default(), environment).unwrap();
+        let mut peers = Peers::of(prepared_follower());
         let decrees = vec![Decree::Noop, last];
         let chosen = Message::Chosen {
             first: Instance(0),
             decrees: decrees.into_iter().collect(),
             until: Instance(2),
         };
-        host.turn(&mut vec![from(me(leader(0)).header(leader(1), 0), &[chosen])]).unwrap();
+        peers.turn(vec![from(me(leader(0)).header(leader(1), 0), &[chosen])]);
         [1, 2].map(|until| {
-            sent.take();
-            let request = StatusRequest::Digest(Instance(until));
-            let bytes = encode_one(me(Party::Client).header(leader(1), 0), &request).unwrap();
-            host.turn(&mut vec![received(bytes)]).unwrap();
-            match open(&sent.take()[0].1).unwrap().message::<Report>().unwrap() {
+            peers.frames();
+            peers.hear(Party::Client, StatusRequest::Digest(Instance(until)));
+            match peers.said().remove(0) {
                 Report::Digest(_, digest) => digest.unwrap(),
                 report => panic!("{report:?}"),
             }
@@ -986,8 +819,7 @@ fn leaders_with_different_histories_report_different_digests() {
 
 #[test]
 fn the_key_of_a_client_does_not_speak_for_a_member_even_in_parts() {
-    let log = Log::default();
-    let mut host = start(None, MemoryJournal::default(), &log, Arc::default()).unwrap();
+    let mut peers = acceptor_with(MemoryJournal::default());
     let whole = datagram(0, &vec![prepare(0); 200]);
     let parts = crate::wire::fragments::cut(&whole.bytes, 512, 1).unwrap();
     let disguised = parts.iter().map(|part| {
@@ -1001,11 +833,10 @@ fn the_key_of_a_client_does_not_speak_for_a_member_even_in_parts() {
     });
     for frames in [vec![whole.bytes.clone()], disguised.collect()] {
         for access in [Access::Reader, Access::Writer, Access::Member] {
-            host.turn(
-                &mut frames.iter().map(|it| Datagram { access, ..received(it.clone()) }).collect(),
-            )
-            .unwrap();
-            assert_eq!(log.take().is_empty(), access < Access::Member);
+            peers.turn(
+                frames.iter().map(|it| Datagram { access, ..received(it.clone()) }).collect(),
+            );
+            assert_eq!(peers.sent().is_empty(), access < Access::Member);
         }
     }
 }

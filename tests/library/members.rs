@@ -8,7 +8,8 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::common::{Cluster, Temporary, Touchy, alone, three_members};
+use super::common::{Cluster, Temporary, alone, three_members};
+use super::machines::{Bank, Diary, Touchy};
 use crate::client::change::Change;
 use crate::client::driver::ClientError;
 use crate::client::health::judge;
@@ -19,10 +20,7 @@ use crate::machine::Ledger;
 use crate::machine::kv::{KvCommand, KvStore};
 use crate::member::Member;
 use crate::net::pump::End;
-use crate::paxos::{
-    Answer, AnyStateMachine, Outcome, Rejected, RequestId, RestoreError, State, StateMachine,
-    Unknown,
-};
+use crate::paxos::{Answer, AnyStateMachine, Outcome, Rejected, RequestId, State, Unknown};
 
 /// A member saves some data when it stops. Dropping the member waits for this, so the member can start again at once.
 #[test]
@@ -62,33 +60,6 @@ fn a_program_learns_whether_its_member_takes_part() {
     let refused = start("n1").takes_part(WITHIN).unwrap_err();
     assert!(matches!(refused.end, End::Turn(HostError::Lost { .. })), "{refused}");
     assert!(!refused.may_pass());
-}
-
-/// Keeps the place and the time of each command, and replies with all of them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct Diary(Vec<u8>);
-
-impl StateMachine for Diary {
-    fn apply(&mut self, _: &[u8]) -> Vec<u8> {
-        unreachable!("members know the context")
-    }
-
-    fn apply_at(&mut self, context: crate::Context, _: &[u8], reply: &mut Vec<u8>) {
-        self.0.extend(format!("{} {} ", context.instance.0, context.time.as_millis()).bytes());
-        reply.extend(&self.0);
-    }
-
-    fn reads_time() -> bool {
-        true
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        self.0.clone()
-    }
-
-    fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
-        Ok(Diary(snapshot.to_vec()))
-    }
 }
 
 #[test]
@@ -155,36 +126,6 @@ fn ask(cluster: &Cluster, commands: &[(&[u8], Option<&[u8]>)]) {
     }
 }
 
-/// All leaders keep running, and the command does not change the state, even after a restart of all members.
-#[test]
-fn a_command_at_which_the_machine_panics_has_no_effect() {
-    let touchy = Touchy::new(|command| command.starts_with(b"boom"));
-    let mut cluster = Cluster::start("touchy", touchy);
-    let first: [(&[u8], Option<&[u8]>); 6] = [
-        (b"boom 0", None),
-        (b"one ", Some(b"one ")),
-        (b"boom", None),
-        (b"boom", None),
-        (b"two ", Some(b"one two ")),
-        (b"boom 1", None),
-    ];
-    ask(&cluster, &first);
-    cluster.stop();
-    cluster.start_all();
-    let then: [(&[u8], Option<&[u8]>); 3] = [
-        (b"three ", Some(b"one two three ")),
-        (b"boom 2", None),
-        (b"four", Some(b"one two three four")),
-    ];
-    ask(&cluster, &then);
-    let machine = |state: State| state.as_leader().unwrap().executor().machine().snapshot();
-    let machines: Vec<Vec<u8>> = cluster.stop().into_iter().map(machine).collect();
-    assert_eq!(machines.len(), 3, "no leader has ended by itself");
-    // A leader may stop before it has learned the last commands.
-    let all = b"one two three four".to_vec();
-    assert!(machines.contains(&all) && machines.iter().all(|it| all.starts_with(it)));
-}
-
 const RESTART: &str = "all members start again";
 
 #[test]
@@ -218,28 +159,6 @@ fn wait_for_finding(cluster: &Cluster, words: &str) {
             return;
         }
         assert!(start.elapsed() < WITHIN, "'{words}': {health:#?}");
-    }
-}
-
-/// A ledger with a name. Without a name, it would have the name in the cluster's file, which is `kv`.
-#[derive(Clone, Default)]
-struct Bank(Ledger);
-
-impl StateMachine for Bank {
-    fn name() -> Option<&'static str> {
-        Some("bank")
-    }
-
-    fn apply(&mut self, command: &[u8]) -> Vec<u8> {
-        self.0.apply(command)
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        self.0.snapshot()
-    }
-
-    fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
-        Ledger::restore(snapshot).map(Bank)
     }
 }
 

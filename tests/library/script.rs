@@ -3,28 +3,44 @@
 //! A [`Script`] has the verbs of its [`Cluster`], such as `kill`, `start`, `pause` and `stall`.
 
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
 
+use crate::client::net::Link as _;
+use crate::env::Clock;
 use crate::machine::kv::KvCommand;
+use crate::membership::party::{Party, RoleKind};
 use crate::model::lab::chaos::verdict::{Exchange, Told};
 use crate::model::simulation::Options;
 use crate::model::simulation::clients::Load;
+use crate::model::simulation::clients::administrator::{Administrator, Plan};
 use crate::model::simulation::clients::client::{Client, Pace};
 use crate::model::simulation::clients::commands::{Commands, Mix};
 use crate::model::simulation::cluster::Cluster;
+use crate::model::simulation::cluster::endpoint::{Sent, messages_in};
 use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::links::Link;
+use crate::model::simulation::cluster::machines::Program;
 use crate::model::simulation::cluster::settings::{Machine, Settings};
+use crate::model::simulation::cluster::sockets::Socket;
 use crate::model::simulation::failure::Failure;
 use crate::model::simulation::run::World;
 use crate::model::simulation::scenario::{Scenario, Theme};
-use crate::paxos::{Answer, Ballot};
+use crate::net::pump::Received;
+use crate::paxos::limits::MAX_DATAGRAM;
+use crate::paxos::{Answer, AnyStateMachine, Ballot, Limits, StateMachine, acceptor, leader};
+use crate::status::{Report, StatusRequest};
+use crate::wire::me::Me;
+use crate::wire::{Framed, encode_one};
 
 pub(super) const MILLI: Duration = Duration::from_millis(1);
 pub(super) const SECOND: Duration = Duration::from_secs(1);
+
+/// More bytes of commands than any script sends.
+pub(super) const NO_SNAPSHOTS: u64 = 1 << 30;
 
 /// The time for which a script waits for something that must happen.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -32,6 +48,18 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// Returns the default settings of a cluster whose members all have both roles.
 pub(super) fn members(count: usize) -> Settings {
     Settings::new(vec![Machine::USUAL; count])
+}
+
+/// Returns the settings of three members with acceptors, of which the first ones have leaders too. A snapshot is due
+/// after `snapshot` bytes of commands.
+pub(super) fn three_with(leaders: usize, snapshot: u64, machine: impl StateMachine) -> Settings {
+    let mut machines = vec![Machine::USUAL; leaders];
+    machines.resize(3, Machine::ACCEPTOR);
+    Settings {
+        program: Program::Given(AnyStateMachine::new(machine)),
+        limits: Limits { snapshot, ..Limits::default() },
+        ..Settings::new(machines)
+    }
 }
 
 /// Returns a scenario without clients or faults.
@@ -51,6 +79,8 @@ pub(super) struct Script {
     pub(super) world: World,
     /// The client that sends the commands of [`ask`](Self::ask).
     asker: Option<usize>,
+    /// The socket for the messages of [`send`](Self::send).
+    socket: Option<Socket>,
     /// True if the test may have caused a fault since time has last passed.
     has_acted: bool,
 }
@@ -79,10 +109,12 @@ impl Script {
     /// Like [`new`](Self::new), with the seed and the clients of a scenario, and maybe with a mutant.
     pub(super) fn of(scenario: &Scenario, options: Options) -> Self {
         let mut world = World::new(scenario, options.0, Vec::new()).unwrap();
+        // Spare machines bring an administrator who would make random changes.
+        world.clients.administrator = None;
         for member in 0..world.cluster.members.len() {
             world.cluster.start(member);
         }
-        Script { world, asker: None, has_acted: false }
+        Script { world, asker: None, socket: None, has_acted: false }
     }
 
     #[track_caller]
@@ -139,6 +171,56 @@ impl Script {
         find(self).unwrap()
     }
 
+    #[track_caller]
+    pub(super) fn leader(&self, member: usize) -> &leader::State {
+        self.members[member].leader().expect("the leader runs")
+    }
+
+    #[track_caller]
+    pub(super) fn acceptor(&self, member: usize) -> &acceptor::State {
+        match self.members[member].roles.last().and_then(|role| role.state()) {
+            Some(crate::paxos::State::Acceptor(acceptor)) => acceptor,
+            _ => panic!("no acceptor runs"),
+        }
+    }
+
+    /// Starts a member with this state machine. If it runs, it is killed first.
+    pub(super) fn start_with_machine(&mut self, member: usize, machine: impl StateMachine) {
+        self.members[member].software.machine = Some(AnyStateMachine::new(machine));
+        self.members[member].end();
+        self.start(member);
+    }
+
+    /// Lets the administrator begin a change, once the founders are admitted.
+    pub(super) fn begin_change(&mut self, plan: Plan) {
+        self.until(|script| script.has_begun);
+        self.has_acted = true;
+        let World { cluster, clients, .. } = &mut self.world;
+        let administrator =
+            clients.administrator.get_or_insert_with(|| Administrator::scripted(cluster).unwrap());
+        administrator.order(cluster, plan);
+    }
+
+    /// Waits until the administrator's change is complete, and returns how long that has taken.
+    #[track_caller]
+    pub(super) fn finish_change(&mut self) -> Duration {
+        self.until(|script| script.world.clients.change().is_none())
+    }
+
+    #[track_caller]
+    pub(super) fn change(&mut self, plan: Plan) -> Duration {
+        self.begin_change(plan);
+        self.finish_change()
+    }
+
+    /// Makes this member the primary.
+    #[track_caller]
+    pub(super) fn elect(&mut self, member: usize) {
+        while self.primary() != member {
+            self.change(Plan::HandOver(member));
+        }
+    }
+
     /// Returns each leader that has become primary so far, with the time.
     pub(super) fn elections(&self) -> &[(Time, Ballot)] {
         &self.world.checkers.elections.primaries
@@ -166,6 +248,14 @@ impl Script {
     fn cut(&mut self, links: Vec<Link>) -> Vec<Link> {
         self.links.cut(&links, 100);
         links
+    }
+
+    /// Drops the datagrams to a role that have more than this number of bytes, until `narrow` is cleared. The checker
+    /// of progress does not know of that.
+    pub(super) fn narrow_link(&mut self, member: usize, kind: RoleKind, bytes: usize) {
+        let role = self.members[member].roles.iter().find(|role| role.kind == kind).unwrap();
+        let place = role.place;
+        self.narrow.insert(place, bytes);
     }
 
     pub(super) fn repair(&mut self, links: &[Link]) {
@@ -204,6 +294,44 @@ impl Script {
             Told::Done(done) => Some(done.answer.clone()),
             Told::Rejected | Told::Unknown => None,
         }
+    }
+
+    /// Sends a message as a client to the leader of a founder, once. No checker waits for an answer.
+    pub(super) fn send(&mut self, member: usize, message: &impl Framed) {
+        let cluster = &mut self.world.cluster;
+        let socket = self.socket.get_or_insert_with(|| cluster.connect(Holder::Writer));
+        let leader = &cluster.members[member].roles[0];
+        let client = Me::new(Party::Client, Arc::new(cluster.config.identity()));
+        let frame = encode_one(client.header(leader.party, 0), message).unwrap();
+        socket.clock.set(cluster.now());
+        socket.endpoint.send_to(leader.place, None, &frame).unwrap();
+        cluster.end_client_turn(socket.place, None);
+    }
+
+    /// Takes all that has come in answer to [`send`](Self::send), and returns the messages of this type.
+    pub(super) fn answers<M: Framed>(&mut self) -> Vec<M> {
+        let Socket { endpoint, clock, place, .. } = self.socket.as_ref().expect("nothing was sent");
+        let mut datagrams = Vec::new();
+        while endpoint.has_news() {
+            let mut bytes = vec![0; MAX_DATAGRAM];
+            let received = endpoint.receive(&mut bytes, clock.now()).unwrap();
+            let Received::Datagrams { length, .. } = received else { break };
+            bytes.truncate(length);
+            datagrams.push(Sent { at: self.now(), to: *place, bytes });
+        }
+        messages_in(&datagrams)
+    }
+
+    /// Sends a message to the leader of a founder, and returns the answers of the next milliseconds.
+    pub(super) fn exchange<M: Framed>(&mut self, member: usize, message: &impl Framed) -> Vec<M> {
+        self.send(member, message);
+        self.pass(3 * MILLI);
+        self.answers()
+    }
+
+    /// Returns what the leader of a founder has noticed, as it tells `synod status`.
+    pub(super) fn reports(&mut self, member: usize) -> Vec<Report> {
+        self.exchange(member, &StatusRequest::Noticed)
     }
 
     /// Waits until a put is done, and returns how long that has taken.

@@ -25,10 +25,8 @@ fn puts_go_on_within_a_second_after_a_stall() {
                 cluster.pass(begins);
                 cluster.stall(lasts);
                 let took = cluster.put();
-                assert!(
-                    (lasts..lasts + SECOND).contains(&took),
-                    "{timing:?}, {begins:?}, {lasts:?}: {took:?}"
-                );
+                let case = format!("{timing:?}, {begins:?}, {lasts:?}");
+                assert!((lasts..lasts + SECOND).contains(&took), "{case}: {took:?}");
                 cluster.pass(SECOND);
                 let ends = begins + lasts;
                 let held = cluster.done().filter(|(asked, _)| *asked < ends + SECOND / 5);
@@ -37,6 +35,21 @@ fn puts_go_on_within_a_second_after_a_stall() {
             }
         }
     }
+}
+
+#[test]
+fn a_deaf_primary_is_replaced_soon_right_after_one_slow_sync() {
+    let mut cluster = Script::new(members(3));
+    for _ in 0..3 {
+        cluster.put();
+    }
+    cluster.stall(3 * SECOND);
+    assert!(cluster.put() >= 3 * SECOND);
+    let primary = cluster.primary();
+    cluster.deafen(primary);
+    let took = cluster.put();
+    assert!(took < 2 * SECOND, "{took:?}");
+    assert!(!cluster.leader(primary).is_current());
 }
 
 /// Returns how long a put takes after the primary has lost its power, and after it has gone deaf.

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::RecvTimeoutError;
 
-use super::common::{Cluster, Sum, Temporary, three_members};
+use super::common::{Cluster, Temporary, three_members};
+use super::machines::Sum;
 use crate::client::Client;
 use crate::client::status_client::StatusClient;
 use crate::config::ClusterConfig;

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use synod::internals::{Ballot, Directory, DiskJournal, Identity, Journal, LeaderId, Record};
 use synod::lab::free_ports;
 
-use crate::common::{CONFIG, Cluster, Log, Member, err, json, out, text, wait_until};
+use crate::common::{CONFIG, Cluster, Log, Member, Spawned, err, json, out, text, wait_until};
 
 const N1: [&str; 3] = ["n1", CONFIG[0], CONFIG[1]];
 const NEW_N1: [&str; 4] = ["n1", CONFIG[0], CONFIG[1], "--new"];
@@ -165,40 +165,6 @@ fn a_member_that_has_lost_its_disk_or_has_an_older_copy_is_refused_by_the_others
     assert_eq!(alone.wait(), Some(4));
 }
 
-/// Only n2 knows that the copy lacks a vote, and n2 is paused. n3 knows only of a start at which n1 saved nothing.
-#[test]
-fn a_copy_from_before_the_last_start_is_refused_and_the_right_disk_is_not() {
-    let (cluster, log) = (Cluster::new("hidden-copy"), Log::new());
-    let mut members = cluster.start(&log);
-    let status = || cluster.synod(&[&["status"][..], &CONFIG].concat());
-    let is_healthy =
-        || wait_until("the cluster is healthy", || status().status.success().then_some(()));
-    cluster.put("colour", "blue");
-    is_healthy();
-    assert_eq!(members.remove(0).terminate(), Some(0));
-    copy(&cluster, "n1", "backup");
-    let age = || {
-        let peers = fs::read_to_string(cluster.data("n3/acceptor/peers")).unwrap();
-        let line = peers.lines().find(|line| line.starts_with("peer n1/leader "))?;
-        line.rsplit(' ').next()?.parse::<u64>().ok()
-    };
-    let (before, first) = (age(), Member::start(&cluster, "n1", &log));
-    is_healthy();
-    wait_until("n3 knows of the start", || (age() > before).then_some(()));
-    assert_eq!(members.remove(1).terminate(), Some(0));
-    cluster.put("colour", "red");
-    drop(first);
-    members[0].signal("STOP");
-    copy(&cluster, "n1", "right");
-    copy(&cluster, "backup", "n1");
-    members.push(Member::start(&cluster, "n3", &log));
-    has(&cluster.cannot_start(&N1, 4), &["and n3/", "this is an older copy"]);
-
-    copy(&cluster, "right", "n1");
-    members.push(Member::start(&cluster, "n1", &log));
-    assert_eq!(cluster.done(&["get", "colour"]), "red");
-}
-
 #[test]
 #[ignore = "long: .ci/run runs it"]
 fn a_first_start_waits_for_a_missing_member_unless_it_is_named() {
@@ -268,12 +234,12 @@ fn members_and_clients_with_another_file_are_refused() {
 /// Starts a member, and kills it as soon as it reports that it has started. Returns the error message if it does not
 /// start.
 fn starts(mut command: Command) -> Result<(), String> {
-    let mut process = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut process = Spawned::new(command.stdout(Stdio::piped()).stderr(Stdio::piped()));
     let out = process.stdout.take().unwrap();
     let mut lines = std::io::BufRead::lines(std::io::BufReader::new(out));
     let said = lines.next().transpose().unwrap();
     process.kill().unwrap();
-    let output = process.wait_with_output().unwrap();
+    let output = process.output();
     said.map(drop).ok_or_else(|| err(&output))
 }
 

@@ -28,6 +28,25 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 /// The checker of steps lists all quorums, and can number only those of so many acceptors.
 const MAX_ACCEPTORS: usize = 9;
 
+/// A change, with the numbers of the machines that it concerns.
+#[derive(Clone, Copy, Debug)]
+pub enum Plan {
+    /// Installs a new member on a machine that is free.
+    Add(usize),
+    AddLearner(usize),
+    Promote(usize),
+    Remove(usize),
+    /// Gives a member empty disks.
+    Replace(usize),
+    /// Moves a member to a machine that is free, with its disks or without them.
+    Move {
+        from: usize,
+        to: usize,
+        loses_disks: bool,
+    },
+    HandOver(usize),
+}
+
 #[derive(Debug)]
 pub struct Administrator {
     pub(super) socket: Socket,
@@ -35,11 +54,13 @@ pub struct Administrator {
     /// The addresses and the data directory of each machine.
     machines: Vec<MemberConfig>,
     has_learners: bool,
+    /// True if a test chooses all changes.
+    is_scripted: bool,
+    /// The change that comes next, instead of a random one.
+    next: Option<Plan>,
     ongoing: Option<(Change, Changing)>,
     /// The change that is meant, while the ongoing one has addresses that no member reaches.
     meant: Option<Change>,
-    /// The member that has joined as a learner, and is promoted next.
-    learner: Option<MemberConfig>,
     /// The members after the last change.
     last: Option<Membership>,
     /// What the ongoing change waits for.
@@ -53,9 +74,6 @@ pub struct Administrator {
     begins_at: Time,
     is_concluding: bool,
 }
-
-/// The number of a machine, and its entry in a file.
-type Candidate = (usize, MemberConfig);
 
 fn roles(member: &MemberConfig) -> (bool, bool) {
     (member.leader.is_some(), member.acceptor.is_some())
@@ -73,9 +91,10 @@ impl Administrator {
             random,
             machines: all.members,
             has_learners,
+            is_scripted: false,
+            next: None,
             ongoing: None,
             meant: None,
-            learner: None,
             last: None,
             waits_for: String::new(),
             is_hasty: false,
@@ -86,13 +105,27 @@ impl Administrator {
         })
     }
 
+    /// Creates an administrator who makes only the changes that a test [orders](Self::order), and no mistake.
+    #[cfg(test)]
+    pub fn scripted(cluster: &mut Cluster) -> Result<Self, Failure> {
+        Ok(Administrator { is_scripted: true, ..Self::new(cluster, false, Rng::with_seed(0))? })
+    }
+
+    /// Begins this change at once.
+    #[cfg(test)]
+    pub fn order(&mut self, cluster: &mut Cluster, plan: Plan) {
+        self.next = Some(plan);
+        self.begins_at = cluster.now();
+        cluster.wake_client(self.socket.place, cluster.now());
+    }
+
     /// Lets the administrator only finish what is begun.
     pub(super) fn conclude(&mut self) {
         self.is_concluding = true;
     }
 
     pub(super) fn waits_for(&self) -> Option<&str> {
-        (self.ongoing.is_some() || self.learner.is_some()).then_some(&*self.waits_for)
+        (self.ongoing.is_some() || self.next.is_some()).then_some(&*self.waits_for)
     }
 
     /// Returns the members after the last change, unless another change is under way.
@@ -106,7 +139,8 @@ impl Administrator {
         let next_change_at = now + millis(&mut self.random, 5, 2_000);
         if self.ongoing.is_none() && now >= self.begins_at {
             self.begins_at = next_change_at;
-            if let Some(change) = self.prepare_change(cluster)? {
+            if let Some(plan) = self.next_plan(cluster) {
+                let change = self.prepare(cluster, plan)?;
                 cluster.note(|| format!("the administrator asks for {change}"));
                 self.say(change.forced(), &cluster.current_config)?;
             }
@@ -162,26 +196,30 @@ impl Administrator {
         Ok(None)
     }
 
-    /// Draws a change, and prepares the machines for it. Returns `None` if there is nothing to ask the cluster for.
-    fn prepare_change(&mut self, cluster: &mut Cluster) -> Result<Option<Change>, Failure> {
+    /// Returns `None` if there is nothing to ask the cluster for.
+    fn next_plan(&mut self, cluster: &mut Cluster) -> Option<Plan> {
+        if !cluster.has_begun || cluster.members.iter().any(|member| member.is_tampered) {
+            return None;
+        }
+        if self.next.is_some() {
+            return self.next.take();
+        }
         // Such a member relies on its peers, so none of them may go.
         let relies = |member: &Member| member.has_damaged_snapshot || member.software.is_ailing;
-        if !cluster.has_begun || cluster.members.iter().any(|member| member.is_tampered) {
-            return Ok(None);
+        if self.is_scripted || self.is_concluding || cluster.members.iter().any(relies) {
+            return None;
         }
-        if let Some(learner) = self.learner.take() {
-            return Ok(Some(Change::promote(&learner).with_quorums(Quorums::Majority)));
-        }
-        if self.is_concluding || cluster.members.iter().any(relies) {
-            return Ok(None);
-        }
-        let Some((old, member)) = self.any_machine(cluster, &[Standing::Listed]) else {
-            return Ok(None);
-        };
+        self.draw_plan(cluster)
+    }
+
+    /// Draws a change. Sometimes changes the program of a member instead.
+    fn draw_plan(&mut self, cluster: &mut Cluster) -> Option<Plan> {
+        let old = self.any_machine(cluster, &[Standing::Listed])?;
         let free = self.any_machine(cluster, &[Standing::Spare, Standing::Former]);
+        let member = self.entry(cluster, old);
         if self.has_learners && member.leader.is_some() && one_in(&mut self.random, 3) {
             self.is_hasty = false;
-            return Ok(Some(Change::hand_over(&member.name)));
+            return Some(Plan::HandOver(old));
         }
 
         let config = &cluster.current_config;
@@ -192,34 +230,70 @@ impl Administrator {
         let has_equal = others.any(|other| roles(other) == roles(&member));
         let has_room = config.listed().acceptors().count() < MAX_ACCEPTORS;
         let kind = self.random.u8(..10);
-        let change = match (kind, free) {
-            (0..3, Some(new)) if has_room => self.prepare_addition(cluster, new)?,
-            (3..5, _) if has_equal => {
-                cluster.members[old].standing = Standing::Leaving;
-                Change::remove(&member.name).with_quorums(Quorums::Majority)
+        let plan = match (kind, free) {
+            (0..3, Some(new)) if has_room => {
+                if self.has_learners && self.machines[new].leader.is_some() {
+                    self.next = Some(Plan::Promote(new));
+                    Plan::AddLearner(new)
+                } else {
+                    Plan::Add(new)
+                }
             }
-            (5, _) if may_fail => {
-                self.install(cluster, old, &member)?;
-                Change::replace(&member.name)
-            }
-            (6 | 7, Some(new)) if may_fail && roles(&new.1) == roles(&member) => {
-                self.prepare_move(cluster, old, new, kind == 6)?
+            (3..5, _) if has_equal => Plan::Remove(old),
+            (5, _) if may_fail => Plan::Replace(old),
+            (6 | 7, Some(new)) if may_fail && roles(&self.machines[new]) == roles(&member) => {
+                Plan::Move { from: old, to: new, loses_disks: kind == 6 }
             }
             (8.., _) => {
                 self.change_program(cluster, old);
-                return Ok(None);
+                return None;
             }
-            _ => return Ok(None),
+            _ => return None,
         };
         self.is_hasty = kind < 5 && one_in(&mut self.random, 4);
-        Ok(Some(change))
+        Some(plan)
     }
 
-    fn prepare_addition(
-        &mut self,
+    /// Prepares the machines for a change, and returns what the cluster must be asked for.
+    fn prepare(&mut self, cluster: &mut Cluster, plan: Plan) -> Result<Change, Failure> {
+        Ok(match plan {
+            Plan::Add(new) => {
+                let added = self.install_new_member(cluster, new)?;
+                self.place(&added, |added| Change::add(added).with_quorums(Quorums::Majority))
+            }
+            Plan::AddLearner(new) => {
+                let added = self.install_new_member(cluster, new)?;
+                self.place(&added, Change::add_learner)
+            }
+            Plan::Promote(learner) => {
+                Change::promote(&self.entry(cluster, learner)).with_quorums(Quorums::Majority)
+            }
+            Plan::Remove(old) => {
+                cluster.members[old].standing = Standing::Leaving;
+                Change::remove(&cluster.members[old].name).with_quorums(Quorums::Majority)
+            }
+            Plan::Replace(old) => {
+                let member = self.entry(cluster, old);
+                self.install(cluster, old, &member)?;
+                Change::replace(&member.name)
+            }
+            Plan::Move { from, to, loses_disks } => {
+                self.prepare_move(cluster, from, to, loses_disks)?
+            }
+            Plan::HandOver(successor) => Change::hand_over(&cluster.members[successor].name),
+        })
+    }
+
+    /// Returns the entry of a machine in a file, with the name of its last member.
+    fn entry(&self, cluster: &Cluster, number: usize) -> MemberConfig {
+        MemberConfig { name: cluster.members[number].name.clone(), ..self.machines[number].clone() }
+    }
+
+    fn install_new_member(
+        &self,
         cluster: &mut Cluster,
-        (new, machine): Candidate,
-    ) -> Result<Change, Failure> {
+        new: usize,
+    ) -> Result<MemberConfig, Failure> {
         // Names come back too.
         let is_free = |name: &String| {
             cluster
@@ -228,25 +302,20 @@ impl Administrator {
                 .all(|other| other.name != *name || other.standing < Standing::Leaving)
         };
         let name = (1..).map(|number| format!("n{number}")).find(is_free).unwrap_or_default();
-        let added = MemberConfig { name, ..machine };
+        let added = MemberConfig { name, ..self.machines[new].clone() };
         self.install(cluster, new, &added)?;
-        if self.has_learners && added.leader.is_some() {
-            self.learner = Some(added.clone());
-            Ok(self.place(&added, Change::add_learner))
-        } else {
-            Ok(self.place(&added, |added| Change::add(added).with_quorums(Quorums::Majority)))
-        }
+        Ok(added)
     }
 
-    /// Moves a member from the machine `old` to another one, with its disks or without them.
     fn prepare_move(
         &mut self,
         cluster: &mut Cluster,
         old: usize,
-        (new, machine): Candidate,
+        new: usize,
         loses_disks: bool,
     ) -> Result<Change, Failure> {
-        let moved = MemberConfig { name: cluster.members[old].name.clone(), ..machine };
+        let name = cluster.members[old].name.clone();
+        let moved = MemberConfig { name, ..self.machines[new].clone() };
         self.install(cluster, new, &moved)?;
         cluster.members[old].end();
         if loses_disks {
@@ -261,7 +330,7 @@ impl Administrator {
 
     /// Returns the change that gives these addresses to a member, or sometimes one that names their aliases first.
     fn place(&mut self, member: &MemberConfig, change: fn(&MemberConfig) -> Change) -> Change {
-        if !one_in(&mut self.random, 8) {
+        if self.is_scripted || !one_in(&mut self.random, 8) {
             return change(member);
         }
         self.meant = Some(change(member).forced());
@@ -269,12 +338,9 @@ impl Administrator {
         change(&MemberConfig { leader, acceptor, ..member.clone() })
     }
 
-    fn any_machine(&mut self, cluster: &Cluster, standings: &[Standing]) -> Option<Candidate> {
+    fn any_machine(&mut self, cluster: &Cluster, standings: &[Standing]) -> Option<usize> {
         let fits = |number: &usize| standings.contains(&cluster.members[*number].standing);
-        let number =
-            self.random.choice((0..cluster.members.len()).filter(fits).collect::<Vec<_>>())?;
-        let name = cluster.members[number].name.clone();
-        Some((number, MemberConfig { name, ..self.machines[number].clone() }))
+        self.random.choice((0..cluster.members.len()).filter(fits).collect::<Vec<_>>())
     }
 
     /// Empties a machine, and starts it with `--join`.

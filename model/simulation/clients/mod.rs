@@ -70,7 +70,7 @@ pub struct Clients {
     readers: Option<Readers>,
     watcher: Option<Watcher>,
     backups: Option<BackupClient>,
-    administrator: Option<Administrator>,
+    pub administrator: Option<Administrator>,
     operator: Option<Operator>,
 }
 

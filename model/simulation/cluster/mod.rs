@@ -106,6 +106,9 @@ pub struct Cluster {
     pub statistics: Statistics,
     /// True once all founders have been admitted at the same time.
     pub has_begun: bool,
+    /// The size of the largest datagram that reaches the role at each of these places, in bytes.
+    #[cfg(test)]
+    pub narrow: std::collections::BTreeMap<Place, usize>,
     topology: Topology,
     /// The member and the index of the role at each place. The places after these are those of clients.
     roles: Vec<(usize, usize)>,
@@ -168,6 +171,8 @@ impl Cluster {
             recordings,
             statistics: Statistics::default(),
             has_begun: false,
+            #[cfg(test)]
+            narrow: Default::default(),
             topology,
             roles,
             clients: Vec::new(),
@@ -283,6 +288,10 @@ impl Cluster {
     }
 
     fn deliver(&mut self, place: Place, datagram: Datagram) {
+        #[cfg(test)]
+        if self.narrow.get(&place).is_some_and(|max| datagram.bytes.len() > *max) {
+            return;
+        }
         // A frame begins with its checksum, and a sealed one ends with its tag.
         let ends = (datagram.bytes.first_chunk::<4>(), datagram.bytes.last_chunk::<4>());
         let Statistics { digest, datagrams, .. } = &mut self.statistics;

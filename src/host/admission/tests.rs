@@ -7,6 +7,7 @@ use crate::env::{Random, SystemRandom};
 use crate::membership::identity::{ClusterId, ClusterIdentity, Founder};
 use crate::paxos::{AcceptorId, LeaderId};
 use crate::storage::journal::identity::Label;
+use crate::tests::common::Temporary;
 use crate::wire::{Header, encode_one, open};
 use proptest::prelude::*;
 use std::path::PathBuf;
@@ -28,7 +29,7 @@ fn cluster(members: usize) -> ClusterIdentity {
 
 /// The data directories of all roles in a cluster.
 struct Disks {
-    folder: PathBuf,
+    folder: Temporary,
     cluster: ClusterIdentity,
 }
 
@@ -49,8 +50,7 @@ pub(super) fn admit(admission: &mut Admission, entry_count: &mut u64, now: Insta
 
 impl Disks {
     fn new(name: &str, members: usize) -> Self {
-        let name = format!("synod-handshake-{name}-{}", std::process::id());
-        let disks = Disks { folder: std::env::temp_dir().join(name), cluster: cluster(members) };
+        let disks = Disks { folder: Temporary::new(name), cluster: cluster(members) };
         disks.cluster.roles().for_each(|(role, ..)| disks.lose(role));
         disks
     }
@@ -79,12 +79,6 @@ impl Disks {
         let incarnation = SystemRandom.unique().unwrap();
         let opened = OpenedJournal { journal: JournalId(journal), incarnation, began: entry_count };
         Up { admission: Admission::new(role, opened, peers, &without, Instant::now()), entry_count }
-    }
-}
-
-impl Drop for Disks {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.folder);
     }
 }
 

@@ -425,7 +425,6 @@ fn segment_number(name: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::path::PathBuf;
 
     use proptest::prelude::*;
 
@@ -435,6 +434,7 @@ mod tests {
     use crate::storage::journal::disk::{DiskJournal, create};
     use crate::storage::journal::peers::Peers;
     use crate::storage::journal::segment::{self, Position};
+    use crate::tests::common::Temporary;
 
     fn labels() -> impl Strategy<Value = LabelFile> {
         let bound = prop_oneof![
@@ -537,10 +537,8 @@ mod tests {
     }
 
     /// An empty journal in the format of version 1.
-    fn version_1(name: &str) -> PathBuf {
-        let path = std::env::temp_dir().join(format!("synod-owner-{name}-{}", std::process::id()));
-        let _ = fs::remove_dir_all(&path);
-        fs::create_dir_all(&path).unwrap();
+    fn version_1(name: &str) -> Temporary {
+        let path = Temporary::new(name);
         let (cluster, member) =
             (Bound::InWords("test (kv, lease 7)".to_owned()), "n1/leader".to_owned());
         let label =
@@ -582,7 +580,6 @@ mod tests {
         let text = fs::read_to_string(path.join(CLUSTER)).unwrap();
         fs::write(path.join(CLUSTER), text.replace("member n1", "member n2")).unwrap();
         assert!(matches!(open(cluster(1)), Err(JournalError::Damaged { .. })));
-        fs::remove_dir_all(&path).unwrap();
     }
 
     /// If an old journal was started with the wrong cluster's file, an operator must remove two files beside it.
@@ -603,14 +600,12 @@ mod tests {
         assert!(start(cluster(1)).unwrap_err().contains("the file 'peers' is of another cluster"));
         fs::remove_file(path.join(PEERS)).unwrap();
         start(cluster(1)).unwrap();
-        fs::remove_dir_all(&path).unwrap();
     }
 
     /// The file `identity` alone decides to which role a journal belongs, and the file `cluster` is only for display.
     #[test]
     fn a_journal_opens_without_its_file_cluster_but_not_for_others() {
-        let path = std::env::temp_dir().join(format!("synod-words-{}", std::process::id()));
-        fs::create_dir_all(&path).unwrap();
+        let path = Temporary::new("words");
         let identity = |cluster| Label { cluster, member: "n1/leader".to_owned() };
         let lock = || Directory::lock(&path).unwrap();
         create(&mut lock(), &identity(cluster(1)), SMALLEST_SEGMENT, JournalId(1)).unwrap();
@@ -627,7 +622,6 @@ mod tests {
             assert!(refused.contains("its digest is "), "{refused}");
             fs::write(path.join(CLUSTER), &text).unwrap();
         }
-        fs::remove_dir_all(&path).unwrap();
     }
 
     #[test]

@@ -339,9 +339,9 @@ mod tests {
     use super::*;
     use crate::env::folder::Directory;
     use crate::membership::identity::{ClusterDigest, ClusterId};
+    use crate::tests::common::Temporary;
     use proptest::prelude::*;
     use std::fs;
-    use std::path::PathBuf;
 
     fn names() -> impl Strategy<Value = String> {
         "[a-zA-Z0-9_-]{1,32}/(leader|acceptor)"
@@ -409,20 +409,13 @@ mod tests {
         Label { cluster, member: member.to_owned() }
     }
 
-    fn folder(name: &str) -> PathBuf {
-        let path = std::env::temp_dir().join(format!("synod-peers-{name}-{}", std::process::id()));
-        let _ = fs::remove_dir_all(&path);
-        fs::create_dir_all(&path).unwrap();
-        path
-    }
-
     fn at(journal: u128, incarnation: u128, entry_count: u64) -> Remembered {
         Remembered { journal: JournalId(journal), incarnation, entry_count }
     }
 
     #[test]
     fn remembered_journals_never_change_and_survive_a_restart() {
-        let path = folder("stays");
+        let path = Temporary::new("stays");
         let open = || Peers::open(Box::new(Directory::look(&path)), &owner("n1/leader")).unwrap();
         let mut peers = open();
         assert_eq!((peers.of("n2/leader"), peers.joined()), (None, false));
@@ -433,14 +426,14 @@ mod tests {
         assert!(peers.joined());
         assert_eq!(peers.remember("n2/leader", at(9, 2, 90)).unwrap(), at(7, 1, 3));
         assert_eq!(peers.of("n3/leader"), Some(at(8, 1, 0)));
-        fs::remove_dir_all(&path).unwrap();
+        fs::remove_dir_all(&*path).unwrap();
         assert!(peers.remember("n4/leader", at(1, 1, 1)).is_err());
         assert_eq!(peers.of("n4/leader"), None, "what is not durable is not known");
     }
 
     #[test]
     fn ages_only_grow_and_are_saved_within_the_lag_or_at_the_end() {
-        let path = folder("ages");
+        let path = Temporary::new("ages");
         let open = || Peers::open(Box::new(Directory::look(&path)), &owner("n1/leader")).unwrap();
         let known = |peers: &Peers| peers.of("n2/leader").unwrap();
         let (mut peers, now) = (open(), Instant::now());
@@ -459,7 +452,7 @@ mod tests {
         assert_eq!(known(&peers), at(7, 2, 5), "another life, which has the age of the last");
         peers.save_now().unwrap();
         assert_eq!((known(&open()), peers.save_at()), (at(7, 2, 5), None));
-        fs::remove_dir_all(&path).unwrap();
+        fs::remove_dir_all(&*path).unwrap();
         peers.note("n2/leader", (2, 5), 9, now);
         assert_eq!(peers.save_at(), Some(now), "the first entry of a life is saved at once");
         assert!(peers.save(now + LAG).is_err());
@@ -468,7 +461,7 @@ mod tests {
 
     #[test]
     fn a_file_of_version_1_is_read_if_it_is_of_this_cluster() {
-        let path = folder("version-1");
+        let path = Temporary::new("version-1");
         let write = |lease| {
             let words = format!("test (kv, lease {lease})");
             let journal = "0000000000000007";
@@ -487,13 +480,12 @@ mod tests {
         assert!(matches!(open(), Err(PeersError::OtherCluster)));
         fs::write(path.join(FILE), seal("synod peers 4\n")).unwrap();
         assert!(matches!(open(), Err(PeersError::Newer { version: 4 })));
-        fs::remove_dir_all(&path).unwrap();
     }
 
     /// A member that has taken part with a name of its own cannot go back to the name in the file, or change its name.
     #[test]
     fn a_machine_gets_a_name_once_and_when_the_role_takes_part() {
-        let path = folder("machine");
+        let path = Temporary::new("machine");
         let open = |machine: &str| {
             let peers = Peers::open(Box::new(Directory::look(&path)), &owner("n1/leader")).unwrap();
             peers.with_machine(machine).map_err(|error| error.to_string())
@@ -508,12 +500,11 @@ mod tests {
             let words = format!("with the state machine bank, and this program runs {other}");
             assert!(error.contains(&words), "{error}");
         }
-        fs::remove_dir_all(&path).unwrap();
     }
 
     #[test]
     fn damaged_and_foreign_files_are_refused_with_advice() {
-        let path = folder("refused");
+        let path = Temporary::new("refused");
         let open = |member| Peers::open(Box::new(Directory::look(&path)), &owner(member));
         open("n1/leader").unwrap().remember("n2/leader", at(7, 1, 0)).unwrap();
         let error = open("n2/leader").unwrap_err().to_string();
@@ -529,6 +520,5 @@ mod tests {
         let huge = vec![b'x'; MAX_TEXT + 1];
         fs::write(path.join(FILE), huge).unwrap();
         assert!(matches!(open("n1/leader"), Err(PeersError::Io(_))));
-        fs::remove_dir_all(&path).unwrap();
     }
 }

@@ -118,12 +118,9 @@ mod tests {
     use crate::membership::identity::{ClusterId, ClusterIdentity};
     use crate::paxos::executor::Sessions;
     use crate::storage::disk_machine::DiskError;
+    use crate::tests::common::Temporary;
 
     const RETENTION: Retention = Retention { lease: 8, reply_bytes: 0 };
-
-    fn temporary(name: &str) -> PathBuf {
-        std::env::temp_dir().join(format!("synod-{name}-{}", std::process::id()))
-    }
 
     /// A saved state of three commands whose log ends at 500, and has the time 77.
     fn saved(path: &Path) -> SnapshotFile {
@@ -153,7 +150,8 @@ mod tests {
 
     #[test]
     fn instances_commands_and_time_go_on_whatever_the_clock_says() {
-        let path = temporary("goes-on");
+        let folder = Temporary::new("goes-on");
+        let path = folder.join("backup");
         let file = saved(&path);
         for (seconds, first) in [(0, 500 + MARGIN), (2_000, 2 * MARGIN)] {
             let begins = file.begins(Duration::from_secs(seconds));
@@ -163,7 +161,6 @@ mod tests {
             assert_eq!(chain.invariants(snapshot.until), Ok(()));
             assert!(begin(&file, StateDigest(begins.0 + (1 << 64))).is_err(), "a typing error");
         }
-        std::fs::remove_file(path).unwrap();
     }
 
     /// Has only a revision, in a file.
@@ -202,7 +199,8 @@ mod tests {
 
     #[test]
     fn a_recovery_skips_more_revisions_the_later_it_is_also_on_disk() {
-        let path = temporary("bump");
+        let folder = Temporary::new("bump");
+        let path = folder.join("backup");
         let mut state = saved(&path).load(&AnyStateMachine::default()).unwrap();
         std::fs::remove_file(path).unwrap();
         let skipped = [0, 77, 1077].map(|ms| state.max_later_revisions(Duration::from_millis(ms)));
@@ -218,7 +216,8 @@ mod tests {
 
     #[test]
     fn a_cluster_that_an_earlier_release_has_founded_begins_as_it_did() {
-        let path = temporary("earlier");
+        let folder = Temporary::new("earlier");
+        let path = folder.join("backup");
         let file = saved(&path);
         let Stored { snapshot, chain } = begin(&file, file.digest()).unwrap();
         assert_eq!((snapshot.until, snapshot.applied), (Instance(1), 0));
@@ -227,6 +226,5 @@ mod tests {
         history.learn(Instance(0), &[Decree::Noop].into_iter().collect());
         earlier.follow(&history, Instance(1));
         assert_eq!(chain, earlier);
-        std::fs::remove_file(path).unwrap();
     }
 }

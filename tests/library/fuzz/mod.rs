@@ -3,7 +3,7 @@
 //!
 //! The command `SYNOD_FUZZ=100000000 cargo test --release --lib fuzz` runs 100 million inputs on all processors.
 
-mod samples;
+pub(crate) mod samples;
 
 use std::collections::BTreeMap;
 use std::io;

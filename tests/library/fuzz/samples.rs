@@ -5,7 +5,7 @@ use crate::host::handshake::Handshake;
 use crate::machine::kv::{KvCommand, KvReply};
 use crate::membership::identity::{ClusterId, ClusterIdentity, Founder};
 use crate::net::udp::Network;
-use crate::paxos::limits::{MAX_COMMAND, MAX_DATAGRAM, PAGE};
+use crate::paxos::limits::{MAX_COMMAND, MAX_DATAGRAM, MAX_REPLY, PAGE};
 use crate::paxos::{
     AcceptorId, Answer, Ballot, Batch, ClientId, Command, Decree, Done, Epoch, Instance, LeaderId,
     Message, Record, Refusal, RequestId, Vote,
@@ -19,7 +19,6 @@ use crate::storage::history_hash::HistoryDigest;
 use crate::storage::journal::JournalStats;
 use crate::storage::journal::identity::JournalId;
 use crate::storage::journal::peers::Remembered;
-use crate::tests::common::{KINDS, kind_of};
 use crate::wire::notice::Notice;
 use fastrand::Rng;
 use serde::Serialize;
@@ -88,6 +87,27 @@ fn bytes(random: &mut Rng) -> Vec<u8> {
     (0..random.usize(..=most)).map(|_| random.u8(..)).collect()
 }
 
+/// Creates a byte string like `bytes`, but sometimes one at the limit `max`, or at a limit of the encoding of lengths.
+fn payload(random: &mut Rng, max: usize) -> Vec<u8> {
+    match random.u8(..32) {
+        0 => vec![7; random.choice([0, 250, 251, max - 1, max]).unwrap()],
+        1 => vec![0; random.usize(..=max)],
+        _ => bytes(random),
+    }
+}
+
+/// Creates a list that ends at the latest with the item that fills a page.
+fn page<T>(random: &mut Rng, one: impl Fn(&mut Rng) -> T, size: impl Fn(&T) -> usize) -> Vec<T> {
+    let mut items = list(random, 200, one);
+    let mut left = PAGE;
+    items.retain(|item| {
+        let fits = left > 0;
+        left = left.saturating_sub(size(item));
+        fits
+    });
+    items
+}
+
 fn maybe<T>(random: &mut Rng, one: impl Fn(&mut Rng) -> T) -> Option<T> {
     random.bool().then(|| one(random))
 }
@@ -100,14 +120,18 @@ fn ballot(random: &mut Rng) -> Ballot {
     Ballot { round: number(random) as u32, leader: LeaderId(random.u16(..)) }
 }
 
+fn client_number(random: &mut Rng) -> u128 {
+    random.u128(..) >> random.u32(..128)
+}
+
 fn id(random: &mut Rng) -> RequestId {
-    let client = ClientId { lease_start: instance(random), number: number(random).into() };
+    let client = ClientId { lease_start: instance(random), number: client_number(random) };
     RequestId { client, sequence: number(random) }
 }
 
 fn command(random: &mut Rng) -> Command {
     let (id, acknowledged) = (id(random), number(random));
-    Command { id, acknowledged, payload: bytes(random).into() }
+    Command { id, acknowledged, payload: payload(random, MAX_COMMAND).into() }
 }
 
 fn decree(random: &mut Rng) -> Decree {
@@ -116,6 +140,11 @@ fn decree(random: &mut Rng) -> Decree {
 
 fn vote(random: &mut Rng) -> Vote {
     Vote { instance: instance(random), ballot: ballot(random), decree: decree(random) }
+}
+
+fn batch(random: &mut Rng) -> Batch {
+    let decrees = page(random, decree, Decree::size).into_iter().collect();
+    Batch { ballot: ballot(random), first: instance(random), decrees }
 }
 
 fn record(random: &mut Rng) -> Record {
@@ -133,7 +162,7 @@ fn decrees(random: &mut Rng) -> Vec<Decree> {
     match random.u8(..64) {
         0 => vec![Decree::Noop; random.usize(..MAX_DATAGRAM / Decree::Noop.size())],
         1..8 => vec![Decree::Noop; random.usize(..PAGE / Decree::Noop.size())],
-        _ => list(random, 20, decree),
+        _ => page(random, decree, Decree::size),
     }
 }
 
@@ -142,10 +171,15 @@ fn answer(random: &mut Rng) -> Answer {
         0 => Answer::TooLong(number(random)),
         2 => Answer::NotKept(number(random)),
         1 => Answer::Panicked,
-        _ => Answer::Reply(bytes(random).into()),
+        _ => Answer::Reply(payload(random, MAX_REPLY).into()),
     }
 }
 
+pub(crate) fn message_of_seed(seed: u64) -> Message {
+    message(&mut Rng::with_seed(seed))
+}
+
+/// Creates a message that fits into a datagram.
 fn message(random: &mut Rng) -> Message {
     let (one, two) = (ballot(random), ballot(random));
     let (from, until) = (instance(random), instance(random));
@@ -159,7 +193,7 @@ fn message(random: &mut Rng) -> Message {
         3 => Message::Refused { id: id(random), reason: Refusal::Overloaded },
         4 => Message::Prepare { ballot: one, from, pages: number(random) as u32 },
         5 => {
-            let votes = list(random, 40, vote);
+            let votes = page(random, vote, |vote| vote.decree.size());
             Message::Promise {
                 ballot: one,
                 from,
@@ -168,20 +202,16 @@ fn message(random: &mut Rng) -> Message {
                 end: maybe(random, instance),
             }
         }
-        6 => Message::Accept(Batch {
-            ballot: one,
-            first: from,
-            decrees: list(random, 40, decree).into_iter().collect(),
-        }),
-        7 => Message::Accepted(Batch::of(vote(random))),
+        6 => Message::Accept(batch(random)),
+        7 => Message::Accepted(batch(random)),
         8 => Message::Nack { ballot: one, promised: two },
         9 => Message::Heartbeat { ballot: one, chosen: from },
         10 => Message::CatchUp { from, until },
-        11 => Message::Open { number: number(random).into() },
+        11 => Message::Open { number: client_number(random) },
         12 => Message::Opened(id(random).client),
         13 => {
             let primary = maybe(random, |r| LeaderId(r.u16(..)));
-            Message::NotOpened { number: number(random).into(), primary }
+            Message::NotOpened { number: client_number(random), primary }
         }
         14 => Message::Candidacy { ballot: one },
         15 => Message::Handover { ballot: one },
@@ -197,6 +227,38 @@ fn message(random: &mut Rng) -> Message {
         21 => Message::Confirm { ballot: one, poll: random.u64(..) },
         22 => Message::Confirmed { ballot: one, poll: random.u64(..) },
         _ => Message::Chosen { first: from, decrees: decrees(random).into_iter().collect(), until },
+    }
+}
+
+const KINDS: usize = 24;
+
+fn kind_of(message: &Message) -> usize {
+    match message {
+        Message::Request(_) => 0,
+        Message::Reply { .. } => 1,
+        Message::Redirect { .. } => 2,
+        Message::Refused { .. } => 3,
+        Message::Prepare { .. } => 4,
+        Message::Promise { .. } => 5,
+        Message::Accept(_) => 6,
+        Message::Accepted(_) => 7,
+        Message::Nack { .. } => 8,
+        Message::Candidacy { .. } => 9,
+        Message::Heartbeat { .. } => 10,
+        Message::CatchUp { .. } => 11,
+        Message::Chosen { .. } => 12,
+        Message::Open { .. } => 13,
+        Message::Opened(_) => 14,
+        Message::NotOpened { .. } => 15,
+        Message::Handover { .. } => 16,
+        Message::Kept { .. } => 17,
+        Message::Trimmed { .. } => 18,
+        Message::In { .. } => 19,
+        Message::Begin(_) => 20,
+        Message::NotBegun => 21,
+        Message::Confirm { .. } => 22,
+        Message::Confirmed { .. } => 23,
+        Message::Snapshot(_) => unreachable!("it is fetched in pieces"),
     }
 }
 

@@ -10,8 +10,7 @@ use std::sync::Arc;
 
 pub(super) use self::mutants::mutant_with;
 use self::mutants::{IN_TURN, TWO_INSTANCES, look_for};
-use super::unlike::Lab;
-use crate::KvStore;
+use super::script::{Script, members};
 use crate::model::checker::engine::observe::Judged;
 use crate::model::checker::engine::swarm::Walks;
 use crate::model::checker::engine::universe::DiskModel;
@@ -104,10 +103,10 @@ fn with_a_members_settings(system: &System) -> bool {
 
 /// The settings of the leader and of the acceptor of a member, as they run in their hosts.
 fn setups_of_a_running_member() -> Vec<Arc<Setup>> {
-    let mut lab = Lab::new(3, 1 << 20);
-    (0..3).for_each(|member| lab.start(member, KvStore::default()));
-    lab.elect(0);
-    lab.actors(0).filter_map(setup_of).collect()
+    let mut cluster = Script::new(members(3));
+    let primary = cluster.primary();
+    let roles = cluster.members[primary].roles.iter();
+    roles.filter_map(|role| setup_of(&role.running.as_ref()?.host.core.actor.node)).collect()
 }
 
 fn setup_of<R: Rulebook>(node: &Node<R>) -> Option<Arc<Setup>> {

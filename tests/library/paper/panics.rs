@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::bench::*;
 use crate::paxos::*;
-use crate::tests::common::Touchy;
+use crate::tests::machines::Touchy;
 
 /// Creates a leader whose state machine panics at request 1, in a cluster with three acceptors.
 fn leader_of(me: u16, start: Start, setup: &Arc<Setup>) -> Bench {
@@ -46,16 +46,4 @@ fn a_command_that_panics_is_applied_once_without_effect_by_every_leader() {
         assert_eq!(history.panics(), (&[panic][..], 1));
         assert_eq!(history.reply(id(1)), Some(panicked.clone()));
     }
-}
-
-/// After a restart, the leader learns and applies all commands again.
-#[test]
-fn a_leader_that_restarts_comes_to_the_same_outcome() {
-    let mut bench = leader_of(0, Start::Follow, &three(Limits::default()));
-    bench.hear(leader(1), chosen(0, &[0, 1, 2].map(decree), 3));
-    let before = bench.as_leader().executor().clone();
-    let mut bench = bench.restart(bench.disk());
-    bench.hear(leader(1), chosen(0, &[0, 1, 2].map(decree), 3));
-    assert_eq!(*bench.as_leader().executor(), before);
-    assert_eq!(bench.as_leader().executor().reply(id(1)), before.reply(id(1)));
 }

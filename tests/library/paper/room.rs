@@ -6,32 +6,7 @@ use super::bench::*;
 use crate::machine::Ledger;
 use crate::machine::kv::{KvCommand, KvStore};
 use crate::paxos::*;
-
-/// A state machine whose size grows by this percentage of each command.
-#[derive(Clone)]
-struct Rows {
-    bytes: u64,
-    percent: u64,
-}
-
-impl StateMachine for Rows {
-    fn apply(&mut self, command: &[u8]) -> Vec<u8> {
-        self.bytes += command.len() as u64;
-        Vec::new()
-    }
-
-    fn size(&self) -> u64 {
-        self.bytes * self.percent / 100
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        self.bytes.to_le_bytes().to_vec()
-    }
-
-    fn restore(_: &[u8]) -> Result<Self, RestoreError> {
-        Err(RestoreError::new("nobody asks for that"))
-    }
-}
+use crate::tests::machines::Rows;
 
 #[test]
 fn a_state_gets_snapshots_however_fast_it_grows() {

@@ -1,0 +1,238 @@
+//! Rare cases that the simulator has found, each as a script that asserts that its case has happened.
+
+use std::task::Waker;
+
+use super::script::{MILLI, SECOND, Script, members, scenario};
+use crate::host::readers::Wanted;
+use crate::machine::kv::KvCommand;
+use crate::membership::party::RoleKind;
+use crate::model::paxos::mutants::mutant;
+use crate::model::simulation::Options;
+use crate::model::simulation::clients::administrator::Plan;
+use crate::model::simulation::cluster::disk::Disk;
+use crate::model::simulation::cluster::machines::{Features, Program};
+use crate::model::simulation::cluster::role::Role;
+use crate::model::simulation::cluster::settings::{Machine, Settings};
+use crate::model::simulation::mutants::ShellFault;
+use crate::storage::snapshots::RETRY_AFTER;
+
+/// The number of the spare machine of [`with_spare`].
+const SPARE: usize = 3;
+
+/// Starts three members, beside a machine that is free.
+fn with_spare() -> Script {
+    let mut settings = members(4);
+    settings.machines[SPARE].is_spare = true;
+    Script::new(settings)
+}
+
+fn put_bytes(cluster: &mut Script, bytes: usize) {
+    let put = KvCommand::Put { key: b"key".to_vec(), value: vec![7; bytes] };
+    assert!(cluster.ask(&put.encode().unwrap()).is_some());
+}
+
+fn wait_until_all_know_each_other(cluster: &mut Script) {
+    cluster.until(|cluster| cluster.listed_roles().all(Role::is_known_to_all));
+}
+
+/// Starts a member from a copy of its disks for a second, and then from its own disks again. Returns the failure of
+/// the simulator in that second, which has the member's message if it refuses to run.
+fn refusal_of_copy(cluster: &mut Script, member: usize, copy: &[Disk]) -> Option<String> {
+    cluster.restart(member);
+    let own = cluster.members[member].copy_disks();
+    cluster.members[member].restore_disks(copy);
+    cluster.members[member].is_tampered = true;
+    let refusal = cluster.try_pass(SECOND).err().map(|failure| failure.what);
+    cluster.restart(member);
+    cluster.members[member].restore_disks(&own);
+    cluster.members[member].is_tampered = false;
+    refusal
+}
+
+/// Only n2 knows that the copy lacks a vote, and n2 is paused. n3 knows only of a start at which n1 has saved nothing.
+#[test]
+fn a_copy_from_before_the_last_start_is_noticed_by_a_member_that_was_there() {
+    let run = |options| {
+        let mut cluster = Script::of(&scenario(members(3)), options);
+        cluster.elect(1);
+        cluster.put();
+        cluster.pass(200 * MILLI);
+        let copy = cluster.members[0].copy_disks();
+        cluster.restart(0);
+        wait_until_all_know_each_other(&mut cluster);
+        cluster.stop(2);
+        cluster.put();
+        cluster.pause(1);
+        cluster.start(2);
+        (refusal_of_copy(&mut cluster, 0, &copy), cluster)
+    };
+    let (refusal, mut cluster) = run(Options::default());
+    let refusal = refusal.unwrap();
+    assert!(refusal.contains("and n3/") && refusal.contains("this is an older copy"), "{refusal}");
+    cluster.resume(1);
+    cluster.finish();
+
+    let (failure, _) = run(Options::default().with_fault(ShellFault::StartUnmarked));
+    assert!(failure.unwrap().contains("no vote is left out"));
+}
+
+/// Promotes the learner, and starts it from this earlier copy, in which only the acceptor is out of date. If its leader
+/// were admitted alone, the others would refuse the promoted disk from then on.
+fn copy_of_learner_is_refused(mut cluster: Script, copy: &[Disk]) {
+    cluster.change(Plan::Promote(SPARE));
+    cluster.put();
+    wait_until_all_know_each_other(&mut cluster);
+    let refusal = refusal_of_copy(&mut cluster, SPARE, copy).unwrap();
+    assert!(refusal.contains("n4/acceptor") && refusal.contains("older copy"), "{refusal}");
+    cluster.finish();
+}
+
+#[test]
+fn a_refused_copy_of_a_learner_leaves_the_promoted_disk_valid() {
+    let mut cluster = with_spare();
+    cluster.change(Plan::AddLearner(SPARE));
+    let copy = cluster.members[SPARE].copy_disks();
+    copy_of_learner_is_refused(cluster, &copy);
+}
+
+/// A role gets its first entry before it saves the epoch that names it.
+#[test]
+fn a_refused_copy_from_the_admission_of_a_learner_leaves_the_promoted_disk_valid() {
+    let mut cluster = with_spare();
+    cluster.begin_change(Plan::AddLearner(SPARE));
+    cluster.until(|cluster| cluster.members[SPARE].roles[0].is_admitted());
+    assert_eq!(cluster.leader(SPARE).epoch().number, 0);
+    let copy = cluster.members[SPARE].copy_disks();
+    cluster.finish_change();
+    copy_of_learner_is_refused(cluster, &copy);
+}
+
+/// The other leader has no snapshot, so the trim point stays below the snapshot from which the primary restarts.
+#[test]
+fn an_acceptor_gets_the_part_of_a_gap_that_the_primary_has() {
+    let mut settings = Settings::new(vec![Machine::USUAL, Machine::USUAL, Machine::ACCEPTOR]);
+    settings.limits.snapshot = 2000;
+    let mut cluster = Script::new(settings);
+    cluster.members[1].roles[0].disk.refuse_snapshots(true);
+    cluster.elect(0);
+    cluster.kill(2);
+    put_bytes(&mut cluster, 2000);
+    cluster.put();
+    cluster.restart(0);
+    cluster.elect(0);
+    cluster.start(2);
+    cluster.pass(SECOND);
+    let log = cluster.leader(0).learner();
+    assert!(cluster.acceptor(2).first_missing() < log.trimmed());
+    assert_eq!(log.first_unchosen(), log.trimmed().next());
+    assert_eq!(cluster.acceptor(2).votes_from(log.trimmed()).count(), 1);
+}
+
+/// A follower with a local read catches up by a snapshot that ends with a Close, and no decree follows.
+#[test]
+fn a_snapshot_answers_a_local_read() {
+    let mut settings = members(4);
+    settings.limits.snapshot = 1500;
+    let mut cluster = Script::new(settings);
+    // The members get desks, but no program orders views at random.
+    cluster.settings.has_readers = true;
+    cluster.elect(0);
+    for kind in [RoleKind::Leader, RoleKind::Acceptor] {
+        cluster.narrow_link(2, kind, 1000);
+    }
+    put_bytes(&mut cluster, 2000);
+    let leader = &cluster.members[2].roles[0];
+    let (desk, _) = leader.running.as_ref().unwrap().desk.as_ref().unwrap();
+    let order = desk.order(Wanted::Current);
+    let place = leader.place;
+    cluster.wake(place);
+    cluster.change(Plan::Remove(3));
+    cluster.pass(2 * SECOND);
+    assert!(order.poll(Waker::noop()).is_pending());
+
+    cluster.narrow.clear();
+    cluster.until(|cluster| cluster.leader(2).learner().first_unchosen().0 > 0);
+    let log = cluster.leader(2).learner();
+    assert_eq!([log.trimmed(), log.first_unchosen()], [cluster.leader(0).epoch().begin; 2]);
+    assert!(order.poll(Waker::noop()).is_ready());
+}
+
+/// Its sync takes longer than an election timeout. If the primary stepped down at once, a faster leader would win.
+#[test]
+fn a_successor_with_a_slow_disk_becomes_primary() {
+    let elections = |options| {
+        let mut cluster = Script::of(&scenario(members(3)), options);
+        cluster.elect(0);
+        let before = cluster.elections().len();
+        cluster.slow_down(1, SECOND);
+        cluster.begin_change(Plan::HandOver(1));
+        cluster.until(|cluster| cluster.elections().len() > before);
+        cluster.elections()[before].1.leader.0
+    };
+    assert_eq!(elections(Options::default()), 1);
+    assert_ne!(
+        elections(Options::default().with_rules(&mutant("resigns-early").unwrap().rules)),
+        1
+    );
+}
+
+// In the remaining cases the product is right, and the simulator must not report a failure.
+
+#[test]
+fn campaigns_during_faults_do_not_count_as_late() {
+    let mut cluster = Script::new(members(1));
+    for _ in 0..10 {
+        cluster.primary();
+        cluster.restart(0);
+    }
+    cluster.finish();
+    assert_eq!(cluster.elections().len(), 11);
+    assert_eq!(cluster.world.checkers.elections.late_campaigns(), 1);
+}
+
+/// The start takes several slow syncs, after which the member's clock must not go back.
+#[test]
+fn a_member_that_a_quorum_needs_may_start_slowly() {
+    let mut cluster = Script::new(Settings { quorums: Some((1, 3)), ..members(3) });
+    cluster.put();
+    cluster.slow_down(2, 4 * SECOND);
+    cluster.restart(2);
+    cluster.pass(MILLI);
+    cluster.speed_up(2);
+    assert!(cluster.put() > 3 * SECOND);
+    cluster.finish();
+}
+
+/// It restarts with an old program before its Close is chosen. The operator must give it the new one again.
+#[test]
+fn a_member_that_is_being_removed_is_still_needed() {
+    let program = Program::Fragile(Features { has_versions: true, ..Features::default() });
+    let mut cluster = Script::new(Settings { program, ..members(2) });
+    cluster.put();
+    cluster.until(|cluster| cluster.leader(0).executor().machine().active() == 1);
+    cluster.begin_change(Plan::Remove(0));
+    cluster.members[0].software.is_old = true;
+    cluster.members[0].software.was_rolled_back = true;
+    cluster.restart(0);
+    cluster.finish();
+    assert!(!cluster.members[0].software.is_old, "the old program has never ended");
+}
+
+/// The disks refuse a snapshot in the last moment before they have room again.
+#[test]
+fn a_change_of_members_waits_for_a_snapshot_that_is_tried_again() {
+    let mut cluster = with_spare();
+    let refuse_snapshots = |cluster: &Script, refuses| {
+        for member in &cluster.members {
+            member.roles[0].disk.refuse_snapshots(refuses);
+        }
+    };
+    refuse_snapshots(&cluster, true);
+    cluster.begin_change(Plan::Add(SPARE));
+    cluster.until(|cluster| cluster.leader(0).epoch().number == 1);
+    cluster.pass(100 * MILLI);
+    refuse_snapshots(&cluster, false);
+    let healed_at = cluster.now();
+    cluster.finish();
+    assert!(cluster.now() - healed_at > RETRY_AFTER - SECOND);
+}
