@@ -159,6 +159,8 @@ impl Site {
                 | Site::ShortTrims
                 | Site::FewOpenBytes
                 | Site::FrequentDigests
+                | Site::OneRecordPerEntry
+                | Site::OneEntryPerBatch
                 | Site::ShortSnapshotParts
                 | Site::ShortTransfers
         )

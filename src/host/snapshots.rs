@@ -116,6 +116,16 @@ impl Snapshots {
             self.on_durable(leader, out);
             return Ok(());
         }
+        if self.snapshotter.has_damaged_file()
+            && state.covers(view.end())
+            && !leader.executor().machine().is_ahead_of(view.end())
+        {
+            tracing::warn!(
+                "{}: a snapshot file is damaged; it writes a new one. Check its disk",
+                view.me.name()
+            );
+            self.snapshotter.replace_damaged(current_state(leader, &self.chain));
+        }
         self.fetch(view, out)?;
         // This comes last, because a fetched snapshot replaces the chain, and the leader may know decrees after it.
         self.chain.follow(leader.learner(), view.end());
@@ -276,10 +286,13 @@ impl Snapshots {
         if end < below || leader.executor().machine().is_ahead_of(end) {
             return Some(Transfer::Behind(end));
         }
-        self.snapshotter.back_up(below, || {
-            // A snapshot of this turn may still need the chain as it is.
-            let chain = self.chain.ahead(leader.learner(), end);
-            Stored { snapshot: Arc::new(leader.back_up()), chain }
-        })
+        self.snapshotter.back_up(below, || current_state(leader, &self.chain))
     }
+}
+
+/// Makes a snapshot of all that the leader knows, without telling the actor.
+fn current_state(leader: &leader::State, chain: &Chain) -> Stored {
+    // A snapshot of this turn may still need the chain as it is.
+    let chain = chain.ahead(leader.learner(), leader.learner().first_unchosen());
+    Stored { snapshot: Arc::new(leader.back_up()), chain }
 }

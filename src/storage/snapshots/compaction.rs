@@ -16,11 +16,12 @@ const COMPACTION_TROUBLE_AGE: Duration = Duration::from_secs(300);
 /// Replaces increments by a full snapshot.
 #[derive(Debug, Default)]
 pub(super) struct Compaction {
-    /// The last durable snapshot, unless it was fetched. It shares its memory with the actor's.
+    /// The last durable snapshot, unless it was fetched, or a later one that replaces a damaged file. It shares its
+    /// memory with the actor's.
     pub(super) last: Option<Stored>,
     /// Its end, which stays known when it is [released](Compaction::release).
     pub(super) until: Instance,
-    /// True if a file is damaged, and the next durable snapshot must be written in full.
+    /// True if a file is damaged, and a full snapshot must replace it.
     pub(super) is_wanted: bool,
     pub(super) writing: Option<Background<()>>,
     /// The time of the next attempt after an error.
@@ -40,10 +41,13 @@ impl Compaction {
         self.last = last;
     }
 
+    pub(super) fn may_begin(&self, dir: &SnapshotDir) -> bool {
+        self.writing.is_none() && self.rests_until <= Some(dir.environment().now())
+    }
+
     /// Starts to write the last durable snapshot in full, unless an attempt is running or has just failed.
     pub(super) fn begin(&mut self, dir: &SnapshotDir) {
-        if self.writing.is_none()
-            && self.rests_until <= Some(dir.environment().now())
+        if self.may_begin(dir)
             && let Some(last) = self.last.clone()
         {
             let compact = move |dir: &SnapshotDir, progress: &Progress| {

@@ -31,6 +31,8 @@ pub(super) struct Setbacks {
     pub(super) restore: Option<Trouble>,
     /// No restore begins before this time, and a file that was refused is not fetched again.
     rests_until: Option<Instant>,
+    /// The leader that has sent a damaged file, until it is told so.
+    sender_of_damaged: Option<Id>,
 }
 
 impl Setbacks {
@@ -121,6 +123,10 @@ impl Snapshotter {
                 let fetch = Fetch::new(until, bytes, file, from, now).buggified(dir.buggify());
                 self.incoming = Some(Incoming::Fetch(fetch));
             }
+            // Otherwise this leader would offer the same damaged file until its next snapshot is due.
+            (Transfer::Failed(_), _) => {
+                self.compaction.is_wanted = self.compaction.writing.is_none()
+            }
             _ => {}
         }
         Ok(Vec::new())
@@ -151,6 +157,9 @@ impl Snapshotter {
     pub fn next_question(&mut self, known: Instance) -> io::Result<Option<(Id, Transfer)>> {
         if self.setbacks.until <= known {
             self.setbacks = Setbacks::default();
+        }
+        if let Some(sender) = self.setbacks.sender_of_damaged.take() {
+            return Ok(Some((sender, Transfer::Failed(SnapshotError::Damaged.to_string()))));
         }
         let (Some(dir), Some(incoming)) = (&self.dir, &mut self.incoming) else { return Ok(None) };
         let now = dir.environment().now();
@@ -219,6 +228,9 @@ impl Snapshotter {
             Err(error) => error,
         };
         self.setbacks.on_failed_restore(&error, now, dir.buggify());
+        if matches!(error, SnapshotError::Damaged) {
+            self.setbacks.sender_of_damaged = Some(file.from);
+        }
         match (&error, self.setbacks.rests_until) {
             // The file's digest is correct, so another fetch would bring the same bytes.
             (SnapshotError::Machine(_), Some(due)) => {

@@ -190,7 +190,7 @@ impl Snapshotter {
     /// Reads some trimmed decrees from this instance on; `None` if no increment or history has this instance.
     ///
     /// If no full snapshot covers the instance either, a file is damaged or lost, and the snapshotter writes a new one.
-    /// For a state machine on disk, that has to wait for the next snapshot.
+    /// If it does not have that state any more, it [asks for the current one](Self::has_damaged_file).
     pub fn decrees(&mut self, from: Instance) -> Result<Option<Block>, SnapshotError> {
         let Some(dir) = &self.dir else { return Ok(None) };
         let decrees = match dir.decrees(from) {
@@ -208,9 +208,25 @@ impl Snapshotter {
         decrees
     }
 
-    /// Creates the offer of the last full snapshot up to this instance, if there is one.
+    /// Returns true if a file is damaged, and [`replace_damaged`](Self::replace_damaged) can begin now.
+    pub fn has_damaged_file(&self) -> bool {
+        self.compaction.is_wanted
+            && self.next.is_none()
+            && self.dir.as_ref().is_some_and(|dir| self.compaction.may_begin(dir))
+    }
+
+    /// Starts to write this snapshot of the current state in full. The actor does not know of it, as with a backup.
+    pub fn replace_damaged(&mut self, current: Stored) {
+        let Some(dir) = &self.dir else { return };
+        self.compaction.is_wanted = false;
+        self.compaction.follow(Some(current));
+        self.compaction.begin(dir);
+        self.compaction.release();
+    }
+
+    /// Creates the offer of the last full snapshot up to this instance, or of a later one that has replaced it.
     pub fn offer(&self, until: Instance) -> Option<Transfer> {
-        let until = self.dir.as_ref()?.last_full(until)?;
+        let until = self.dir.as_ref()?.last_full(until.max(self.compaction.until))?;
         let bytes = self.dir.as_ref()?.length(Form::Complete, until).ok()?;
         Some(Transfer::Offer { until, bytes })
     }

@@ -65,7 +65,8 @@ pub enum Transfer {
     /// The leader lacks a part of the history that the client wants. The field is the first instance whose chosen
     /// decree the leader does not know.
     Behind(Instance),
-    /// The leader cannot make the snapshot, for this reason.
+    /// To a client: the leader cannot make the snapshot, for this reason. To a leader: the file that it has sent is
+    /// damaged. Leaders before 0.1.4 ignore that.
     Failed(String),
 }
 
