@@ -114,7 +114,7 @@ impl World {
         if turn.has_failed {
             return Ok(());
         }
-        clients.after_turn_of_role(turn.place, checkers)?;
+        clients.after_turn_of_role(turn, cluster.now(), checkers)?;
         if faults.trigger(cluster, turn, |cluster| change(cluster, clients, checkers).is_some())? {
             self.on_fault()?;
         }

@@ -12,6 +12,7 @@ use crate::host::disk_latency::ELECTION_SYNCS;
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::endpoint::Endpoint;
 use crate::model::simulation::cluster::environment::Time;
+use crate::model::simulation::cluster::member::Standing;
 use crate::model::simulation::failure::{Failure, fail};
 use crate::paxos::Instance;
 
@@ -38,7 +39,7 @@ pub struct Wait<'a> {
 pub enum Waiter<'a> {
     /// The client with this number. It can be served by a quorum of which it knows a leader.
     Client(u64, &'a Endpoint),
-    /// The program beside this member. It can be served by a quorum that has the member.
+    /// The program beside this member. It can be served by a quorum that has the member, unless that is being removed.
     Reader(usize),
 }
 
@@ -116,6 +117,9 @@ impl ProgressChecker {
 
     fn servable_since(&mut self, cluster: &Cluster, who: Waiter<'_>) -> Option<Time> {
         let endpoint = match who {
+            Waiter::Reader(member) if cluster.members[member].standing != Standing::Listed => {
+                return None;
+            }
             Waiter::Reader(member) => return self.quorums.since(cluster, member),
             Waiter::Client(_, endpoint) => endpoint,
         };

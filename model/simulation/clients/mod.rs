@@ -34,7 +34,9 @@ use super::checkers::Checkers;
 use super::checkers::progress::Wait;
 use super::cluster::Cluster;
 use super::cluster::endpoint::Place;
+use super::cluster::environment::Time;
 use super::cluster::keys::Holder;
+use super::cluster::turn::Turn;
 use super::failure::{Failure, fail};
 use crate::config::ClusterConfig;
 use crate::membership::identity::ClusterId;
@@ -163,11 +165,12 @@ impl Clients {
     /// Must be called after each turn of a role.
     pub fn after_turn_of_role(
         &mut self,
-        place: Place,
+        turn: &Turn,
+        now: Time,
         checkers: &mut Checkers,
     ) -> Result<(), Failure> {
         match &mut self.readers {
-            Some(readers) => readers.check_views(place, &mut checkers.ledger),
+            Some(readers) => readers.check_views(turn, now, &mut checkers.ledger),
             None => Ok(()),
         }
     }

@@ -14,6 +14,7 @@ use crate::model::simulation::cluster::endpoint::Place;
 use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::member::Standing;
+use crate::model::simulation::cluster::turn::Turn;
 use crate::model::simulation::failure::{Failure, fail};
 use crate::model::simulation::random::micros;
 use crate::paxos::{AnyStateMachine, Instance};
@@ -35,7 +36,8 @@ struct OpenOrder {
     place: Place,
     /// The view must have all instances before this one.
     least: Instance,
-    ordered_at: Time,
+    /// The time of the order, or the last time at which its member has caught up with a part of `least`.
+    since: Time,
     /// True if it must be confirmed by a quorum. Any other order waits until its member has caught up.
     is_current: bool,
 }
@@ -79,23 +81,24 @@ impl Readers {
         let place = role.place;
         let is_current = matches!(wanted, Wanted::Current);
         let order = desk.order(wanted);
-        self.open.push(OpenOrder {
-            order,
-            member,
-            place,
-            least,
-            ordered_at: cluster.now(),
-            is_current,
-        });
+        self.open.push(OpenOrder { order, member, place, least, since: cluster.now(), is_current });
         cluster.wake(place);
     }
 
-    /// Checks the views that the role at this place has delivered, and forgets the orders of its earlier processes.
-    pub(super) fn check_views(&mut self, place: Place, ledger: &mut Ledger) -> Result<(), Failure> {
+    /// Checks the views that a turn has delivered, and forgets the orders of its role's earlier processes.
+    pub(super) fn check_views(
+        &mut self,
+        turn: &Turn,
+        now: Time,
+        ledger: &mut Ledger,
+    ) -> Result<(), Failure> {
         let mut delivered = Vec::new();
-        self.open.retain(|open| {
-            if open.place != place {
+        self.open.retain_mut(|open| {
+            if open.place != turn.place {
                 return true;
+            }
+            if turn.before.chosen < turn.after.chosen.min(open.least) {
+                open.since = now;
             }
             let Poll::Ready(delivery) = open.order.poll(Waker::noop()) else { return true };
             delivered.push((delivery, open.least));
@@ -128,7 +131,7 @@ impl Readers {
         self.open.iter().filter(|open| open.is_current).map(|open| Wait {
             who: Waiter::Reader(open.member),
             what: "a view",
-            since: open.ordered_at,
+            since: open.since,
         })
     }
 

@@ -259,7 +259,9 @@ impl Faults {
         let disk = &member.roles[0].disk;
         let mut names = disk.names().unwrap_or_default();
         names.retain(|name| is_snapshot(name));
-        let Some(name) = self.random.choice(names) else { return };
+        // The last full snapshot is the one that other leaders fetch. It has the last name.
+        let name = if self.random.bool() { names.pop() } else { self.random.choice(names) };
+        let Some(name) = name else { return };
         disk.corrupt(&name, |bytes| {
             let at = self.random.usize(..bytes.len());
             bytes[at] ^= 1 << self.random.u8(..8);

@@ -27,6 +27,9 @@ const DUEL_LENGTH: Duration = Duration::from_secs(5);
 /// The length of an episode with an operator's mistake.
 const MISTAKE_LENGTH: Duration = Duration::from_secs(6);
 
+/// A time that is longer than the usual bound on progress.
+const OUTAGE_LENGTH: Duration = Duration::from_secs(6);
+
 struct Timeline<'a> {
     random: &'a mut Rng,
     cluster: &'a Settings,
@@ -194,7 +197,7 @@ impl Timeline<'_> {
         self.now += lasts + REST / 2;
     }
 
-    /// All disks stall, or are slow. The rest after that is long enough to show whether it still counts.
+    /// All disks stall, or are slow. A long rest or a long outage of the primary then shows whether that still counts.
     fn stall(&mut self) {
         let lasts = Duration::from_millis(self.random.u64(200..6_000));
         if one_in(self.random, 3) {
@@ -204,7 +207,17 @@ impl Timeline<'_> {
         } else {
             self.add(self.now, lasts, Fault::Stall);
         }
-        self.now += lasts + if self.random.bool() { 3 * REST } else { Duration::ZERO };
+        self.now += lasts;
+        if self.random.bool() {
+            self.now += up_to(self.random, REST);
+            let fault = if self.random.bool() {
+                Fault::Cut(self.links_of(0, true, false), 100)
+            } else {
+                self.failure_of(0)
+            };
+            self.add_aimed(self.now, OUTAGE_LENGTH, fault, Moment::Leading);
+        }
+        self.now += OUTAGE_LENGTH;
     }
 
     fn clock_step(&mut self) {
@@ -221,7 +234,7 @@ impl Timeline<'_> {
         let fault = if self.cluster.has_spares() {
             // The other mistakes concern the file of the founders.
             Fault::Mistake(member, one_of(self.random, &[Mistake::MadeAnew, Mistake::OlderCopy]))
-        } else if one_in(self.random, 10) {
+        } else if one_in(self.random, 6) {
             Fault::Flip(member)
         } else if one_in(self.random, 8) && self.load.mix.own.is_none() {
             Fault::Mistake(member, Mistake::OtherMachine)
