@@ -645,8 +645,8 @@ fn votes_one_too_far(run: &Batch) -> Batch {
 
 /// True if the acceptor's pages are complete from some instance on, even if pages for earlier instances are missing.
 fn is_whole_but_for_trimmed(pages: &PromisePages, first: Instance, learner: &Learner) -> bool {
-    let mut later = (first.0..first.0 + 9).map(Instance);
-    later.any(|from| pages.missing(from, learner).is_none())
+    let told_from = pages.first().map_or(first, |page| page.max(first));
+    pages.missing(told_from, learner).is_none()
 }
 
 static EPOCHS: [Mutant; 12] = [

@@ -107,6 +107,11 @@ impl PromisePages {
         }
     }
 
+    /// The first instance of the first page that has come.
+    pub fn first(&self) -> Option<Instance> {
+        self.spans.keys().next().copied()
+    }
+
     /// The first instance, starting at `from`, that is neither covered by a page nor known to be
     /// chosen.
     pub fn missing(&self, from: Instance, learner: &Learner) -> Option<Instance> {
