@@ -42,7 +42,7 @@ impl Simulator {
     ) -> Option<Found> {
         let mut runs = 0;
         let mut time = Duration::ZERO;
-        let scenarios = (first..).map(Scenario::draw);
+        let scenarios = (first..=u64::MAX).map(Scenario::draw);
         for scenario in scenarios.filter(|scenario| may_matter(options, scenario)) {
             if !may_go_on() {
                 break;
@@ -71,9 +71,7 @@ fn rules_may_matter(mutant: &Mutant, Scenario { cluster, load, .. }: &Scenario) 
     let changes_members =
         system(mutant.system).is_some_and(|system| system.bounds.epochs.is_some());
     match mutant.system {
-        _ if mutant.name == "follower-reads-ahead" => {
-            cluster.has_readers && cluster.program.features().on_disk
-        }
+        _ if mutant.name == "forgotten-not-acknowledged" => cluster.limits.lease < 1_000,
         _ if mutant.name == "pieces-left-out" => load.mix.has_pieces,
         "member-local-read" => cluster.has_readers,
         "member-on-disk" => cluster.program.features().on_disk,

@@ -42,6 +42,7 @@ pub mod run;
 pub mod scenario;
 pub mod trace;
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use self::checkers::progress::bound;
@@ -57,6 +58,7 @@ use self::scenario::Scenario;
 use super::checker::story::Story;
 use super::lab::chaos::verdict::Exchange;
 use crate::paxos::{Ballot, Instance, Rules};
+use crate::text::of_panic;
 
 /// The mutant and the trace of a run.
 #[derive(Clone, Copy, Debug, Default)]
@@ -125,7 +127,10 @@ impl Simulator {
             Ok(world) => world,
             Err(failure) => return Report { failure: Some(failure), ..Report::default() },
         };
-        let result = world.run();
+        // A failed assertion of the product is a failure of this seed like any other.
+        let result = catch_unwind(AssertUnwindSafe(|| world.run())).unwrap_or_else(|panic| {
+            Err(Failure::new(format!("something has panicked: {}", of_panic(&*panic))))
+        });
         let World { cluster, clients, checkers, tracer, healed_at, .. } = world;
         let failure = result.err().map(|failure| Failure { at: cluster.now(), ..failure });
         let (words, story) = tracer.end(failure.as_ref());

@@ -11,10 +11,11 @@ use crate::model::simulation::Options;
 use crate::model::simulation::clients::administrator::Plan;
 use crate::model::simulation::cluster::disk::Disk;
 use crate::model::simulation::cluster::machines::{Features, Program};
+use crate::model::simulation::cluster::member::Member;
 use crate::model::simulation::cluster::role::Role;
 use crate::model::simulation::cluster::settings::{Machine, Settings};
 use crate::model::simulation::mutants::ShellFault;
-use crate::storage::snapshots::RETRY_AFTER;
+use crate::storage::snapshots::{RETRY_AFTER, is_snapshot};
 
 /// The number of the spare machine of [`with_spare`].
 const SPARE: usize = 3;
@@ -126,6 +127,37 @@ fn an_acceptor_gets_the_part_of_a_gap_that_the_primary_has() {
     assert!(cluster.acceptor(2).first_missing() < log.trimmed());
     assert_eq!(log.first_unchosen(), log.trimmed().next());
     assert_eq!(cluster.acceptor(2).votes_from(log.trimmed()).count(), 1);
+}
+
+/// Nobody writes any more, so no later snapshot takes the place of the damaged one.
+#[test]
+fn a_primary_replaces_a_damaged_snapshot_that_a_follower_needs() {
+    for on_disk in [false, true] {
+        let mut settings = members(3);
+        settings.limits.snapshot = 1000;
+        settings.program = Program::Fragile(Features { on_disk, ..Features::default() });
+        let mut cluster = Script::new(settings);
+        cluster.elect(0);
+        cluster.kill(2);
+        for _ in 0..4 {
+            put_bytes(&mut cluster, 2000);
+        }
+        cluster.pass(SECOND);
+        let disk = cluster.members[0].roles[0].disk.clone();
+        for name in disk.files().keys().filter(|name| is_snapshot(name)) {
+            disk.corrupt(name, |bytes| bytes[20] ^= 1);
+        }
+        cluster.members[0].has_damaged_snapshot = true;
+        cluster.start(2);
+        let end = cluster.leader(0).learner().first_unchosen();
+        let has_caught_up = |member: &Member| {
+            member.leader().is_some_and(|leader| leader.learner().first_unchosen() >= end)
+        };
+        let took = cluster.until(|cluster| has_caught_up(&cluster.members[2]));
+        assert!((2 * SECOND..3 * SECOND).contains(&took), "one fetch must fail: {took:?}");
+        assert_eq!(cluster.primary(), 0);
+        cluster.finish();
+    }
 }
 
 /// A follower with a local read catches up by a snapshot that ends with a Close, and no decree follows.

@@ -441,7 +441,7 @@ fn every_printed_command_shows_what_was_found() {
     for (line, violated) in [
         ("check --mutant stale-accept", "one value per instance"),
         ("check --mutant stale-accept --refinement", "acceptors vote as specified"),
-        ("simulate --seed 13 --mutant stale-accept", "acceptors vote as specified"),
+        ("simulate --seed 1 --mutant stale-accept", "acceptors vote as specified"),
         ("simulate --seed 1 --mutant timer-lost-on-restart --clients 1", "the cluster works"),
         ("prove --fault stale-accept", "abstentions are true"),
         ("prove --without 'quorums meet'", "lower ballots are over"),

@@ -60,9 +60,7 @@ pub enum Error {
 
 impl Error {
     pub(super) fn panicked(panic: &(dyn Any + Send), steps: Vec<String>) -> Self {
-        let text = panic.downcast_ref::<&str>().copied();
-        let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
-        Error::Panicked { message: text.unwrap_or("without a message").to_owned(), steps }
+        Error::Panicked { message: crate::text::of_panic(panic).to_owned(), steps }
     }
 }
 

@@ -1,6 +1,7 @@
-//! Checks disks without waiting for the crash that would need them. A role is started from a copy of its disk, and must
-//! find all that it relies on. At the end of a run, each member's disk is also read as `synod recover` reads it.
+//! Checks that a role finds all that it relies on when it starts again. The checker does not wait for a crash: it also
+//! starts roles from copies of their disks. At the end of a run, each member's disk is also read as `synod recover` reads it.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use fastrand::Rng;
@@ -15,6 +16,7 @@ use crate::member::{Installation, PreparedRole, StartError};
 use crate::membership::party::RoleKind;
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::disk::{Disk, Watch};
+use crate::model::simulation::cluster::endpoint::Place;
 use crate::model::simulation::cluster::environment::{Disks, VirtualClock, environment};
 use crate::model::simulation::cluster::machines::Program;
 use crate::model::simulation::cluster::member::{Member, base};
@@ -36,6 +38,8 @@ pub struct DiskChecker {
     acceptor_restarts: u32,
     /// The restarts after a torn batch so far.
     torn_restarts: u32,
+    /// Each role after its last turn, with the number of the installation on its machine.
+    last: BTreeMap<Place, (u32, Summary)>,
     /// How many restarts that of a leader counts for. A user's state machine may be slow to restore.
     leader_weight: u32,
 }
@@ -48,6 +52,7 @@ impl DiskChecker {
             leader_restarts: 0,
             acceptor_restarts: 0,
             torn_restarts: 0,
+            last: BTreeMap::new(),
             leader_weight: if is_given { 256 } else { 1 },
         }
     }
@@ -57,6 +62,13 @@ impl DiskChecker {
         let role = cluster.role_at(turn.place);
         if has_faulty_files(member) {
             return Ok(());
+        }
+        if let Some((installation, last)) =
+            self.last.insert(turn.place, (member.installations, turn.after))
+            && installation == member.installations
+            && turn.before.lacks(&last)
+        {
+            fail!("a restart takes {} back from {last:?} to {:?}", role.party, turn.before);
         }
         let home = Home::of(cluster, member);
         // A trim that is cut short does not show whether the acceptor had all votes below the trim point.

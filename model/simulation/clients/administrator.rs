@@ -142,7 +142,12 @@ impl Administrator {
             if let Some(plan) = self.next_plan(cluster) {
                 let change = self.prepare(cluster, plan)?;
                 cluster.note(|| format!("the administrator asks for {change}"));
-                self.say(change.forced(), &cluster.current_config)?;
+                // If the tool advises against the change, the next attempt forces it.
+                let is_forced = self.is_scripted || self.random.bool();
+                self.say(
+                    if is_forced { change.forced() } else { change },
+                    &cluster.current_config,
+                )?;
             }
         }
         if let Some(membership) = self.go_on(&cluster.current_config)? {
@@ -183,7 +188,7 @@ impl Administrator {
                 }
                 Err(error @ ChangeError::Invalid(_)) => return Err(Failure::new(error)),
                 Err(_) => {
-                    let again = self.meant.take().unwrap_or_else(|| change.clone());
+                    let again = self.meant.take().unwrap_or_else(|| change.clone().forced());
                     self.say(again, config)?;
                 }
                 Ok(done) if done.is_some() || self.is_hasty && changing.is_made => {

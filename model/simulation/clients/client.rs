@@ -68,7 +68,7 @@ impl Pace {
 
 impl Default for Pace {
     fn default() -> Self {
-        Pace { commands: 0, ..Pace::PROBE }
+        Pace { at_once: 1, commands: 0, pause: Duration::ZERO, timeout: NEVER, bursts: Vec::new() }
     }
 }
 

@@ -53,7 +53,7 @@ enum Tool {
 #[derive(Debug)]
 enum Output {
     Status { health: Health, all_answer: bool },
-    Members(MemberList),
+    Members(Box<MemberList>),
     Log(Instance, Vec<(Decree, bool)>),
     VersionIsActive,
     Sent { exchange: Exchange, repeated: Option<Outcome> },
@@ -239,7 +239,9 @@ impl Tool {
                     checkup.found.iter().all(|(_, found)| matches!(found, Found::Up(_)));
                 Some(Output::Status { health: checkup.health(config), all_answer })
             }
-            Tool::Members => MemberList::ask_over(net, config, TIMEOUT).ok().map(Output::Members),
+            Tool::Members => {
+                MemberList::ask_over(net, config, TIMEOUT).ok().map(Box::new).map(Output::Members)
+            }
             Tool::Log => {
                 let status = status(net);
                 let primary = status.primary(TIMEOUT).ok()?.map(|(name, _)| name);

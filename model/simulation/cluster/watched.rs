@@ -345,6 +345,10 @@ impl Actor for Watched {
 }
 
 impl HostedActor for Watched {
+    fn election_timeout(&self) -> Option<Duration> {
+        self.node.timing().election.as_ref().map(|range| range.start)
+    }
+
     fn heartbeat_interval(&self) -> Option<Duration> {
         self.node.timing().heartbeat.as_ref().map(|range| range.start)
     }

@@ -112,7 +112,8 @@ impl Timeline<'_> {
     }
 
     fn episodes(&mut self, is_always_noisy: bool) {
-        if !is_always_noisy && one_in(self.random, 3) {
+        // A machine on disk fails in another way, and fewer runs have one.
+        if !is_always_noisy && (self.cluster.program.features().on_disk || one_in(self.random, 3)) {
             self.panics();
         }
         for _ in 0..self.random.usize(0..=5) {
@@ -210,11 +211,7 @@ impl Timeline<'_> {
         self.now += lasts;
         if self.random.bool() {
             self.now += up_to(self.random, REST);
-            let fault = if self.random.bool() {
-                Fault::Cut(self.links_of(0, true, false), 100)
-            } else {
-                self.failure_of(0)
-            };
+            let fault = self.lasting_failure();
             self.add_aimed(self.now, OUTAGE_LENGTH, fault, Moment::Leading);
         }
         self.now += OUTAGE_LENGTH;
@@ -330,7 +327,7 @@ impl Timeline<'_> {
                 0 => one_of(self.random, &Moment::ALL),
                 _ => Moment::Leading,
             };
-            let fault = self.failure_of(0);
+            let fault = self.lasting_failure();
             let planned = Planned::new(self.now, length + REST, fault);
             self.faults.push(Planned { trigger: Some(moment), stays: true, ..planned });
             self.now += length;
@@ -373,6 +370,15 @@ impl Timeline<'_> {
             is_spare
         });
         members
+    }
+
+    /// Draws a failure of member 0 that is meant to last. Often the member is deaf: the others still hear it, and it has no
+    /// request that would show it that something is wrong.
+    fn lasting_failure(&mut self) -> Fault {
+        if !one_in(self.random, 3) {
+            return self.failure_of(0);
+        }
+        Fault::Cut([self.links_of(0, true, false), vec![(CLIENTS, 0)]].concat(), 100)
     }
 
     /// Draws a fault that takes this member out.
