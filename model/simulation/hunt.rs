@@ -40,15 +40,14 @@ impl Simulator {
         options: &Options,
         mut may_go_on: impl FnMut() -> bool,
     ) -> Option<Found> {
-        let mut runs = 0;
         let mut time = Duration::ZERO;
-        let scenarios = (first..=u64::MAX).map(Scenario::draw);
-        for scenario in scenarios.filter(|scenario| may_matter(options, scenario)) {
+        let scenarios =
+            (first..).map(Scenario::draw).filter(|scenario| may_matter(options, scenario));
+        for (runs, scenario) in (1..).zip(scenarios) {
             if !may_go_on() {
                 break;
             }
             let report = self.run(&scenario, options);
-            runs += 1;
             time += report.time;
             if let Some(failure) = report.failure
                 && self.run(&scenario, &Options::default()).failure.is_none()
