@@ -321,7 +321,9 @@ impl Pair {
         for _ in 0..10 * seconds {
             self.taker.hear(Id::from(0), self.giver.offer(Instance(10)).unwrap(), known).unwrap();
             while let Some((_, question)) = self.taker.next_question(known).unwrap() {
-                assert_eq!(self.taker.progress().unwrap().task, Task::Fetch);
+                if !matches!(question, Transfer::Failed(_)) {
+                    assert_eq!(self.taker.progress().unwrap().task, Task::Fetch);
+                }
                 attempts.fetches += usize::from(matches!(question, Transfer::Ask { at: 0, .. }));
                 for piece in self.giver.hear(a_leader(), question, known).unwrap() {
                     self.taker.hear(Id::from(0), piece, known).unwrap();
@@ -358,8 +360,10 @@ fn a_damaged_snapshot_is_fetched_again_after_a_pause() {
     let mut pair = Pair::new();
     let (name, _) = pair.giver_disk.files().pop_first().unwrap();
     pair.giver_disk.corrupt(&name, |bytes| bytes[1000] ^= 1);
+    assert!(!pair.giver.has_damaged_file());
     let attempts = pair.run(5);
     assert_eq!((attempts.fetches, attempts.failures), (2, 2));
+    assert!(pair.giver.has_damaged_file(), "the sender is told");
     pair.giver_disk.corrupt(&name, |bytes| bytes[1000] ^= 1);
     assert!(pair.run(5).is_restored);
 }

@@ -144,6 +144,7 @@ fn a_snapshot_with_a_difference_keeps_its_leader_out_until_it_is_removed() {
     for name in disk.files().keys().filter(|name| is_snapshot(name)) {
         disk.remove(name).unwrap();
     }
+    cluster.members[1].has_damaged_snapshot = true;
     cluster.start_with_machine(1, WELL);
     cluster.elect(1);
     assert_eq!((cluster.ask(b"small"), differing(&mut cluster)), (count(4), vec![]));

@@ -78,6 +78,8 @@ pub struct Snapshotter {
     /// writing an earlier snapshot than `next`.
     writing: Option<(Instance, Background<bool>)>,
     compaction: Compaction,
+    /// The end of the last snapshot that was written in place of a damaged file.
+    replacement: Instance,
     /// The time of the next attempt after an error.
     rests_until: Option<Instant>,
     /// Why the last attempt to write a snapshot has failed.
@@ -219,6 +221,7 @@ impl Snapshotter {
     pub fn replace_damaged(&mut self, current: Stored) {
         let Some(dir) = &self.dir else { return };
         self.compaction.is_wanted = false;
+        self.replacement = current.snapshot.until;
         self.compaction.follow(Some(current));
         self.compaction.begin(dir);
         self.compaction.release();
@@ -226,7 +229,7 @@ impl Snapshotter {
 
     /// Creates the offer of the last full snapshot up to this instance, or of a later one that has replaced it.
     pub fn offer(&self, until: Instance) -> Option<Transfer> {
-        let until = self.dir.as_ref()?.last_full(until.max(self.compaction.until))?;
+        let until = self.dir.as_ref()?.last_full(until.max(self.replacement))?;
         let bytes = self.dir.as_ref()?.length(Form::Complete, until).ok()?;
         Some(Transfer::Offer { until, bytes })
     }
