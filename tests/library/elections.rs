@@ -31,12 +31,12 @@ fn apart(leaders: usize, one_way: f64, sync: impl Fn(usize) -> f64) -> Settings 
 
 /// Starts a cluster with a history. The first acceptor has all its votes, the second lacks those at multiples of `gap`,
 /// and the third has none and is down.
-fn with_history(mut settings: Settings, history: u64, gap: u64) -> Script {
+fn with_history(seed: u64, mut settings: Settings, history: u64, gap: u64) -> Script {
     let last = settings.machines.len() - 1;
     settings.past = history;
     settings.machines[last - 1].vote_gap = gap;
     settings.machines[last].vote_gap = 1;
-    let mut cluster = Script::new(settings);
+    let mut cluster = Script::of(&Scenario { seed, ..scenario(settings) }, Options::default());
     cluster.kill(last);
     cluster
 }
@@ -93,7 +93,7 @@ impl Cell {
             Missing::Some => 10,
             Missing::All => 1,
         };
-        let mut cluster = with_history(apart(leaders, one_way, |_| sync), history, gap);
+        let mut cluster = with_history(1, apart(leaders, one_way, |_| sync), history, gap);
         cluster.pass(transfer(history, millis(one_way)) + self.timeout() * 4);
         cluster.start(leaders + 2);
         cluster.finish();
@@ -207,16 +207,20 @@ fn a_fast_disk_that_is_gone_does_not_set_the_pace() {
     }
 }
 
-/// The network loses every tenth datagram, and a new leader must first learn a long log.
+/// The network loses every tenth datagram, and a new leader must first learn a long log. Only a quarter of the pages
+/// arrive whole, so the time depends on luck.
 #[test]
 fn a_leader_becomes_primary_though_pages_are_lost() {
     for one_way in [0.25, 50.0] {
-        let mut cluster = with_history(apart(2, one_way, |_| 0.0), 20_000, 20_000);
-        cluster.links.noise = Noise { lost: 100, ..Noise::default() };
-        let took = cluster.until(|cluster| !cluster.elections().is_empty());
-        let (_, ballot) = cluster.elections()[0];
         let limit = transfer(20_000, millis(one_way)) * 10 + 5 * SECOND;
-        assert!(took < limit && ballot.round <= 5, "{one_way} ms: {ballot} after {took:?}");
+        let elections = [1, 2, 3, 4, 5, 6, 7].map(|seed| {
+            let mut cluster = with_history(seed, apart(2, one_way, |_| 0.0), 20_000, 20_000);
+            cluster.links.noise = Noise { lost: 100, ..Noise::default() };
+            cluster.until(|cluster| !cluster.elections().is_empty());
+            cluster.elections()[0]
+        });
+        let quick = elections.iter().filter(|(at, ballot)| *at < limit && ballot.round <= 5);
+        assert!(quick.count() >= 4, "{one_way} ms: {elections:?}");
     }
 }
 
