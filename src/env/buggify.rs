@@ -120,7 +120,7 @@ sites! {
     ShortSnapshotParts,
     /// A snapshot is copied in short pieces.
     ShortTransfers,
-    /// A snapshot that could not be written is soon tried again.
+    /// Some compactions fail, and a snapshot that could not be written is soon tried again.
     EarlySnapshotRetries,
     /// The first attempt to restore a fetched snapshot fails.
     FailedRestores,

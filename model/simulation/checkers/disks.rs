@@ -166,7 +166,8 @@ fn difference(running: &State, restarted: &State) -> Option<&'static str> {
 fn contents(snapshot: &Snapshot) -> impl PartialEq {
     let Snapshot { until, applied, sessions, machine, epoch } = snapshot;
     // A state machine on disk has moved on, and a restart may have lost replies. The ledger checks its state.
-    (*until, *applied, machine.has_applied().is_none().then_some((sessions, machine)), epoch)
+    let in_memory = machine.has_applied().is_none().then_some((sessions, machine));
+    (*until, *applied, in_memory, epoch, machine.active())
 }
 
 struct Restarted {

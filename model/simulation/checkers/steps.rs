@@ -16,8 +16,8 @@ use crate::model::simulation::cluster::past::Past;
 use crate::model::simulation::cluster::watched::Step;
 use crate::model::simulation::failure::{Broken, Failure, fail};
 use crate::paxos::{
-    AcceptorId, Ballot, ClientId, Command, CommandRef, Decree, Epoch, Instance, LeaderId, Members,
-    Message, Quorums, RequestId, Vote,
+    AcceptorId, AcceptorSet, Ballot, ClientId, Command, CommandRef, Decree, Epoch, Instance,
+    LeaderId, Members, Message, Quorums, RequestId, Vote,
 };
 
 /// Checks each epoch by itself. The Closes in the log say which epoch must have chosen a decree that a leader applies.
@@ -43,6 +43,9 @@ impl StepChecker {
     pub(super) fn check(&mut self, mut step: Step) -> Result<(), Failure> {
         let learned = std::mem::take(&mut step.learned);
         self.submitted.extend(std::mem::take(&mut step.submitted));
+        if let Some((ballot, first)) = step.leads {
+            self.in_epoch(step.epoch as usize, |checker| checker.check_leadership(ballot, first))?;
+        }
         if !step.voted.is_empty() || !step.said.is_empty() {
             self.in_epoch(step.epoch as usize, |checker| checker.check_step(step))?;
         }
@@ -304,6 +307,25 @@ impl EpochChecker {
         let Some(acceptor) = self.members.acceptor_at(by) else { return Ok(()) };
         let ballot = vote.ballot;
         self.act(vote.instance, &vote.decree, |name| Act::Voted(acceptor, ballot, name))
+    }
+
+    /// Checks that a primary has the promises of a quorum for the first instance whose decree it lacks. This finds a wrong
+    /// election even if the primary steps down before it proposes anything.
+    fn check_leadership(&mut self, ballot: Ballot, first: Instance) -> Result<(), Failure> {
+        let mut promised = AcceptorSet::default();
+        for ((_, acceptor), pages) in
+            self.promises.range((ballot, AcceptorId(0))..=(ballot, AcceptorId(u8::MAX)))
+        {
+            if pages.iter().any(|page| page.covers(first)) {
+                promised.insert(*acceptor);
+            }
+        }
+        if !self.members.phase1(promised) {
+            fail!(
+                "the leader of {ballot} is primary, and no quorum has told it of its votes at {first}"
+            );
+        }
+        Ok(())
     }
 
     /// Checks that an acceptor has saved a vote before it sends the vote.

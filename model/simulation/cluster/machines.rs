@@ -97,7 +97,13 @@ impl<const READS_TIME: bool, const VERSION: u32> Fragile<READS_TIME, VERSION> {
     }
 }
 
-const FILE: &str = "state";
+/// It is in a subfolder, so that the member must sync more than one level.
+const FILE: &str = "tables/state";
+
+fn create(file: &Path) -> io::Result<fs::File> {
+    fs::create_dir_all(file.parent().unwrap_or(file))?;
+    fs::File::create(file)
+}
 
 /// The error of a machine on disk that is meant to fail.
 pub(super) const AILING: &str = "its disk is full";
@@ -130,7 +136,7 @@ impl<const TIME: bool, const NEWEST: u32> DiskMachine for Lazy<TIME, NEWEST> {
             return Err(AILING.into());
         }
         if self.state.trail.is_multiple_of(8 + context.instance.0 / 64) {
-            Self::save(self, &mut fs::File::create(&self.file)?)?;
+            Self::save(self, &mut create(&self.file)?)?;
         }
         Ok(reply)
     }
@@ -144,7 +150,7 @@ impl<const TIME: bool, const NEWEST: u32> DiskMachine for Lazy<TIME, NEWEST> {
     }
 
     fn restore(folder: &Path, from: &mut dyn Read) -> Result<(), DiskError> {
-        Ok(io::copy(from, &mut fs::File::create(folder.join(FILE))?).map(drop)?)
+        Ok(io::copy(from, &mut create(&folder.join(FILE))?).map(drop)?)
     }
 
     fn query(&self, command: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {

@@ -13,8 +13,8 @@ use crate::host::actor::HostedActor;
 use crate::membership::party::Party;
 use crate::model::simulation::mutants::ShellFault;
 use crate::paxos::{
-    Checks, Command, CommandRef, Decree, Instance, Invariants, Message, Node, PAXOS, Record,
-    Rulebook, Rules, Setup, State, Storage, Timer, Vote,
+    Ballot, Checks, Command, CommandRef, Decree, Instance, Invariants, Message, Node, PAXOS,
+    Record, Rulebook, Rules, Setup, State, Storage, Timer, Vote,
 };
 use crate::wire::reference::Reference;
 
@@ -63,6 +63,8 @@ pub struct Step {
     /// The decrees that the actor has learned in this step. Apart from the decrees of this step, the actor also knows
     /// the decrees of all earlier instances.
     pub learned: Vec<Learned>,
+    /// The ballot of a heartbeat that a leader sends in this step, with the first instance whose decree it lacks.
+    pub leads: Option<(Ballot, Instance)>,
     pub traced: Option<TracedStep>,
 }
 
@@ -193,7 +195,7 @@ impl Recorded {
         let Step { submitted, voted, said, learned, traced, .. } = &step;
         let is_empty =
             voted.is_empty() && said.is_empty() && learned.is_empty() && traced.is_none();
-        if !submitted.is_empty() || !is_empty {
+        if !submitted.is_empty() || !is_empty || step.leads.is_some() {
             self.steps.push(step);
         }
         self.seen += 1;
@@ -284,6 +286,12 @@ impl Watched {
             match effect {
                 Effect::Send(_, message) => {
                     let (epoch, message) = message.parts();
+                    if let (Message::Heartbeat { ballot, .. }, Some(leader)) =
+                        (message, state.as_leader())
+                        && epoch == leader.epoch().number
+                    {
+                        step.leads = Some((*ballot, leader.learner().first_unchosen()));
+                    }
                     if counts(message) && step.said.last() != Some(message) {
                         step.epoch = epoch;
                         step.said.push(message.clone());

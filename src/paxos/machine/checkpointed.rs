@@ -134,8 +134,11 @@ impl Checkpointed {
             return Ok(());
         }
         let mut machine = AnyStateMachine::clone(&self.checkpoint);
-        let mut since = self.since(before, log).into_iter();
-        let applied = since.all(|(at, command)| self.repeat(&mut machine, at, command).is_ok());
+        let since = self.since(before, log);
+        let is_needed = |large: &Instance| since.iter().any(|(at, _)| at == large);
+        holds(self.joined.keys().all(is_needed), "a large command is kept after its checkpoint")?;
+        let applied =
+            since.into_iter().all(|(at, command)| self.repeat(&mut machine, at, command).is_ok());
         holds(applied && machine == self.machine, "the checkpoint does not lead to the machine")
     }
 

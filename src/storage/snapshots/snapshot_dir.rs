@@ -422,6 +422,9 @@ impl SnapshotDir {
     /// Writes a full snapshot of a state that is already durable. Deletes older files first, to make room.
     pub(super) fn compact(&self, stored: &Stored, progress: &Progress) -> io::Result<()> {
         self.prune(1)?;
+        if self.environment.happens(Site::EarlySnapshotRetries, 0.25) {
+            return Err(io::Error::other("this compaction fails on purpose"));
+        }
         self.put(stored, Some(progress))
     }
 
