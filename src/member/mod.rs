@@ -21,7 +21,9 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, TryRecvError};
 use thiserror::Error;
 
-pub use self::error::{MemberError, StartError};
+pub use self::error::MemberError;
+#[cfg(feature = "full")]
+pub use self::error::StartError;
 use self::events::{Announcer, Event, News};
 pub use self::installation::{Installation, PreparedRole};
 use self::reader::Reader;

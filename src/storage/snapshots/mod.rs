@@ -52,7 +52,9 @@ use self::snapshot_dir::Form;
 pub use self::snapshot_dir::{
     PREFIX, SnapshotDir, SnapshotError, SnapshotFile, Stored, is_snapshot, is_temporary,
 };
-pub use self::transfer::{Fetch, PIECE, Transfer};
+#[cfg(feature = "full")]
+pub use self::transfer::PIECE;
+pub use self::transfer::{Fetch, Transfer};
 use self::transfer::{MOST, PIECE_SIZE};
 use super::history_hash::Chain;
 use crate::env::buggify::{Limit, Site};
