@@ -208,7 +208,7 @@ fn a_fast_disk_that_is_gone_does_not_set_the_pace() {
 }
 
 /// The network loses every tenth datagram, and a new leader must first learn a long log. Only a quarter of the pages
-/// arrive whole, so the time depends on luck. A lucky run keeps to the limit, and no run takes twice as long.
+/// arrive whole, so the time depends on luck. Most runs must keep to the limit, and none may take twice as long.
 #[test]
 fn a_leader_becomes_primary_though_pages_are_lost() {
     for one_way in [0.25, 50.0] {
@@ -220,7 +220,7 @@ fn a_leader_becomes_primary_though_pages_are_lost() {
             cluster.elections()[0]
         });
         let quick = elections.iter().filter(|(at, ballot)| *at < limit && ballot.round <= 5);
-        assert!(quick.count() > 0, "{one_way} ms: {elections:?}");
+        assert!(quick.count() >= 4, "{one_way} ms: {elections:?}");
         assert!(elections.iter().all(|(at, _)| *at < limit * 2), "{one_way} ms: {elections:?}");
     }
 }
