@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::net::{TcpListener, UdpSocket};
 use std::path::PathBuf;
-use std::process::{Child, Command, Output};
+use std::process::{Child, Command, ExitStatus, Output};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
@@ -164,6 +164,11 @@ impl Cluster {
             let _ = child.kill();
             child.wait().unwrap();
         }
+    }
+
+    /// Returns `None` while the member runs.
+    pub fn exit_status(&mut self, n: usize) -> Option<ExitStatus> {
+        self.members[n].as_mut().unwrap().try_wait().unwrap()
     }
 
     pub fn pid(&self, n: usize) -> Pid {

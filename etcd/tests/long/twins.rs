@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::time::Duration;
 
 use serde_json::Value;
 use synod_etcd::api::framing::Format;
@@ -155,7 +156,7 @@ struct Seen {
 impl Seen {
     /// Reads until this many watchers are created, and all have had their events.
     async fn read(&mut self, stream: &mut Stream, created: usize, up_to: i64) {
-        let mut asks = tokio::time::interval(std::time::Duration::from_millis(20));
+        let mut asks = tokio::time::interval(Duration::from_millis(20));
         loop {
             let response = tokio::select! {
                 response = next(stream) => response,
@@ -197,4 +198,33 @@ async fn etcd_gives_the_same_answers() {
         twins.events, twins.errors
     );
     assert!(twins.events as u64 > steps / 10);
+}
+
+#[tokio::test]
+async fn a_retention_of_revisions_leaves_older_ones_readable_while_there_is_room() {
+    let options = [
+        "--auto-compaction-mode=revision",
+        "--auto-compaction-retention=2",
+        "--quota-backend-bytes=1000000",
+    ];
+    let etcd = Cluster::of_etcd(1, &options).await;
+    let synod = Cluster::start(1, &options).await;
+    let theirs = etcd.client(0).await;
+    let ours = synod.client(0).await;
+    for number in 2..=10 {
+        for client in [&theirs, &ours] {
+            let written = client.put(put("a", number.to_string())).await.unwrap();
+            assert_eq!(revision(&written.header), number);
+        }
+    }
+    // A member asks each second whether a compaction is due.
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let oldest = || RangeRequest { revision: 2, ..get("a") };
+    assert_eq!(theirs.range(oldest()).await.expect("etcd keeps it").kvs[0].value, "2");
+    assert_eq!(ours.range(oldest()).await.expect("synod-etcd keeps it").kvs[0].value, "2");
+
+    // The retention was in force: with half of the room used, the revision goes.
+    ours.put(put("large", vec![0; 600_000])).await.unwrap();
+    let refusal = eventually("a compaction", async || ours.range(oldest()).await.err()).await;
+    assert_eq!(refusal, status::COMPACTED);
 }

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::time::{Duration, UNIX_EPOCH};
 
 use fastrand::Rng;
 use rcgen::{
@@ -113,7 +114,7 @@ impl Folder {
         let path = self.path(name);
         fs::write(&path, bytes).unwrap();
         // As a package or `cp -p` may leave it.
-        fs::File::open(&path).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        fs::File::open(&path).unwrap().set_modified(UNIX_EPOCH).unwrap();
         path
     }
 
@@ -232,25 +233,39 @@ async fn files_are_read_again_until_they_load_and_each_by_itself() {
     let folder = Folder::new(&[&old]);
     folder.write("revoked", old.revoke(&old.issue("nobody")));
     let server = folder.start().unwrap();
-    let all = ["key", "trusted", "revoked"];
     let earlier = fs::read(folder.path("cert")).unwrap();
     folder.renew();
     folder.write("expected", earlier);
     folder.write("trusted", [&*old.pem, &new.pem].concat());
     folder.write("revoked", old.revoke(&leaves));
     let away = |name: &str| folder.path(&format!("{name}.away"));
-    for name in all {
+    for name in ["key", "trusted", "revoked"] {
         fs::rename(folder.path(name), away(name)).unwrap();
     }
+    // One file is missing. The others have the time of the renewal, and keep it when they become readable, as by
+    // `chown`. Until then a folder stands in for each, because root can read a file without permission.
+    let renewed = UNIX_EPOCH + Duration::from_secs(60);
+    for name in ["key", "revoked"] {
+        fs::create_dir(folder.path(name)).unwrap();
+        for path in [folder.path(name), away(name)] {
+            fs::File::open(path).unwrap().set_modified(renewed).unwrap();
+        }
+    }
+    let make_readable = |name: &str| {
+        fs::remove_dir(folder.path(name)).unwrap();
+        fs::rename(away(name), folder.path(name)).unwrap();
+        assert_eq!(folder.path(name).metadata().unwrap().modified().unwrap(), renewed);
+    };
     folder.connect(&server, &leaves).await.unwrap();
     assert_refused(folder.connect(&server, &comes).await, "no trusted authority");
-    assert!(server.problem().unwrap().contains("revoked: No such file"));
+    assert!(server.problem().unwrap().contains("revoked: Is a directory"));
 
-    fs::rename(away("revoked"), folder.path("revoked")).unwrap();
-    assert_refused(folder.connect(&server, &leaves).await, "is revoked");
     fs::rename(away("trusted"), folder.path("trusted")).unwrap();
     folder.connect(&server, &comes).await.unwrap();
-    fs::rename(away("key"), folder.path("key")).unwrap();
+    make_readable("revoked");
+    assert_refused(folder.connect(&server, &leaves).await, "is revoked");
+    assert!(server.problem().unwrap().contains("key: Is a directory"));
+    make_readable("key");
     assert_refused(folder.connect(&server, &stays).await, "\"server\" is self-signed");
     fs::copy(folder.path("cert"), folder.path("expected")).unwrap();
     folder.connect(&server, &stays).await.unwrap();

@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::Value;
 use synod_etcd::api::*;
 use synod_etcd::listeners::ipv6_twin;
+use synod_etcd::options::Url;
 
 use crate::common::cluster::*;
 use crate::services::http;
@@ -22,6 +23,21 @@ async fn log_with(cluster: &Cluster, words: &str) -> String {
     let read =
         async || fs::read_to_string(cluster.path("0.log")).ok().filter(|it| it.contains(words));
     eventually(words, read).await
+}
+
+/// Returns what a start that is refused has said. Fails as soon as the program serves instead.
+async fn refusal_of(cluster: &mut Cluster, variables: &str, arguments: &str) -> String {
+    let url = cluster.url(0);
+    spawn(cluster, variables, &format!("{arguments} --listen-client-urls {url}"));
+    let ended = async || {
+        let status = cluster.exit_status(0);
+        let log = fs::read_to_string(cluster.path("0.log")).unwrap();
+        assert!(!log.contains("serves etcd's API"), "it serves instead of refusing");
+        Some((status?, log))
+    };
+    let (status, log) = eventually("the program ends", ended).await;
+    assert_eq!(status.code(), Some(2), "{log}");
+    log
 }
 
 #[tokio::test]
@@ -53,13 +69,33 @@ async fn the_environment_of_three_members_founds_no_store_and_is_named_under_nod
 }
 
 #[tokio::test]
+async fn a_start_with_the_configuration_file_of_etcd_is_refused() {
+    let mut cluster = Cluster::empty(1, &[]);
+    fs::write(cluster.path("etcd.yml"), "data-dir: elsewhere\n").unwrap();
+    let refusal = refusal_of(&mut cluster, "ETCD_CONFIG_FILE=etcd.yml", "").await;
+    assert!(refusal.contains("ETCD_CONFIG_FILE"), "{refusal}");
+    assert!(refusal.contains("does not read etcd's file"), "{refusal}");
+    assert!(!cluster.path("default.synod").exists());
+}
+
+#[tokio::test]
+async fn no_store_is_founded_in_the_folder_of_an_etcd_whose_log_is_elsewhere() {
+    let mut cluster = Cluster::empty(1, &[]);
+    // With --wal-dir, etcd has no `member/wal`.
+    fs::create_dir_all(cluster.path("old/member/snap")).unwrap();
+    fs::write(cluster.path("old/member/snap/db"), "keys").unwrap();
+    let refusal = refusal_of(&mut cluster, "", "--data-dir old").await;
+    assert!(refusal.contains("has the data of etcd"), "{refusal}");
+    assert_eq!(fs::read_dir(cluster.path("old")).unwrap().count(), 1);
+}
+
+#[tokio::test]
 async fn node_creates_nothing_in_the_folder_of_etcd() {
-    let cluster = Cluster::empty(1, &[]);
+    let mut cluster = Cluster::empty(1, &[]);
     cluster.init(&[]);
     fs::create_dir_all(cluster.path("old/member/snap")).unwrap();
-    let output = cluster.output(&["node", "n1", "--join", "--data", "old"]);
-    assert_eq!(output.status.code(), Some(2), "{output:?}");
-    assert!(String::from_utf8_lossy(&output.stderr).contains("has the data of etcd"));
+    let refusal = refusal_of(&mut cluster, "", "node n1 --join --data old").await;
+    assert!(refusal.contains("has the data of etcd"), "{refusal}");
     assert_eq!(fs::read_dir(cluster.path("old")).unwrap().count(), 1);
 }
 
@@ -130,11 +166,20 @@ fn the_manual_page_has_the_options_of_both_programs() {
     }
 }
 
-#[test]
-fn all_addresses_of_ipv4_stand_for_those_of_ipv6_too() {
+#[tokio::test]
+async fn all_addresses_of_ipv4_stand_for_those_of_ipv6_too() {
     let twin = |url: &str| ipv6_twin(&url.parse().unwrap()).map(|address| address.to_string());
     assert_eq!(twin("http://0.0.0.0:2379").unwrap(), "[::]:2379");
     assert_eq!(twin("http://127.0.0.1:2379"), None);
+
+    let mut cluster = Cluster::empty(1, &[]);
+    let port = cluster.port;
+    spawn(&mut cluster, "", &format!("--listen-client-urls http://0.0.0.0:{port}"));
+    cluster.client(0).await;
+    if TcpListener::bind("[::1]:0").is_ok() {
+        let over_ipv6: Url = format!("http://[::1]:{port}").parse().unwrap();
+        assert_eq!(http(&over_ipv6, "GET /health", "").await.0, 200);
+    }
 }
 
 #[test]
