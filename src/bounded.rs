@@ -1,8 +1,7 @@
 //! A queue with a bound on the number or the bytes of its items.
 //!
 //! The owner chooses what happens at the bound: it evicts the oldest items, refuses new ones, or empties the queue
-//! before its turn ends. [`BoundedQueue::invariants`] counts the items again, so it notices an owner that does none of
-//! these.
+//! before its turn ends. [`BoundedQueue::invariants`] notices an owner that does none of these.
 
 use std::collections::VecDeque;
 use std::marker::PhantomData;
@@ -93,16 +92,9 @@ impl<T, M: Measure<T>> BoundedQueue<T, M> {
         self.items.clear();
     }
 
-    /// Fails with these words if the items exceed the bound.
+    /// Fails with these words if the items exceed the bound. It takes constant time, so it can follow each turn.
     pub fn invariants(&self, words: &'static str) -> Result<(), &'static str> {
-        let weight: usize = self.items.iter().map(M::weight).sum();
-        if weight > self.max_weight {
-            return Err(words);
-        }
-        if weight != self.weight {
-            return Err("a bounded queue has miscounted its items");
-        }
-        Ok(())
+        if self.is_overfull() { Err(words) } else { Ok(()) }
     }
 }
 

@@ -100,7 +100,7 @@ pub struct Environment {
     /// False in a simulation, where everything runs in one thread.
     has_threads: bool,
     buggify: Buggify,
-    is_under_test: bool,
+    checks_invariants: bool,
 }
 
 impl Environment {
@@ -112,14 +112,14 @@ impl Environment {
             files,
             has_threads: false,
             buggify: Buggify::NONE,
-            is_under_test: false,
+            checks_invariants: cfg!(debug_assertions),
         }
     }
 
     /// Returns the same environment for code under test. That code takes the rare branches at these sites, and hosts
-    /// check their invariants after every turn, in release builds too.
+    /// check their invariants in release builds too.
     pub fn under_test(self, buggify: Buggify) -> Self {
-        Environment { buggify, is_under_test: true, ..self }
+        Environment { buggify, checks_invariants: true, ..self }
     }
 
     #[inline]
@@ -133,15 +133,10 @@ impl Environment {
         self.buggify.has(site) && self.fraction() < probability
     }
 
-    #[inline]
-    pub fn is_under_test(&self) -> bool {
-        self.is_under_test
-    }
-
-    /// Returns true if a host checks its invariants: under test, and in debug builds.
+    /// Returns true if a host must check its invariants after each turn.
     #[inline]
     pub fn checks_invariants(&self) -> bool {
-        self.is_under_test || cfg!(debug_assertions)
+        self.checks_invariants
     }
 
     pub fn system() -> Self {

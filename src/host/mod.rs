@@ -77,10 +77,6 @@ use crate::wire::{Header, Kind};
 /// An acceptor's turn is quick if none of its recent syncs has taken this long.
 const QUICK: Duration = Duration::from_millis(1);
 
-/// Outside the simulator, a debug build checks all invariants once in this many turns. The check costs more than the
-/// turn itself.
-const TURNS_PER_CHECK: u64 = 128;
-
 /// A running actor, with its journal, its network and its timers.
 #[derive(Debug)]
 pub struct Host<A, T, J> {
@@ -91,7 +87,6 @@ pub struct Host<A, T, J> {
     outbox: Outbox,
     pub outbound: Outbound<T, J>,
     pub telemetry: Telemetry,
-    turns: u64,
 }
 
 impl<A: HostedActor, T: Transport, J: Journal> Turn for Host<A, T, J> {
@@ -113,10 +108,9 @@ impl<A: HostedActor, T: Transport, J: Journal> Turn for Host<A, T, J> {
         self.report(replays);
         turned?;
         self.core.end_turn()?;
-        if self.is_check_due() {
+        if self.core.view().environment.checks_invariants() {
             self.invariants(began).map_err(Stop::Broken)?;
         }
-        self.turns += 1;
         Ok(())
     }
 
@@ -150,17 +144,11 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let found = services.gossip.as_mut().map(|gossip| gossip.recall(view));
         let inbound = Inbound::default();
         let outbox = Outbox { counters, ..Outbox::default() };
-        let mut host = Host { inbound, services, core, outbox, outbound, telemetry, turns: 0 };
+        let mut host = Host { inbound, services, core, outbox, outbound, telemetry };
         host.adopt(found)?;
         host.adopt(Gossip::news_of_actor(host.core.view()))?;
         host.admit()?;
         host.commit().map(|()| host)
-    }
-
-    fn is_check_due(&self) -> bool {
-        let environment = self.core.view().environment;
-        let is_sampled = self.turns.is_multiple_of(TURNS_PER_CHECK);
-        environment.is_under_test() || (environment.checks_invariants() && is_sampled)
     }
 
     /// Checks the bounds and invariants of all parts, after a turn that `began` at this time. What had expired by then

@@ -153,8 +153,8 @@ impl References {
             votes.invariants("too many ranges of votes are kept")?;
             waiting.invariants("too many chosen bytes wait for their announcement")?;
             holds(is_primary || waiting.is_empty(), "a former primary holds back chosen blocks")?;
-            let borders = waiting.iter().flat_map(|batch| [batch.first, batch.end()]);
-            holds(borders.chain([*end]).is_sorted(), "chosen blocks wait twice, or out of order")?;
+            let is_last = waiting.back().is_none_or(|newest| newest.end() == *end);
+            holds(is_last, "a chosen block could wait twice")?;
         }
         Ok(())
     }
@@ -247,6 +247,7 @@ impl References {
             shared.lock().proposals.get(Reference::of(self.epoch, &batch)).as_ref() == Some(&batch)
         };
         let Some(follower) = follower.filter(|_| is_own()) else { return Route::Whole };
+        debug_assert!(follower.waiting.back().is_none_or(|newest| newest.end() <= batch.first));
         follower.end = batch.end();
         follower.waiting.push_overfilling(batch);
         Route::Later
