@@ -256,9 +256,10 @@ impl Leader {
         }
         let first = learner.first_unchosen();
         let promised = candidate.promised;
+        let most = self.setup.limits.pages;
         for (acceptor, id) in self.acceptors().filter(|(a, _)| !promised.contains(*a)) {
             let pages = candidate.pages.get_mut(&acceptor);
-            let lost = pages.map_or(Vec::new(), |pages| pages.on_timeout(first, learner));
+            let lost = pages.map_or(Vec::new(), |pages| pages.on_timeout(first, learner, most));
             for PageRequest { from, pages } in lost {
                 step.send(id, Message::Prepare { ballot, from, pages });
             }

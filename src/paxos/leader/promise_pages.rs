@@ -75,6 +75,7 @@ impl PromisePages {
         if self.covers(from, next) || next.is_some_and(|next| next <= from) {
             return false;
         }
+        let fills_gap = self.spans.range(from..).next().is_some();
         let (mut start, mut end) = (from, next);
         let joins = |other: Option<Instance>, to: Instance| other.is_none_or(|end| end >= to);
         if let Some((before, until)) = self.spans.range(..=from).next_back()
@@ -93,6 +94,8 @@ impl PromisePages {
         self.new_page = true;
         self.patience = match self.round_trip.take_if(|_| from == self.requested) {
             Some(timeouts) => timeouts + 1,
+            // Later pages have overtaken this one, so its time says nothing about the round trip.
+            None if fills_gap => self.patience,
             None => self.patience.max(self.quiet + 1),
         };
         true
@@ -144,7 +147,10 @@ impl PromisePages {
     /// its pages count as lost. It fills gaps between received pages one page at a time. A repeated
     /// page begins and ends at the same instances as before, because votes below a promised ballot
     /// do not change.
-    pub fn on_timeout(&mut self, first: Instance, learner: &Learner) -> Vec<PageRequest> {
+    ///
+    /// The first repeat asks for up to `most` gaps, so that many losses cost one round trip
+    /// together. If that brings nothing, each further repeat asks for less.
+    pub fn on_timeout(&mut self, first: Instance, learner: &Learner, most: u32) -> Vec<PageRequest> {
         self.quiet = if std::mem::take(&mut self.new_page) { 0 } else { self.quiet + 1 };
         self.round_trip = self.round_trip.map(|timeouts| timeouts + 1);
         let is_patient = self.quiet <= self.patience;
@@ -153,13 +159,15 @@ impl PromisePages {
         }
         self.round_trip = None;
         self.pages = (self.pages / 2).max(1);
+        let is_first_repeat = self.quiet == self.patience + 1;
+        let max_requests = if is_first_repeat { most } else { self.pages };
         let (mut requests, mut at) = (Vec::new(), first);
         while let Some(from) = self.missing(at, learner) {
             let hole = self.spans.range(from..).next().map(|(start, _)| *start);
             let pages = if hole.is_some() { 1 } else { self.pages };
             requests.push(PageRequest { from, pages });
             match hole {
-                Some(start) if requests.len() < self.pages as usize => at = start,
+                Some(start) if requests.len() < max_requests as usize => at = start,
                 _ => break,
             }
         }
@@ -262,23 +270,43 @@ mod tests {
     fn what_is_lost_is_asked_for_again_and_less_at_a_time() {
         let learner = Learner::default();
         let mut promise = PromisePages::new(Instance(0));
-        assert_eq!(promise.on_timeout(Instance(0), &learner), [request(0, 1)]);
+        assert_eq!(promise.on_timeout(Instance(0), &learner, 4), [request(0, 1)]);
         promise.pages = 8;
         promise.receive(Instance(10), Some(Instance(20)));
         promise.receive(Instance(30), Some(Instance(40)));
-        assert_eq!(promise.on_timeout(Instance(0), &learner), [], "others are still coming");
+        assert_eq!(promise.on_timeout(Instance(0), &learner, 4), [], "others are still coming");
         (0..2).for_each(|_| {
-            assert_eq!(promise.on_timeout(Instance(0), &learner), [], "that took two")
+            assert_eq!(promise.on_timeout(Instance(0), &learner, 4), [], "that took two")
         });
         let lost = [request(0, 1), request(20, 1), request(40, 4)];
-        assert_eq!(promise.on_timeout(Instance(0), &learner), lost);
-        assert_eq!(promise.on_timeout(Instance(0), &learner), lost[..2], "two at a time now");
+        assert_eq!(promise.on_timeout(Instance(0), &learner, 4), lost);
+        assert_eq!(promise.on_timeout(Instance(0), &learner, 4), lost[..2], "two at a time now");
         promise.receive(Instance(40), None);
         assert!(promise.has_news());
         promise.receive(Instance(0), Some(Instance(10)));
         promise.receive(Instance(20), Some(Instance(30)));
         assert_eq!(promise.missing(Instance(0), &learner), None);
-        assert_eq!(promise.on_timeout(Instance(0), &learner), []);
+        assert_eq!(promise.on_timeout(Instance(0), &learner, 4), []);
+    }
+
+    /// Each repeated page takes a whole round trip of two timeouts.
+    #[test]
+    fn all_gaps_are_asked_for_together_and_do_not_lengthen_the_wait() {
+        let learner = Learner::default();
+        let mut promise = PromisePages::new(Instance(0));
+        let timeout = |promise: &mut PromisePages| promise.on_timeout(Instance(0), &learner, 8);
+        for page in [0, 2, 4, 6] {
+            promise.receive(Instance(page), Some(Instance(page + 1)));
+        }
+        promise.receive(Instance(8), None);
+        for gaps in [&[1, 3, 5, 7][..], &[3, 5, 7], &[5, 7]] {
+            assert_eq!(timeout(&mut promise), []);
+            assert_eq!(timeout(&mut promise), []);
+            let requests: Vec<_> = gaps.iter().map(|gap| request(*gap, 1)).collect();
+            assert_eq!(timeout(&mut promise), requests);
+            assert_eq!(timeout(&mut promise), requests[..1]);
+            promise.receive(Instance(gaps[0]), Some(Instance(gaps[0] + 1)));
+        }
     }
 
     /// Every second answer is lost. Repeated requests are answered at once.
@@ -291,7 +319,7 @@ mod tests {
             assert!(promise.next_request(end, &learner, 1).is_some());
             promise.receive(Instance(page + 1), Some(Instance(page + 2)));
             assert!(promise.next_request(Some(Instance(page + 2)), &learner, 1).is_some());
-            let timeouts = (0..).find(|_| !promise.on_timeout(Instance(0), &learner).is_empty());
+            let timeouts = (0..).find(|_| !promise.on_timeout(Instance(0), &learner, 4).is_empty());
             assert!(timeouts <= Some(2), "{timeouts:?} at {page}");
         }
     }
