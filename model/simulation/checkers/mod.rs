@@ -5,7 +5,8 @@
 //! | [`steps`] | each step of an actor, against the model's properties and the proved specification |
 //! | [`messages`], [`trimming`] | an actor hears only what was sent, and the log is trimmed only below enough snapshots |
 //! | [`turns`] | a role keeps its invariants and bounds, and rests when it has nothing to do |
-//! | [`disks`] | a role that starts from a copy of its disk finds all that it relies on |
+//! | [`states`] | an actor takes nothing back, and its state machine follows from its log |
+//! | [`disks`], [`files`] | a role that starts from a copy of its disk finds all that it relies on, and old files go |
 //! | [`ledger`], [`store`] | each state is the one that the log gives, and the store's replies are those of a plain map |
 //! | [`quota`] | a primary takes nothing beyond a quota |
 //! | [`refusals`], [`answers`] | what clients are told is true |
@@ -17,12 +18,14 @@ pub mod answers;
 pub mod convergence;
 pub mod disks;
 pub mod elections;
+pub mod files;
 pub mod ledger;
 pub mod messages;
 pub mod progress;
 pub mod quorums;
 pub mod quota;
 pub mod refusals;
+pub mod states;
 pub mod steps;
 pub mod store;
 pub mod trimming;
@@ -34,11 +37,13 @@ use fastrand::Rng;
 
 use self::disks::DiskChecker;
 use self::elections::ElectionChecker;
+use self::files::FileChecker;
 use self::ledger::Ledger;
 use self::messages::MessageChecker;
 use self::progress::ProgressChecker;
 use self::quota::QuotaChecker;
 use self::refusals::RefusalChecker;
+use self::states::StateChecker;
 use self::steps::{Cases, StepChecker};
 use self::turns::TurnChecker;
 use super::cluster::Cluster;
@@ -63,7 +68,9 @@ pub struct Checkers {
     pub steps: StepChecker,
     pub messages: MessageChecker,
     pub turns: TurnChecker,
+    pub states: StateChecker,
     pub disks: DiskChecker,
+    pub files: FileChecker,
     pub ledger: Ledger,
     pub quota: QuotaChecker,
     pub refusals: RefusalChecker,
@@ -84,7 +91,9 @@ impl Checkers {
             steps: StepChecker::new(founders, &cluster.past, cases),
             messages: MessageChecker::new(cluster),
             turns: TurnChecker::new(cluster, expectations.largest_command),
+            states: StateChecker::default(),
             disks: DiskChecker::new(cluster, random),
+            files: FileChecker::default(),
             ledger: Ledger::new(&cluster.past, expectations.queries.clone()),
             quota: QuotaChecker::new(cluster),
             refusals: RefusalChecker::default(),
@@ -112,6 +121,8 @@ impl Checkers {
         {
             self.ledger.check_sessions(leader, &cluster.config.limits)?;
         }
+        self.states.check(cluster, turn)?;
+        self.files.check(cluster, turn)?;
         self.disks.check_turn(cluster, turn)
     }
 

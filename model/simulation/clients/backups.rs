@@ -11,7 +11,6 @@ use fastrand::Rng;
 use crate::client::backup::{Download, answer, ask};
 use crate::client::census::Census;
 use crate::client::net::{Inbox, Net};
-use crate::client::status_client::StatusError;
 use crate::config::ClusterConfig;
 use crate::env::Clock;
 use crate::env::folder::Folder;
@@ -107,8 +106,7 @@ impl BackupClient {
         let instant = self.socket.clock.now();
         if self.current.is_none()
             && now >= self.begins_at
-            && let Some(next) =
-                self.confirm(&cluster.current_config, ledger.end()).map_err(Failure::new)?
+            && let Some(next) = self.confirm(&cluster.current_config, ledger.end())?
         {
             return Ok(next);
         }
@@ -147,24 +145,35 @@ impl BackupClient {
         &mut self,
         config: &ClusterConfig,
         known: Instance,
-    ) -> Result<Option<Time>, StatusError> {
+    ) -> Result<Option<Time>, Failure> {
         let file = config.epoch();
         let mut asking = match self.asking.take() {
             Some(asking) if asking.file == file => asking,
-            _ => Asking { census: Census::new(config, self.socket.net(config))?, known, file },
+            _ => Asking {
+                census: Census::new(config, self.socket.net(config)).map_err(Failure::new)?,
+                known,
+                file,
+            },
         };
         let census = &mut asking.census;
-        census.greet(&[])?;
+        census.greet(&[]).map_err(Failure::new)?;
         while self.socket.endpoint.has_news() {
-            census.listen()?;
+            census.listen().map_err(Failure::new)?;
             // News of other members make the next round due, and a census does not listen beyond that.
-            census.greet(&[])?;
+            census.greet(&[]).map_err(Failure::new)?;
         }
         if let Some(confirmed) = census.confirmed() {
+            if confirmed.until < asking.known {
+                fail!(
+                    "the end of the log is confirmed at {}, before {}",
+                    confirmed.until,
+                    asking.known
+                );
+            }
             // The census has put its own addresses into the book of the shared socket.
             let config = config.at(&census.membership);
             self.socket.endpoint.learn(config.parties());
-            self.begin(&config, confirmed.until, asking.known)?;
+            self.begin(&config, confirmed.until, asking.known).map_err(Failure::new)?;
             return Ok(None);
         }
         let next = self.socket.clock.until(census.sends_at);

@@ -5,10 +5,11 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Sender, bounded};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
 use crate::client::net::{Link, Net};
 use crate::config::{Address, ClusterConfig};
@@ -20,6 +21,9 @@ use crate::model::simulation::failure::{Failure, fail};
 use crate::net::pump::Received;
 use crate::wire::datagram::Datagram;
 use crate::wire::me::Me;
+
+/// The real time after which a thread that has not handed control back counts as hung.
+const HUNG: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub enum Progress<T> {
@@ -48,7 +52,12 @@ impl<T: Send + 'static> Call<T> {
         let (wait, waits) = bounded(1);
         // The channel stays open until the function has returned, even if that drops its socket earlier.
         let is_running = wait.clone();
-        let link = BlockingLink { socket: socket.clone(), wait, resumed: resumed.clone() };
+        let link = BlockingLink {
+            socket: socket.clone(),
+            wait,
+            resumed: resumed.clone(),
+            is_woken: AtomicBool::new(false),
+        };
         let net = Net::over(Box::new(link), config, socket.environment.clone());
         let thread = thread::Builder::new().spawn(move || {
             let result = resumed.recv().ok().map(|()| function(net));
@@ -63,8 +72,12 @@ impl<T: Send + 'static> Call<T> {
         if let Some(resume) = &self.resume {
             let _ = resume.send(());
         }
-        if let Ok(until) = self.waits.recv() {
-            return Ok(Progress::Waits(until));
+        match self.waits.recv_timeout(HUNG) {
+            Ok(until) => return Ok(Progress::Waits(until)),
+            Err(RecvTimeoutError::Timeout) => {
+                fail!("a thread of the library has panicked, or hangs")
+            }
+            Err(RecvTimeoutError::Disconnected) => {}
         }
         match self.thread.take().map(JoinHandle::join) {
             Some(Ok(Some(result))) => Ok(Progress::Returned(result)),
@@ -88,17 +101,25 @@ struct BlockingLink {
     socket: Socket,
     wait: Sender<Time>,
     resumed: Receiver<()>,
+    is_woken: AtomicBool,
 }
 
 impl Link for BlockingLink {
     fn receive(&self, buffer: &mut [u8], until: Instant) -> io::Result<Received> {
         let Socket { endpoint, clock, .. } = &self.socket;
-        while !endpoint.has_news() && clock.now() < until {
+        while !endpoint.has_news()
+            && clock.now() < until
+            && !self.is_woken.swap(false, Ordering::SeqCst)
+        {
             if self.wait.send(clock.until(until)).is_err() || self.resumed.recv().is_err() {
                 return Err(io::Error::other("the run has ended"));
             }
         }
         endpoint.receive(buffer, until)
+    }
+
+    fn wake(&self) {
+        self.is_woken.store(true, Ordering::SeqCst);
     }
 
     fn send(&self, to: Party, frame: &[u8]) -> io::Result<()> {

@@ -29,12 +29,6 @@ use crate::wire::encode_one;
 use crate::wire::gossip::GossipMessage;
 use crate::wire::me::Me;
 
-/// The client stores the name of one in this many requests before it sends it. It resumes these after a restart.
-const NAMED: u32 = 8;
-
-/// On average, the client's process ends after this many commands.
-const LIFETIME: u32 = 60;
-
 /// The number of commands that each client sends after the faults have ended.
 const LAST_COMMANDS: u64 = 2;
 
@@ -52,6 +46,10 @@ pub struct Pace {
     pub pause: Duration,
     /// The time after which it gives up a request.
     pub timeout: Duration,
+    /// On average, the process of a client that gives up ends after this many commands.
+    pub lifetime: u32,
+    /// The client stores the name of one in this many requests before it sends it. It resumes these after a restart.
+    pub named: u32,
     /// The client keeps an equal part of its commands until each of these times. They are in order.
     pub bursts: Vec<Time>,
 }
@@ -62,13 +60,15 @@ impl Pace {
         commands: u64::MAX,
         pause: Duration::from_millis(500),
         timeout: NEVER,
+        lifetime: u32::MAX,
+        named: 8,
         bursts: Vec::new(),
     };
 }
 
 impl Default for Pace {
     fn default() -> Self {
-        Pace { at_once: 1, commands: 0, pause: Duration::ZERO, timeout: NEVER, bursts: Vec::new() }
+        Pace { commands: 0, pause: Duration::ZERO, ..Pace::PROBE }
     }
 }
 
@@ -109,6 +109,8 @@ struct Process {
 struct Request {
     command: Vec<u8>,
     asked: Time,
+    /// The time at which it was asked, or last resumed.
+    sent: Time,
     gives_up_at: Time,
     /// Its name, if the client has stored that before it sent the request.
     name: Option<RequestId>,
@@ -189,6 +191,13 @@ impl Client {
         checkers: &Checkers,
     ) -> Result<Option<Time>, Failure> {
         let now = cluster.now();
+        // The process ends just before an answer reaches it. A new one would not know how long the old one has waited.
+        let may_end =
+            self.pace.timeout < NEVER && !self.open.is_empty() && self.socket.endpoint.has_news();
+        if may_end && one_in(&mut self.random, self.pace.lifetime) {
+            self.socket.endpoint.discard_arrived();
+            self.restart(now).map_err(Failure::new)?;
+        }
         while let Some(command) = self.given.pop_front() {
             self.send(command, false, now).map_err(Failure::new)?;
         }
@@ -235,16 +244,11 @@ impl Client {
     }
 
     fn ask(&mut self, now: Time) -> Result<(), ClientError> {
-        match &mut self.last_commands {
-            Some(sent) => *sent += 1,
-            // A new process would not know how long the old one has waited.
-            None if self.pace.timeout < NEVER && one_in(&mut self.random, LIFETIME) => {
-                self.restart(now)?
-            }
-            None => {}
+        if let Some(sent) = &mut self.last_commands {
+            *sent += 1;
         }
         let command = self.commands.next(&mut self.random);
-        let is_named = one_in(&mut self.random, NAMED);
+        let is_named = one_in(&mut self.random, self.pace.named);
         self.send(command, is_named, now)?;
         self.asked += 1;
         self.rest(now);
@@ -269,7 +273,7 @@ impl Client {
             (*writes, driver.resume(*writes, (id, payload), deadline)?)
         };
         let gives_up_at = now + self.pace.timeout;
-        self.open.insert(key, Request { command, asked: now, gives_up_at, name: None });
+        self.open.insert(key, Request { command, asked: now, sent: now, gives_up_at, name: None });
         Ok(())
     }
 
@@ -279,7 +283,10 @@ impl Client {
         let deadline = self.socket.clock.now() + self.pace.timeout;
         let handle = driver.resume(*writes, (name, request.command[..].into()), deadline)?;
         let gives_up_at = now + self.pace.timeout;
-        self.open.insert((*writes, handle), Request { name: Some(name), gives_up_at, ..request });
+        self.open.insert(
+            (*writes, handle),
+            Request { name: Some(name), sent: now, gives_up_at, ..request },
+        );
         Ok(())
     }
 
@@ -303,6 +310,12 @@ impl Client {
     ) -> Result<(), Failure> {
         let now = cluster.now();
         let Some(request) = self.open.remove(&(session, settled.handle)) else { return Ok(()) };
+        if let (Outcome::Unknown(_), Some(name)) = (&settled.outcome, request.name)
+            && now >= request.gives_up_at
+            && self.random.bool()
+        {
+            return self.resume(name, request, now).map_err(Failure::new);
+        }
         let mut is_served = true;
         match &settled.outcome {
             Outcome::Done(done) => self.commands.on_answer(&done.answer),
@@ -363,7 +376,7 @@ impl Client {
                 .open
                 .iter()
                 .filter(|((session, _), _)| (*session == self.process.reads) == is_read);
-            let oldest = open.map(|(_, request)| request.asked).min()?;
+            let oldest = open.map(|(_, request)| request.sent).min()?;
             let who = Waiter::Client(self.commands.client, &self.socket.endpoint);
             Some(Wait { who, what, since: oldest.max(served_at) })
         })

@@ -12,7 +12,7 @@ use crate::model::lab::chaos::workload::{StoreWorkload, Workload};
 use crate::model::simulation::checkers::store::{is_below_prefix, may_write};
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::keys::{Holder, TENANT_PREFIX};
-use crate::model::simulation::cluster::machines::command_that_panics;
+use crate::model::simulation::cluster::machines::{command_that_panics, read_that_panics};
 use crate::model::simulation::random::one_in;
 use crate::paxos::Answer;
 use crate::paxos::limits::MAX_COMMAND;
@@ -89,9 +89,12 @@ impl Commands {
     pub fn next(&mut self, random: &mut Rng) -> Vec<u8> {
         let number = self.count;
         self.count += 1;
-        if self.mix.has_hostile && one_in(random, 100) {
-            let panics = command_that_panics(self.client << 32 | number);
-            return if random.bool() { FALSE_LENGTH.to_vec() } else { panics };
+        if self.mix.has_hostile && one_in(random, 60) {
+            return match random.u8(..4) {
+                0 => FALSE_LENGTH.to_vec(),
+                1 => read_that_panics(),
+                _ => command_that_panics(self.client << 32 | number),
+            };
         }
         if self.mix.has_pieces && one_in(random, 30) {
             let words = random.usize(MAX_COMMAND + 8..=MAX_LARGE_COMMAND) as u64 / 8;

@@ -3,6 +3,8 @@
 //! | file | program |
 //! | --- | --- |
 //! | [`client`], [`commands`] | clients that write and read, and what they send |
+//! | [`application`] | tasks that share one client |
+//! | [`forger`] | sends what only members may send |
 //! | [`readers`] | the program beside each member, which reads its state |
 //! | [`watcher`] | follows the log, as `synod log` does |
 //! | [`backups`] | saves one backup after another |
@@ -10,10 +12,12 @@
 //! | [`operator`], [`blocking`] | calls the library's blocking functions, as `synod status` and `synod put` do |
 
 pub mod administrator;
+pub mod application;
 pub mod backups;
 pub mod blocking;
 pub mod client;
 pub mod commands;
+pub mod forger;
 pub mod operator;
 pub mod readers;
 pub mod watcher;
@@ -24,9 +28,11 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use self::administrator::Administrator;
+use self::application::Application;
 use self::backups::BackupClient;
 use self::client::{Client, Pace};
 use self::commands::{Commands, Mix};
+use self::forger::Forger;
 use self::operator::Operator;
 use self::readers::Readers;
 use self::watcher::Watcher;
@@ -54,6 +60,8 @@ pub struct Load {
     pub has_stranger: bool,
     /// The key of a client that tries what its key does not allow.
     pub intruder: Option<Holder>,
+    pub has_forger: bool,
+    pub has_application: bool,
     /// The maximum pause between two backups; `None` if there are none.
     pub backup_pause: Option<Duration>,
     pub has_watcher: bool,
@@ -69,6 +77,8 @@ pub struct Clients {
     pub own: Vec<Client>,
     stranger: Option<Client>,
     intruder: Option<Client>,
+    forger: Option<Forger>,
+    application: Option<Application>,
     readers: Option<Readers>,
     watcher: Option<Watcher>,
     backups: Option<BackupClient>,
@@ -99,11 +109,19 @@ impl Clients {
             load.intruder.map(|holder| client(&config, holder, pace, mix)).transpose()?;
         let operator_number = numbers.start;
 
+        let application = load.has_application.then(|| {
+            let commands =
+                Commands::new(operator_number + 1, Holder::Writer, &mix.plain(), cluster);
+            Application::new(cluster, commands, random.fork())
+        });
+
         let has_spares = cluster.settings.has_spares();
         Ok(Clients {
             own,
             stranger,
             intruder,
+            application: application.transpose()?,
+            forger: load.has_forger.then(|| Forger::new(cluster, random.fork())),
             readers: cluster.settings.has_readers.then(|| Readers::new(cluster, random.fork())),
             watcher: load.has_watcher.then(|| Watcher::new(cluster, random.fork())),
             backups: load
@@ -134,6 +152,12 @@ impl Clients {
         let client = self.all_clients().find(|client| client.socket.place == place);
         let next = if let Some(client) = client {
             client.take_turn(cluster, checkers)?
+        } else if let Some(forger) = self.forger.as_mut().filter(|own| own.socket.place == place) {
+            Some(forger.take_turn(cluster, checkers.ledger.end())?)
+        } else if let Some(application) =
+            self.application.as_mut().filter(|own| own.socket.place == place)
+        {
+            application.take_turn(cluster.now())?
         } else if let Some(readers) = self.readers.as_mut().filter(|own| own.place == place) {
             readers.order(cluster, &checkers.ledger)
         } else if let Some(watcher) = self.watcher.as_mut().filter(|own| own.socket.place == place)
@@ -180,6 +204,9 @@ impl Clients {
         for client in self.all_clients() {
             client.conclude(cluster);
         }
+        if let Some(application) = &mut self.application {
+            application.conclude();
+        }
         if let Some(readers) = &mut self.readers {
             readers.conclude(cluster);
         }
@@ -207,7 +234,8 @@ impl Clients {
     }
 
     pub fn open_writes(&self) -> usize {
-        self.own.iter().chain(&self.intruder).map(Client::open_writes).sum()
+        let of_clients = self.own.iter().chain(&self.intruder).map(Client::open_writes);
+        of_clients.chain(self.application.iter().map(Application::open_requests)).sum()
     }
 
     /// Says what the administrator's change still waits for.
@@ -223,6 +251,9 @@ impl Clients {
 
     /// Describes another job that is not done yet, after [`conclude`](Self::conclude).
     pub fn unfinished(&self, cluster: &Cluster, checkers: &Checkers) -> Option<String> {
+        if self.application.as_ref().is_some_and(|application| application.open_requests() > 0) {
+            return Some("a shared client has requests without an outcome".to_owned());
+        }
         if self.backups.as_ref().is_some_and(|backups| !backups.is_done()) {
             return Some("no backup was saved".to_owned());
         }
@@ -248,7 +279,9 @@ impl Clients {
     /// Returns all requests whose commands may be in the log. Fails if any other request is done.
     pub fn permitted_exchanges(&self) -> Result<Vec<Exchange>, Failure> {
         let of_operator = self.operator.iter().flat_map(|operator| &operator.exchanges);
-        let mut permitted: Vec<Exchange> = self.exchanges().chain(of_operator).cloned().collect();
+        let of_application = self.application.iter().flat_map(|application| &application.exchanges);
+        let mut permitted: Vec<Exchange> =
+            self.exchanges().chain(of_operator).chain(of_application).cloned().collect();
         let mut forbidden = Vec::new();
         if let Some(stranger) = &self.stranger {
             forbidden.extend(stranger.exchanges.iter().cloned());

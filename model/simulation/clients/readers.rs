@@ -16,7 +16,7 @@ use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::member::Standing;
 use crate::model::simulation::cluster::turn::Turn;
 use crate::model::simulation::failure::{Failure, fail};
-use crate::model::simulation::random::micros;
+use crate::model::simulation::random::{micros, one_in};
 use crate::paxos::{AnyStateMachine, Instance};
 
 #[derive(Debug)]
@@ -81,7 +81,17 @@ impl Readers {
         let place = role.place;
         let is_current = matches!(wanted, Wanted::Current);
         let order = desk.order(wanted);
-        self.open.push(OpenOrder { order, member, place, least, since: cluster.now(), is_current });
+        // Some readers give up at once.
+        if self.is_concluding || !one_in(&mut self.random, 8) {
+            self.open.push(OpenOrder {
+                order,
+                member,
+                place,
+                least,
+                since: cluster.now(),
+                is_current,
+            });
+        }
         cluster.wake(place);
     }
 

@@ -209,6 +209,11 @@ impl Endpoint {
         self.boxes().arrived.push_back(datagram);
     }
 
+    /// Drops the datagrams that the client has not received yet.
+    pub fn discard_arrived(&self) {
+        self.boxes().arrived.clear();
+    }
+
     /// Lets a frame arrive that is sealed with this party's own key.
     pub fn bring_frame(&self, from: Place, frame: &[u8]) {
         let sealed = self.0.authenticator.seal(self.0.authenticator.key_for(None), frame);

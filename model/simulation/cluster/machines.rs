@@ -1,5 +1,6 @@
 //! The state machines of simulated members.
 
+use std::cell::Cell;
 use std::fs;
 use std::hash::BuildHasher;
 use std::io::{self, Read, Write};
@@ -21,6 +22,8 @@ pub enum Program {
     Store,
     /// A key-value store that panics at some commands, takes large ones, and whose state depends on their context.
     Fragile(Features),
+    /// A key-value store with only the required methods. It answers reads through the log, and nothing expires.
+    Minimal,
     Given(AnyStateMachine),
 }
 
@@ -35,7 +38,7 @@ pub struct Features {
 impl Program {
     pub fn features(&self) -> Features {
         match self {
-            Program::Store => Features::default(),
+            Program::Store | Program::Minimal => Features::default(),
             Program::Fragile(features) => *features,
             Program::Given(machine) => Features {
                 reads_time: machine.reads_time(),
@@ -47,37 +50,50 @@ impl Program {
 
     /// Returns the newest state machine, before its first command.
     pub fn machine(&self) -> AnyStateMachine {
-        self.build(false, false)
+        self.build(false)
     }
 
-    /// Returns a state machine that may lack the newest version, and may fail at every put.
-    pub(super) fn build(&self, is_old: bool, is_ailing: bool) -> AnyStateMachine {
+    /// Returns a state machine that may lack the newest version.
+    pub(super) fn build(&self, is_old: bool) -> AnyStateMachine {
         let Features { reads_time, has_versions, on_disk } = match self {
             Program::Store => return AnyStateMachine::new(KvStore::default()),
+            Program::Minimal => return AnyStateMachine::new(Minimal::default()),
             Program::Given(machine) => return machine.clone(),
             Program::Fragile(features) => *features,
         };
         match (reads_time, has_versions && !is_old) {
-            (false, false) => Fragile::<false, 0>::wrapped(on_disk, is_ailing),
-            (false, true) => Fragile::<false, 1>::wrapped(on_disk, is_ailing),
-            (true, false) => Fragile::<true, 0>::wrapped(on_disk, is_ailing),
-            (true, true) => Fragile::<true, 1>::wrapped(on_disk, is_ailing),
+            (false, false) => Fragile::<false, 0>::wrapped(on_disk),
+            (false, true) => Fragile::<false, 1>::wrapped(on_disk),
+            (true, false) => Fragile::<true, 0>::wrapped(on_disk),
+            (true, true) => Fragile::<true, 1>::wrapped(on_disk),
         }
     }
 }
 
-/// A key-value store that panics after writing the key [`PANICS`].
+thread_local! {
+    /// A machine that is restored from a snapshot cannot know its member, so this is no field of it.
+    static IS_AILING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs a turn of a member. If it is ailing, a [fragile](Program::Fragile) machine fails at each put of that turn.
+pub(super) fn ailing_if<T>(is_ailing: bool, turn: impl FnOnce() -> T) -> T {
+    IS_AILING.set(is_ailing);
+    let result = turn();
+    IS_AILING.set(false);
+    result
+}
+
+/// A key-value store that panics after writing the key [`PANICS`], and when it is asked for that key.
 #[derive(Clone, Debug, Default)]
 struct Fragile<const READS_TIME: bool, const VERSION: u32> {
     store: KvStore,
     /// A hash of the place, the time and the version of each command, so that the state depends on all three.
     trail: u64,
     active: u32,
-    is_ailing: bool,
 }
 
 impl<const READS_TIME: bool, const VERSION: u32> Fragile<READS_TIME, VERSION> {
-    fn wrapped(on_disk: bool, is_ailing: bool) -> AnyStateMachine {
+    fn wrapped(on_disk: bool) -> AnyStateMachine {
         let open = move |folder: &Path| {
             let file = folder.join(FILE);
             let (applied, state) = match file.exists() {
@@ -87,13 +103,9 @@ impl<const READS_TIME: bool, const VERSION: u32> Fragile<READS_TIME, VERSION> {
                     .ok_or("it is cut short")?,
                 false => (0, Ok(Self::default())),
             };
-            Ok(Lazy { state: state?, applied: Instance(applied), file, is_ailing })
+            Ok(Lazy { state: state?, applied: Instance(applied), file })
         };
-        if on_disk {
-            AnyStateMachine::on_disk(open)
-        } else {
-            AnyStateMachine::new(Self { is_ailing, ..Self::default() })
-        }
+        if on_disk { AnyStateMachine::on_disk(open) } else { AnyStateMachine::new(Self::default()) }
     }
 }
 
@@ -114,7 +126,6 @@ struct Lazy<const READS_TIME: bool, const VERSION: u32> {
     state: Fragile<READS_TIME, VERSION>,
     applied: Instance,
     file: PathBuf,
-    is_ailing: bool,
 }
 
 impl<const TIME: bool, const NEWEST: u32> DiskMachine for Lazy<TIME, NEWEST> {
@@ -132,7 +143,7 @@ impl<const TIME: bool, const NEWEST: u32> DiskMachine for Lazy<TIME, NEWEST> {
         self.applied = context.instance.next();
         self.state.leave_trail(context, command);
         let reply = self.state.store.apply(command);
-        if self.is_ailing {
+        if IS_AILING.get() {
             return Err(AILING.into());
         }
         if self.state.trail.is_multiple_of(8 + context.instance.0 / 64) {
@@ -190,6 +201,40 @@ pub fn command_that_panics(number: u64) -> Vec<u8> {
     put.encode().unwrap_or_default()
 }
 
+/// A read that makes the state machine panic.
+pub fn read_that_panics() -> Vec<u8> {
+    KvCommand::Get { key: PANICS.to_vec() }.encode().unwrap_or_default()
+}
+
+fn panic_if_fragile(command: &[u8]) {
+    let panics = match KvCommand::decode(command) {
+        Some(KvCommand::Put { key, .. }) => key == PANICS || IS_AILING.get(),
+        Some(KvCommand::Get { key }) => key == PANICS,
+        _ => false,
+    };
+    if panics {
+        // This way to panic prints no message.
+        resume_unwind(Box::new("this key cannot be used"));
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+struct Minimal(KvStore);
+
+impl StateMachine for Minimal {
+    fn apply(&mut self, command: &[u8]) -> Vec<u8> {
+        self.0.apply(command)
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        self.0.snapshot()
+    }
+
+    fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
+        KvStore::restore(snapshot).map(Minimal)
+    }
+}
+
 /// A state machine that has the name of another one, but ignores all commands.
 #[derive(Clone, Debug)]
 struct Impostor(KvStore);
@@ -235,11 +280,7 @@ impl<const READS_TIME: bool, const VERSION: u32> StateMachine for Fragile<READS_
 
     fn apply(&mut self, command: &[u8]) -> Vec<u8> {
         let reply = self.store.apply(command);
-        if matches!(KvCommand::decode(command), Some(KvCommand::Put { key, .. }) if key == PANICS || self.is_ailing)
-        {
-            // This way to panic prints no message.
-            resume_unwind(Box::new("this key cannot be written"));
-        }
+        panic_if_fragile(command);
         reply
     }
 
@@ -280,7 +321,11 @@ impl<const READS_TIME: bool, const VERSION: u32> StateMachine for Fragile<READS_
     }
 
     fn query(&self, command: &[u8], reply: &mut Vec<u8>) -> bool {
-        self.store.query(command, reply)
+        let is_read = self.store.query(command, reply);
+        if is_read {
+            panic_if_fragile(command);
+        }
+        is_read
     }
 
     fn due(&self, time: Duration) -> Option<Vec<u8>> {

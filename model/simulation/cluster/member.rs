@@ -276,7 +276,7 @@ impl Member {
     pub(super) fn prepare(&self, role: &Role, launch: &Launch<'_>) -> Result<PreparedRole, Exit> {
         let machine = match launch.options.machine.as_ref().or(self.software.machine.as_ref()) {
             Some(machine) => machine.clone(),
-            None => launch.settings.program.build(self.software.is_old, self.software.is_ailing),
+            None => launch.settings.program.build(self.software.is_old),
         };
         Ok(self.installation(role, launch)?.prepare(role.kind, &machine, &Default::default())?)
     }

@@ -50,6 +50,7 @@ pub struct Running {
     pub(super) inbox: Queue,
     /// Where the member's own program orders views of the state, with the token that says that it has readers.
     pub desk: Option<(Arc<Desk>, Arc<()>)>,
+    pub(super) turns: u64,
     /// The time at which the role has finished its last turn.
     pub(super) free_at: Time,
     pub(super) wakes_at: Option<Time>,
@@ -150,6 +151,7 @@ impl Role {
             log,
             inbox: Queue::new(if is_unbounded { usize::MAX } else { settings.queue }),
             desk,
+            turns: 0,
             free_at: Time::ZERO,
             wakes_at: None,
             receiver: Receiver::BackAt(Time::ZERO),

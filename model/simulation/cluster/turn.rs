@@ -9,6 +9,7 @@ use super::disk::Copies;
 use super::endpoint::{Place, Sent};
 use super::environment::Time;
 use super::exit::Exit;
+use super::machines::ailing_if;
 use super::role::{Receiver, Running};
 use super::summary::Summary;
 use super::watched::{Step, Traffic};
@@ -17,7 +18,9 @@ use crate::host::stop::Stop;
 use crate::model::simulation::mutants::ShellFault;
 use crate::net::pump::Turn as _;
 use crate::paxos::Invariants;
+use crate::wire::authenticator::untagged;
 use crate::wire::datagram::Datagram;
+use crate::wire::{Kind, open};
 
 /// The duration of a turn without its datagrams and its syncs.
 const TURN_TIME: Duration = Duration::from_micros(4);
@@ -30,6 +33,8 @@ const DATAGRAM_TIME: Duration = Duration::from_micros(2);
 pub struct Turn {
     pub place: Place,
     pub by: Id,
+    /// The number of earlier turns since the role has started.
+    pub number: u64,
     /// The number of datagrams that were waiting.
     pub queued: usize,
     /// True if the turn had no datagram, and has left something that was already due.
@@ -107,7 +112,7 @@ impl Cluster {
         running.inbox.fill(&mut batch);
         let count = batch.len() as u32;
         let before = Summary::of(running.host.state());
-        let result = running.host.turn(&mut batch);
+        let result = ailing_if(member.software.is_ailing, || running.host.turn(&mut batch));
         let ends = now + (role.clock.elapsed() - began) + TURN_TIME + DATAGRAM_TIME * count;
         running.free_at = ends;
         let has_more = running.inbox.len() > 0;
@@ -119,6 +124,7 @@ impl Cluster {
         let turn = Turn {
             place,
             by: running.host.me().id(),
+            number: running.turns,
             queued,
             has_spun: count == 0 && deadline.is_some_and(|at| at <= began),
             before,
@@ -137,6 +143,7 @@ impl Cluster {
             copies: role.disk.end_watch(),
             has_failed: result.is_err(),
         };
+        running.turns += 1;
         member.was_admitted = member.was_admitted || member.roles.iter().all(|it| it.is_admitted());
         let next = if has_more { Some(ends) } else { deadline.map(|at| member.global(at)) };
 
@@ -151,6 +158,15 @@ impl Cluster {
         self.events.push_back(Event::Turn(Box::new(turn)));
         self.unfinished =
             Some(Unfinished { place, began, sent, exit: result.err().map(Exit::from) });
+    }
+
+    /// Returns true if the turn that the cluster's owner is seeing has sent a frame of this kind, to a client or to a member.
+    pub fn is_sending(&self, kind: Kind, to_client: bool) -> bool {
+        let mut sent = self.unfinished.iter().flat_map(|turn| &turn.sent);
+        sent.any(|Sent { to, bytes, .. }| {
+            (*to >= self.roles.len()) == to_client
+                && open(untagged(bytes)).is_ok_and(|frame| frame.kind == kind)
+        })
     }
 
     pub(super) fn finish_turn(&mut self, Unfinished { place, began, sent, exit }: Unfinished) {

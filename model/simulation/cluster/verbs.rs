@@ -35,6 +35,13 @@ impl Cluster {
         self.start_after(member, Duration::ZERO);
     }
 
+    /// Like [`restart`](Self::restart). The new process is killed too, once a disk has handled this number of system calls.
+    pub fn restart_briefly(&mut self, member: usize, calls: usize) {
+        self.restart(member);
+        let roles = &self.members[member].roles;
+        roles[calls % roles.len()].disk.works(Some(calls / roles.len()));
+    }
+
     /// Kills the process of a member. It stays down until it is [started](Self::start).
     pub fn kill(&mut self, member: usize) {
         self.members[member].kept_down += 1;
@@ -162,6 +169,14 @@ impl Cluster {
             self.topology.switch(role.place, false);
         }
         self.start(member);
+    }
+
+    /// Cuts the power of a member for an instant. Its machine stays off if another fault has switched it off.
+    pub fn reboot(&mut self, member: usize, survival: f64) {
+        self.restart(member);
+        for role in &self.members[member].roles {
+            role.disk.lose_power(|| self.random.f64() < survival);
+        }
     }
 
     /// Lets each sync of a member take this long, until [`speed_up`](Self::speed_up).

@@ -8,6 +8,7 @@ use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::links::{Link, Noise};
 use crate::model::simulation::cluster::turn::Turn;
+use crate::wire::Kind;
 
 /// A fault of a simulated run. Members are numbered as in the file of all machines.
 #[derive(Clone, Debug)]
@@ -18,6 +19,10 @@ pub enum Fault {
     Stop(usize),
     /// Cuts the power of these members. They may lose any part of their unsynced data.
     Power(Vec<usize>),
+    /// Cuts the power of these members for an instant.
+    Reboot(Vec<usize>),
+    /// Restarts a member, and kills the new process too, after this number of system calls.
+    KillInStart(usize, usize),
     Pause(usize),
     /// Lets these links lose this percentage of their datagrams.
     Cut(Vec<Link>, u32),
@@ -33,8 +38,8 @@ pub enum Fault {
     NoSnapshots(usize),
     /// The next sync of each disk of a member fails.
     Fail(usize),
-    /// Flips a bit in a journal of a member that is down. An operator then restores the file.
-    Flip(usize),
+    /// Damages a journal of a member that is down: flips a bit, or cuts or deletes a file. An operator then restores it.
+    DamageJournal(usize),
     /// Flips a bit in a snapshot file of a member, for good.
     DamageSnapshot(usize),
     /// An operator starts a second process of a running member.
@@ -54,7 +59,8 @@ impl Fault {
     pub fn kind(&self) -> &'static str {
         match self {
             Fault::Kill(..) | Fault::Stop(_) => "processes killed or stopped",
-            Fault::Power(_) => "power cuts",
+            Fault::KillInStart(..) => "processes killed while they start",
+            Fault::Power(_) | Fault::Reboot(_) => "power cuts",
             Fault::Pause(_) => "processes paused",
             Fault::Cut(..) => "links cut",
             Fault::Noise(_) => "noise on all links",
@@ -62,7 +68,7 @@ impl Fault {
             Fault::Slow(..) => "disks slow for a while",
             Fault::Stall => "all disks stalled",
             Fault::Full(_) | Fault::NoSnapshots(_) | Fault::Fail(_) => "disks full or failing",
-            Fault::Flip(_) => "bits flipped on disk",
+            Fault::DamageJournal(_) => "damaged journals",
             Fault::DamageSnapshot(_) => "damaged snapshots",
             Fault::Twice(_) | Fault::Mistake(..) => "operators' mistakes",
             Fault::OldProgram(_) => "old programs",
@@ -74,7 +80,7 @@ impl Fault {
 
     /// Returns true if the member must refuse to start with its files or its options.
     pub fn is_mistake(&self) -> bool {
-        matches!(self, Fault::Mistake(..) | Fault::Flip(_))
+        matches!(self, Fault::Mistake(..) | Fault::DamageJournal(_))
     }
 
     /// Returns the same fault with the members 0 and `member` exchanged.
@@ -88,6 +94,8 @@ impl Fault {
             Fault::Kill(own, calls) => Fault::Kill(aim(*own), *calls),
             Fault::Stop(own) => Fault::Stop(aim(*own)),
             Fault::Power(all) => Fault::Power(all.iter().copied().map(aim).collect()),
+            Fault::Reboot(all) => Fault::Reboot(all.iter().copied().map(aim).collect()),
+            Fault::KillInStart(own, calls) => Fault::KillInStart(aim(*own), *calls),
             Fault::Pause(own) => Fault::Pause(aim(*own)),
             Fault::Cut(links, percent) => Fault::Cut(
                 links.iter().map(|(from, to)| (aim(*from), aim(*to))).collect(),
@@ -152,6 +160,10 @@ pub enum Moment {
     Trim,
     /// A role has entered another epoch.
     Epoch,
+    /// A role has sent a frame of this kind to another member.
+    Frame(Kind),
+    /// A role has sent a frame of this kind to a client.
+    Answer(Kind),
 }
 
 impl Moment {
@@ -162,6 +174,20 @@ impl Moment {
             Epoch,
         ]
     };
+
+    /// The moments that come only now and then, in the middle of an exchange with several steps.
+    pub const RARE: [Moment; 10] = [
+        Moment::Handover,
+        Moment::Snapshot,
+        Moment::Trim,
+        Moment::Epoch,
+        Moment::Frame(Kind::Transfer),
+        Moment::Frame(Kind::Handshake),
+        Moment::Frame(Kind::Gossip),
+        Moment::Answer(Kind::Transfer),
+        Moment::Answer(Kind::Gossip),
+        Moment::Answer(Kind::Report),
+    ];
 
     /// Returns the member that has this moment with this turn, if any.
     pub(super) fn member_in(self, cluster: &Cluster, turn: &Turn) -> Option<usize> {
@@ -183,6 +209,8 @@ impl Moment {
             Moment::Snapshot => before.kept < after.kept,
             Moment::Trim => before.trimmed < after.trimmed,
             Moment::Epoch => before.epoch < after.epoch,
+            Moment::Frame(kind) => cluster.is_sending(kind, false),
+            Moment::Answer(kind) => cluster.is_sending(kind, true),
         };
         is_now.then(|| cluster.member_at(turn.place))
     }

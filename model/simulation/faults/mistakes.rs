@@ -3,6 +3,7 @@
 use fastrand::Rng;
 
 use crate::config::ClusterConfig;
+use crate::env::folder::Folder;
 use crate::model::lab::chaos::plan::{Mistake, OLDER, entries};
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::disk::Disk;
@@ -20,7 +21,7 @@ pub const MIN_MEMBERS: usize = 3;
 #[derive(Debug)]
 pub(super) struct OngoingMistake {
     member: usize,
-    /// `None` for a flipped bit.
+    /// `None` for a damaged journal.
     mistake: Option<Mistake>,
     /// The member's disks when the fault began, and the number of its installation.
     older: Vec<Disk>,
@@ -88,7 +89,7 @@ impl OngoingMistake {
         self.right = member.copy_disks();
         let mut config = Some(cluster.config.clone());
         self.is_made = match self.mistake {
-            None => flip(member, random),
+            None => damage_journal(member, random),
             Some(Mistake::OlderCopy) => {
                 member.restore_disks(&self.older);
                 let mut pairs = self.right.iter().zip(&self.older);
@@ -184,16 +185,20 @@ fn has_named_machine(member: &Member) -> bool {
     })
 }
 
-/// Flips a bit in a journal or an identity file of a member. Returns false if it has no such file.
-fn flip(member: &Member, random: &mut Rng) -> bool {
+/// Damages a segment or an identity file of a member. Returns false if it has no such file.
+fn damage_journal(member: &Member, random: &mut Rng) -> bool {
     let disk = &member.roles[random.usize(..member.roles.len())].disk;
     let mut files = disk.files();
     files.retain(|name, _| name.starts_with("journal") || name == "identity");
     let Some((name, contents)) = random.choice(files) else { return false };
     let at = random.usize(..used(&contents).max(1));
-    disk.corrupt(&name, |bytes| {
-        if let Some(byte) = bytes.get_mut(at) {
-            *byte ^= 1 << random.u8(..8);
-        }
-    })
+    match random.u8(..4) {
+        0 => disk.clone().remove(&name).is_ok(),
+        1 => disk.corrupt(&name, |bytes| bytes.truncate(at / 2)),
+        _ => disk.corrupt(&name, |bytes| {
+            if let Some(byte) = bytes.get_mut(at) {
+                *byte ^= 1 << random.u8(..8);
+            }
+        }),
+    }
 }

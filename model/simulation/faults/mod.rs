@@ -106,6 +106,11 @@ impl Faults {
         turn: &Turn,
         is_changing: impl FnOnce(&Cluster) -> bool,
     ) -> Result<bool, Failure> {
+        // These faults need all other members.
+        if self.mistake.is_some() || cluster.members.iter().any(|member| member.software.is_ailing)
+        {
+            return Ok(false);
+        }
         let due = self.waiting.iter().find_map(|number| {
             Some((*number, self.planned[*number].trigger?.member_in(cluster, turn)?))
         });
@@ -168,6 +173,13 @@ impl Faults {
                     cluster.power_off(member, survival);
                 }
             }
+            Fault::Reboot(members) => {
+                let survival = self.random.f64();
+                for member in members {
+                    cluster.reboot(member, survival);
+                }
+            }
+            Fault::KillInStart(member, calls) => cluster.restart_briefly(member, calls),
             Fault::Pause(member) => cluster.pause(member),
             Fault::Cut(links, percent) => cluster.links.cut(&links, percent),
             Fault::Noise(noise) => cluster.links.noise = noise,
@@ -182,7 +194,9 @@ impl Faults {
             Fault::DamageSnapshot(member) if !is_changing => self.damage_snapshot(cluster, member),
             Fault::DamageSnapshot(_) | Fault::RotateKeys => {}
             Fault::Twice(member) => start_twice(cluster, member)?,
-            Fault::Flip(member) => self.mistake = Some(OngoingMistake::new(cluster, member, None)),
+            Fault::DamageJournal(member) => {
+                self.mistake = Some(OngoingMistake::new(cluster, member, None))
+            }
             Fault::Mistake(member, mistake) => {
                 self.mistake = Some(OngoingMistake::new(cluster, member, Some(mistake)));
             }
@@ -193,8 +207,8 @@ impl Faults {
                 software.was_rolled_back = has_run;
             }
             Fault::Panics(member) => {
-                cluster.members[member].software.is_ailing = true;
-                cluster.restart(member);
+                cluster.members[member].software.is_ailing =
+                    !is_changing && others_can_object(cluster);
             }
             Fault::Step(member, millis) => cluster.step_clock(member, millis),
         }
@@ -216,6 +230,11 @@ impl Faults {
                     cluster.power_on(member);
                 }
             }
+            Fault::KillInStart(member, _) => {
+                for disk in cluster.members[member].disks() {
+                    disk.works(None);
+                }
+            }
             Fault::Pause(member) => cluster.resume(member),
             Fault::Cut(links, percent) => cluster.links.repair(&links, percent),
             Fault::Noise(_) => cluster.links.noise = Noise::default(),
@@ -224,7 +243,7 @@ impl Faults {
             Fault::NoSnapshots(member) => {
                 cluster.members[member].roles[0].disk.refuse_snapshots(false)
             }
-            Fault::Flip(_) | Fault::Mistake(..) => {
+            Fault::DamageJournal(_) | Fault::Mistake(..) => {
                 if let Some(mistake) = self.mistake.take() {
                     mistake.undo(cluster)?;
                 }
@@ -236,6 +255,7 @@ impl Faults {
             }
             Fault::Step(member, millis) => cluster.step_clock(member, -millis),
             Fault::Flood(..)
+            | Fault::Reboot(_)
             | Fault::Stall
             | Fault::Fail(_)
             | Fault::DamageSnapshot(_)
@@ -269,6 +289,16 @@ impl Faults {
         cluster.members[number].has_damaged_snapshot = true;
         cluster.note(|| format!("a bit of {name} has flipped"));
     }
+}
+
+/// Returns true if a leader that panics alone hears of that within its second of doubt.
+fn others_can_object(cluster: &Cluster) -> bool {
+    let mut ends = cluster.leaders().map(|leader| leader.learner().first_unchosen());
+    let first = ends.next().unwrap_or_default();
+    cluster.current_config.listed().electable().count() > 1
+        && cluster.all_are_admitted()
+        && cluster.listed().all(|member| member.is_sound(cluster.now()))
+        && ends.all(|end| end.0.abs_diff(first.0) < 100)
 }
 
 /// Checks that a second process of a running member is refused.

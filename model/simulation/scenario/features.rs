@@ -32,9 +32,9 @@ pub(super) fn draw(
     application: Option<&Application>,
 ) -> Load {
     cluster.has_keys = random.bool();
-    cluster.has_readers = application.is_some() || one_in(random, 3);
-    if !one_in(random, 3) {
-        cluster.limits.snapshot = magnitude(random, 60, 100_000);
+    cluster.has_readers = application.is_some() || random.bool();
+    if !one_in(random, 5) {
+        cluster.limits.snapshot = magnitude(random, 200, 50_000);
     }
     if one_in(random, 12) {
         cluster.store_limit = Some(magnitude(random, 100, 10_000));
@@ -51,7 +51,10 @@ pub(super) fn draw(
         has_probe: theme != Theme::Duel && random.bool(),
         has_stranger: one_in(random, 8),
         intruder: None,
-        backup_pause: one_in(random, 5).then_some(backup_pause),
+        has_forger: one_in(random, 5),
+        // A user's workload may depend on the answers to its commands.
+        has_application: application.is_none() && one_in(random, 4),
+        backup_pause: one_in(random, 3).then_some(backup_pause),
         has_watcher: one_in(random, 3),
         has_operator: one_in(random, 3),
         has_learners: cluster.has_spares() && !one_in(random, 3),
@@ -85,13 +88,16 @@ fn draw_rare_branches(random: &mut Rng, cluster: &Settings, load: &Load) -> Bugg
 /// Draws the features that need the key-value store.
 fn draw_store(random: &mut Rng, theme: Theme, cluster: &mut Settings, load: &mut Load) {
     let is_plain = one_in(random, 4);
+    let is_minimal = !is_plain && theme != Theme::Clocks && one_in(random, 12);
     if is_plain {
         cluster.records = random.bool();
+    } else if is_minimal {
+        cluster.program = Program::Minimal;
     } else {
         cluster.program = Program::Fragile(Features {
-            reads_time: one_in(random, 4),
-            has_versions: one_in(random, 3),
-            on_disk: one_in(random, 3),
+            reads_time: one_in(random, 3),
+            has_versions: random.bool(),
+            on_disk: random.u8(..5) < 2,
         });
     }
     if cluster.past == 0 && one_in(random, 10) {
@@ -115,16 +121,18 @@ fn draw_store(random: &mut Rng, theme: Theme, cluster: &mut Settings, load: &mut
             _ => 0,
         },
         has_hostile: true,
-        has_locks: one_in(random, 3),
-        has_pieces: !is_plain && one_in(random, 5),
+        has_locks: theme == Theme::Clocks || !is_minimal && one_in(random, 3),
+        // The other machines refuse such commands.
+        has_pieces: one_in(random, if is_plain || is_minimal { 10 } else { 4 }),
         own: None,
     };
 }
 
 fn draw_pace(random: &mut Rng, theme: Theme) -> Pace {
     // Some clients wait only about as long as a round trip or an election, so that they give up many requests.
-    let timeout =
-        if one_in(random, 10) { micros(random, 1_000, 1_000_000) } else { CLIENT_TIMEOUT };
+    let timeout = if one_in(random, 6) { micros(random, 1_000, 1_000_000) } else { CLIENT_TIMEOUT };
+    let lifetime = magnitude(random, 4, 200) as u32;
+    let named = one_of(random, &[2, 8, 8]);
     if theme == Theme::Duel {
         let pause = Duration::from_millis(random.u64(20..100));
         return Pace {
@@ -132,14 +140,18 @@ fn draw_pace(random: &mut Rng, theme: Theme) -> Pace {
             commands: 150,
             pause,
             timeout,
+            lifetime,
+            named,
             bursts: Vec::new(),
         };
     }
     Pace {
         at_once: magnitude(random, 1, 8) as usize,
-        commands: magnitude(random, 1, 400),
-        pause: micros(random, 100, 500_000),
+        commands: if one_in(random, 10) { random.u64(1..20) } else { magnitude(random, 20, 400) },
+        pause: micros(random, 100, 200_000),
         timeout,
+        lifetime,
+        named,
         bursts: Vec::new(),
     }
 }

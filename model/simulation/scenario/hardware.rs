@@ -39,6 +39,7 @@ pub(super) fn draw(random: &mut Rng, theme: Theme, changes_members: bool) -> Set
         Theme::Storms => {
             settings.past = if one_in(random, 10) { magnitude(random, 1, 20_000) } else { 0 }
         }
+        Theme::Clocks => {}
         Theme::Duel => {
             settings.network.delay = micros(random, 200, 8_000);
             settings.network.jitter = 2 * settings.network.delay;
@@ -75,7 +76,10 @@ fn draw_roles(random: &mut Rng, theme: Theme) -> Vec<Machine> {
     if theme == Theme::Duel {
         return vec![Machine::USUAL; one_of(random, &[3, 3, 3, 5])];
     }
-    let size = one_of(random, &[1, 2, 3, 3, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 5, 7, 9]);
+    // The time of a run grows with the square of its members.
+    let sizes: &[usize] =
+        if one_in(random, 25) { &[7, 9] } else { &[1, 2, 3, 3, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5] };
+    let size = one_of(random, sizes);
     if !one_in(random, 4) {
         return vec![Machine::USUAL; size];
     }

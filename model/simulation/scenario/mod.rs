@@ -19,6 +19,7 @@ use super::checkers::Expectations;
 use super::clients::Load;
 use super::clients::workload::AnyWorkload;
 use super::cluster::environment::Time;
+use super::cluster::machines::Program;
 use super::cluster::settings::{SLOW_SYNC, Settings, Timing};
 use super::faults::fault::{Fault, Planned};
 use super::random::one_in;
@@ -48,6 +49,8 @@ pub enum Theme {
     Duel,
     /// The network is so slow, and the log so long, that a campaign takes longer than the election timeout.
     FarApart,
+    /// Wall clocks step, and nothing keeps leaders from hearing each other. So durations must stay as they are.
+    Clocks,
 }
 
 /// A user's state machine with its workload, in place of the key-value store.
@@ -70,6 +73,8 @@ impl Scenario {
             Theme::Duel
         } else if one_in(random, 14) {
             Theme::FarApart
+        } else if !changes_members && one_in(random, 10) {
+            Theme::Clocks
         } else {
             Theme::Storms
         };
@@ -103,6 +108,7 @@ impl Scenario {
         Expectations {
             queries: self.queries.clone(),
             has_wrong_time: may_miss_each_other
+                && self.theme != Theme::Clocks
                 && self.has(|fault| matches!(fault, Fault::Step(..))),
             largest_command: self.load.mix.largest_command(),
         }
@@ -154,11 +160,13 @@ impl Scenario {
             ("a store that gets full", cluster.store_limit.is_some()),
             ("a state machine that reads the time", features.reads_time),
             ("a new version of the state machine", features.has_versions),
+            ("a state machine without reads", matches!(cluster.program, Program::Minimal)),
             ("a state machine on disk", features.on_disk),
             ("readers at members", cluster.has_readers),
             ("rare branches on purpose", cluster.buggify != Buggify::NONE),
             ("recordings", cluster.records),
             ("changes of members", cluster.has_spares()),
+            ("only clocks that jump", self.theme == Theme::Clocks),
             ("duels of primaries", self.theme == Theme::Duel),
         ]
     }
@@ -173,6 +181,8 @@ impl Scenario {
             ("a client that writes all the time", load.has_probe),
             ("a client of another cluster", load.has_stranger),
             ("a client that must not write", load.intruder.is_some()),
+            ("a client that poses as a member", load.has_forger),
+            ("tasks that share a client", load.has_application),
             ("backups", load.backup_pause.is_some()),
             ("a watcher", load.has_watcher),
             ("an operator's tools", load.has_operator),

@@ -61,21 +61,27 @@ pub(super) fn draw(
                 Noise { lost: random.u32(..50), late: random.u32(..300), corrupted: 0, ..noise };
             is_always_noisy = true;
         }
-        Theme::Storms => {}
+        Theme::Storms | Theme::Clocks => {}
     }
     let storm_noise = (!is_always_noisy && random.bool()).then_some(noise);
     let members = cluster.machines.len();
     let mut timeline =
         Timeline { random, cluster, load, members, storm_noise, faults: Vec::new(), now: REST };
-    if theme == Theme::Duel {
-        timeline.duel();
-    } else {
-        timeline.episodes(is_always_noisy);
+    match theme {
+        Theme::Clocks => {
+            for _ in 0..timeline.random.usize(1..=2) {
+                timeline.clock_step();
+            }
+            return (timeline.faults, timeline.now);
+        }
+        Theme::Duel => timeline.duel(),
+        Theme::Storms | Theme::FarApart => timeline.episodes(is_always_noisy),
     }
     if is_always_noisy {
         timeline.add(Time::ZERO, timeline.now, Fault::Noise(noise));
     }
     timeline.background();
+    timeline.restarts();
     if timeline.random.bool() {
         timeline.storm_that_stays();
     }
@@ -107,40 +113,53 @@ impl Timeline<'_> {
         self.random.usize(..self.members)
     }
 
+    fn all_members(&self) -> Vec<usize> {
+        (0..self.members).collect()
+    }
+
     fn leaders(&self) -> usize {
         self.cluster.founders().iter().filter(|machine| machine.has_leader).count()
     }
 
     fn episodes(&mut self, is_always_noisy: bool) {
-        // A machine on disk fails in another way, and fewer runs have one.
-        if !is_always_noisy && (self.cluster.program.features().on_disk || one_in(self.random, 3)) {
-            self.panics();
+        if self.cluster.past == 0 && one_in(self.random, 6) {
+            let member = self.any_member();
+            let calls = self.random.usize(..60);
+            self.add(Time::ZERO, REST / 4, Fault::KillInStart(member, calls));
         }
         for _ in 0..self.random.usize(0..=5) {
-            match self.random.u8(..24) {
+            match self.random.u8(..28) {
                 0..5 if self.members >= MIN_MEMBERS => self.mistake(),
                 5 => self.clock_step(),
                 6..8 => self.stall(),
-                8..12 => self.laggard(),
+                8..13 => self.laggard(),
+                13..17 if !is_always_noisy && self.may_panic() => self.panics(),
                 _ => self.storm(),
             }
         }
     }
 
-    /// One member begins with a state machine that fails at every put. The other leaders must be able to object within a
-    /// second, so this needs a fast cluster, and ends before the first episode.
-    fn panics(&mut self) {
+    /// Returns true if the other leaders can object to a panic within a second.
+    fn may_panic(&self) -> bool {
         let cluster = self.cluster;
-        let is_fast = cluster.network.delay < Duration::from_millis(5)
-            && cluster.slowest_sync() < SLOW_SYNC / 5;
-        if self.leaders() > 1
+        self.leaders() > 1
             && matches!(cluster.program, Program::Fragile(_))
-            && is_fast
-            && cluster.past == 0
-        {
-            let member = self.random.usize(..self.leaders());
-            self.add(Time::ZERO, REST * 3 / 4, Fault::Panics(member));
+            && cluster.network.delay < Duration::from_millis(5)
+            && cluster.slowest_sync() < SLOW_SYNC / 5
+            && cluster.past <= 100
+    }
+
+    /// The state machine of one member fails at every put, as if its disk were full.
+    fn panics(&mut self) {
+        self.now += REST / 2;
+        let lasts = REST * 3 / 4;
+        let member = self.random.usize(..self.leaders());
+        self.add(self.now, lasts, Fault::Panics(member));
+        if one_in(self.random, 3) {
+            let after = up_to(self.random, lasts);
+            self.add(self.now + after, Duration::ZERO, Fault::Reboot(vec![member]));
         }
+        self.now += REST;
     }
 
     /// Several faults come at about the same time, and some wait for their moment.
@@ -218,10 +237,16 @@ impl Timeline<'_> {
     }
 
     fn clock_step(&mut self) {
-        let lasts = millis(self.random, 200, 10_000);
+        let lasts = millis(self.random, 3_000, 6_000);
         let by = magnitude(self.random, 200, 100_000_000) as i64 * one_of(self.random, &[1, -1]);
-        let member = self.any_member();
-        self.add(self.now, lasts, Fault::Step(member, by));
+        let members = if self.random.bool() { vec![self.any_member()] } else { self.all_members() };
+        for member in members {
+            self.add(self.now, lasts, Fault::Step(member, by));
+        }
+        if self.random.bool() {
+            // Then only the disks know how far the cluster's time is from the wall clocks.
+            self.add(self.now + lasts / 2, Duration::ZERO, Fault::Reboot(self.all_members()));
+        }
         self.now += lasts + REST;
     }
 
@@ -232,7 +257,7 @@ impl Timeline<'_> {
             // The other mistakes concern the file of the founders.
             Fault::Mistake(member, one_of(self.random, &[Mistake::MadeAnew, Mistake::OlderCopy]))
         } else if one_in(self.random, 6) {
-            Fault::Flip(member)
+            Fault::DamageJournal(member)
         } else if one_in(self.random, 8) && self.load.mix.own.is_none() {
             Fault::Mistake(member, Mistake::OtherMachine)
         } else {
@@ -314,6 +339,25 @@ impl Timeline<'_> {
                 }
                 _ => {}
             }
+        }
+    }
+
+    /// Adds restarts that wait for a rare moment, however long that takes. Sometimes all members restart at the end, so
+    /// that the run goes on from what its faults have left on the disks.
+    fn restarts(&mut self) {
+        for _ in 0..self.random.usize(..6) {
+            let at = up_to(self.random, self.now * 3 / 4);
+            let fault = match self.random.u8(..6) {
+                0 => Fault::Reboot(self.all_members()),
+                1 => Fault::KillInStart(0, magnitude(self.random, 1, 60) as usize - 1),
+                _ => Fault::Reboot(vec![0]),
+            };
+            let moment = one_of(self.random, &Moment::RARE);
+            self.add_aimed(at, self.now - at, fault, moment);
+        }
+        if one_in(self.random, 3) {
+            self.add(self.now, Duration::ZERO, Fault::Reboot(self.all_members()));
+            self.now += REST / 4;
         }
     }
 
@@ -418,7 +462,7 @@ impl Timeline<'_> {
             // Sometimes there are more datagrams than the largest queue can hold.
             6..8 => Fault::Flood(member, magnitude(self.random, 100, 3 * QUEUE as u64) as usize),
             8..10 => Fault::Stop(member),
-            10..12 => Fault::Power((0..self.members).collect()),
+            10..12 => Fault::Power(self.all_members()),
             12..16 => Fault::Power(vec![member]),
             16..20 => Fault::Pause(member),
             20..27 => self.any_cut(),

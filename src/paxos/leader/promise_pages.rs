@@ -150,7 +150,12 @@ impl PromisePages {
     ///
     /// The first repeat asks for up to `most` gaps, so that many losses cost one round trip
     /// together. If that brings nothing, each further repeat asks for less.
-    pub fn on_timeout(&mut self, first: Instance, learner: &Learner, most: u32) -> Vec<PageRequest> {
+    pub fn on_timeout(
+        &mut self,
+        first: Instance,
+        learner: &Learner,
+        most: u32,
+    ) -> Vec<PageRequest> {
         self.quiet = if std::mem::take(&mut self.new_page) { 0 } else { self.quiet + 1 };
         self.round_trip = self.round_trip.map(|timeouts| timeouts + 1);
         let is_patient = self.quiet <= self.patience;

@@ -1,0 +1,162 @@
+//! A program whose tasks share one [`SharedClient`], as the gateway and synod-etcd do.
+//!
+//! Each request must end within its timeout. Some are asked for again, by two tasks at once, and all outcomes must agree.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use crossbeam_channel::bounded;
+use fastrand::Rng;
+
+use super::blocking::{Call, Progress};
+use super::commands::Commands;
+use crate::client::{Pending, SharedClient};
+use crate::model::lab::chaos::verdict::{Exchange, Told};
+use crate::model::simulation::cluster::Cluster;
+use crate::model::simulation::cluster::environment::Time;
+use crate::model::simulation::cluster::keys::Holder;
+use crate::model::simulation::cluster::sockets::Socket;
+use crate::model::simulation::failure::{Failure, fail};
+use crate::model::simulation::random::{micros, millis, one_in};
+use crate::paxos::Outcome;
+
+#[derive(Debug)]
+pub struct Application {
+    /// It must be dropped before `thread`, which waits until nobody uses the socket.
+    client: SharedClient,
+    /// The client's own thread.
+    thread: Call<()>,
+    pub(super) socket: Socket,
+    commands: Commands,
+    random: Rng,
+    tasks: Vec<Task>,
+    /// The time of the next request; `None` once the faults have ended.
+    asks_at: Option<Time>,
+    pub(super) exchanges: Vec<Exchange>,
+}
+
+/// Waits for an outcome.
+#[derive(Debug)]
+struct Task {
+    pending: Pending,
+    /// The index of the request's exchange.
+    exchange: usize,
+    deadline: Time,
+    is_repeat: bool,
+}
+
+impl Application {
+    pub(super) fn new(
+        cluster: &mut Cluster,
+        commands: Commands,
+        random: Rng,
+    ) -> Result<Self, Failure> {
+        let config = cluster.config.clone();
+        let socket = cluster.connect(Holder::Writer);
+        socket.endpoint.learn(config.parties());
+        let (started, client) = bounded(1);
+        let start = move |net| drop(started.send(SharedClient::over(Arc::new(net), &config)));
+        let mut thread = Call::new(&socket, &cluster.config, start).map_err(Failure::new)?;
+        thread.resume()?;
+        Ok(Application {
+            client: client.recv().map_err(Failure::new)?.map_err(Failure::new)?,
+            thread,
+            socket,
+            commands,
+            random,
+            tasks: Vec::new(),
+            asks_at: Some(Time::ZERO),
+            exchanges: Vec::new(),
+        })
+    }
+
+    pub(super) fn conclude(&mut self) {
+        self.asks_at = None;
+    }
+
+    pub(super) fn open_requests(&self) -> usize {
+        self.tasks.len()
+    }
+
+    /// Does everything that is due, and returns the time of the next turn.
+    pub(super) fn take_turn(&mut self, now: Time) -> Result<Option<Time>, Failure> {
+        if self.asks_at.is_some_and(|at| at <= now) {
+            for _ in 0..self.random.usize(1..=3) {
+                self.ask(now)?;
+            }
+            self.asks_at = Some(now + millis(&mut self.random, 20, 2_000));
+        }
+        let Progress::Waits(until) = self.thread.resume()? else {
+            fail!("the thread of a shared client has ended");
+        };
+        let mut has_repeated = false;
+        for mut task in std::mem::take(&mut self.tasks) {
+            match Pin::new(&mut task.pending).poll(&mut Context::from_waker(Waker::noop())) {
+                Poll::Ready(outcome) => has_repeated |= self.settle(&task, outcome, now)?,
+                Poll::Pending if now < task.deadline => self.tasks.push(task),
+                Poll::Pending => fail!("a request of a shared client outlasts its timeout"),
+            }
+        }
+        let deadlines = self.tasks.iter().map(|task| task.deadline);
+        let next = if has_repeated { now } else { until };
+        Ok(deadlines.chain(self.asks_at).chain([next]).min())
+    }
+
+    fn ask(&mut self, now: Time) -> Result<(), Failure> {
+        let command = self.commands.next(&mut self.random);
+        let timeout = micros(&mut self.random, 500, 3_000_000);
+        let pending = if self.commands.is_read(&command) {
+            self.client.read(&command, timeout)
+        } else {
+            self.client.submit(&command, timeout)
+        };
+        self.tasks.push(Task {
+            pending: pending.map_err(Failure::new)?,
+            exchange: self.exchanges.len(),
+            deadline: now + timeout,
+            is_repeat: false,
+        });
+        self.exchanges.push(Exchange {
+            client: self.commands.client,
+            command,
+            asked: now.as_nanos() as u64,
+            answered: u64::MAX,
+            id: None,
+            told: Told::Unknown,
+        });
+        Ok(())
+    }
+
+    /// Notes the outcome of a task. Returns true if its request is asked for again.
+    fn settle(&mut self, task: &Task, outcome: Outcome, now: Time) -> Result<bool, Failure> {
+        let exchange = &mut self.exchanges[task.exchange];
+        exchange.id = exchange.id.or(task.pending.request());
+        match (&exchange.told, Told::from(outcome)) {
+            (Told::Unknown, told) => {
+                exchange.told = told;
+                exchange.answered = now.as_nanos() as u64;
+            }
+            (_, Told::Unknown) | (Told::Rejected, Told::Rejected) => {}
+            (Told::Done(first), Told::Done(second))
+                if first.instance == second.instance
+                    && first.answer.agrees_with(&second.answer) => {}
+            (first, second) => {
+                fail!("a request gets {first:?}, and {second:?} when it is repeated")
+            }
+        }
+
+        let Some(id) = exchange.id.filter(|id| !id.is_read()) else { return Ok(false) };
+        if task.is_repeat || exchange.told == Told::Rejected || !one_in(&mut self.random, 3) {
+            return Ok(false);
+        }
+        for _ in 0..2 {
+            let timeout = micros(&mut self.random, 500, 3_000_000);
+            let pending =
+                self.client.ask_again(id, &exchange.command, timeout).map_err(Failure::new)?;
+            let deadline = now + timeout;
+            self.tasks.push(Task { pending, exchange: task.exchange, deadline, is_repeat: true });
+        }
+        Ok(true)
+    }
+}

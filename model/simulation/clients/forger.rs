@@ -1,0 +1,78 @@
+//! A client that sends what only a member may send. It has the key of a writer, if there are keys.
+//!
+//! It checks nothing itself. If a role takes one of its messages, the checkers of messages and of steps fail.
+
+use std::sync::Arc;
+
+use fastrand::Rng;
+
+use crate::membership::party::Party;
+use crate::model::simulation::cluster::Cluster;
+use crate::model::simulation::cluster::environment::Time;
+use crate::model::simulation::cluster::keys::Holder;
+use crate::model::simulation::cluster::sockets::Socket;
+use crate::model::simulation::failure::Failure;
+use crate::model::simulation::random::{millis, one_of};
+use crate::paxos::{
+    Ballot, Batch, ClientId, Command, Decree, Instance, LeaderId, Message, RequestId, Vote,
+};
+use crate::wire::encode_one;
+use crate::wire::me::Me;
+
+/// A ballot above all that a run reaches.
+const BALLOT: Ballot = Ballot { round: 1 << 20, leader: LeaderId(0) };
+
+#[derive(Debug)]
+pub struct Forger {
+    pub(super) socket: Socket,
+    random: Rng,
+    sends_at: Time,
+}
+
+impl Forger {
+    pub(super) fn new(cluster: &mut Cluster, random: Rng) -> Self {
+        Forger { socket: cluster.connect(Holder::Writer), random, sends_at: Time::ZERO }
+    }
+
+    /// Sends a message if that is due, and returns the time of the next turn. `end` is the end of the log.
+    pub(super) fn take_turn(&mut self, cluster: &Cluster, end: Instance) -> Result<Time, Failure> {
+        self.socket.endpoint.discard_arrived();
+        if cluster.now() < self.sends_at {
+            return Ok(self.sends_at);
+        }
+        self.sends_at = cluster.now() + millis(&mut self.random, 20, 500);
+        let roles: Vec<_> = cluster.roles().collect();
+        let role = one_of(&mut self.random, &roles);
+        let Some(addressee) = role.me() else { return Ok(self.sends_at) };
+
+        // Without keys, nobody can tell a client from the member whose name it takes.
+        let poses = cluster.settings.has_keys && self.random.bool();
+        let party = if poses { Party::Leader(BALLOT.leader) } else { Party::Client };
+        let me = Me::new(party, Arc::new(cluster.config.identity()));
+        let message = self.draw(addressee.membership().epoch.number, end);
+        let frame = encode_one(me.header(addressee.party(), 0), &message).map_err(Failure::new)?;
+        // The machine may be off.
+        let _ = self.socket.endpoint.send_to(role.place, None, &frame);
+        Ok(self.sends_at)
+    }
+
+    fn draw(&mut self, epoch: u32, end: Instance) -> Message {
+        // Some messages need several datagrams.
+        let payload = vec![0; one_of(&mut self.random, &[1, 3_000])].into();
+        let id = RequestId { client: ClientId::original(u128::MAX), sequence: 0 };
+        let decree = Decree::Command(Command { id, acknowledged: 0, payload });
+        let message = match self.random.u8(..6) {
+            0 => return Message::Request(Command::tick(u64::MAX / 2, end)),
+            1 => Message::Prepare { ballot: BALLOT, from: end, pages: 1 },
+            2 => Message::Heartbeat { ballot: BALLOT, chosen: end },
+            3 => Message::Trimmed { until: end.plus(1_000) },
+            4 => Message::Accept(Batch::of(Vote { instance: end, ballot: BALLOT, decree })),
+            _ => Message::Chosen {
+                first: end,
+                decrees: [decree].into_iter().collect(),
+                until: end.next(),
+            },
+        };
+        message.in_epoch(epoch)
+    }
+}
