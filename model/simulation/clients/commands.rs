@@ -23,6 +23,9 @@ const FALSE_LENGTH: [u8; 10] = [0, 0xfd, 255, 255, 255, 255, 255, 255, 255, 255]
 /// The maximum size of a command that goes in pieces, in bytes.
 const MAX_LARGE_COMMAND: usize = 100_000;
 
+/// One in this many commands goes in pieces, if any does.
+const LARGE_INTERVAL: u32 = 20;
+
 /// An intruder's values have up to this many bytes, so that some of its requests take several datagrams.
 const INTRUDER_VALUE: usize = 4_000;
 
@@ -47,6 +50,13 @@ impl Mix {
     /// Returns the same mix with only small puts and gets, or only the user's commands.
     pub fn plain(&self) -> Mix {
         Mix { keys: self.keys, own: self.own.clone(), ..Mix::default() }
+    }
+
+    /// Returns the mean size of a command, roughly. Half of the commands have a value.
+    pub fn mean_size(&self) -> usize {
+        let of_pieces =
+            if self.has_pieces { MAX_LARGE_COMMAND / 2 / LARGE_INTERVAL as usize } else { 0 };
+        self.value / 4 + of_pieces
     }
 
     /// Returns the size of the largest command, in bytes. That of a user's workload is unknown.
@@ -96,7 +106,7 @@ impl Commands {
                 _ => command_that_panics(self.client << 32 | number),
             };
         }
-        if self.mix.has_pieces && one_in(random, 30) {
+        if self.mix.has_pieces && one_in(random, LARGE_INTERVAL) {
             let words = random.usize(MAX_COMMAND + 8..=MAX_LARGE_COMMAND) as u64 / 8;
             let word = |index: u64| !(self.client << 48 | number << 24 | index);
             return (0..words).map(word).flat_map(u64::to_be_bytes).collect();

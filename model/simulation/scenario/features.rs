@@ -20,6 +20,9 @@ use crate::paxos::Limits;
 /// The time for which most clients wait for an answer while there are faults.
 pub(super) const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The clients of a run send about this many bytes at the most, so that no single run takes long.
+const MAX_BYTES: u64 = 1 << 20;
+
 /// The keys of clients that try what they must not. A tenant gets furthest, so it counts twice.
 const INTRUDERS: [Holder; 5] =
     [Holder::Tenant, Holder::Tenant, Holder::Reader, Holder::Forger, Holder::Nobody];
@@ -71,6 +74,8 @@ pub(super) fn draw(
         // The checkers do not follow pieces that expire.
         cluster.limits.lease = Limits::default().lease;
     }
+    let mean_size = load.mix.mean_size().max(1) as u64;
+    load.pace.commands = load.pace.commands.min(MAX_BYTES / mean_size / load.clients as u64);
     cluster.buggify = draw_rare_branches(random, cluster, &load);
     load
 }
@@ -80,7 +85,9 @@ fn draw_rare_branches(random: &mut Rng, cluster: &Settings, load: &Load) -> Bugg
     let share = one_of(random, &[0.0, 0.1, 0.25, 0.5]);
     let is_light = load.mix.largest_command() < 2_000 && cluster.past <= 100;
     let fits = |site: &Site| {
-        (is_light || !site.needs_light_load()) && !(cluster.records && site.is_of_protocol())
+        // Each retry of a client sends all its open commands again.
+        let is_heavy = site.needs_light_load() || *site == Site::HastyRetries;
+        (is_light || !is_heavy) && !(cluster.records && site.is_of_protocol())
     };
     Buggify::of(Site::ALL.iter().copied().filter(fits).filter(|_| random.f64() < share))
 }
