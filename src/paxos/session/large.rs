@@ -30,6 +30,8 @@ pub(super) struct Large {
     /// The name for the last piece, if the command is resumed.
     pub(super) name: Option<RequestId>,
     label: Label,
+    /// True if the next piece goes under another label, so that it is taken and then missed.
+    loses_piece: bool,
     /// The number of pieces that have been proposed.
     proposed: usize,
     /// Those of them that have no outcome yet.
@@ -62,9 +64,8 @@ impl Session {
         let (idle, handle) = (self.is_idle(), self.number_apart());
         let (label, open) = ((self.number, handle.0), BTreeSet::new());
         // A resumed command has no second attempt.
-        let is_lost = self.piece_settings.loses_pieces && name.is_none() && self.apart % 3 == 1;
-        let proposed = usize::from(is_lost);
-        self.large.push(Large { handle, command, name, label, proposed, open });
+        let loses_piece = self.piece_settings.loses_pieces && name.is_none() && self.apart % 3 == 1;
+        self.large.push(Large { handle, command, name, label, loses_piece, proposed: 0, open });
         self.go_on(idle, asking);
         handle
     }
@@ -105,7 +106,11 @@ impl Session {
         while large.proposed < last && large.open.len() < self.piece_settings.at_once
             || large.proposed == last && large.open.is_empty()
         {
-            let piece = Piece::of(&large.command, large.label, large.proposed);
+            let mut label = large.label;
+            if std::mem::take(&mut large.loses_piece) {
+                label.1 = self.number_apart().0;
+            }
+            let piece = Piece::of(&large.command, label, large.proposed);
             large.open.insert(match large.name.filter(|_| large.proposed == last) {
                 Some(name) => self.send_again(name, piece, asking),
                 None => self.enqueue(Some(piece)),
