@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::common::first_request;
 use super::machines::salted;
-use super::script::{MILLI, NO_SNAPSHOTS, SECOND, Script, three_with};
+use super::script::{MILLI, NO_SNAPSHOTS, SECOND, Script, members, three_with};
+use crate::machine::kv::KvCommand;
 use crate::paxos::{Command, Message};
 use crate::status::{Report, RoleFinding};
 use crate::*;
@@ -62,6 +63,27 @@ fn a_member_behind_a_narrow_link_says_so_until_it_has_caught_up() {
     cluster.narrow.clear();
     cluster.pass(500 * MILLI);
     assert_eq!(findings(&mut cluster, ALL), NONE);
+}
+
+#[test]
+fn a_member_that_fetches_a_snapshot_for_long_reports_nothing() {
+    let mut settings = members(3);
+    settings.limits.snapshot = 100_000;
+    settings.network.delay = 40 * MILLI;
+    let mut cluster = Script::new(settings);
+    cluster.elect(0);
+    cluster.kill(2);
+    for key in 0..200 {
+        let put = KvCommand::Put { key: vec![key], value: vec![key; 30_000] };
+        assert!(cluster.ask(&put.encode().unwrap()).is_some());
+    }
+    cluster.start(2);
+    let began = cluster.now();
+    while cluster.members[2].leader().is_none_or(|leader| leader.executor().count() < 200) {
+        cluster.pass(200 * MILLI);
+        assert_eq!(findings(&mut cluster, &[2]), NONE);
+    }
+    assert!(cluster.now() - began > 6 * SECOND, "it must take longer than a member may be stuck");
 }
 
 #[test]

@@ -325,7 +325,8 @@ impl Script {
     /// Sends a message to the leader of a founder, and returns the answers of the next milliseconds.
     pub(super) fn exchange<M: Framed>(&mut self, member: usize, message: &impl Framed) -> Vec<M> {
         self.send(member, message);
-        self.pass(3 * MILLI);
+        let round_trip = self.settings.network.longest_round_trip();
+        self.pass((round_trip + MILLI).max(3 * MILLI));
         self.answers()
     }
 
