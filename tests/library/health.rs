@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::common::first_request;
 use super::machines::salted;
 use super::script::{MILLI, NO_SNAPSHOTS, SECOND, Script, members, three_with};
+use crate::env::buggify::{Buggify, Site};
 use crate::machine::kv::KvCommand;
 use crate::paxos::{Command, Message};
 use crate::status::{Report, RoleFinding};
@@ -70,16 +71,17 @@ fn a_member_that_fetches_a_snapshot_for_long_reports_nothing() {
     let mut settings = members(3);
     settings.limits.snapshot = 100_000;
     settings.network.delay = 40 * MILLI;
+    settings.buggify = Buggify::of([Site::ShortTransfers]);
     let mut cluster = Script::new(settings);
     cluster.elect(0);
     cluster.kill(2);
-    for key in 0..200 {
+    for key in 0..120 {
         let put = KvCommand::Put { key: vec![key], value: vec![key; 30_000] };
         assert!(cluster.ask(&put.encode().unwrap()).is_some());
     }
     cluster.start(2);
     let began = cluster.now();
-    while cluster.members[2].leader().is_none_or(|leader| leader.executor().count() < 200) {
+    while cluster.members[2].leader().is_none_or(|leader| leader.executor().count() < 120) {
         cluster.pass(200 * MILLI);
         assert_eq!(findings(&mut cluster, &[2]), NONE);
     }
