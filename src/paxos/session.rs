@@ -198,9 +198,9 @@ pub struct Session {
     floor: Instance,
     /// The instance after the last command that the client knows to be done.
     done_until: Instance,
-    /// True once a full store has refused a command, or the client has given one up. The log may
-    /// never see its sequence number, so the client must not go on under a lease that the log has
-    /// seen, or may yet see.
+    /// True once a leader has refused a command for good, or the client has given one up. The log
+    /// may never see its sequence number, so the client must not go on under a lease that the log
+    /// has seen, or may yet see.
     has_skipped: bool,
     /// The next handle, which is also the sequence number of its request. Invariant: this number
     /// only grows, even under a new lease, so no two requests have the same client number and
@@ -568,7 +568,9 @@ impl Session {
         if reason == Refusal::Expired && self.leave(id.client) {
             self.floor = id.client.lease_start.next();
         }
-        if matches!(reason, Refusal::StoreFull(_)) {
+        // The log never sees this sequence number. After two windows of such gaps, leaders would refuse all later
+        // requests under this lease as too far ahead.
+        if matches!(reason, Refusal::StoreFull(_) | Refusal::TooLarge) {
             self.has_skipped = true;
             self.leave(id.client);
         }

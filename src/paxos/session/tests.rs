@@ -65,7 +65,8 @@ struct World {
     to_client: Vec<(LeaderId, Message)>,
     primary: LeaderId,
     overloaded: bool,
-    is_full: bool,
+    /// The answer to all new requests, if the primary takes none.
+    refusal: Option<Refusal>,
     next: Instance,
     executor: Executor,
 }
@@ -88,7 +89,7 @@ impl World {
             to_client: Vec::new(),
             primary: LeaderId(0),
             overloaded: false,
-            is_full: false,
+            refusal: None,
             next: Instance(0),
             executor: Executor::default(),
         }
@@ -202,9 +203,8 @@ impl World {
         if self.overloaded {
             return Message::Refused { id, reason: Refusal::Overloaded };
         }
-        if self.is_full {
-            let full = StoreFull { bytes: 9, limit: 8, is_quota: false };
-            return Message::Refused { id, reason: Refusal::StoreFull(full) };
+        if let Some(reason) = self.refusal {
+            return Message::Refused { id, reason };
         }
         self.execute(Some(command));
         self.executor.verdict(id)
@@ -346,21 +346,24 @@ fn a_refusal_ends_a_request_unless_it_is_for_now() {
         assert_eq!(outcome(asking), expected(reason), "{reason}");
         assert_eq!(
             session.client().is_none(),
-            matches!(reason, Refusal::Expired | Refusal::StoreFull(_))
+            matches!(reason, Refusal::Expired | Refusal::StoreFull(_) | Refusal::TooLarge)
         );
     }
 }
 
 #[test]
-fn a_client_goes_on_however_often_a_full_store_has_refused_it() {
-    for refusals in 0..4 * LIMITS().client_window {
-        let mut world = World::new();
-        for number in 0..=refusals + 1 {
-            world.is_full = (1..=refusals).contains(&number);
-            world.happen(Event::Propose);
-            world.be_kind(3);
+fn a_client_goes_on_however_often_it_was_refused() {
+    let full = Refusal::StoreFull(StoreFull { bytes: 9, limit: 8, is_quota: false });
+    for reason in [full, Refusal::TooLarge] {
+        for refusals in 0..4 * LIMITS().client_window {
+            let mut world = World::new();
+            for number in 0..=refusals + 1 {
+                world.refusal = (1..=refusals).contains(&number).then_some(reason);
+                world.happen(Event::Propose);
+                world.be_kind(3);
+            }
+            assert_eq!((world.applied.len(), world.open.len()), (2, 0), "{refusals}: {reason}");
         }
-        assert_eq!((world.applied.len(), world.open.len()), (2, 0), "{refusals}");
     }
 }
 
