@@ -35,8 +35,9 @@ const MIN_LATENCY: Duration = Duration::from_micros(1);
 /// A disk is probed if its syncs take this long. Shorter ones make no leader give up.
 const SLOW: Duration = Duration::from_millis(100);
 
-/// The pause before a probe, after a slow sync and after a fast one.
-const PAUSE_AFTER_SLOW: Duration = Duration::from_secs(5);
+/// The pause before a probe, after a slow sync and after a fast one. Timeouts stay long until the next probes, so a
+/// longer pause would delay a failover that comes just after the disks have recovered.
+const PAUSE_AFTER_SLOW: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_FAST: Duration = Duration::from_millis(100);
 
 /// An acceptor may be silent for two of its syncs, and for this time more.

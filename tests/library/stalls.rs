@@ -113,21 +113,25 @@ fn half_a_minute_after_a_stall_a_busy_cluster_replaces_its_primary_as_usual() {
 
 /// Several syncs in a row take three seconds, so they are no outliers. Nobody writes afterwards.
 #[test]
-fn disks_that_were_slow_for_a_while_are_measured_again() {
-    let outages = outages(|| {
-        let mut cluster = busy(Timing::Default, 50);
-        cluster.pass(2 * SECOND);
-        for member in 0..3 {
-            cluster.slow_down(member, 3 * SECOND);
-        }
-        cluster.pass(15 * SECOND);
-        for member in 0..3 {
-            cluster.speed_up(member);
-        }
-        cluster.pass(10 * SECOND);
-        cluster
-    });
-    assert!(outages.iter().all(|outage| *outage < SECOND), "{outages:?}");
+fn two_seconds_after_the_last_slow_sync_a_primary_is_replaced_as_usual() {
+    let sync = 3 * SECOND;
+    // The disks recover at different points between two measurements.
+    for seconds in [15, 17, 18, 20] {
+        let outages = outages(|| {
+            let mut cluster = busy(Timing::Default, 50);
+            cluster.pass(2 * SECOND);
+            for member in 0..3 {
+                cluster.slow_down(member, sync);
+            }
+            cluster.pass(seconds * SECOND);
+            for member in 0..3 {
+                cluster.speed_up(member);
+            }
+            cluster.pass(sync + 2 * SECOND);
+            cluster
+        });
+        assert!(outages.iter().all(|outage| *outage < SECOND), "{seconds}: {outages:?}");
+    }
 }
 
 /// The pauses between requests are longer than any measurement counts.
