@@ -24,7 +24,7 @@ use crate::config::{ClusterConfig, ConfigError};
 use crate::env::folder::SystemFiles;
 use crate::env::{Clock, Environment};
 use crate::host::Host;
-use crate::host::services::Prepared;
+use crate::host::prepared::Prepared;
 use crate::load::{KEYS, LoadGenerator, puts};
 use crate::machine::Machine;
 use crate::machine::kv::TooLong;

@@ -19,7 +19,7 @@ use super::spawn::spawn;
 use crate::env::Environment;
 use crate::env::counters::{Counters, Counts};
 use crate::host::actor::HostedActor;
-use crate::host::services::Prepared;
+use crate::host::prepared::Prepared;
 use crate::member::run::{Running, run};
 use crate::membership::identity::{ClusterId, ClusterIdentity, Founder};
 use crate::membership::party::Party;

@@ -1,4 +1,6 @@
-//! The actor with its state. Nothing else calls the actor, and this file sends nothing.
+//! Holds the actor and its state, and runs its steps. No other part of the host calls the actor.
+//!
+//! The effects of a step go into the outbox, so this file does no I/O for the actor.
 
 use std::borrow::Cow;
 use std::time::Instant;
@@ -25,7 +27,7 @@ pub struct Core<A> {
     environment: Environment,
     now: Instant,
     recorder: Recorder,
-    /// The effects of the actor's start, until the role takes part.
+    /// The effects of the actor's start, which wait here until the role is admitted; `None` from then on.
     held: Option<Vec<Effect>>,
     lag: Lag,
     saved: Saved,
@@ -44,9 +46,10 @@ impl<A: HostedActor> Core<A> {
         recorder.start(storage.as_ref());
         let state = Cow::Owned(actor.on_start(me.id(), storage, &mut out));
         recorder.note(out.iter());
-        let (held, saved) = (Some(out.into_iter().collect()), Saved::new(storage.as_ref()));
-        let (now, lag) = (environment.now(), Lag::default());
-        Core { actor, state, me, environment, now, recorder, held, lag, saved }
+        let held = Some(out.into_iter().collect());
+        let saved = Saved::new(storage.as_ref());
+        let now = environment.now();
+        Core { actor, state, me, environment, now, recorder, held, lag: Lag::default(), saved }
     }
 
     #[inline]
@@ -62,7 +65,7 @@ impl<A: HostedActor> Core<A> {
         }
     }
 
-    /// Ends the role in good order.
+    /// Ends the role. A state machine on disk saves its last replies, for clients that repeat their requests.
     pub fn into_state(self) -> State {
         if let Some(leader) = self.state.as_leader()
             && let Some(machine) = OnDisk::of(leader.executor().machine())
@@ -82,34 +85,41 @@ impl<A: HostedActor> Core<A> {
         self.now
     }
 
-    /// Releases the effects of the start, once the role is admitted. `has_disk` says whether it must save its promises.
-    pub fn take_part(&mut self, has_disk: bool, outbox: &mut Outbox) {
+    /// Puts the effects of the actor's start into the outbox. If the role `has_disk`, it must from now on save each
+    /// promise and vote before it sends it.
+    pub fn on_admitted(&mut self, has_disk: bool, outbox: &mut Outbox) {
         if let Some(held) = self.held.take() {
             self.saved.is_kept |= has_disk;
             outbox.add(held);
         }
     }
 
-    /// Whether the actor takes this message from the network.
+    /// Returns true if the actor may get this message from this sender.
     pub fn admits(&self, src: Id, message: &Message) -> bool {
-        // Before its first epoch, the place of an acceptor belonged to another disk.
+        // In epochs before an acceptor joined, its id belonged to another disk. It must not vote in that disk's place.
         let is_own = self.state.as_leader().is_some() || Some(message.parts().0) >= self.me.since;
         is_own && self.actor.admits(src, message)
     }
 
     pub fn step(&mut self, input: Input<'_>, outbox: &mut Outbox) {
-        let (actor, state, recorder) = (&self.actor, &mut self.state, &mut self.recorder);
+        let Core { actor, state, recorder, .. } = self;
         let mut out = Out::new();
         match input {
             Input::Own(command) => {
-                return self.step(Input::Requests(self.me.id(), &[command.view()]), outbox);
+                self.step(Input::Requests(self.me.id(), &[command.view()]), outbox);
+                return;
             }
-            // A recording needs the effects of each request.
-            Input::Requests(src, all @ [_, _, ..]) if recorder.is_on() => {
-                return all.chunks(1).for_each(|one| self.step(Input::Requests(src, one), outbox));
+            // A recording lists the effects of each request separately, so each needs its own step.
+            Input::Requests(src, requests) if requests.len() > 1 && recorder.is_on() => {
+                for request in requests.chunks(1) {
+                    self.step(Input::Requests(src, request), outbox);
+                }
+                return;
             }
             Input::Requests(src, requests) => {
-                requests.first().into_iter().for_each(|it| recorder.hear_request(src, *it));
+                if let Some(request) = requests.first() {
+                    recorder.hear_request(src, *request);
+                }
                 actor.on_requests(state, src, requests, &mut out);
             }
             Input::Message(src, message) => {
@@ -127,29 +137,34 @@ impl<A: HostedActor> Core<A> {
         outbox.add(out);
     }
 
-    /// Fails if the outbox must not be committed.
-    pub fn vet(&mut self, outbox: &Outbox) -> Result<(), Stop> {
+    /// Fails if the host must stop without sending what is in the outbox: the state machine has failed, or is too old
+    /// for the log, or a message tells of something that is not saved.
+    pub fn check_before_commit(&mut self, outbox: &Outbox) -> Result<(), Stop> {
         if let Some(leader) = self.state.as_leader() {
             let machine = leader.executor().machine();
             machine.knows(machine.active())?;
             if let Some(machine) = OnDisk::of(machine) {
-                machine.failure().map_or(Ok(()), |words| Err(Stop::Machine(words.to_owned())))?;
+                if let Some(error) = machine.failure() {
+                    return Err(Stop::Machine(error.to_owned()));
+                }
+                // A step may have replaced the state machine by one from a snapshot, which the next start must find.
                 machine.keep();
             }
         }
         if self.environment.checks_invariants() {
             self.saved.add(&outbox.records);
-            let mut messages = outbox.messages.iter();
-            messages.try_for_each(|(_, it)| self.saved.covers(it)).map_err(Stop::Broken)?;
+            for (_, message) in &outbox.messages {
+                self.saved.covers(message).map_err(Stop::Broken)?;
+            }
         }
         Ok(())
     }
 
-    /// Writes the recording, after the records have become durable and before the messages are sent.
-    ///
-    /// A replay knows only the founders, and would pass on the messages that a leader ignores once it `differs`.
-    pub fn on_saved(&mut self, differs: bool) {
-        if differs || self.me.membership().epoch.number > 0 {
+    /// Writes the last steps to the recording of `synod node --record`. It must be called after the records have become
+    /// durable, and before the messages are sent.
+    pub fn on_saved(&mut self, has_diverged: bool) {
+        // A replay could not follow: it knows only the first membership, and not which inputs a diverged leader ignores.
+        if has_diverged || self.me.membership().epoch.number > 0 {
             self.recorder.stop_recording();
         } else if self.held.is_none() {
             self.recorder.end_turn();
@@ -157,10 +172,12 @@ impl<A: HostedActor> Core<A> {
     }
 
     pub fn end_turn(&mut self) -> Result<(), Stop> {
-        self.state.as_leader().into_iter().for_each(|leader| self.lag.look(leader, self.now));
-        match cfg!(debug_assertions) {
-            true => self.saved.checks.check(&self.state).map_err(Stop::Broken),
-            false => Ok(()),
+        if let Some(leader) = self.state.as_leader() {
+            self.lag.look(leader, self.now);
         }
+        if cfg!(debug_assertions) {
+            self.saved.checks.check(&self.state).map_err(Stop::Broken)?;
+        }
+        Ok(())
     }
 }

@@ -6,11 +6,11 @@
 //!
 //! Long timeouts also delay a failover, so slowness counts only while it lasts:
 //!
-//! - One slow sync is a stall that is over. It takes two to set the estimate.
-//! - Measurements and reports expire. An idle role whose disk was slow makes a sync now and then, so its estimate falls
-//!   once the disk is fast again, and stays as long as it is not.
-//! - An acceptor that is silent for longer than its disk explains does not count. So a primary that hears nobody steps
-//!   down at its usual pace.
+//! - A single slow sync does not raise the estimate, because it may be a stall that is over. Two do.
+//! - Measurements expire. So that the estimate stays true, an idle role whose disk was slow **probes** it: now and then
+//!   it makes a sync only to measure it.
+//! - An acceptor's report does not count once the acceptor has been silent for longer than its disk explains. So a
+//!   primary that hears nobody steps down after the usual timeout.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -26,13 +26,13 @@ use crate::wire::Header;
 /// The number of recent disk syncs that determine the latency.
 const RECENT: usize = 8;
 
-/// Older measurements do not count. Two probes of the slowest disk fit into this time.
+/// The age at which a measurement expires. It is long enough for two probes of the slowest supported disk.
 const MAX_AGE: Duration = Duration::from_secs(25);
 
-/// The latency of a disk that is not known to be slow. Zero would mean that it has never been measured.
+/// The latency of a disk whose measurements have expired. It is not zero, which stands for "never measured".
 const MIN_LATENCY: Duration = Duration::from_micros(1);
 
-/// A disk is probed if its syncs take this long. Shorter ones make no leader give up.
+/// A disk is probed if its syncs take this long. Shorter syncs cannot make a leader time out.
 const SLOW: Duration = Duration::from_millis(100);
 
 /// The pause before a probe, after a slow sync and after a fast one. Timeouts stay long until the next probes, so a
@@ -40,10 +40,10 @@ const SLOW: Duration = Duration::from_millis(100);
 const PAUSE_AFTER_SLOW: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_FAST: Duration = Duration::from_millis(100);
 
-/// An acceptor may be silent for two of its syncs, and for this time more.
+/// An acceptor's report stops counting when the acceptor has been silent for this time plus two of its syncs.
 const SILENCE: Duration = Duration::from_secs(1);
 
-/// The time between two searches for what has expired.
+/// The interval at which the estimates are computed anew, so that expired measurements drop out.
 const REFRESH: Duration = Duration::from_millis(100);
 
 /// The number of disk syncs by which an election timeout is extended.
@@ -57,14 +57,17 @@ pub struct DiskLatency {
     quorum_size: usize,
     /// This member's recent disk syncs, with the newest last.
     syncs: BoundedQueue<Sample>,
-    /// True after an odd number of syncs.
+    /// True after an odd number of syncs. See [`for_header`](Self::for_header).
     is_odd: bool,
     reports: BTreeMap<Party, Report>,
-    /// The estimates as of the last refresh. Each frame and each turn reads them.
+    /// The estimated latency of this member's disk, and of the fastest quorum of acceptors. They are cached, because each
+    /// frame and each turn reads them.
     own: Duration,
     quorum: Duration,
-    /// `None` if the estimates are outdated.
+    /// The time at which the estimates were computed; `None` if a report has changed since.
     refreshed_at: Option<Instant>,
+    /// The time of the next probe, as of the last commit.
+    next_probe: Option<Instant>,
 }
 
 impl Default for DiskLatency {
@@ -78,6 +81,7 @@ impl Default for DiskLatency {
             own: Duration::ZERO,
             quorum: Duration::ZERO,
             refreshed_at: None,
+            next_probe: None,
         }
     }
 }
@@ -88,13 +92,13 @@ struct Sample {
     ended: Instant,
 }
 
-/// What an acceptor has said last about its disk.
+/// The disk latency that an acceptor has reported in the header of its last frame.
 #[derive(Clone, Copy, Debug)]
 struct Report {
     latency: Duration,
     entry_count: u64,
-    /// The time at which the latency or the entry count last changed. An idle acceptor of 0.1.3 repeats its slowest
-    /// sync for ever.
+    /// The time at which the latency or the entry count last changed. A mere repetition is no new measurement: an idle
+    /// acceptor of 0.1.3 repeats its slowest sync for ever.
     measured_at: Instant,
     heard_at: Instant,
 }
@@ -104,8 +108,8 @@ fn aged(latency: Duration, measured_at: Instant, now: Instant) -> Duration {
     if now < measured_at + MAX_AGE { latency } else { latency.min(MIN_LATENCY) }
 }
 
-/// Returns true if `value` is the latency with this rank, counted from 1 for the lowest. With fewer latencies it must be
-/// the highest, and without any it must be zero.
+/// Returns true if `value` is the `rank`-th lowest of the latencies. If there are fewer latencies, it must be the
+/// highest, and if there are none, it must be zero.
 fn has_rank(value: Duration, rank: usize, latencies: impl Iterator<Item = Duration>) -> bool {
     let mut all = 0;
     let mut lower = 0;
@@ -119,7 +123,7 @@ fn has_rank(value: Duration, rank: usize, latencies: impl Iterator<Item = Durati
 }
 
 impl Report {
-    /// The latency that counts now; `None` if the acceptor is gone, or has saved nothing yet.
+    /// Returns the latency that counts now; `None` if the acceptor is silent, or has saved nothing yet.
     fn current(&self, now: Instant) -> Option<Duration> {
         let latency = aged(self.latency.min(SLOWEST), self.measured_at, now);
         let is_silent = now >= self.heard_at + 2 * latency + SILENCE;
@@ -128,8 +132,16 @@ impl Report {
 }
 
 impl DiskLatency {
-    /// Continues with the acceptors of the last epoch.
-    pub fn follow(&mut self, membership: &Membership) {
+    /// Brings the estimates and the time of the next probe up to date. The host calls it in each commit.
+    pub(super) fn update(&mut self, view: View<'_>) {
+        self.follow(view.membership());
+        self.refresh(view.now);
+        // Nobody waits for the disk of a role that is not admitted, so its latency does not matter.
+        self.next_probe = if view.takes_part { self.probe_at() } else { None };
+    }
+
+    /// Switches to the acceptors and the quorum size of this membership, if it is new.
+    fn follow(&mut self, membership: &Membership) {
         if self.quorum_size == 0 || self.epoch != membership.epoch.number {
             let (phase1, phase2) = membership.sizes();
             self.epoch = membership.epoch.number;
@@ -139,10 +151,11 @@ impl DiskLatency {
         }
     }
 
-    /// Notes the latency in the header of an acceptor. One that is leaving still decides its epoch. No role waits for a
-    /// leader's disk.
-    pub(super) fn hear(&mut self, header: &Header, view: View<'_>) {
-        if view.membership().roles.iter().any(|it| it.party == header.from && !it.is_leader()) {
+    /// Notes the disk latency in the header of a frame, if it comes from an acceptor. No role waits for a leader's disk.
+    pub(super) fn on_header(&mut self, header: &Header, view: View<'_>) {
+        // An acceptor that is being removed counts too, because it still votes on the rest of its epoch.
+        let roles = &view.membership().roles;
+        if roles.iter().any(|role| role.party == header.from && !role.is_leader()) {
             let latency = Duration::from_millis(header.sync.into());
             self.add_report(header.from, latency, header.entry_count, view.now);
         }
@@ -167,7 +180,7 @@ impl DiskLatency {
 
     /// Notes a sync of this member's disk, which has ended now.
     pub fn add_own(&mut self, took: Duration, now: Instant) {
-        // This role has not listened during the sync, so that time is nobody's silence.
+        // This role could not receive during the sync, so that time must not count as the silence of a peer.
         for report in self.reports.values_mut() {
             report.heard_at = now.min(report.heard_at + took);
         }
@@ -176,8 +189,7 @@ impl DiskLatency {
         self.estimate(now);
     }
 
-    /// Brings the estimates up to date.
-    pub fn refresh(&mut self, now: Instant) {
+    fn refresh(&mut self, now: Instant) {
         if self.refreshed_at.is_none_or(|at| now >= at + REFRESH) {
             self.estimate(now);
         }
@@ -207,7 +219,7 @@ impl DiskLatency {
         )
     }
 
-    /// The second slowest recent sync. The very first one counts by itself, because nothing else is known.
+    /// Returns the duration of the second slowest recent sync. If there is only one sync so far, that one counts.
     fn estimate_own(&self, now: Instant) -> Duration {
         let mut slowest = Duration::ZERO;
         let mut second = Duration::ZERO;
@@ -219,8 +231,8 @@ impl DiskLatency {
         if self.syncs.len() == 1 { slowest } else { second }
     }
 
-    /// The time that the fastest quorum of acceptors needs to save a record. While fewer acceptors count, this is the
-    /// highest latency among them. A leader that catches up with an earlier epoch asks only some of them.
+    /// Returns the time that the fastest quorum of acceptors needs to save a record. If fewer acceptors have reported, it
+    /// returns the highest latency among them.
     fn estimate_quorum(&self, now: Instant) -> Duration {
         let current = self.reports.values().filter_map(|report| report.current(now));
         let mut latencies: Vec<Duration> = current.collect();
@@ -229,7 +241,7 @@ impl DiskLatency {
         latencies.pop().unwrap_or_default()
     }
 
-    /// The latency of this member's disk; zero until it has been measured.
+    /// Returns the latency of this member's disk; zero until it has been measured.
     pub fn own(&self) -> Duration {
         self.own
     }
@@ -239,16 +251,17 @@ impl DiskLatency {
         // The duration is rounded up, because 0 means that the member has saved nothing yet. The maximum disk latency
         // fits into a u16.
         let millis = self.own.as_micros().div_ceil(1000) as u16;
-        // A probe adds no entry. If it changed nothing else, leaders would let the report expire.
+        // Leaders let a report expire unless its latency or its entry count changes, and a probe adds no entry. So the
+        // latency of a slow disk changes by a millisecond with each sync.
         millis + u16::from(self.is_odd && self.own >= SLOW)
     }
 
-    /// The duration of this member's slowest recent disk sync, even if it is an outlier.
+    /// Returns the duration of this member's slowest recent disk sync, even if it is an outlier.
     pub fn slowest(&self) -> Duration {
         self.syncs.iter().map(|sync| sync.took).max().unwrap_or_default()
     }
 
-    /// The duration of this member's fastest recent disk sync; zero until there are [`ELECTION_SYNCS`] measurements.
+    /// Returns the duration of this member's fastest recent sync; zero until there are [`ELECTION_SYNCS`] measurements.
     pub fn fastest(&self) -> Duration {
         if self.syncs.len() < ELECTION_SYNCS as usize {
             return Duration::ZERO;
@@ -256,8 +269,12 @@ impl DiskLatency {
         self.syncs.iter().map(|sync| sync.took).min().unwrap_or_default()
     }
 
-    /// The time at which the role must make a sync only to measure it; `None` if its disk is fast.
-    pub fn probe_at(&self) -> Option<Instant> {
+    /// Returns the time at which the role must probe its disk; `None` if the disk is fast.
+    pub(super) fn next_probe(&self) -> Option<Instant> {
+        self.next_probe
+    }
+
+    fn probe_at(&self) -> Option<Instant> {
         let last = self.syncs.back()?;
         if last.took >= SLOW {
             Some(last.ended + PAUSE_AFTER_SLOW)
@@ -266,12 +283,12 @@ impl DiskLatency {
         }
     }
 
-    /// The time by which a running timer is extended now, because it covers a disk sync.
+    /// Returns the time by which a running timer is extended, because what it waits for needs a disk sync.
     pub fn extension(&self, timer: Timer, awaits_acceptors: bool) -> Duration {
         match timer {
             // A member receives nothing while its own disk is busy.
             Timer::Election => self.quorum.max(self.own) * ELECTION_SYNCS,
-            // An idle primary keeps asking at its usual pace, or the acceptors would seem silent.
+            // An idle primary's timer is not extended. If it asked its acceptors less often, they would seem silent.
             Timer::Resend if awaits_acceptors => self.quorum,
             Timer::Resend | Timer::Heartbeat | Timer::Propose | Timer::Handover => Duration::ZERO,
             Timer::Retry | Timer::GiveUp | Timer::Idle => Duration::ZERO,
@@ -397,7 +414,7 @@ mod tests {
         }
     }
 
-    /// That is what an idle acceptor of 0.1.3 does after one slow sync.
+    /// After one slow sync, an idle acceptor of 0.1.3 reports the same latency for ever.
     #[test]
     fn a_report_that_is_only_repeated_expires() {
         let mut latency = of_three();

@@ -1,5 +1,6 @@
-//! Empties an outbox: into the journal, the network and the timers. Nothing else writes to them, and this file decides
-//! nothing.
+//! Carries out what is in the outbox: saves its records, sends its frames, and sets its timers.
+//!
+//! No other part of the host writes to the journal, the network or the timers, and this part makes no decisions.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -12,161 +13,158 @@ use super::outbox::{Outbox, Parcel, To};
 use super::stop::Stop;
 use super::timers::Timers;
 use super::view::View;
-use crate::bounded::BoundedQueue;
-use crate::env::buggify::{Limit, Site};
+use super::wide_clients::WideClients;
 use crate::env::counters::Counters;
-use crate::env::earlier;
 use crate::membership::party::Party;
 use crate::net::udp::{Network, Transport};
 use crate::paxos::{Invariants, Timer};
 use crate::storage::journal::{Journal, JournalStats};
-use crate::wire::{Frame, Framed, Header, Width, WireError, encode_one};
+use crate::wire::datagram::Datagram;
+use crate::wire::{Frame, Framed, Header, WireError, encode_one};
 
-/// The time for which the system's counts are cached. On a machine with many sockets, reading them takes milliseconds.
-const CACHED_FOR: Duration = Duration::from_secs(1);
+/// The time for which the socket's statistics are cached. On a machine with many sockets, reading them takes milliseconds.
+const NETWORK_CACHE_TIME: Duration = Duration::from_secs(1);
+
+/// The outbox keeps memory for this many messages between commits, and frees the rest after a burst.
+const KEPT_CAPACITY: usize = 1024;
 
 #[derive(Debug)]
 pub struct Outbound<T, J> {
     pub journal: J,
     transport: T,
     timers: Timers,
-    pub latency: DiskLatency,
-    /// The time of the next sync that only measures the disk.
-    probes_at: Option<Instant>,
-    /// The end and the duration of the journal's last sync.
-    last_sync: Option<(Instant, Duration)>,
-    /// What the system has last said about the socket, and when.
-    network: (Network, Instant),
-    /// The tag of this start of the role, for headers.
-    incarnation: u32,
-    pub neighbour: Neighbour,
-    /// The last clients that have sent a [wide](crate::wire::Width) frame, and no other since.
-    wide: BoundedQueue<Id>,
+    neighbour: Neighbour,
+    last_sync: Option<JournalSync>,
+    /// The socket's settings and statistics, as the operating system reported them at `network_read_at`.
+    network: Network,
+    network_read_at: Instant,
 }
 
-/// The number of clients that get wide frames at the same time.
-const WIDE_CLIENTS: Limit = Limit::new(16, Site::OneWideClient, 1);
+/// A completed sync of the journal.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct JournalSync {
+    pub(super) duration: Duration,
+    pub(super) ended: Instant,
+}
 
-/// The outbox keeps the memory for so many messages from turn to turn.
-const KEPT: usize = 1024;
+/// What other parts of the host contribute to the headers and the sizes of frames.
+#[derive(Clone, Copy)]
+pub(super) struct Framing<'a> {
+    /// The tag of this start of the role, by which peers notice a restart.
+    pub(super) incarnation: u32,
+    /// The latency of this member's disk.
+    pub(super) sync_millis: u16,
+    pub(super) wide_clients: &'a WideClients,
+}
 
-/// The socket from which a frame leaves.
+/// The socket from which a frame is sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Socket {
-    /// The one that listens, because the answer goes to the source address.
+    /// The socket on which the role receives. It is needed if the receiver answers to the datagram's source address.
     Listening,
     Any,
 }
 
 impl<T: Transport, J: Journal> Outbound<T, J> {
-    pub fn new(journal: J, transport: T, incarnation: u32, view: View<'_>) -> Self {
+    pub(super) fn new(journal: J, transport: T, neighbour: Neighbour, now: Instant) -> Self {
         Outbound {
             journal,
             timers: Timers::default(),
-            latency: DiskLatency::default(),
-            probes_at: None,
+            neighbour,
             last_sync: None,
-            network: (transport.network(), view.now),
+            network: transport.network(),
+            network_read_at: now,
             transport,
-            incarnation,
-            neighbour: Neighbour::default(),
-            wide: BoundedQueue::new(view.limit(WIDE_CLIENTS)),
         }
     }
 
-    /// Lets the answers to a client have the width of its frame with these requests. Only the client notices losses.
-    pub fn mirror(&mut self, client: Id, bytes: usize, requests: usize) {
-        self.wide.remove(&client);
-        if requests > 1 && bytes > Width::Narrow.bytes(self.network.0.datagram) {
-            self.wide.push_evicting(client);
-        }
-    }
-
-    /// Makes the records durable, or else probes the disk if that is due. Returns the duration of the sync, if any.
-    pub fn save(&mut self, outbox: &mut Outbox, view: View<'_>) -> Result<Option<Duration>, Stop> {
-        if let Some(took) = outbox.synced.take() {
-            self.latency.add_own(took, view.environment.now());
-        }
+    /// Makes the outbox's records durable. If it has none, the journal is synced only if `must_sync` is true.
+    pub(super) fn save(
+        &mut self,
+        outbox: &mut Outbox,
+        must_sync: bool,
+        view: View<'_>,
+    ) -> Result<Option<JournalSync>, Stop> {
         if std::mem::take(&mut outbox.marks_start) {
             self.journal.mark_start().map_err(Stop::Journal)?;
         }
-        let is_probe = outbox.records.is_empty();
-        if is_probe && self.probes_at.is_none_or(|at| view.now < at) {
+        if outbox.records.is_empty() && !must_sync {
             return Ok(None);
         }
         let began = view.environment.now();
-        let saved = if is_probe {
-            self.journal.probe()
+        if outbox.records.is_empty() {
+            self.journal.probe().map_err(Stop::Journal)?;
         } else {
-            self.journal.append(std::mem::take(&mut outbox.records))
-        };
-        saved.map_err(Stop::Journal)?;
+            self.journal.append(std::mem::take(&mut outbox.records)).map_err(Stop::Journal)?;
+        }
         let ended = view.environment.now();
-        let took = ended.saturating_duration_since(began);
-        self.latency.add_own(took, ended);
-        self.last_sync = Some((ended, took));
-        Ok(Some(took))
+        self.last_sync =
+            Some(JournalSync { duration: ended.saturating_duration_since(began), ended });
+        Ok(self.last_sync)
     }
 
-    /// Sends references, then messages, then parcels.
-    pub fn send(&mut self, outbox: &mut Outbox, view: View<'_>) {
+    /// Sends the outbox's references, then its messages, then its parcels.
+    pub(super) fn send(&mut self, outbox: &mut Outbox, framing: Framing<'_>, view: View<'_>) {
         let Outbox { references, messages, parcels, counters, .. } = outbox;
-        self.neighbour.introduce(view);
-        self.send_bundled(references, view, counters);
-        self.send_bundled(messages, view, counters);
+        self.neighbour.publish_identity(view);
+        self.send_bundled(references, framing, view, counters);
+        self.send_bundled(messages, framing, view, counters);
         for (to, parcel) in parcels.drain(..) {
             let to = match to {
                 To::Id(id) => id,
                 To::Address(address) => self.id(address),
             };
-            let (own, to_anybody) = (self.header(to, view), view.me.header(Party::Client, 0));
+            let addressed = self.header(to, framing, view);
+            // Gossip also goes to roles whose place in the membership the sender does not know.
+            let unaddressed = view.me.header(Party::Client, 0);
             let (frame, socket) = match &parcel {
-                Parcel::StatusRequest(it) => (encode_one(own, it), Socket::Any),
-                Parcel::Report(it) => (encode_one(own, it), Socket::Any),
-                Parcel::Transfer(it) => (encode_one(own, it), Socket::Any),
-                Parcel::Handshake(it) => (encode_one(own, it), Socket::Listening),
-                Parcel::Gossip(it) => (encode_one(to_anybody, it), Socket::Listening),
-                Parcel::Probe(it) => (encode_one(to_anybody, it), Socket::Any),
-                // With the cluster's digest, a stranger could send datagrams that members accept.
-                Parcel::Notice(to, it) => {
-                    (encode_one(Header { to: *to, ..Header::NOBODYS }, it), Socket::Any)
+                Parcel::StatusRequest(request) => (encode_one(addressed, request), Socket::Any),
+                Parcel::Report(report) => (encode_one(addressed, report), Socket::Any),
+                Parcel::Transfer(transfer) => (encode_one(addressed, transfer), Socket::Any),
+                Parcel::Handshake(handshake) => {
+                    (encode_one(addressed, handshake), Socket::Listening)
+                }
+                Parcel::Gossip(gossip) => (encode_one(unaddressed, gossip), Socket::Listening),
+                Parcel::Probe(gossip) => (encode_one(unaddressed, gossip), Socket::Any),
+                // A notice goes to strangers. If its header named the cluster, they could forge frames of members.
+                Parcel::Notice(to, notice) => {
+                    (encode_one(Header { to: *to, ..Header::NOBODYS }, notice), Socket::Any)
                 }
             };
             self.transmit(to, frame, socket, counters);
         }
     }
 
-    /// Messages to the same destination share frames, and keep their order.
+    /// Sends and removes these messages. Those with the same destination share frames, and keep their order.
     fn send_bundled<M: Framed>(
         &mut self,
-        all: &mut Vec<(Id, M)>,
+        messages: &mut Vec<(Id, M)>,
+        framing: Framing<'_>,
         view: View<'_>,
         counters: &Counters,
     ) {
-        if all.is_empty() {
+        if messages.is_empty() {
             return;
         }
-        all.sort_by_key(|(to, _)| *to);
-        for alike in all.chunk_by(|one, next| one.0 == next.0) {
-            let Some((to, _)) = alike.first() else { continue };
-            let width = if self.wide.contains(to) { Width::Wide } else { Width::Narrow };
-            let mut frame =
-                Frame::new(self.header(*to, view), width.bytes(self.network.0.datagram));
-            for (_, message) in alike {
+        messages.sort_by_key(|(to, _)| *to);
+        for bundle in messages.chunk_by(|one, next| one.0 == next.0) {
+            let Some(&(to, _)) = bundle.first() else { continue };
+            let max_bytes = framing.wide_clients.width(to).bytes(self.max_datagram());
+            let mut frame = Frame::new(self.header(to, framing, view), max_bytes);
+            for (_, message) in bundle {
                 if let Some(full) = frame.push(message).transpose() {
-                    self.send_messages(*to, full, view, counters);
+                    self.send_frame(to, full, view, counters);
                 }
             }
-            frame
-                .finish()
-                .into_iter()
-                .for_each(|it| self.send_messages(*to, Ok(it), view, counters));
+            if let Some(last) = frame.finish() {
+                self.send_frame(to, Ok(last), view, counters);
+            }
         }
-        all.clear();
-        all.shrink_to(KEPT);
+        messages.clear();
+        messages.shrink_to(KEPT_CAPACITY);
     }
 
-    fn send_messages(
+    fn send_frame(
         &mut self,
         to: Id,
         frame: Result<Vec<u8>, WireError>,
@@ -178,74 +176,96 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
                 self.neighbour.push(frame);
                 counters.sent.add(1);
             }
-            // Members answer a client at the address from which it asks.
+            // The demo runs its clients in hosts too, and members answer a client at the address from which it sends.
             _ if view.me.party() == Party::Client => {
-                self.transmit(to, frame, Socket::Listening, counters)
+                self.transmit(to, frame, Socket::Listening, counters);
             }
             _ => self.transmit(to, frame, Socket::Any, counters),
         }
     }
 
-    fn header(&self, to: Id, view: View<'_>) -> Header {
+    fn header(&self, to: Id, framing: Framing<'_>, view: View<'_>) -> Header {
         Header {
-            incarnation: self.incarnation,
-            sync: self.latency.for_header(),
+            incarnation: framing.incarnation,
+            sync: framing.sync_millis,
             ..view.me.header(Party::of(to), self.journal.entry_count())
         }
     }
 
-    fn transmit(&self, to: Id, frame: Result<Vec<u8>, WireError>, by: Socket, counters: &Counters) {
-        let send = if by == Socket::Listening { T::ask } else { T::send };
+    fn transmit(
+        &self,
+        to: Id,
+        frame: Result<Vec<u8>, WireError>,
+        socket: Socket,
+        counters: &Counters,
+    ) {
+        let send = if socket == Socket::Listening { T::ask } else { T::send };
         match frame.map(|frame| send(&self.transport, to, &frame)) {
-            Ok(Ok(())) => return counters.sent.add(1),
-            Ok(Err(error)) => tracing::debug!(%to, %error, "the system refused to send"),
-            Err(error) => tracing::error!(%to, %error, "cannot send"),
+            Ok(Ok(())) => counters.sent.add(1),
+            Ok(Err(error)) => {
+                tracing::debug!(%to, %error, "the system refused to send");
+                counters.unsent.add(1);
+            }
+            Err(error) => {
+                tracing::error!(%to, %error, "cannot send");
+                counters.unsent.add(1);
+            }
         }
-        counters.unsent.add(1);
     }
 
-    pub fn set_timers(&mut self, outbox: &mut Outbox, view: View<'_>) {
-        self.latency.follow(view.membership());
-        self.latency.refresh(view.now);
-        self.timers.update(&mut outbox.timers, &self.latency, view);
-        // Nobody waits for the disk of a role that is not admitted.
-        self.probes_at = if view.takes_part { self.latency.probe_at() } else { None };
+    /// Appends the frames that were sent to the other role of this member to `frames`.
+    pub(super) fn take_local_frames(&mut self, frames: &mut Vec<Datagram>) {
+        self.neighbour.take_frames(frames);
     }
 
-    /// Removes the timers that had run out at this time.
-    pub fn take_timers(&mut self, now: Instant) -> impl Iterator<Item = Timer> {
-        self.timers.take(now)
+    pub(super) fn set_timers(
+        &mut self,
+        outbox: &mut Outbox,
+        latency: &DiskLatency,
+        view: View<'_>,
+    ) {
+        self.timers.update(&mut outbox.timers, latency, view);
     }
 
-    pub fn deadline(&self) -> Option<Instant> {
-        earlier(self.timers.deadline(), self.probes_at)
+    /// Removes and returns the timers that had expired at this time.
+    pub(super) fn take_timers(&mut self, time: Instant) -> impl Iterator<Item = Timer> {
+        self.timers.take(time)
     }
 
-    pub fn id(&self, address: SocketAddr) -> Id {
+    pub(super) fn next_timer(&self) -> Option<Instant> {
+        self.timers.deadline()
+    }
+
+    pub(super) fn id(&self, address: SocketAddr) -> Id {
         self.transport.id(address)
     }
 
-    /// What the system says about the socket, at most [`CACHED_FOR`] ago.
-    pub fn network(&mut self, now: Instant) -> Network {
-        if now >= self.network.1 + CACHED_FOR {
-            self.network = (self.transport.network(), now);
+    /// Returns the size of the largest datagram that the role sends.
+    pub(super) fn max_datagram(&self) -> usize {
+        self.network.datagram
+    }
+
+    /// Returns the socket's settings and statistics, which are at most [`NETWORK_CACHE_TIME`] old.
+    pub(super) fn network(&mut self, now: Instant) -> Network {
+        if now >= self.network_read_at + NETWORK_CACHE_TIME {
+            self.network = self.transport.network();
+            self.network_read_at = now;
         }
-        self.network.0
+        self.network
     }
 
-    pub fn journal_stats(&self, now: Instant) -> Option<JournalStats> {
-        let ago = |(end, _)| now.saturating_duration_since(end).as_millis() as u64;
-        Some(JournalStats {
-            last_sync_us: self.last_sync.map_or(0, |(_, took)| took.as_micros() as u64),
-            last_sync_ms_ago: self.last_sync.map(ago),
-            ..self.journal.stats()?
-        })
+    /// Returns `None` if the journal is not on a disk.
+    pub(super) fn journal_stats(&self, now: Instant) -> Option<JournalStats> {
+        let mut stats = self.journal.stats()?;
+        let millis_ago =
+            |sync: JournalSync| now.saturating_duration_since(sync.ended).as_millis() as u64;
+        stats.last_sync_us = self.last_sync.map_or(0, |sync| sync.duration.as_micros() as u64);
+        stats.last_sync_ms_ago = self.last_sync.map(millis_ago);
+        Some(stats)
     }
 
-    pub fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
-        self.timers.invariants(&self.latency, view)?;
-        self.latency.invariants(began, view)?;
-        self.wide.invariants("too many clients get wide frames")?;
+    pub(super) fn invariants(&self, latency: &DiskLatency, view: View<'_>) -> Invariants {
+        self.timers.invariants(latency, view)?;
         self.journal.invariants()
     }
 }

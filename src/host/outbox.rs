@@ -1,4 +1,6 @@
-//! All that the actor and the services want done, until the next commit. The outbox does no IO.
+//! Collects what the actor and the services want done: records to save, frames to send, and timers to set.
+//!
+//! The outbox does no I/O. The host empties it in a commit, so that many steps share one sync of the journal.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
@@ -21,8 +23,8 @@ use crate::wire::gossip::GossipMessage;
 use crate::wire::notice::Notice;
 use crate::wire::reference::Reference;
 
-/// Above these numbers, a turn commits before it handles the next datagram. A datagram may contain tens of thousands of
-/// short requests, or ask for a megabyte, so the answers take more memory than the questions.
+/// If the outbox has more messages or parcels, the host commits before it handles the next datagram. Otherwise memory
+/// could run out: one datagram may contain tens of thousands of requests, or ask for a megabyte.
 const MAX_MESSAGES: Limit = Limit::new(16 * 1024, Site::SmallOutbox, 2);
 const MAX_PARCELS: Limit = Limit::new(256, Site::SmallOutbox, 1);
 
@@ -31,23 +33,23 @@ const MAX_PARCELS: Limit = Limit::new(256, Site::SmallOutbox, 1);
 pub enum Input<'a> {
     /// A message that the actor [admits](super::HostedActor::admits) from this sender, or a snapshot that was fetched.
     Message(Id, Message),
-    /// Requests of a client, which still lie in their datagram.
+    /// Requests of a client. They borrow their bytes from the datagram.
     Requests(Id, &'a [CommandRef<'a>]),
-    /// A command that a leader submits by itself.
+    /// A command that comes from this leader's own services, and not from a client.
     Own(Command),
     Timer(Timer),
 }
 
 pub type Effect = actor::Command<Message, Timer, (), Storage>;
 
-/// The contents of a frame that is no part of the protocol. It gets its header only once the records are durable.
+/// The contents of a frame that a service sends. Unlike a [`Message`], it is no part of the consensus protocol.
 #[derive(Debug, PartialEq)]
 pub enum Parcel {
     StatusRequest(StatusRequest),
     Report(Report),
     Handshake(Handshake),
     Gossip(GossipMessage),
-    /// A gossip message that takes the way of the protocol's messages, to try it out.
+    /// A gossip message that is sent from the same socket as the protocol's messages, to test whether those would arrive.
     Probe(GossipMessage),
     Notice(Party, Notice),
     Transfer(Transfer),
@@ -56,25 +58,25 @@ pub enum Parcel {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum To {
     Id(Id),
-    /// The source of a datagram whose sender may be unknown.
+    /// The source address of a received datagram, for answers to senders that are not in the membership.
     Address(SocketAddr),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TimerOrder {
-    /// The timer runs out after a random time from this range, whatever was set before. Slow disks may extend it.
+    /// Restarts the timer with a random duration from this range. Slow disks may extend it.
     Set(Range<Duration>),
-    /// The timer runs out after this time, whatever was set before.
+    /// Restarts the timer with this duration.
     SetExactly(Duration),
-    /// The timer runs out after this time, unless it is running.
+    /// Starts the timer with this duration, unless it is already running.
     Start(Duration),
     Cancel,
 }
 
-/// The counts that only metrics show. [`Counters`] cannot grow, because programs and older clients know its fields.
+/// Further counters for the metrics. They cannot be fields of [`Counters`], whose format is released.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tally {
-    /// The number of times that something was dropped because its sender had used up its share.
+    /// The number of times that a client's requests were dropped because it had used up its fair share.
     pub beyond_share: u64,
 }
 
@@ -83,16 +85,16 @@ pub struct Outbox {
     /// The inputs that services have submitted. The actor gets them before the next datagram.
     pub inputs: VecDeque<Input<'static>>,
     pub records: Vec<Record>,
-    /// True if the journal must grow by an entry that says nothing.
+    /// True if an empty entry must be added to the journal. Peers then notice a copy of the journal from before this start.
     pub marks_start: bool,
-    /// The duration of a sync that a service has made in the journal's folder.
+    /// The duration of a sync that a service has made on the journal's disk. It counts toward the disk's latency.
     pub synced: Option<Duration>,
     pub messages: Vec<(Id, Message)>,
     pub references: Vec<(Id, Reference)>,
-    /// True if no message may be delayed beyond this commit.
+    /// True if the messages that were held back to save traffic must be sent in this commit too.
     pub is_urgent: bool,
     pub parcels: Vec<(To, Parcel)>,
-    /// The last change of each timer. A turn may set the same timer many times, once for each message.
+    /// The last order for each timer. A turn may set the same timer many times, and only the last counts.
     pub timers: BTreeMap<Timer, TimerOrder>,
     pub counters: Arc<Counters>,
     pub tally: Tally,
@@ -104,13 +106,18 @@ impl Outbox {
     pub fn add(&mut self, effects: impl IntoIterator<Item = Effect>) {
         for effect in effects {
             match effect {
-                // Each snapshot has its own file, and is already durable.
-                Effect::Save(Storage(records)) => self
-                    .records
-                    .extend(records.into_iter().filter(|it| !matches!(it, Record::Snapshot(_)))),
+                Effect::Save(Storage(records)) => {
+                    // A snapshot does not go into the journal. It has its own file, which is already durable.
+                    let is_for_journal = |record: &Record| !matches!(record, Record::Snapshot(_));
+                    self.records.extend(records.into_iter().filter(is_for_journal));
+                }
                 Effect::Send(to, message) => self.messages.push((to, message)),
-                Effect::SetTimer(it, after) => drop(self.timers.insert(it, TimerOrder::Set(after))),
-                Effect::CancelTimer(it) => drop(self.timers.insert(it, TimerOrder::Cancel)),
+                Effect::SetTimer(timer, after) => {
+                    self.timers.insert(timer, TimerOrder::Set(after));
+                }
+                Effect::CancelTimer(timer) => {
+                    self.timers.insert(timer, TimerOrder::Cancel);
+                }
                 // The protocol makes no random choices.
                 Effect::ChooseRandom(..) => {}
             }
@@ -129,7 +136,7 @@ impl Outbox {
         self.parcels.push((To::Address(to), parcel));
     }
 
-    /// Counts something that its sender must not send, or not yet.
+    /// Counts and logs a received message that is dropped, because its sender must not send it, or not yet.
     pub fn reject(&self, from: Party, what: &impl Debug) {
         tracing::debug!(%from, ?what, "rejected");
         self.counters.rejected.add(1);
@@ -137,8 +144,7 @@ impl Outbox {
 
     /// Turns the timers whose duration is zero into inputs.
     pub fn fire_immediate_timers(&mut self) {
-        let is_immediate =
-            |_: &Timer, it: &mut _| matches!(it, TimerOrder::Set(after) if after.end.is_zero());
+        let is_immediate = |_: &Timer, order: &mut _| matches!(order, TimerOrder::Set(after) if after.end.is_zero());
         let immediate = self.timers.extract_if(.., is_immediate);
         self.inputs.extend(immediate.map(|(timer, _)| Input::Timer(timer)));
     }
@@ -149,7 +155,7 @@ impl Outbox {
             || self.parcels.len() > view.limit(MAX_PARCELS)
     }
 
-    /// Checks that a turn has left nothing behind, because nothing would cause the next turn.
+    /// Checks that the outbox is empty after a turn. What is left in it could wait for ever, as it causes no turn.
     pub fn invariants(&self) -> Invariants {
         holds(self.inputs.is_empty(), "an input is left for the next turn")?;
         let is_committed = self.is_empty() && self.references.is_empty() && !self.marks_start;

@@ -55,7 +55,7 @@ impl Bench {
         let actor = Node::new(role, Saving::Changes, config.timing.clone());
         let me = Me::new(party, Arc::new(config.identity()));
         let mut core = Core::start(actor, me, &None, Recorder::default(), environment(&clock, 1));
-        core.take_part(false, &mut Outbox::default());
+        core.on_admitted(false, &mut Outbox::default());
         Bench { core, out: Outbox::default(), clock }
     }
 

@@ -1,4 +1,4 @@
-//! What the services of a host may read.
+//! The read-only view that a service has of its role: the time, the membership, and the state of the actor.
 
 use std::time::Instant;
 
@@ -12,18 +12,18 @@ use crate::membership::party::Party;
 use crate::paxos::{Instance, Setup, Stance, State, leader};
 use crate::wire::me::Me;
 
-/// A role between two steps of its actor. A service gets a new view for each call, and never stores it.
+/// The state of a role between two steps of its actor. A service gets a new view in each call.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
-    /// The start of the turn, or the end of its last commit.
+    /// The time at which the turn began, or at which its last commit ended.
     pub now: Instant,
     pub environment: &'a Environment,
-    /// The only source of the members. A service that derives something from them compares the epoch.
+    /// The role's identity and the current membership. A service that caches members must notice a new epoch here.
     pub me: &'a Me,
     pub state: &'a State,
-    /// The settings of a leader.
+    /// The settings of a leader; `None` for an acceptor.
     pub setup: Option<&'a Setup>,
-    /// False until the role is admitted. The actor gets no input before.
+    /// False until peers have confirmed the role's journal after its start. Until then the actor gets no input.
     pub takes_part: bool,
     pub lag: &'a Lag,
 }
@@ -33,12 +33,12 @@ impl<'a> View<'a> {
         self.me.membership()
     }
 
-    /// Returns true if the members have this role, even if it is leaving.
+    /// Returns true if the membership has this role, even if the role is being removed.
     pub fn has_role(self, party: Party) -> bool {
         self.membership().roles.iter().any(|role| role.party == party)
     }
 
-    /// Returns the value of a limit that holds in this environment.
+    /// Returns the value of a limit: the usual one in production, and sometimes a tiny one in the simulator.
     #[inline]
     pub fn limit<T>(self, limit: Limit<T>) -> T {
         self.environment.buggify().limit(limit)
@@ -52,21 +52,21 @@ impl<'a> View<'a> {
         self.leader().is_some_and(|leader| matches!(leader.stance(), Stance::Primary(_)))
     }
 
-    /// True for the acceptor of a learner, which has nothing to do until a promotion.
+    /// Returns true for the acceptor of a learner. It has nothing to do until the learner is promoted to a voter.
     pub fn is_spare(self) -> bool {
         let name = self.me.name();
         let is_of_learner = |learner| name.split('/').next() == Some(learner);
         self.leader().is_none() && self.membership().learners().any(is_of_learner)
     }
 
-    /// The first instance whose decree a leader does not know.
+    /// Returns the end of a leader's log: the first instance that it does not know to be chosen. It is 0 for an acceptor.
     pub fn end(self) -> Instance {
         self.leader().map(|leader| leader.learner().first_unchosen()).unwrap_or_default()
     }
 
     pub fn other_leaders(self) -> impl Iterator<Item = Party> + 'a {
         let leaders = self.membership().active().filter(|role| role.is_leader());
-        leaders.map(|role| role.party).filter(move |it| *it != self.me.party())
+        leaders.map(|role| role.party).filter(move |party| *party != self.me.party())
     }
 
     pub fn other_leader_ids(self) -> impl Iterator<Item = Id> + 'a {
@@ -74,19 +74,19 @@ impl<'a> View<'a> {
     }
 }
 
-/// Whether a leader's state machine has the state of the other leaders.
+/// Whether a leader's state machine agrees with those of the other leaders. A panic in only one of them ends that.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Soundness {
     #[default]
     Sound,
-    /// It has panicked at this instance, and the others have not yet said what they did.
+    /// The state machine has panicked at this instance, and the other leaders have not yet confirmed that theirs did too.
     Doubted(Instance),
-    /// It has treated the command of this instance differently.
+    /// The state machine has diverged at this instance: it has panicked and another has not, or the reverse.
     Differs(Instance),
 }
 
 impl Soundness {
-    /// Whether the state after the history before `end` may leave this leader.
+    /// Returns true if the state that results from the instances before `end` may be used for replies and snapshots.
     pub fn covers(self, end: Instance) -> bool {
         match self {
             Soundness::Sound => true,

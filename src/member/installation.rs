@@ -15,8 +15,9 @@ use crate::host::clients::Clients;
 use crate::host::digests::Digests;
 use crate::host::divergence::Divergence;
 use crate::host::gossip::Gossip;
+use crate::host::neighbour::Neighbour;
+use crate::host::prepared::{LeaderServices, Prepared, PreparedServices};
 use crate::host::readers::Readers;
-use crate::host::services::{LeaderServices, Prepared, Services};
 use crate::host::snapshots::Snapshots;
 use crate::host::submitter::Submitter;
 use crate::host::submitter::clock_file::ClockFile;
@@ -191,9 +192,17 @@ impl<'a> Installation<'a> {
         let actor = Node::new(role, Saving::Changes, self.config.timing.clone());
         let mut storage = recovered.storage.take();
         recalled.into_iter().for_each(|record| storage.get_or_insert_default().0.push(record));
-        let services = Services { admission, gossip, leader, buggify, ..Services::default() };
-        let role =
-            Prepared { me, actor, storage, journal, recorder: Recorder::default(), services };
+        let services =
+            PreparedServices { admission, gossip, leader, buggify, ..PreparedServices::default() };
+        let role = Prepared {
+            me,
+            actor,
+            storage,
+            journal,
+            recorder: Recorder::default(),
+            neighbour: Neighbour::default(),
+            services,
+        };
         Ok(PreparedRole { recovered, role })
     }
 

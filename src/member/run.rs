@@ -18,7 +18,7 @@ use crate::env::threads::Native;
 use crate::host::Host;
 use crate::host::actor::HostedActor;
 use crate::host::admission::Admission;
-use crate::host::services::Prepared;
+use crate::host::prepared::Prepared;
 use crate::host::stop::Stop;
 use crate::host::telemetry::meter::LastReading;
 use crate::membership::party::Party;

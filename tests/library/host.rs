@@ -20,7 +20,7 @@ use crate::env::folder::Directory;
 use crate::host::actor::HostedActor;
 use crate::host::admission::{Admission, OpenedJournal};
 use crate::host::handshake::Handshake;
-use crate::host::services::Prepared;
+use crate::host::prepared::Prepared;
 use crate::host::snapshots::Snapshots;
 use crate::host::stop::Stop;
 use crate::machine::kv::KvStore;

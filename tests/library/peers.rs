@@ -15,7 +15,7 @@ use crate::config::ClusterConfig;
 use crate::env::counters::Counters;
 use crate::host::Host;
 use crate::host::actor::HostedActor;
-use crate::host::services::Prepared;
+use crate::host::prepared::Prepared;
 use crate::host::stop::Stop;
 use crate::membership::party::Party;
 use crate::model::simulation::cluster::environment::VirtualClock;

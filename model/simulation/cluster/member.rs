@@ -16,7 +16,7 @@ use super::settings::{Machine, Settings};
 use crate::config::ClusterConfig;
 use crate::env::Environment;
 use crate::env::buggify::Buggify;
-use crate::host::services::Prepared;
+use crate::host::prepared::Prepared;
 use crate::host::stop::Stop;
 use crate::member::{Installation, MemberError, PreparedRole};
 use crate::membership::VERSION;

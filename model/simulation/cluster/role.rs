@@ -13,8 +13,8 @@ use super::watched::{StepLog, Watched};
 use crate::config::ClusterConfig;
 use crate::env::Environment;
 use crate::host::Host;
+use crate::host::prepared::Prepared;
 use crate::host::readers::Desk;
-use crate::host::services::Prepared;
 use crate::host::stop::Stop;
 use crate::membership::party::{Party, RoleKind};
 use crate::model::simulation::mutants::ShellFault;
@@ -110,7 +110,8 @@ impl Role {
         protocol: u8,
     ) -> Result<(), Stop> {
         let Launch { settings, variant, options, .. } = launch;
-        let Prepared { mut me, actor, storage, journal, mut recorder, mut services } = prepared;
+        let Prepared { mut me, actor, storage, journal, mut recorder, neighbour, mut services } =
+            prepared;
         let fault = variant.fault;
         let endpoint = Endpoint::new(&self.clock, launch.topology, Holder::Member);
         if settings.records {
@@ -141,7 +142,7 @@ impl Role {
         let log = StepLog::new(variant.level, fault);
         let actor = Watched { id: me.id(), node, fault, log: log.clone() };
         let journal = SimulatedJournal::new(journal, fault);
-        let prepared = Prepared { me, actor, storage, journal, recorder, services };
+        let prepared = Prepared { me, actor, storage, journal, recorder, neighbour, services };
         let host =
             Host::start(prepared, endpoint.clone(), Arc::default(), self.environment.clone())?;
         let is_unbounded = fault == Some(ShellFault::UnboundedQueue);

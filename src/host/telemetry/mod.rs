@@ -1,4 +1,4 @@
-//! Logs and measures what a role does. It only reads.
+//! Observes a role, for the log, `synod status` and the metrics. It has no influence on what the role does.
 
 mod disk_watch;
 mod drops;
@@ -21,18 +21,20 @@ use self::progress::{Progress, Signs};
 use self::state_size::StateSize;
 use super::disk_latency::DiskLatency;
 use super::outbox::{Input, Tally};
+use super::silence::{Change, Silence};
 use super::view::View;
 use crate::env::counters::Counters;
 use crate::env::rate_limit::RateLimit;
 use crate::membership::MemberRole;
 use crate::membership::party::Party;
 use crate::net::udp::Network;
-use crate::paxos::{AcceptorId, Invariants, Message, Panic, Timer};
+use crate::paxos::{Invariants, Message, Panic, Timer};
 use crate::status::{Noticed, RoleFinding, RoleStatus, StoreStatus};
 use crate::storage::journal::JournalStats;
 
-/// The shortest time between two readings, and between two checks of progress. A role has a turn at least once a second.
-const EVERY: Duration = Duration::from_millis(100);
+/// The minimum time between two updates of the metrics, and between two checks of progress. The maximum is a second,
+/// because a role has at least one turn in each.
+const INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub struct Telemetry {
@@ -42,14 +44,14 @@ pub struct Telemetry {
     disk_watch: DiskWatch,
     progress: Progress,
     state_size: StateSize,
-    /// The result of the last check of progress.
+    /// The problems that the last check of progress has found.
     findings: Vec<RoleFinding>,
     finding_log: FindingLog,
     checks_at: Instant,
     /// The number of panics of the state machine at the end of the last turn.
     panics: u64,
     warnings: RateLimit,
-    /// Where readings are left; `None` if nobody looks.
+    /// The place from which another thread takes the values of the metrics; `None` if nobody needs them.
     pub last_reading: Option<LastReading>,
     reads_at: Instant,
 }
@@ -66,31 +68,27 @@ impl Telemetry {
             findings: Vec::new(),
             finding_log: FindingLog::default(),
             checks_at: view.now,
-            panics: view.leader().map_or(0, |it| it.executor().panics().1),
+            panics: view.leader().map_or(0, |leader| leader.executor().panics().1),
             warnings: RateLimit::default(),
             last_reading: None,
             reads_at: view.now,
         }
     }
 
-    /// A role has sent something, and so owes no message.
-    pub(super) fn on_answer(&mut self, from: Party) {
-        self.monitor.on_answer(from);
-    }
-
     #[inline]
-    pub(super) fn on_input(&mut self, input: &Input<'_>, view: View<'_>) {
+    pub(super) fn on_input(&mut self, input: &Input<'_>, silence: &Silence, view: View<'_>) {
         match input {
-            Input::Message(src, it) => self.monitor.hear(Party::of(*src), it.parts().1, view.now),
-            Input::Timer(Timer::Resend) => self.monitor.on_resend(view.now),
+            Input::Message(src, message) => {
+                self.monitor.on_message(Party::of(*src), message.parts().1, view.now)
+            }
+            Input::Timer(Timer::Resend) => self.monitor.on_resend(silence, view.now),
             _ => {}
         }
     }
 
-    pub(super) fn on_messages(&mut self, messages: &[(Id, Message)], view: View<'_>) {
+    pub(super) fn on_sending(&mut self, messages: &[(Id, Message)], view: View<'_>) {
         self.monitor.follow(view.membership());
         for (to, message) in messages {
-            self.monitor.send(*to, message.parts().1, view.now);
             self.meter.send(*to, message.parts().1, view.now);
         }
     }
@@ -102,26 +100,37 @@ impl Telemetry {
         }
     }
 
-    /// `replays` is true if the turn may have applied commands from before the start.
-    pub(super) fn end_turn(&mut self, replays: bool, view: View<'_>) {
+    /// Logs what has changed in a leader's turn. `replays` is true if the turn may have applied commands that were
+    /// already applied before the last restart.
+    pub(super) fn end_turn_of_leader(
+        &mut self,
+        replays: bool,
+        silence: &Silence,
+        changes: &[Change],
+        view: View<'_>,
+    ) {
         let Some(leader) = view.leader() else { return };
-        self.monitor.look(leader, view.lag.behind(view.end()), view.now);
+        self.monitor.log_stance(leader, silence, view.now);
+        self.monitor.log_acceptors(silence, changes, view.now);
+        self.monitor.log_catch_up(view.end(), view.lag.behind(view.end()), view.now);
         self.meter.on_applied(view.end(), view.now);
-        let (last, count) = leader.executor().panics();
-        if std::mem::replace(&mut self.panics, count) < count && self.warnings.allows(view.now) {
-            let (name, last) =
-                (view.me.name(), last.last().map_or(String::new(), Panic::to_string));
-            match replays {
-                true => {
-                    tracing::info!("{name}: applies earlier commands again, and as before, {last}")
-                }
-                false => tracing::error!("{name}: {last}; {count} panics so far"),
+
+        let (recent, count) = leader.executor().panics();
+        let has_new_panic = count > self.panics;
+        self.panics = count;
+        if has_new_panic && self.warnings.allows(view.now) {
+            let name = view.me.name();
+            let last = recent.last().map_or(String::new(), Panic::to_string);
+            if replays {
+                tracing::info!("{name}: applies earlier commands again, and as before, {last}");
+            } else {
+                tracing::error!("{name}: {last}; {count} panics so far");
             }
         }
     }
 
-    pub(super) fn invariants(&self, view: View<'_>) -> Invariants {
-        self.monitor.invariants(view.membership())?;
+    pub(super) fn invariants(&self, silence: &Silence, view: View<'_>) -> Invariants {
+        self.monitor.invariants(silence)?;
         self.meter.invariants(view)
     }
 
@@ -129,18 +138,19 @@ impl Telemetry {
         self.checks_at <= now
     }
 
-    /// Checks the role's progress, and logs the result together with the findings of the services. `transfer` changes
-    /// while a snapshot is being fetched or restored.
-    pub(super) fn check(
+    /// Checks whether the role makes progress, and logs its problems together with those that the services have found.
+    /// `transfer` is the number of bytes done so far, if a snapshot is being fetched or restored.
+    pub(super) fn check_progress(
         &mut self,
         transfer: Option<u64>,
         of_services: &[RoleFinding],
+        silence: &Silence,
         view: View<'_>,
     ) {
-        self.checks_at = view.now + EVERY;
+        self.checks_at = view.now + INTERVAL;
         let signs = Signs {
             heartbeat: self.monitor.primary_heard,
-            has_quorum: !self.monitor.quorum_lost,
+            has_quorum: silence.has_quorum(),
             transfer,
             answered: self.meter.answered,
             overloaded: self.meter.overloaded,
@@ -152,7 +162,8 @@ impl Telemetry {
         self.finding_log.update(&view.me.name(), &all, view.now);
     }
 
-    pub(super) fn look_at_drops(
+    /// Warns if the operating system drops datagrams, or if fragments are lost.
+    pub(super) fn check_drops(
         &mut self,
         network: impl FnOnce() -> Network,
         counters: &Counters,
@@ -163,15 +174,15 @@ impl Telemetry {
         }
     }
 
-    /// The silent acceptors, each with the time since its last answer, in seconds.
-    pub(super) fn silent(&self, now: Instant) -> Vec<(AcceptorId, u64)> {
-        self.monitor.silent(now)
-    }
-
-    pub(super) fn noticed(&self, latency: &DiskLatency, view: View<'_>) -> Noticed {
+    pub(super) fn noticed(
+        &self,
+        latency: &DiskLatency,
+        silence: &Silence,
+        view: View<'_>,
+    ) -> Noticed {
         Noticed {
             slow_disk: self.disk_watch.slow_disk(latency, view.now),
-            silent: self.silent(view.now),
+            silent: silence.silent(view.now),
             store: store(view),
             work: self.meter.totals.work(),
             findings: self.findings.clone(),
@@ -183,12 +194,13 @@ impl Telemetry {
         self.last_reading.is_some() && self.reads_at <= now
     }
 
-    /// Never waits for the thread that fetches the readings.
-    pub(super) fn leave_reading(
+    /// Updates the values of the metrics. If another thread is reading them, it skips the update rather than wait.
+    pub(super) fn publish_reading(
         &mut self,
         noticed: Noticed,
         journal: Option<JournalStats>,
         tally: Tally,
+        silence: &Silence,
         view: View<'_>,
     ) {
         let Some(Ok(mut last)) = self.last_reading.as_ref().map(|last| last.try_lock()) else {
@@ -196,7 +208,7 @@ impl Telemetry {
         };
         let membership = view.membership();
         let peer = |listed: &MemberRole| {
-            let answers = noticed.silent.iter().all(|(it, _)| Party::Acceptor(*it) != listed.party);
+            let answers = noticed.silent.iter().all(|(id, _)| Party::Acceptor(*id) != listed.party);
             (listed.member.clone(), answers)
         };
         *last = Some(Reading {
@@ -208,16 +220,16 @@ impl Telemetry {
             epoch: membership.epoch.number,
             versions: (membership.version, view.me.speaks),
             lag: view.lag.behind(view.end()),
-            has_quorum: !self.monitor.quorum_lost,
+            has_quorum: silence.has_quorum(),
             journal_bytes: journal.map_or(0, |stats| stats.bytes),
             tally,
             totals: self.meter.totals.clone(),
         });
-        self.reads_at = view.now + EVERY;
+        self.reads_at = view.now + INTERVAL;
     }
 }
 
-/// The size of a leader's state machine, and its limit.
+/// Returns the size of a leader's state machine, and its limit.
 fn store(view: View<'_>) -> Option<StoreStatus> {
     view.leader().map(|leader| StoreStatus {
         bytes: leader.executor().machine().footprint(),

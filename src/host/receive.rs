@@ -1,0 +1,203 @@
+//! The receive phase of a turn: passes the contents of each datagram to the actor or to the services.
+
+use stateright::actor::Id;
+
+use super::Host;
+use super::actor::HostedActor;
+use super::inbound::{Arrival, Content};
+use super::outbox::Input;
+use super::services::Services;
+use super::stop::Stop;
+use crate::membership::party::Party;
+use crate::net::udp::Transport;
+use crate::paxos::{CommandRef, Message};
+use crate::storage::journal::Journal;
+use crate::wire::Header;
+use crate::wire::datagram::Datagram;
+use crate::wire::gossip::GossipMessage;
+use crate::wire::keys::Quota;
+use crate::wire::reference::Reference;
+
+impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
+    pub(super) fn receive(&mut self, datagram: &Datagram) -> Result<(), Stop> {
+        let view = self.core.view();
+        let out = &mut self.outbox;
+        let id_of = |address| self.outbound.id(address);
+        let Some(arrival) = self.inbound.receive(datagram, id_of, view, out) else { return Ok(()) };
+        let Arrival { header, src, is_behind, content } = arrival;
+        let from = header.from;
+        if is_behind {
+            self.services.send_membership(datagram.from, view, out);
+        }
+        match content {
+            Content::Assembled(frame) => self.receive(&frame)?,
+            Content::Requests(requests) => self.on_frame_of_requests(src, datagram, &requests),
+            Content::Messages(messages) => self.on_messages(&header, src, datagram, messages),
+            Content::References(references) => {
+                self.on_references(&header, src, datagram, references);
+            }
+            Content::StatusRequest(request) => self.on_status_request(src, request),
+            Content::Report(report) => self.services.on_report(from, report, view),
+            Content::Transfer(transfer) => {
+                self.services.on_transfer(&header, src, transfer, view, out);
+            }
+            Content::Gossip(gossip) => self.on_gossip(datagram, from, &gossip)?,
+            Content::Handshake(handshake) => {
+                self.silence.on_answer(from);
+                self.services.on_handshake(&header, &handshake, view, out)?;
+            }
+            Content::Notice(notice) => self.services.on_notice(&notice),
+            Content::Foreign(kind) => self.services.on_foreign_frame(from, kind),
+        }
+        Ok(())
+    }
+
+    fn on_gossip(
+        &mut self,
+        datagram: &Datagram,
+        from: Party,
+        gossip: &GossipMessage,
+    ) -> Result<(), Stop> {
+        if from != Party::Client {
+            self.adopt(gossip.news(self.core.me.membership()))?;
+        }
+        let view = self.core.view();
+        let out = &mut self.outbox;
+        self.services.on_gossip(datagram.from, from, gossip, &self.silence, view, out);
+        Ok(())
+    }
+
+    /// Notes what a frame's header says about the sender. Returns true if the actor may get the frame's messages.
+    fn accept_header(&mut self, header: &Header) -> bool {
+        let view = self.core.view();
+        self.latency.on_header(header, view);
+        let is_trusted = self.services.trusts(header, view);
+        if !is_trusted || !view.takes_part {
+            return false;
+        }
+        self.silence.on_answer(header.from);
+        true
+    }
+
+    fn on_messages(
+        &mut self,
+        header: &Header,
+        src: Id,
+        datagram: &Datagram,
+        messages: Vec<Message>,
+    ) {
+        let is_accepted = self.accept_header(header);
+        for message in messages {
+            if is_accepted {
+                self.on_message(src, datagram, message);
+            } else {
+                self.outbox.reject(header.from, &message);
+            }
+        }
+    }
+
+    /// Handles references: messages from which the sender has left out the commands that this member already has.
+    fn on_references(
+        &mut self,
+        header: &Header,
+        src: Id,
+        datagram: &Datagram,
+        references: Vec<Reference>,
+    ) {
+        let is_accepted = self.accept_header(header);
+        for reference in references {
+            if !is_accepted {
+                self.outbox.reject(header.from, &reference);
+                continue;
+            }
+            let view = self.core.view();
+            for message in self.services.restore(header.from, reference, view, &mut self.outbox) {
+                self.on_message(src, datagram, message);
+            }
+        }
+    }
+
+    fn on_message(&mut self, src: Id, datagram: &Datagram, mut message: Message) {
+        let from = Party::of(src);
+        let view = self.core.view();
+        if from == Party::Client && self.services.serves_clients() {
+            match &message {
+                Message::Request(request) if !request.view().is_reserved() => {
+                    self.on_requests(src, datagram, &[request.view()]);
+                    return;
+                }
+                Message::Open { .. } => {
+                    if !self.services.may_open_session(datagram.from.ip(), view) {
+                        self.outbox.tally.beyond_share += 1;
+                        return;
+                    }
+                }
+                _ => {
+                    self.outbox.reject(from, &message);
+                    return;
+                }
+            }
+        } else if !self.core.admits(src, &message) {
+            self.outbox.reject(from, &message);
+            return;
+        }
+
+        let may_ask_to_catch_up = self.services.before_message(src, &mut message, view);
+        let earlier_messages = self.outbox.messages.len();
+        self.step(Input::Message(src, message));
+        if !may_ask_to_catch_up {
+            Services::drop_catch_up_requests(&mut self.outbox, earlier_messages);
+        }
+    }
+
+    fn on_frame_of_requests(&mut self, src: Id, datagram: &Datagram, requests: &[CommandRef<'_>]) {
+        if !self.core.view().takes_part {
+            for request in requests {
+                self.outbox.reject(Party::of(src), &request.id);
+            }
+            return;
+        }
+        let max_datagram = self.outbound.max_datagram();
+        self.wide_clients.on_frame(src, datagram.bytes.len(), requests.len(), max_datagram);
+        self.on_requests(src, datagram, requests);
+    }
+
+    /// Gives the leader as many of a client's requests as it has room for, and queues the others.
+    fn on_requests(&mut self, src: Id, datagram: &Datagram, requests: &[CommandRef<'_>]) {
+        // Reads and writes have separate queues.
+        for same_kind in requests.chunk_by(|one, next| one.id.is_read() == next.id.is_read()) {
+            let quota = datagram.quota.as_ref();
+            let intake = self.services.take_in_requests(src, same_kind, quota, self.core.view());
+            if intake.has_overflowed {
+                self.inbound.exhaust(src, &mut self.outbox);
+            }
+            self.step_requests(src, intake.ready, datagram.quota.as_deref());
+        }
+    }
+
+    /// Gives the leader those requests that the client's quota allows. Either all requests are reads, or none is.
+    pub(super) fn step_requests(
+        &mut self,
+        src: Id,
+        requests: &[CommandRef<'_>],
+        quota: Option<&Quota>,
+    ) {
+        let Some(first) = requests.first() else { return };
+        let are_reads = first.id.is_read();
+        // A follower has room only for the local reads of its own member, so clients must not send any.
+        if are_reads && requests.iter().any(CommandRef::is_local_read) {
+            self.outbox.reject(Party::Client, &first.id);
+            return;
+        }
+        let view = self.core.view();
+        let allowed = Services::apply_quota(src, requests, quota, view, &mut self.outbox);
+        if allowed.is_empty() {
+            return;
+        }
+        if !are_reads {
+            self.services.before_writes(view, &mut self.outbox);
+            self.step_submitted();
+        }
+        self.step(Input::Requests(src, &allowed));
+    }
+}

@@ -1,0 +1,48 @@
+//! Chooses the size of the frames that answer a client.
+//!
+//! A [wide](Width) frame spans several datagrams. It saves system calls, but is lost if any of its datagrams is. Only a
+//! client notices such losses, and it then sends narrow frames. So a leader answers in the width that the client used last.
+
+use stateright::actor::Id;
+
+use super::view::View;
+use crate::bounded::BoundedQueue;
+use crate::env::buggify::{Limit, Site};
+use crate::paxos::Invariants;
+use crate::wire::Width;
+
+/// The maximum number of clients that get wide frames at the same time.
+const MAX_CLIENTS: Limit = Limit::new(16, Site::OneWideClient, 1);
+
+/// The clients whose last frame was wide.
+#[derive(Debug)]
+pub(super) struct WideClients(BoundedQueue<Id>);
+
+impl WideClients {
+    pub(super) fn new(view: View<'_>) -> Self {
+        WideClients(BoundedQueue::new(view.limit(MAX_CLIENTS)))
+    }
+
+    /// Notes the size of a client's frame, and the number of requests in it.
+    pub(super) fn on_frame(
+        &mut self,
+        client: Id,
+        bytes: usize,
+        requests: usize,
+        max_datagram: usize,
+    ) {
+        self.0.remove(&client);
+        // A single large request needs several datagrams at any width.
+        if requests > 1 && bytes > Width::Narrow.bytes(max_datagram) {
+            self.0.push_evicting(client);
+        }
+    }
+
+    pub(super) fn width(&self, to: Id) -> Width {
+        if self.0.contains(&to) { Width::Wide } else { Width::Narrow }
+    }
+
+    pub(super) fn invariants(&self) -> Invariants {
+        self.0.invariants("too many clients get wide frames")
+    }
+}
