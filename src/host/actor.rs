@@ -1,4 +1,7 @@
-//! What a host needs of its actor.
+//! The interface through which a host drives its actor.
+//!
+//! The actor is the Paxos logic of one leader or acceptor, without any IO. Real members run a [`Node`]. The interface
+//! is a trait so that tests and the simulator can wrap the node, or replace it.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -7,16 +10,17 @@ use stateright::actor::{Actor, Id, Out};
 
 use crate::paxos::{CommandRef, Message, Node, Setup, State, Storage, Timer};
 
+/// A Paxos actor, with the methods that a host needs beyond those of Stateright's [`Actor`].
 pub trait HostedActor:
     Actor<Msg = Message, Timer = Timer, State = State, Storage = Storage, Random = ()> + Send + 'static
 {
-    /// True if the sender `src` is allowed to send this message to the actor.
+    /// Returns true if the sender `src` is allowed to send this message to the actor.
     fn admits(&self, src: Id, message: &Message) -> bool;
 
     /// Handles a message that [`admits`](HostedActor::admits) has allowed.
     fn on_admitted(&self, state: &mut Cow<State>, src: Id, message: Message, out: &mut Out<Self>);
 
-    /// Handles requests, without a message for each of them.
+    /// Handles several requests of one client at once. This saves building a [`Message`] for each request.
     fn on_requests(
         &self,
         state: &mut Cow<State>,
@@ -25,17 +29,17 @@ pub trait HostedActor:
         out: &mut Out<Self>,
     );
 
-    /// The shortest time after which a leader that hears no primary campaigns; `None` if that never happens.
+    /// Returns the minimum election timeout; `None` if the actor has no election timer.
     fn election_timeout(&self) -> Option<Duration> {
         None
     }
 
-    /// The shortest time between two heartbeats of a primary; `None` if there are none.
+    /// Returns the minimum interval between a primary's heartbeats; `None` if the actor sends no heartbeats.
     fn heartbeat_interval(&self) -> Option<Duration> {
         None
     }
 
-    /// The settings of a leader whose host reports the size of its store, and tells it the time.
+    /// Returns the actor's settings, such as its size limits, if it is a leader; `None` for other roles.
     fn leader_setup(&self) -> Option<&Setup> {
         None
     }

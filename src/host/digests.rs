@@ -1,12 +1,19 @@
-//! Compares the [digests](crate::StateMachine::digest) of the leaders' state machines, so that a machine that is not
-//! deterministic is noticed. It only reports: a digest is the application's code, and a bug in it must not stop a
-//! cluster.
+//! Detects a state machine that is not deterministic, by comparing [digests](crate::StateMachine::digest) (hashes) of
+//! its state. Every leader, whether primary or follower, has a replica of the state machine.
 //!
-//! Digests can be compared only at one place in the log. The primary picks the end of its log, sends all decrees before
-//! it, and then asks the other leaders for a digest there. The question usually arrives before any later decree, so this
-//! works under load too. A leader that has passed the instance misses the round.
+//! A mismatch is only reported. The digest is computed by the application's code, and a bug in that code must not stop
+//! the cluster.
 //!
-//! An idle primary keeps asking for the same instance. Only a leader that has restarted computes its digest again.
+//! Two digests can be compared only if they were taken at the same log position. So each **round** goes like this:
+//!
+//! 1. The primary picks the end of its log, and sends its peers all chosen commands before that position.
+//! 2. It asks the peers for a digest at that position. The request usually arrives before any later command, so this
+//!    works under load too. A peer that has already passed the position misses the round.
+//! 3. Each leader computes its digest on a background thread, and sends it to all others.
+//! 4. A leader reports a mismatch unless most of the digests, counting its own, are equal to its own.
+//!
+//! An idle primary keeps asking for the same position. Its peers then resend their digests, and only a peer that has
+//! restarted computes its digest again.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -21,53 +28,60 @@ use crate::membership::party::Party;
 use crate::paxos::{AnyStateMachine, Instance, Invariants, holds};
 use crate::status::{HealthState, MachineDigest, Report, RoleFinding, StatusRequest, topic};
 
-/// The time between two questions of the primary, and the time for which a leader waits for the others' digests.
+/// The interval between the primary's requests for digests. It is also the minimum time for which a leader waits for
+/// missing digests of its peers.
 const INTERVAL: Limit<Duration> =
     Limit::new(Duration::from_secs(2), Site::FrequentDigests, Duration::from_millis(200));
 
-/// The pause after a digest is this many times as long as the digest has taken.
+/// After computing a digest, the primary pauses this many times as long as the computation took. So digests use about
+/// 1 % of a core at most.
 const PAUSE_FACTOR: u32 = 100;
 
 /// A digest that a background thread is computing.
 #[derive(Debug)]
 struct Job {
+    /// The log position at which the state is hashed.
     at: Instance,
-    /// The digest, and the time that it has taken.
+    /// Receives the digest, and how long it took to compute.
     result: Receiver<(Result<Option<u64>, String>, Duration)>,
 }
 
-/// By default, it computes no digests.
+/// Compares hashes of this leader's state with those of its peers, and reports a mismatch. The default value is
+/// disabled, and computes no digests.
 #[derive(Debug, Default)]
 pub struct Digests {
-    /// False once the state machine is known to have no digests.
+    /// False if the state machine is known not to support digests.
     is_enabled: bool,
-    /// The instance that the primary has asked for, until this leader's log reaches it.
+    /// The log position at which the primary has requested a digest, while this leader has not reached it yet.
     wanted: Option<Instance>,
     job: Option<Job>,
+    /// The latest digest of this leader's own state.
     own: Option<MachineDigest>,
-    /// The last digest of each other leader.
+    /// The latest digest that each peer has sent.
     peers: BTreeMap<Party, MachineDigest>,
-    /// When to stop waiting for the digests of the remaining peers.
+    /// The deadline for the peers' digests. After it, the digests that have arrived are compared without the others.
     compare_at: Option<Instant>,
-    next_question: Option<Instant>,
-    /// A primary begins no new round before this time.
-    next_round: Option<Instant>,
-    /// The result of the last comparison, if this leader was not in the majority.
+    /// When the primary next asks its peers for their digests; `None` means at once.
+    next_request: Option<Instant>,
+    /// The earliest time at which the primary may compute a new digest; `None` means at once.
+    pause_until: Option<Instant>,
+    /// The warning for the operator, if this leader's digest was not in the majority at the last comparison.
     mismatch: Option<RoleFinding>,
-    /// Why the last digest could not be computed.
+    /// The error message, if the last attempt to compute a digest has failed.
     failure: Option<String>,
 }
 
 impl Digests {
     /// Creates the service for a state machine that has not applied anything yet.
     pub fn new(initial: &AnyStateMachine) -> Self {
-        // Cloning a large state may take long, so a machine in memory is asked while it is still empty.
+        // Find out now whether an in-memory state machine supports digests. The test clones the state, which is cheap
+        // only while the state is empty.
         let is_on_disk = initial.has_applied().is_some();
         let is_enabled = is_on_disk || initial.digest_job().and_then(|job| job()) != Ok(None);
         Digests { is_enabled, ..Digests::default() }
     }
 
-    /// Handles the primary's question for the digest at this instance.
+    /// Handles the primary's request for a digest of the state at the log position `at`.
     pub(super) fn on_request(&mut self, at: Instance, view: View<'_>, out: &mut Outbox) {
         if self.own.is_some_and(|own| own.at == at) {
             self.broadcast(view, out);
@@ -77,6 +91,7 @@ impl Digests {
         }
     }
 
+    /// Stores a peer's digest, and compares the digests unless more are expected.
     pub(super) fn on_digest(&mut self, from: Party, digest: MachineDigest, view: View<'_>) {
         self.peers.insert(from, digest);
         self.forget_former_members(view);
@@ -96,17 +111,22 @@ impl Digests {
         holds(begun.all(|at| at <= end), "a digest is ahead of the log")
     }
 
-    /// Begins the digest that the primary has asked for, if the log ends at its instance now.
+    /// Starts to compute the digest that the primary has requested, if the log has just reached the requested position.
+    /// Drops the request if the log has passed that position.
     #[inline]
     pub(super) fn after_step(&mut self, view: View<'_>) {
-        if let Some(at) = self.wanted.take_if(|at| *at <= view.end())
-            && at == view.end()
-        {
-            self.begin(view);
+        let Some(at) = self.wanted else { return };
+        let end = view.end();
+        if at <= end {
+            self.wanted = None;
+        }
+        if at == end {
+            self.start_job(view);
         }
     }
 
-    /// Takes the result of the background thread, and lets a primary ask the other leaders.
+    /// Does the periodic work: compares digests once their deadline has passed, collects a digest from the background
+    /// thread, and lets the primary request digests from its peers.
     pub(super) fn poll(&mut self, soundness: Soundness, view: View<'_>, out: &mut Outbox) {
         if !self.is_enabled {
             return;
@@ -114,14 +134,16 @@ impl Digests {
         if self.compare_at.is_some_and(|at| at <= view.now) {
             self.compare(view);
         }
-        self.finish(view, out);
+        self.finish_job(view, out);
         let is_current = view.leader().is_some_and(|leader| leader.is_current());
-        if is_current && soundness == Soundness::Sound && self.next_question <= Some(view.now) {
-            self.next_question = Some(view.now + view.limit(INTERVAL));
-            self.ask(view, out);
+        let is_request_due = self.next_request.is_none_or(|at| at <= view.now);
+        if is_current && soundness == Soundness::Sound && is_request_due {
+            self.next_request = Some(view.now + view.limit(INTERVAL));
+            self.request_digests(view, out);
         }
     }
 
+    /// Returns the problems to show to the operator: a mismatch of digests, and a failure to compute one.
     pub(super) fn findings(&self) -> impl Iterator<Item = RoleFinding> {
         let failure = self.failure.as_ref().map(|why| {
             let words = format!("its state machine gives no digest, so nobody compares it: {why}");
@@ -130,18 +152,22 @@ impl Digests {
         self.mismatch.clone().into_iter().chain(failure)
     }
 
-    fn ask(&mut self, view: View<'_>, out: &mut Outbox) {
+    /// Asks the peers for their digests at the log position of the primary's own digest. First starts to compute a new
+    /// digest, if the log has grown and the pause after the last one is over.
+    fn request_digests(&mut self, view: View<'_>, out: &mut Outbox) {
         if view.other_leaders().next().is_none() {
             self.mismatch = None;
             return;
         }
         let has_changed = self.own.is_none_or(|own| own.at != view.end());
-        if has_changed && self.next_round <= Some(view.now) {
-            self.begin(view);
+        let is_pause_over = self.pause_until.is_none_or(|at| at <= view.now);
+        if has_changed && is_pause_over {
+            self.start_job(view);
         }
         let running = self.job.as_ref().map(|job| job.at);
         let Some(at) = running.or(self.own.map(|own| own.at)) else { return };
-        // Decrees that are held back would arrive together with later ones, and the followers would pass `at`.
+        // Send the chosen commands at once. If they were batched with later ones, the followers would execute past `at`
+        // in one step, and could not take a digest there.
         out.is_urgent = true;
         for leader in view.other_leader_ids() {
             out.send(leader, Parcel::StatusRequest(StatusRequest::MachineDigest(at)));
@@ -151,8 +177,9 @@ impl Digests {
         }
     }
 
-    /// Starts to compute the digest at the end of the log, unless an earlier one is unfinished.
-    fn begin(&mut self, view: View<'_>) {
+    /// Starts to compute a digest of the current state on a background thread. Does nothing if a digest is still being
+    /// computed, or if a state machine on disk is ahead of the log, as it can be after a restart.
+    fn start_job(&mut self, view: View<'_>) {
         let Some(leader) = view.leader() else { return };
         let machine = leader.executor().machine();
         if self.job.is_some() || machine.is_ahead_of(view.end()) {
@@ -171,7 +198,8 @@ impl Digests {
         }
     }
 
-    fn finish(&mut self, view: View<'_>, out: &mut Outbox) {
+    /// Collects the digest from the background thread if it is ready, and sends it to the peers.
+    fn finish_job(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(job) = &self.job else { return };
         if view.environment.is_thread_late() {
             return;
@@ -183,10 +211,11 @@ impl Digests {
             Err(TryRecvError::Disconnected) => (Err("it has panicked".to_owned()), Duration::ZERO),
         };
         self.job = None;
-        self.next_round = Some(view.now + took * PAUSE_FACTOR);
+        self.pause_until = Some(view.now + took * PAUSE_FACTOR);
         match digest {
             Ok(Some(digest)) => {
-                // A leader that is down must not keep the last round from ever being compared.
+                // Compare the previous digest before it is replaced. If a peer is down, each digest might otherwise be
+                // replaced before its deadline, and none would ever be compared.
                 self.compare(view);
                 self.own = Some(MachineDigest { at, digest });
                 self.failure = None;
@@ -194,6 +223,7 @@ impl Digests {
                 self.broadcast(view, out);
                 self.compare_if_complete(view);
             }
+            // The state machine does not support digests, so disable the service.
             Ok(None) => *self = Digests::default(),
             Err(why) => self.failure = Some(why),
         }
@@ -206,8 +236,8 @@ impl Digests {
         }
     }
 
-    /// Compares once all peers have answered, or the wait for them is over. Before that, a sound leader that has only
-    /// heard from a diverged one would blame itself.
+    /// Compares the digests if all peers have sent theirs, or if the deadline for them is over. An earlier comparison
+    /// could blame a correct leader that has so far heard only from a diverged peer.
     fn compare_if_complete(&mut self, view: View<'_>) {
         let Some(own) = self.own else { return };
         let has_answered = |peer| self.peers.get(&peer).is_some_and(|digest| digest.at == own.at);
@@ -216,7 +246,8 @@ impl Digests {
         }
     }
 
-    /// Compares the digests of one instance. Without any, the last result stays.
+    /// Compares this leader's digest with the peers' digests of the same log position, and records a mismatch unless
+    /// its own is in the majority. Keeps the previous result if no peer has sent a digest of that position.
     fn compare(&mut self, view: View<'_>) {
         self.compare_at = None;
         let Some(own) = self.own else { return };
@@ -226,7 +257,8 @@ impl Digests {
         if equal.is_empty() && different.is_empty() {
             return;
         }
-        if equal.len() + 1 > different.len() {
+        let is_in_majority = equal.len() + 1 > different.len();
+        if is_in_majority {
             self.mismatch = None;
             return;
         }

@@ -1,18 +1,22 @@
-//! Compares the panics of a leader's state machine with those of the other leaders.
+//! Detects that a command has made the state machine panic on some leaders but not on others, and takes the diverged
+//! leader out of service. Every leader, whether primary or follower, has a replica of the state machine.
 //!
-//! A panic should depend only on the state and the command. If it comes from a full disk instead, one leader lacks a
-//! command that the others have. So a leader whose state machine has panicked is **in doubt**: it delays its replies
-//! and its snapshots until the other leaders have said what they did with the command, or for [`TIMEOUT`].
+//! A command that panics is skipped: it has no effect. That is harmless if it panics everywhere. But a panic may have a
+//! local cause, such as a full disk, and then one replica lacks a command that the others have applied. So leaders send
+//! each other reports of their panics ([`Panics`]).
 //!
-//! The first command that two leaders have treated differently decides which of them **differs**:
+//! - A new panic is **unresolved** until the peers have reported what they did with the command, or for at most
+//!   [`TIMEOUT`]. Meanwhile the leader holds back its replies and its snapshots.
+//! - A panic is **confirmed** if it is resolved without an objection, and a majority of the leaders has panicked too.
+//!   Learners do not count. Leaders keep the confirmed panics on disk, and skip these commands after a restart, even if
+//!   they would not panic again. The file and the reports call these panics "final".
+//! - If two leaders have treated a command differently, one of them has **diverged**. The first such command decides
+//!   which one. Normally it is the one that has panicked, because the other may have told a client that the command is
+//!   done. But if the panic is confirmed, a client may have been told of the panic, so the one that has applied the
+//!   command has diverged.
 //!
-//! - The one that has panicked, because the other may have told a client that the command is done.
-//! - But the one that has applied the command, if the panic is **final**: most leaders have panicked, not
-//!   counting learners, and nobody objected in time. A client may have been told so. Leaders keep the final panics on
-//!   disk, and skip these commands after a restart, even if they would not panic again.
-//!
-//! A leader that differs serves nobody until it is restarted, and has replayed the log as the others did. To the
-//! protocol, all this is a network that delays and loses messages.
+//! A diverged leader serves nobody until it has been restarted, and has replayed the log with the same results as its
+//! peers. This service only delays and drops messages, as a network may, so it cannot make Paxos unsafe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -32,77 +36,155 @@ use crate::paxos::{Instance, Invariants, Message, Timer, holds};
 use crate::status::{Panics, Report, StatusRequest, differs_in_words};
 use crate::storage::journal::identity::PANICS;
 
-/// The time for which a leader in doubt waits for the others. A silent leader must not stop the cluster.
+/// How long a leader waits for its peers to report whether a command has panicked for them too. Without a timeout, one
+/// peer that is down would block all replies.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The times between two questions, in doubt and otherwise.
-const SOON: Duration = Duration::from_millis(20);
-const RARELY: Duration = Duration::from_secs(1);
+/// The interval between requests for the peers' panic reports, while a panic is waiting for these reports.
+const URGENT_INTERVAL: Duration = Duration::from_millis(20);
+/// The interval between requests for the peers' panic reports, while no panic is waiting for them.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Further replies are dropped, and their clients ask again. The delayed ones have at most 32 MiB.
+/// The maximum number of replies that are held back after a panic, which limits their memory to 32 MiB. Further
+/// replies are dropped, and their clients retry.
 const MAX_DELAYED: Limit = Limit::new(1024, Site::FewDelayedReplies, 1);
 
+/// A panic of this leader's state machine.
 #[derive(Clone, Copy, Debug)]
 struct Panic {
-    /// The end of the patience; `None` once the doubt is over.
-    doubted_until: Option<Instant>,
-    /// False during a replay. The command may have been done before the restart, so such a panic must not become final.
-    is_new: bool,
+    /// The deadline for the peers' reports on this panic; `None` once the panic is resolved.
+    deadline: Option<Instant>,
+    /// True if the panic happened while the log was replayed after a restart. Such a panic is never confirmed, because
+    /// the command may have succeeded before the restart, and a client may have been told so.
+    is_in_replay: bool,
 }
 
-/// A leader's state, as far as it matters here.
-struct Own<'a> {
+/// The facts about this leader and its cluster that a check for divergence needs.
+struct Local<'a> {
+    /// The log positions whose commands this leader has skipped, because they panicked.
     skipped: &'a Skipped,
+    /// The first log position that this leader has not executed.
     end: Instance,
-    replays: bool,
-    /// The other leaders.
+    /// True if this leader may still be replaying commands that it had executed before its restart.
+    is_replaying: bool,
+    /// The other leaders, including learners.
     peers: &'a [Party],
-    /// The leaders that are no learners.
+    /// The leaders that may become primary. A majority of them is needed to confirm a panic.
     electable: &'a [Party],
 }
 
+/// A reply to a client that is held back until the peers have reported on a panic.
+#[derive(Debug)]
+struct DelayedReply {
+    /// The end of the executed log when the reply was made. Only a panic before this position can affect the reply.
+    end: Instance,
+    to: Id,
+    reply: Message,
+}
+
+/// What the peers have reported about the panics of their state machines.
+#[derive(Debug, Default)]
+struct PeerReports {
+    latest: BTreeMap<Party, Panics>,
+    /// The peers that have missed a deadline for a report. Later panics do not wait for them until they report again.
+    overdue: BTreeSet<Party>,
+}
+
+impl PeerReports {
+    /// Returns the peers that have yet to report what they did with the command at `at`. Leaves out peers that have
+    /// diverged, or have missed an earlier deadline.
+    fn awaited(&self, at: Instance, peers: &[Party]) -> Vec<Party> {
+        let mut awaited = Vec::new();
+        for peer in peers {
+            let report = self.latest.get(peer);
+            let has_reported = report.is_some_and(|report| report.differs || report.end > at);
+            if !has_reported && !self.overdue.contains(peer) {
+                awaited.push(*peer);
+            }
+        }
+        awaited
+    }
+
+    /// Returns true if the command at `at`, which has panicked on this leader, is known to have panicked on a majority
+    /// of the leaders that may become primary.
+    fn has_majority_panicked(&self, at: Instance, local: &Local<'_>) -> bool {
+        let mut panicked = 0;
+        for leader in local.electable {
+            let is_this_leader = !local.peers.contains(leader);
+            if is_this_leader || self.has_panicked(*leader, at) {
+                panicked += 1;
+            }
+        }
+        2 * panicked > local.electable.len()
+    }
+
+    /// Returns true if `peer` has reported a panic at `at`. The report of a peer that has diverged does not count.
+    fn has_panicked(&self, peer: Party, at: Instance) -> bool {
+        let Some(report) = self.latest.get(&peer) else { return false };
+        !report.differs && report.skipped.instances.contains(&at)
+    }
+}
+
+/// Compares the panics of this leader's state machine with those of its peers. If the state has diverged from theirs,
+/// keeps the leader from serving clients and from becoming primary.
 #[derive(Debug)]
 pub struct Divergence {
+    /// The folder of the leader's journal, in which confirmed panics and a divergence are saved.
     folder: Box<dyn Folder>,
+    /// False if the file of panics is out of date.
     is_saved: bool,
-    finals: BTreeSet<Instance>,
-    /// The instance at which this leader differs.
-    differs: Option<Instance>,
-    /// The instance at which it differed before the restart, until the replay has passed it.
-    differed: Option<Instance>,
-    /// False once a restart has found no difference in the snapshot. Later snapshots are free of it.
-    doubts_snapshot: bool,
+    /// The log positions of the commands that have panicked on a majority. Every leader must skip these commands.
+    confirmed: BTreeSet<Instance>,
+    /// The log position at which this leader's state has diverged from that of its peers, if it has.
+    diverged_at: Option<Instance>,
+    /// The log position at which this leader had diverged before its restart. It is cleared once the replay of the log
+    /// has passed this position without diverging again.
+    diverged_before_restart: Option<Instance>,
+    /// True if the snapshot on disk may contain the state that had diverged before the restart. It is cleared once the
+    /// snapshot is found to be older than the divergence.
+    is_snapshot_suspect: bool,
+    /// This leader's own panics, by log position.
     panics: BTreeMap<Instance, Panic>,
-    heard: BTreeMap<Party, Panics>,
-    /// The leaders for which nobody waits until they speak again.
-    overdue: BTreeSet<Party>,
-    /// The time of the last questions; `None` before the first look.
-    asked_at: Option<Instant>,
-    /// The time of the next look; `None` if there is news.
-    looks_at: Option<Instant>,
-    /// The first final panic that lay ahead at the last look.
-    next_final: Option<Instance>,
-    /// The number of panics at the last look.
-    count: u64,
-    /// Each reply with the end of the history from which it comes.
-    delayed: BoundedQueue<(Instance, Id, Message)>,
+    reports: PeerReports,
+    /// When the peers were last asked for their reports; `None` before the first check.
+    last_request: Option<Instant>,
+    /// When the next check for divergence is due. `None` means at once, for example because a report has arrived.
+    next_check: Option<Instant>,
+    /// The next log position whose command has panicked on a majority, and which this leader has not reached yet.
+    /// Passing it triggers a check, because the leader has diverged if it has applied that command.
+    next_confirmed: Option<Instance>,
+    /// The state machine's total number of panics at the last check. A change of the number triggers a new check.
+    panic_count: u64,
+    delayed: BoundedQueue<DelayedReply>,
     warnings: RateLimit,
 }
 
+// The file of panics, and what it means for a restart.
 impl Divergence {
-    /// Reads the file in the folder of the leader's journal. Each line is a word and an instance: `final`, `differs`,
-    /// or `differed` if the snapshot does not contain the difference.
+    /// Reads the file of panics from the folder of the leader's journal. A missing file counts as empty.
+    ///
+    /// Each line has a word and a log position:
+    ///
+    /// - `final`: the command has panicked on a majority, and must be skipped.
+    /// - `differs`: this leader has diverged at this position, and its snapshot may contain the diverged state.
+    /// - `differed`: this leader has diverged at this position, but its snapshot is known to be clean.
     pub fn open(folder: Box<dyn Folder>) -> io::Result<Self> {
         let bytes = match folder.read(PANICS, 64 * MOST_SKIPPED) {
+            Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            bytes => bytes?,
+            Err(error) => return Err(error),
         };
-        let (mut finals, mut differed, mut doubts_snapshot) = (BTreeSet::new(), None, false);
+        let mut confirmed = BTreeSet::new();
+        let mut diverged_before_restart = None;
+        let mut is_snapshot_suspect = false;
         for line in String::from_utf8_lossy(&bytes).lines() {
-            match line.split_once(' ').map(|(word, number)| (word, number.parse().map(Instance))) {
-                Some(("final", Ok(instance))) => drop(finals.insert(instance)),
-                Some((word @ ("differs" | "differed"), Ok(instance))) => {
-                    (differed, doubts_snapshot) = (Some(instance), word == "differs");
+            match parse_line(line) {
+                Some(("final", at)) => {
+                    confirmed.insert(at);
+                }
+                Some((word @ ("differs" | "differed"), at)) => {
+                    diverged_before_restart = Some(at);
+                    is_snapshot_suspect = word == "differs";
                 }
                 _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "it is damaged")),
             }
@@ -110,291 +192,419 @@ impl Divergence {
         Ok(Divergence {
             folder,
             is_saved: true,
-            finals,
-            differs: None,
-            differed,
-            doubts_snapshot,
+            confirmed,
+            diverged_at: None,
+            diverged_before_restart,
+            is_snapshot_suspect,
             panics: BTreeMap::new(),
-            heard: BTreeMap::new(),
-            overdue: BTreeSet::new(),
-            asked_at: None,
-            looks_at: None,
-            next_final: None,
-            count: 0,
+            reports: PeerReports::default(),
+            last_request: None,
+            next_check: None,
+            next_confirmed: None,
+            panic_count: 0,
             delayed: BoundedQueue::new(MAX_DELAYED.usual),
             warnings: RateLimit::default(),
         })
     }
 
+    /// Lets a simulation shrink the queue of delayed replies, so that a light load can fill it.
     pub fn buggified(self, buggify: Buggify) -> Self {
         Divergence { delayed: BoundedQueue::new(buggify.limit(MAX_DELAYED)), ..self }
     }
 
-    /// The instances whose commands a replay must skip.
-    pub fn finals(&self) -> &BTreeSet<Instance> {
-        &self.finals
-    }
-
-    /// The instance at which the leader has differed, if a state that was just read from its disk may do so too. A
-    /// snapshot from after that instance contains the difference.
-    pub fn taints(&self, skipped: &Skipped) -> Option<Instance> {
-        self.differed
-            .filter(|at| self.doubts_snapshot && skipped.since() > *at || self.lacks(skipped, *at))
-    }
-
-    /// Whether a state lacks the command of this instance, although its panic is not final.
-    fn lacks(&self, skipped: &Skipped, at: Instance) -> bool {
-        skipped.instances.contains(&at) && !self.finals.contains(&at)
-    }
-
-    fn first_doubt(&self) -> Option<Instance> {
-        self.panics.iter().find(|(_, it)| it.doubted_until.is_some()).map(|(at, _)| *at)
-    }
-
-    pub(super) fn soundness(&self) -> Soundness {
-        let doubted = || self.first_doubt().map(Soundness::Doubted);
-        self.differs.map(Soundness::Differs).or_else(doubted).unwrap_or_default()
-    }
-
-    pub(super) fn deadline(&self) -> Option<Instant> {
-        self.first_doubt().and(self.looks_at)
-    }
-
-    pub(super) fn hear(&mut self, from: Party, panics: Panics) {
-        self.add_finals(panics.finals.iter().copied());
-        self.overdue.remove(&from);
-        self.heard.insert(from, panics);
-        self.looks_at = None;
-    }
-
-    fn add_finals(&mut self, more: impl Iterator<Item = Instance>) {
-        let before = self.finals.clone();
-        self.finals.extend(more);
-        while self.finals.len() > MOST_SKIPPED {
-            self.finals.pop_first();
-        }
-        self.is_saved &= self.finals == before;
-    }
-
-    /// Whether [`look`](Self::look) is due, given the number of panics so far and the end of the history.
-    fn must_look(&mut self, count: u64, end: Instance, now: Instant) -> bool {
-        std::mem::replace(&mut self.count, count) != count
-            || self.looks_at <= Some(now)
-            || self.next_final.is_some_and(|next| next < end)
-    }
-
-    /// Judges all that is known. Returns the leaders that must be asked.
-    fn look(&mut self, own: &Own<'_>, now: Instant) -> Vec<Party> {
-        let doubted = self.first_doubt();
-        self.heard.retain(|peer, _| own.peers.contains(peer));
-        self.panics.retain(|at, _| own.skipped.instances.contains(at));
-        let new = Panic { doubted_until: Some(now + TIMEOUT), is_new: !own.replays };
-        for at in &own.skipped.instances {
-            self.panics.entry(*at).or_insert(new);
-        }
-        let marked = self.mark();
-        self.differs = self.differs.or_else(|| self.recall(own)).or_else(|| self.compare(own));
-        self.is_saved &= marked == self.mark();
-        self.settle(own, now);
-        self.next_final = self.finals.range(own.end..).next().copied();
-        let doubt = self.first_doubt();
-        let interval = if doubt.is_some() { SOON } else { RARELY };
-        let is_due = self.asked_at.is_none_or(|at| now >= at + interval);
-        let asks = is_due || doubt.is_some() && doubt != doubted;
-        if asks {
-            self.asked_at = Some(now);
-        }
-        self.looks_at = self.asked_at.map(|at| at + interval);
-        own.peers.iter().copied().filter(|peer| asks && self.must_ask(peer)).collect()
-    }
-
-    /// Whether the difference from before the restart is still there.
-    fn recall(&mut self, own: &Own<'_>) -> Option<Instance> {
-        let tainted = self.taints(own.skipped);
-        if tainted.is_none() {
-            self.doubts_snapshot = false;
-            self.differed.take_if(|at| own.end > *at);
-        }
-        tainted
-    }
-
-    /// What the file says about this leader's own state.
-    fn mark(&self) -> Option<(&'static str, Instance)> {
-        let word =
-            if self.differs.is_some() || self.doubts_snapshot { "differs" } else { "differed" };
-        self.differs.or(self.differed).map(|at| (word, at))
-    }
-
-    fn compare(&self, Own { skipped, end, .. }: &Own<'_>) -> Option<Instance> {
-        let has_applied = |at: &&Instance| {
-            (skipped.since()..*end).contains(*at) && !skipped.instances.contains(*at)
-        };
-        let lacks = self.heard.values().filter(|peer| !peer.differs).filter_map(|peer| {
-            let both = skipped.since().max(peer.skipped.since())..peer.end.min(*end);
-            // Later differences may only follow from the first.
-            let mut differences = skipped.instances.symmetric_difference(&peer.skipped.instances);
-            let first = differences.find(|at| both.contains(*at))?;
-            self.lacks(skipped, *first).then_some(first)
-        });
-        lacks.chain(self.finals.iter().find(has_applied)).min().copied()
-    }
-
-    /// Ends the doubts that are over, and finds the panics that are final.
-    fn settle(&mut self, own: &Own<'_>, now: Instant) {
-        let mut finals = Vec::new();
-        for (at, panic) in &mut self.panics {
-            let Some(until) = panic.doubted_until else { continue };
-            let has_told = |peer| self.heard.get(peer).is_some_and(|it| it.differs || it.end > *at);
-            let awaited =
-                own.peers.iter().filter(|it| !has_told(*it) && !self.overdue.contains(it));
-            let awaited: Vec<Party> = awaited.copied().collect();
-            if self.differs.is_some() || self.finals.contains(at) {
-                panic.doubted_until = None;
-            } else if awaited.is_empty() || now >= until {
-                panic.doubted_until = None;
-                self.overdue.extend(awaited);
-                let agrees = |it: &Panics| !it.differs && it.skipped.instances.contains(at);
-                let has_panicked =
-                    |it: &&Party| !own.peers.contains(it) || self.heard.get(it).is_some_and(agrees);
-                let agreeing = own.electable.iter().filter(has_panicked).count();
-                finals.extend((panic.is_new && 2 * agreeing > own.electable.len()).then_some(*at));
-            }
-        }
-        self.add_finals(finals.into_iter());
-    }
-
-    /// Whether this leader has not been heard yet, has not come to the last panic, or does not know that it is final.
-    fn must_ask(&self, peer: &Party) -> bool {
-        let lags = |it: &Panics| {
-            self.panics.last_key_value().is_some_and(|(last, _)| it.end <= *last)
-                || it.finals.last() < self.finals.last()
-        };
-        self.differs.is_none() && self.heard.get(peer).is_none_or(|it| !it.differs && lags(it))
-    }
-
-    /// Writes the file if it is out of date. After an error, the next call tries again.
+    /// Writes the file of panics if it is out of date. After an error, the next call tries again.
     fn save(&mut self) -> io::Result<()> {
-        if !self.is_saved {
-            let finals = self.finals.iter().map(|at| format!("final {}\n", at.0));
-            let differs = self.mark().map(|(word, at)| format!("{word} {}\n", at.0));
-            self.folder.replace(PANICS, finals.chain(differs).collect::<String>().as_bytes())?;
-            self.is_saved = true;
+        if self.is_saved {
+            return Ok(());
         }
+        let mut text = String::new();
+        for at in &self.confirmed {
+            text.push_str(&format!("final {}\n", at.0));
+        }
+        if let Some((word, at)) = self.divergence_line() {
+            text.push_str(&format!("{word} {}\n", at.0));
+        }
+        self.folder.replace(PANICS, text.as_bytes())?;
+        self.is_saved = true;
         Ok(())
     }
 
-    /// Takes out the messages that must not be sent now, and adds those whose delay is over.
-    fn filter(&mut self, sends: &mut Vec<(Id, Message)>, end: Instance, is_full: bool) {
-        if self.differs.is_some() {
-            self.delayed.clear();
-            return sends.retain(|(_, message)| match message.parts().1 {
-                Message::Reply { .. }
-                | Message::Snapshot(_)
-                | Message::Prepare { .. }
-                | Message::Candidacy { .. } => false,
-                Message::CatchUp { .. } => !is_full,
-                _ => true,
-            });
-        }
-        let doubt = self.first_doubt();
-        if doubt.is_some() {
-            let replies = sends.extract_if(.., |(_, it)| matches!(it, Message::Reply { .. }));
-            for (to, reply) in replies {
-                self.delayed.push_if_room((end, to, reply));
-            }
-        }
-        while let Some((_, to, reply)) =
-            self.delayed.pop_if(|(end, ..)| doubt.is_none_or(|doubt| *end <= doubt))
-        {
-            sends.push((to, reply));
-        }
+    /// Returns the word and the log position with which the file must record that this leader has diverged, if it has.
+    /// The word is `differs` if the snapshot on disk may contain the diverged state, and `differed` if it is clean.
+    fn divergence_line(&self) -> Option<(&'static str, Instance)> {
+        let at = self.diverged_at.or(self.diverged_before_restart)?;
+        let may_be_in_snapshot = self.diverged_at.is_some() || self.is_snapshot_suspect;
+        let word = if may_be_in_snapshot { "differs" } else { "differed" };
+        Some((word, at))
+    }
+
+    /// Returns the log positions of the commands that have panicked on a majority. A replay of the log must skip them.
+    pub fn finals(&self) -> &BTreeSet<Instance> {
+        &self.confirmed
+    }
+
+    /// Checks whether a state that was rebuilt from disk is still affected by a divergence from before the restart. If
+    /// so, returns the log position of the divergence. `skipped` has the commands that the rebuilt state has skipped.
+    ///
+    /// The state is affected if it comes from a snapshot that was taken after the divergence, or if the same command
+    /// has panicked again.
+    pub fn taints(&self, skipped: &Skipped) -> Option<Instance> {
+        let at = self.diverged_before_restart?;
+        let is_in_snapshot = self.is_snapshot_suspect && skipped.since() > at;
+        let is_tainted = is_in_snapshot || self.is_unconfirmed_skip(skipped, at);
+        is_tainted.then_some(at)
+    }
+
+    /// Returns true if the command at `at` was skipped, although it is not known to have panicked on a majority.
+    fn is_unconfirmed_skip(&self, skipped: &Skipped, at: Instance) -> bool {
+        skipped.instances.contains(&at) && !self.confirmed.contains(&at)
     }
 }
 
-/// A leader that differs makes no snapshots, so its log only grows.
-fn is_full(view: View<'_>) -> bool {
-    let Some((leader, setup)) = view.leader().zip(view.setup) else { return false };
-    leader.learner().bytes() > setup.capacities.log_slack
+/// Splits a line such as `final 17` into its word and its log position.
+fn parse_line(line: &str) -> Option<(&str, Instance)> {
+    let (word, number) = line.split_once(' ')?;
+    Some((word, Instance(number.parse().ok()?)))
 }
 
-/// The service.
+// The comparison with the peers.
 impl Divergence {
-    /// A leader that differs does not lead, and learns only as much as fits into its memory.
-    #[inline]
-    pub(super) fn ignores(&self, input: &Input<'_>, view: View<'_>) -> bool {
-        self.differs.is_some()
-            && match input {
-                Input::Timer(timer) => *timer == Timer::Election,
-                Input::Message(_, message) => match message.parts().1 {
-                    Message::Handover { .. } => true,
-                    Message::Chosen { .. } => is_full(view),
-                    _ => false,
-                },
-                Input::Requests(..) | Input::Own(_) => false,
-            }
-    }
-
-    pub(super) fn forget_former_members(&mut self, view: View<'_>) {
-        self.heard.retain(|peer, _| view.has_role(*peer));
-        self.overdue.retain(|peer| view.has_role(*peer));
-    }
-
-    pub(super) fn invariants(&self, view: View<'_>) -> Invariants {
-        let are_members = self.heard.keys().chain(&self.overdue).all(|peer| view.has_role(*peer));
-        holds(are_members, "the panics of a former member are kept")?;
-        let are_few = self.finals.len() <= MOST_SKIPPED && self.panics.len() <= MOST_SKIPPED;
-        holds(are_few, "too many panics are kept")?;
-        self.delayed.invariants("too many replies are delayed")?;
-        let doubt = self.first_doubt();
-        let is_doubted = |(end, ..): &(Instance, Id, Message)| doubt.is_some_and(|at| at < *end);
-        holds(self.delayed.iter().all(is_doubted), "a reply is delayed that no panic concerns")?;
-        holds(doubt.is_none() || self.looks_at.is_some(), "a panic in doubt has no deadline")?;
-        holds(doubt.is_none() || self.differs.is_none(), "a leader that differs is still in doubt")
-    }
-
-    pub(super) fn resign(&self, view: View<'_>, out: &mut Outbox) {
-        if self.differs.is_some() && view.is_primary() {
-            out.submit(Input::Timer(Timer::Handover));
+    /// Checks for divergence if a check is due, and then removes from the outbox the messages that must not be sent
+    /// now. The host calls this each time before it sends.
+    pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
+        if !view.takes_part {
+            return;
+        }
+        let Some(leader) = view.leader() else { return };
+        let executor = leader.executor();
+        let end = view.end();
+        let (_, panic_count) = executor.panics();
+        if self.is_check_due(panic_count, end, view.now) {
+            self.panic_count = panic_count;
+            self.run_check(executor.machine().skipped(), view, out);
+        }
+        if self.diverged_at.is_some() {
+            self.delayed.clear();
+            let is_log_full = is_log_full(view);
+            out.messages.retain(|(_, message)| may_send_when_diverged(message, is_log_full));
+        } else {
+            self.delay_and_release_replies(&mut out.messages, end);
         }
     }
 
-    pub(super) fn report(&self, view: View<'_>) -> Option<Report> {
-        let machine = view.leader().filter(|_| view.takes_part)?.executor().machine();
-        let (skipped, finals) = (machine.skipped().clone(), self.finals.clone());
-        Some(Report::Panics(Panics {
+    /// Returns true if a check for divergence is due: the state machine has panicked again, the interval is over, or
+    /// this leader has passed a command that has panicked on a majority.
+    fn is_check_due(&self, panic_count: u64, end: Instance, now: Instant) -> bool {
+        panic_count != self.panic_count
+            || self.next_check.is_none_or(|at| at <= now)
+            || self.next_confirmed.is_some_and(|at| at < end)
+    }
+
+    /// Checks for divergence, logs and saves the result, and exchanges panic reports with the peers if that is due.
+    fn run_check(&mut self, skipped: &Skipped, view: View<'_>, out: &mut Outbox) {
+        let now = view.now;
+        let name = view.me.name();
+        let peers: Vec<Party> = view.other_leaders().collect();
+        let electable: Vec<Party> = view.membership().electable().map(|role| role.party).collect();
+        let local = Local {
             skipped,
             end: view.end(),
-            finals,
-            differs: self.differs.is_some(),
+            is_replaying: view.lag.replays(now),
+            peers: &peers,
+            electable: &electable,
+        };
+        let had_diverged = self.diverged_at.is_some();
+        let unresolved_before = self.first_unresolved();
+        self.check(&local, now);
+        let is_request_due = self.schedule_requests(unresolved_before, now);
+
+        if !had_diverged && let Some(at) = self.diverged_at {
+            tracing::error!(event = "state", role = name, "{}", differs_in_words(&name, at));
+        }
+        if let Err(error) = self.save()
+            && self.warnings.allows(now)
+        {
+            tracing::warn!("{name}: cannot save what it knows about panics: {error}");
+        }
+        if is_request_due {
+            self.request_reports(&peers, view, out);
+        }
+    }
+
+    /// Records new panics of this leader, compares them with the peers' reports, and resolves those that need not wait
+    /// any longer.
+    fn check(&mut self, local: &Local<'_>, now: Instant) {
+        self.reports.latest.retain(|peer, _| local.peers.contains(peer));
+        self.panics.retain(|at, _| local.skipped.instances.contains(at));
+        let new_panic = Panic { deadline: Some(now + TIMEOUT), is_in_replay: local.is_replaying };
+        for at in &local.skipped.instances {
+            self.panics.entry(*at).or_insert(new_panic);
+        }
+
+        let line_before = self.divergence_line();
+        if self.diverged_at.is_none() {
+            self.diverged_at = self.recheck_old_divergence(local);
+        }
+        if self.diverged_at.is_none() {
+            self.diverged_at = self.find_divergence(local);
+        }
+        if self.divergence_line() != line_before {
+            self.is_saved = false;
+        }
+
+        self.resolve_panics(local, now);
+        self.next_confirmed = self.confirmed.range(local.end..).next().copied();
+    }
+
+    /// Returns the log position of a divergence from before the restart, if the current state still has it. Otherwise
+    /// forgets that divergence once the replay of the log has passed it.
+    fn recheck_old_divergence(&mut self, local: &Local<'_>) -> Option<Instance> {
+        if let Some(at) = self.taints(local.skipped) {
+            return Some(at);
+        }
+        self.is_snapshot_suspect = false;
+        if self.diverged_before_restart.is_some_and(|at| at < local.end) {
+            self.diverged_before_restart = None;
+        }
+        None
+    }
+
+    /// Returns the first log position at which this leader has diverged: it has skipped a command that a peer has
+    /// applied, or it has applied a command that has panicked on a majority.
+    fn find_divergence(&self, local: &Local<'_>) -> Option<Instance> {
+        let reports = self.reports.latest.values().filter(|report| !report.differs);
+        let wrongly_skipped = reports
+            .filter_map(|report| first_difference(local, report))
+            .filter(|at| self.is_unconfirmed_skip(local.skipped, *at));
+
+        let executed = local.skipped.since()..local.end;
+        let is_applied =
+            |at: &Instance| executed.contains(at) && !local.skipped.instances.contains(at);
+        let wrongly_applied = self.confirmed.iter().copied().find(is_applied);
+
+        wrongly_skipped.chain(wrongly_applied).min()
+    }
+
+    /// Stops waiting for reports on each panic whose outcome is known, or whose deadline has passed. Confirms such a
+    /// panic if a majority has panicked too.
+    fn resolve_panics(&mut self, local: &Local<'_>, now: Instant) {
+        let mut newly_confirmed = Vec::new();
+        for (&at, panic) in &mut self.panics {
+            let Some(deadline) = panic.deadline else { continue };
+            if self.diverged_at.is_some() || self.confirmed.contains(&at) {
+                panic.deadline = None;
+                continue;
+            }
+            let awaited = self.reports.awaited(at, local.peers);
+            if awaited.is_empty() || now >= deadline {
+                panic.deadline = None;
+                self.reports.overdue.extend(awaited);
+                if !panic.is_in_replay && self.reports.has_majority_panicked(at, local) {
+                    newly_confirmed.push(at);
+                }
+            }
+        }
+        self.add_confirmed(newly_confirmed.into_iter());
+    }
+
+    /// Records that the commands at these log positions have panicked on a majority. Keeps only the latest
+    /// [`MOST_SKIPPED`] positions.
+    fn add_confirmed(&mut self, positions: impl Iterator<Item = Instance>) {
+        let before = self.confirmed.clone();
+        self.confirmed.extend(positions);
+        while self.confirmed.len() > MOST_SKIPPED {
+            self.confirmed.pop_first();
+        }
+        if self.confirmed != before {
+            self.is_saved = false;
+        }
+    }
+
+    /// Schedules the next check, and returns true if the peers must be asked for their panic reports now.
+    /// `unresolved_before` is the first panic that was waiting for reports before the current check.
+    fn schedule_requests(&mut self, unresolved_before: Option<Instance>, now: Instant) -> bool {
+        let unresolved = self.first_unresolved();
+        let interval = if unresolved.is_some() { URGENT_INTERVAL } else { IDLE_INTERVAL };
+        let is_interval_over = self.last_request.is_none_or(|at| now >= at + interval);
+        // Ask about a new panic at once, because replies to clients are held back until the peers have answered.
+        let is_new_panic = unresolved.is_some() && unresolved != unresolved_before;
+        let is_request_due = is_interval_over || is_new_panic;
+        if is_request_due {
+            self.last_request = Some(now);
+        }
+        self.next_check = self.last_request.map(|at| at + interval);
+        is_request_due
+    }
+
+    /// Sends this leader's panic report to each peer whose own report is missing or out of date, and asks for a new
+    /// report in return.
+    fn request_reports(&self, peers: &[Party], view: View<'_>, out: &mut Outbox) {
+        let to_ask = peers.iter().copied().filter(|peer| self.needs_report_from(*peer));
+        for to in to_ask.filter_map(Party::id) {
+            // Tell the peers at once which commands are chosen. They cannot report on a command before they execute it.
+            out.is_urgent = true;
+            if let Some(report) = self.report(view) {
+                out.send(to, Parcel::Report(report));
+            }
+            out.send(to, Parcel::StatusRequest(StatusRequest::Panics));
+        }
+    }
+
+    /// Returns true if `peer` has sent no panic report yet, or if its last report is out of date. Returns false if
+    /// either side has diverged.
+    fn needs_report_from(&self, peer: Party) -> bool {
+        if self.diverged_at.is_some() {
+            return false;
+        }
+        let Some(report) = self.reports.latest.get(&peer) else { return true };
+        let last_panic = self.panics.last_key_value();
+        let is_before_last_panic = last_panic.is_some_and(|(at, _)| report.end <= *at);
+        let lacks_last_confirmed = report.finals.last() < self.confirmed.last();
+        !report.differs && (is_before_last_panic || lacks_last_confirmed)
+    }
+
+    /// Returns this leader's report of its panics, for a peer; `None` until the leader is admitted to the protocol.
+    pub(super) fn report(&self, view: View<'_>) -> Option<Report> {
+        if !view.takes_part {
+            return None;
+        }
+        let machine = view.leader()?.executor().machine();
+        Some(Report::Panics(Panics {
+            skipped: machine.skipped().clone(),
+            end: view.end(),
+            finals: self.confirmed.clone(),
+            differs: self.diverged_at.is_some(),
         }))
     }
 
-    /// Judges the state from which the messages in the outbox come, and leaves only those that may be sent.
-    pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
-        let Some(leader) = view.leader().filter(|_| view.takes_part) else { return };
-        let (executor, end, now) = (leader.executor(), view.end(), view.now);
-        if self.must_look(executor.panics().1, end, now) {
-            let (before, name) = (self.differs, view.me.name());
-            let (skipped, peers) =
-                (executor.machine().skipped(), &Vec::from_iter(view.other_leaders()));
-            let electable = &Vec::from_iter(view.membership().electable().map(|role| role.party));
-            let asked = self
-                .look(&Own { skipped, end, replays: view.lag.replays(now), peers, electable }, now);
-            if let (None, Some(at)) = (before, self.differs) {
-                tracing::error!(event = "state", role = name, "{}", differs_in_words(&name, at));
-            }
-            if let Err(error) = self.save()
-                && self.warnings.allows(now)
-            {
-                tracing::warn!("{name}: cannot save what it knows about panics: {error}");
-            }
-            for to in asked.into_iter().filter_map(Party::id) {
-                // They can answer only for decrees that they know to be chosen.
-                out.is_urgent = true;
-                self.report(view).into_iter().for_each(|own| out.send(to, Parcel::Report(own)));
-                out.send(to, Parcel::StatusRequest(StatusRequest::Panics));
+    /// Stores a peer's report of its panics, and makes the next call of `poll` check for divergence.
+    pub(super) fn hear(&mut self, from: Party, panics: Panics) {
+        self.add_confirmed(panics.finals.iter().copied());
+        self.reports.overdue.remove(&from);
+        self.reports.latest.insert(from, panics);
+        self.next_check = None;
+    }
+
+    /// Returns the log position of the first panic that is still waiting for the peers' reports.
+    fn first_unresolved(&self) -> Option<Instance> {
+        self.panics.iter().find(|(_, panic)| panic.deadline.is_some()).map(|(at, _)| *at)
+    }
+
+    /// Returns whether this leader's state has diverged, may have diverged, or agrees with that of its peers.
+    pub(super) fn soundness(&self) -> Soundness {
+        if let Some(at) = self.diverged_at {
+            Soundness::Differs(at)
+        } else if let Some(at) = self.first_unresolved() {
+            Soundness::Doubted(at)
+        } else {
+            Soundness::Sound
+        }
+    }
+
+    /// Returns when the host must wake up for the next check; `None` unless a panic is waiting for the peers' reports.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        if self.first_unresolved().is_some() { self.next_check } else { None }
+    }
+
+    pub(super) fn forget_former_members(&mut self, view: View<'_>) {
+        self.reports.latest.retain(|peer, _| view.has_role(*peer));
+        self.reports.overdue.retain(|peer| view.has_role(*peer));
+    }
+
+    pub(super) fn invariants(&self, view: View<'_>) -> Invariants {
+        let mut peers = self.reports.latest.keys().chain(&self.reports.overdue);
+        holds(peers.all(|peer| view.has_role(*peer)), "the panics of a former member are kept")?;
+        let are_few = self.confirmed.len() <= MOST_SKIPPED && self.panics.len() <= MOST_SKIPPED;
+        holds(are_few, "too many panics are kept")?;
+        self.delayed.invariants("too many replies are delayed")?;
+        let unresolved = self.first_unresolved();
+        let must_all_wait = self.delayed.iter().all(|delayed| delayed.must_wait_for(unresolved));
+        holds(must_all_wait, "a reply is delayed that no panic concerns")?;
+        if unresolved.is_some() {
+            holds(self.next_check.is_some(), "a panic in doubt has no deadline")?;
+            holds(self.diverged_at.is_none(), "a leader that differs is still in doubt")?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the first log position whose command was skipped by only one of this leader and a peer, among the positions
+/// that both have executed. Only the first difference matters, because later ones may be its consequences.
+fn first_difference(local: &Local<'_>, peer: &Panics) -> Option<Instance> {
+    let start = local.skipped.since().max(peer.skipped.since());
+    let end = local.end.min(peer.end);
+    let differences = local.skipped.instances.symmetric_difference(&peer.skipped.instances);
+    differences.copied().find(|at| (start..end).contains(at))
+}
+
+// What a leader must not do after a panic, or after it has diverged.
+impl Divergence {
+    /// Holds back the replies in `messages` while a panic is waiting for the peers' reports. Adds to `messages` the
+    /// earlier replies that need not wait any longer. `end` is the end of the executed log.
+    fn delay_and_release_replies(&mut self, messages: &mut Vec<(Id, Message)>, end: Instance) {
+        let unresolved = self.first_unresolved();
+        if unresolved.is_some() {
+            let replies =
+                messages.extract_if(.., |(_, message)| matches!(message, Message::Reply { .. }));
+            for (to, reply) in replies {
+                self.delayed.push_if_room(DelayedReply { end, to, reply });
             }
         }
-        self.filter(&mut out.messages, end, self.differs.is_some() && is_full(view));
+        while let Some(released) = self.delayed.pop_if(|first| !first.must_wait_for(unresolved)) {
+            messages.push((released.to, released.reply));
+        }
     }
+
+    /// Returns true if this input must be dropped because this leader has diverged. A diverged leader must not become
+    /// primary, and stops learning chosen commands once its log has reached the memory limit.
+    #[inline]
+    pub(super) fn ignores(&self, input: &Input<'_>, view: View<'_>) -> bool {
+        if self.diverged_at.is_none() {
+            return false;
+        }
+        match input {
+            Input::Timer(timer) => *timer == Timer::Election,
+            Input::Message(_, message) => match message.parts().1 {
+                Message::Handover { .. } => true,
+                Message::Chosen { .. } => is_log_full(view),
+                _ => false,
+            },
+            Input::Requests(..) | Input::Own(_) => false,
+        }
+    }
+
+    /// Makes a primary that has diverged hand over to another leader.
+    pub(super) fn resign(&self, view: View<'_>, out: &mut Outbox) {
+        if self.diverged_at.is_some() && view.is_primary() {
+            out.submit(Input::Timer(Timer::Handover));
+        }
+    }
+}
+
+impl DelayedReply {
+    /// Returns true if the reply was made after the panic at the log position `unresolved`, and so may depend on it.
+    fn must_wait_for(&self, unresolved: Option<Instance>) -> bool {
+        unresolved.is_some_and(|at| at < self.end)
+    }
+}
+
+/// Returns true if a leader that has diverged may still send this message. It must not spread its state by replies or
+/// snapshots, stand for election, or ask for commands that its log has no room for.
+fn may_send_when_diverged(message: &Message, is_log_full: bool) -> bool {
+    match message.parts().1 {
+        Message::Reply { .. }
+        | Message::Snapshot(_)
+        | Message::Prepare { .. }
+        | Message::Candidacy { .. } => false,
+        Message::CatchUp { .. } => !is_log_full,
+        _ => true,
+    }
+}
+
+/// Returns true if the log in memory has exceeded its size limit. This happens to a leader that has diverged: it saves
+/// no more snapshots, so it cannot trim its log.
+fn is_log_full(view: View<'_>) -> bool {
+    let Some(leader) = view.leader() else { return false };
+    let Some(setup) = view.setup else { return false };
+    leader.learner().bytes() > setup.capacities.log_slack
 }

@@ -1,4 +1,7 @@
-//! Handshakes tell a role what its peers remember of its journal.
+//! The message by which two roles (leaders or acceptors) check each other's journals.
+//!
+//! A role cannot tell by itself that its disk was lost, or replaced by an older copy. A handshake tells it what a peer
+//! remembers of its journal. [`admission`](super::admission) sends the handshakes and checks them.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,18 +9,19 @@ use crate::storage::journal::identity::JournalId;
 use crate::storage::journal::peers::Remembered;
 use crate::wire::{Framed, Kind};
 
-/// A handshake from one role to another. The header of a handshake's datagram contains the entry count of the sender's
-/// journal.
+/// Describes the sender's journal, and what the sender remembers of the receiver's journal. The current length of the
+/// sender's journal is not in here, because the header of every datagram has it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handshake {
-    /// The last epoch that the sender knows.
+    /// The number of the latest membership that the sender knows.
     pub epoch: u32,
+    /// The id of the sender's journal.
     pub journal: JournalId,
-    /// The name of the sender's current incarnation.
+    /// A random id that the sender chooses each time it starts.
     pub incarnation: u128,
-    /// The number of entries that the sender's journal had when this incarnation began.
+    /// The number of entries that the sender's journal had at the sender's last start.
     pub began: u64,
-    /// What the sender remembers about the addressee's journal, if anything.
+    /// What the sender remembers about the receiver's journal, if anything.
     pub remembers: Option<Remembered>,
     /// True if the sender expects an answer.
     pub asks: bool,

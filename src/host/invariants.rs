@@ -1,13 +1,18 @@
-//! Debug builds and simulations check that an actor says only what it has saved.
+//! Checks that a role saves each promise and each ballot before it sends a message that depends on it.
+//!
+//! Otherwise a crash could make an acceptor break its promise, or make a leader use one ballot twice. The check runs
+//! only in debug builds and in simulations.
 
 use crate::paxos::{Ballot, Batch, Checks, Invariants, Message, Record, Standing, Storage, holds};
 
-/// The promises that are durable. A role may send a promise only if the promise is durable.
+/// Tracks which ballots a role has saved to disk, so that its outgoing messages can be checked against them.
 #[derive(Debug, Default)]
 pub(super) struct Saved {
-    /// True if the role saves its promises. In a demonstration, a role may keep everything in memory.
+    /// True if the role has a disk. A role in a demo may keep everything in memory, and its messages are not checked.
     pub(super) is_kept: bool,
+    /// The highest ballots in the saved records.
     standing: Standing,
+    /// Decides how often the invariants of the actor's own state are checked.
     pub(super) checks: Checks,
 }
 
@@ -15,21 +20,25 @@ impl Saved {
     /// Starts with the records that the role found on disk.
     pub(super) fn new(storage: Option<&Storage>) -> Self {
         let mut saved = Saved::default();
-        storage.into_iter().for_each(|storage| saved.add(&storage.0));
+        if let Some(Storage(records)) = storage {
+            saved.add(records);
+        }
         saved
     }
 
-    /// Adds records that become durable before the next messages are sent.
+    /// Adds records that the host will sync to disk before it sends the next messages.
     pub(super) fn add(&mut self, records: &[Record]) {
         self.is_kept |= !records.is_empty();
-        records.iter().for_each(|record| self.standing.add(record));
+        for record in records {
+            self.standing.add(record);
+        }
     }
 
-    /// Checks that a message contains only promises that the role has saved.
+    /// Checks that an outgoing message does not promise, accept or propose a higher ballot than the role has saved.
     pub(super) fn covers(&self, message: &Message) -> Invariants {
         let (epoch, message) = message.parts();
         let is_promised =
-            |ballot: Ballot| self.standing.promised(epoch).is_none_or(|it| ballot <= it);
+            |ballot: Ballot| self.standing.promised(epoch).is_none_or(|saved| ballot <= saved);
         let is_covered = match message {
             Message::Promise { ballot, .. } => is_promised(*ballot),
             Message::Accepted(batch) => is_promised(batch.ballot),
@@ -50,9 +59,12 @@ mod tests {
     #[test]
     fn messages_need_saved_records() {
         let at = |round| Ballot { round, leader: LeaderId(0) };
-        let promise = |ballot| {
-            let (from, votes) = (Instance(0), Vec::new());
-            Message::Promise { ballot, from, votes, next: None, end: None }
+        let promise = |ballot| Message::Promise {
+            ballot,
+            from: Instance(0),
+            votes: Vec::new(),
+            next: None,
+            end: None,
         };
         let vote = |ballot| Vote { instance: Instance(0), ballot, decree: Decree::Noop };
         let mut saved = Saved::default();

@@ -1,4 +1,7 @@
-//! Takes an application's own findings and metrics, for its member to publish.
+//! Lets an application that embeds a member publish its own health and metrics together with those of the member.
+//!
+//! A **finding** is a named statement about health, such as "backlog: over 10,000 jobs wait". This module only stores
+//! the findings and metrics. The member reads them when it reports its status or serves its metrics.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -9,20 +12,22 @@ use thiserror::Error;
 
 use crate::status::{HealthState, RoleFinding, topic};
 
-/// The number of an application's findings that a member reports. The worst ones come first.
+/// The maximum number of an application's health findings that a member reports. It reports the most severe ones.
 const MAX_FINDINGS: usize = 16;
 
-/// The number of an application's metrics. Each set of labels counts as one.
+/// The maximum number of metrics that an application can register. Each set of labels counts as one metric.
 const MAX_METRICS: usize = 1024;
 
-/// The length of a label's value, in bytes.
-const MAX_LABEL: usize = 256;
+/// The maximum length of the value of a metric's label, in bytes.
+const MAX_LABEL_BYTES: usize = 256;
 
-/// Lets an application report its own health, beside that of its member.
+/// Lets an application publish its own health findings and metrics, together with those of its member.
 ///
-/// A finding goes to the member's log, to `synod status` and its exit code, to the member's page, and to the metric
-/// `synod_finding`, on which the alerts of `docs/alerts.yml` fire. Metrics are served with those of the member. Both
-/// belong to one run of one member: nothing here is replicated or saved.
+/// A finding is a named statement about the application's health. It appears in the member's log, in the output and the
+/// exit code of `synod status`, and on the member's web page. It also sets the metric `synod_finding`, which triggers
+/// the alerts in `docs/alerts.yml`. The application's metrics are served with the member's own.
+///
+/// Findings and metrics are neither replicated nor saved, so they are lost when the member stops.
 ///
 /// ```
 /// use synod::{HealthState, Member, MetricError};
@@ -52,10 +57,10 @@ struct Reported {
 
 type Labels = Vec<(&'static str, String)>;
 
-/// A metric with one set of labels.
+/// One time series for Prometheus: a metric's name, one set of labels, and the current value.
 #[derive(Clone, Debug)]
 pub struct Series {
-    /// A counter's name lacks its suffix `_total`.
+    /// The name of the metric. For a counter, it is stored without the suffix `_total`.
     pub name: &'static str,
     pub help: &'static str,
     pub is_counter: bool,
@@ -63,7 +68,8 @@ pub struct Series {
     pub metric: Metric,
 }
 
-/// A number that a member serves to Prometheus. It begins at 0, and its clones share it.
+/// A handle to a value that the member serves to Prometheus. The value starts at 0, and all clones of the handle
+/// share it.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Metric {
@@ -80,25 +86,25 @@ pub struct MetricError {
 }
 
 impl Reporter {
-    /// Reports a finding until it is [cleared](Self::clear). It replaces an earlier one of this name.
+    /// Reports a health finding until it is [cleared](Self::clear). Replaces any earlier finding with the same name.
     ///
-    /// `state` is the state that the cluster has because of it. A healthy finding is only shown, and is not logged.
-    /// `words` should say what is wrong and what to do, and are cut after 1,000 bytes. Whoever reaches the member's page
-    /// can read them. A member reports its 16 worst findings.
+    /// `state` is the health of the cluster that results from the finding. A finding whose state is healthy is shown,
+    /// but not logged. `words` should say what is wrong and what to do about it. The text is cut after 1,000 bytes, and
+    /// anybody who can reach the member's web page can read it. A member reports only the 16 most severe findings.
     pub fn raise(&self, name: &'static str, state: HealthState, words: impl Display) {
         let finding = RoleFinding::new(topic::APPLICATION, name, state, words.to_string());
         self.lock().findings.insert(name, finding);
     }
 
-    /// Ends the finding of this name, if there is one.
+    /// Removes the finding with this name, if there is one.
     pub fn clear(&self, name: &str) {
         self.lock().findings.remove(name);
     }
 
     /// Returns the gauge with this name and these labels, and creates it at the first call.
     ///
-    /// The name is served as it is, so begin it with that of your application. The member adds the labels `cluster` and
-    /// `member`. It serves at most 1,024 of an application's metrics, where each set of labels counts as one.
+    /// The name gets no prefix, so start it with the name of your application. The member adds the labels `cluster` and
+    /// `member`. An application can register at most 1,024 metrics, where each set of labels counts as one.
     pub fn gauge(
         &self,
         name: &'static str,
@@ -108,7 +114,10 @@ impl Reporter {
         self.register(name, help, false, labels)
     }
 
-    /// Like [`gauge`](Self::gauge), for a number that only grows. Its name gets the suffix `_total` if it lacks it.
+    /// Returns the counter with this name and these labels, and creates it at the first call.
+    ///
+    /// A counter is like a [`gauge`](Self::gauge) whose value only grows. The suffix `_total` is added to its name
+    /// unless the name already ends with it.
     pub fn counter(
         &self,
         name: &'static str,
@@ -133,8 +142,9 @@ impl Reporter {
 
         let metrics = &mut self.lock().metrics;
         let key = (name, labels.clone());
-        let sibling = metrics.range((name, Labels::new())..).next().map(|(_, series)| series);
-        if sibling.is_some_and(|other| other.name == name && other.is_counter != is_counter) {
+        // All series with one name have the same type and are adjacent in the map, so checking the first is enough.
+        let first = metrics.range((name, Labels::new())..).next().map(|(_, series)| series);
+        if first.is_some_and(|other| other.name == name && other.is_counter != is_counter) {
             return Err(refuse("a gauge and a counter cannot share a name"));
         }
         if metrics.len() >= MAX_METRICS && !metrics.contains_key(&key) {
@@ -160,8 +170,8 @@ impl Reporter {
     }
 }
 
-/// Refuses what OpenMetrics cannot express: one bad line makes Prometheus drop all metrics of the member. The labels
-/// must be sorted.
+/// Checks that a metric can be written in the OpenMetrics format, and uses no name that the member reserves. One
+/// malformed line would make Prometheus drop all metrics of the member. `labels` must be sorted.
 fn check_syntax(name: &str, help: &str, labels: &Labels) -> Result<(), &'static str> {
     let is_identifier = |text: &str| {
         text.starts_with(|first: char| first.is_ascii_alphabetic())
@@ -187,25 +197,25 @@ fn check_syntax(name: &str, help: &str, labels: &Labels) -> Result<(), &'static 
     if !labels.is_sorted_by(|(one, _), (next, _)| one < next) {
         return Err("it has a label twice");
     }
-    if labels.iter().any(|(_, value)| value.len() > MAX_LABEL) {
+    if labels.iter().any(|(_, value)| value.len() > MAX_LABEL_BYTES) {
         return Err("the value of a label has at most 256 bytes");
     }
     Ok(())
 }
 
 impl Metric {
-    /// Replaces the number.
+    /// Sets the value of the metric.
     pub fn set(&self, value: f64) {
         self.bits.store(value.to_bits(), Relaxed);
     }
 
-    /// Adds to the number.
+    /// Adds `amount` to the value of the metric.
     pub fn add(&self, amount: f64) {
         let add = |bits| Some((f64::from_bits(bits) + amount).to_bits());
         let _ = self.bits.fetch_update(Relaxed, Relaxed, add);
     }
 
-    /// Returns the number.
+    /// Returns the current value of the metric.
     pub fn get(&self) -> f64 {
         f64::from_bits(self.bits.load(Relaxed))
     }
@@ -243,7 +253,7 @@ mod tests {
     fn a_metric_that_would_spoil_the_others_is_refused() {
         let reporter = Reporter::default();
         reporter.counter("jobs", "", &[("queue", "mail")]).unwrap();
-        let long = "x".repeat(MAX_LABEL + 1);
+        let long = "x".repeat(MAX_LABEL_BYTES + 1);
         for (name, help, labels, why) in [
             ("two words", "", &[][..], "only letters"),
             ("depth", "", &[("1st", "")], "begin with a letter"),

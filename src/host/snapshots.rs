@@ -1,5 +1,19 @@
-//! Saves, fetches and serves a leader's snapshots, and extends the hash of its history. The actor learns from a timer
-//! that a snapshot is durable.
+//! Does the IO for a leader's snapshots: writes them to disk, fetches them from peers, and serves them to peers and to
+//! clients that make a backup.
+//!
+//! The Paxos actor decides when to take a snapshot, but does no IO. This service sees that the actor has a new
+//! snapshot, and has the [`Snapshotter`] write it in the background. Once the snapshot is durable, the service tells
+//! the actor by firing [`Timer::Snapshot`].
+//!
+//! # Terms
+//!
+//! - A **decree** is a log entry, and an **instance** is its position in the log.
+//! - An **increment** is a file with the log entries between two snapshots. For a large state, it is written instead of
+//!   most full snapshots.
+//! - A **history** is a file with the log entries before a change of membership. The change forces a snapshot, and the
+//!   history keeps these entries readable after they are trimmed from the log.
+//! - The **chain** is a running hash of the log, by which the logs of two leaders can be compared. This service keeps
+//!   it up to date, and stores it with each snapshot.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -15,6 +29,7 @@ use super::view::{Soundness, View};
 use crate::env::buggify::Site;
 use crate::env::rate_limit::RateLimit;
 use crate::membership::party::Party;
+use crate::paxos::learner::Learner;
 use crate::paxos::limits::PAGE;
 use crate::paxos::spans::{Spans, places};
 use crate::paxos::{Instance, Invariants, Message, Snapshot, Timer, holds, leader};
@@ -25,30 +40,34 @@ use crate::storage::snapshots::{
     Transfer, Trouble,
 };
 
-/// By default it has no folder, and no snapshot becomes durable.
+/// Writes, fetches and serves the snapshots of one leader. The default value has no folder to write to, so its
+/// snapshots never become durable.
 #[derive(Debug, Default)]
 pub struct Snapshots {
     pub snapshotter: Snapshotter,
+    /// The running hash of the log, by which the logs of two leaders can be compared.
     chain: Chain,
-    /// The instances that each other leader has last asked for.
+    /// The range of the log that each peer has last requested in order to catch up.
     asked: BTreeMap<Id, Range<Instance>>,
-    /// The snapshot that the actor has just been offered.
+    /// A snapshot that was fetched from a peer and passed to the actor. The next `poll` checks whether the actor has
+    /// installed it.
     fetched: Option<Stored>,
-    /// The snapshot that the actor has just replaced.
+    /// The previous snapshot, after a newer one has become durable. The next `poll` frees it on a background thread.
     replaced: Option<Arc<Snapshot>>,
     warnings: RateLimit,
-    /// `None` unless a fetch is under way.
+    /// Limits how often the progress of a fetch is logged; `None` while no snapshot is being fetched.
     fetch_log: Option<ProgressLog>,
 }
 
+/// Returns how many bytes of log entries go into one message.
 fn page_size(view: View<'_>) -> usize {
     view.setup.map_or(PAGE, |setup| setup.limits.page)
 }
 
 impl Snapshots {
-    /// `last` is the snapshot that the leader has found at its start.
+    /// Creates the service. `last` is the latest snapshot that the leader has found on disk at its start.
     pub fn new(snapshotter: Snapshotter, last: Option<Stored>) -> Self {
-        let chain = last.as_ref().map(|it| it.chain.clone()).unwrap_or_default();
+        let chain = last.as_ref().map(|stored| stored.chain.clone()).unwrap_or_default();
         Snapshots { snapshotter: snapshotter.after(last), chain, ..Snapshots::default() }
     }
 
@@ -56,12 +75,12 @@ impl Snapshots {
         self.snapshotter.deadline()
     }
 
-    /// The task whose last attempt has failed, until an attempt succeeds or is not needed any more.
+    /// Returns the snapshot task that is currently failing, if any, such as a write or a fetch.
     pub fn trouble(&self) -> Option<&Trouble> {
         self.snapshotter.trouble()
     }
 
-    /// The fetch or the restore that is under way.
+    /// Returns the progress of the snapshot that is being fetched or restored, if any.
     pub fn progress(&self) -> Option<TaskProgress> {
         self.snapshotter.progress()
     }
@@ -82,6 +101,8 @@ impl Snapshots {
         self.asked.retain(|peer, _| view.has_role(Party::of(*peer)));
     }
 
+    /// Remembers which range of the log a peer requests in order to catch up. If the actor answers with a snapshot,
+    /// [`route`](Self::route) may be able to send that range from disk instead.
     #[inline]
     pub fn hear(&mut self, from: Id, message: &Message, view: View<'_>) {
         if let Message::CatchUp { from: first, until } = message.parts().1
@@ -91,30 +112,41 @@ impl Snapshots {
         }
     }
 
-    /// Continues to write and to fetch. If it submits an input, it must be called again after the actor's step.
+    /// Makes progress on writing and fetching snapshots. If this call submits an input for the actor, the host must
+    /// call it again after the actor has handled that input.
     pub fn poll(&mut self, state: Soundness, view: View<'_>, out: &mut Outbox) -> Result<(), Stop> {
         let Some(leader) = view.leader() else { return Ok(()) };
         let saving = leader.snapshots().saving();
         if let Some(old) = self.replaced.take() {
-            // Freeing a large state machine takes long. If no thread can be started, it is freed here.
+            // Free the old snapshot in the background, because freeing a large state would stall the leader. If no
+            // thread can be started, it is freed here.
             let _ = view.environment.in_background("synod-snapshot", || drop(old));
         }
         if let Some(Stored { snapshot, chain }) = self.fetched.take()
             && saving.is_some_and(|saving| saving.until == snapshot.until)
         {
+            // The actor has installed the fetched snapshot. Its file is already on disk, so it is durable.
             self.chain = chain;
             tracing::info!("{}: has fetched a {snapshot}", view.me.name());
             self.on_durable(leader, out);
             return Ok(());
         }
-        if let Some(saving) = saving.filter(|saving| !self.snapshotter.has(saving.until)) {
-            self.begin(saving, leader, view);
-        }
-        if state.covers(saving.map_or(Instance(0), |saving| saving.until))
-            && self.snapshotter.go_on().inspect_err(|error| self.fail(error, view)).unwrap_or(false)
+        if let Some(saving) = saving
+            && !self.snapshotter.has(saving.until)
         {
-            self.on_durable(leader, out);
-            return Ok(());
+            self.start_writing(saving, leader, view);
+        }
+        // Do not complete a snapshot whose state may have diverged from the peers': a restart would load that state.
+        let saving_until = saving.map_or(Instance(0), |saving| saving.until);
+        if state.covers(saving_until) {
+            match self.snapshotter.go_on() {
+                Ok(true) => {
+                    self.on_durable(leader, out);
+                    return Ok(());
+                }
+                Ok(false) => {}
+                Err(error) => self.warn_of_retry(&error, view),
+            }
         }
         if self.snapshotter.has_damaged_file()
             && state.covers(view.end())
@@ -127,43 +159,55 @@ impl Snapshots {
             self.snapshotter.replace_damaged(current_state(leader, &self.chain));
         }
         self.fetch(view, out)?;
-        // This comes last, because a fetched snapshot replaces the chain, and the leader may know decrees after it.
+        // Extend the hash of the log last. A fetched snapshot replaces the hash with its own, which lacks any entries
+        // that the leader knows beyond that snapshot.
         self.chain.follow(leader.learner(), view.end());
         Ok(())
     }
 
-    fn begin(&mut self, saving: &Arc<Snapshot>, leader: &leader::State, view: View<'_>) {
-        let (history, kept) = (leader.learner(), leader.snapshots().kept_until());
-        self.chain.follow(history, saving.until);
-        let since = || {
-            let mut since = Spans::default();
-            let blocks = history.blocks(kept..saving.until);
-            blocks.for_each(|(first, block)| since.insert(first, (), &block));
-            since
-        };
+    /// Starts to write the actor's new snapshot in the background. For a large state, offers the snapshotter the log
+    /// entries since the previous snapshot, which it may write instead of the whole state.
+    fn start_writing(&mut self, saving: &Arc<Snapshot>, leader: &leader::State, view: View<'_>) {
+        let log = leader.learner();
+        let previous_until = leader.snapshots().kept_until();
+        self.chain.follow(log, saving.until);
+
         let interval = view.setup.map_or(u64::MAX, |setup| setup.limits.snapshot);
-        // A full snapshot of a small state costs little more than an increment.
-        let is_large = saving.machine.size() / 2 > interval.max(saving.machine.snapshot_interval())
-            || view.environment.happens(Site::SmallIncrements, 0.75);
-        self.snapshotter.keep(saving, self.chain.end(), is_large.then(since).unwrap_or_default());
-        let of_change = (kept < saving.epoch.begin).then(since);
-        if let Some(decrees) = of_change.filter(|it| (it.size() as u64) < interval) {
-            let applied = leader.executor().applied().to_vec();
-            self.snapshotter.keep_history(History { decrees, applied, room: interval });
+        // Write a small state in full: that costs little more than writing the log entries since the last snapshot.
+        let is_large = saving.machine.size() / 2 > interval.max(saving.machine.snapshot_interval());
+        let increment = if is_large || view.environment.happens(Site::SmallIncrements, 0.75) {
+            decrees_in(log, previous_until..saving.until)
+        } else {
+            Spans::default()
+        };
+        self.snapshotter.keep(saving, self.chain.end(), increment);
+
+        // A change of membership forces a snapshot, after which even a short log is trimmed. Save these log entries to
+        // a file, or `synod log` could no longer show them.
+        let has_membership_changed = previous_until < saving.epoch.begin;
+        if has_membership_changed {
+            let decrees = decrees_in(log, previous_until..saving.until);
+            if (decrees.size() as u64) < interval {
+                let applied = leader.executor().applied().to_vec();
+                self.snapshotter.keep_history(History { decrees, applied, room: interval });
+            }
         }
     }
 
+    /// Tells the actor that its new snapshot is durable. Keeps a reference to the previous snapshot, so that the actor
+    /// does not have to free it on this thread.
     fn on_durable(&mut self, leader: &leader::State, out: &mut Outbox) {
         self.replaced = leader.snapshots().kept().cloned();
         out.submit(Input::Timer(Timer::Snapshot));
     }
 
-    /// Asks for the next pieces. The actor gets a complete snapshot as if it had arrived in a message.
+    /// Requests the next pieces of the snapshot that is being fetched from a peer, if any. Once the snapshot is
+    /// complete, passes it to the actor as if it had arrived in one message.
     fn fetch(&mut self, view: View<'_>, out: &mut Outbox) -> Result<(), Stop> {
         match self.snapshotter.next_question(view.end()) {
             Ok(Some((to, question))) => out.send(to, Parcel::Transfer(question)),
             Ok(None) => {}
-            Err(error) => self.fail(&error, view),
+            Err(error) => self.warn_of_retry(&error, view),
         }
         match self.snapshotter.take_fetched() {
             Ok(Some((from, stored))) => {
@@ -175,12 +219,12 @@ impl Snapshots {
             Ok(None) => {}
             Err(SnapshotError::Outdated(outdated)) => return Err(outdated.into()),
             Err(error) => {
-                // The pauses between the attempts limit the rate of this warning.
+                // A failing task is logged without a rate limit, because the snapshotter pauses between its attempts.
                 match self.trouble() {
                     Some(trouble) => {
                         tracing::warn!("{}: {trouble}; it tries again", view.me.name())
                     }
-                    None => self.fail(&error, view),
+                    None => self.warn_of_retry(&error, view),
                 }
             }
         }
@@ -188,7 +232,7 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Logs the beginning of a fetch, and then its progress. A restore logs its own.
+    /// Logs when the fetch of a snapshot begins, and then logs its progress at intervals.
     fn log_fetch(&mut self, view: View<'_>) {
         let fetch = self.progress().filter(|progress| progress.task == Task::Fetch);
         let Some(fetch) = fetch else {
@@ -202,56 +246,67 @@ impl Snapshots {
         }
     }
 
-    fn fail(&mut self, error: &impl Display, view: View<'_>) {
+    /// Returns the value of a successful result. Logs a warning for an error, and returns `None`.
+    fn ok_or_warn<T>(&mut self, result: Result<T, impl Display>, view: View<'_>) -> Option<T> {
+        if let Err(error) = &result {
+            self.warn_of_retry(error, view);
+        }
+        result.ok()
+    }
+
+    /// Logs, at a limited rate, that an operation on a snapshot has failed and will be retried.
+    fn warn_of_retry(&mut self, error: &impl Display, view: View<'_>) {
         if self.warnings.allows(view.now) {
             tracing::warn!("{}: a snapshot is tried again later: {error}", view.me.name());
         }
     }
 
-    /// Replaces each snapshot in the outbox by the decrees that were asked for, if they are still on disk. Otherwise it
-    /// offers a snapshot file, which the other leader fetches in pieces.
+    /// Replaces each snapshot message in the outbox, because a snapshot is too large to send as a message.
+    ///
+    /// The actor sends a snapshot to a peer that has requested trimmed log entries. If these entries are still on disk,
+    /// the peer gets them instead. Otherwise it is offered a snapshot file, which it then fetches in pieces.
     pub fn route(&mut self, view: View<'_>, out: &mut Outbox) {
         let is_snapshot =
-            |(_, it): &mut (Id, Message)| matches!(it.parts().1, Message::Snapshot(_));
-        for (to, message) in out.messages.extract_if(.., is_snapshot).collect::<Vec<_>>() {
+            |(_, message): &mut (Id, Message)| matches!(message.parts().1, Message::Snapshot(_));
+        let snapshots: Vec<(Id, Message)> = out.messages.extract_if(.., is_snapshot).collect();
+        for (to, message) in snapshots {
             let (epoch, Message::Snapshot(snapshot)) = message.parts() else { continue };
             let asked = self.asked.get(&to).cloned().unwrap_or_default();
-            match self.snapshotter.decrees(asked.start).inspect_err(|error| self.fail(error, view))
-            {
-                Ok(Some(decrees)) => {
-                    let most = view.setup.map_or(PAGE, |setup| setup.limits.resend);
-                    let decrees = decrees.slice(places(asked.start, &asked)).up_to(most);
-                    let pages = leader::pages(asked, decrees, page_size(view));
-                    out.messages.extend(pages.map(|page| (to, page.in_epoch(epoch))));
-                }
-                Ok(None) | Err(_) => {
-                    let offer = self.snapshotter.offer(snapshot.until);
-                    offer.into_iter().for_each(|it| out.send(to, Parcel::Transfer(it)));
-                }
+            let on_disk = self.snapshotter.decrees(asked.start);
+            if let Some(decrees) = self.ok_or_warn(on_disk, view).flatten() {
+                let max_bytes = view.setup.map_or(PAGE, |setup| setup.limits.resend);
+                let decrees = decrees.slice(places(asked.start, &asked)).up_to(max_bytes);
+                let pages = leader::pages(asked, decrees, page_size(view));
+                out.messages.extend(pages.map(|page| (to, page.in_epoch(epoch))));
+            } else if let Some(offer) = self.snapshotter.offer(snapshot.until) {
+                out.send(to, Parcel::Transfer(offer));
             }
         }
     }
 
-    /// Answers a request for decrees that the leader has trimmed, if it has kept some of them as a history.
+    /// Answers a request for the log from position `asked` on, if that part is trimmed, but was saved to a file at a
+    /// change of membership. Returns `None` otherwise.
     pub fn page_of_history(&mut self, asked: Instance, view: View<'_>) -> Option<Report> {
         let trimmed = view.leader()?.learner().trimmed();
-        let found = (asked < trimmed).then(|| self.snapshotter.history(asked))?;
-        let found = found.inspect_err(|error| self.fail(error, view)).ok()?;
-        let Excerpt { first, decrees, applied } = found.filter(|it| it.first < trimmed)?;
-        Some(Report::Log(Page::new(
-            asked,
-            first,
-            &decrees.up_to(page_size(view)),
-            &applied,
-            view.end(),
-        )))
+        if asked >= trimmed {
+            return None;
+        }
+        let on_disk = self.snapshotter.history(asked);
+        let Excerpt { first, decrees, applied } = self.ok_or_warn(on_disk, view).flatten()?;
+        if first >= trimmed {
+            return None;
+        }
+        let decrees = decrees.up_to(page_size(view));
+        Some(Report::Log(Page::new(asked, first, &decrees, &applied, view.end())))
     }
 
+    /// Answers a request for the hash of all log entries before position `at`.
     pub fn digest(&self, at: Instance, view: View<'_>) -> Option<Report> {
-        Some(Report::Digest(at, self.chain.at(at, view.leader()?.learner())))
+        let log = view.leader()?.learner();
+        Some(Report::Digest(at, self.chain.at(at, log)))
     }
 
-    /// Handles a message about a snapshot file, from another leader or from a client that makes a backup.
+    /// Handles a message about the transfer of a snapshot file, from a peer or from a client that makes a backup.
     pub fn on_transfer(
         &mut self,
         from: Id,
@@ -260,29 +315,38 @@ impl Snapshots {
         view: View<'_>,
         out: &mut Outbox,
     ) {
-        let answers = match (Party::of(from), transfer) {
+        match (Party::of(from), transfer) {
+            // A backup must not contain a state that has diverged from the peers', or may have diverged.
             (Party::Client, Transfer::Want(_)) if !state.covers(view.end()) => {
-                let why = state.differs().map(|at| differs_in_words(&view.me.name(), at));
-                vec![why.map_or(Transfer::Soon, Transfer::Failed)]
+                let answer = match state.differs() {
+                    Some(at) => Transfer::Failed(differs_in_words(&view.me.name(), at)),
+                    None => Transfer::Soon,
+                };
+                out.send(from, Parcel::Transfer(answer));
             }
             (Party::Client, Transfer::Want(below)) if view.takes_part => {
-                Vec::from_iter(self.back_up(below, view))
+                if let Some(answer) = self.back_up(below, view) {
+                    out.send(from, Parcel::Transfer(answer));
+                }
             }
-            (Party::Client, it @ Transfer::Ask { .. }) | (Party::Leader(_), it) => {
+            (Party::Client, transfer @ Transfer::Ask { .. }) | (Party::Leader(_), transfer) => {
                 if !view.takes_part || state.differs().is_some() {
                     return;
                 }
-                let answers = self.snapshotter.hear(from, it, view.end());
-                answers.inspect_err(|error| self.fail(error, view)).unwrap_or_default()
+                let answers = self.snapshotter.hear(from, transfer, view.end());
+                for answer in self.ok_or_warn(answers, view).unwrap_or_default() {
+                    out.send(from, Parcel::Transfer(answer));
+                }
             }
-            (from, transfer) => return out.reject(from, &transfer),
-        };
-        answers.into_iter().for_each(|answer| out.send(from, Parcel::Transfer(answer)));
+            (sender, transfer) => out.reject(sender, &transfer),
+        }
     }
 
-    /// The actor takes no part in a backup.
+    /// Answers a client that wants a backup of at least the log before position `below`. Starts to write a snapshot for
+    /// the backup if necessary. The actor is not told, so a backup does not cause the log to be trimmed.
     fn back_up(&mut self, below: Instance, view: View<'_>) -> Option<Transfer> {
-        let (leader, end) = (view.leader()?, view.end());
+        let leader = view.leader()?;
+        let end = view.end();
         if end < below || leader.executor().machine().is_ahead_of(end) {
             return Some(Transfer::Behind(end));
         }
@@ -290,9 +354,20 @@ impl Snapshots {
     }
 }
 
-/// Makes a snapshot of all that the leader knows, without telling the actor.
+/// Collects the log entries in this range of positions.
+fn decrees_in(log: &Learner, range: Range<Instance>) -> Spans {
+    let mut decrees = Spans::default();
+    for (first, block) in log.blocks(range) {
+        decrees.insert(first, (), &block);
+    }
+    decrees
+}
+
+/// Takes a snapshot of the leader's current state, without telling the actor. It is used for a backup, or to replace a
+/// damaged file.
 fn current_state(leader: &leader::State, chain: &Chain) -> Stored {
-    // A snapshot of this turn may still need the chain as it is.
+    // Extend a copy of the log's hash, and not the original. The actor may have just taken a snapshot at an earlier
+    // position, and that snapshot still needs the hash at its own position.
     let chain = chain.ahead(leader.learner(), leader.learner().first_unchosen());
     Stored { snapshot: Arc::new(leader.back_up()), chain }
 }

@@ -1,28 +1,28 @@
-//! The reasons for which a host stops its role.
+//! The fatal errors after which a host stops its role (a leader or an acceptor), because it could not go on safely.
 
 use std::io;
 
 use crate::compat::HostError;
 use crate::paxos::Outdated;
 
-/// People and programs get it as a [`HostError`], which has the words.
+/// The reason why a host must stop. It is converted to the public [`HostError`], which has the error message.
 #[derive(Debug)]
 pub enum Stop {
-    /// A record could not be made durable.
+    /// A write to the journal, or to a file beside it, has failed.
     Journal(io::Error),
-    /// A state machine on disk has failed, for this reason.
+    /// A state machine that keeps its state on disk has failed, with this error message.
     Machine(String),
-    /// An invariant is violated, which only debug builds and simulations check.
+    /// An internal invariant is violated. Only debug builds and simulations check these invariants.
     Broken(&'static str),
-    /// The cluster runs a newer state machine than this program has.
+    /// The cluster uses a newer version of the state machine than this program supports.
     OldMachine(Outdated),
-    /// The cluster speaks a newer version of the protocol than this program.
+    /// The cluster uses `version` of the protocol, but this program supports only versions up to `speaks`.
     OldProtocol { version: u8, speaks: u8 },
-    /// A peer remembers another journal for this role.
+    /// `role` has lost its disk: `peer` remembers that it had a different journal.
     Lost { role: String, peer: String },
-    /// A peer remembers more entries than the journal had at the start.
+    /// `role` runs from an older copy of its disk: `peer` remembers more journal entries than were found at the start.
     WentBack { role: String, peer: String, remembered: u64, found: u64 },
-    /// An epoch has removed the role, or has named another disk for it.
+    /// A change of membership has removed `role`, or has replaced its disk with another one.
     Unnamed { role: String, epoch: u32 },
 }
 

@@ -1,75 +1,79 @@
-//! The handshake between the roles of members. The handshake detects a member that has lost its disk, or that runs from
-//! an older copy of its disk, before this member breaks a promise.
+//! Keeps a member out of the protocol if it has lost its disk, or runs from an older copy of it. Such a member has
+//! forgotten promises and votes, and could break them.
 //!
-//! A member cannot detect by itself that its disk was lost or replaced by an older copy. After the loss of its disk,
-//! the member looks like a new member. An older copy of a journal looks like an intact journal. Each role remembers the
-//! journals of all other roles and the entry counts of these journals ([`Peers`]), and reports them in handshakes. A
-//! role stops before it sends any protocol message if a peer remembers a different journal for this role, or more
-//! entries than the journal has.
+//! A member cannot detect this by itself: an empty disk looks like that of a new member, and an older copy looks
+//! intact. So its peers remember its journals, and tell it in a [`Handshake`] what they remember.
 //!
-//! Each start of a role begins a new **incarnation**, which has a name of 128 random bits. A handshake contains the
-//! number of entries that the sender's journal had when its incarnation began. If a peer remembers a larger number of
-//! entries from an earlier incarnation, then entries are missing, even if the journal has since grown past that number.
+//! # Terms
 //!
-//! # When a role may take part
+//! - A **role** is the leader or the acceptor of a member. Each role has its own journal (a write-ahead log), which has
+//!   a random id. The two roles of one member are **siblings**.
+//! - An **incarnation** is one run of a role, from its start to its stop. It has a random id of 128 bits.
+//! - A peer **confirms** a journal by reporting that it remembers this journal, in the current incarnation.
+//! - A role is **admitted** once enough peers have confirmed its journal. Until then it sends and handles no message of
+//!   the protocol.
+//! - An **epoch** is the part of the log that one membership decides. The **founders** are the members of epoch 0.
 //!
-//! A role takes part in the protocol only after enough roles of other members have confirmed its journal. A
-//! confirmation counts only if it names the role's current incarnation.
+//! Each role saves the id and the entry count of every peer's journal ([`Peers`]). A role stops if a peer remembers
+//! another journal for it. It also stops if a peer remembers more entries, from an earlier incarnation, than the
+//! journal had at this start. Entries are then missing, even if the journal has since grown past that number.
+//!
+//! # When a role is admitted
 //!
 //! **Architecture invariant: without enough confirmations, a role does not take part, however long it waits.**
 //!
-//! - **At the first start of a role**, more than half of the roles of other members must have saved the id of its
-//!   journal, and must not remember a different journal for the new role. Any two majorities have a role in common, so
-//!   if the member has run before with another journal, at least one of the answering roles remembers that journal and
-//!   objects. The old journal goes unnoticed only if each answering role that remembered it has lost its disk as well.
-//! - **At later starts**, the role needs answers from some of the other members, and from all roles of each of these
-//!   members. The answering members and the role's own member must together include a leader, and as many acceptors as
-//!   the smaller quorum needs. Waiting for so many members costs nothing, because the cluster could not make progress
-//!   without them anyway. A role does not wait for other members if its own member forms a quorum by itself.
+//! - **At its first start**, a role needs confirmations from more than half of the roles of other members. Any two
+//!   majorities overlap. So if the role has run before with another journal, at least one of these peers remembers that
+//!   journal, and objects. The loss goes unnoticed only if each peer in the overlap has lost its disk as well.
+//! - **At a restart**, a role needs confirmations from all roles of some other members. Together with its own member,
+//!   these must have a leader, and as many acceptors as the smaller quorum needs. Waiting for them costs nothing,
+//!   because the cluster could not make progress with fewer. A member that is a quorum by itself waits for nobody.
 //!
-//! The roles of one member are likely to share a disk, so a role does not count confirmations from its own member. One
-//! objection is enough to stop a role, even an objection from the other role of its own member. With the option
-//! `--without`, an operator can exclude members that will never answer. Excluded members do not count, so two
-//! majorities may no longer have a role in common.
+//! Siblings are likely to share a disk, so a sibling's confirmation does not count. But one objection is enough to stop
+//! a role, even its sibling's. With `--without`, an operator can exclude members that will never answer. Two majorities
+//! may then no longer overlap.
 //!
-//! # Each start makes a journal older
+//! # Each restart adds an entry to the journal
 //!
-//! Once a role that has run before is admitted, it adds an entry to its journal, and sends handshakes until each peer
-//! remembers this entry. These peers then notice any copy from before the start, even if the role saves nothing else.
+//! A restarted role appends an empty entry, the **start marker**, just before it is admitted. It then sends handshakes
+//! until each peer remembers this entry. These peers thus detect any copy from before the restart, even if the role
+//! saves nothing else.
 //!
-//! If the role has started from a copy, the peers refuse the original from then on. A copy of a member's disk may be
-//! out of date for only one of its roles. So the roles of a member are admitted together or not at all, and a refused
-//! start leaves the original disk valid.
+//! So once a role is admitted with a copy of its disk, the peers refuse the original. A copy may be out of date for
+//! only one of two siblings. Siblings are therefore admitted together or not at all, so that the original disk stays
+//! valid after a refused start.
 //!
-//! # Changes of members
+//! # Changes of membership
 //!
-//! Roles shake hands only if they know the same epoch, and forget the journals that it has replaced. A role that joins
-//! is named by the id of its journal, so it follows the rule for later starts. A founder's first start is only
-//! confirmed by founders, because later members may never have met its lost journal.
+//! A role ignores handshakes from peers that know another epoch. It forgets the journals that an epoch has replaced.
+//! The membership lists a joining role with the id of its journal, so that role follows the rule for restarts. Only
+//! founders can confirm a founder's first start, because later members may never have seen its lost journal.
 //!
 //! # Limits
 //!
-//! - Every datagram contains the entry count of the sender's journal. A role remembers the highest journal entry count
-//!   that it has received from another role, but only if the sender has sent a handshake in the same incarnation. The
-//!   role saves this entry count within [`LAG`], or at an orderly stop.
+//! - Every datagram contains the entry count of the sender's journal. The receiver remembers the highest count, but
+//!   only after a handshake from the same incarnation. It saves the count within [`LAG`], or at an orderly stop.
 //! - A copy that was made after the last start lacks only the entries since then. Peers that were away when these
-//!   entries were written cannot tell that they are missing. The role can take part if no peer that remembers the
-//!   missing entries answers in time. Such a peer objects when it comes back, but the messages that the role has sent
-//!   until then cannot be undone.
+//!   entries were written cannot tell that they are missing. The role is admitted if no peer that remembers the missing
+//!   entries answers in time. Such a peer objects when it comes back, but the messages that the role has sent until
+//!   then cannot be undone.
 //! - If a role has sent a handshake with one journal, its peers refuse any other journal for this role, even if the
 //!   role has promised nothing with the first journal. A peer forgets all journals if its file `peers` is deleted while
 //!   the peer is down.
-//! - A member that is alone in the last epoch on its disk asks nobody. Only the epoch in its file can tell that it has
-//!   run before, or that the disk is an older copy.
+//! - A member asks nobody if it is the only member of the last epoch on its disk. Only the epoch in its configuration
+//!   file can then show that it has run before, or that the disk is an older copy.
 //! - Each member trusts the others to tell the truth.
 //!
-//! The handshake is not part of the protocol, and the actors do not notice it.
+//! The handshake is not part of Paxos, and the actors do not notice it.
+
+mod rule;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use self::rule::Rule;
 use super::handshake::Handshake;
 use super::outbox::{Outbox, Parcel};
 use super::stop::Stop;
@@ -83,89 +87,143 @@ use crate::storage::journal::peers::{LAG, Peers, Remembered};
 use crate::wire::Header;
 use crate::wire::notice::Notice;
 
-/// The interval at which a waiting role sends handshakes.
+/// The interval between handshakes while a role waits to be admitted.
 const WAITING_INTERVAL: Duration = Duration::from_millis(50);
-/// The interval at which a role sends handshakes after it has started to take part. These handshakes go only to the
-/// roles that have not confirmed its journal.
+/// The interval between handshakes after admission. They go only to peers that have not confirmed the journal yet.
 const RUNNING_INTERVAL: Duration = Duration::from_secs(1);
-/// The interval at which a role polls the other role of its member, if it waits for nobody else.
-const GLANCE: Duration = Duration::from_millis(5);
-/// The interval at which a waiting role logs what it is waiting for.
+/// How often a role checks whether the other role of its member is ready, once it waits for nobody else.
+const SIBLING_INTERVAL: Duration = Duration::from_millis(5);
+/// How often a role that is not admitted yet logs what it is waiting for.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The warning that is logged if the entry counts of the peers' journals cannot be written to disk.
+const SAVE_FAILED: &str = "cannot save how old the others' journals are";
 
 /// The journal of a role, as it was when the role started.
 #[derive(Clone, Copy, Debug)]
 pub struct OpenedJournal {
     pub journal: JournalId,
-    /// The name of the role's new incarnation: 128 random bits.
+    /// A random id that distinguishes this run of the role from all its other runs.
     pub incarnation: u128,
     /// The number of entries that the journal had at the start.
     pub began: u64,
 }
 
-/// Decides when a role may take part in the protocol, and whether it must stop.
+impl OpenedJournal {
+    /// Compares this journal with what `peer` remembers of it. Fails if the peer's memory shows that `role` has lost
+    /// its disk, or has started from an older copy.
+    fn check(&self, remembered: Remembered, role: &str, peer: &str) -> Result<(), Stop> {
+        if remembered.journal != self.journal {
+            return Err(Stop::Lost { role: role.to_owned(), peer: peer.to_owned() });
+        }
+        if remembered.incarnation != self.incarnation && remembered.entry_count > self.began {
+            return Err(Stop::WentBack {
+                role: role.to_owned(),
+                peer: peer.to_owned(),
+                remembered: remembered.entry_count,
+                found: self.began,
+            });
+        }
+        Ok(())
+    }
+}
+
+/// Admits a starting role (a leader or an acceptor) to the protocol once its peers have confirmed that its journal is
+/// complete. Stops the role if a peer remembers another journal, or a longer one.
 #[derive(Debug)]
 pub struct Admission {
     own: OpenedJournal,
+    /// The id and the entry count of each peer's journal. They are kept on disk, and survive a restart.
     peers: Peers,
+    /// The state of the handshake with each peer. It is kept only in memory.
     others: BTreeMap<Party, Other>,
-    /// The last epoch that the role knows.
+    /// The number of the latest membership that this role knows.
     epoch: u32,
-    /// The stage whose members `others` are; `None` until the role is named.
-    followed: Option<Stage>,
-    /// True while the journal gets the entry that makes it older.
-    marks: bool,
-    /// The rule that must be met before the role takes part.
+    /// The version of the membership from which `others` was built; `None` until this role is in the membership.
+    membership_version: Option<Stage>,
+    /// True while the host appends the empty entry that records this start in the journal.
+    is_marking_start: bool,
     rule: Rule,
-    /// True once enough peers have confirmed the journal. The other role of the member reads it, too.
+    /// True once enough peers have confirmed the journal. The other role of this member reads the flag too.
     is_confirmed: Arc<AtomicBool>,
-    /// The other role of the member, if both are admitted together: its name, and its `is_confirmed`.
-    sibling: Option<(String, Arc<AtomicBool>)>,
-    /// False if no epoch had named the role when it started, as for the acceptor of a learner.
+    /// The other role of this member, if the two must be admitted together.
+    sibling: Option<Sibling>,
+    /// False if this role had never been in the membership when it started. An example is the acceptor of a member
+    /// that has joined as a learner, and has not been promoted yet.
     pub(super) was_named: bool,
-    /// The disk of the sibling, if that was not named. The role waits for it only once an epoch names it.
-    sibling_joins: Option<DiskId>,
-    /// The time at which the role next checks whether the journal of its sibling is confirmed.
-    glances_at: Option<Instant>,
-    /// The entry count that a peer must remember to confirm the journal; 0 until the start has made the journal older.
-    announced: u64,
-    /// True once the role takes part. Other threads read it, too.
-    takes_part: Arc<AtomicBool>,
-    /// True once the role has learned that a member of this cluster has a different configuration file.
-    disputed: bool,
-    /// The time of the next handshakes to roles that have not confirmed the journal.
-    asks_at: Instant,
-    /// The time of the next log line about what the role is waiting for.
-    logs_at: Instant,
+    /// When to check again whether the other role of this member is ready to be admitted.
+    next_sibling_check: Option<Instant>,
+    /// The entry count of this journal that a peer must remember for its answer to count as a confirmation. It is 0 at
+    /// first, and is raised once this start has been recorded in the journal.
+    required_entry_count: u64,
+    /// True once the role is admitted. Other threads read the flag too.
+    is_admitted: Arc<AtomicBool>,
+    /// True if, at its first start, this role has heard from a member with a different configuration file.
+    has_config_conflict: bool,
+    /// When to send the next handshakes to the peers that have not confirmed the journal.
+    next_handshakes: Instant,
+    /// When to log again what the role is waiting for.
+    next_log: Instant,
     warnings: RateLimit,
 }
 
+/// The other role of the same member: the acceptor for a leader, and the leader for an acceptor.
+#[derive(Debug)]
+struct Sibling {
+    name: String,
+    /// True once enough peers have confirmed the sibling's journal.
+    is_confirmed: Arc<AtomicBool>,
+    /// The sibling's disk, if the sibling has yet to join the cluster. This role does not wait for such a sibling until
+    /// the membership contains its disk.
+    joining_disk: Option<DiskId>,
+}
+
+/// The state of the handshake with one peer.
 #[derive(Debug)]
 struct Other {
     name: String,
     disk: DiskId,
-    /// True if the other role has confirmed this role's journal in this incarnation, and the other role's journal is
-    /// intact.
-    confirmed: bool,
-    heard: Heard,
-    /// The name of the other role's state machine, if it is not the state machine of this role's member.
-    machine: Option<String>,
+    /// True if the peer has confirmed this role's journal since this role started. Never true unless the peer's own
+    /// journal is intact.
+    has_confirmed: bool,
+    journal: PeerJournal,
+    /// The name of the peer's state machine, if it is known to differ from the one that this member runs.
+    different_machine: Option<String>,
 }
 
-/// What is known about another role's journal from that role's handshakes.
+/// What a peer's last handshake has shown about the peer's own journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Heard {
-    /// The other role has not sent a handshake yet.
-    Nothing,
-    /// The other role has the remembered journal, and no entry is missing.
-    Sound {
-        /// The current incarnation of the other role.
+enum PeerJournal {
+    /// The peer has not sent a handshake yet.
+    Unknown,
+    /// The peer has the journal that this role remembers, and no entry is missing.
+    Intact {
+        /// The id of the peer's current run.
         incarnation: u128,
-        /// The number of entries that its journal had when this incarnation began.
+        /// The number of entries that the peer's journal had when this run began.
         began: u64,
     },
-    /// The other role's journal is not the remembered one, or is an older copy of it.
-    Unsound,
+    /// The peer has another journal than this role remembers, or an older copy of it.
+    Refused,
+}
+
+/// Whether a starting role may be admitted now.
+#[derive(Debug, PartialEq, Eq)]
+enum Decision {
+    Wait,
+    /// The host must first append an empty entry to the journal, so that peers can tell the journal from any copy that
+    /// was made before this start. The next decision is then `Admit`.
+    MarkStart,
+    Admit,
+}
+
+/// How a role responds to a handshake.
+#[derive(Debug, PartialEq, Eq)]
+enum Answer {
+    Handshake(Handshake),
+    Nothing,
+    /// The handshake is dropped and counted, because its sender or its receiver is not in the membership.
+    Rejected,
 }
 
 impl Other {
@@ -173,15 +231,16 @@ impl Other {
         Other {
             name: role.name(),
             disk: role.disk,
-            confirmed: false,
-            heard: Heard::Nothing,
-            machine: None,
+            has_confirmed: false,
+            journal: PeerJournal::Unknown,
+            different_machine: None,
         }
     }
 }
 
+// Start, and changes of membership.
 impl Admission {
-    /// Creates the admission for the role `me`. The members in `without` will never answer.
+    /// Creates the admission of the role `me`, which will not wait for the members in `without`.
     pub fn new(
         me: Party,
         own: OpenedJournal,
@@ -195,206 +254,317 @@ impl Admission {
             .filter(|role| role.party != me)
             .map(|role| (role.party, Other::new(role)))
             .collect();
-        let first = own.began == 0 && !peers.joined();
-        let rule = Rule::new(first, me, founding, without);
+        let is_first_start = own.began == 0 && !peers.joined();
+        let rule = Rule::new(is_first_start, me, founding, without);
         Admission {
             own,
             peers,
             others,
             rule,
             epoch: 0,
-            followed: None,
-            marks: false,
+            membership_version: None,
+            is_marking_start: false,
             is_confirmed: Arc::default(),
             sibling: None,
             was_named: true,
-            sibling_joins: None,
-            glances_at: None,
-            announced: 0,
-            takes_part: Arc::default(),
-            disputed: false,
-            asks_at: now,
-            logs_at: now + LOG_INTERVAL / 10,
+            next_sibling_check: None,
+            required_entry_count: 0,
+            is_admitted: Arc::default(),
+            has_config_conflict: false,
+            next_handshakes: now,
+            next_log: now + LOG_INTERVAL / 10,
             warnings: RateLimit::default(),
         }
     }
 
-    /// The admission of a role whose journal was made to join the cluster.
+    /// Marks the role as one that joins an existing cluster. Such a role is exempt from the stricter rule for first
+    /// starts: the membership lists the id of its journal, so a replaced disk is noticed anyway.
     pub fn joining(mut self) -> Self {
-        self.rule.first_time = false;
+        self.rule.is_first_start = false;
         self
     }
 
-    /// Continues with these members, among which this role has the place `me`.
-    fn follow(&mut self, me: Party, membership: &Membership, now: Instant) {
-        let mut before = std::mem::take(&mut self.others);
-        for listed in membership.needed().filter(|listed| listed.party != me) {
-            let same = before
-                .remove(&listed.party)
-                .filter(|it| (&it.name, it.disk) == (&listed.name(), listed.disk));
-            self.others.insert(listed.party, same.unwrap_or_else(|| Other::new(listed)));
+    /// Links the leader and the acceptor of one member, so that neither is admitted before both journals are confirmed.
+    ///
+    /// A role at its first start is not linked: it needs more confirmations, and would hold the other role up.
+    pub fn together<'a>(roles: impl Iterator<Item = &'a mut Admission>) {
+        let mut roles = roles.filter(|role| !role.rule.is_first_start);
+        let Some(one) = roles.next() else { return };
+        let Some(other) = roles.next() else { return };
+        if one.joining_disk().is_some() && other.joining_disk().is_some() {
+            return;
         }
-        if membership.epoch.number != self.epoch && !self.takes_part() {
-            // The peers that know most have ignored the handshakes so far, and must get their chance to object.
-            self.others.values_mut().for_each(|other| other.confirmed = false);
+        one.sibling = Some(other.as_sibling());
+        other.sibling = Some(one.as_sibling());
+    }
+
+    fn as_sibling(&self) -> Sibling {
+        Sibling {
+            name: self.peers.member().to_owned(),
+            is_confirmed: Arc::clone(&self.is_confirmed),
+            joining_disk: self.joining_disk(),
+        }
+    }
+
+    /// Returns the id of this role's disk if the role has yet to join the cluster.
+    fn joining_disk(&self) -> Option<DiskId> {
+        // `was_named` alone is not enough: a role may have joined, and then crashed before it saved the membership.
+        // Its journal is not empty in that case, because admission has added an entry.
+        let has_yet_to_join = !self.was_named && self.own.began == 0;
+        has_yet_to_join.then_some(DiskId(self.own.journal.0))
+    }
+
+    /// Switches to the host's membership if that has changed. Returns false while this role is not in the membership.
+    fn refresh_membership(&mut self, view: View<'_>) -> bool {
+        let is_member = view.me.since.is_some();
+        let version = is_member.then_some(view.membership().stage());
+        if self.membership_version != version {
+            self.membership_version = version;
+            self.set_membership(view.me.party(), view.membership(), view.now);
+        }
+        is_member
+    }
+
+    /// Switches to a new membership, in which this role is `me`. Keeps the state of the peers that stay.
+    fn set_membership(&mut self, me: Party, membership: &Membership, now: Instant) {
+        let mut previous = std::mem::take(&mut self.others);
+        for role in membership.needed().filter(|role| role.party != me) {
+            let other = match previous.remove(&role.party) {
+                Some(other) if other.name == role.name() && other.disk == role.disk => other,
+                _ => Other::new(role),
+            };
+            self.others.insert(role.party, other);
+        }
+        if membership.epoch.number != self.epoch && !self.is_admitted() {
+            // Start over. Peers that already knew the new membership have ignored this role's handshakes so far, and
+            // they may be the only ones who can tell that its journal is out of date.
+            self.forget_confirmations();
             self.is_confirmed.store(false, Ordering::Relaxed);
         }
         if membership.epoch.number > 0 {
-            self.peers.retain(|role, journal| {
-                [DiskId::FOUNDER, DiskId(journal.0)]
-                    .iter()
-                    .any(|disk| membership.role(role, *disk).is_some())
-            });
+            self.peers.retain(|role, journal| is_in_membership(role, journal, membership));
         }
-        if !self.rule.first_time {
-            self.rule = Rule::new(false, me, membership.clone(), &self.rule.excused);
+        if !self.rule.is_first_start {
+            self.rule = Rule::new(false, me, membership.clone(), &self.rule.excluded);
         }
-        (self.epoch, self.asks_at) = (membership.epoch.number, now);
+        self.epoch = membership.epoch.number;
+        self.next_handshakes = now;
     }
 
-    /// False if this founder starts for the first time, and the other role has joined later.
-    fn counts(&self, other: &Other) -> bool {
-        !self.rule.first_time || other.disk == DiskId::FOUNDER
-    }
-
-    /// Admits the roles of one member only together. A role that has never run needs more answers, so the other role
-    /// does not wait for it.
-    pub fn together<'a>(roles: impl Iterator<Item = &'a mut Admission>) {
-        let mut roles = roles.filter(|role| !role.rule.first_time);
-        let (Some(one), Some(other)) = (roles.next(), roles.next()) else { return };
-        // A role is admitted, and gets its first entry, before it has saved the epoch that names it.
-        let is_new = |role: &Admission| !role.was_named && role.own.began == 0;
-        if is_new(one) && is_new(other) {
-            return;
+    fn forget_confirmations(&mut self) {
+        for other in self.others.values_mut() {
+            other.has_confirmed = false;
         }
-        let joins = |role: &Admission| is_new(role).then_some(DiskId(role.own.journal.0));
-        (one.sibling_joins, other.sibling_joins) = (joins(other), joins(one));
-        let of =
-            |role: &Admission| (role.peers.member().to_owned(), Arc::clone(&role.is_confirmed));
-        (one.sibling, other.sibling) = (Some(of(other)), Some(of(one)));
     }
+}
 
-    /// A flag that becomes true once the role takes part.
-    pub(crate) fn taking_part(&self) -> Arc<AtomicBool> {
-        Arc::clone(&self.takes_part)
-    }
+/// Returns true if the membership contains this role, either as an initial member or with this journal.
+fn is_in_membership(role: &str, journal: JournalId, membership: &Membership) -> bool {
+    membership.role(role, DiskId::FOUNDER).is_some()
+        || membership.role(role, DiskId(journal.0)).is_some()
+}
 
-    fn takes_part(&self) -> bool {
-        self.takes_part.load(Ordering::Relaxed)
-    }
-
-    /// The names of the roles that must still answer before this role takes part; empty if it may take part. If a role
-    /// takes part, but too many others have restarted with another state machine, they must answer again.
-    pub(super) fn waits_for(&self) -> Vec<String> {
-        if self.disputed {
-            return vec!["an operator, as other members have another file".to_owned()];
+// The decision to admit the role.
+impl Admission {
+    /// Admits the role if enough peers have confirmed its journal, and sends the handshakes that are due. Returns true
+    /// if the role is admitted. `entry_count` is the current number of entries in the role's journal.
+    pub(super) fn poll(
+        &mut self,
+        entry_count: u64,
+        view: View<'_>,
+        out: &mut Outbox,
+    ) -> Result<bool, Stop> {
+        if !self.refresh_membership(view) {
+            return Ok(false);
         }
-        if self.rule.first_time && self.epoch > 0 && !self.unconfirmed().is_empty() {
-            return vec!["an operator, as the members have changed: empty its data directory, and start it with --join".to_owned()];
+        if self.peers.save_at().is_some_and(|at| at <= view.now) {
+            self.save_entry_counts(view, out);
         }
-        if let Some(words) = self.other_machine() {
-            return vec![format!("an operator, as {words}")];
+        let decision = self.decide(entry_count, view.now)?;
+        out.marks_start = decision == Decision::MarkStart;
+        if !out.marks_start {
+            for (peer, handshake) in self.due_handshakes(view.now) {
+                if let Some(to) = peer.id() {
+                    out.send(to, Parcel::Handshake(handshake));
+                }
+            }
         }
-        let silent: Vec<String> = self.silent().map(|other| other.name.clone()).collect();
-        let is_named = |disk| self.others.values().any(|other| other.disk == disk);
-        let sibling = self.sibling.iter().filter(|(_, is_confirmed)| {
-            !is_confirmed.load(Ordering::Relaxed) && self.sibling_joins.is_none_or(is_named)
-        });
-        if silent.is_empty() { sibling.map(|(name, _)| name.clone()).collect() } else { silent }
+        Ok(decision == Decision::Admit)
     }
 
-    /// The roles whose journal is not the remembered one, or is an older copy of it.
-    pub(super) fn refused(&self) -> Vec<String> {
-        let refused = self.others.values().filter(|other| other.heard == Heard::Unsound);
-        refused.map(|other| other.name.clone()).collect()
+    /// Writes the entry counts of the peers' journals to disk, and tells the host how long the write took.
+    fn save_entry_counts(&mut self, view: View<'_>, out: &mut Outbox) {
+        let began = view.environment.now();
+        match self.peers.save(view.now) {
+            Ok(_) => out.synced = Some(view.environment.now().saturating_duration_since(began)),
+            Err(error) => {
+                if self.warnings.allows(view.now) {
+                    tracing::warn!("{SAVE_FAILED}: {error}");
+                }
+            }
+        }
     }
 
-    /// The roles that must still answer.
-    fn silent(&self) -> impl Iterator<Item = &Other> {
-        self.unconfirmed().into_iter().filter_map(|role| self.others.get(&role))
-    }
-
-    fn unconfirmed(&self) -> Vec<Party> {
-        let answers = |other: &Other| match self.takes_part() {
-            true => other.machine.is_none(),
-            false => other.confirmed,
-        };
-        self.rule.missing(|role| self.others.get(&role).is_some_and(answers))
-    }
-
-    /// Names a member that must answer, and runs another state machine than this member.
-    fn other_machine(&self) -> Option<String> {
-        let (name, machine) =
-            self.silent().find_map(|other| Some((&other.name, other.machine.as_ref()?)))?;
-        Some(format!("{name} runs the state machine {machine}, and not {}", self.peers.machine()))
-    }
-
-    /// Lets the role take part if enough peers have confirmed its journal, which has this entry count. The decision is
-    /// saved before the call returns.
+    /// Decides whether the role is admitted now, and saves a positive decision to disk before returning it.
+    /// `entry_count` is the current number of entries in the role's journal.
     fn decide(&mut self, entry_count: u64, now: Instant) -> Result<Decision, Stop> {
-        if self.takes_part() {
-            return Ok(Decision::TakePart);
+        if self.is_admitted() {
+            return Ok(Decision::Admit);
         }
-        if self.marks {
-            (self.marks, self.announced, self.asks_at) = (false, entry_count, now);
-            self.others.values_mut().for_each(|other| other.confirmed = false);
+        if self.is_marking_start {
+            // The journal now has an entry for this start. Repeat the handshakes until every peer remembers that entry,
+            // or the peers would accept a copy of the journal from before this start.
+            self.is_marking_start = false;
+            self.required_entry_count = entry_count;
+            self.next_handshakes = now;
+            self.forget_confirmations();
         } else {
-            let is_confirmed = self.silent().next().is_none();
-            self.is_confirmed.fetch_or(is_confirmed, Ordering::Relaxed);
-            self.glances_at = None;
-            if !self.waits_for().is_empty() {
-                self.glances_at = (is_confirmed && self.sibling.is_some()).then_some(now + GLANCE);
+            if self.must_wait(now) {
                 self.log_waiting(now);
                 return Ok(Decision::Wait);
             }
             self.peers.join().map_err(Stop::Journal)?;
-            // A copy from before the first start must pass the stricter rule for first starts.
-            if !self.rule.first_time {
-                self.marks = true;
+            // A first start need not be recorded in the journal. A copy from before it is empty, so a role that starts
+            // from that copy has to pass the stricter rule for first starts again.
+            if !self.rule.is_first_start {
+                self.is_marking_start = true;
                 return Ok(Decision::MarkStart);
             }
         }
-        self.takes_part.store(true, Ordering::Relaxed);
-        self.rule.first_time = false;
-        Ok(Decision::TakePart)
+        self.is_admitted.store(true, Ordering::Relaxed);
+        self.rule.is_first_start = false;
+        Ok(Decision::Admit)
     }
 
-    /// Logs at regular intervals what the role is waiting for.
+    /// Returns true if the role cannot be admitted yet. Also lets the other role of this member know once enough peers
+    /// have confirmed this role's journal.
+    fn must_wait(&mut self, now: Instant) -> bool {
+        let is_confirmed = self.awaited_peers().next().is_none();
+        self.is_confirmed.fetch_or(is_confirmed, Ordering::Relaxed);
+        let must_wait = !self.waits_for().is_empty();
+        // No message arrives when the other role of this member becomes ready, so its flag must be polled.
+        let polls_sibling = must_wait && is_confirmed && self.sibling.is_some();
+        self.next_sibling_check = polls_sibling.then_some(now + SIBLING_INTERVAL);
+        must_wait
+    }
+
+    /// Returns a shared flag that becomes true once the role is admitted.
+    pub(crate) fn taking_part(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.is_admitted)
+    }
+
+    fn is_admitted(&self) -> bool {
+        self.is_admitted.load(Ordering::Relaxed)
+    }
+
+    /// Lists whom the role is waiting for before it can be admitted: peers, or an operator who must fix something. The
+    /// list is empty if the role need not wait.
+    ///
+    /// For a role that is already admitted, the list is empty unless too many peers run a different state machine.
+    pub(super) fn waits_for(&self) -> Vec<String> {
+        if self.has_config_conflict {
+            return vec!["an operator, as other members have another file".to_owned()];
+        }
+        if self.rule.is_first_start && self.epoch > 0 && !self.awaited_parties().is_empty() {
+            return vec!["an operator, as the members have changed: empty its data directory, and start it with --join".to_owned()];
+        }
+        if let Some(words) = self.describe_machine_conflict() {
+            return vec![format!("an operator, as {words}")];
+        }
+        let mut names: Vec<String> = self.awaited_peers().map(|other| other.name.clone()).collect();
+        if names.is_empty()
+            && let Some(sibling) = self.awaited_sibling()
+        {
+            names.push(sibling.name.clone());
+        }
+        names
+    }
+
+    /// Returns the other role of this member, if this role must still wait for that role's journal to be confirmed.
+    fn awaited_sibling(&self) -> Option<&Sibling> {
+        let sibling = self.sibling.as_ref()?;
+        let is_member = match sibling.joining_disk {
+            Some(disk) => self.others.values().any(|other| other.disk == disk),
+            None => true,
+        };
+        let is_awaited = is_member && !sibling.is_confirmed.load(Ordering::Relaxed);
+        is_awaited.then_some(sibling)
+    }
+
+    /// Returns the peers whose answers this role is waiting for, or none if enough peers have answered.
+    fn awaited_peers(&self) -> impl Iterator<Item = &Other> {
+        self.awaited_parties().into_iter().filter_map(|party| self.others.get(&party))
+    }
+
+    /// Returns the ids of the peers whose answers this role is waiting for, or none if enough peers have answered.
+    ///
+    /// Once the role is admitted, every peer counts as having answered, unless it runs a different state machine.
+    fn awaited_parties(&self) -> Vec<Party> {
+        let is_admitted = self.is_admitted();
+        self.rule.missing(|party| match self.others.get(&party) {
+            Some(other) if is_admitted => other.different_machine.is_none(),
+            Some(other) => other.has_confirmed,
+            None => false,
+        })
+    }
+
+    /// Returns the names of the peers that this role ignores, because they have lost their journal or run from an
+    /// older copy of it.
+    pub(super) fn refused(&self) -> Vec<String> {
+        let refused = self.others.values().filter(|other| other.journal == PeerJournal::Refused);
+        refused.map(|other| other.name.clone()).collect()
+    }
+
+    /// Returns a message for the operator if this role is waiting for a peer that runs a different state machine.
+    fn describe_machine_conflict(&self) -> Option<String> {
+        for other in self.awaited_peers() {
+            if let Some(machine) = &other.different_machine {
+                let name = &other.name;
+                let own = self.peers.machine();
+                return Some(format!("{name} runs the state machine {machine}, and not {own}"));
+            }
+        }
+        None
+    }
+
+    /// Logs what the role is waiting for, at most once per [`LOG_INTERVAL`].
     fn log_waiting(&mut self, now: Instant) {
-        if now < self.logs_at {
+        if now < self.next_log {
             return;
         }
-        self.logs_at = now + LOG_INTERVAL;
-        tracing::warn!("{}", self.waiting_in_words());
+        self.next_log = now + LOG_INTERVAL;
+        tracing::warn!("{}", self.describe_wait());
     }
 
-    /// Says what the role is waiting for, and what an operator can do.
-    fn waiting_in_words(&self) -> String {
+    /// Returns the log message that says why the role is not admitted yet, and what an operator can do about it.
+    fn describe_wait(&self) -> String {
         let member = self.peers.member();
-        if self.disputed {
+        if self.has_config_conflict {
             return format!(
                 "{member} does not take part: members that are up have another file. Copy their cluster.toml to this \
                  machine. Do not copy this one to them: they would not start with it. If their file does not have \
                  {member}, add it with `synod member add`"
             );
         }
-        if let Some(words) = self.other_machine() {
+        if let Some(words) = self.describe_machine_conflict() {
             return format!(
                 "{member} does not take part: {words}. Start the same program on all members"
             );
         }
-        if self.rule.first_time && self.epoch > 0 {
+        if self.rule.is_first_start && self.epoch > 0 {
             return format!(
                 "{member} does not take part: it waits for {}",
                 self.waits_for().join(", ")
             );
         }
-        if let (Some((sibling, _)), None) = (&self.sibling, self.silent().next()) {
+        if let Some(Sibling { name: sibling, .. }) = &self.sibling
+            && self.awaited_peers().next().is_none()
+        {
             return format!(
                 "{member} does not take part yet: it waits for {sibling}, whose lines in this log say why"
             );
         }
-        let why = self.rule.words();
+        let why = self.rule.describe();
         format!(
             "{member} does not take part yet: {why}. No answer from {}. Start those that are down. Those that are up \
              may be slow, or may not reach {member}: if it has moved, restart them with the file that has its new \
@@ -404,133 +574,72 @@ impl Admission {
         )
     }
 
-    /// The time at which the admission must run even if no datagram arrives.
-    fn due_at(&self) -> Option<Instant> {
-        let asks = self.missing().next().map(|_| self.asks_at);
-        asks.into_iter().chain(self.peers.save_at()).chain(self.glances_at).min()
+    /// Returns when the host must call `poll` again, even if no datagram arrives. Nothing is due while this role is
+    /// not in the membership.
+    pub(super) fn deadline(&self, view: View<'_>) -> Option<Instant> {
+        if view.me.since.is_some() { self.next_timeout() } else { None }
     }
 
-    /// The handshakes that the role must send now, with their addressees.
-    fn due(&mut self, now: Instant) -> Vec<(Party, Handshake)> {
-        if now < self.asks_at {
+    fn next_timeout(&self) -> Option<Instant> {
+        let handshakes = if self.is_confirmed_by_all() { None } else { Some(self.next_handshakes) };
+        [handshakes, self.peers.save_at(), self.next_sibling_check].into_iter().flatten().min()
+    }
+
+    /// Saves the latest entry counts of the peers' journals at an orderly stop. Without them, this role could miss
+    /// after its restart that a peer runs from a slightly older copy of its journal.
+    pub(super) fn on_stop(&mut self) {
+        if let Err(error) = self.peers.save_now() {
+            tracing::warn!("{SAVE_FAILED}: {error}");
+        }
+    }
+
+    /// Checks the invariants of this service, after a turn of the host's event loop that started at `began`.
+    pub(super) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
+        holds(self.is_admitted() == view.takes_part, "a role takes part, and is not admitted")?;
+        holds(!self.is_marking_start, "the mark of a start is left for the next turn")?;
+        let mut confirming = self.others.values().filter(|other| other.has_confirmed);
+        let are_intact =
+            confirming.all(|other| matches!(other.journal, PeerJournal::Intact { .. }));
+        holds(are_intact, "a peer without a sound journal has confirmed")?;
+        let is_timely = self.peers.save_at().is_none_or(|at| began <= at && at <= view.now + LAG);
+        holds(is_timely, "the peers' entry counts are saved late")?;
+        // Right after a change of membership, `others` may still contain former members. They are removed at the next
+        // call of `refresh_membership`.
+        if self.membership_version == Some(view.membership().stage()) {
+            let are_members = self.others.keys().all(|peer| view.has_role(*peer));
+            holds(are_members, "a former member is asked for its confirmation")?;
+        }
+        Ok(())
+    }
+}
+
+// The exchange of handshakes.
+impl Admission {
+    /// Returns a handshake for each peer that has not confirmed this role's journal, if the next round of handshakes
+    /// is due. Schedules the round after that.
+    fn due_handshakes(&mut self, now: Instant) -> Vec<(Party, Handshake)> {
+        if now < self.next_handshakes {
             return Vec::new();
         }
-        self.asks_at = now + if self.takes_part() { RUNNING_INTERVAL } else { WAITING_INTERVAL };
-        self.missing().map(|(role, other)| (*role, self.handshake(&other.name, true))).collect()
-    }
-
-    /// Returns false if another role's journal is not the remembered one, or is an older copy of it. A role ignores all
-    /// messages from a role whose journal is wrong or too old.
-    fn is_sound(&self, from: Party) -> bool {
-        self.others.get(&from).is_none_or(|other| other.heard != Heard::Unsound)
-    }
-
-    /// The tag of this role's current incarnation, which is in the header of each datagram that the role sends.
-    pub(super) fn incarnation(&self) -> u32 {
-        tag(self.own.incarnation)
-    }
-
-    /// Stores the entry count of another role's journal; each datagram from that role contains this entry count in its
-    /// header. If the sender has not sent a handshake in its current incarnation, the entry count is ignored, and the
-    /// next handshakes also go to the sender.
-    fn note(&mut self, from: Party, incarnation: u32, entry_count: u64, now: Instant) {
-        let Some(other) = self.others.get_mut(&from) else { return };
-        match other.heard {
-            Heard::Sound { incarnation: greeted, began } if tag(greeted) == incarnation => {
-                self.peers.note(&other.name, (greeted, began), entry_count, now);
-            }
-            Heard::Sound { .. } => other.confirmed = false,
-            Heard::Nothing | Heard::Unsound => {}
-        }
-    }
-
-    /// Handles a notice. If the notice shows that a member of this cluster has a different configuration file, a role
-    /// that has never run does not take part. An operator may have added the new role to the configuration file by
-    /// hand.
-    pub(super) fn on_notice(&mut self, Notice { here, cluster }: &Notice) {
-        let own = self.peers.cluster().with_machine(self.peers.machine());
-        if let Some(machine) = cluster.other_machine(&own) {
-            let named = self.others.values_mut().find(|other| other.name == *here);
-            return named.into_iter().for_each(|other| other.machine = Some(machine.clone()));
-        }
-        self.disputed |= self.rule.first_time && cluster.is_of(&own) && *cluster != own.brief();
-    }
-
-    /// Another role has sent a handshake with another identity. The other role may have restarted with another state
-    /// machine, so the next handshakes also go to this role, which answers with a notice.
-    pub(super) fn on_foreign(&mut self, from: Party) {
-        let takes_part = self.takes_part();
-        let other = self.others.get_mut(&from).filter(|_| takes_part);
-        other.into_iter().for_each(|other| other.confirmed = false);
-    }
-
-    /// Handles a handshake from another role, whose journal has this entry count. Returns the answer, if any. An error
-    /// means that this role must stop.
-    fn hear(
-        &mut self,
-        from: Party,
-        entry_count: u64,
-        handshake: &Handshake,
-        now: Instant,
-    ) -> Result<Answer, Stop> {
-        if handshake.epoch != self.epoch {
-            return Ok(Answer::Nothing);
-        }
-        let counts = self.others.get(&from).is_some_and(|other| self.counts(other));
-        let Some(other) = self.others.get_mut(&from) else { return Ok(Answer::Rejected) };
-        let peer = other.name.clone();
-        if let Some(known) = handshake.remembers {
-            let role = self.peers.member().to_owned();
-            if known.journal != self.own.journal {
-                return Err(Stop::Lost { role, peer });
-            }
-            if known.incarnation != self.own.incarnation && known.entry_count > self.own.began {
-                let (remembered, found) = (known.entry_count, self.own.began);
-                return Err(Stop::WentBack { role, peer, remembered, found });
-            }
-        }
-        if !counts {
-            return Ok(Answer::Nothing);
-        }
-        let Handshake { journal, incarnation, began, .. } = *handshake;
-        let known = self.peers.remember(&peer, Remembered { journal, incarnation, entry_count });
-        let known = known.map_err(Stop::Journal)?;
-        let sound = known.journal == journal
-            && (known.incarnation == incarnation || began >= known.entry_count);
-        if sound {
-            self.peers.note(&peer, (incarnation, began), entry_count, now);
-        } else if self.warnings.allows(now) {
-            tracing::warn!(
-                "{peer} has journal {journal}, of {began} entries when it started, and is known to have \
-                 {} of {}: its disk is lost or is an older copy; nothing that it says is believed",
-                known.journal,
-                known.entry_count,
-            );
-        }
-        other.machine = None;
-        other.heard = if sound { Heard::Sound { incarnation, began } } else { Heard::Unsound };
-        // A handshake that names an earlier incarnation may be late, and the peer may know more by now.
-        let is_fresh = |known: &Remembered| known.incarnation == self.own.incarnation;
-        let knows =
-            handshake.remembers.filter(is_fresh).is_some_and(|it| it.entry_count >= self.announced);
-        other.confirmed = sound && (other.confirmed || knows);
-        let confirmed = other.confirmed;
-        // A role must learn that its journal is refused, even if the role expects no answer.
-        Ok(match handshake.asks || !sound {
-            true => Answer::Handshake(self.handshake(&peer, !confirmed)),
-            false => Answer::Nothing,
-        })
+        let interval = if self.is_admitted() { RUNNING_INTERVAL } else { WAITING_INTERVAL };
+        self.next_handshakes = now + interval;
+        self.peers_to_ask()
+            .map(|(party, other)| (*party, self.handshake(&other.name, true)))
+            .collect()
     }
 
     pub(super) fn is_confirmed_by_all(&self) -> bool {
-        self.missing().next().is_none()
+        self.peers_to_ask().next().is_none()
     }
 
-    /// The roles that have not confirmed this role's journal.
-    fn missing(&self) -> impl Iterator<Item = (&Party, &Other)> {
-        self.others.iter().filter(|(_, other)| !other.confirmed && self.counts(other))
+    /// Returns the peers that could confirm this role's journal, and have not done so yet.
+    fn peers_to_ask(&self) -> impl Iterator<Item = (&Party, &Other)> {
+        self.others.iter().filter(|(_, other)| {
+            !other.has_confirmed && self.rule.accepts_confirmation_from(other.disk)
+        })
     }
 
+    /// Builds a handshake for the peer with the name `to`. If `asks` is true, the peer must answer it.
     fn handshake(&self, to: &str, asks: bool) -> Handshake {
         let OpenedJournal { journal, incarnation, began } = self.own;
         Handshake {
@@ -542,196 +651,154 @@ impl Admission {
             asks,
         }
     }
-}
 
-/// The service.
-impl Admission {
-    /// Returns false while no epoch has named the role.
-    fn look_at_members(&mut self, view: View<'_>) -> bool {
-        let stage = view.me.since.map(|_| view.membership().stage());
-        if std::mem::replace(&mut self.followed, stage) != stage {
-            self.follow(view.me.party(), view.membership(), view.now);
-        }
-        stage.is_some()
-    }
-
-    /// Notes the entry count in a header. Returns false if the sender's journal is lost, or is an older copy.
-    pub(super) fn trusts(&mut self, header: &Header, view: View<'_>) -> bool {
-        self.look_at_members(view);
-        self.note(header.from, header.incarnation, header.entry_count, view.now);
-        self.is_sound(header.from)
-    }
-
+    /// Handles a peer's handshake, and sends the answer, if any. Fails if this role must stop.
     pub(super) fn on_handshake(
         &mut self,
-        &Header { from, entry_count, .. }: &Header,
+        header: &Header,
         handshake: &Handshake,
         view: View<'_>,
         out: &mut Outbox,
     ) -> Result<(), Stop> {
-        let answer = match self.look_at_members(view) {
-            true => self.hear(from, entry_count, handshake, view.now)?,
-            false => Answer::Rejected,
+        let from = header.from;
+        let answer = if self.refresh_membership(view) {
+            self.receive(from, header.entry_count, handshake, view.now)?
+        } else {
+            Answer::Rejected
         };
         match (answer, from.id()) {
             (Answer::Handshake(answer), Some(to)) => out.send(to, Parcel::Handshake(answer)),
             (Answer::Nothing, _) => {}
-            _ => out.reject(from, handshake),
+            (Answer::Handshake(_), None) | (Answer::Rejected, _) => out.reject(from, handshake),
         }
         Ok(())
     }
 
-    /// Sends the handshakes that are due, and returns true if the role takes part. `entry_count` is that of its
-    /// journal.
-    pub(super) fn poll(
+    /// Checks a peer's handshake in both directions, and returns the answer. `entry_count` is the current number of
+    /// entries in the peer's journal.
+    ///
+    /// If this role's journal is not what the peer remembers, the call fails, and the role must stop. If the peer's
+    /// journal is not what this role remembers, the peer is refused.
+    fn receive(
         &mut self,
+        from: Party,
         entry_count: u64,
-        view: View<'_>,
-        out: &mut Outbox,
-    ) -> Result<bool, Stop> {
-        if !self.look_at_members(view) {
-            return Ok(false);
+        handshake: &Handshake,
+        now: Instant,
+    ) -> Result<Answer, Stop> {
+        if handshake.epoch != self.epoch {
+            return Ok(Answer::Nothing);
         }
-        if self.peers.save_at().is_some_and(|at| at <= view.now) {
-            let began = view.environment.now();
-            match self.peers.save(view.now) {
-                Ok(_) => out.synced = Some(view.environment.now().saturating_duration_since(began)),
-                Err(error) if self.warnings.allows(view.now) => {
-                    tracing::warn!("{UNSAVED}: {error}")
-                }
-                Err(_) => {}
+        let Some(other) = self.others.get_mut(&from) else { return Ok(Answer::Rejected) };
+        let peer = other.name.clone();
+        if let Some(remembered) = handshake.remembers {
+            self.own.check(remembered, self.peers.member(), &peer)?;
+        }
+        if !self.rule.accepts_confirmation_from(other.disk) {
+            return Ok(Answer::Nothing);
+        }
+
+        let Handshake { journal, incarnation, began, .. } = *handshake;
+        let reported = Remembered { journal, incarnation, entry_count };
+        let known = self.peers.remember(&peer, reported).map_err(Stop::Journal)?;
+        let is_intact = known.journal == journal
+            && (known.incarnation == incarnation || began >= known.entry_count);
+        if is_intact {
+            self.peers.note(&peer, (incarnation, began), entry_count, now);
+            other.journal = PeerJournal::Intact { incarnation, began };
+        } else {
+            if self.warnings.allows(now) {
+                tracing::warn!(
+                    "{peer} has journal {journal}, of {began} entries when it started, and is known to have \
+                     {} of {}: its disk is lost or is an older copy; nothing that it says is believed",
+                    known.journal,
+                    known.entry_count,
+                );
             }
+            other.journal = PeerJournal::Refused;
         }
-        let decision = self.decide(entry_count, view.now)?;
-        out.marks_start = decision == Decision::MarkStart;
-        for (to, handshake) in if out.marks_start { Vec::new() } else { self.due(view.now) } {
-            to.id().into_iter().for_each(|to| out.send(to, Parcel::Handshake(handshake.clone())));
+        other.different_machine = None;
+
+        // A handshake about an earlier run of this role confirms nothing. It may have been delayed in the network, and
+        // the peer may have seen more entries since it sent the handshake.
+        let confirms = handshake.remembers.is_some_and(|remembered| {
+            remembered.incarnation == self.own.incarnation
+                && remembered.entry_count >= self.required_entry_count
+        });
+        other.has_confirmed = is_intact && (other.has_confirmed || confirms);
+        let needs_confirmation = !other.has_confirmed;
+
+        // Answer a refused peer even if it has not asked, so that it learns that its journal is wrong, and stops.
+        if handshake.asks || !is_intact {
+            Ok(Answer::Handshake(self.handshake(&peer, needs_confirmation)))
+        } else {
+            Ok(Answer::Nothing)
         }
-        Ok(decision == Decision::TakePart)
     }
 
-    pub(super) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
-        holds(self.takes_part() == view.takes_part, "a role takes part, and is not admitted")?;
-        holds(!self.marks, "the mark of a start is left for the next turn")?;
-        let is_sound =
-            |other: &Other| !other.confirmed || matches!(other.heard, Heard::Sound { .. });
-        holds(self.others.values().all(is_sound), "a peer without a sound journal has confirmed")?;
-        let is_next = |at: Instant| began <= at && at <= view.now + LAG;
-        holds(self.peers.save_at().is_none_or(is_next), "the peers' entry counts are saved late")?;
-        // The admission follows a change of members at its next call.
-        if self.followed == Some(view.membership().stage()) {
-            let are_members = self.others.keys().all(|peer| view.has_role(*peer));
-            holds(are_members, "a former member is asked for its confirmation")?;
+    /// Records the length of the sender's journal from a datagram's header. Returns false if the datagram must be
+    /// ignored, because the sender has lost its journal or runs from an older copy of it.
+    pub(super) fn trusts(&mut self, header: &Header, view: View<'_>) -> bool {
+        self.refresh_membership(view);
+        self.record_entry_count(header.from, header.incarnation, header.entry_count, view.now);
+        self.is_trusted(header.from)
+    }
+
+    /// Returns false if `peer` is known to have lost its journal, or to run from an older copy of it.
+    fn is_trusted(&self, peer: Party) -> bool {
+        self.others.get(&peer).is_none_or(|other| other.journal != PeerJournal::Refused)
+    }
+
+    /// Records how many entries a peer's journal has, as reported in the header of a datagram. The count is ignored
+    /// unless a handshake has shown, since the peer's last restart, that its journal is intact.
+    fn record_entry_count(&mut self, from: Party, tag: u32, entry_count: u64, now: Instant) {
+        let Some(other) = self.others.get_mut(&from) else { return };
+        let PeerJournal::Intact { incarnation, began } = other.journal else { return };
+        if tag_of(incarnation) == tag {
+            self.peers.note(&other.name, (incarnation, began), entry_count, now);
+        } else {
+            // The peer has restarted since its last handshake. Clearing the flag makes this role ask for a new one.
+            other.has_confirmed = false;
         }
-        Ok(())
     }
 
-    pub(super) fn deadline(&self, view: View<'_>) -> Option<Instant> {
-        view.me.since.and(self.due_at())
+    /// Returns the short id of this run of the role, which goes into the header of each datagram that the role sends.
+    pub(super) fn incarnation(&self) -> u32 {
+        tag_of(self.own.incarnation)
     }
 
-    /// Saves the entry counts of the peers' journals. After an orderly stop, this role thus detects any older copy of
-    /// them.
-    pub(super) fn on_stop(&mut self) {
-        if let Err(error) = self.peers.save_now() {
-            tracing::warn!("{UNSAVED}: {error}");
+    /// Handles a notice, by which a peer says that it has dropped a datagram of this role, and describes its own
+    /// cluster configuration.
+    pub(super) fn on_notice(&mut self, notice: &Notice) {
+        let Notice { here: sender, cluster } = notice;
+        let own = self.peers.cluster().with_machine(self.peers.machine());
+        if let Some(machine) = cluster.other_machine(&own) {
+            if let Some(other) = self.others.values_mut().find(|other| other.name == *sender) {
+                other.different_machine = Some(machine);
+            }
+        } else if self.rule.is_first_start && cluster.is_of(&own) && *cluster != own.brief() {
+            // The peer is in the same cluster, but has a different configuration file. An operator may have added this
+            // role to the file by hand, without a change of membership, so it must not be admitted.
+            self.has_config_conflict = true;
+        }
+    }
+
+    /// Handles a handshake whose header does not match this role's cluster configuration. Its sender may have restarted
+    /// with a different state machine. To find out, an admitted role sends it handshakes again, which the sender
+    /// answers with a description of its configuration.
+    pub(super) fn on_foreign(&mut self, from: Party) {
+        if self.is_admitted()
+            && let Some(other) = self.others.get_mut(&from)
+        {
+            other.has_confirmed = false;
         }
     }
 }
 
-const UNSAVED: &str = "cannot save how old the others' journals are";
-
-/// The bits of an incarnation's name that every header contains, which are enough to distinguish two incarnations of a
-/// role.
-fn tag(incarnation: u128) -> u32 {
+/// Shortens the random id of a role's run to the 32 bits that fit into a datagram's header. These are enough to tell
+/// two runs of one role apart.
+fn tag_of(incarnation: u128) -> u32 {
     incarnation as u32
-}
-
-#[derive(Debug, PartialEq, Eq)]
-enum Decision {
-    Wait,
-    /// The journal must get one more entry. The next decision is to take part.
-    MarkStart,
-    TakePart,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-enum Answer {
-    /// The role sends this handshake as its answer.
-    Handshake(Handshake),
-    /// The role sends no answer.
-    Nothing,
-    /// The role sends no answer, because the sender is not allowed to send handshakes.
-    Rejected,
-}
-
-/// The rule that decides which answers a role needs before it takes part, as described at the top of this file.
-#[derive(Clone, Debug)]
-struct Rule {
-    /// True if the role has never taken part.
-    first_time: bool,
-    membership: Membership,
-    /// The name of the role's member.
-    own: Option<String>,
-    /// The members that will never answer.
-    excused: BTreeSet<String>,
-}
-
-impl Rule {
-    /// Creates the rule for the role `me`, either for its first start or for a later one.
-    fn new(
-        first_time: bool,
-        me: Party,
-        membership: Membership,
-        without: &BTreeSet<String>,
-    ) -> Self {
-        let own = membership.needed().find(|role| role.party == me).map(|role| role.member.clone());
-        Rule { first_time, membership, own, excused: without.clone() }
-    }
-
-    fn words(&self) -> &'static str {
-        match self.first_time {
-            true => {
-                "its journal is empty, and more than half of the roles of other members must say that \
-                 they have not known another"
-            }
-            false => "enough others must say that its journal is not older than they remember",
-        }
-    }
-
-    /// The roles that have not confirmed the journal; empty if enough roles have confirmed.
-    fn missing(&self, confirmed: impl Fn(Party) -> bool) -> Vec<Party> {
-        let (own, mut others): (Vec<&MemberRole>, Vec<&MemberRole>) =
-            self.membership.active().partition(|role| Some(&role.member) == self.own.as_ref());
-        others.retain(|role| !self.excused.contains(&role.member));
-        let silent: Vec<&MemberRole> =
-            others.iter().copied().filter(|role| !confirmed(role.party)).collect();
-        let enough = match self.first_time {
-            true => 2 * silent.len() < others.len(),
-            false => self.is_enough_again(&own, &others, &silent),
-        };
-        silent.iter().filter(|_| !enough).map(|role| role.party).collect()
-    }
-
-    /// Decides whether a role that has run before has enough answers.
-    fn is_enough_again(
-        &self,
-        own: &[&MemberRole],
-        others: &[&MemberRole],
-        silent: &[&MemberRole],
-    ) -> bool {
-        let is_whole = |role: &&MemberRole| silent.iter().all(|it| it.member != role.member);
-        let answered: Vec<&MemberRole> = others.iter().copied().filter(is_whole).collect();
-        let leaders = |roles: &[&MemberRole]| roles.iter().filter(|role| role.is_leader()).count();
-        let acceptors = |roles: &[&MemberRole]| roles.len() - leaders(roles);
-        let (phase1, phase2) = self.membership.sizes();
-        let beside = phase1.min(phase2).saturating_sub(acceptors(own));
-        let alone = phase1.max(phase2) <= 1 && leaders(own) > 0 && acceptors(own) > 0;
-        let needs_leader = leaders(own) == 0 && leaders(others) > 0;
-        acceptors(&answered) >= beside.min(acceptors(others))
-            && (leaders(&answered) > 0 || !needs_leader)
-            && (!answered.is_empty() || alone)
-    }
 }
 
 #[cfg(all(test, feature = "full"))]

@@ -1,4 +1,5 @@
-//! Tests the admission of roles on real folders, but without a network.
+//! Tests the admission of roles. The roles save their files in real folders, but have no network: the tests pass the
+//! handshakes from role to role. A journal is represented only by its id and its entry count.
 
 use super::*;
 use crate::compat::HostError;
@@ -12,7 +13,7 @@ use crate::wire::{Header, encode_one, open};
 use proptest::prelude::*;
 use std::path::PathBuf;
 
-/// A cluster with this many members, each with a leader and an acceptor.
+/// Returns a cluster with this many members, each with a leader and an acceptor.
 fn cluster(members: usize) -> ClusterIdentity {
     let member = |n| Founder { name: format!("n{n}"), leader: true, acceptor: true };
     ClusterIdentity {
@@ -33,16 +34,18 @@ struct Disks {
     cluster: ClusterIdentity,
 }
 
+/// A running role: its admission, and the current number of entries in its journal.
 struct Up {
     admission: Admission,
     entry_count: u64,
 }
 
-/// Whether a role takes part. Its journal has this entry count, and grows as a host would let it.
+/// Asks for a decision, and returns true if the role is admitted. If the admission wants the start recorded in the
+/// journal, increments `entry_count` as a host would, and asks again.
 pub(super) fn admit(admission: &mut Admission, entry_count: &mut u64, now: Instant) -> bool {
     let decision = admission.decide(*entry_count, now).unwrap();
     if decision != Decision::MarkStart {
-        return decision == Decision::TakePart;
+        return decision == Decision::Admit;
     }
     *entry_count += 1;
     admit(admission, entry_count, now)
@@ -51,7 +54,9 @@ pub(super) fn admit(admission: &mut Admission, entry_count: &mut u64, now: Insta
 impl Disks {
     fn new(name: &str, members: usize) -> Self {
         let disks = Disks { folder: Temporary::new(name), cluster: cluster(members) };
-        disks.cluster.roles().for_each(|(role, ..)| disks.lose(role));
+        for (role, ..) in disks.cluster.roles() {
+            disks.lose(role);
+        }
         disks
     }
 
@@ -65,14 +70,16 @@ impl Disks {
         std::fs::create_dir_all(self.path(role)).unwrap();
     }
 
-    /// A copy of the role's file `peers`.
+    /// Returns the contents of the file in which the role remembers its peers' journals.
     fn backup(&self, role: Party) -> Vec<u8> {
         std::fs::read(self.path(role).join("peers")).unwrap()
     }
 
-    /// Starts a role with a journal of this entry count.
+    /// Starts a role whose journal has the id `journal`, and `entry_count` entries. The role will not wait for the
+    /// members in `without`.
     fn start(&self, role: Party, journal: u128, entry_count: u64, without: &[&str]) -> Up {
-        let (cluster, member) = (self.cluster.clone(), self.cluster.role_name(role));
+        let cluster = self.cluster.clone();
+        let member = self.cluster.role_name(role);
         let folder = Directory::look(&self.path(role));
         let peers = Peers::open(Box::new(folder), &Label { cluster, member }).unwrap();
         let without = without.iter().map(|name| (*name).to_owned()).collect();
@@ -82,10 +89,10 @@ impl Disks {
     }
 }
 
-/// The tag of the last incarnation in which the role `other` has sent a handshake; 0 if there is none.
+/// Returns the short id of the run of `other` from which `hearer` has last accepted a handshake; 0 if there is none.
 fn incarnation_of(hearer: &Up, other: Party) -> u32 {
-    match hearer.admission.others[&other].heard {
-        Heard::Sound { incarnation, .. } => tag(incarnation),
+    match hearer.admission.others[&other].journal {
+        PeerJournal::Intact { incarnation, .. } => tag_of(incarnation),
         _ => 0,
     }
 }
@@ -100,20 +107,21 @@ fn acceptor(n: u8) -> Party {
     Party::Acceptor(AcceptorId(n - 1))
 }
 
-/// A time at which all roles must send their next handshakes, even on a slow machine.
+/// Returns a time so far in the future that every role's next handshakes are due, even on a slow machine.
 fn later() -> Instant {
     Instant::now() + Duration::from_secs(3600)
 }
 
-/// Lets one role send its handshakes, and delivers all answers between the running roles.
+/// Lets the role `from` send its handshakes, and delivers them and all answers among the running roles in `up`. Fails
+/// if a handshake makes a role stop.
 fn meet(from: Party, up: &mut Roles) -> Result<(), Stop> {
     let now = later();
-    let due = up.get_mut(&from).unwrap().admission.due(now);
-    let mut said: Vec<_> = due.into_iter().map(|(to, it)| (from, to, it)).collect();
+    let due = up.get_mut(&from).unwrap().admission.due_handshakes(now);
+    let mut said: Vec<_> = due.into_iter().map(|(to, handshake)| (from, to, handshake)).collect();
     while let Some((from, to, handshake)) = said.pop() {
         let entry_count = up[&from].entry_count;
         let Some(hearer) = up.get_mut(&to) else { continue };
-        match hearer.admission.hear(from, entry_count, &handshake, now)? {
+        match hearer.admission.receive(from, entry_count, &handshake, now)? {
             Answer::Handshake(answer) => said.push((to, from, answer)),
             Answer::Nothing => {}
             Answer::Rejected => panic!("{handshake:?} was rejected"),
@@ -122,7 +130,7 @@ fn meet(from: Party, up: &mut Roles) -> Result<(), Stop> {
     Ok(())
 }
 
-fn takes_part(up: &mut Roles, role: Party) -> bool {
+fn is_admitted(up: &mut Roles, role: Party) -> bool {
     let Up { admission, entry_count } = up.get_mut(&role).unwrap();
     admit(admission, entry_count, later())
 }
@@ -134,11 +142,13 @@ fn first_start(disks: &Disks, members: &[&str], without: &[&str]) -> Roles {
     let here = here.zip(1..).map(|((role, ..), n)| (role, disks.start(role, n, 0, without)));
     let mut up: Roles = here.collect();
     let roles: Vec<Party> = up.keys().copied().collect();
-    roles.iter().for_each(|role| meet(*role, &mut up).unwrap());
+    for role in roles {
+        meet(role, &mut up).unwrap();
+    }
     up
 }
 
-/// At its first start, a role takes part exactly if a majority of the other members' roles answer.
+/// At its first start, a role is admitted if and only if a majority of the other members' roles have answered.
 #[test]
 fn a_first_start_takes_more_than_half_of_the_roles_of_others() {
     for members in 1..=5 {
@@ -147,10 +157,11 @@ fn a_first_start_takes_more_than_half_of_the_roles_of_others() {
             let names: Vec<String> = (1..=there).map(|n| format!("n{n}")).collect();
             let names: Vec<&str> = names.iter().map(String::as_str).collect();
             let mut up = first_start(&disks, &names, &[]);
-            let (answered, others) = (2 * (there - 1), 2 * (members - 1));
+            let answered = 2 * (there - 1);
+            let others = 2 * (members - 1);
             let enough = 2 * answered > others || others == 0;
             for role in up.keys().copied().collect::<Vec<_>>() {
-                assert_eq!(takes_part(&mut up, role), enough, "{there} of {members}");
+                assert_eq!(is_admitted(&mut up, role), enough, "{there} of {members}");
                 let waits = up[&role].admission.waits_for();
                 assert_eq!(waits.is_empty(), enough, "{waits:?}");
             }
@@ -158,7 +169,8 @@ fn a_first_start_takes_more_than_half_of_the_roles_of_others() {
     }
 }
 
-/// The peer that confirms may have slept through the epoch in which the journal has grown.
+/// A waiting role that learns of a newer membership needs new confirmations. The peers that have confirmed its journal
+/// so far may have been down under that membership, and may not know how much the journal has grown.
 #[test]
 fn a_role_that_hears_of_a_later_epoch_is_confirmed_again() {
     let disks = Disks::new("later-epoch", 3);
@@ -169,10 +181,12 @@ fn a_role_that_hears_of_a_later_epoch_is_confirmed_again() {
     assert!(up[&acceptor(2)].admission.waits_for().is_empty());
     let founding = Membership::from(&disks.cluster);
     let next = founding.after(&founding.close().unwrap()).unwrap();
-    up.iter_mut().for_each(|(role, it)| it.admission.follow(*role, &next, Instant::now()));
-    assert!(!takes_part(&mut up, acceptor(2)));
+    for (role, running) in &mut up {
+        running.admission.set_membership(*role, &next, Instant::now());
+    }
+    assert!(!is_admitted(&mut up, acceptor(2)));
     meet(acceptor(2), &mut up).unwrap();
-    assert!(takes_part(&mut up, acceptor(2)));
+    assert!(is_admitted(&mut up, acceptor(2)));
 }
 
 #[test]
@@ -184,13 +198,13 @@ fn no_delay_replaces_an_answer() {
     for asked in 0..1000 {
         let now = now + WAITING_INTERVAL * asked;
         assert!(!admit(alone, &mut 0, now));
-        alone.due(now);
-        assert!(alone.due(now).is_empty());
-        assert_eq!(alone.due_at(), Some(now + WAITING_INTERVAL));
+        alone.due_handshakes(now);
+        assert!(alone.due_handshakes(now).is_empty());
+        assert_eq!(alone.next_timeout(), Some(now + WAITING_INTERVAL));
     }
     let waits = alone.waits_for();
     assert_eq!(waits, ["n3/leader", "n3/acceptor"]);
-    let words = alone.waiting_in_words();
+    let words = alone.describe_wait();
     assert!(
         words.contains("No answer from n3/leader, n3/acceptor. Start those that are down"),
         "{words}"
@@ -198,7 +212,7 @@ fn no_delay_replaces_an_answer() {
     assert!(words.contains("restart them with the file that has its new address"), "{words}");
     up.insert(acceptor(3), disks.start(acceptor(3), 9, 0, &[]));
     meet(acceptor(3), &mut up).unwrap();
-    assert!(takes_part(&mut up, acceptor(1)), "three of four roles of others have answered");
+    assert!(is_admitted(&mut up, acceptor(1)), "three of four roles of others have answered");
 }
 
 #[test]
@@ -206,23 +220,24 @@ fn members_that_will_never_answer_are_not_waited_for() {
     let disks = Disks::new("without", 3);
     let mut up = first_start(&disks, &["n1", "n2"], &["n3"]);
     let roles: Vec<Party> = up.keys().copied().collect();
-    assert!(roles.into_iter().all(|role| takes_part(&mut up, role)));
+    assert!(roles.into_iter().all(|role| is_admitted(&mut up, role)));
     let disks = Disks::new("without-other", 3);
     let mut up = first_start(&disks, &["n1"], &["n3"]);
-    assert!(!takes_part(&mut up, acceptor(1)));
+    assert!(!is_admitted(&mut up, acceptor(1)));
 }
 
-/// A cluster of three members after an orderly stop. The journal of n1's acceptor has 100 entries.
+/// Returns the disks of three members that have run, and have stopped in good order. The peers remember that the
+/// journal of n1's acceptor has 100 entries.
 fn has_run(name: &str) -> Disks {
     let disks = Disks::new(name, 3);
     let mut up = first_start(&disks, &["n1", "n2", "n3"], &[]);
     for role in up.keys().copied().collect::<Vec<_>>() {
-        assert!(takes_part(&mut up, role));
+        assert!(is_admitted(&mut up, role));
     }
     for (role, other) in &mut up {
         if *role != acceptor(1) {
             let incarnation = incarnation_of(other, acceptor(1));
-            other.admission.note(acceptor(1), incarnation, 100, later());
+            other.admission.record_entry_count(acceptor(1), incarnation, 100, later());
             other.admission.peers.save_now().unwrap();
         }
     }
@@ -230,40 +245,44 @@ fn has_run(name: &str) -> Disks {
 }
 
 /// The id of the journal that n1's acceptor has after the first start of three members.
-const FIRST: u128 = 4;
+const N1_ACCEPTOR_JOURNAL: u128 = 4;
 
 #[test]
 fn a_later_start_needs_a_quorum() {
     let disks = has_run("again");
     let start = |role, journal| (role, disks.start(role, journal, 100, &[]));
-    let mut up = Roles::from([start(acceptor(1), FIRST)]);
-    assert!(!takes_part(&mut up, acceptor(1)), "nobody has answered");
+    let mut up = Roles::from([start(acceptor(1), N1_ACCEPTOR_JOURNAL)]);
+    assert!(!is_admitted(&mut up, acceptor(1)), "nobody has answered");
     up.extend([start(leader(1), 1), start(leader(2), 2)]);
     meet(acceptor(1), &mut up).unwrap();
-    assert!(!takes_part(&mut up, acceptor(1)), "its own leader, and one role of another");
+    assert!(!is_admitted(&mut up, acceptor(1)), "its own leader, and one role of another");
     up.extend([start(acceptor(2), 5)]);
     meet(acceptor(2), &mut up).unwrap();
-    assert!(takes_part(&mut up, acceptor(1)));
+    assert!(is_admitted(&mut up, acceptor(1)));
 }
 
-/// Starts both roles of n1 with journals of these entry counts. Returns how their handshakes end.
+/// Restarts the leader and the acceptor of n1 with journals of these entry counts, and lets them exchange handshakes
+/// with the roles in `up`. Returns for each of the two whether it is admitted, or why it has stopped.
 fn restart_n1(disks: &Disks, up: &mut Roles, entry_counts: [u64; 2]) -> [Result<bool, Stop>; 2] {
     let roles = [leader(1), acceptor(1)];
-    // The roles of a copy agree with each other, so only other members can object.
     let mut both = [
         disks.start(roles[0], 1, entry_counts[0], &[]),
-        disks.start(roles[1], FIRST, entry_counts[1], &[]),
+        disks.start(roles[1], N1_ACCEPTOR_JOURNAL, entry_counts[1], &[]),
     ];
     Admission::together(both.iter_mut().map(|role| &mut role.admission));
     let mut both: Roles = roles.into_iter().zip(both).collect();
+    // Run one role at a time, so that the two never exchange handshakes. On a real copy of a disk they would agree with
+    // each other, and only other members could object.
     let mut turn = |role| {
         up.extend(both.remove_entry(&role));
-        let ended = meet(role, up).map(|()| takes_part(up, role));
+        let ended = meet(role, up).map(|()| is_admitted(up, role));
         let ended = ended.and_then(|admitted| meet(role, up).map(|()| admitted));
         both.extend(up.remove_entry(&role));
         ended
     };
-    let (_, of_acceptor) = (turn(roles[0]), turn(roles[1]));
+    // The leader goes twice, because it cannot be admitted before the acceptor's journal is confirmed.
+    let _ = turn(roles[0]);
+    let of_acceptor = turn(roles[1]);
     [turn(roles[0]), of_acceptor]
 }
 
@@ -289,7 +308,8 @@ fn a_copy_from_before_a_start_is_refused_although_nothing_was_saved_since() {
     );
 }
 
-/// The leader's journal is the same on both disks.
+/// Only the acceptor's journal is out of date in the copy. The leader must not be admitted alone: that would add an
+/// entry to its journal in the copy, and the peers would then refuse the original disk.
 #[test]
 fn the_right_disk_is_admitted_after_a_copy_was_refused() {
     let disks = has_run("put-back");
@@ -299,8 +319,8 @@ fn the_right_disk_is_admitted_after_a_copy_was_refused() {
     assert!(up.values().all(|role| role.admission.refused().is_empty()));
 }
 
-/// The role stops regardless of who sends the first handshake, whether the peer already takes part, and how old the
-/// journal is.
+/// A role that has lost its disk stops, whichever side sends the first handshake, and whether or not its new journal
+/// has entries.
 #[test]
 fn a_role_remembered_with_another_journal_stops() {
     for (first, entry_count) in [(leader(2), 0), (leader(2), 7), (acceptor(1), 0), (acceptor(1), 7)]
@@ -316,7 +336,7 @@ fn a_role_remembered_with_another_journal_stops() {
         assert!(error.starts_with(wanted), "{error}");
         let told = first == acceptor(1);
         assert_eq!(
-            up[&leader(2)].admission.is_sound(acceptor(1)),
+            up[&leader(2)].admission.is_trusted(acceptor(1)),
             !told,
             "what it says counts not"
         );
@@ -329,7 +349,7 @@ fn a_role_whose_journal_lacks_one_entry_stops() {
         let disks = has_run(&format!("back-{entry_count}"));
         let mut up = Roles::from([
             (leader(2), disks.start(leader(2), 2, 5, &[])),
-            (acceptor(1), disks.start(acceptor(1), FIRST, entry_count, &[])),
+            (acceptor(1), disks.start(acceptor(1), N1_ACCEPTOR_JOURNAL, entry_count, &[])),
         ]);
         let met = meet(leader(2), &mut up);
         match met {
@@ -351,19 +371,21 @@ fn an_older_copy_is_detected_even_if_it_has_grown() {
     let disks = has_run("grown");
     let mut up = Roles::from([
         (leader(2), disks.start(leader(2), 2, 5, &[])),
-        (acceptor(1), disks.start(acceptor(1), FIRST, 99, &[])),
+        (acceptor(1), disks.start(acceptor(1), N1_ACCEPTOR_JOURNAL, 99, &[])),
     ]);
     up.get_mut(&acceptor(1)).unwrap().entry_count = 500;
     let error = HostError::from(meet(leader(2), &mut up).unwrap_err()).to_string();
     assert!(error.contains("began with a journal of 99 entries"), "{error}");
 }
 
-/// A peer that restarts accepts a journal that has grown in the meantime, in the same incarnation or in a later
-/// incarnation.
+/// A peer that restarts still accepts a role whose journal has grown in the meantime, whether or not that role has
+/// restarted too.
 #[test]
 fn a_journal_that_has_grown_is_sound() {
     let disks = has_run("sound");
-    let one = |entry_count| (acceptor(1), disks.start(acceptor(1), FIRST, entry_count, &[]));
+    let one = |entry_count| {
+        (acceptor(1), disks.start(acceptor(1), N1_ACCEPTOR_JOURNAL, entry_count, &[]))
+    };
     let two = || (leader(2), disks.start(leader(2), 2, 5, &[]));
     let mut up = Roles::from([one(100), two()]);
     meet(leader(2), &mut up).unwrap();
@@ -371,15 +393,15 @@ fn a_journal_that_has_grown_is_sound() {
         up.get_mut(&acceptor(1)).unwrap().entry_count = entry_count;
         let hearer = up.get_mut(&leader(2)).unwrap();
         let incarnation = incarnation_of(hearer, acceptor(1));
-        hearer.admission.note(acceptor(1), incarnation, entry_count, later());
+        hearer.admission.record_entry_count(acceptor(1), incarnation, entry_count, later());
         up.get_mut(&leader(2)).unwrap().admission.peers.save_now().unwrap();
         up.extend([two()]);
         meet(leader(2), &mut up).unwrap();
-        assert!(up[&leader(2)].admission.is_sound(acceptor(1)));
+        assert!(up[&leader(2)].admission.is_trusted(acceptor(1)));
     }
     up.extend([one(200)]);
     meet(acceptor(1), &mut up).unwrap();
-    assert!(up[&leader(2)].admission.is_sound(acceptor(1)));
+    assert!(up[&leader(2)].admission.is_trusted(acceptor(1)));
     up.extend([one(199)]);
     assert!(meet(acceptor(1), &mut up).is_err());
 }
@@ -387,10 +409,14 @@ fn a_journal_that_has_grown_is_sound() {
 #[test]
 fn an_unsound_peer_confirms_nothing() {
     let disks = has_run("witness");
-    let mut up = Roles::from([(acceptor(1), disks.start(acceptor(1), FIRST, 100, &[]))]);
+    let mut up =
+        Roles::from([(acceptor(1), disks.start(acceptor(1), N1_ACCEPTOR_JOURNAL, 100, &[]))]);
     for (role, journal) in [(leader(2), 2), (acceptor(2), 5)] {
-        let remembers =
-            Some(Remembered { journal: JournalId(FIRST), incarnation: 9, entry_count: 7 });
+        let remembers = Some(Remembered {
+            journal: JournalId(N1_ACCEPTOR_JOURNAL),
+            incarnation: 9,
+            entry_count: 7,
+        });
         let one = |journal| Handshake {
             epoch: 0,
             journal: JournalId(journal),
@@ -400,19 +426,19 @@ fn an_unsound_peer_confirms_nothing() {
             asks: false,
         };
         let admission = &mut up.get_mut(&acceptor(1)).unwrap().admission;
-        admission.hear(role, 0, &one(journal), later()).unwrap();
-        admission.hear(role, 0, &one(77), later()).unwrap();
+        admission.receive(role, 0, &one(journal), later()).unwrap();
+        admission.receive(role, 0, &one(77), later()).unwrap();
     }
-    assert!(!takes_part(&mut up, acceptor(1)));
+    assert!(!is_admitted(&mut up, acceptor(1)));
 }
 
-/// A role that has never run does not take part if another member has a different configuration file for the same
-/// cluster.
+/// A role is not admitted at its first start if another member of the same cluster has a different configuration file.
 #[test]
 fn a_role_added_to_the_file_by_hand_does_not_take_part() {
     let disks = Disks::new("added", 4);
     let mut up = first_start(&disks, &["n2", "n3", "n4"], &[]);
-    let (old, strange) = (cluster(1), ClusterIdentity { id: ClusterId(7 << 96), ..cluster(1) });
+    let old = cluster(1);
+    let strange = ClusterIdentity { id: ClusterId(7 << 96), ..cluster(1) };
     let on_notice = |up: &mut Roles, cluster: &ClusterIdentity| {
         let notice = Notice { here: "n1/leader".to_owned(), cluster: cluster.brief() };
         up.get_mut(&leader(2)).unwrap().admission.on_notice(&notice);
@@ -421,21 +447,22 @@ fn a_role_added_to_the_file_by_hand_does_not_take_part() {
     on_notice(&mut up, &cluster(4));
     assert!(up[&leader(2)].admission.waits_for().is_empty(), "strangers decide nothing");
     on_notice(&mut up, &old);
-    assert!(!takes_part(&mut up, leader(2)) && takes_part(&mut up, leader(3)));
+    assert!(!is_admitted(&mut up, leader(2)) && is_admitted(&mut up, leader(3)));
     on_notice(&mut up, &old);
     let waits = up[&leader(2)].admission.waits_for();
     assert_eq!(waits, ["an operator, as other members have another file"]);
-    let words = |role| up[&role].admission.waiting_in_words();
+    let words = |role| up[&role].admission.describe_wait();
     let refused = "n2/leader does not take part: members that are up have another file";
     assert!(words(leader(2)).starts_with(refused), "{}", words(leader(2)));
 }
 
-/// The other members have restarted with another state machine, one after the other.
+/// The other members restart with a different state machine, one after the other. Once too few compatible members are
+/// left, a running role reports that it waits for an operator, and names a peer with the other state machine.
 #[test]
 fn a_role_says_who_runs_another_state_machine() {
     let disks = Disks::new("machine", 3);
     let mut up = first_start(&disks, &["n1", "n2", "n3"], &[]);
-    assert!(takes_part(&mut up, leader(1)));
+    assert!(is_admitted(&mut up, leader(1)));
     let admission = &mut up.get_mut(&leader(1)).unwrap().admission;
     let mut notice = |here: &str, machine| {
         let cluster = cluster(3).with_machine(machine).brief();
@@ -450,16 +477,16 @@ fn a_role_says_who_runs_another_state_machine() {
     assert!(up[&leader(1)].admission.waits_for().is_empty(), "n2 runs the same again");
 }
 
-/// If no peer remembers the journal, nobody detects its loss.
+/// If all members lose their disks at once, no peer remembers an old journal, so the loss is not detected.
 #[test]
 fn where_nobody_remembers_nobody_notices() {
     let disks = has_run("forgotten");
-    disks.cluster.roles().for_each(|(role, ..)| {
+    for (role, ..) in disks.cluster.roles() {
         assert!(!disks.backup(role).is_empty());
         disks.lose(role);
-    });
+    }
     let mut up = first_start(&disks, &["n1", "n2", "n3"], &[]);
-    assert!(takes_part(&mut up, acceptor(1)));
+    assert!(is_admitted(&mut up, acceptor(1)));
 }
 
 fn handshakes() -> impl Strategy<Value = Handshake> {
@@ -497,8 +524,8 @@ proptest! {
     }
 }
 
-/// A role can handle random handshakes from any sender: it rejects strangers, keeps the remembered journal, and never
-/// lowers the remembered entry count.
+/// Sends random handshakes to a role. The role must reject senders that are not its peers, must never replace the
+/// journal id that it remembers for a peer, and must never lower the remembered entry count.
 #[test]
 fn any_handshake_is_handled() {
     let disks = Disks::new("any", 1);
@@ -514,11 +541,13 @@ fn any_handshake_is_handled() {
     let law = |(from, entry_count, handshake): (Party, u64, Handshake)| {
         let mut me = me.borrow_mut();
         let before = me.peers.of("n1/acceptor").unwrap();
-        let heard = me.hear(from, entry_count, &handshake, later());
+        let heard = me.receive(from, entry_count, &handshake, later());
         let may = from == acceptor(1);
-        // No peer remembers this role's current incarnation.
-        let refused =
-            handshake.remembers.is_some_and(|it| it.journal != JournalId(1) || it.entry_count > 2);
+        // The generated handshakes never refer to this role's current run. So the role must stop if the sender
+        // remembers another journal, or more than the 2 entries with which the role started.
+        let refused = handshake
+            .remembers
+            .is_some_and(|known| known.journal != JournalId(1) || known.entry_count > 2);
         match heard {
             Ok(Answer::Rejected) => prop_assert!(!may),
             Ok(_) => prop_assert!(may && !refused),
@@ -530,26 +559,26 @@ fn any_handshake_is_handled() {
             && (handshake.incarnation == before.incarnation
                 || handshake.began >= before.entry_count);
         if may && !refused {
-            prop_assert_eq!(me.is_sound(acceptor(1)), sound);
+            prop_assert_eq!(me.is_trusted(acceptor(1)), sound);
         }
         Ok(())
     };
     runner.run(&(others, 0..5u64, handshakes()), law).unwrap();
 }
 
-/// A role stores the entry count of a peer's journal only if the peer has sent a handshake in its current incarnation,
-/// and only for the remembered journal.
+/// A role records the length of a peer's journal from a datagram's header only if a handshake has shown, since the
+/// peer's last restart, that the peer has the remembered journal.
 #[test]
 fn ages_are_noted_only_for_the_remembered_journal() {
     let disks = has_run("noted");
     let mut up = Roles::from([
         (leader(2), disks.start(leader(2), 2, 0, &[])),
-        (acceptor(1), disks.start(acceptor(1), FIRST, 100, &[])),
+        (acceptor(1), disks.start(acceptor(1), N1_ACCEPTOR_JOURNAL, 100, &[])),
     ]);
     let known = |up: &Roles| up[&leader(2)].admission.peers.of("n1/acceptor").unwrap().entry_count;
     let incarnation = up[&acceptor(1)].admission.incarnation();
     let note = |up: &mut Roles, incarnation, entry_count| {
-        up.get_mut(&leader(2)).unwrap().admission.note(
+        up.get_mut(&leader(2)).unwrap().admission.record_entry_count(
             acceptor(1),
             incarnation,
             entry_count,
@@ -562,20 +591,20 @@ fn ages_are_noted_only_for_the_remembered_journal() {
     note(&mut up, incarnation, 500);
     assert_eq!(known(&up), 500);
 
-    // The acceptor starts again. Its votes arrive, but the network has lost its handshake.
-    up.insert(acceptor(1), disks.start(acceptor(1), FIRST, 510, &[]));
+    // The acceptor restarts. Its votes arrive, but the network has lost its handshake.
+    up.insert(acceptor(1), disks.start(acceptor(1), N1_ACCEPTOR_JOURNAL, 510, &[]));
     let incarnation = up[&acceptor(1)].admission.incarnation();
     note(&mut up, incarnation, 517);
     assert_eq!(known(&up), 500, "that life has not greeted");
-    assert!(!up[&leader(2)].admission.others[&acceptor(1)].confirmed, "it is asked again");
+    assert!(!up[&leader(2)].admission.others[&acceptor(1)].has_confirmed, "it is asked again");
     meet(acceptor(1), &mut up).unwrap();
-    assert!(up[&leader(2)].admission.is_sound(acceptor(1)), "it is no older copy");
+    assert!(up[&leader(2)].admission.is_trusted(acceptor(1)), "it is no older copy");
     note(&mut up, incarnation, 520);
     assert_eq!(known(&up), 520);
 }
 
-/// All clusters with this many members and with all possible quorum sizes. Each member has a leader, an acceptor or
-/// both.
+/// Returns all clusters with this many members: each member has a leader, an acceptor or both, and the quorums have all
+/// valid sizes.
 fn clusters(members: usize) -> Vec<ClusterIdentity> {
     let mut all = Vec::new();
     for layout in 0..3usize.pow(members as u32) {
@@ -602,14 +631,16 @@ fn clusters(members: usize) -> Vec<ClusterIdentity> {
     all
 }
 
-fn rule(first_time: bool, me: Party, cluster: &ClusterIdentity) -> Rule {
-    Rule::new(first_time, me, cluster.into(), &BTreeSet::new())
+fn rule(is_first_start: bool, me: Party, cluster: &ClusterIdentity) -> Rule {
+    Rule::new(is_first_start, me, cluster.into(), &BTreeSet::new())
 }
 
-/// If the running members could make progress, then all roles that have run before take part.
+/// Admission costs no availability: whenever the running members could make progress, their restarted roles are
+/// admitted.
 #[test]
 fn a_later_start_waits_for_no_more_than_the_cluster_needs() {
-    let (mut able, mut waits) = (0, 0);
+    let mut able = 0;
+    let mut waits = 0;
     for cluster in (1..=4).flat_map(clusters) {
         for up in 1..1u32 << cluster.members.len() {
             let is_up = |at: usize| up >> at & 1 == 1;
@@ -618,7 +649,8 @@ fn a_later_start_waits_for_no_more_than_the_cluster_needs() {
             let leads = there().any(|(_, member)| member.leader);
             let able_now = acceptors >= cluster.quorums.0.max(cluster.quorums.1) && leads;
             for (me, _, at) in cluster.roles().filter(|(.., at)| is_up(*at)) {
-                let confirmed = |role| cluster.roles().any(|(it, _, at)| it == role && is_up(at));
+                let confirmed =
+                    |role| cluster.roles().any(|(party, _, at)| party == role && is_up(at));
                 let missing = rule(false, me, &cluster).missing(confirmed);
                 assert!(!able_now || missing.is_empty(), "{me} of {at} of {up:b}: {cluster}");
                 able += u32::from(able_now);
@@ -648,30 +680,29 @@ fn leaders_do_not_count_as_acceptors() {
     assert!(ask(acceptors[0], &[acceptors[1], leaders[2]]));
 }
 
-/// Half of the other roles are never enough for the first start of a role.
+/// Any two sets of peers that can admit a role at its first start overlap, so a second start with an empty disk is
+/// detected. In particular, exactly half of the peers are never enough.
 #[test]
 fn any_two_majorities_that_admit_a_new_role_share_a_role() {
     for cluster in (2..=3).flat_map(clusters).filter(|it| it.quorums.0 == it.quorums.1) {
         let roles: Vec<Party> = cluster.roles().map(|(role, ..)| role).collect();
+        let index_of = |role: Party| roles.iter().position(|other| *other == role).unwrap();
         for me in &roles {
             let rule = rule(true, *me, &cluster);
             let counted = rule.missing(|_| false);
-            let set = |bits: u32| {
-                let confirmed = |role| roles.iter().position(|it| *it == role).unwrap();
-                rule.missing(|role| bits >> confirmed(role) & 1 == 1).is_empty()
-            };
-            let sets: Vec<u32> = (0..1 << roles.len()).filter(|bits| set(*bits)).collect();
-            let others: u32 = counted
-                .iter()
-                .map(|role| 1 << roles.iter().position(|it| it == role).unwrap())
-                .sum();
+            let admits =
+                |bits: u32| rule.missing(|role| bits >> index_of(role) & 1 == 1).is_empty();
+            let sets: Vec<u32> = (0..1 << roles.len()).filter(|bits| admits(*bits)).collect();
+            let others: u32 = counted.iter().map(|role| 1 << index_of(*role)).sum();
             assert!(!sets.is_empty() && !sets.contains(&0));
             for (one, two) in sets.iter().flat_map(|a| sets.iter().map(move |b| (a, b))) {
                 assert!(one & two & others != 0, "{me} of {cluster}: {one:b} and {two:b}");
             }
             let half = counted.len() / 2;
             let halves = (0..1u32 << roles.len()).filter(|bits| bits & !others == 0);
-            assert!(!halves.into_iter().any(|it| it.count_ones() as usize <= half && set(it)));
+            assert!(
+                !halves.into_iter().any(|bits| bits.count_ones() as usize <= half && admits(bits))
+            );
         }
     }
 }

@@ -1,11 +1,28 @@
-//! Keeps a host's [`Membership`] up to date, and proposes Closes.
+//! Spreads changes of membership to all roles (the leaders and acceptors), and proposes such changes.
 //!
-//! A host learns of an epoch from its own actor, or from a [`GossipMessage`]. It greets each role until that role has
-//! the same stage. It also greets one role in turn each second, so a removed member finds out although nobody knows its
-//! address any more.
+//! The membership is decided in the log. But a role that was down, has just joined, or has been removed may not get
+//! that part of the log, and may not even know the addresses of the current members. So roles also tell each other in a
+//! [`GossipMessage`] which [`Membership`] they know. Gossip never decides who votes.
 //!
-//! Gossip messages name the newest version of the protocol that their sender speaks. Once all roles speak a newer
-//! version than their epoch, the primary closes the epoch, and the next one has that version.
+//! # Terms
+//!
+//! - An **epoch** is the part of the log that one membership decides. A **Close** is the log entry that ends an epoch,
+//!   and lists the members of the next.
+//! - An epoch is **released** once no earlier epoch is needed any more, so that removed members may stop.
+//! - The **membership version** ([`Stage`]) is the number of the epoch, and whether it is released. It only grows.
+//! - A **tool** is an operator's command, such as `synod member add`. It sends gossip messages too: to run a
+//!   [preflight check](trials), to submit a Close, or to make the primary hand over.
+//!
+//! # Rounds
+//!
+//! In each round, a role sends a gossip message to every peer that is not known to have its membership version. It also
+//! sends one to a further peer, round-robin. From the answer, a removed member learns of its removal, although nobody
+//! knows its address any more. Rounds are frequent after a change, and slow down to one per second.
+//!
+//! # Upgrades of the protocol
+//!
+//! A gossip message also has the newest protocol version that its sender supports. Once all roles support a newer
+//! version than the cluster uses, the primary proposes a Close with the same members and that version.
 
 mod trials;
 
@@ -24,95 +41,201 @@ use crate::membership::names::Names;
 use crate::membership::party::Party;
 use crate::membership::{MemberRole, Membership, Stage};
 use crate::paxos::{
-    AcceptorId, Command, DiskId, Epoch, Invariants, LeaderId, Stance, State, Timer, holds,
+    AcceptorId, AnyStateMachine, Command, DiskId, Epoch, Invariants, LeaderId, Stance, State,
+    Timer, holds,
 };
 use crate::storage::epoch;
 use crate::wire::gossip::GossipMessage;
 use crate::wire::me::Me;
 use crate::wire::trial::{Findings, Room, Trial};
 
-/// The time between two rounds of gossip messages. It begins with `SOON` after each change, and doubles up to `RARELY`.
-const SOON: Duration = Duration::from_millis(25);
-const RARELY: Duration = Duration::from_secs(1);
+/// The interval between rounds of gossip right after a change of membership. It doubles with each round.
+const MIN_INTERVAL: Duration = Duration::from_millis(25);
+/// The longest interval between rounds of gossip.
+const MAX_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The number of rounds between two log lines of a role that waits to be named.
-const LOGGED: usize = 10;
+/// A role that is not in the membership yet logs a hint for the operator once in this many rounds of gossip.
+const ROUNDS_PER_HINT: usize = 10;
 
-/// Whoever runs a host, and must follow its cluster.
+/// Callbacks that tell the host's owner about changes of membership and primary.
 pub trait Observer: Debug + Send {
-    /// Gives the addresses of these members to the host's transport. Returns the parties under which the transport
-    /// reaches further addresses that may know a later epoch.
+    /// Gives the addresses of a new membership to the host's transport. Returns the ids of any further addresses to
+    /// which gossip should go, because a process there may know a later membership.
     fn on_members(&mut self, membership: &Membership) -> Vec<Party>;
 
-    /// Gives these addresses to the transport, beside those of the members and instead of those of the last trial.
-    /// Returns the parties under which the transport reaches them.
+    /// Gives the transport the addresses that a preflight check wants to probe before a change of membership. They
+    /// replace the addresses of the previous check. Returns the ids under which the host can send to them.
     fn on_trial(&mut self, membership: &Membership, addresses: &[String]) -> Vec<Party>;
 
+    /// Returns how much memory and disk space this member has for the state machine.
     fn room(&self) -> Room {
         Room::UNKNOWN
     }
 
-    /// The primary has changed, as far as this role knows.
+    /// Reports the name of the member that this role now believes to be primary; `None` if it knows of no primary.
     fn on_primary(&mut self, _member: Option<String>) {}
 }
 
+/// Keeps a role's copy of the membership up to date, by exchanging gossip messages with its peers.
 #[derive(Debug)]
 pub struct Gossip {
     pub observer: Option<Box<dyn Observer>>,
+    /// The folder of the role's journal, in which the membership is saved.
     folder: Box<dyn Folder>,
+    /// The id by which the membership identifies this role's disk.
     disk: DiskId,
-    /// The membership in the role's folder, until the host has started.
-    found: Option<Membership>,
-    saved: Stage,
-    /// The highest stage that each role has named since the last change.
-    stages: BTreeMap<Party, Stage>,
-    /// The newest version of each role that takes part, as told since the last round.
-    versions: BTreeMap<Party, u8>,
+    /// The membership that was read from disk. The host takes it when it starts.
+    loaded: Option<Membership>,
+    /// The version of the membership that is saved on disk.
+    saved_version: Stage,
+    /// The highest membership version that each peer has reported since the members last changed.
+    membership_versions: BTreeMap<Party, Stage>,
+    /// The newest protocol version that each admitted peer supports, as reported since the last round of gossip.
+    protocol_versions: BTreeMap<Party, u8>,
+    /// Further addresses that get gossip in each round. They come from a configuration file that is newer than the
+    /// membership that this role knows.
     seeds: Vec<Party>,
     trials: Trials,
+    /// The primary that was last reported to the observer.
     primary: Option<LeaderId>,
-    sends_at: Instant,
+    next_round: Instant,
+    /// The pause that will follow the next round of gossip.
     interval: Duration,
+    /// The number of rounds of gossip since the start.
     rounds: usize,
-    warnings: RateLimit,
-    refusals: RateLimit,
+    save_warnings: RateLimit,
+    refusal_warnings: RateLimit,
 }
 
+// This role's own copy of the membership.
 impl Gossip {
-    /// `folder` is the folder of the role's journal.
+    /// Creates the service, and reads the last saved membership from `folder`, the folder of the role's journal.
     pub fn new(folder: Box<dyn Folder>, disk: DiskId, now: Instant) -> Self {
-        let found = epoch::load(&*folder);
+        let loaded = epoch::load(&*folder);
         Gossip {
             observer: None,
-            warnings: RateLimit::default(),
-            refusals: RateLimit::default(),
-            saved: found.as_ref().map_or((0, true), Membership::stage),
+            saved_version: loaded.as_ref().map_or((0, true), Membership::stage),
             folder,
             disk,
-            found,
-            stages: BTreeMap::new(),
-            versions: BTreeMap::new(),
+            loaded,
+            membership_versions: BTreeMap::new(),
+            protocol_versions: BTreeMap::new(),
             seeds: Vec::new(),
             trials: Trials::default(),
             primary: None,
-            sends_at: now,
-            interval: SOON,
+            next_round: now,
+            interval: MIN_INTERVAL,
             rounds: 0,
+            save_warnings: RateLimit::default(),
+            refusal_warnings: RateLimit::default(),
         }
     }
 
-    /// True if an epoch has named this disk, now or earlier.
+    /// Returns true if this role is in the membership, or has been in it before.
     pub fn was_named(&self, me: &Me) -> bool {
-        me.since.is_some() || self.saved.0 > 0
+        let (saved_epoch, _) = self.saved_version;
+        me.since.is_some() || saved_epoch > 0
     }
 
-    pub(super) fn deadline(&self) -> Instant {
-        self.sends_at
+    /// Returns the membership with which the role starts: the one saved on disk, or else the initial one.
+    pub(super) fn recall(&mut self, view: View<'_>) -> Membership {
+        self.loaded.take().unwrap_or_else(|| view.membership().clone())
+    }
+
+    /// Returns the membership that the Paxos actor has reached, if it is newer than the host's. The host must adopt it
+    /// before it sends the actor's messages, or it would lack the addresses of new members.
+    pub(super) fn news_of_actor(view: View<'_>) -> Option<Membership> {
+        let (epoch, is_released) = epoch_of_actor(view.state)?;
+        if (epoch.number, is_released) > view.membership().stage() {
+            Membership::of(epoch, is_released)
+        } else {
+            None
+        }
+    }
+
+    /// Switches to a new membership, and returns this role's identity in it. Fails if the role has been removed, or if
+    /// the cluster now uses a protocol version that this program does not support.
+    pub(super) fn adopt(&mut self, membership: Membership, view: View<'_>) -> Result<Me, Stop> {
+        let me = view.me;
+        let own_role = self.find_own_role(&membership, me)?;
+        let party = own_role.map_or(me.party(), |role| role.party);
+        let since = own_role.map(|role| role.since);
+        if membership.version > me.speaks {
+            return Err(Stop::OldProtocol { version: membership.version, speaks: me.speaks });
+        }
+
+        self.next_round = view.now;
+        self.interval = MIN_INTERVAL;
+        self.seeds = match &mut self.observer {
+            Some(observer) => observer.on_members(&membership),
+            None => Vec::new(),
+        };
+        self.trials.on_members();
+        self.protocol_versions.clear();
+        if membership.epoch != view.membership().epoch {
+            self.membership_versions.clear();
+            log_new_epoch(&membership, view);
+        }
+
+        let mut me = me.clone().with_members(party, membership);
+        me.since = since;
+        Ok(me)
+    }
+
+    /// Returns this role's entry in a new membership; `None` if the role is still waiting to be added. Fails if the
+    /// role has been removed.
+    fn find_own_role<'m>(
+        &mut self,
+        membership: &'m Membership,
+        me: &Me,
+    ) -> Result<Option<&'m MemberRole>, Stop> {
+        let name = me.name();
+        let listed = membership.role(&name, self.disk);
+        // A role that was removed and then added again counts as removed. It may have got another id in the protocol,
+        // and its old votes must not count under that id.
+        let own_role = listed.filter(|role| me.since.is_none_or(|since| since == role.since));
+        if own_role.is_none() && self.was_named(me) {
+            if listed.is_none() {
+                // Save the membership that lacks this role, so that its next start fails even if no peer answers.
+                let _ = epoch::save(membership, &mut *self.folder);
+            }
+            return Err(Stop::Unnamed { role: name, epoch: membership.epoch.number });
+        }
+        Ok(own_role)
+    }
+
+    /// Writes the membership to disk if this role is in it, and the saved one is older. After an error, the next call
+    /// tries again.
+    fn save_membership(&mut self, view: View<'_>) {
+        let membership = view.membership();
+        if view.me.since.is_none() || self.saved_version >= membership.stage() {
+            return;
+        }
+        match epoch::save(membership, &mut *self.folder) {
+            Ok(()) => self.saved_version = membership.stage(),
+            Err(error) => {
+                if self.save_warnings.allows(view.now) {
+                    tracing::warn!("cannot save who the members are: {error}");
+                }
+            }
+        }
+    }
+
+    /// Checks the invariants of this service, after a turn of the host's event loop that started at `began`.
+    pub(super) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
+        let mut peers = self.membership_versions.keys().chain(self.protocol_versions.keys());
+        holds(peers.all(|peer| view.has_role(*peer)), "the gossip of a former member is kept")?;
+        let is_timely = began <= self.next_round && self.interval <= MAX_INTERVAL;
+        holds(is_timely, "the next round of gossip is overdue, or too far off")?;
+        let version = view.membership().stage();
+        holds(self.saved_version <= version, "the members are older than the saved ones")?;
+        self.trials.invariants()
     }
 }
 
-/// The epoch in which an actor acts, and whether the actor knows it to be released.
-fn reached(state: &State) -> Option<(&Epoch, bool)> {
+/// Returns the epoch (the membership) in which a Paxos actor currently works. The flag is true if the actor knows that
+/// no earlier epoch is needed any more.
+fn epoch_of_actor(state: &State) -> Option<(&Epoch, bool)> {
     match state {
         State::Leader(leader) => Some((leader.epoch(), leader.is_released())),
         State::Acceptor(acceptor) => Some((acceptor.epoch(), false)),
@@ -120,181 +243,275 @@ fn reached(state: &State) -> Option<(&Epoch, bool)> {
     }
 }
 
-fn may_upgrade(view: View<'_>) -> bool {
-    view.me.speaks > view.membership().version && view.membership().is_released && view.is_primary()
+fn log_new_epoch(membership: &Membership, view: View<'_>) {
+    let role = view.me.name();
+    let epoch = membership.epoch.number;
+    tracing::info!(
+        event = "epoch",
+        role,
+        "{role}: epoch {epoch} begins at instance {}, with {} and version {} of the protocol",
+        membership.epoch.begin,
+        membership.members().join(", "),
+        membership.version
+    );
+    // Log each promotion, because it may be an accident: synod 0.1.2 does not know learners, so a change of membership
+    // that is made with that version promotes them without saying so.
+    for name in promoted_learners(view.membership(), membership) {
+        tracing::info!(
+            event = "epoch",
+            role,
+            "{role}: {name} is no longer a learner, and may become primary"
+        );
+    }
 }
 
-/// The learners that may become primary in a later membership.
-fn promoted<'m>(before: &'m Membership, after: &Membership) -> Vec<&'m str> {
+/// Returns the names of the members that are learners in `before`, and may become primary in `after`.
+fn promoted_learners<'m>(before: &'m Membership, after: &Membership) -> Vec<&'m str> {
     let is_electable = |name: &&str| after.electable().any(|role| role.member == *name);
     before.learners().filter(is_electable).collect()
 }
 
-fn submit_close(close: &[u8], view: View<'_>, out: &mut Outbox) {
-    if view.leader().is_some_and(|leader| leader.is_current()) {
-        out.submit(Input::Own(Command::close(close, view.end())));
-    }
-}
-
-/// The service.
+// Sending gossip.
 impl Gossip {
-    pub(super) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
-        let mut peers = self.stages.keys().chain(self.versions.keys());
-        holds(peers.all(|peer| view.has_role(*peer)), "the gossip of a former member is kept")?;
-        let is_next = began <= self.sends_at && self.interval <= RARELY;
-        holds(is_next, "the next round of gossip is overdue, or too far off")?;
-        let stage = view.membership().stage();
-        holds(self.saved <= stage, "the members are older than the saved ones")?;
-        self.trials.invariants()
+    /// Returns when the next round of gossip is due.
+    pub(super) fn deadline(&self) -> Instant {
+        self.next_round
     }
 
-    /// The members with which the role starts.
-    pub(super) fn recall(&mut self, view: View<'_>) -> Membership {
-        self.found.take().unwrap_or_else(|| view.membership().clone())
-    }
-
-    /// The members of the actor's epoch, if they are news. Without them, its messages would not find their addressees.
-    pub(super) fn news_of_actor(view: View<'_>) -> Option<Membership> {
-        let (epoch, is_released) = reached(view.state)?;
-        ((epoch.number, is_released) > view.membership().stage())
-            .then(|| Membership::of(epoch, is_released))?
-    }
-
-    /// Returns the role's place among these members. Fails if the role must not go on with them.
-    pub(super) fn adopt(&mut self, membership: Membership, view: View<'_>) -> Result<Me, Stop> {
-        let (me, role, epoch) = (view.me, view.me.name(), membership.epoch.number);
-        // A disk that was removed and named again may have another place, under which its old votes must not count.
-        let named = membership.role(&role, self.disk);
-        let own = named.filter(|listed| me.since.is_none_or(|since| since == listed.since));
-        if own.is_none() && self.was_named(me) {
-            // With the file, the next start is refused even if nobody answers.
-            if named.is_none() {
-                let _ = epoch::save(&membership, &mut *self.folder);
-            }
-            return Err(Stop::Unnamed { role, epoch });
+    /// Tells the observer if the primary has changed, and runs a round of gossip if one is due.
+    pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
+        self.report_primary(view);
+        if view.now < self.next_round {
+            return;
         }
-        if membership.version > me.speaks {
-            return Err(Stop::OldProtocol { version: membership.version, speaks: me.speaks });
+        if self.trials.expire(view.now)
+            && let Some(observer) = &mut self.observer
+        {
+            observer.on_trial(view.membership(), &[]);
         }
-        (self.sends_at, self.interval) = (view.now, SOON);
-        self.seeds = self.observer.iter_mut().flat_map(|it| it.on_members(&membership)).collect();
-        self.trials.on_members();
-        self.versions.clear();
-        if membership.epoch != view.membership().epoch {
-            self.stages.clear();
-            tracing::info!(
-                event = "epoch",
-                role,
-                "{role}: epoch {epoch} begins at instance {}, with {} and version {} of the protocol",
-                membership.epoch.begin,
-                membership.members().join(", "),
-                membership.version
+        // Skip the fsync in the first round after a change of membership: it would delay the election that follows.
+        if self.interval > MIN_INTERVAL {
+            self.save_membership(view);
+        }
+        self.rounds += 1;
+        let is_hint_due = self.rounds % ROUNDS_PER_HINT == ROUNDS_PER_HINT / 2;
+        if view.me.since.is_none() && is_hint_due && !view.is_spare() {
+            let name = view.me.name();
+            let invitation = self.invitation(view);
+            tracing::warn!(
+                "{name}: this disk is new, and votes for nothing. It waits for {invitation}"
             );
-            // A primary of 0.1.2 lets a tool of that version promote learners, and neither says so.
-            for name in promoted(view.membership(), &membership) {
-                tracing::info!(
-                    event = "epoch",
-                    role,
-                    "{role}: {name} is no longer a learner, and may become primary"
-                );
-            }
         }
-        let (party, since) =
-            (own.map_or(me.party(), |listed| listed.party), own.map(|listed| listed.since));
-        let mut me = me.clone().with_members(party, membership);
-        me.since = since;
-        Ok(me)
+        self.send_round(view, out);
+        self.next_round = view.now + self.interval;
+        self.interval = MAX_INTERVAL.min(2 * self.interval);
+        self.protocol_versions.clear();
     }
 
+    /// Tells the observer who the primary is, if that has changed since the last call.
+    fn report_primary(&mut self, view: View<'_>) {
+        let primary = view.leader().and_then(|leader| match leader.stance() {
+            Stance::Follower(primary) => *primary,
+            Stance::Candidate(_) => None,
+            Stance::Primary(_) => Some(LeaderId(view.me.party().place())),
+        });
+        if primary == self.primary {
+            return;
+        }
+        self.primary = primary;
+        if let Some(observer) = &mut self.observer {
+            let name = primary.map(|primary| Names::of(view.membership()).leader(primary));
+            observer.on_primary(name);
+        }
+    }
+
+    /// Sends a gossip message to each peer that may lack the latest membership, to one more peer (round-robin), and to
+    /// the seed addresses. A primary that could upgrade the protocol asks all peers, to learn what they support.
+    fn send_round(&self, view: View<'_>, out: &mut Outbox) {
+        let peers = self.peers(view);
+        let round_robin = peers.get(self.rounds % peers.len().max(1)).copied();
+        let asks_all = may_upgrade(view);
+        let due = peers.iter().copied().filter(|peer| {
+            asks_all || Some(*peer) == round_robin || self.may_be_behind(*peer, view)
+        });
+        for to in due.chain(self.seeds.iter().copied()).filter_map(Party::id) {
+            out.send(to, Parcel::Gossip(GossipMessage { asks: true, ..self.own_message(view) }));
+        }
+    }
+
+    /// Returns the peers with which this role gossips. Removed peers that are no longer needed are included only in the
+    /// first rounds after the change, so that they learn that they can stop.
+    fn peers(&self, view: View<'_>) -> Vec<Party> {
+        let membership = view.membership();
+        let is_change_recent = self.interval < MAX_INTERVAL;
+        let mut peers = Vec::new();
+        for role in &membership.roles {
+            let is_needed = !role.is_leaving || !membership.is_released;
+            let is_me = view.me.since.is_some() && role.party == view.me.party();
+            if (is_needed || is_change_recent) && !is_me {
+                peers.push(role.party);
+            }
+        }
+        peers
+    }
+
+    /// Returns true unless `peer` has reported a membership that is at least as new as this role's.
+    fn may_be_behind(&self, peer: Party, view: View<'_>) -> bool {
+        let own_version = view.membership().stage();
+        self.membership_versions.get(&peer).is_none_or(|version| *version < own_version)
+    }
+
+    /// Returns a gossip message that describes this role, and neither asks nor answers anything.
     fn own_message(&self, view: View<'_>) -> GossipMessage {
+        let reached = match epoch_of_actor(view.state) {
+            Some((epoch, _)) if view.takes_part => Some(epoch.number),
+            _ => None,
+        };
         GossipMessage {
             role: view.me.name(),
             disk: self.disk,
             machine: view.me.running().machine.clone(),
             speaks: view.me.speaks,
             stage: view.membership().stage(),
-            reached: reached(view.state).filter(|_| view.takes_part).map(|(epoch, _)| epoch.number),
+            reached,
             is_primary: view.is_primary(),
             ..GossipMessage::default()
         }
     }
 
-    /// Tells the members to a client that names an earlier epoch.
+    /// Sends the current membership to a client whose own copy is out of date.
     pub(super) fn update_client(&self, client: SocketAddr, view: View<'_>, out: &mut Outbox) {
         let epoch = Some(view.membership().epoch.clone());
         out.answer(client, Parcel::Gossip(GossipMessage { epoch, ..self.own_message(view) }));
     }
 
-    /// Handles a gossip message whose news the role has adopted. `silent` gives the acceptors that do not answer this
-    /// leader.
+    /// Returns a hint for the operator that says what this role is waiting for while it is not a member yet: an answer
+    /// from the cluster, or the command that adds it.
+    pub(super) fn invitation(&self, view: View<'_>) -> String {
+        if self.membership_versions.is_empty() {
+            return "an answer from any member: see whether they are up at the addresses in the file. A cluster that has \
+                    never run is started with --new, on empty data directories".to_owned();
+        }
+        let name = view.me.name();
+        let member = name.split('/').next().unwrap_or_default();
+        let verb = if view.membership().members().contains(&member) { "replace" } else { "add" };
+        format!("`synod member {verb} {member}`")
+    }
+}
+
+// Receiving gossip.
+impl Gossip {
+    /// Handles a gossip message from a peer or from an operator's tool, and answers it if necessary. If the message
+    /// contains a newer membership, the host must have adopted that before this call.
+    ///
+    /// `silent` returns the acceptors that have stopped answering this role. Only a preflight check calls it.
     pub(super) fn hear(
         &mut self,
         address: SocketAddr,
         from: Party,
-        heard: &GossipMessage,
+        message: &GossipMessage,
         silent: impl FnOnce() -> Vec<(AcceptorId, u64)>,
         view: View<'_>,
         out: &mut Outbox,
     ) {
         let membership = view.membership();
-        let sender = membership.role(&heard.role, heard.disk);
-        let trial = match &heard.trial {
-            // A probe is no answer to this role, so it must not count among the roles that this one hears.
+        let sender = membership.role(&message.role, message.disk);
+        let findings = match &message.trial {
             Some(Trial::Probe(number)) => {
-                return sender.into_iter().for_each(|it| self.trials.on_probe(*number, it.name()));
+                if let Some(sender) = sender {
+                    self.trials.on_probe(*number, sender.name());
+                }
+                // Do not record the sender as a peer that answers. A probe shows only that the sender can reach this
+                // role, and not that this role can reach the sender.
+                return;
             }
             Some(Trial::Ask { number, addresses }) => {
-                self.try_out(*number, addresses, silent(), view, out)
+                self.run_preflight(*number, addresses, silent(), view, out)
             }
-            _ => None,
+            Some(Trial::Found(_)) | None => None,
         };
         if from == Party::Client {
-            self.on_change(heard, view, out);
+            self.submit_requested_change(message, view, out);
+            if let Some(successor) = message.successor
+                && view.is_primary()
+            {
+                out.submit(Input::Timer(Timer::HandoverTo(successor)));
+            }
         }
-        if let Some(successor) =
-            heard.successor.filter(|_| from == Party::Client && view.is_primary())
-        {
-            out.submit(Input::Timer(Timer::HandoverTo(successor)));
+        if let Some(sender) = sender {
+            self.record_versions(sender.party, message);
         }
-        if let Some(sender) = sender.map(|role| role.party) {
-            let stage = self.stages.entry(sender).or_default();
-            *stage = heard.stage.max(*stage);
-            self.versions.extend(heard.reached.map(|_| (sender, heard.speaks)));
-        }
-        // The role with the earlier stage gets the epoch in the next gossip message or the one after, and that ends it.
-        if heard.asks || heard.stage != membership.stage() && heard.epoch.is_none() {
-            let is_heard = |role: &&MemberRole| {
-                from == Party::Client && !view.takes_part && self.stages.contains_key(&role.party)
-            };
-            let hears = membership.needed().filter(is_heard).map(MemberRole::name).collect();
-            let epoch = (heard.stage < membership.stage()).then(|| membership.epoch.clone());
-            let end = (trial.is_some() && view.leader().is_some()).then(|| view.end());
-            let answer = GossipMessage {
-                epoch,
-                hears,
-                trial,
-                end,
-                token: heard.token,
-                ..self.own_message(view)
-            };
-            // It goes to the source address, because this role may not know the sender.
+        // If the two sides know different memberships, answer even unasked, so that the older side gets the newer one.
+        // A message that carries a membership ends that exchange: answering it too could go on for ever.
+        let must_reconcile = message.stage != membership.stage() && message.epoch.is_none();
+        if message.asks || must_reconcile {
+            let answer = self.answer_to(from, message, findings, view);
+            // Answer to the datagram's source address, because the sender may not be in this role's membership.
             out.answer(address, Parcel::Gossip(answer));
         }
-        self.upgrade(view, out);
+        self.upgrade_protocol(view, out);
     }
 
-    /// Submits the Close that a tool has sent, if there is one, unless it changes more than the tool knows of.
-    fn on_change(&mut self, heard: &GossipMessage, view: View<'_>, out: &mut Outbox) {
+    /// Records which membership `peer` knows. If the peer is admitted, also records which protocol it supports.
+    fn record_versions(&mut self, peer: Party, message: &GossipMessage) {
+        let version = self.membership_versions.entry(peer).or_default();
+        *version = message.stage.max(*version);
+        let is_admitted = message.reached.is_some();
+        if is_admitted {
+            self.protocol_versions.insert(peer, message.speaks);
+        }
+    }
+
+    /// Builds the answer to a gossip message. It includes the membership if the sender's is older. `findings` is the
+    /// result of the preflight check that the message has asked for, if any.
+    fn answer_to(
+        &self,
+        from: Party,
+        message: &GossipMessage,
+        findings: Option<Trial>,
+        view: View<'_>,
+    ) -> GossipMessage {
         let membership = view.membership();
-        let Some(next) = membership.after(&heard.close) else { return };
+        let mut answer = self.own_message(view);
+        answer.token = message.token;
+        if message.stage < membership.stage() {
+            answer.epoch = Some(membership.epoch.clone());
+        }
+        if from == Party::Client && !view.takes_part {
+            // Tell the operator's tool from which peers this waiting role has got gossip.
+            answer.hears = membership
+                .needed()
+                .filter(|role| self.membership_versions.contains_key(&role.party))
+                .map(MemberRole::name)
+                .collect();
+        }
+        if findings.is_some() && view.leader().is_some() {
+            answer.end = Some(view.end());
+        }
+        answer.trial = findings;
+        answer
+    }
+
+    /// Proposes the change of membership in a message from an operator's tool, if there is one. Refuses a change that
+    /// would alter the protocol version, or would promote learners by accident.
+    fn submit_requested_change(
+        &mut self,
+        message: &GossipMessage,
+        view: View<'_>,
+        out: &mut Outbox,
+    ) {
+        let membership = view.membership();
+        let Some(next) = membership.after(&message.close) else { return };
         if next.version != membership.version {
             return;
         }
-        // Trials came with learners, and since then each change has one. An older tool writes a Close without learners.
-        let promoted = promoted(membership, &next);
-        if heard.trial.is_some() || promoted.is_empty() {
-            submit_close(&heard.close, view, out);
-        } else if self.refusals.allows(view.now) {
+        // The tool of synod 0.1.2 does not know learners, and would turn them all into full members. It can be
+        // recognised because it is the only one that sends a change without a preflight check (`trial`).
+        let knows_learners = message.trial.is_some();
+        let promoted = promoted_learners(membership, &next);
+        if knows_learners || promoted.is_empty() {
+            submit_close(&message.close, view, out);
+        } else if self.refusal_warnings.allows(view.now) {
             let role = view.me.name();
             tracing::warn!(
                 event = "epoch",
@@ -306,8 +523,9 @@ impl Gossip {
         }
     }
 
-    /// Sends the probes that a tool asks for, and returns the answer to the tool.
-    fn try_out(
+    /// Does this role's part of the preflight check `number`, which an operator's tool runs before it changes the
+    /// membership. Sends a probe to each of the new `addresses`, and returns this role's findings for the tool.
+    fn run_preflight(
         &mut self,
         number: u64,
         addresses: &[String],
@@ -317,113 +535,60 @@ impl Gossip {
     ) -> Option<Trial> {
         let probe = GossipMessage { trial: Some(Trial::Probe(number)), ..self.own_message(view) };
         let observer = self.observer.as_mut()?;
-        let place = || observer.on_trial(view.membership(), addresses);
-        for to in self.trials.on_ask(addresses, view.now, place).into_iter().filter_map(Party::id) {
+        let register = || observer.on_trial(view.membership(), addresses);
+        let targets = self.trials.on_ask(addresses, view.now, register);
+        for to in targets.into_iter().filter_map(Party::id) {
             out.send(to, Parcel::Probe(probe.clone()));
         }
-        let machine = view.leader().map(|leader| leader.executor().machine());
         Some(Trial::Found(Findings {
             number,
             reached_by: self.trials.reached_by(number),
             silent: silent.into_iter().map(|(acceptor, _)| acceptor).collect(),
-            state: machine.map(|it| {
-                let in_memory = if it.has_applied().is_some() { 0 } else { it.size() };
-                Room { memory: it.footprint().max(in_memory), disk: 2 * it.size() - in_memory }
-            }),
+            state: view.leader().map(|leader| room_needed_by(leader.executor().machine())),
             room: observer.room(),
         }))
     }
 
-    /// Submits the newest version that all roles speak, if it is newer than the version of the epoch.
-    fn upgrade(&mut self, view: View<'_>, out: &mut Outbox) {
+    /// Lets the primary propose a newer protocol version for the cluster, once all roles have reported that they
+    /// support it.
+    fn upgrade_protocol(&mut self, view: View<'_>, out: &mut Outbox) {
+        if !may_upgrade(view) {
+            return;
+        }
         let membership = view.membership();
-        let others = membership.active().filter(|role| role.party != view.me.party());
-        let versions =
-            others.map(|role| self.versions.get(&role.party).copied().unwrap_or_default());
-        let version = versions.fold(view.me.speaks, u8::min);
-        if may_upgrade(view)
-            && version > membership.version
-            && let Some(close) = (Membership { version, ..membership.draft() }).close()
-        {
-            self.versions.clear();
+        let mut version = view.me.speaks;
+        for peer in membership.active().filter(|role| role.party != view.me.party()) {
+            let supported = self.protocol_versions.get(&peer.party).copied().unwrap_or_default();
+            version = version.min(supported);
+        }
+        if version <= membership.version {
+            return;
+        }
+        let upgraded = Membership { version, ..membership.draft() };
+        if let Some(close) = upgraded.close() {
+            self.protocol_versions.clear();
             submit_close(&close, view, out);
         }
     }
+}
 
-    /// Reports another primary, and sends the gossip messages that are due.
-    pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
-        let (membership, now) = (view.membership(), view.now);
-        let primary = view.leader().and_then(|leader| match leader.stance() {
-            Stance::Follower(primary) => *primary,
-            Stance::Candidate(_) => None,
-            Stance::Primary(_) => Some(LeaderId(view.me.party().place())),
-        });
-        if std::mem::replace(&mut self.primary, primary) != primary
-            && let Some(observer) = &mut self.observer
-        {
-            observer.on_primary(primary.map(|primary| Names::of(membership).leader(primary)));
-        }
-        if now < self.sends_at {
-            return;
-        }
-        if self.trials.expire(now)
-            && let Some(observer) = &mut self.observer
-        {
-            observer.on_trial(membership, &[]);
-        }
-        // The first round comes when the next epoch is about to be elected, and must not wait for the disk.
-        if self.interval > SOON && view.me.since.is_some() && self.saved < membership.stage() {
-            match epoch::save(membership, &mut *self.folder) {
-                Ok(()) => self.saved = membership.stage(),
-                Err(error) if self.warnings.allows(now) => {
-                    tracing::warn!("cannot save who the members are: {error}")
-                }
-                Err(_) => {}
-            }
-        }
-        self.rounds += 1;
-        if view.me.since.is_none() && self.rounds % LOGGED == LOGGED / 2 && !view.is_spare() {
-            let (name, invitation) = (view.me.name(), self.invitation(view));
-            tracing::warn!(
-                "{name}: this disk is new, and votes for nothing. It waits for {invitation}"
-            );
-        }
-        self.greet(view, out);
-        (self.sends_at, self.interval) = (now + self.interval, RARELY.min(2 * self.interval));
-        self.versions.clear();
-    }
+/// Estimates how much memory and disk space a new member needs to hold a copy of this state machine.
+fn room_needed_by(machine: &AnyStateMachine) -> Room {
+    let is_on_disk = machine.has_applied().is_some();
+    let in_memory = if is_on_disk { 0 } else { machine.size() };
+    Room { memory: machine.footprint().max(in_memory), disk: 2 * machine.size() - in_memory }
+}
 
-    /// Greets the roles that may lack the last stage, and one more in turn.
-    fn greet(&self, view: View<'_>, out: &mut Outbox) {
-        let (membership, me, is_recent) = (view.membership(), view.me, self.interval < RARELY);
-        let roles = membership
-            .roles
-            .iter()
-            .filter(|it| is_recent || !it.is_leaving || !membership.is_released);
-        let others: Vec<Party> = roles
-            .map(|role| role.party)
-            .filter(|it| *it != me.party() || me.since.is_none())
-            .collect();
-        let in_turn = others.get(self.rounds % others.len().max(1));
-        let is_due = |other: &&Party| {
-            may_upgrade(view)
-                || Some(*other) == in_turn
-                || self.stages.get(other) < Some(&membership.stage())
-        };
-        for to in others.iter().filter(is_due).chain(&self.seeds).filter_map(|it| it.id()) {
-            out.send(to, Parcel::Gossip(GossipMessage { asks: true, ..self.own_message(view) }));
-        }
-    }
+/// Returns true if this role is the primary, supports a newer protocol version than the cluster uses, and no change of
+/// membership is in progress.
+fn may_upgrade(view: View<'_>) -> bool {
+    view.me.speaks > view.membership().version && view.membership().is_released && view.is_primary()
+}
 
-    /// What a role waits for that no epoch has named.
-    pub(super) fn invitation(&self, view: View<'_>) -> String {
-        if self.stages.is_empty() {
-            return "an answer from any member: see whether they are up at the addresses in the file. A cluster that has \
-                    never run is started with --new, on empty data directories".to_owned();
-        }
-        let name = view.me.name();
-        let member = name.split('/').next().unwrap_or_default();
-        let verb = if view.membership().members().contains(&member) { "replace" } else { "add" };
-        format!("`synod member {verb} {member}`")
+/// Proposes `close`, the log entry that changes the membership. Does nothing unless this role is the primary, and has
+/// caught up with all that was chosen before its election.
+fn submit_close(close: &[u8], view: View<'_>, out: &mut Outbox) {
+    if view.leader().is_some_and(|leader| leader.is_current()) {
+        out.submit(Input::Own(Command::close(close, view.end())));
     }
 }

@@ -1,4 +1,8 @@
-//! A role's part in [trials](crate::wire::trial).
+//! Keeps a role's state for the preflight checks that precede a change of membership.
+//!
+//! Before an operator's tool adds or moves a member, it checks that all roles can reach the new addresses. The tool
+//! asks each role to send a **probe** there, and then asks the new member whose probes have arrived. The
+//! [messages](crate::wire::trial) call such a check a **trial**.
 
 use std::time::{Duration, Instant};
 
@@ -6,73 +10,90 @@ use crate::bounded::BoundedQueue;
 use crate::membership::party::Party;
 use crate::paxos::{Invariants, holds};
 
-/// Other addresses replace the ones on trial only after this time, so two tools take turns.
-const TURN: Duration = Duration::from_millis(500);
+/// How long the addresses of one preflight check are kept before another check may replace them. Two checks that run at
+/// the same time thus take turns.
+const MIN_TURN: Duration = Duration::from_millis(500);
 
-/// Addresses that no tool has named for this time are forgotten, so that their names are not looked up for ever.
-const FORGOTTEN: Duration = Duration::from_secs(5);
+/// A preflight check ends if no request for it has arrived for this long. Otherwise the transport would keep resolving
+/// its host names for ever.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A change names the addresses of one member.
-const MOST_ADDRESSES: usize = 2;
+/// The maximum number of addresses in a preflight check. It concerns one member, which has a leader and an acceptor.
+const MAX_ADDRESSES: usize = 2;
 
-/// The number of probes that a role remembers: two of each role in the largest cluster.
-const MOST_PROBES: usize = 512;
+/// The maximum number of received probes that are remembered. It allows two from each role of the largest cluster.
+const MAX_PROBES: usize = 512;
 
-/// The addresses that a role probes, and the probes that have reached it.
+/// A role's state for preflight checks: the addresses that it is probing, and the probes that it has received.
 #[derive(Debug)]
 pub struct Trials {
-    tried: Option<Tried>,
+    targets: Option<Targets>,
+    /// The received probes, each with the id of its preflight check and the name of its sender.
     probes: BoundedQueue<(u64, String)>,
 }
 
 impl Default for Trials {
     fn default() -> Self {
-        Trials { tried: None, probes: BoundedQueue::new(MOST_PROBES) }
+        Trials { targets: None, probes: BoundedQueue::new(MAX_PROBES) }
     }
 }
 
+/// The addresses that the current preflight check probes.
 #[derive(Debug)]
-struct Tried {
+struct Targets {
     addresses: Vec<String>,
-    /// The parties under which the role's transport knows the addresses.
+    /// The ids under which the transport sends to these addresses.
     parties: Vec<Party>,
-    since: Instant,
-    asked_at: Instant,
+    first_request: Instant,
+    last_request: Instant,
 }
 
 impl Trials {
-    /// The parties to probe for a tool that names these addresses. `place` gives new addresses to the transport.
+    /// Handles a request to probe these addresses, and returns the ids to which the probes must be sent. Returns no ids
+    /// if it is still the turn of another check, or if the number of addresses is invalid.
+    ///
+    /// If the addresses are new, calls `register`, which must give them to the transport and return their ids.
     pub fn on_ask(
         &mut self,
         addresses: &[String],
         now: Instant,
-        place: impl FnOnce() -> Vec<Party>,
+        register: impl FnOnce() -> Vec<Party>,
     ) -> Vec<Party> {
-        match &mut self.tried {
-            Some(tried) if tried.addresses == addresses => {
-                tried.asked_at = now;
-                tried.parties.clone()
+        if let Some(targets) = &mut self.targets {
+            if targets.addresses == addresses {
+                targets.last_request = now;
+                return targets.parties.clone();
             }
-            Some(tried) if now < tried.since + TURN => Vec::new(),
-            _ if !(1..=MOST_ADDRESSES).contains(&addresses.len()) => Vec::new(),
-            _ => {
-                let (addresses, parties) = (addresses.to_vec(), place());
-                let tried = Tried { addresses, parties, since: now, asked_at: now };
-                self.tried.insert(tried).parties.clone()
+            if now < targets.first_request + MIN_TURN {
+                return Vec::new();
             }
         }
+        if addresses.is_empty() || addresses.len() > MAX_ADDRESSES {
+            return Vec::new();
+        }
+        let parties = register();
+        self.targets = Some(Targets {
+            addresses: addresses.to_vec(),
+            parties: parties.clone(),
+            first_request: now,
+            last_request: now,
+        });
+        parties
     }
 
-    /// The transport has got the addresses of an epoch, and has dropped all others.
+    /// Forgets the probed addresses after a change of membership, because the transport has dropped them too.
     pub fn on_members(&mut self) {
-        self.tried = None;
+        self.targets = None;
     }
 
-    /// Ends a trial that no tool asks for any more. Returns true if its addresses must be taken from the transport.
+    /// Ends the current preflight check if its requests have stopped. Returns true if it did, in which case the caller
+    /// must remove the probed addresses from the transport.
     pub fn expire(&mut self, now: Instant) -> bool {
-        self.tried.take_if(|tried| now >= tried.asked_at + FORGOTTEN).is_some()
+        let expired = self.targets.take_if(|targets| now >= targets.last_request + IDLE_TIMEOUT);
+        expired.is_some()
     }
 
+    /// Records that a probe of the preflight check `number` has arrived from `role`.
     pub fn on_probe(&mut self, number: u64, role: String) {
         let probe = (number, role);
         if !self.probes.contains(&probe) {
@@ -81,13 +102,15 @@ impl Trials {
     }
 
     pub fn invariants(&self) -> Invariants {
-        let addresses = self.tried.as_ref().map_or(0, |tried| tried.addresses.len());
-        holds(addresses <= MOST_ADDRESSES, "too many addresses are on trial")?;
+        let addresses = self.targets.as_ref().map_or(0, |targets| targets.addresses.len());
+        holds(addresses <= MAX_ADDRESSES, "too many addresses are on trial")?;
         self.probes.invariants("too many probes are kept")
     }
 
+    /// Returns the names of the roles from which a probe of the preflight check `number` has arrived.
     pub fn reached_by(&self, number: u64) -> Vec<String> {
-        self.probes.iter().filter(|(of, _)| *of == number).map(|(_, role)| role.clone()).collect()
+        let probes = self.probes.iter().filter(|(check, _)| *check == number);
+        probes.map(|(_, role)| role.clone()).collect()
     }
 }
 
@@ -98,20 +121,23 @@ mod tests {
 
     #[test]
     fn two_tools_take_turns_and_a_tool_that_is_gone_is_forgotten() {
-        let (mut trials, start) = (Trials::default(), Instant::now());
+        let mut trials = Trials::default();
+        let start = Instant::now();
         let mut probes = |host: &str, after: Duration| {
-            let place = || vec![Party::Leader(LeaderId(0))];
-            !trials.on_ask(&[format!("{host}:1")], start + after, place).is_empty()
+            let register = || vec![Party::Leader(LeaderId(0))];
+            !trials.on_ask(&[format!("{host}:1")], start + after, register).is_empty()
         };
-        assert!(probes("one", Duration::ZERO) && !probes("two", TURN / 2));
-        assert!(probes("one", TURN) && probes("two", TURN) && !probes("one", TURN));
-        assert!(!trials.expire(start + FORGOTTEN) && trials.expire(start + TURN + FORGOTTEN));
+        assert!(probes("one", Duration::ZERO) && !probes("two", MIN_TURN / 2));
+        assert!(probes("one", MIN_TURN) && probes("two", MIN_TURN) && !probes("one", MIN_TURN));
+        assert!(
+            !trials.expire(start + IDLE_TIMEOUT) && trials.expire(start + MIN_TURN + IDLE_TIMEOUT)
+        );
     }
 
     #[test]
     fn a_probe_counts_only_for_its_own_trial_and_old_ones_make_room() {
         let mut trials = Trials::default();
-        for number in (0..=MOST_PROBES as u64).flat_map(|number| [number; 2]) {
+        for number in (0..=MAX_PROBES as u64).flat_map(|number| [number; 2]) {
             trials.on_probe(number, "n1/leader".to_owned());
         }
         assert_eq!([0, 1].map(|number| trials.reached_by(number).len()), [0, 1]);
