@@ -1,7 +1,13 @@
-//! Shortens a leader's wait for its next campaign where a long one would only delay service.
+//! Shortens a leader's election timeout where the full timeout would only prolong an outage.
 //!
-//! An election timeout is long so that it outlasts a primary that is busy. The protocol may have the timer run out at
-//! any time, so this changes nothing that is checked.
+//! The election timeout is long so that followers do not replace a primary that is merely busy.
+//! This service shortens it in three cases:
+//!
+//! - The leader has just started, so the cluster may have no primary at all.
+//! - The leader has **resigned**: it gave up its ballot because the acceptors did not answer in time.
+//! - The back-off after failed campaigns has grown too long.
+//!
+//! The protocol is safe whenever a timer expires, so none of this affects what the models check.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -11,58 +17,67 @@ use super::view::View;
 use crate::membership::party::Party;
 use crate::paxos::{Ballot, Instance, Stance, Timer};
 
-/// A leader that listens for so many heartbeats hears a primary, if there is one.
-const HEARTBEATS: u32 = 8;
+/// The length of the shortened election timeout, in heartbeat intervals. It is long enough to hear
+/// from a primary, if there is one.
+const SHORT_TIMEOUT_HEARTBEATS: u32 = 8;
 
-/// Failed campaigns widen the range of the election timeout, but only up to this multiple of its start, or up to this
-/// time if that is longer. Otherwise a leader would still wait for minutes when the cause of the failures is over.
-const MAX_BACKOFF: (u32, Duration) = (4, Duration::from_secs(2));
+/// Failed campaigns raise the upper bound of the random election timeout, but only to this multiple
+/// of its lower bound. Without a cap, a leader could wait for minutes after the fault has ended.
+const MAX_BACKOFF_FACTOR: u32 = 4;
+
+/// The election timeout may always back off to this duration, even if that is more than
+/// [`MAX_BACKOFF_FACTOR`] allows.
+const MIN_BACKOFF_CAP: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub struct Campaigns {
-    /// The time for which a leader listens for a primary; `None` if it always waits for an election timeout.
-    listens_for: Option<Duration>,
+    /// The shortened election timeout; `None` if this role always waits for the full timeout.
+    short_timeout: Option<Duration>,
+    /// True once the leader has set its first election timer.
     has_started: bool,
     last_resignation: Option<Resignation>,
 }
 
-/// A leader has given up its ballot, because the acceptors did not answer in time.
+/// Records that this leader gave up its ballot because the acceptors did not answer in time.
 #[derive(Clone, Copy, Debug)]
 struct Resignation {
     ballot: Ballot,
-    /// The end of the log at that time.
+    /// The end of the log when the leader resigned.
     end: Instance,
-    /// False if nothing was decided since the resignation before. The trouble may then lie with this leader, and the
-    /// others get their chance.
+    /// Whether the leader may campaign again before the others. It may not if nothing was chosen
+    /// since its previous resignation, because the fault may then lie with this leader itself.
     tries_again_soon: bool,
 }
 
 impl Campaigns {
     pub fn new(heartbeat: Option<Duration>) -> Self {
-        let listens_for = heartbeat.map(|interval| interval * HEARTBEATS);
-        Campaigns { listens_for, ..Campaigns::default() }
+        let short_timeout = heartbeat.map(|interval| interval * SHORT_TIMEOUT_HEARTBEATS);
+        Campaigns { short_timeout, ..Campaigns::default() }
     }
 
-    /// Changes the duration of the election timer, if the leader has just set it.
+    /// Adjusts the duration of the election timer in the outbox, if the leader has just set it.
     pub(super) fn pace(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(order) = out.timers.get_mut(&Timer::Election) else { return };
         let TimerOrder::Set(Range { start, end }) = *order else { return };
-        let short = self.listens_for.map_or(start, |time| time.min(start));
-        let is_first = !std::mem::replace(&mut self.has_started, true);
+        let short = self.short_timeout.map_or(start, |timeout| timeout.min(start));
+        let is_first = !self.has_started;
+        self.has_started = true;
         *order = if self.tries_again_soon(view) {
-            // After a stall, the others first hear this leader's old heartbeats, and wait for a whole timeout. Its
-            // pre-vote shows when the acceptors are back, and deposes nobody until then.
+            // When stalled members resume, they first read this leader's old heartbeats, and then
+            // wait for a full timeout. So the cluster recovers sooner if this leader retries. That
+            // disturbs nobody: it sends only pre-votes until the acceptors answer again.
             TimerOrder::SetExactly(short)
         } else if is_first && short < start {
-            // The whole cluster may be starting.
+            // The whole cluster may be starting. A full timeout would delay its first election.
             TimerOrder::Set(short..short + short / 2)
         } else {
-            let (factor, time) = MAX_BACKOFF;
-            TimerOrder::Set(start..end.min(time.max(start * factor)))
+            let cap = MIN_BACKOFF_CAP.max(start * MAX_BACKOFF_FACTOR);
+            TimerOrder::Set(start..end.min(cap))
         };
     }
 
-    /// Returns true if the leader has resigned, has heard of no other campaign since, and may try again first.
+    /// Returns true if this leader should campaign again before the others: it has given up its own
+    /// ballot, has seen no higher one since, and has not resigned twice without any progress.
     fn tries_again_soon(&mut self, view: View<'_>) -> bool {
         let Some(leader) = view.leader() else { return false };
         let ballot = leader.seen();
@@ -72,12 +87,12 @@ impl Campaigns {
         }
         let resignation = match self.last_resignation {
             Some(last) if last.ballot == ballot => last,
-            last => {
-                let tries_again_soon = last.is_none_or(|last| last.end < view.end());
+            previous => {
+                let tries_again_soon = previous.is_none_or(|previous| previous.end < view.end());
                 Resignation { ballot, end: view.end(), tries_again_soon }
             }
         };
         self.last_resignation = Some(resignation);
-        resignation.tries_again_soon && self.listens_for.is_some()
+        resignation.tries_again_soon && self.short_timeout.is_some()
     }
 }

@@ -1,5 +1,12 @@
-//! Turns datagrams into typed frames. It checks the version, the key and the addressee, joins fragments, and gives each
-//! client a share of the turn. It does not know the actor.
+//! Checks and decodes the datagrams that a role receives. This is the first stage of the host, and
+//! it never calls the actor.
+//!
+//! A **frame** is a header with its messages. A frame that is too large for one datagram arrives as
+//! **fragments**, which are reassembled here. For each frame, this module checks the protocol
+//! version, the rights of the sender's key, and the addressee.
+//!
+//! Each client also has a **budget** for each turn of the host (one pass over the waiting
+//! datagrams), so that it cannot keep the role busy with status requests or new sessions.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -26,23 +33,31 @@ use crate::wire::notice::Notice;
 use crate::wire::reference::Reference;
 use crate::wire::{Header, Kind, Opened, WireError, open, requests};
 
-/// What a client may ask in one turn apart from requests, as a number of leases. A page costs as much as many leases.
-const QUESTIONS: Limit = Limit::new(4096, Site::FewQuestions, 2 * PAGE_COST);
-const PAGE_COST: usize = 128;
+/// How much work one client may cause in one turn of the host. Opening a session costs 1, and a
+/// query costs [`QUERY_COST`]. Commands and reads cost nothing here, because they have their own
+/// limits.
+const CLIENT_BUDGET: Limit = Limit::new(4096, Site::FewQuestions, 2 * QUERY_COST);
 
+/// What a client's frame outside the Paxos protocol, such as a status request, costs of its budget.
+/// The cost is high because the answer may be a whole page of the log or of a snapshot.
+const QUERY_COST: usize = 128;
+
+/// A received frame that has been checked and decoded.
 #[derive(Debug)]
 pub struct Arrival<'a> {
     pub header: Header,
-    /// The sender; of a client whose frame is meant for this role, it contains the address.
+    /// The sender's id, to which answers go. A client's id stands for its network address. For a
+    /// frame that is not meant for this role, the id is only a placeholder.
     pub src: Id,
-    /// True for a client that names an earlier epoch, and must be told the members.
+    /// True if the sender is a client with an outdated membership, and must be sent the current one.
     pub is_behind: bool,
     pub content: Content<'a>,
 }
 
 #[derive(Debug)]
 pub enum Content<'a> {
-    /// Only requests that any client may send, for a leader.
+    /// A client's frame for a leader that contains nothing but ordinary commands and reads. Their
+    /// payloads are borrowed from the datagram, which saves a copy.
     Requests(Vec<CommandRef<'a>>),
     Messages(Vec<Message>),
     References(Vec<Reference>),
@@ -52,19 +67,23 @@ pub enum Content<'a> {
     Gossip(GossipMessage),
     Transfer(Transfer),
     Notice(Notice),
-    /// The last fragment of this frame has arrived.
+    /// A frame that has just been reassembled from its fragments. It is not decoded yet: the caller
+    /// must pass it to [`Inbound::receive`].
     Assembled(Datagram),
-    /// A frame of this kind that comes from another cluster, or is meant for another role.
+    /// A frame that comes from another cluster, or is meant for another role. Only its kind is kept.
     Foreign(Kind),
 }
 
+/// The stage of the host that checks and decodes received datagrams.
 #[derive(Debug)]
 pub struct Inbound {
-    /// Fragments under a weaker key neither get into the frames of members, nor crowd them out.
+    /// The buffers that reassemble frames from fragments, one for each access level and quota. With
+    /// a shared buffer, a client could inject fragments into a member's frame, or evict that frame.
     assemblies: BTreeMap<(Access, Option<Arc<Quota>>), Assembly>,
-    /// What each client has spent of [`QUESTIONS`] in this turn.
+    /// How much of its [`CLIENT_BUDGET`] each client has spent in this turn.
     spent: AHashMap<Id, usize>,
-    /// Members of another cluster repeat their requests for ever, and must not use up the notices to clients.
+    /// Limits the notices that tell clients that they have reached the wrong cluster or role. Members
+    /// have a separate limit, because a misconfigured member retries for ever and would use this up.
     notices_to_clients: RateLimit,
     notices_to_members: RateLimit,
     warnings: RateLimit,
@@ -72,12 +91,12 @@ pub struct Inbound {
 
 impl Default for Inbound {
     fn default() -> Self {
-        let ten = || RateLimit::new(10, Duration::from_secs(1));
+        let ten_a_second = || RateLimit::new(10, Duration::from_secs(1));
         Inbound {
             assemblies: BTreeMap::new(),
             spent: AHashMap::new(),
-            notices_to_clients: ten(),
-            notices_to_members: ten(),
+            notices_to_clients: ten_a_second(),
+            notices_to_members: ten_a_second(),
             warnings: RateLimit::default(),
         }
     }
@@ -88,15 +107,15 @@ impl Inbound {
         self.spent.clear();
     }
 
-    /// Drops all that this client sends in the rest of the turn.
+    /// Uses up the budget of `client`, so that its further datagrams in this turn are dropped.
     pub fn exhaust(&mut self, client: Id, out: &mut Outbox) {
-        self.spent.insert(client, QUESTIONS.usual);
+        self.spent.insert(client, CLIENT_BUDGET.usual);
         out.tally.beyond_share += 1;
     }
 
     pub fn invariants(&self, view: View<'_>) -> Invariants {
-        let max = view.limit(QUESTIONS) + PAGE_COST;
-        let is_within = |spent: &usize| *spent < max || *spent == QUESTIONS.usual;
+        let max = view.limit(CLIENT_BUDGET) + QUERY_COST;
+        let is_within = |spent: &usize| *spent < max || *spent == CLIENT_BUDGET.usual;
         holds(
             self.spent.values().all(is_within),
             "a client has had more than its share of a turn",
@@ -104,7 +123,10 @@ impl Inbound {
         self.assemblies.values().try_for_each(Assembly::invariants)
     }
 
-    /// Returns `None` if the datagram is dropped, which is counted, or if it is a fragment that must wait for others.
+    /// Checks and decodes a datagram. Returns `None` if the datagram is dropped, or if it is a
+    /// fragment of a frame that is still incomplete. Dropped datagrams are counted in `out`.
+    ///
+    /// `id_of` turns a client's network address into an id.
     #[inline]
     pub fn receive<'a>(
         &mut self,
@@ -113,22 +135,28 @@ impl Inbound {
         view: View<'_>,
         out: &mut Outbox,
     ) -> Option<Arrival<'a>> {
-        self.open(datagram, id_of, view, out).unwrap_or_else(|error| {
-            let from = datagram.from;
-            if matches!(error, WireError::Version(_)) && self.warnings.allows(view.now) {
-                tracing::warn!(
-                    "{}: {from} has another version of synod and is not understood: {error}; CHANGELOG.md says \
-                     which versions work together",
-                    view.me.name()
-                );
+        match self.try_receive(datagram, id_of, view, out) {
+            Ok(arrival) => arrival,
+            Err(error) => {
+                self.on_malformed(datagram.from, &error, view, out);
+                None
             }
-            tracing::debug!(%from, %error, "malformed datagram");
-            out.counters.malformed.add(1);
-            None
-        })
+        }
     }
 
-    fn open<'a>(
+    fn on_malformed(&mut self, from: SocketAddr, error: &WireError, view: View<'_>, out: &Outbox) {
+        if matches!(error, WireError::Version(_)) && self.warnings.allows(view.now) {
+            tracing::warn!(
+                "{}: {from} has another version of synod and is not understood: {error}; CHANGELOG.md says \
+                 which versions work together",
+                view.me.name()
+            );
+        }
+        tracing::debug!(%from, %error, "malformed datagram");
+        out.counters.malformed.add(1);
+    }
+
+    fn try_receive<'a>(
         &mut self,
         datagram: &'a Datagram,
         id_of: impl FnOnce(SocketAddr) -> Id,
@@ -145,35 +173,41 @@ impl Inbound {
             return Ok(None);
         }
         let is_client = header.from == Party::Client;
-        let is_behind = kind == Kind::Protocol
-            && is_client
-            && (1..=u64::from(view.membership().epoch.number)).contains(&header.entry_count)
-            && view.me.is_of_cluster(&header);
-        let is_for_anybody = matches!(kind, Kind::Gossip | Kind::Fragment)
+        let is_behind = kind == Kind::Protocol && is_client && has_old_membership(&header, view);
+        // A sender that does not know which role is at this address names `Party::Client` as the
+        // addressee. Any role of the cluster takes gossip and fragments that are addressed so.
+        let is_for_any_role = matches!(kind, Kind::Gossip | Kind::Fragment)
             && header.to == Party::Client
             && view.me.is_of_cluster(&header);
-        if kind == Kind::Notice || !view.me.is_meant(&header) && !is_for_anybody {
-            let content = match is_behind {
-                true => Content::Foreign(kind),
-                false => self.on_foreign(datagram.from, &opened, view, out),
+        if kind == Kind::Notice || !(view.me.is_meant(&header) || is_for_any_role) {
+            // A client with an outdated membership may address the wrong role. It gets the current
+            // membership, and must not be told that it is misconfigured.
+            let content = if is_behind {
+                Content::Foreign(kind)
+            } else {
+                self.on_foreign(datagram.from, &opened, view, out)
             };
             return Ok(Some(Arrival { header, src: Id::default(), is_behind, content }));
         }
-        // An address gets an id only if its datagram is meant for this role.
+        // Call `id_of` only after the checks above. An IPv6 address takes a place in the transport's
+        // table of ids, and senders from other clusters must not fill that table.
         let src = header.from.id().unwrap_or_else(|| id_of(datagram.from));
-        let cost = if matches!(kind, Kind::Protocol | Kind::Fragment) { 0 } else { PAGE_COST };
-        if is_client && !self.may_spend(src, cost, view, out) {
+        let cost = if matches!(kind, Kind::Protocol | Kind::Fragment) { 0 } else { QUERY_COST };
+        if is_client && !self.try_spend(src, cost, view, out) {
             return Ok(None);
         }
-        let mut content = self.decode(datagram, opened, view, out)?;
-        if let Some(Content::Messages(messages)) = content.as_mut().filter(|_| is_client) {
-            messages.retain(|it| {
-                !matches!(it, Message::Open { .. }) || self.may_spend(src, 1, view, out)
+        let Some(mut content) = self.decode(datagram, opened, view, out)? else { return Ok(None) };
+        if is_client && let Content::Messages(messages) = &mut content {
+            messages.retain(|message| match message {
+                Message::Open { .. } => self.try_spend(src, 1, view, out),
+                _ => true,
             });
         }
-        Ok(content.map(|content| Arrival { header, src, is_behind, content }))
+        Ok(Some(Arrival { header, src, is_behind, content }))
     }
 
+    /// Decodes the body of a frame. Returns `None` if the sender may not send this kind of frame, or
+    /// if it is a fragment of a frame that is still incomplete.
     fn decode<'a>(
         &mut self,
         datagram: &Datagram,
@@ -181,12 +215,15 @@ impl Inbound {
         view: View<'_>,
         out: &mut Outbox,
     ) -> Result<Option<Content<'a>>, WireError> {
-        Ok(Some(match (opened.kind, opened.header.from) {
+        let content = match (opened.kind, opened.header.from) {
             (Kind::Protocol, from) => {
-                let is_to_leader = from == Party::Client && view.leader().is_some();
-                match is_to_leader.then(|| requests::commands(opened.body())).flatten() {
-                    Some(requests) => Content::Requests(requests),
-                    None => Content::Messages(opened.messages()?),
+                if from == Party::Client
+                    && view.leader().is_some()
+                    && let Some(requests) = requests::commands(opened.body())
+                {
+                    Content::Requests(requests)
+                } else {
+                    Content::Messages(opened.messages()?)
                 }
             }
             (Kind::References, _) => Content::References(opened.messages()?),
@@ -197,17 +234,19 @@ impl Inbound {
                 Content::Transfer(opened.message()?)
             }
             (Kind::Report, Party::Leader(_)) => Content::Report(opened.message()?),
-            (Kind::Fragment, _) => {
-                return Ok(self.assemble(datagram, &opened, view, out)?.map(Content::Assembled));
-            }
+            (Kind::Fragment, _) => match self.assemble(datagram, &opened, view, out)? {
+                Some(frame) => Content::Assembled(frame),
+                None => return Ok(None),
+            },
             (kind @ (Kind::Report | Kind::Notice | Kind::Transfer), from) => {
                 out.reject(from, &kind);
                 return Ok(None);
             }
-        }))
+        };
+        Ok(Some(content))
     }
 
-    /// Adds a fragment to its frame, and returns the frame if that completes it.
+    /// Stores a fragment. Returns the reassembled frame if this was its last missing fragment.
     fn assemble(
         &mut self,
         datagram: &Datagram,
@@ -217,36 +256,48 @@ impl Inbound {
     ) -> Result<Option<Datagram>, WireError> {
         let Datagram { from, access, .. } = *datagram;
         let quota = datagram.quota.clone();
-        let known = self.assemblies.len();
-        let new = || Assembly::new(view.environment.buggify());
-        let assembly = self.assemblies.entry((access, quota.clone())).or_insert_with(new);
-        let given_up = assembly.given_up();
+        let assemblies_before = self.assemblies.len();
+        let assembly = self
+            .assemblies
+            .entry((access, quota.clone()))
+            .or_insert_with(|| Assembly::new(view.environment.buggify()));
+        let given_up_before = assembly.given_up();
         let added = assembly.add(from, fragment, view.now);
-        out.counters.incomplete.add(assembly.given_up() - given_up);
-        // Quotas change with the key file, and no fragment ever comes to the assembly of a former one.
-        if self.assemblies.len() > known {
-            self.assemblies.retain(|_, assembly| {
-                let given_up = assembly.given_up();
-                assembly.give_up_the_old(view.now);
-                out.counters.incomplete.add(assembly.given_up() - given_up);
-                !assembly.is_empty()
-            });
+        out.counters.incomplete.add(assembly.given_up() - given_up_before);
+        // Each change of a quota in the key file creates a new buffer, and the old one never gets
+        // another fragment. Without this cleanup, such buffers would pile up.
+        if self.assemblies.len() > assemblies_before {
+            self.drop_unused_assemblies(view, out);
         }
         Ok(added?.map(|bytes| Datagram { from, bytes, access, quota }))
     }
 
-    /// Returns false, and counts a drop, if this client has had its share of the turn.
-    fn may_spend(&mut self, client: Id, cost: usize, view: View<'_>, out: &mut Outbox) -> bool {
-        let may = self.spent.get(&client).is_none_or(|spent| *spent < view.limit(QUESTIONS));
-        if !may {
-            out.tally.beyond_share += 1;
-        } else if cost > 0 {
-            *self.spent.entry(client).or_default() += cost;
-        }
-        may
+    /// Discards the incomplete frames that have timed out, and then the buffers that are empty.
+    fn drop_unused_assemblies(&mut self, view: View<'_>, out: &Outbox) {
+        self.assemblies.retain(|_, assembly| {
+            let given_up_before = assembly.given_up();
+            assembly.give_up_the_old(view.now);
+            out.counters.incomplete.add(assembly.given_up() - given_up_before);
+            !assembly.is_empty()
+        });
     }
 
-    /// Counts a frame of a stranger. One that expects an answer gets a [`Notice`] of who is here.
+    /// Charges `cost` to the client's budget for this turn. If the budget was already used up,
+    /// counts a drop and returns false.
+    fn try_spend(&mut self, client: Id, cost: usize, view: View<'_>, out: &mut Outbox) -> bool {
+        if self.spent.get(&client).is_some_and(|spent| *spent >= view.limit(CLIENT_BUDGET)) {
+            out.tally.beyond_share += 1;
+            return false;
+        }
+        if cost > 0 {
+            *self.spent.entry(client).or_default() += cost;
+        }
+        true
+    }
+
+    /// Handles a frame that comes from another cluster, or is meant for another role. If the sender
+    /// expects an answer, sends it a [`Notice`] that says which role and cluster it has reached. If
+    /// the frame is itself such a notice, logs it.
     fn on_foreign(
         &mut self,
         address: SocketAddr,
@@ -254,7 +305,8 @@ impl Inbound {
         view: View<'_>,
         out: &mut Outbox,
     ) -> Content<'static> {
-        let (Opened { kind, header, .. }, me) = (*opened, view.me);
+        let Opened { kind, header, .. } = *opened;
+        let me = view.me;
         out.counters.foreign.add(1);
         tracing::debug!(from = %address, ?header, "foreign datagram");
         if let Ok(notice) = opened.message::<Notice>() {
@@ -264,18 +316,33 @@ impl Inbound {
             return Content::Notice(notice);
         }
         let is_client = header.from == Party::Client;
-        let asks = matches!(kind, Kind::StatusRequest | Kind::Handshake)
-            || matches!(kind, Kind::Protocol | Kind::Fragment | Kind::Gossip) && is_client;
-        // A role that joins learns its place a moment after the others.
-        let is_early = me.since.is_none() && kind == Kind::Handshake && me.is_of_cluster(&header);
-        let (notices, cluster) = match is_client {
-            true => (&mut self.notices_to_clients, me.cluster()),
-            false => (&mut self.notices_to_members, me.running()),
+        let expects_answer = match kind {
+            Kind::StatusRequest | Kind::Handshake => true,
+            Kind::Protocol | Kind::Fragment | Kind::Gossip => is_client,
+            _ => false,
         };
-        if asks && !is_early && me.party() != Party::Client && notices.allows(view.now) {
+        // A joining role learns that it is in the membership a moment later than its peers. A notice
+        // in answer to their first handshakes would make them log a false warning.
+        let is_early = me.since.is_none() && kind == Kind::Handshake && me.is_of_cluster(&header);
+        let (rate_limit, cluster) = if is_client {
+            (&mut self.notices_to_clients, me.cluster())
+        } else {
+            (&mut self.notices_to_members, me.running())
+        };
+        if expects_answer && !is_early && me.party() != Party::Client && rate_limit.allows(view.now)
+        {
             let notice = Notice { here: me.name(), cluster: cluster.brief() };
             out.answer(address, Parcel::Notice(header.from, notice));
         }
         Content::Foreign(kind)
     }
+}
+
+/// Returns true if `header` comes from a client of this cluster that knows only the membership of an
+/// earlier epoch.
+fn has_old_membership(header: &Header, view: View<'_>) -> bool {
+    // A client has no journal, so it uses `entry_count` for its epoch plus one. Zero means that it
+    // does not state its epoch.
+    let epoch = u64::from(view.membership().epoch.number);
+    (1..=epoch).contains(&header.entry_count) && view.me.is_of_cluster(header)
 }

@@ -1,11 +1,16 @@
-//! Gives views of a leader's state machine to the readers in its own process.
+//! Lets the application that embeds a member read that member's state machine directly.
 //!
-//! A reader leaves an order at the [`Desk`], and wakes the leader. All orders that are due in one commit share a view.
-//! No code of a reader runs in the leader's turn.
+//! A **reader** is a handle that the application holds. It places an **order** at the [`Desk`], a
+//! queue that it shares with the leader's thread. The leader fills the order with a read-only view
+//! of its state machine. Orders that are filled together share one view. No code of a reader runs in
+//! the leader's turn, so a slow reader cannot stall the leader.
 //!
-//! For the current state, the service submits a [local read](crate::paxos::leader::local_reads), as a client would. It
-//! has one at a time, for all orders that came before it. While there are readers, it repeats one now and then. That
-//! tells the primary to announce decrees to this leader at once.
+//! For a linearizable view, this service submits a [local read](crate::paxos::leader::local_reads),
+//! which works like Raft's ReadIndex. One local read is in flight at a time, and it serves all
+//! orders that were placed before it began.
+//!
+//! While a follower has readers, it also submits a local read now and then without any order. That
+//! makes the primary tell this follower of chosen decrees without delay.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,56 +23,86 @@ use super::view::{Soundness, View};
 use crate::env::bell::wake;
 use crate::env::buggify::{Limit, Site};
 use crate::paxos::machine::AnyView;
-use crate::paxos::{Ballot, Command, Instance, Invariants, Message, RequestId, Stance, holds};
+use crate::paxos::{
+    AnyStateMachine, Ballot, Command, Instance, Invariants, Message, RequestId, Stance, holds,
+};
 use crate::storage::disk_machine::{OnDisk, Place};
 
-/// The time after which a local read is repeated at first, and at the most.
-const FIRST_PAUSE: Limit<Duration> =
+/// An unanswered local read is first retried after this timeout. The timeout doubles with each retry.
+const FIRST_RETRY_TIMEOUT: Limit<Duration> =
     Limit::new(Duration::from_millis(50), Site::HastyReaders, Duration::from_millis(1));
-const MAX_PAUSE: Duration = Duration::from_millis(800);
 
-/// Abandoned orders are dropped after as many new orders as were left the last time, and this many more.
+/// The longest time between two retries of an unanswered local read.
+const MAX_RETRY_TIMEOUT: Duration = Duration::from_millis(800);
+
+/// A sweep drops the orders for which no reader waits any more. If it leaves `n` orders, the next
+/// sweep comes after `n + SWEEP_SLACK` new ones. So sweeping takes constant time for each order.
 const SWEEP_SLACK: Limit = Limit::new(1024, Site::HastyReaders, 1);
 
-/// The time between two local reads that no order needs.
-const REMINDED: Duration = Duration::from_millis(500);
+/// A follower that has readers sends the primary a local read at least this often. Without these
+/// reminders, the primary would delay telling this follower of chosen decrees.
+const REMINDER_INTERVAL: Duration = Duration::from_millis(500);
 
+/// How recent the state must be that a reader asks for.
 #[derive(Clone, Copy, Debug)]
 pub enum Wanted {
-    /// A state that has all commands before this instance.
+    /// The state must include all commands before this instance.
     Until(Instance),
-    /// A state that has all commands that were applied anywhere before the order.
+    /// The state must include every command that any leader had applied when the reader asked. The
+    /// read is then linearizable.
     Current,
 }
 
-/// A view, with the end of the log that it comes from, and with the folder of a state machine on disk.
+/// What a reader gets: a view of the state machine, and the first instance that the view does not
+/// include. For a state machine on disk, the third field keeps its folder from being deleted.
 pub type Delivery = (AnyView, Instance, Option<Arc<Place>>);
 
+/// Why a reader gets no view of the state machine.
 #[derive(Clone, Debug)]
 pub enum Failure {
+    /// The leader has stopped.
     Ended,
+    /// This leader's state machine has diverged from those of the other leaders.
     Differs,
+    /// The state machine has failed to create a view, with this error message.
     Machine(String),
 }
 
-/// An order for a view. It is abandoned once only the service holds it.
+/// A reader's request for a view of the state machine, which the leader fills later. The reader and
+/// the leader each hold it in an `Arc`, and the reader abandons it by dropping its `Arc`.
 #[derive(Debug, Default)]
-pub struct Order(Mutex<(Option<Filled>, Option<Waker>)>);
+pub struct Order(Mutex<OrderState>);
+
+#[derive(Debug, Default)]
+struct OrderState {
+    result: Option<Filled>,
+    /// Wakes the reader once `result` is set.
+    waker: Option<Waker>,
+}
 
 type Filled = Result<Delivery, Failure>;
 
 impl Order {
+    /// Returns the result if the leader has filled this order. Otherwise registers `waker`, which is
+    /// woken when it does.
     pub fn poll(&self, waker: &Waker) -> Poll<Filled> {
-        let (result, waiting) = &mut *lock(&self.0);
-        result.clone().map(Poll::Ready).unwrap_or_else(|| {
-            *waiting = Some(waker.clone());
-            Poll::Pending
-        })
+        let mut state = lock(&self.0);
+        if let Some(result) = &state.result {
+            return Poll::Ready(result.clone());
+        }
+        state.waker = Some(waker.clone());
+        Poll::Pending
     }
 
     fn fill(&self, result: Filled) {
-        let waiting = std::mem::replace(&mut *lock(&self.0), (Some(result), None)).1;
-        waiting.into_iter().for_each(wake);
+        let mut state = lock(&self.0);
+        state.result = Some(result);
+        let waker = state.waker.take();
+        // Unlock first: a waker that polls the order at once would deadlock otherwise.
+        drop(state);
+        if let Some(waker) = waker {
+            wake(waker);
+        }
     }
 }
 
@@ -75,33 +110,39 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What readers and the leader share.
+/// The queue through which the application's threads pass their requests for views to the leader.
 #[derive(Debug, Default)]
 pub struct Desk {
     inner: Mutex<Inner>,
+    /// True while orders are queued. It lets the leader check for them without taking the lock.
     has_orders: AtomicBool,
-    /// Each reader holds a clone.
+    /// Each reader holds a clone, so the reference count tells the leader whether it has readers.
     pub token: Arc<()>,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
     orders: Vec<(Wanted, Arc<Order>)>,
+    /// True once the leader has stopped. New orders then fail at once.
     is_closed: bool,
-    /// Makes the pump look at the leader's deadline again.
+    /// Wakes the leader's event loop, so that it notices new orders.
     pump: Option<Waker>,
 }
 
 impl Desk {
+    /// Queues a request for a view, and wakes the leader. The caller polls the returned order for
+    /// the result.
     pub fn order(&self, wanted: Wanted) -> Arc<Order> {
-        let (order, mut inner) = (Arc::new(Order::default()), lock(&self.inner));
+        let order = Arc::new(Order::default());
+        let mut inner = lock(&self.inner);
         if inner.is_closed {
             order.fill(Err(Failure::Ended));
             return order;
         }
         inner.orders.push((wanted, Arc::clone(&order)));
-        if !self.has_orders.swap(true, Ordering::SeqCst) {
-            inner.pump.iter().for_each(Waker::wake_by_ref);
+        let had_orders = self.has_orders.swap(true, Ordering::SeqCst);
+        if !had_orders && let Some(pump) = &inner.pump {
+            pump.wake_by_ref();
         }
         order
     }
@@ -117,47 +158,56 @@ impl Desk {
     }
 }
 
-/// A local read that has no answer yet.
+/// A local read (like Raft's ReadIndex request) that has not been answered yet.
 #[derive(Debug)]
 struct Read {
     id: RequestId,
+    /// The orders that were placed before this read was first submitted. Later orders must not join
+    /// them: the answer could miss commands that were applied in between.
     orders: Vec<Arc<Order>>,
-    /// The highest ballot when it was last submitted. A new primary is asked at once.
+    /// The highest ballot that the leader had seen when this read was last submitted. If that ballot
+    /// changes, there may be a new primary, so the read is retried at once.
     seen: Ballot,
-    pause: Duration,
-    repeats_at: Instant,
+    retry_timeout: Duration,
+    retries_at: Instant,
 }
 
+/// The service that gives views of a leader's state machine to the application in the same process.
 #[derive(Debug, Default)]
 pub struct Readers {
     pub desk: Arc<Desk>,
-    /// The orders that wait until the log has this end.
+    /// The orders that wait for the log. Each is filled once the leader has applied all instances
+    /// below its key.
     waiting: BTreeMap<Instance, Vec<Arc<Order>>>,
-    /// The orders that wait for the next local read.
+    /// The orders for a linearizable view that wait for the next local read to begin.
     gathered: Vec<Arc<Order>>,
     read: Option<Read>,
-    /// The name of the next local read.
-    next: RequestId,
+    next_read_id: RequestId,
+    /// When a follower with readers submits its next local read, even if no order needs one.
     reminds_at: Option<Instant>,
-    /// The number of orders until abandoned ones are dropped.
+    /// How many more orders may arrive before `sweep` drops the abandoned ones.
     sweeps_in: usize,
 }
 
 impl Readers {
-    /// No other start of any leader may have this number.
+    /// Creates the service. `number` becomes part of the request ids of its reads. It must be unique
+    /// among all starts of all leaders, or the answer to an old read could be taken for a new one.
     pub fn new(number: u128) -> Self {
         let mut readers = Readers::default();
-        readers.next = RequestId::of_read(number, 0);
+        readers.next_read_id = RequestId::of_read(number, 0);
         readers
     }
 
     pub(super) fn deadline(&self, view: View<'_>) -> Option<Instant> {
         let may_read = view.takes_part && self.read.is_none() && !self.gathered.is_empty();
-        let is_due = may_read || self.desk.has_orders.load(Ordering::SeqCst);
-        if is_due { Some(view.now) } else { self.read.as_ref().map(|read| read.repeats_at) }
+        if may_read || self.desk.has_orders.load(Ordering::SeqCst) {
+            return Some(view.now);
+        }
+        self.read.as_ref().map(|read| read.retries_at)
     }
 
-    /// Takes the new orders, and submits a local read if one is due.
+    /// Collects the readers' new orders. Then starts a local read if one is needed, or retries the
+    /// one in flight if it has timed out.
     pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
         if self.desk.has_orders.load(Ordering::SeqCst) {
             self.take_orders();
@@ -165,31 +215,46 @@ impl Readers {
                 self.sweep(view);
             }
         }
-        let Some(leader) = view.leader().filter(|_| view.takes_part) else { return };
-        let reminds = || {
-            Arc::strong_count(&self.desk.token) > 1
-                && matches!(leader.stance(), Stance::Follower(Some(_)))
-                && self.reminds_at <= Some(view.now)
-        };
-        if self.read.is_none() && (!self.gathered.is_empty() || reminds()) {
-            let (id, orders) = (self.next, std::mem::take(&mut self.gathered));
-            self.read = Some(Read {
-                id,
-                orders,
-                seen: leader.seen(),
-                pause: view.limit(FIRST_PAUSE),
-                repeats_at: view.now,
-            });
-            (self.next.sequence, self.reminds_at) = (id.sequence + 1, Some(view.now + REMINDED));
+        let Some(leader) = view.leader() else { return };
+        if !view.takes_part {
+            return;
+        }
+        if self.read.is_none()
+            && (!self.gathered.is_empty() || self.is_reminder_due(leader.stance(), view.now))
+        {
+            self.begin_read(leader.seen(), view);
         }
         let Some(read) = &mut self.read else { return };
-        if std::mem::replace(&mut read.seen, leader.seen()) != leader.seen() {
-            (read.pause, read.repeats_at) = (view.limit(FIRST_PAUSE), view.now);
+        if read.seen != leader.seen() {
+            read.seen = leader.seen();
+            read.retry_timeout = view.limit(FIRST_RETRY_TIMEOUT);
+            read.retries_at = view.now;
         }
-        if read.repeats_at <= view.now {
-            (read.repeats_at, read.pause) = (view.now + read.pause, MAX_PAUSE.min(2 * read.pause));
+        if read.retries_at <= view.now {
+            read.retries_at = view.now + read.retry_timeout;
+            read.retry_timeout = MAX_RETRY_TIMEOUT.min(2 * read.retry_timeout);
             out.submit(Input::Own(Command::local_read(read.id, &[])));
         }
+    }
+
+    /// Returns true if this leader is a follower with readers, and has not started a local read for
+    /// [`REMINDER_INTERVAL`].
+    fn is_reminder_due(&self, stance: &Stance, now: Instant) -> bool {
+        let has_readers = Arc::strong_count(&self.desk.token) > 1;
+        has_readers && matches!(stance, Stance::Follower(Some(_))) && self.reminds_at <= Some(now)
+    }
+
+    /// Creates a local read for all orders that wait for one. The caller must submit it.
+    fn begin_read(&mut self, seen: Ballot, view: View<'_>) {
+        self.read = Some(Read {
+            id: self.next_read_id,
+            orders: std::mem::take(&mut self.gathered),
+            seen,
+            retry_timeout: view.limit(FIRST_RETRY_TIMEOUT),
+            retries_at: view.now,
+        });
+        self.next_read_id.sequence += 1;
+        self.reminds_at = Some(view.now + REMINDER_INTERVAL);
     }
 
     fn take_orders(&mut self) {
@@ -202,10 +267,11 @@ impl Readers {
         }
     }
 
-    /// Drops the orders that their readers have abandoned.
+    /// Drops the orders for which no reader waits any more. They would pile up otherwise while they
+    /// cannot be filled, for example while the cluster has no primary.
     fn sweep(&mut self, view: View<'_>) {
         let mut left = 0;
-        for orders in self.lists() {
+        for orders in self.order_lists() {
             orders.retain(|order| Arc::strong_count(order) > 1);
             left += orders.len();
         }
@@ -221,51 +287,86 @@ impl Readers {
     ) -> Invariants {
         let are_used = self.waiting.values().all(|orders| !orders.is_empty());
         holds(are_used, "an instance is kept for which no order waits")?;
-        let applied = view.leader().and_then(|leader| leader.executor().machine().has_applied());
-        let end = view.end().max(applied.unwrap_or_default());
+        let end = applied_end(view);
         let is_due = self.waiting.first_key_value().is_some_and(|(until, _)| *until <= end);
         holds(!is_due || !soundness.covers(end), "an order that is due gets no view")?;
         let Some(read) = &self.read else { return Ok(()) };
-        holds(read.id.sequence < self.next.sequence, "the name of a local read is given again")?;
-        let is_repeated = began < read.repeats_at && read.repeats_at <= view.now + MAX_PAUSE;
-        holds(is_repeated, "a local read is not repeated in time")
+        let is_id_used_up = read.id.sequence < self.next_read_id.sequence;
+        holds(is_id_used_up, "the name of a local read is given again")?;
+        let is_retried = began < read.retries_at && read.retries_at <= view.now + MAX_RETRY_TIMEOUT;
+        holds(is_retried, "a local read is not repeated in time")
     }
 
-    fn lists(&mut self) -> impl Iterator<Item = &mut Vec<Arc<Order>>> {
-        let asked = self.read.iter_mut().map(|read| &mut read.orders);
-        self.waiting.values_mut().chain([&mut self.gathered]).chain(asked)
+    /// Returns every list in which this service keeps unfilled orders.
+    fn order_lists(&mut self) -> impl Iterator<Item = &mut Vec<Arc<Order>>> {
+        let in_flight = self.read.as_mut().map(|read| &mut read.orders);
+        self.waiting.values_mut().chain([&mut self.gathered]).chain(in_flight)
     }
 
     fn fail_all(&mut self, failure: &Failure) {
-        self.lists().flat_map(std::mem::take).for_each(|order| order.fill(Err(failure.clone())));
-        (self.waiting, self.read) = Default::default();
+        for orders in self.order_lists() {
+            for order in std::mem::take(orders) {
+                order.fill(Err(failure.clone()));
+            }
+        }
+        self.waiting.clear();
+        self.read = None;
     }
 
-    /// Looks for the answer to the local read in the outbox, and fills the orders that are due.
-    pub(super) fn deliver(&mut self, state: Soundness, view: View<'_>, out: &Outbox) {
-        let is_answered = |read: &mut Read| {
-            let mut own = out.messages.iter().filter(|(to, _)| *to == view.me.id());
-            own.any(|(_, it)| matches!(it, Message::Reply { id, .. } if *id == read.id))
-        };
-        if let Some(Read { orders, .. }) =
-            self.read.take_if(is_answered).filter(|it| !it.orders.is_empty())
+    /// Gives a view of the state machine to each order for which the state is now recent enough.
+    /// Fails all orders instead if the state machine has diverged from those of the other leaders.
+    pub(super) fn deliver(&mut self, soundness: Soundness, view: View<'_>, out: &Outbox) {
+        if let Some(read) = self.read.take_if(|read| is_answered(read.id, view, out))
+            && !read.orders.is_empty()
         {
-            self.waiting.entry(Instance(0)).or_default().extend(orders);
+            // The leader answers a local read only once its state is recent enough. So these orders
+            // need not wait for any further instance.
+            self.waiting.entry(Instance(0)).or_default().extend(read.orders);
         }
-        if state.differs().is_some() {
-            return self.fail_all(&Failure::Differs);
+        if soundness.differs().is_some() {
+            self.fail_all(&Failure::Differs);
+            return;
         }
-        let Some(leader) = view.leader().filter(|_| !self.waiting.is_empty()) else { return };
+        if self.waiting.is_empty() {
+            return;
+        }
+        let Some(leader) = view.leader() else { return };
+        let end = applied_end(view);
+        // After a panic that the other leaders have not confirmed yet, the state may have diverged.
+        // Readers must not see it.
+        if !soundness.covers(end) {
+            return;
+        }
         let machine = leader.executor().machine();
-        let end = view.end().max(machine.has_applied().unwrap_or_default());
-        let mut delivery = None;
-        for (_, orders) in self.waiting.extract_if(..=end, |_, _| state.covers(end)) {
-            let place = || OnDisk::of(machine).and_then(OnDisk::place);
-            let made = || machine.view().map(|it| (it, end, place())).map_err(Failure::Machine);
-            let delivery = delivery.get_or_insert_with(made);
-            orders.iter().for_each(|order| order.fill(delivery.clone()));
+        let mut shared_result = None;
+        for (_, orders) in self.waiting.extract_if(..=end, |_, _| true) {
+            let result = shared_result.get_or_insert_with(|| create_delivery(machine, end));
+            for order in &orders {
+                order.fill(result.clone());
+            }
         }
     }
+}
+
+/// Returns true if the outbox contains the leader's reply to its own local read `read_id`.
+fn is_answered(read_id: RequestId, view: View<'_>, out: &Outbox) -> bool {
+    out.messages.iter().any(|(to, message)| {
+        *to == view.me.id() && matches!(message, Message::Reply { id, .. } if *id == read_id)
+    })
+}
+
+/// Returns the first instance that the state machine has not applied. After a restart, a state
+/// machine on disk may be ahead of the leader's log.
+fn applied_end(view: View<'_>) -> Instance {
+    let on_disk = view.leader().and_then(|leader| leader.executor().machine().has_applied());
+    view.end().max(on_disk.unwrap_or_default())
+}
+
+/// Creates a view of `machine` for readers. `end` is the first instance that it has not applied.
+fn create_delivery(machine: &AnyStateMachine, end: Instance) -> Filled {
+    let machine_view = machine.view().map_err(Failure::Machine)?;
+    let place = OnDisk::of(machine).and_then(OnDisk::place);
+    Ok((machine_view, end, place))
 }
 
 impl Drop for Readers {

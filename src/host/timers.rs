@@ -1,7 +1,9 @@
-//! The running timers of an actor.
+//! Keeps an actor's running timers, and extends them while disks are slow.
 //!
-//! A timer that covers a disk sync runs out later, by what the [disk latency](super::disk_latency) is now. What it was
-//! when the timer was set does not matter, so a slow moment does not outlive itself in a timer.
+//! Some timeouts, such as the election timeout, must outlast a disk sync. They are extended
+//! according to the [disk latency](super::disk_latency). Each update computes the extension again
+//! from the current latency. So a timer that was set while a disk was slow becomes short again as
+//! soon as the disk recovers.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,19 +16,22 @@ use crate::paxos::{Invariants, Timer, holds};
 #[derive(Debug, Default)]
 pub(super) struct Timers {
     running: BTreeMap<Timer, Running>,
-    /// Invariant: this is the earliest end of a running timer.
+    /// Invariant: this is the earliest time at which a running timer expires.
     deadline: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Running {
-    /// The end of the timer if disks took no time; `None` if it is never extended.
+    /// When the timer would expire without any extension for slow disks; `None` for a timer that is
+    /// never extended.
     unextended: Option<Instant>,
+    /// When the timer expires, including its current extension.
     ends: Instant,
 }
 
 impl Timers {
-    /// Carries out these orders, and extends all timers by the current latency.
+    /// Sets and cancels timers as `orders` says, and empties `orders`. Then adjusts the running
+    /// timers to the current disk latency.
     pub(super) fn update(
         &mut self,
         orders: &mut BTreeMap<Timer, TimerOrder>,
@@ -41,9 +46,15 @@ impl Timers {
                     let ends = view.now + after.start + spread.mul_f64(view.environment.fraction());
                     self.running.insert(timer, Running { unextended: Some(ends), ends });
                 }
-                TimerOrder::SetExactly(after) => _ = self.running.insert(timer, exact(after)),
-                TimerOrder::Start(after) => _ = self.running.entry(timer).or_insert(exact(after)),
-                TimerOrder::Cancel => _ = self.running.remove(&timer),
+                TimerOrder::SetExactly(after) => {
+                    self.running.insert(timer, exact(after));
+                }
+                TimerOrder::Start(after) => {
+                    self.running.entry(timer).or_insert(exact(after));
+                }
+                TimerOrder::Cancel => {
+                    self.running.remove(&timer);
+                }
             }
         }
         let awaits_acceptors = view.leader().is_some_and(|leader| leader.awaits_acceptors());
@@ -55,13 +66,15 @@ impl Timers {
         self.deadline = self.ends().min();
     }
 
-    /// Removes the timers that had run out at this time.
+    /// Removes and returns the timers that have expired by `now`. The caller must consume the whole
+    /// iterator.
     pub(super) fn take(&mut self, now: Instant) -> impl Iterator<Item = Timer> {
-        let due = (self.deadline <= Some(now)).then(|| {
+        let mut expired = None;
+        if self.deadline <= Some(now) {
             self.deadline = self.ends().filter(|ends| *ends > now).min();
-            self.running.extract_if(.., move |_, running| running.ends <= now)
-        });
-        due.into_iter().flatten().map(|(timer, _)| timer)
+            expired = Some(self.running.extract_if(.., move |_, running| running.ends <= now));
+        }
+        expired.into_iter().flatten().map(|(timer, _)| timer)
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {

@@ -1,12 +1,21 @@
-//! Gives each client a bounded part of a leader: of its window, its turns, its sessions and its store.
+//! Keeps any one client from overloading a leader or starving the other clients.
 //!
-//! The leader serves requests in the order in which it gets them. So the host passes on only what fits into the window,
-//! and keeps the rest in a fair queue. To the protocol, this is a network that delays and loses messages.
+//! The leader serves requests in the order in which it gets them. So the host passes on only as many
+//! as fit into the **window**, which limits the requests that the leader has taken and not yet
+//! answered. The other requests wait in a queue that treats all clients alike. To the protocol, this
+//! looks like a network that delays and loses messages.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | this file | which requests pass and which wait; the rate limit on new sessions |
+//! | [`waiting`] | the fair queue |
+//! | [`window`] | the size of the window for commands, in bytes |
+//! | [`quota`] | the limits on what a client may write to the key-value store |
 
+mod quota;
 mod waiting;
 mod window;
 
-use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,71 +23,81 @@ use std::time::{Duration, Instant};
 use ahash::{AHashMap, AHashSet};
 use stateright::actor::Id;
 
+pub use self::quota::within_quota;
 use self::waiting::{Waiting, WaitingRequest};
 use self::window::Window;
 use super::outbox::{Outbox, TimerOrder};
 use super::view::View;
 use crate::env::buggify::{Buggify, Limit, Site};
-use crate::machine::kv::KvStore;
 use crate::paxos::limits::{MOST_READS, WINDOW_BYTES};
 use crate::paxos::log_time::LEASE_TIME;
-use crate::paxos::{CommandRef, Invariants, Message, Refusal, RequestId, StoreFull, Timer, leader};
+use crate::paxos::{CommandRef, Invariants, RequestId, Timer};
 use crate::wire::keys::Quota;
 
-/// With a shorter window, a leader gets so many commands all the same, and its own limits apply.
+/// The host lets a leader have at least this many unanswered commands, even if the leader is
+/// configured to propose fewer at a time. The leader then queues or refuses the excess itself.
 const MIN_WINDOW: Limit = Limit::new(1024, Site::NarrowWindow, 1);
 
-/// The number of unanswered reads from which further ones wait.
+/// Once a leader has this many unanswered reads, further reads wait in the host's queue.
 const MAX_READS: Limit = Limit::new(MOST_READS, Site::NarrowWindow, 2);
 
-/// The number of open blocks that keep acceptors busy: they save one while the next is on its way.
-const BUSY: usize = 2;
-/// The longest time for which a command waits for others. It matters where a round trip takes longer.
+/// The acceptors count as busy while this many proposed blocks of commands await their votes. Two
+/// are enough: they save one block while the next is on its way.
+const BUSY_BLOCKS: usize = 2;
+
+/// While the acceptors are busy, the primary collects new commands for at most this long before it
+/// proposes them. The limit matters only where a round trip takes longer than this.
 const LINGER: Duration = Duration::from_millis(1);
 
-/// The period for which the new sessions of each machine are counted, in milliseconds.
-const PERIOD: u64 = 250;
+/// New sessions are counted for each client machine in periods of this many milliseconds.
+const PERIOD_MILLIS: u64 = 250;
 
-/// The number of sessions that a machine may open in a period, however short the lease.
-const MIN_OPENED: Limit<u64> = Limit::new(1024, Site::FewOpens, 8);
+/// A client machine may always open this many sessions in one period, however small the session
+/// table is.
+const MIN_OPENS_PER_PERIOD: Limit<u64> = Limit::new(1024, Site::FewOpens, 8);
 
+/// The service that decides which client requests a leader gets now, and queues the others.
 #[derive(Debug, Default)]
 pub struct Clients {
-    /// Commands and reads have separate room, so that neither waits for the other.
-    commands: Line,
-    reads: Line,
+    /// Commands and reads have separate queues and limits, so that neither waits for the other.
+    commands: Lane,
+    reads: Lane,
     window: Window,
-    /// The end of this period, and the number of sessions that each machine has opened in it.
+    /// The end of the period in which `opened` counts new sessions.
     period_ends: Option<Instant>,
+    /// How many sessions each client machine has asked to open in the current period.
     opened: AHashMap<IpAddr, u64>,
 }
 
+/// The queue and the counts for one kind of request: either commands or reads.
 #[derive(Debug, Default)]
-struct Line {
+struct Lane {
     waiting: Waiting,
-    /// The number of requests that the leader has got in this turn. Repeated and refused ones take no place in the
-    /// window, but they cost time.
+    /// The number of requests that went straight to the leader in this turn of the host. It is
+    /// limited too, because duplicate and refused requests cost time but never fill the window.
     passed: usize,
-    /// The first request of each frame in this turn.
-    firsts: AHashSet<(Id, RequestId)>,
+    /// The sender and the first request of each frame in this turn, to recognise resent frames.
+    first_requests: AHashSet<(Id, RequestId)>,
 }
 
-impl Line {
+impl Lane {
     fn begin_turn(&mut self) {
         self.passed = 0;
-        self.firsts.clear();
+        self.first_requests.clear();
     }
 
-    /// Whether a frame that begins with this request may go to the leader without waiting.
+    /// Returns true if the frame that begins with the request `first` may bypass the queue: the
+    /// queue is empty, and the same frame has not arrived before in this turn.
     ///
-    /// While a leader stalls, clients repeat their requests many times, and each repetition would get a reply. So a
-    /// repeated frame takes the way through the queue, which keeps each request once.
-    fn is_open_to(&mut self, src: Id, first: RequestId) -> bool {
-        self.waiting.is_empty() && self.firsts.insert((src, first))
+    /// While a leader stalls, clients resend their requests many times, and each copy would get a
+    /// reply. So copies go through the queue, which keeps each request only once.
+    fn may_bypass_queue(&mut self, src: Id, first: RequestId) -> bool {
+        self.waiting.is_empty() && self.first_requests.insert((src, first))
     }
 }
 
-/// What a leader can take now. The last request may exceed the bytes.
+/// How many more requests and bytes a leader can take now. A request fits as long as any bytes are
+/// left, even if it is larger than those.
 struct Room {
     requests: usize,
     bytes: usize,
@@ -89,7 +108,7 @@ impl Room {
         self.requests > 0 && self.bytes > 0
     }
 
-    /// Returns false if there is no room left.
+    /// Uses up the room for one request. Returns false if there was no room left for it.
     #[inline]
     fn take(&mut self, payload: &[u8]) -> bool {
         let is_left = self.is_left();
@@ -99,57 +118,12 @@ impl Room {
     }
 }
 
-impl Quota {
-    /// Why a leader must not take this request; `None` if it may.
-    fn refuses(&self, request: CommandRef<'_>, leader: &leader::State) -> Option<StoreFull> {
-        let (id, executor) = (request.id, leader.executor());
-        if id.is_read() {
-            return None;
-        }
-        let (machine, prefix) = (executor.machine(), self.prefix.as_bytes());
-        let is_own = self.client_number(id.client.number) == id.client.number
-            && KvStore::writes_only(prefix, request.payload);
-        let Some(store) = machine.downcast_ref::<KvStore>().filter(|_| is_own) else {
-            return Some(StoreFull::FORBIDDEN);
-        };
-        // A follower only redirects. A repeated request gets the answer to the first.
-        let is_new =
-            leader.stance().ballot().is_some() && !executor.has(id) && !leader.is_pending(id);
-        let bytes = store.footprint_of(prefix);
-        (is_new && bytes >= self.bytes && machine.may_grow(request.payload)).then_some(StoreFull {
-            bytes,
-            limit: self.bytes,
-            is_quota: true,
-        })
-    }
-}
-
-/// Refuses the requests that a quota does not allow, and returns the others. A refusal leaves the outcome unknown, so
-/// it is safe for a repeated request too.
-#[inline]
-pub fn within_quota<'a>(
-    src: Id,
-    requests: &'a [CommandRef<'a>],
-    quota: Option<&Quota>,
-    view: View<'_>,
-    out: &mut Outbox,
-) -> Cow<'a, [CommandRef<'a>]> {
-    let Some((quota, leader)) = quota.zip(view.leader()) else { return requests.into() };
-    let is_allowed = |request: &CommandRef<'_>| {
-        let refusal = quota.refuses(*request, leader).map(Refusal::StoreFull);
-        out.messages
-            .extend(refusal.map(|reason| (src, Message::Refused { id: request.id, reason })));
-        refusal.is_none()
-    };
-    requests.iter().copied().filter(is_allowed).collect()
-}
-
 impl Clients {
     pub fn new(buggify: Buggify) -> Self {
-        let line = || Line { waiting: Waiting::new(buggify), ..Line::default() };
+        let lane = || Lane { waiting: Waiting::new(buggify), ..Lane::default() };
         Clients {
-            commands: line(),
-            reads: line(),
+            commands: lane(),
+            reads: lane(),
             window: Window::new(buggify),
             ..Clients::default()
         }
@@ -170,43 +144,52 @@ impl Clients {
         self.window.bytes
     }
 
-    fn line(&mut self, is_read: bool) -> &mut Line {
+    fn lane(&mut self, is_read: bool) -> &mut Lane {
         if is_read { &mut self.reads } else { &mut self.commands }
     }
 
-    /// The room for reads or for commands, after so many of them in this turn.
+    /// Returns how many more reads (if `is_read`) or commands the leader can take now. `passed` is
+    /// the number of them that it has already been given in this turn.
     fn room(&self, is_read: bool, passed: usize, view: View<'_>) -> Room {
-        let window = view.setup.map_or(0, |setup| setup.limits.window as usize);
-        let (most, most_bytes) = match is_read {
-            true => (view.limit(MAX_READS), WINDOW_BYTES),
-            false => (window.max(view.limit(MIN_WINDOW)), self.window.bytes),
+        let (max_requests, max_bytes) = if is_read {
+            (view.limit(MAX_READS), WINDOW_BYTES)
+        } else {
+            let window = view.setup.map_or(0, |setup| setup.limits.window as usize);
+            (window.max(view.limit(MIN_WINDOW)), self.window.bytes)
         };
-        let (open, bytes) = view.leader().map(|it| it.unanswered(is_read)).unwrap_or_default();
+        let (unanswered, unanswered_bytes) = match view.leader() {
+            Some(leader) => leader.unanswered(is_read),
+            None => (0, 0),
+        };
         Room {
-            requests: most.saturating_sub(open.max(passed)),
-            bytes: most_bytes.saturating_sub(bytes),
+            requests: max_requests.saturating_sub(unanswered.max(passed)),
+            bytes: max_bytes.saturating_sub(unanswered_bytes),
         }
     }
 
-    /// Splits requests into those that the leader gets at once, and those that must wait. Either all of them are reads,
-    /// or none.
+    /// Splits a client's requests into those that the leader gets at once, and those that must
+    /// wait. `requests` must contain only reads, or only commands.
     pub fn split<'a, 'b>(
         &mut self,
         src: Id,
         requests: &'a [CommandRef<'b>],
         view: View<'_>,
     ) -> (&'a [CommandRef<'b>], &'a [CommandRef<'b>]) {
-        let first = requests.first().map(|it| it.id).unwrap_or_default();
+        let first = requests.first().map(|request| request.id).unwrap_or_default();
         let is_read = first.is_read();
-        let line = self.line(is_read);
-        let (is_first, passed) = (line.is_open_to(src, first), line.passed);
+        let lane = self.lane(is_read);
+        if !lane.may_bypass_queue(src, first) {
+            return (&[], requests);
+        }
+        let passed = lane.passed;
         let mut room = self.room(is_read, passed, view);
-        let fitting = requests.iter().take_while(|it| is_first && room.take(it.payload)).count();
-        self.line(is_read).passed += fitting;
+        let fitting = requests.iter().take_while(|request| room.take(request.payload)).count();
+        self.lane(is_read).passed += fitting;
         requests.split_at(fitting)
     }
 
-    /// Lets requests wait. Returns false if their sender has used up its share of the queue.
+    /// Queues a client's requests, except those that the leader is already working on. If the client
+    /// has used up its share of the queue, drops the remaining requests and returns false.
     pub fn keep(
         &mut self,
         src: Id,
@@ -214,62 +197,79 @@ impl Clients {
         quota: Option<&Arc<Quota>>,
         view: View<'_>,
     ) -> bool {
-        let mut new = requests
-            .iter()
-            .filter(|it| !view.leader().is_some_and(|leader| leader.is_pending(it.id)));
-        new.all(|it| self.line(it.id.is_read()).waiting.push(src, *it, quota, view.now))
+        for request in requests {
+            if view.leader().is_some_and(|leader| leader.is_pending(request.id)) {
+                continue;
+            }
+            let lane = self.lane(request.id.is_read());
+            if !lane.waiting.push(src, *request, quota, view.now) {
+                return false;
+            }
+        }
+        true
     }
 
-    /// Removes the waiting requests for which the leader has room.
+    /// Removes and returns as many queued requests as the leader has room for.
     pub fn release(&mut self, view: View<'_>) -> Vec<(Id, WaitingRequest)> {
         let mut released = Vec::new();
         for (is_read, passed) in [(false, self.commands.passed), (true, self.reads.passed)] {
             let mut room = self.room(is_read, passed, view);
             while room.is_left()
-                && let Some((src, request)) = self.line(is_read).waiting.pop(view.now)
+                && let Some((src, (request, quota))) = self.lane(is_read).waiting.pop(view.now)
             {
-                room.take(&request.0.payload);
-                released.push((src, request));
+                room.take(&request.payload);
+                released.push((src, (request, quota)));
             }
         }
         released
     }
 
-    /// Adjusts the window, and lets new commands wait while the acceptors are busy, so that blocks grow with the load.
-    /// The primary proposes them as soon as a block is decided, or after [`LINGER`].
+    /// Updates the size of the window, and postpones the primary's next proposal while the acceptors
+    /// are busy. More commands then share one proposal, so batches grow with the load. The primary
+    /// proposes them as soon as an earlier proposal is decided, or after [`LINGER`].
     pub fn pace(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = view.leader() else { return };
         let (commands, bytes) = leader.unanswered(false);
-        self.window.look(view.now, view.end(), commands, bytes);
-        if let Some(timer) =
-            out.timers.get_mut(&Timer::Propose).filter(|_| leader.open_blocks() >= BUSY)
+        self.window.update(view.now, view.end(), commands, bytes);
+        if let Some(timer) = out.timers.get_mut(&Timer::Propose)
+            && leader.open_blocks() >= BUSY_BLOCKS
         {
             *timer = TimerOrder::Start(LINGER);
         }
     }
 
-    /// A time in the past if a waiting request needs nothing but a turn.
+    /// Returns the current time if the leader has room for a queued request, so that the host runs
+    /// again at once. Returns `None` otherwise.
     pub fn deadline(&self, view: View<'_>) -> Option<Instant> {
-        let is_due = |is_read, line: &Line| {
-            !line.waiting.is_empty() && self.room(is_read, 0, view).is_left()
+        let can_release = |is_read, lane: &Lane| {
+            !lane.waiting.is_empty() && self.room(is_read, 0, view).is_left()
         };
-        (is_due(false, &self.commands) || is_due(true, &self.reads)).then_some(view.now)
+        if can_release(false, &self.commands) || can_release(true, &self.reads) {
+            Some(view.now)
+        } else {
+            None
+        }
     }
 
-    /// Counts a request for a lease. Once a quarter of the memory for sessions is used, a machine may open them only so
-    /// fast that they take half of it.
+    /// Counts a client machine's request to open a session. Returns false if it opens them too fast.
+    ///
+    /// The limit applies only once the session table is more than a quarter full. At the allowed
+    /// rate, one machine fills half of the table before its first sessions can expire.
     pub fn may_open(&mut self, machine: IpAddr, view: View<'_>) -> bool {
-        let Some((leader, setup)) = view.leader().zip(view.setup) else { return true };
-        let lease = setup.limits.lease;
-        if leader.executor().sessions().clients() as u64 <= lease / 4 {
+        let (Some(leader), Some(setup)) = (view.leader(), view.setup) else { return true };
+        // The lease is the number of log entries for which an idle session is kept. Each session
+        // needs an entry, so the lease also serves as the size of the session table.
+        let table_size = setup.limits.lease;
+        if leader.executor().sessions().clients() as u64 <= table_size / 4 {
             return true;
         }
         if self.period_ends <= Some(view.now) {
-            self.period_ends = Some(view.now + Duration::from_millis(PERIOD));
+            self.period_ends = Some(view.now + Duration::from_millis(PERIOD_MILLIS));
             self.opened = AHashMap::new();
         }
         let opened = self.opened.entry(machine).or_default();
         *opened += 1;
-        *opened <= view.limit(MIN_OPENED).max(lease / 2 / (LEASE_TIME / PERIOD))
+        let periods_per_lease = LEASE_TIME / PERIOD_MILLIS;
+        *opened <= view.limit(MIN_OPENS_PER_PERIOD).max(table_size / 2 / periods_per_lease)
     }
 }

@@ -1,4 +1,7 @@
-//! The requests for which a leader has no room yet.
+//! Queues the client requests for which a leader has no room yet.
+//!
+//! The queue serves all clients at the same rate in bytes, however much each of them sends. It keeps
+//! a resent request only once, and drops a request that its client has stopped resending.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,26 +15,31 @@ use crate::paxos::limits::PENDING_BYTES;
 use crate::paxos::{Command, CommandRef, Invariants, RequestId, holds};
 use crate::wire::keys::Quota;
 
-/// One sender can have half of each.
+/// The maximum number of queued requests. A single client can use half of it.
 const MAX_REQUESTS: Limit = Limit::new(32 * 1024, Site::ShortQueue, 8);
+
+/// The maximum total size of the queued requests, in bytes. A single client can use half of it.
 const MAX_BYTES: usize = 2 * PENDING_BYTES;
 
-/// The work for a request apart from its payload, as a number of bytes.
-const REQUEST: usize = 256;
+/// The queue counts each request as its payload plus this many bytes, because even an empty request
+/// costs the leader some work.
+const REQUEST_OVERHEAD: usize = 256;
 
-/// A request that was not repeated for so long is dropped, because its client has probably given up.
-const ABANDONED: Limit<Duration> =
+/// A queued request is dropped if its client has not resent it for this long. The client has then
+/// probably given up.
+const ABANDON_TIMEOUT: Limit<Duration> =
     Limit::new(Duration::from_secs(3), Site::EarlyAbandonment, Duration::from_millis(20));
 
-/// A request, and the quota of its sender.
+/// A queued request, with the quota of its client if the client has one.
 pub type WaitingRequest = (Command, Option<Arc<Quota>>);
 
 #[derive(Debug)]
 pub(super) struct Waiting {
     queue: FairQueue<Id, WaitingRequest>,
-    /// When each request in the queue has last arrived. Repetitions take no room.
+    /// When the latest copy of each queued request arrived. A resent request only updates this time,
+    /// and is not queued again.
     arrived: AHashMap<(Id, RequestId), Instant>,
-    abandoned_after: Duration,
+    abandon_timeout: Duration,
 }
 
 impl Default for Waiting {
@@ -45,7 +53,7 @@ impl Waiting {
         Waiting {
             queue: FairQueue::new(Amount { items: buggify.limit(MAX_REQUESTS), bytes: MAX_BYTES }),
             arrived: AHashMap::new(),
-            abandoned_after: buggify.limit(ABANDONED),
+            abandon_timeout: buggify.limit(ABANDON_TIMEOUT),
         }
     }
 
@@ -60,7 +68,8 @@ impl Waiting {
         self.arrived.is_empty()
     }
 
-    /// Returns false if the sender has used up its share.
+    /// Queues a request, unless it is already queued. Returns false if the request was dropped
+    /// because the client `src` has used up its share of the queue.
     pub(super) fn push(
         &mut self,
         src: Id,
@@ -68,22 +77,25 @@ impl Waiting {
         quota: Option<&Arc<Quota>>,
         now: Instant,
     ) -> bool {
-        let kept = || (request.to_command(), quota.cloned());
-        let waits = self.arrived.contains_key(&(src, request.id))
-            || self.queue.push(src, REQUEST + request.payload.len(), kept);
-        if waits {
-            self.arrived.insert((src, request.id), now);
+        let key = (src, request.id);
+        let bytes = REQUEST_OVERHEAD + request.payload.len();
+        let to_owned = || (request.to_command(), quota.cloned());
+        let is_queued = self.arrived.contains_key(&key) || self.queue.push(src, bytes, to_owned);
+        if is_queued {
+            self.arrived.insert(key, now);
         }
-        waits
+        is_queued
     }
 
+    /// Removes and returns the next request. Discards on the way any request that its client has
+    /// stopped resending.
     pub(super) fn pop(&mut self, now: Instant) -> Option<(Id, WaitingRequest)> {
-        loop {
-            let (src, request) = self.queue.pop()?;
-            let arrived = self.arrived.remove(&(src, request.0.id));
-            if arrived.is_some_and(|at| now < at + self.abandoned_after) {
-                return Some((src, request));
+        while let Some((src, (request, quota))) = self.queue.pop() {
+            let arrived = self.arrived.remove(&(src, request.id));
+            if arrived.is_some_and(|at| now < at + self.abandon_timeout) {
+                return Some((src, (request, quota)));
             }
         }
+        None
     }
 }

@@ -1,7 +1,9 @@
-//! Estimates how many bytes a primary needs in flight. More would only wait, and delay every later command.
+//! Estimates the **window**: how many bytes of commands a primary must have in flight to reach its
+//! full throughput. More bytes would only sit in queues, and delay every later command.
 //!
-//! As in TCP Vegas, the estimate is the measured throughput times a small multiple of the shortest round trip. So the
-//! window grows on long links and slow disks, and stays small where the processor is the limit.
+//! As in TCP Vegas, the estimate is the measured throughput times a small multiple of the shortest
+//! round trip. A round trip is the time until a new command is chosen. So the window grows on long
+//! links and slow disks, and stays small where the processor is the limit.
 
 use std::time::{Duration, Instant};
 
@@ -9,27 +11,45 @@ use crate::env::buggify::{Buggify, Limit, Site};
 use crate::paxos::limits::WINDOW_BYTES;
 use crate::paxos::{Instance, Invariants, holds};
 
-const LEAST: Limit = Limit::new(512 << 10, Site::SmallByteWindow, 256);
+/// The initial size of the window, and its smallest size, in bytes.
+const MIN_BYTES: Limit = Limit::new(512 << 10, Site::SmallByteWindow, 256);
 
-/// Commands may take three times the shortest round trip, and this time more.
+/// The window is sized so that a command takes three times the shortest round trip, plus this time.
 const SLACK: Duration = Duration::from_millis(2);
 
-/// After so many samples, the window begins at [`LEAST`] again, and so shows the round trip without a queue. On a slow
-/// link or disk, fewer samples do if they have taken this time.
-const SAMPLES: Limit<u32> = Limit::new(256, Site::SmallByteWindow, 8);
-const SLOW_SAMPLES: (u32, Duration) = (16, Duration::from_secs(10));
+/// After this many samples, the window is reset to [`MIN_BYTES`]. The queues then drain, so the
+/// shortest round trip can be measured again, in case it has changed.
+const MAX_SAMPLES: Limit<u32> = Limit::new(256, Site::SmallByteWindow, 8);
+
+/// On a slow link or disk, [`MAX_SAMPLES`] samples would take too long. So the window is also reset
+/// after this many samples, if together they have taken at least [`SLOW_SAMPLES_TIME`].
+const SLOW_SAMPLES: u32 = 16;
+const SLOW_SAMPLES_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct Window {
     pub(super) bytes: usize,
-    /// When the open sample began, the bytes in flight then, and the end of their instances.
-    sample: Option<(Instant, usize, Instance)>,
-    /// The end of the instances in flight at the last look.
+    sample: Option<Sample>,
+    /// The instance after the last command that was in flight at the previous update.
     end: Instance,
+    /// The shortest round trip since the window was last reset.
     shortest: Duration,
-    /// The number of samples, and their total time.
-    samples: (u32, Duration),
+    /// The number of completed samples since the window was last reset.
+    sample_count: u32,
+    /// The total duration of the completed samples since the window was last reset.
+    sampled_time: Duration,
     buggify: Buggify,
+}
+
+/// A running measurement of one round trip. It ends when all commands that were in flight at its
+/// start are chosen.
+#[derive(Debug)]
+struct Sample {
+    began: Instant,
+    /// The total size of the commands that were in flight at the start.
+    bytes: usize,
+    /// The instance after the last command that was in flight at the start.
+    end: Instance,
 }
 
 impl Default for Window {
@@ -41,43 +61,60 @@ impl Default for Window {
 impl Window {
     pub(super) fn new(buggify: Buggify) -> Self {
         Window {
-            bytes: buggify.limit(LEAST),
+            bytes: buggify.limit(MIN_BYTES),
             sample: None,
             end: Instance(0),
             shortest: Duration::MAX,
-            samples: (0, Duration::ZERO),
+            sample_count: 0,
+            sampled_time: Duration::ZERO,
             buggify,
         }
     }
 
     pub(super) fn invariants(&self) -> Invariants {
-        let sizes = self.buggify.limit(LEAST)..=WINDOW_BYTES;
+        let sizes = self.buggify.limit(MIN_BYTES)..=WINDOW_BYTES;
         holds(sizes.contains(&self.bytes), "the window in bytes is out of range")?;
-        holds(self.samples.0 < self.buggify.limit(SAMPLES), "the shortest round trip never expires")
+        let max_samples = self.buggify.limit(MAX_SAMPLES);
+        holds(self.sample_count < max_samples, "the shortest round trip never expires")
     }
 
-    /// Takes note of the number of chosen instances, and of the number and the size of the commands in flight.
-    pub(super) fn look(&mut self, now: Instant, chosen: Instance, commands: usize, bytes: usize) {
-        if let Some((since, sampled, _)) = self.sample.take_if(|(.., end)| *end <= chosen) {
-            let took = now.saturating_duration_since(since).max(Duration::from_micros(1));
-            let (samples, time) = (self.samples.0 + 1, self.samples.1 + took);
-            (self.shortest, self.samples) = (self.shortest.min(took), (samples, time));
-            let wanted = sampled as f64 * (3 * self.shortest + SLACK).div_duration_f64(took);
-            self.bytes = (wanted as usize).clamp(self.buggify.limit(LEAST), WINDOW_BYTES);
-            if samples >= self.buggify.limit(SAMPLES)
-                || samples >= SLOW_SAMPLES.0 && time >= SLOW_SAMPLES.1
-            {
-                *self = Window { end: self.end, ..Window::new(self.buggify) };
-            }
+    /// Resizes the window if the round trip that was being measured has ended, and starts to measure
+    /// the next. `chosen` is the end of the chosen log. `commands` and `bytes` are the number and
+    /// the total size of the commands in flight.
+    pub(super) fn update(&mut self, now: Instant, chosen: Instance, commands: usize, bytes: usize) {
+        if let Some(sample) = self.sample.take_if(|sample| sample.end <= chosen) {
+            self.resize(&sample, now);
         }
         let end = chosen.plus(commands as u64);
-        // Only a new command has a whole round trip before it.
-        let has_new = std::mem::replace(&mut self.end, end) < end;
+        let has_new_command = self.end < end;
+        self.end = end;
         if commands == 0 {
             self.sample = None;
-        } else if has_new && bytes <= 2 * self.bytes {
-            // More is in flight only after the window has shrunk, and would show a queue.
-            self.sample.get_or_insert((now, bytes, end));
+            return;
+        }
+        // Start a sample only with a new command: an older one has part of its round trip behind it.
+        // And start none while far more than the window is in flight, which happens after the window
+        // has shrunk: the sample would mostly measure time spent in queues.
+        if has_new_command && bytes <= 2 * self.bytes {
+            self.sample.get_or_insert(Sample { began: now, bytes, end });
+        }
+    }
+
+    /// Computes the size of the window from a sample that ends `now`. Resets the window if enough
+    /// samples have been taken.
+    fn resize(&mut self, sample: &Sample, now: Instant) {
+        let took = now.saturating_duration_since(sample.began).max(Duration::from_micros(1));
+        self.sample_count += 1;
+        self.sampled_time += took;
+        self.shortest = self.shortest.min(took);
+
+        let target_time = 3 * self.shortest + SLACK;
+        let wanted = sample.bytes as f64 * target_time.div_duration_f64(took);
+        self.bytes = (wanted as usize).clamp(self.buggify.limit(MIN_BYTES), WINDOW_BYTES);
+
+        let is_slow = self.sample_count >= SLOW_SAMPLES && self.sampled_time >= SLOW_SAMPLES_TIME;
+        if self.sample_count >= self.buggify.limit(MAX_SAMPLES) || is_slow {
+            *self = Window { end: self.end, ..Window::new(self.buggify) };
         }
     }
 }
@@ -86,18 +123,20 @@ impl Window {
 mod tests {
     use super::*;
 
-    /// The windows of a primary that always has commands, on a link with these round trips and this many bytes a
-    /// second.
+    /// Simulates a primary that always fills its window, and returns the window after each round.
+    /// `round_trip` gives the link's latency in each round, in microseconds. `rate` is its bandwidth,
+    /// in bytes a second.
     fn windows(round_trip: fn(u64) -> u64, rate: f64) -> Vec<usize> {
-        let (mut window, mut now) = (Window::default(), Instant::now());
+        let mut window = Window::default();
+        let mut now = Instant::now();
         let round = |at| {
-            window.look(now, Instance(at), 1, window.bytes);
+            window.update(now, Instance(at), 1, window.bytes);
             now += Duration::from_micros(round_trip(at))
                 .max(Duration::from_secs_f64(window.bytes as f64 / rate));
-            window.look(now, Instance(at + 1), 0, 0);
+            window.update(now, Instance(at + 1), 0, 0);
             window.bytes
         };
-        (0..4 * u64::from(SAMPLES.usual)).map(round).collect()
+        (0..4 * u64::from(MAX_SAMPLES.usual)).map(round).collect()
     }
 
     #[test]
@@ -105,23 +144,24 @@ mod tests {
         let long = windows(|_| 50_000, 1e9);
         assert!(long.iter().filter(|it| **it == WINDOW_BYTES).count() > long.len() * 98 / 100);
         let busy = windows(|_| 300, 1e8);
-        assert!(busy.iter().all(|it| *it <= 4 * LEAST.usual), "{busy:?}");
+        assert!(busy.iter().all(|it| *it <= 4 * MIN_BYTES.usual), "{busy:?}");
         let slowed = windows(|at| if at < 5 { 500 } else { 500_000 }, 1e9);
         assert_eq!(slowed[30], WINDOW_BYTES);
     }
 
     #[test]
     fn the_last_votes_of_a_burst_are_no_round_trip() {
-        let (mut window, start) = (Window::default(), Instant::now());
-        let looks = [(0, 0, 1), (1, 0, 2), (50, 1, 1), (51, 2, 0), (52, 2, 1), (102, 3, 0)];
-        for (millis, chosen, commands) in looks {
-            window.look(
+        let mut window = Window::default();
+        let start = Instant::now();
+        let updates = [(0, 0, 1), (1, 0, 2), (50, 1, 1), (51, 2, 0), (52, 2, 1), (102, 3, 0)];
+        for (millis, chosen, commands) in updates {
+            window.update(
                 start + Duration::from_millis(millis),
                 Instance(chosen),
                 commands,
-                LEAST.usual,
+                MIN_BYTES.usual,
             );
         }
-        assert!(window.bytes > 3 * LEAST.usual, "{window:?}");
+        assert!(window.bytes > 3 * MIN_BYTES.usual, "{window:?}");
     }
 }

@@ -1,17 +1,21 @@
-//! Joins short batches that have waited together, so that their addressee saves or applies them in one step.
+//! Merges small batches that were delayed together, so that their receiver saves or applies them in
+//! one step.
 //!
-//! To an actor, a batch means the same as one message for each of its decrees.
+//! A batch holds the decrees (log entries) of consecutive instances. To an actor, it means the same
+//! as one message for each decree, so merging batches does not change what the actor is told.
 
 use crate::bounded::{BoundedQueue, Measure};
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::paxos::{Batch, Block};
 
-/// The maximum size of a joined batch, in bytes. It is about that of a block of new commands between machines.
-const JOINED: Limit = Limit::new(8 << 10, Site::ShortJoins, 256);
+/// The maximum size of a merged batch, in bytes. It is about the size of the largest batch of new
+/// commands that a primary sends to another machine.
+const MAX_JOINED_BYTES: Limit = Limit::new(8 << 10, Site::ShortJoins, 256);
 
-/// Batches that wait, with a bound on the bytes of their decrees.
+/// A queue of delayed batches, with a limit on the total size of their decrees.
 pub type WaitingBatches = BoundedQueue<Batch, DecreeBytes>;
 
+/// Makes a [`BoundedQueue`] measure each batch by the size of its decrees.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct DecreeBytes;
 
@@ -21,21 +25,26 @@ impl Measure<Batch> for DecreeBytes {
     }
 }
 
-/// The same proposals in the same order. Only batches under one ballot are joined, and only without a gap.
+/// Merges neighbouring batches, up to [`MAX_JOINED_BYTES`] each, and keeps their order. Two batches
+/// are merged only if they have the same ballot, and the second begins where the first ends.
 pub fn join(
     batches: impl IntoIterator<Item = Batch>,
     buggify: Buggify,
 ) -> impl Iterator<Item = Batch> {
-    let max = buggify.limit(JOINED);
-    let (mut batches, mut blocks) = (batches.into_iter().peekable(), Vec::new());
+    let max_bytes = buggify.limit(MAX_JOINED_BYTES);
+    let mut batches = batches.into_iter().peekable();
+    let mut blocks = Vec::new();
     std::iter::from_fn(move || {
         let head = batches.next()?;
-        let (mut end, mut size) = (head.end(), head.decrees.size());
+        let mut end = head.end();
+        let mut bytes = head.decrees.size();
         blocks.clear();
         while let Some(next) = batches.next_if(|next| {
-            next.ballot == head.ballot && next.first == end && size + next.decrees.size() <= max
+            let follows = next.first == end;
+            next.ballot == head.ballot && follows && bytes + next.decrees.size() <= max_bytes
         }) {
-            (end, size) = (next.end(), size + next.decrees.size());
+            end = next.end();
+            bytes += next.decrees.size();
             blocks.push(next.decrees);
         }
         if blocks.is_empty() {
@@ -60,9 +69,12 @@ mod tests {
         fn joined_batches_have_the_same_votes_and_cannot_be_joined_further(
             steps in prop::collection::vec((0..8_u32, 0..8_u64, 1..4_u8, 0..3_000_usize), 0..20),
         ) {
-            let (mut batches, mut round, mut first) = (Vec::new(), 0, Instance(0));
+            let mut batches = Vec::new();
+            let mut round = 0;
+            let mut first = Instance(0);
             for (election, gap, count, bytes) in steps {
-                (round, first) = (round + election / 7, first.plus(gap / 7));
+                round += election / 7;
+                first = first.plus(gap / 7);
                 let command = |byte| Command { id: Default::default(), acknowledged: first.0, payload: vec![byte; bytes].into() };
                 let decrees = (0..count).map(command).map(Decree::Command).collect();
                 batches.push(Batch { ballot: Ballot { round, leader: LeaderId(0) }, first, decrees });
@@ -70,10 +82,10 @@ mod tests {
             }
             let joined: Vec<Batch> = join(batches.clone(), Buggify::NONE).collect();
             prop_assert!(joined.iter().flat_map(Batch::votes).eq(batches.iter().flat_map(Batch::votes)));
-            prop_assert!(joined.iter().all(|it| it.decrees.size() <= JOINED.usual || batches.contains(it)));
+            prop_assert!(joined.iter().all(|it| it.decrees.size() <= MAX_JOINED_BYTES.usual || batches.contains(it)));
             for [one, next] in joined.array_windows() {
                 let is_next = (one.ballot, one.end()) == (next.ballot, next.first);
-                prop_assert!(!is_next || one.decrees.size() + next.decrees.size() > JOINED.usual);
+                prop_assert!(!is_next || one.decrees.size() + next.decrees.size() > MAX_JOINED_BYTES.usual);
             }
         }
     }

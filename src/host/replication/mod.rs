@@ -1,5 +1,18 @@
-//! Decides in which form the protocol's messages travel, and when. To the actors, it is a network that delays and loses
-//! messages.
+//! Makes replication cheaper, by deciding when each protocol message is sent, and in which form.
+//!
+//! The protocol sends every decree (log entry) in full, at once, and to everybody. This service
+//! saves most of that traffic. To the actors, it looks like a network that delays and loses
+//! messages, so the protocol needs to know nothing about it.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | [`thrift`] | sends proposals to the fastest quorum first, and to the other acceptors later |
+//! | [`references`] | leaves out the decrees that the receiving member already has |
+//! | [`joining`] | merges small batches that were delayed together |
+//! | [`shared`] | the state that the leader and the acceptor of one member share |
+//!
+//! An **announcement** is a `Chosen` message, by which the primary tells a follower what has been
+//! chosen. Announcements are delayed and sent in bulk, except to followers that serve reads.
 
 mod joining;
 pub mod references;
@@ -13,7 +26,7 @@ use stateright::actor::Id;
 
 use self::references::{References, Route};
 use self::shared::Shared;
-use self::thrift::{Reach, Thrift};
+use self::thrift::{Answered, Thrift};
 use super::outbox::Outbox;
 use super::view::View;
 use crate::env::buggify::Buggify;
@@ -23,20 +36,25 @@ use crate::paxos::{Invariants, Message, State, holds};
 use crate::wire::me::Me;
 use crate::wire::reference::Reference;
 
-/// The time for which a leader waits for the next page of decrees before it asks again.
-const NEXT_PAGE: Duration = Duration::from_millis(100);
+/// How long a leader that is catching up waits for the next page of decrees. After this timeout, a
+/// heartbeat may make it repeat its request.
+const NEXT_PAGE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The time after a follower's local read for which it counts as watched. Its readers remind the primary more often.
-const WATCHED: Duration = Duration::from_millis(1500);
+/// After a follower has forwarded a read, the primary sends it chosen decrees without delay for
+/// this long. A follower that has readers forwards a read more often than this.
+const WATCH_TIME: Duration = Duration::from_millis(1500);
 
+/// The service that delays outgoing protocol messages and shortens them, and that restores incoming
+/// shortened ones.
 #[derive(Debug, Default)]
 pub struct Replication {
     references: References,
     thrift: Thrift,
     shared: Shared,
-    /// The time at which the last full page of decrees arrived in order.
-    paged_at: Option<Instant>,
-    /// The followers that get all announcements at once, each until this time.
+    /// When this leader last received a full page of chosen decrees that left no gap in its log.
+    last_page_at: Option<Instant>,
+    /// The followers that have recently forwarded a read. Each is told of chosen decrees without
+    /// delay until the given time, because its reads wait for them.
     watched: BTreeMap<Id, Instant>,
 }
 
@@ -61,48 +79,52 @@ impl Replication {
         self.thrift.deadline()
     }
 
-    /// Looks at a message before the actor gets it. Returns false if the actor must not ask for decrees in answer to
-    /// it.
+    /// Inspects an incoming message before the actor gets it, and may lower the trim point in a
+    /// `Trimmed`. Returns false if the caller must drop any `CatchUp` that the actor sends in reply.
     ///
-    /// A leader that is behind asks after each answer, and also at each heartbeat, in case an answer is lost. On a slow
-    /// link, the repeated answers would leave no room for new ones.
+    /// A leader that is behind requests the next page of decrees after each page. It also repeats
+    /// the request at each heartbeat, in case a page was lost. While pages are arriving, those
+    /// repetitions are dropped: on a slow link, duplicate pages would crowd out the new ones.
     #[inline]
     pub fn hear(&mut self, from: Id, message: &mut Message, view: View<'_>) -> bool {
         match (message.parts(), view.state) {
             ((epoch, Message::Accept(batch)), _) => self.shared.lock().proposals.add(epoch, batch),
             ((epoch, Message::Accepted(batch)), _) => {
-                self.thrift.hear(from, epoch, Reach::Votes(batch.ballot, batch.end()), view.now);
+                let answered = Answered::Votes(batch.ballot, batch.end());
+                self.thrift.on_answer(from, epoch, answered, view.now);
             }
             ((epoch, &Message::Confirmed { ballot, poll }), _) => {
-                self.thrift.hear(from, epoch, Reach::Poll(ballot, poll), view.now);
+                self.thrift.on_answer(from, epoch, Answered::Poll(ballot, poll), view.now);
             }
             ((_, Message::Request(read)), _) if read.view().is_local_read() => {
-                self.watched.insert(from, view.now + WATCHED);
+                self.watched.insert(from, view.now + WATCH_TIME);
             }
             ((_, Message::Trimmed { .. }), State::Acceptor(acceptor)) => {
                 self.shared.lock().hold_back(message, acceptor);
             }
-            ((_, Message::Chosen { first, decrees, .. }), State::Leader(_))
-                if *first <= view.end()
-                    && decrees.size() >= view.setup.map_or(PAGE, |setup| setup.limits.page) =>
-            {
-                self.paged_at = Some(view.now);
+            ((_, Message::Chosen { first, decrees, .. }), State::Leader(_)) => {
+                let page_size = view.setup.map_or(PAGE, |setup| setup.limits.page);
+                if *first <= view.end() && decrees.size() >= page_size {
+                    self.last_page_at = Some(view.now);
+                }
             }
             ((_, Message::Heartbeat { .. } | Message::Begin(_)), _) => {
-                return self.paged_at.is_none_or(|at| view.now >= at + NEXT_PAGE);
+                return self.last_page_at.is_none_or(|at| view.now >= at + NEXT_PAGE_TIMEOUT);
             }
             _ => {}
         }
         true
     }
 
-    /// Drops the requests for decrees that follow this many messages in the outbox.
+    /// Removes the `CatchUp` requests from the outbox, except among its first `after` messages.
     pub fn drop_requests(out: &mut Outbox, after: usize) {
-        let asks = |(_, it): &mut (Id, Message)| matches!(it.parts().1, Message::CatchUp { .. });
-        out.messages.extract_if(after.., asks).for_each(drop);
+        let is_catch_up =
+            |(_, message): &mut (Id, Message)| matches!(message.parts().1, Message::CatchUp { .. });
+        out.messages.extract_if(after.., is_catch_up).for_each(drop);
     }
 
-    /// The messages that a reference stands for, as far as the member has their decrees.
+    /// Turns a reference (a message that was sent without its decrees) back into full messages.
+    /// Returns none if this member lacks the decrees, or if `from` may not send such a reference.
     pub fn restore(
         &mut self,
         from: Party,
@@ -110,78 +132,93 @@ impl Replication {
         view: View<'_>,
         out: &mut Outbox,
     ) -> Vec<Message> {
-        self.follow(view, out);
-        // A vote that the primary does not need any more stands for no message.
+        self.follow_epoch(view, out);
+        // Record the acceptor's response time here. A vote for decrees that are already chosen
+        // yields no message, so `hear` would never see it, and the acceptor would seem dead.
         if let Some(from) = from.id() {
-            let reach = Reach::Votes(reference.ballot, reference.instances.end);
-            self.thrift.hear(from, reference.epoch, reach, view.now);
+            let answered = Answered::Votes(reference.ballot, reference.instances.end);
+            self.thrift.on_answer(from, reference.epoch, answered, view.now);
         }
-        let restored =
-            self.references.restore(from, reference.clone(), view.leader(), &self.shared);
-        restored.unwrap_or_else(|| {
-            out.reject(from, &reference);
-            Vec::new()
-        })
+        match self.references.restore(from, reference.clone(), view.leader(), &self.shared) {
+            Some(messages) => messages,
+            None => {
+                out.reject(from, &reference);
+                Vec::new()
+            }
+        }
     }
 
-    /// Replaces messages by references, holds back proposals and chosen blocks, and adds those that are due.
+    /// Prepares the messages in the outbox for sending. Replaces some by references (which leave
+    /// out the decrees), delays those that can wait, and adds the delayed ones that are now due.
     ///
-    /// It also drops repeated requests for the same decrees. While a member waits for a slow disk, heartbeats queue up,
-    /// and each causes such a request. Each answer would give the disk even more to save.
+    /// Also drops duplicate `CatchUp` requests. While a member waits for a slow disk, heartbeats
+    /// queue up, and each causes the same request. Each answer would give the disk more to save.
     pub fn route(&mut self, view: View<'_>, out: &mut Outbox) {
-        self.follow(view, out);
+        self.follow_epoch(view, out);
         if let Some(leader) = view.leader() {
             self.shared.lock().on_kept(leader.snapshots().kept_until());
         }
-        let (own, mut asked) = (view.me.id(), BTreeSet::new());
+        let own_id = view.me.id();
+        let mut catch_ups = BTreeSet::new();
         let mut is_urgent = std::mem::take(&mut out.is_urgent) || !view.is_primary();
         out.messages.retain(|(to, message)| {
+            // A message to this leader itself answers a command that its own host has submitted.
+            // No client waits for it on the network.
+            if *to == own_id {
+                return false;
+            }
             match message.parts().1 {
-                // Nobody waits for the answers to the leader's own commands.
-                _ if *to == own => return false,
-                Message::CatchUp { from, .. } => return asked.insert((*to, *from)),
+                Message::CatchUp { from, .. } => return catch_ups.insert((*to, *from)),
                 Message::Heartbeat { .. } | Message::Handover { .. } => is_urgent = true,
                 _ => {}
             }
-            match self.references.route(*to, message, &self.shared) {
-                _ if self.thrift.holds(*to, message, view.now) => {}
-                Route::Whole => return true,
-                Route::Reference(reference) => out.references.push((*to, reference)),
-                Route::Later => {}
+            let route = self.references.route(*to, message, &self.shared);
+            if self.thrift.try_delay(*to, message, view.now) {
+                return false;
             }
-            false
+            match route {
+                Route::Whole => true,
+                Route::Reference(reference) => {
+                    out.references.push((*to, reference));
+                    false
+                }
+                Route::Later => false,
+            }
         });
         if view.leader().is_none() {
             return;
         }
-        self.thrift.due(view.is_primary(), view.now, &mut out.messages);
+        self.thrift.flush_if_due(view.is_primary(), view.now, &mut out.messages);
         if !self.watched.is_empty() {
             self.watched.retain(|_, until| view.now < *until);
         }
         self.announce(is_urgent, out);
     }
 
-    /// Continues with the members of the last epoch, after sending what has waited in the one before.
-    fn follow(&mut self, view: View<'_>, out: &mut Outbox) {
+    /// Starts afresh if the membership has moved to a new epoch. First sends all messages that were
+    /// delayed in the old epoch, which would otherwise be lost.
+    fn follow_epoch(&mut self, view: View<'_>, out: &mut Outbox) {
         if self.references.epoch() != view.membership().epoch.number {
             self.announce(true, out);
-            self.thrift.due(false, view.now, &mut out.messages);
+            self.thrift.flush_if_due(false, view.now, &mut out.messages);
             self.references = References::new(view.me, view.environment.buggify());
             self.thrift = Thrift::new(view.me, view.environment.buggify());
         }
     }
 
-    /// Adds the chosen blocks that are due, or all of them. They go before the heartbeat that would make followers ask.
-    fn announce(&mut self, all: bool, out: &mut Outbox) {
+    /// Puts the delayed `Chosen` messages that are due into the outbox, or all of them if
+    /// `is_urgent` is true.
+    fn announce(&mut self, is_urgent: bool, out: &mut Outbox) {
+        let due = self.references.due(|follower| is_urgent || self.watched.contains_key(&follower));
         let mut whole = Vec::new();
-        for (to, message, reference) in
-            self.references.due(|to| all || self.watched.contains_key(&to))
-        {
+        for (to, message, reference) in due {
             match reference {
                 Some(reference) => out.references.push((to, reference)),
                 None => whole.push((to, message)),
             }
         }
+        // Send these first. If a heartbeat overtook them, the follower would see that it is behind,
+        // and would request the same decrees again.
         if !whole.is_empty() {
             out.messages.splice(..0, whole);
         }

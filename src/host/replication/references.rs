@@ -1,16 +1,19 @@
-//! Sends a batch without its decrees if the addressee's member has them already.
+//! Leaves the decrees (log entries) out of a message if the receiving member already has them.
 //!
-//! A ballot proposes only one decree in each instance, so an epoch, a ballot and a range of instances identify the
-//! decrees. The receiving host restores the very message that the sending actor has made. If it lacks the decrees, the
-//! message counts as lost. So the actors see only a network that delays and loses messages, as in their models.
+//! A ballot proposes only one decree in each instance. So an epoch, a ballot and a range of
+//! instances identify the decrees, and these three are sent instead: a **reference**. The receiving
+//! host looks the decrees up, and restores exactly the message that the sending actor has made. If
+//! it lacks the decrees, the message counts as lost. So the actors see only a network that delays
+//! and loses messages, as in their models.
 //!
-//! | message | from, to | where the receiving host finds the decrees |
-//! | --- | --- | --- |
-//! | `Accept` | the primary, the acceptor of its own member | the member's [`Proposals`] |
-//! | `Accepted` | an acceptor, the primary | the primary's open proposals |
-//! | `Chosen` | the primary, a leader whose acceptor has voted | the member's [`Proposals`] |
+//! | message | from | to | where the receiving host finds the decrees |
+//! | --- | --- | --- | --- |
+//! | `Accept` | the primary | the acceptor of the same member | the member's [`Proposals`] |
+//! | `Accepted` | an acceptor | the primary | the primary's open proposals |
+//! | `Chosen` | the primary | a leader whose acceptor has voted | the member's [`Proposals`] |
 //!
-//! A repeated `Accept` or `Chosen` always has its decrees, so progress does not depend on what a member remembers.
+//! A resent `Accept` or `Chosen` always contains its decrees, so progress does not depend on what a
+//! member remembers.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -29,20 +32,27 @@ use crate::paxos::{Ballot, Batch, Block, Instance, Invariants, Message, holds, l
 use crate::wire::me::Me;
 use crate::wire::reference::Reference;
 
-/// A primary announces chosen blocks once they have this many bytes, so that followers wake rarely.
-const ANNOUNCED_BYTES: Limit = Limit::new(128 << 10, Site::EarlyAnnouncements, 128);
-/// The maximum size of the chosen blocks that wait for the vote of a follower's acceptor, in bytes.
-const WAITING_BYTES: Limit = Limit::new(2 << 20, Site::EarlyAnnouncements, 512);
-/// The maximum size of a member's [`Proposals`], in bytes. They share their memory with the log.
-const PROPOSED_BYTES: Limit =
-    Limit::new(WINDOW_BYTES + 2 * WAITING_BYTES.usual, Site::FewProposals, 4 << 10);
-/// The number of separate ranges of votes that a primary remembers for each acceptor.
-const RANGES: Limit = Limit::new(32, Site::OneVoteRange, 1);
+/// The primary collects this many bytes of chosen decrees before it tells a follower about them, so
+/// that followers wake up less often. A heartbeat sends them earlier.
+const ANNOUNCE_AT_BYTES: Limit = Limit::new(128 << 10, Site::EarlyAnnouncements, 128);
 
-/// The latest proposals under the highest ballot that a member has seen. Its leader and its acceptor share them.
+/// The maximum size of the chosen decrees that the primary delays for one follower, in bytes. It
+/// delays them until the follower's acceptor has voted, because a reference is then enough.
+const MAX_WAITING_BYTES: Limit = Limit::new(2 << 20, Site::EarlyAnnouncements, 512);
+
+/// The maximum size of a member's cache of [`Proposals`], in bytes. The cached decrees are not
+/// copies: they share their memory with the log.
+const MAX_PROPOSED_BYTES: Limit =
+    Limit::new(WINDOW_BYTES + 2 * MAX_WAITING_BYTES.usual, Site::FewProposals, 4 << 10);
+
+/// The primary remembers in which instances each acceptor has voted, as at most this many ranges.
+const MAX_VOTE_RANGES: Limit = Limit::new(32, Site::OneVoteRange, 1);
+
+/// A cache of the latest proposals under the highest ballot that a member has seen. The member's
+/// leader and acceptor use it to restore messages that were sent without their decrees.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Proposals {
-    /// The epoch and the ballot.
+    /// The epoch and the ballot of all cached proposals.
     highest: (u32, Ballot),
     spans: Spans,
     buggify: Buggify,
@@ -53,6 +63,8 @@ impl Proposals {
         Proposals { buggify, ..Proposals::default() }
     }
 
+    /// Caches a proposed batch, unless a higher ballot has been seen. If the cache is full, evicts
+    /// the lowest instances.
     pub fn add(&mut self, epoch: u32, batch: &Batch) {
         if (epoch, batch.ballot) > self.highest {
             self.highest = (epoch, batch.ballot);
@@ -61,84 +73,95 @@ impl Proposals {
         if (epoch, batch.ballot) == self.highest {
             self.spans.insert(batch.first, (), &batch.decrees);
         }
-        while self.spans.size() > self.buggify.limit(PROPOSED_BYTES) {
+        while self.spans.size() > self.buggify.limit(MAX_PROPOSED_BYTES) {
             self.spans.pop_first();
         }
     }
 
     pub fn invariants(&self) -> Invariants {
-        holds(
-            self.spans.size() <= self.buggify.limit(PROPOSED_BYTES),
-            "too many proposals are kept",
-        )
+        let max_bytes = self.buggify.limit(MAX_PROPOSED_BYTES);
+        holds(self.spans.size() <= max_bytes, "too many proposals are kept")
     }
 
-    /// The batch to which this reference refers; `None` unless all its decrees are here.
-    fn get(&self, Reference { epoch, ballot, instances }: Reference) -> Option<Batch> {
-        let Proposals { highest, spans, .. } = self;
-        let blocks = || spans.spans(instances.clone()).map(|(.., block)| block);
-        let is_whole = |block: &Block| span(instances.start, block) == instances;
-        let mut decrees = blocks().next().filter(|_| (epoch, ballot) == *highest)?;
-        if !is_whole(&decrees) {
-            decrees = spans.page(instances.clone(), MAX_DATAGRAM);
+    /// Returns the batch that `reference` identifies, or `None` if any of its decrees is not cached.
+    fn get(&self, reference: Reference) -> Option<Batch> {
+        let Reference { epoch, ballot, instances } = reference;
+        let (.., mut decrees) = self.spans.spans(instances.clone()).next()?;
+        if (epoch, ballot) != self.highest {
+            return None;
         }
-        is_whole(&decrees).then_some(Batch { ballot, first: instances.start, decrees })
+        let is_complete = |block: &Block| span(instances.start, block) == instances;
+        // Copy decrees into a new block only if the first cached block does not have them all.
+        if !is_complete(&decrees) {
+            decrees = self.spans.page(instances.clone(), MAX_DATAGRAM);
+        }
+        if !is_complete(&decrees) {
+            return None;
+        }
+        Some(Batch { ballot, first: instances.start, decrees })
     }
 }
 
 /// The form in which a message is sent.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Route {
+    /// The message is sent now, unchanged.
     Whole,
+    /// This reference is sent instead of the message. The receiver already has the decrees.
     Reference(Reference),
-    /// The message waits, and [`References::due`] returns it later.
+    /// The message is delayed. A later call of [`References::due`] returns it.
     Later,
 }
 
-/// Decides for one role which messages go without their decrees.
+/// Decides which outgoing messages of one role can be sent without their decrees.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct References {
-    /// The messages of all other epochs go whole.
+    /// The current epoch. Messages of any other epoch are sent unchanged.
     epoch: u32,
-    /// The acceptor of this leader's member.
+    /// The acceptor that runs in the same member as this leader, if there is one.
     own_acceptor: Option<Party>,
-    /// The highest ballot under which this leader has proposed, and the end of these proposals.
+    /// The highest ballot under which this leader has proposed, and the instance after its last
+    /// proposal. An `Accept` that begins below this point is a resend.
     proposed: (Ballot, Instance),
     followers: Vec<Follower>,
     buggify: Buggify,
 }
 
+/// What the primary tracks for each other leader, to tell it cheaply which decrees are chosen.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Follower {
     id: Id,
-    /// The acceptor of the follower's member.
+    /// The acceptor that runs in the same member as the follower, if there is one.
     acceptor: Option<Party>,
-    /// The latest votes of that acceptor, in order of arrival.
+    /// The latest votes of the follower's acceptor, in order of arrival. The follower can look up
+    /// the decrees of these votes in its own member.
     votes: BoundedQueue<Reference>,
-    /// The chosen blocks that are not announced yet, in order.
+    /// The chosen batches that the follower has not been told about yet, in log order.
     waiting: WaitingBatches,
-    /// The end of all blocks that have ever waited.
+    /// The instance after the last batch that was ever added to `waiting`. A `Chosen` that begins
+    /// below it is sent at once, with its decrees.
     end: Instance,
 }
 
 impl References {
     pub fn new(me: &Me, buggify: Buggify) -> Self {
         let membership = me.membership();
-        let beside = |leader: &MemberRole| {
-            membership.acceptors().find(|it| it.member == leader.member).map(|it| it.party)
+        let acceptor_of = |leader: &MemberRole| {
+            let acceptor = membership.acceptors().find(|role| role.member == leader.member)?;
+            Some(acceptor.party)
         };
         let mut references =
             References { epoch: membership.epoch.number, buggify, ..References::default() };
-        for role in membership.active().filter(|role| role.is_leader()) {
-            match role.party.id().filter(|_| role.party != me.party()) {
-                Some(id) => references.followers.push(Follower {
+        for leader in membership.active().filter(|role| role.is_leader()) {
+            match leader.party.id() {
+                Some(id) if leader.party != me.party() => references.followers.push(Follower {
                     id,
-                    acceptor: beside(role),
-                    votes: BoundedQueue::new(buggify.limit(RANGES)),
-                    waiting: WaitingBatches::new(buggify.limit(WAITING_BYTES)),
+                    acceptor: acceptor_of(leader),
+                    votes: BoundedQueue::new(buggify.limit(MAX_VOTE_RANGES)),
+                    waiting: WaitingBatches::new(buggify.limit(MAX_WAITING_BYTES)),
                     end: Instance(0),
                 }),
-                None => references.own_acceptor = beside(role),
+                _ => references.own_acceptor = acceptor_of(leader),
             }
         }
         references
@@ -159,30 +182,32 @@ impl References {
         Ok(())
     }
 
-    /// Remembers that an acceptor has voted, so that its member has these decrees.
+    /// Records that the acceptor `from` has voted in a range of instances. Its member then has the
+    /// decrees, so the follower in that member need not be sent them again.
     fn on_votes(&mut self, from: Party, votes: &Reference) {
-        let Some(follower) = self
-            .followers
-            .iter_mut()
-            .find(|it| it.acceptor == Some(from) && votes.epoch == self.epoch)
-        else {
+        if votes.epoch != self.epoch {
+            return;
+        }
+        let Some(follower) = self.followers.iter_mut().find(|it| it.acceptor == Some(from)) else {
             return;
         };
         if has_voted(&follower.votes, votes) {
             return;
         }
-        match follower.votes.newest_mut() {
-            Some(last)
-                if (last.ballot, last.instances.end) == (votes.ballot, votes.instances.start) =>
-            {
-                last.instances.end = votes.instances.end;
-            }
-            _ => follower.votes.push_evicting(votes.clone()),
+        if let Some(last) = follower.votes.newest_mut()
+            && last.ballot == votes.ballot
+            && last.instances.end == votes.instances.start
+        {
+            last.instances.end = votes.instances.end;
+        } else {
+            follower.votes.push_evicting(votes.clone());
         }
     }
 
-    /// Restores the messages that a reference stands for, as far as the member has their decrees. `leader` is the state
-    /// of the addressee if that is a leader. Returns `None` if the sender must not send this reference.
+    /// Turns a received reference back into full messages, leaving out those whose decrees this
+    /// member lacks. Returns `None` if `from` is not allowed to send this reference.
+    ///
+    /// `leader` is the state of the receiving role, or `None` if that role is an acceptor.
     pub fn restore(
         &mut self,
         from: Party,
@@ -191,7 +216,7 @@ impl References {
         shared: &Shared,
     ) -> Option<Vec<Message>> {
         let epoch = reference.epoch;
-        let (batches, message): (Vec<Batch>, fn(Batch) -> Message) = match (from, leader) {
+        let (batches, to_message): (Vec<Batch>, fn(Batch) -> Message) = match (from, leader) {
             (Party::Acceptor(_), Some(leader)) => {
                 self.on_votes(from, &reference);
                 if epoch != leader.epoch().number {
@@ -201,95 +226,123 @@ impl References {
             }
             (Party::Leader(sender), _) if sender == reference.ballot.leader => {
                 let batch = shared.lock().proposals.get(reference);
-                (Vec::from_iter(batch), if leader.is_some() { chosen } else { Message::Accept })
+                let to_message = if leader.is_some() { chosen } else { Message::Accept };
+                (Vec::from_iter(batch), to_message)
             }
             _ => return None,
         };
-        Some(batches.into_iter().map(|batch| message(batch).in_epoch(epoch)).collect())
+        Some(batches.into_iter().map(|batch| to_message(batch).in_epoch(epoch)).collect())
     }
 
+    /// Decides whether an outgoing message is sent unchanged, sent without its decrees, or delayed.
     #[inline]
     pub fn route(&mut self, to: Id, message: &Message, shared: &Shared) -> Route {
         let (epoch, message) = message.parts();
+        if epoch != self.epoch {
+            return Route::Whole;
+        }
         match message {
-            _ if epoch != self.epoch => Route::Whole,
             Message::Accepted(batch) if Party::of(to) == Party::Leader(batch.ballot.leader) => {
                 Route::Reference(Reference::of(self.epoch, batch))
             }
             Message::Accept(batch) => self.route_proposal(Party::of(to), batch, shared),
             Message::Chosen { first, decrees, until } if span(*first, decrees).end == *until => {
-                self.route_chosen(
-                    to,
-                    Batch { ballot: self.proposed.0, first: *first, decrees: decrees.clone() },
-                    shared,
-                )
+                let (ballot, _) = self.proposed;
+                let batch = Batch { ballot, first: *first, decrees: decrees.clone() };
+                self.route_chosen(to, batch, shared)
             }
             _ => Route::Whole,
         }
     }
 
+    /// Routes an `Accept`, and caches its decrees if they are new. Only the acceptor of the same
+    /// member gets a reference, because it can read that cache.
     fn route_proposal(&mut self, to: Party, batch: &Batch, shared: &Shared) -> Route {
-        if (batch.ballot, batch.first) < self.proposed
-            || self.own_acceptor.is_some_and(|own| own != to)
-        {
+        let is_resend = (batch.ballot, batch.first) < self.proposed;
+        if is_resend || self.own_acceptor.is_some_and(|own| own != to) {
             return Route::Whole;
         }
         self.proposed = (batch.ballot, batch.end());
         shared.lock().proposals.add(self.epoch, batch);
-        self.own_acceptor
-            .map_or(Route::Whole, |_| Route::Reference(Reference::of(self.epoch, batch)))
+        match self.own_acceptor {
+            Some(_) => Route::Reference(Reference::of(self.epoch, batch)),
+            None => Route::Whole,
+        }
     }
 
+    /// Routes a `Chosen`. Delays it if this leader has proposed its decrees, and has not told the
+    /// follower about them before.
     fn route_chosen(&mut self, to: Id, batch: Batch, shared: &Shared) -> Route {
-        let follower = self.followers.iter_mut().find(|it| it.id == to && batch.first >= it.end);
-        // Other decrees than this leader's may have been chosen, under a higher ballot.
-        let is_own = || {
-            shared.lock().proposals.get(Reference::of(self.epoch, &batch)).as_ref() == Some(&batch)
+        let Some(follower) = self.followers.iter_mut().find(|it| it.id == to) else {
+            return Route::Whole;
         };
-        let Some(follower) = follower.filter(|_| is_own()) else { return Route::Whole };
+        if batch.first < follower.end {
+            return Route::Whole;
+        }
+        // A higher ballot may have chosen other decrees than this leader proposed. A reference to
+        // this leader's ballot would then make the follower learn the wrong ones.
+        let proposed = shared.lock().proposals.get(Reference::of(self.epoch, &batch));
+        if proposed.as_ref() != Some(&batch) {
+            return Route::Whole;
+        }
         debug_assert!(follower.waiting.back().is_none_or(|newest| newest.end() <= batch.first));
         follower.end = batch.end();
         follower.waiting.push_overfilling(batch);
         Route::Later
     }
 
-    /// Removes the announcements that are due, and all to the followers for which it is urgent. Each comes with its
-    /// reference if that is enough.
+    /// Removes and returns the delayed `Chosen` messages that must be sent now. A follower for which
+    /// `is_urgent` is true gets all of its messages.
+    ///
+    /// Each item has the follower, the message, and the reference to send instead of the message if
+    /// the follower's member already has the decrees.
     pub fn due(&mut self, is_urgent: impl Fn(Id) -> bool) -> Vec<(Id, Message, Option<Reference>)> {
         let mut due = Vec::new();
         for follower in &mut self.followers {
-            let all = !follower.waiting.is_empty() && is_urgent(follower.id);
-            if !all && follower.waiting.weight() < self.buggify.limit(ANNOUNCED_BYTES) {
+            let sends_all = !follower.waiting.is_empty() && is_urgent(follower.id);
+            if !sends_all && follower.waiting.weight() < self.buggify.limit(ANNOUNCE_AT_BYTES) {
                 continue;
             }
-            let Follower { id, acceptor, votes, waiting, .. } = follower;
-            let last = votes.back().map(|last| (last.ballot, last.instances.end));
-            let may_vote =
-                |batch: &Batch| acceptor.is_some() && last < Some((batch.ballot, batch.end()));
-            let (mut known, mut unknown) = (Vec::new(), Vec::new());
-            loop {
-                let must_go = all || waiting.is_overfull();
-                let Some(batch) = waiting.pop_if(|batch| must_go || !may_vote(batch)) else {
-                    break;
-                };
-                let has_decrees = has_voted(votes, &Reference::of(self.epoch, &batch));
-                if has_decrees { &mut known } else { &mut unknown }.push(batch);
-            }
-            for (batches, has_decrees) in [(known, true), (unknown, false)] {
-                for batch in join(batches, self.buggify) {
-                    let reference = has_decrees.then(|| Reference::of(self.epoch, &batch));
-                    due.push((*id, chosen(batch).in_epoch(self.epoch), reference));
+            let mut voted = Vec::new();
+            let mut not_voted = Vec::new();
+            while let Some(batch) = follower.pop_due(sends_all) {
+                if has_voted(&follower.votes, &Reference::of(self.epoch, &batch)) {
+                    voted.push(batch);
+                } else {
+                    not_voted.push(batch);
                 }
+            }
+            for batch in join(voted, self.buggify) {
+                let reference = Reference::of(self.epoch, &batch);
+                due.push((follower.id, chosen(batch).in_epoch(self.epoch), Some(reference)));
+            }
+            for batch in join(not_voted, self.buggify) {
+                due.push((follower.id, chosen(batch).in_epoch(self.epoch), None));
             }
         }
         due
     }
 }
 
-fn has_voted(votes: &VecDeque<Reference>, of: &Reference) -> bool {
-    let Range { start, end } = of.instances;
-    let covers = |it: &Reference| it.instances.start <= start && end <= it.instances.end;
-    votes.iter().rev().any(|it| it.ballot == of.ballot && covers(it))
+impl Follower {
+    /// Removes the oldest waiting batch, unless the follower's acceptor may still vote for it. Does
+    /// not wait for that vote if `sends_all` is true, or if the queue is over its limit.
+    fn pop_due(&mut self, sends_all: bool) -> Option<Batch> {
+        let must_send = sends_all || self.waiting.is_overfull();
+        let last_vote = self.votes.back().map(|last| (last.ballot, last.instances.end));
+        let may_still_vote = |batch: &Batch| {
+            self.acceptor.is_some() && last_vote < Some((batch.ballot, batch.end()))
+        };
+        self.waiting.pop_if(|batch| must_send || !may_still_vote(batch))
+    }
+}
+
+/// Returns true if one range in `votes` has the ballot of `wanted`, and covers all its instances.
+fn has_voted(votes: &VecDeque<Reference>, wanted: &Reference) -> bool {
+    let Range { start, end } = wanted.instances;
+    votes.iter().rev().any(|vote| {
+        vote.ballot == wanted.ballot && vote.instances.start <= start && end <= vote.instances.end
+    })
 }
 
 fn chosen(batch: Batch) -> Message {
@@ -308,7 +361,8 @@ mod tests {
     const LEADERS: [Party; 2] = [Party::Leader(LeaderId(0)), Party::Leader(LeaderId(1))];
     const ACCEPTORS: [Party; 2] = [Party::Acceptor(AcceptorId(0)), Party::Acceptor(AcceptorId(1))];
 
-    /// The decrees of a batch have 16 KiB each, and differ from round to round.
+    /// Returns a batch under the ballot of `round`. Each decree has 16 KiB, and its contents depend
+    /// on the round.
     fn batch(round: u8, instances: Range<u64>) -> Batch {
         let command = |acknowledged| Command {
             id: Default::default(),
@@ -360,7 +414,8 @@ mod tests {
 
     #[test]
     fn repeated_messages_and_the_decrees_of_other_ballots_go_whole() {
-        let (mut primary, own) = (primary(), batch(1, 0..1));
+        let mut primary = primary();
+        let own = batch(1, 0..1);
         assert_eq!(
             propose(&mut primary, &own),
             [Route::Reference(Reference::of(0, &own)), Route::Whole]

@@ -1,8 +1,10 @@
-//! What the leader and the acceptor of one member know of each other.
+//! The state that the leader and the acceptor of one member share, although they run in separate
+//! hosts.
 //!
-//! With this knowledge a host changes messages of the protocol, in two ways: it restores
-//! [references](super::references), and it [holds back](Common::hold_back) trim points. The systems in
-//! `tests/library/hosted` check both with this very code.
+//! A host uses this state to change incoming protocol messages in two ways. It restores the decrees
+//! of messages that were [sent without them](super::references). And it
+//! [lowers trim points](Common::hold_back), which tell an acceptor how much of its log to delete.
+//! The models in `tests/library/hosted` check both changes with this same code.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -10,17 +12,20 @@ use super::references::Proposals;
 use crate::paxos::limits::LOG_SLACK;
 use crate::paxos::{Instance, Message, acceptor};
 
-/// An acceptor whose votes have more bytes than this trims them without waiting for its own member's snapshot.
-const HELD_BYTES: u64 = 4 * LOG_SLACK;
+/// An acceptor normally keeps its votes until its own member has a snapshot that covers them. Once
+/// the votes exceed this many bytes, it trims them without waiting for that snapshot.
+const MAX_HELD_BYTES: u64 = 4 * LOG_SLACK;
 
+/// The state that the leader and the acceptor of one member share.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Common {
     pub proposals: Proposals,
-    /// The end of the last durable snapshot of the member's leader; `None` unless the member has both roles.
+    /// The first instance that the leader's last durable snapshot does not cover. It is `None` if
+    /// the member does not have both a leader and an acceptor.
     pub kept: Option<Instance>,
 }
 
-/// The [`Common`] of a member, for the threads of its roles.
+/// A handle by which the threads of a member's leader and acceptor reach their [`Common`] state.
 #[derive(Clone, Debug, Default)]
 pub struct Shared(Arc<Mutex<Common>>);
 
@@ -35,22 +40,29 @@ impl Shared {
 }
 
 impl Common {
+    /// Records that the member's leader has a durable snapshot of all instances below `until`.
     pub fn on_kept(&mut self, until: Instance) {
-        self.kept = self.kept.and(Some(until));
+        if let Some(kept) = &mut self.kept {
+            *kept = until;
+        }
     }
 
-    /// Lowers the trim point that an acceptor is told to the last snapshot of its own member. The member's disk then has
-    /// the whole state by itself, for `synod recover`. Returns true if the message has changed.
+    /// Rewrites a `Trimmed` message, so that the acceptor deletes only the votes that its own
+    /// member's snapshot covers. Returns true if it has changed the message.
+    ///
+    /// The snapshot and the remaining votes then have no gap between them, so `synod recover` can
+    /// rebuild the whole state from this one disk.
     pub fn hold_back(&self, message: &mut Message, acceptor: &acceptor::State) -> bool {
-        let ((epoch, Message::Trimmed { until }), Some(kept)) = (message.parts(), self.kept) else {
-            return false;
-        };
-        let holds = kept < *until
-            && *until <= acceptor.first_missing()
-            && acceptor.bytes() as u64 <= HELD_BYTES;
-        if holds {
+        let (epoch, &Message::Trimmed { until }) = message.parts() else { return false };
+        let Some(kept) = self.kept else { return false };
+        let is_snapshot_behind = kept < until;
+        // If the acceptor lacks a vote below the trim point, its disk has a gap anyway.
+        let must_lower = is_snapshot_behind
+            && until <= acceptor.first_missing()
+            && acceptor.bytes() as u64 <= MAX_HELD_BYTES;
+        if must_lower {
             *message = Message::Trimmed { until: kept }.in_epoch(epoch);
         }
-        holds
+        must_lower
     }
 }

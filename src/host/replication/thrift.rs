@@ -1,9 +1,14 @@
-//! Sends new proposals and polls to the fastest quorum first, and to the other acceptors a moment later, together.
+//! Sends new proposals and polls to the fastest quorum at once, and to the other acceptors a moment
+//! later, in bulk. A **poll** is a `Confirm` message, by which the primary checks that it still
+//! leads before it answers reads.
 //!
-//! A command needs only a quorum. Each further acceptor would cost a datagram, a thread that wakes, and a sync for each
-//! block. What waits is sent as soon as an answer of that quorum is late, so a slow or dead acceptor of another
-//! member costs a few milliseconds, once. To the actors, this is a network that delays messages, and loses polls that a
-//! later one replaces.
+//! A command needs only a quorum. Each further acceptor would cost a datagram, a thread wake-up and
+//! an fsync for every batch. The delayed messages are sent as soon as an acceptor of the quorum is
+//! late, and the quorum is then chosen again. So a slow or dead acceptor of another member costs a
+//! few milliseconds, once.
+//!
+//! To the actors, this looks like a network that delays messages, and that loses a poll if a later
+//! one replaces it.
 
 use std::time::{Duration, Instant};
 
@@ -12,59 +17,81 @@ use stateright::actor::Id;
 use super::joining::{WaitingBatches, join};
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::env::earlier;
-use crate::membership::MemberRole;
 use crate::paxos::{Ballot, Instance, Invariants, Message, holds};
 use crate::wire::me::Me;
 
-/// The longest time for which a message waits, and the most bytes that wait for one acceptor.
-const LONGEST: Duration = Duration::from_millis(5);
+/// The longest time by which a message to an acceptor outside the fastest quorum is delayed.
+const MAX_DELAY: Duration = Duration::from_millis(5);
+
+/// The maximum size of the proposals that are delayed for one acceptor, in bytes.
 const MAX_BYTES: Limit = Limit::new(64 << 10, Site::EarlyProposals, 256);
 
-/// An answer is late after twice its usual time, but not before this one. A thread wakes that often to look.
-const LEAST_LATE: Duration = Duration::from_millis(3);
+/// An acceptor's answer is late after twice its usual response time, but never sooner than this.
+/// A lower value would wake a thread more often to check for late answers.
+const MIN_ANSWER_TIMEOUT: Duration = Duration::from_millis(3);
 
-/// How far messages reach: the end of the instances of a proposal or a vote, or the number of a poll.
+/// What an acceptor has answered.
 #[derive(Clone, Copy, Debug)]
-pub enum Reach {
+pub enum Answered {
+    /// It has voted under this ballot, for a batch that ends before this instance.
     Votes(Ballot, Instance),
+    /// It has confirmed this ballot, in answer to the poll with this number.
     Poll(Ballot, u64),
 }
 
+/// Ranks the acceptors by response time, and delays the primary's messages to those that are not
+/// needed for a quorum.
 #[derive(Debug, Default)]
 pub struct Thrift {
-    /// The messages of all other epochs go at once.
+    /// The current epoch. Messages of any other epoch are never delayed.
     epoch: u32,
+    /// The number of acceptors whose votes are needed to choose a decree.
     quorum: usize,
-    /// The acceptors of the fastest quorum come first.
+    /// All acceptors. The first `quorum` of them are the fastest quorum.
     acceptors: Vec<Acceptor>,
-    /// The time since which the oldest message has waited.
-    since: Option<Instant>,
-    /// True if all must be sent in this commit.
-    is_due: bool,
+    /// When the oldest delayed message was queued; `None` if no message is delayed.
+    delayed_since: Option<Instant>,
+    /// True if the next call of `flush_if_due` must send all delayed messages.
+    must_flush: bool,
     buggify: Buggify,
 }
 
+/// The delayed messages and the response time of one acceptor.
 #[derive(Debug)]
 struct Acceptor {
     id: Id,
-    /// The acceptor of the primary's own member gets all at once, because that costs no datagram.
+    /// True if this acceptor runs in the primary's own member. Messages to it are never delayed,
+    /// because they cost no datagram.
     is_own: bool,
-    /// How far the messages so far reach, whether they are sent or wait.
+    /// The ballot and the end of the newest proposal to this acceptor, whether sent or delayed.
     proposed: (Ballot, Instance),
+    /// The ballot and the number of the newest poll to this acceptor, whether sent or delayed.
     polled: (Ballot, u64),
-    waiting: WaitingBatches,
-    has_poll: bool,
-    /// The smoothed time of its answers.
-    usual: Duration,
-    timed: Option<Timed>,
+    delayed_batches: WaitingBatches,
+    has_delayed_poll: bool,
+    /// The moving average of this acceptor's response times.
+    response_time: Duration,
+    measurement: Option<Measurement>,
 }
 
-/// The one message whose answer is being timed. The answer to any later message counts too.
+/// A running measurement of an acceptor's response time. It ends when the acceptor answers the
+/// measured message, or any message that was sent later.
 #[derive(Debug)]
-struct Timed {
-    at: Instant,
+struct Measurement {
+    sent_at: Instant,
+    /// A vote ends the measurement if its ballot and the end of its batch are at least these.
     votes: (Ballot, Instance),
+    /// The answer to a poll ends the measurement if its ballot and its number are at least these.
     poll: (Ballot, u64),
+}
+
+impl Measurement {
+    fn is_ended_by(&self, answered: Answered) -> bool {
+        match answered {
+            Answered::Votes(ballot, end) => (ballot, end) >= self.votes,
+            Answered::Poll(ballot, poll) => (ballot, poll) >= self.poll,
+        }
+    }
 }
 
 impl Acceptor {
@@ -74,156 +101,194 @@ impl Acceptor {
             is_own,
             proposed: Default::default(),
             polled: Default::default(),
-            waiting: WaitingBatches::new(buggify.limit(MAX_BYTES)),
-            has_poll: false,
-            usual: Duration::ZERO,
-            timed: None,
+            delayed_batches: WaitingBatches::new(buggify.limit(MAX_BYTES)),
+            has_delayed_poll: false,
+            response_time: Duration::ZERO,
+            measurement: None,
         }
     }
 
-    /// Returns false for all but new proposals and new polls.
-    fn advance(&mut self, message: &Message) -> bool {
+    /// Records `message` and returns true if it is a new proposal or a new poll. Returns false for
+    /// resends, for pre-votes (poll 0), and for all other kinds of message.
+    fn record_if_new(&mut self, message: &Message) -> bool {
         match message {
             Message::Accept(batch) if (batch.ballot, batch.first) >= self.proposed => {
                 self.proposed = (batch.ballot, batch.end());
+                true
             }
             &Message::Confirm { ballot, poll } if poll > 0 && (ballot, poll) > self.polled => {
                 self.polled = (ballot, poll);
+                true
             }
-            _ => return false,
+            _ => false,
         }
-        true
     }
 
-    /// Notes that the last proposal, or the last poll, is sent now.
-    fn time(&mut self, is_poll: bool, at: Instant) {
-        let ((ballot, end), (polled, poll)) = (self.proposed, self.polled);
-        self.timed.get_or_insert(Timed {
-            at,
-            votes: (ballot, end.plus(is_poll.into())),
-            poll: (polled, poll.saturating_add((!is_poll).into())),
-        });
+    /// Starts to measure the response time to the newest poll if `is_poll` is true, and to the
+    /// newest proposal otherwise. Does nothing if a measurement is already running.
+    fn start_measurement(&mut self, is_poll: bool, now: Instant) {
+        if self.measurement.is_some() {
+            return;
+        }
+        let mut measurement = Measurement { sent_at: now, votes: self.proposed, poll: self.polled };
+        // The newest message of the other kind may have been sent earlier. If its answer ended the
+        // measurement, the acceptor would seem faster than it is.
+        if is_poll {
+            measurement.votes.1 = measurement.votes.1.plus(1);
+        } else {
+            measurement.poll.1 = measurement.poll.1.saturating_add(1);
+        }
+        self.measurement = Some(measurement);
     }
 
+    /// Returns when the awaited answer of this acceptor becomes late; `None` if none is awaited.
     fn late_at(&self) -> Option<Instant> {
-        Some(self.timed.as_ref()?.at + (2 * self.usual).max(LEAST_LATE))
+        let measurement = self.measurement.as_ref()?;
+        Some(measurement.sent_at + (2 * self.response_time).max(MIN_ANSWER_TIMEOUT))
     }
 
-    /// The time that its next answer will probably take.
-    fn expected(&self, now: Instant) -> Duration {
-        let late = self.timed.as_ref().filter(|_| self.late_at() <= Some(now));
-        late.map_or(self.usual, |timed| now.saturating_duration_since(timed.at))
+    /// Estimates this acceptor's next response time. That is its average, or, if an answer is late,
+    /// the time for which that answer has been awaited.
+    fn expected_response_time(&self, now: Instant) -> Duration {
+        match &self.measurement {
+            Some(measurement) if self.late_at() <= Some(now) => {
+                now.saturating_duration_since(measurement.sent_at)
+            }
+            _ => self.response_time,
+        }
     }
 }
 
 impl Thrift {
     pub fn new(me: &Me, buggify: Buggify) -> Self {
         let membership = me.membership();
-        let own = membership.active().find(|it| it.party == me.party()).map(|it| &it.member);
-        let acceptor = |role: &MemberRole| {
-            let is_own = Some(&role.member) == own;
-            Some(Acceptor::new(role.party.id()?, is_own, buggify))
-        };
-        let mut acceptors: Vec<Acceptor> = membership.acceptors().filter_map(acceptor).collect();
-        acceptors.sort_by_key(|it| !it.is_own);
-        let (epoch, quorum) = (membership.epoch.number, membership.sizes().1);
+        let own_role = membership.active().find(|role| role.party == me.party());
+        let mut acceptors = Vec::new();
+        for role in membership.acceptors() {
+            if let Some(id) = role.party.id() {
+                let is_own = own_role.is_some_and(|own| own.member == role.member);
+                acceptors.push(Acceptor::new(id, is_own, buggify));
+            }
+        }
+        acceptors.sort_by_key(|acceptor| !acceptor.is_own);
+        let epoch = membership.epoch.number;
+        let (_, quorum) = membership.sizes();
         Thrift { epoch, quorum, acceptors, buggify, ..Thrift::default() }
     }
 
-    /// Checks the state after a turn that `began` at this time.
+    /// Checks that only messages that may wait are delayed, and that none of them was already
+    /// overdue at `began`, the start of the host's last turn.
     pub fn invariants(&self, is_primary: bool, began: Instant) -> Invariants {
         let mut any_waits = false;
         for (rank, acceptor) in self.acceptors.iter().enumerate() {
-            acceptor.waiting.invariants("too many proposed bytes wait for an acceptor")?;
-            let waits = acceptor.has_poll || !acceptor.waiting.is_empty();
+            acceptor.delayed_batches.invariants("too many proposed bytes wait for an acceptor")?;
+            let waits = acceptor.has_delayed_poll || !acceptor.delayed_batches.is_empty();
             let may_wait = is_primary && rank >= self.quorum && !acceptor.is_own;
             holds(may_wait || !waits, "a message waits that must go at once")?;
             any_waits |= waits;
         }
-        holds(any_waits == self.since.is_some(), "a message waits without a deadline")?;
-        holds(self.since.is_none_or(|since| began < since + LONGEST), "a message waits too long")
+        holds(any_waits == self.delayed_since.is_some(), "a message waits without a deadline")?;
+        let is_in_time = self.delayed_since.is_none_or(|since| began < since + MAX_DELAY);
+        holds(is_in_time, "a message waits too long")
     }
 
-    /// Returns true if this message waits, and [`due`](Self::due) returns it later.
+    /// Delays an outgoing message if it is a new proposal or poll for an acceptor outside the
+    /// fastest quorum. Returns true if it did: the caller must then not send the message, because
+    /// [`flush_if_due`](Self::flush_if_due) will.
     #[inline]
-    pub fn holds(&mut self, to: Id, message: &Message, now: Instant) -> bool {
-        let Some((rank, acceptor)) = self.acceptors.iter_mut().enumerate().find(|it| it.1.id == to)
-        else {
+    pub fn try_delay(&mut self, to: Id, message: &Message, now: Instant) -> bool {
+        let mut ranked = self.acceptors.iter_mut().enumerate();
+        let Some((rank, acceptor)) = ranked.find(|(_, acceptor)| acceptor.id == to) else {
             return false;
         };
         let (epoch, message) = message.parts();
-        // No message overtakes another.
-        if epoch != self.epoch || !acceptor.advance(message) {
-            self.is_due = true;
+        if epoch != self.epoch || !acceptor.record_if_new(message) {
+            // This message is sent at once. Without a flush, it would overtake the delayed ones.
+            self.must_flush = true;
             return false;
         }
-        if rank < self.quorum || acceptor.is_own || self.is_due {
-            acceptor.time(matches!(message, Message::Confirm { .. }), now);
+        if rank < self.quorum || acceptor.is_own || self.must_flush {
+            let is_poll = matches!(message, Message::Confirm { .. });
+            acceptor.start_measurement(is_poll, now);
             return false;
         }
         if let Message::Accept(batch) = message {
-            acceptor.waiting.push_overfilling(batch.clone());
+            acceptor.delayed_batches.push_overfilling(batch.clone());
         } else {
-            acceptor.has_poll = true;
+            acceptor.has_delayed_poll = true;
         }
-        self.is_due = acceptor.waiting.is_overfull();
-        self.since.get_or_insert(now);
+        self.must_flush = acceptor.delayed_batches.is_overfull();
+        self.delayed_since.get_or_insert(now);
         true
     }
 
-    /// Notes an answer of an acceptor.
-    pub fn hear(&mut self, from: Id, epoch: u32, reach: Reach, now: Instant) {
-        let answers = |timed: &mut Timed| match reach {
-            Reach::Votes(ballot, end) => (ballot, end) >= timed.votes,
-            Reach::Poll(ballot, poll) => (ballot, poll) >= timed.poll,
-        };
-        if let Some(acceptor) =
-            self.acceptors.iter_mut().find(|it| it.id == from && epoch == self.epoch)
-            && let Some(timed) = acceptor.timed.take_if(answers)
+    /// Updates the average response time of the acceptor `from`, if this answer is the one that was
+    /// being timed.
+    pub fn on_answer(&mut self, from: Id, epoch: u32, answered: Answered, now: Instant) {
+        if epoch == self.epoch
+            && let Some(acceptor) = self.acceptors.iter_mut().find(|it| it.id == from)
+            && let Some(measurement) = acceptor.measurement.take_if(|it| it.is_ended_by(answered))
         {
-            let took = now.saturating_duration_since(timed.at);
-            let (usual, took) = (acceptor.usual.as_nanos() as u64, took.as_nanos() as u64);
-            acceptor.usual = Duration::from_nanos(usual - usual / 4 + took / 4);
+            let took = now.saturating_duration_since(measurement.sent_at).as_nanos() as u64;
+            let average = acceptor.response_time.as_nanos() as u64;
+            acceptor.response_time = Duration::from_nanos(average - average / 4 + took / 4);
         }
     }
 
+    /// Returns when the delayed messages must be sent: after [`MAX_DELAY`], or as soon as an answer
+    /// of the fastest quorum is late. Returns `None` if no message is delayed.
     pub fn deadline(&self) -> Option<Instant> {
-        let latest = self.since? + LONGEST;
-        self.acceptors.iter().take(self.quorum).map(Acceptor::late_at).fold(Some(latest), earlier)
+        let mut deadline = Some(self.delayed_since? + MAX_DELAY);
+        for acceptor in self.acceptors.iter().take(self.quorum) {
+            deadline = earlier(deadline, acceptor.late_at());
+        }
+        deadline
     }
 
-    /// Puts all that has waited before these messages if it is due, and then chooses the quorum anew. Nothing waits at
-    /// a leader that is not primary.
-    pub fn due(&mut self, is_primary: bool, now: Instant, messages: &mut Vec<(Id, Message)>) {
-        let is_late = self.deadline().is_some_and(|at| at <= now);
-        if !std::mem::take(&mut self.is_due) && !is_late && (is_primary || self.since.is_none()) {
+    /// If the delayed messages are due, inserts them at the front of `messages`, and chooses the
+    /// fastest quorum again. They are always due once this leader is no longer primary.
+    pub fn flush_if_due(
+        &mut self,
+        is_primary: bool,
+        now: Instant,
+        messages: &mut Vec<(Id, Message)>,
+    ) {
+        let is_late = self.deadline().is_some_and(|deadline| deadline <= now);
+        let must_flush = std::mem::take(&mut self.must_flush);
+        let has_stepped_down = !is_primary && self.delayed_since.is_some();
+        if !(must_flush || is_late || has_stepped_down) {
             return;
         }
         let mut due = Vec::new();
         for acceptor in &mut self.acceptors {
-            let (id, (ballot, poll)) = (acceptor.id, acceptor.polled);
-            let (has_batches, has_poll) = (!acceptor.waiting.is_empty(), acceptor.has_poll);
-            let confirm = has_poll.then_some(Message::Confirm { ballot, poll });
-            let all =
-                join(acceptor.waiting.drain(), self.buggify).map(Message::Accept).chain(confirm);
-            due.extend(all.map(|message| (id, message.in_epoch(self.epoch))));
-            acceptor.has_poll = false;
+            let has_batches = !acceptor.delayed_batches.is_empty();
+            for batch in join(acceptor.delayed_batches.drain(), self.buggify) {
+                due.push((acceptor.id, Message::Accept(batch).in_epoch(self.epoch)));
+            }
+            let has_poll = std::mem::take(&mut acceptor.has_delayed_poll);
+            if has_poll {
+                let (ballot, poll) = acceptor.polled;
+                due.push((acceptor.id, Message::Confirm { ballot, poll }.in_epoch(self.epoch)));
+            }
             if !is_primary {
-                acceptor.timed = None;
+                acceptor.measurement = None;
             } else if has_batches || has_poll {
-                acceptor.time(!has_batches, now);
+                acceptor.start_measurement(!has_batches, now);
             }
         }
         messages.splice(..0, due);
-        self.since = None;
-        self.choose(now);
+        self.delayed_since = None;
+        self.choose_quorum(now);
     }
 
-    /// An acceptor takes the place of another only if it is faster by a quarter, so that equal ones do not take turns.
-    fn choose(&mut self, now: Instant) {
-        let chosen: Vec<Id> = self.acceptors.iter().take(self.quorum).map(|it| it.id).collect();
-        self.acceptors
-            .sort_by_key(|it| it.expected(now) * if chosen.contains(&it.id) { 3 } else { 4 });
+    /// Sorts the acceptors so that the fastest quorum comes first. An acceptor replaces one in the
+    /// quorum only if it is faster by a quarter, so that equally fast ones do not keep swapping.
+    fn choose_quorum(&mut self, now: Instant) {
+        let quorum: Vec<Id> = self.acceptors.iter().take(self.quorum).map(|it| it.id).collect();
+        self.acceptors.sort_by_key(|acceptor| {
+            let weight = if quorum.contains(&acceptor.id) { 3 } else { 4 };
+            acceptor.expected_response_time(now) * weight
+        });
     }
 }
 
@@ -246,13 +311,17 @@ mod tests {
     fn accept(instances: std::ops::Range<u64>, bytes: usize) -> Message {
         let command =
             Command { id: Default::default(), acknowledged: 0, payload: vec![7; bytes].into() };
-        let (first, decrees) =
-            (Instance(instances.start), instances.map(|_| Decree::Command(command.clone())));
+        let first = Instance(instances.start);
+        let decrees = instances.map(|_| Decree::Command(command.clone()));
         Message::Accept(Batch { ballot: BALLOT, first, decrees: decrees.collect() })
     }
 
-    /// The primary n2 of a cluster of this size.
-    struct Primary(Thrift, Instant, usize);
+    /// The member n2 as the primary of a cluster of `size` members, with a simulated clock.
+    struct Primary {
+        thrift: Thrift,
+        now: Instant,
+        size: usize,
+    }
 
     impl Primary {
         fn new(size: usize) -> Self {
@@ -260,22 +329,25 @@ mod tests {
             let cluster =
                 identity_of(&names.iter().map(|it| (&**it, true, true)).collect::<Vec<_>>());
             let me = Me::new(Party::Leader(LeaderId(1)), Arc::new(cluster));
-            Primary(Thrift::new(&me, Buggify::NONE), Instant::now(), size)
+            Primary { thrift: Thrift::new(&me, Buggify::NONE), now: Instant::now(), size }
         }
 
-        /// What leaves in a commit that has these messages for all acceptors.
+        /// Addresses each of these messages to every acceptor, and returns what is sent now.
         fn commit(&mut self, all: &[Message]) -> Vec<(Id, Message)> {
-            let to_all =
-                |it: &Message| (0..self.2).map(|to| (id(to), it.clone())).collect::<Vec<_>>();
+            let to_all = |message: &Message| {
+                (0..self.size).map(|to| (id(to), message.clone())).collect::<Vec<_>>()
+            };
             let mut messages: Vec<_> = all.iter().flat_map(to_all).collect();
-            messages.retain(|(to, message)| !self.0.holds(*to, message, self.1));
-            self.0.due(true, self.1, &mut messages);
+            messages.retain(|(to, message)| !self.thrift.try_delay(*to, message, self.now));
+            self.thrift.flush_if_due(true, self.now, &mut messages);
             messages
         }
 
-        /// Proposes in one instance. Returns the microseconds until two acceptors of three have voted.
+        /// Proposes a command in the instance `at`, and returns the microseconds until two of three
+        /// acceptors have voted. `micros` has the response time of each acceptor.
         fn put(&mut self, at: u64, micros: [u64; 3]) -> u64 {
-            let (mut votes, mut voted) = (Vec::new(), 0);
+            let mut votes = Vec::new();
+            let mut voted = 0;
             let mut sent = self.commit(&[accept(at..at + 1, 0)]);
             for passed in (10..).step_by(10) {
                 for (to, message) in sent {
@@ -284,13 +356,13 @@ mod tests {
                     votes.push((
                         passed - 10 + took,
                         to,
-                        Reach::Votes(BALLOT, batch.end()),
+                        Answered::Votes(BALLOT, batch.end()),
                         batch.end().0 > at,
                     ));
                 }
-                self.1 += Duration::from_micros(10);
-                for (_, from, reach, counts) in votes.extract_if(.., |it| it.0 <= passed) {
-                    self.0.hear(from, 0, reach, self.1);
+                self.now += Duration::from_micros(10);
+                for (_, from, answered, counts) in votes.extract_if(.., |it| it.0 <= passed) {
+                    self.thrift.on_answer(from, 0, answered, self.now);
                     voted += u8::from(counts);
                 }
                 if voted >= 2 {
@@ -321,7 +393,7 @@ mod tests {
             let sent = primary.commit(&[other.clone(), accept(2..3, 0)]);
             let third = sent.into_iter().filter(|(to, _)| *to == id(2)).map(|it| it.1);
             assert!(third.eq([accept(0..2, 0), poll(2), other, accept(2..3, 0)]));
-            assert_eq!(primary.0.deadline(), None);
+            assert_eq!(primary.thrift.deadline(), None);
         }
     }
 
@@ -330,20 +402,26 @@ mod tests {
         let waiting = || {
             let mut primary = Primary::new(3);
             primary.commit(&[accept(0..1, MAX_BYTES.usual / 2)]);
-            (0..2).for_each(|from| {
-                primary.0.hear(id(from), 0, Reach::Votes(BALLOT, Instance(1)), primary.1)
-            });
+            for from in 0..2 {
+                primary.thrift.on_answer(
+                    id(from),
+                    0,
+                    Answered::Votes(BALLOT, Instance(1)),
+                    primary.now,
+                );
+            }
             primary
         };
-        let (mut primary, waited) = (waiting(), (id(2), accept(0..1, MAX_BYTES.usual / 2)));
-        assert_eq!(primary.0.deadline(), Some(primary.1 + LONGEST));
-        primary.1 += LONGEST - Duration::from_nanos(1);
+        let mut primary = waiting();
+        let waited = (id(2), accept(0..1, MAX_BYTES.usual / 2));
+        assert_eq!(primary.thrift.deadline(), Some(primary.now + MAX_DELAY));
+        primary.now += MAX_DELAY - Duration::from_nanos(1);
         assert_eq!(primary.commit(&[]), []);
-        primary.1 += Duration::from_nanos(1);
+        primary.now += Duration::from_nanos(1);
         assert_eq!(primary.commit(&[]), std::slice::from_ref(&waited));
         assert!(waiting().commit(&[accept(1..2, MAX_BYTES.usual / 2)]).contains(&waited));
         let mut messages = Vec::new();
-        waiting().0.due(false, primary.1, &mut messages);
+        waiting().thrift.flush_if_due(false, primary.now, &mut messages);
         assert_eq!(messages, [waited]);
     }
 

@@ -1,22 +1,26 @@
-//! Keeps how far the [cluster's time](super::steady) is ahead of a leader's wall clock, so that the time goes on after
-//! all leaders have restarted. The file has one number, in milliseconds.
+//! Saves how far the [cluster's time](super::steady) is ahead of this leader's wall clock.
+//!
+//! Without this file, the cluster's time would jump to the wall clock when all leaders restart. The
+//! file contains one number of milliseconds, which is negative if the cluster's time is behind.
 
 use std::io;
 
 use crate::env::folder::Folder;
 use crate::storage::journal::identity::CLOCK;
 
-/// Smaller changes are not saved, in milliseconds.
-const CHANGE: u64 = 200;
+/// The file is rewritten only if the offset has changed by at least this many milliseconds.
+const MIN_CHANGE: u64 = 200;
 
 #[derive(Debug)]
 pub struct ClockFile {
     folder: Box<dyn Folder>,
+    /// The saved offset: the cluster's time minus the wall clock, in milliseconds.
     ahead: i64,
 }
 
 impl ClockFile {
-    /// `folder` is the folder of the leader's journal. Without a readable file, the wall clock is all that is known.
+    /// Reads the saved clock offset from `folder`, the folder of the leader's journal. If the file
+    /// is missing or unreadable, the offset is zero.
     pub fn open(folder: Box<dyn Folder>) -> Self {
         let bytes = folder.read(CLOCK, 32).unwrap_or_default();
         let ahead = String::from_utf8_lossy(&bytes).trim().parse().unwrap_or_default();
@@ -27,9 +31,10 @@ impl ClockFile {
         self.ahead
     }
 
-    /// Saves the number if it has changed enough. After an error, the next call tries again.
-    pub(super) fn keep(&mut self, ahead: i64) -> io::Result<()> {
-        if ahead.abs_diff(self.ahead) >= CHANGE {
+    /// Saves the offset `ahead` if it differs from the saved one by at least [`MIN_CHANGE`]. After
+    /// an error, the next call tries again.
+    pub(super) fn save(&mut self, ahead: i64) -> io::Result<()> {
+        if ahead.abs_diff(self.ahead) >= MIN_CHANGE {
             self.folder.replace(CLOCK, format!("{ahead}\n").as_bytes())?;
             self.ahead = ahead;
         }

@@ -1,6 +1,13 @@
-//! Submits what a primary proposes by itself: [ticks](crate::paxos::log_time) with the cluster's [time](steady), what
-//! the state machine says is [due](crate::StateMachine::due) or wants to hear of an
-//! [election](crate::StateMachine::elected), and [new versions](rollout) of the state machine.
+//! Submits the commands that a primary proposes by itself, and not for a client.
+//!
+//! The protocol has no clock, so the host creates these commands and gives them to the leader:
+//!
+//! - A [**tick**](crate::paxos::log_time) writes the [cluster's time](steady) into the log.
+//! - A [**due command**](crate::StateMachine::due) is one that the state machine asks for at a
+//!   certain time, for example to expire keys.
+//! - An [**election command**](crate::StateMachine::elected) tells the state machine which member
+//!   has become primary.
+//! - An [**activation**](rollout) switches all leaders to a new version of the state machine.
 
 pub mod clock_file;
 mod rollout;
@@ -25,35 +32,54 @@ use crate::paxos::machine::LEAST_DUE;
 use crate::paxos::{Command, Instance, Invariants, RequestId, Stance, Timer, holds};
 use crate::status::{ClockConcerns, Clocks, Report, StatusRequest, offset_in_words};
 
-/// If nothing is due even this much later, nothing waits for the time.
+/// To find out whether the state machine has any deadline at all, such as a key that will expire,
+/// the submitter asks it what would be due this far in the future.
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
 
-/// Times are in milliseconds since 1970.
+/// The service that creates the commands which a primary proposes by itself. All its times are the
+/// cluster's time, in milliseconds since 1970.
 #[derive(Debug)]
 pub struct Submitter {
     clock: SteadyClock,
     rollout: Rollout,
-    /// The end of the log at the last tick, and its time.
-    tick: (Instance, u64),
-    /// The last command that was due, and its time unless the next one may follow at once.
-    due: (RequestId, u64),
-    /// The bytes of due commands that may be submitted next; 0 stands for one command.
+    /// The end of the log when this leader last created a tick (a log entry with the time).
+    last_tick_end: Instance,
+    /// The time that the last tick contains.
+    last_tick_time: u64,
+    /// The id of the last command that was submitted because the state machine said it was due.
+    last_due_id: RequestId,
+    /// When due commands were last submitted; 0 if the next ones may follow without a pause.
+    last_due_time: u64,
+    /// How many bytes of due commands to request from the state machine next. At 0, one command is
+    /// requested.
     due_bytes: usize,
-    /// The round of the last campaign, and the state machine's command about it until that is applied.
-    campaign: (u32, Option<Command>),
+    /// The round of this leader's last campaign, to detect when a new campaign begins.
+    campaign_round: u32,
+    /// The command that tells the state machine of this leader's election, until it is applied.
+    election_command: Option<Command>,
     warnings: RateLimit,
 }
 
-fn follows(leader: Party, view: View<'_>) -> bool {
-    let stance = view.leader().map(|it| it.stance());
-    matches!(stance, Some(Stance::Follower(Some(primary))) if Party::Leader(*primary) == leader)
+/// Returns true if this leader is a follower, and believes that `peer` is the primary.
+fn follows(peer: Party, view: View<'_>) -> bool {
+    let stance = view.leader().map(|leader| leader.stance());
+    matches!(stance, Some(Stance::Follower(Some(primary))) if Party::Leader(*primary) == peer)
 }
 
 impl Submitter {
     pub fn new(environment: &Environment, file: Option<ClockFile>) -> Self {
-        let (rollout, tick, due, due_bytes, campaign, warnings) = Default::default();
-        let clock = SteadyClock::new(Now::of(environment), file);
-        Submitter { clock, rollout, tick, due, due_bytes, campaign, warnings }
+        Submitter {
+            clock: SteadyClock::new(Now::of(environment), file),
+            rollout: Rollout::default(),
+            last_tick_end: Instance(0),
+            last_tick_time: 0,
+            last_due_id: RequestId::default(),
+            last_due_time: 0,
+            due_bytes: 0,
+            campaign_round: 0,
+            election_command: None,
+            warnings: RateLimit::default(),
+        }
     }
 
     pub(super) fn forget_former_members(&mut self, view: View<'_>) {
@@ -67,22 +93,36 @@ impl Submitter {
         holds(are_members, "the clock or the version of a former member is kept")
     }
 
+    /// Returns the cluster's time, in milliseconds since 1970.
     fn millis(&self, view: View<'_>) -> u64 {
         self.clock.time(view.now).as_millis() as u64
     }
 
-    /// Compares the cluster's time with the wall clock, and asks the other leaders for theirs.
+    /// Periodically adjusts the cluster's time towards the wall clock, saves the offset between the
+    /// two, and asks the other leaders for their clocks.
     pub(super) fn keep_time(&mut self, view: View<'_>, out: &mut Outbox) {
-        let Some(leader) = view.leader().filter(|_| self.clock.must_look(view.now)) else { return };
-        let (now, executor, name) = (Now::of(view.environment), leader.executor(), view.me.name());
-        let (machine, logged) = (executor.machine(), executor.sessions().time.now());
-        // The time of the log never goes back, and a state machine that reads it counts its durations from there.
-        let least = Duration::from_millis(if machine.reads_time() { logged } else { 0 });
-        let may_jump = |time: Duration| {
-            let late = time.saturating_add(CENTURY).as_millis() as u64;
-            leader.is_current() && !machine.reads_time() && machine.due(late, 1).is_empty()
+        let Some(leader) = view.leader() else { return };
+        if !self.clock.is_check_due(view.now) {
+            return;
+        }
+        let now = Now::of(view.environment);
+        let name = view.me.name();
+        let machine = leader.executor().machine();
+        // The time in the log never goes back. If the cluster's time were behind it, the state
+        // machine would see time stand still, and its timeouts would last too long.
+        let min_time = if machine.reads_time() {
+            Duration::from_millis(leader.executor().sessions().time.now())
+        } else {
+            Duration::ZERO
         };
-        if let Some(step) = self.clock.look(now, least, may_jump).map(offset_in_words) {
+        // A jump would shorten or lengthen running timeouts. So it is allowed only on an up-to-date
+        // primary whose state machine neither reads the time nor has any deadline.
+        let may_jump = |time: Duration| {
+            let far_future = time.saturating_add(CENTURY).as_millis() as u64;
+            leader.is_current() && !machine.reads_time() && machine.due(far_future, 1).is_empty()
+        };
+        if let Some(step) = self.clock.check(now, min_time, may_jump) {
+            let step = offset_in_words(step);
             let words = format!(
                 "its clock has stepped, and is {step} where it was. Durations stay as they are"
             );
@@ -94,14 +134,16 @@ impl Submitter {
             tracing::warn!("{name}: cannot save the cluster's time: {error}");
         }
         if view.takes_part
-            && let Some(question) =
-                self.clock.poll(view.is_primary(), now).map(StatusRequest::Clocks)
+            && let Some(question) = self.clock.poll(view.is_primary(), now)
         {
-            view.other_leader_ids().for_each(|to| out.send(to, Parcel::StatusRequest(question)));
+            for peer in view.other_leader_ids() {
+                out.send(peer, Parcel::StatusRequest(StatusRequest::Clocks(question)));
+            }
         }
     }
 
-    /// Answers a question about the clocks, and asks a primary in return.
+    /// Returns this leader's clock readings in answer to a request from `to`, or `None` if this
+    /// leader is not admitted yet. If `to` is the primary, also asks for its clocks in return.
     pub(super) fn answer(
         &mut self,
         to: Id,
@@ -109,11 +151,14 @@ impl Submitter {
         view: View<'_>,
         out: &mut Outbox,
     ) -> Option<Report> {
-        let now = view.takes_part.then(|| Now::of(view.environment))?;
+        if !view.takes_part {
+            return None;
+        }
+        let now = Now::of(view.environment);
         if follows(Party::of(to), view)
-            && let Some(question) = self.clock.ask_back(question, now)
+            && let Some(own_question) = self.clock.ask_back(question, now)
         {
-            out.send(to, Parcel::StatusRequest(StatusRequest::Clocks(question)));
+            out.send(to, Parcel::StatusRequest(StatusRequest::Clocks(own_question)));
         }
         Some(Report::Clocks(self.clock.answer(question, view.is_primary(), now)))
     }
@@ -121,21 +166,25 @@ impl Submitter {
     pub(super) fn on_report(&mut self, from: Party, report: &Report, view: View<'_>) {
         match report {
             Report::Clocks(clocks) => self.on_clocks(from, *clocks, view),
-            Report::Versions(Some(versions)) => self.rollout.hear(from, versions.newest),
+            Report::Versions(Some(versions)) => self.rollout.on_version(from, versions.newest),
             _ => {}
         }
     }
 
+    /// Handles another leader's clock readings. Logs a warning when its wall clock begins or ceases
+    /// to disagree with this machine's.
     fn on_clocks(&mut self, from: Party, clocks: Clocks, view: View<'_>) {
-        let heard = self.clock.hear(from, follows(from, view), clocks, Now::of(view.environment));
-        let words = match heard {
+        let is_from_primary = follows(from, view);
+        let now = Now::of(view.environment);
+        let words = match self.clock.on_answer(from, is_from_primary, clocks, now) {
             None => return,
             Some(0) => "agrees with this one again".to_owned(),
             Some(by) => {
                 format!("is {} this one: see whether both machines run NTP", offset_in_words(by))
             }
         };
-        let (name, other) = (view.me.name(), Names::of(view.membership()).party(from));
+        let name = view.me.name();
+        let other = Names::of(view.membership()).party(from);
         tracing::warn!(event = "clock", role = name, "{name}: the clock of {other} {words}");
     }
 
@@ -143,114 +192,151 @@ impl Submitter {
         self.clock.concerns(Now::of(view.environment))
     }
 
-    /// Adds to the commands that a primary is about to propose. `window` is the clients' window, in bytes.
+    /// Submits the primary's own commands that are needed now, so that they are proposed together
+    /// with those of the clients. `window` is the limit on the clients' bytes in flight.
     pub(super) fn poll(&mut self, window: usize, view: View<'_>, out: &mut Outbox) {
         self.rollout.poll(view, out);
         self.submit_due(window, view, out);
         self.tick_for_leases(view, out);
     }
 
-    /// If the leader has just begun a campaign, returns the commands that activate a new version, and that tell the state
-    /// machine of the election. A candidate proposes its commands in order, so these come first.
+    /// Returns the commands that this leader must propose first if it wins the campaign that it has
+    /// just begun. Returns `None` if no new campaign has begun.
+    ///
+    /// The commands activate a new version of the state machine, and tell it of the election. A
+    /// candidate queues commands in order of arrival, so these come before those of any client.
     #[inline]
     pub(super) fn on_campaign(&mut self, view: View<'_>) -> Option<Vec<Command>> {
-        let leader = view.leader().filter(|leader| leader.round() != self.campaign.0)?;
-        self.campaign = (leader.round(), None);
-        let (ballot, name) = (leader.stance().ballot()?, view.me.name());
+        let leader = view.leader()?;
+        if leader.round() == self.campaign_round {
+            return None;
+        }
+        self.campaign_round = leader.round();
+        self.election_command = None;
+        let ballot = leader.stance().ballot()?;
+        let role_name = view.me.name();
         let mut commands = Vec::from_iter(self.rollout.activation(view));
-        if let Some(payload) = leader.executor().machine().elected(name.split('/').next()?) {
+        let member_name = role_name.split('/').next()?;
+        if let Some(payload) = leader.executor().machine().elected(member_name) {
             let elected = Command::elected(&payload, ballot, view.end());
-            self.campaign.1 = Some(elected.clone());
+            self.election_command = Some(elected.clone());
             commands.extend(self.tick_for_own(view));
             commands.push(elected);
         }
         Some(commands)
     }
 
-    /// True until the state machine has heard of this primary. A candidate that was far behind has given that command a
-    /// lease that has ended, so it is submitted again.
-    fn must_tell_of_election(&mut self, view: View<'_>, out: &mut Outbox) -> bool {
-        let Some((leader, command)) = view.leader().zip(self.campaign.1.as_mut()) else {
+    /// Makes sure that the state machine learns of this primary's election. Returns true while the
+    /// command that tells it has not been applied yet.
+    fn ensure_election_command(&mut self, view: View<'_>, out: &mut Outbox) -> bool {
+        let Some(leader) = view.leader() else { return false };
+        let Some(command) = &mut self.election_command else { return false };
+        if leader.executor().sessions().remembers(command.id.client) {
+            self.election_command = None;
             return false;
-        };
-        let sessions = leader.executor().sessions();
-        if sessions.remembers(command.id.client) {
-            self.campaign.1 = None;
-        } else if !leader.is_pending(command.id) {
+        }
+        if !leader.is_pending(command.id) {
+            // The command's session lease started at the end of the candidate's log. If that log was
+            // far behind, the lease has expired and the command was refused. Retry with a new lease.
             command.id.client.lease_start = view.end();
             let elected = command.clone();
-            out.inputs.extend(self.tick_for_own(view).map(Input::Own));
+            if let Some(tick) = self.tick_for_own(view) {
+                out.submit(Input::Own(tick));
+            }
             out.submit(Input::Own(elected));
         }
-        self.campaign.1.is_some()
+        true
     }
 
+    /// Creates a tick: a command that writes the cluster's current time into the log.
     fn tick(&mut self, view: View<'_>) -> Command {
         let time = self.millis(view);
-        self.tick = (view.end(), time);
-        // Ticks that wait together need different names.
+        self.last_tick_end = view.end();
+        self.last_tick_time = time;
         let mut tick = Command::tick(time, view.end());
-        (tick.id.sequence, tick.acknowledged) = (time, time);
+        // Without its own sequence number, a tick would be taken for a duplicate of an earlier tick
+        // that is still pending.
+        tick.id.sequence = time;
+        tick.acknowledged = time;
         tick
     }
 
-    /// The tick that goes before commands which the state machine has asked for, if it reads the time. In an idle
-    /// cluster, they would otherwise get the time of the last client's command.
+    /// Creates the tick (a log entry with the time) that goes before a command which the state
+    /// machine has asked for. Returns `None` if the state machine does not read the time.
+    ///
+    /// Without this tick, such a command in an idle cluster would see the time of the last client
+    /// command, which may be long ago.
     fn tick_for_own(&mut self, view: View<'_>) -> Option<Command> {
         let reads_time = view.leader()?.executor().machine().reads_time();
-        reads_time.then(|| self.tick(view))
+        if reads_time { Some(self.tick(view)) } else { None }
     }
 
-    /// Adds a tick to other commands, several times in each lease.
+    /// Submits a tick (a log entry with the time) if the log has grown enough since the last one.
+    /// The expiry of client sessions needs these ticks. A tick only accompanies other commands, so
+    /// that an idle cluster writes nothing.
     fn tick_for_leases(&mut self, view: View<'_>, out: &mut Outbox) {
-        let proposes = out.timers.contains_key(&Timer::Propose) || !out.inputs.is_empty();
-        let interval = view.setup.and_then(|setup| tick_interval(setup.limits.lease));
-        let Some((leader, interval)) = view.leader().filter(|_| proposes).zip(interval) else {
+        let will_propose = out.timers.contains_key(&Timer::Propose) || !out.inputs.is_empty();
+        if !will_propose {
             return;
-        };
-        let last = leader.executor().sessions().time.last_tick().unwrap_or_default();
-        if view.end() >= last.max(self.tick.0).plus(interval) {
+        }
+        let (Some(leader), Some(setup)) = (view.leader(), view.setup) else { return };
+        let Some(interval) = tick_interval(setup.limits.lease) else { return };
+        let last_applied_tick = leader.executor().sessions().time.last_tick().unwrap_or_default();
+        if view.end() >= last_applied_tick.max(self.last_tick_end).plus(interval) {
             out.submit(Input::Own(self.tick(view)));
         }
     }
 
-    /// Submits a tick before the commands of a client, if the state machine reads the time and the last tick is old.
-    /// Requests that wait for room get none yet, because it would take that room.
+    /// Submits a tick (a log entry with the time) ahead of a client's commands, if the state machine
+    /// reads the time and the last tick is old.
+    ///
+    /// Call this only when the commands are passed to the leader. A tick for commands that still
+    /// wait in the host's queue would use up the room that they are waiting for.
     pub(super) fn tick_for_machine(&mut self, view: View<'_>, out: &mut Outbox) {
         if let Some(leader) = view.leader()
             && leader.stance().ballot().is_some()
             && leader.executor().machine().reads_time()
-            && self.millis(view).abs_diff(self.tick.1) >= RESOLUTION
+            && self.millis(view).abs_diff(self.last_tick_time) >= RESOLUTION
         {
             out.submit(Input::Own(self.tick(view)));
         }
     }
 
-    /// Submits the commands that are due, unless the last ones are pending or recent. A long command suggests that more
-    /// is due, so no pause follows it, and the next round may have twice as many bytes.
+    /// Asks the state machine which commands are due now, such as the expiry of keys, and submits
+    /// them as one group. Does nothing while the previous group is pending or very recent.
     ///
-    /// During one round, clients get at most one window of commands in. A round may have two windows, so it keeps up.
+    /// `window` is the limit on the clients' bytes in flight. Each group may be twice as large as
+    /// the previous one, up to two windows. Clients add at most one window of commands while a group
+    /// is pending, so the due commands keep up with them.
     pub(super) fn submit_due(&mut self, window: usize, view: View<'_>, out: &mut Outbox) {
-        let (last, then) = self.due;
-        let Some(leader) = view.leader().filter(|it| it.is_current() && !it.is_pending(last))
-        else {
+        let Some(leader) = view.leader() else { return };
+        if !leader.is_current() || leader.is_pending(self.last_due_id) {
             return;
-        };
+        }
         let time = self.millis(view);
-        if self.must_tell_of_election(view, out) || time.abs_diff(then) < RESOLUTION {
+        let awaits_election_command = self.ensure_election_command(view, out);
+        if awaits_election_command || time.abs_diff(self.last_due_time) < RESOLUTION {
             return;
         }
         let due = leader.executor().machine().due(time, self.due_bytes.clamp(1, 2 * window));
         let bytes: usize = due.iter().map(|payload| payload.len().max(LEAST_DUE)).sum();
         self.due_bytes = 2 * bytes;
-        if !due.is_empty() {
-            out.inputs.extend(self.tick_for_own(view).map(Input::Own));
+        if due.is_empty() {
+            return;
+        }
+        // A large group suggests that more commands are due. A pause would let that backlog grow.
+        let is_large = bytes > MAX_COMMAND / 4;
+        self.last_due_time = if is_large { 0 } else { time };
+        if let Some(tick) = self.tick_for_own(view) {
+            out.submit(Input::Own(tick));
         }
         for (sequence, payload) in (0..).zip(due) {
             let mut command = Command::due(&payload, view.end());
-            // The commands of a round need different names, and nobody waits for their answers.
-            (command.id.sequence, command.acknowledged) = (sequence, sequence);
-            self.due = (command.id, if bytes > MAX_COMMAND / 4 { 0 } else { time });
+            // With equal sequence numbers, the commands would be taken for duplicates. Each also
+            // acknowledges the earlier ones, so that leaders do not store replies that nobody reads.
+            command.id.sequence = sequence;
+            command.acknowledged = sequence;
+            self.last_due_id = command.id;
             out.submit(Input::Own(command));
         }
     }

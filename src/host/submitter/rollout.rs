@@ -1,12 +1,12 @@
 //! Activates a new version of the state machine once all leaders have it.
 //!
-//! While a primary has a newer version than the active one, it asks the other leaders at regular intervals for their
-//! newest versions. Once all leaders have answered, the primary proposes a command that activates the newest common
-//! version. All leaders activate this version at the same place in the log. A leader that has restarted with an older
-//! program in the meantime stops there.
+//! While a primary has a newer version than the active one, it regularly polls the other leaders
+//! for their newest versions. Once all have answered, it proposes a command that activates the
+//! newest version that they have in common. So all leaders switch at the same place in the log. A
+//! leader that has meanwhile restarted with an older program stops at that place.
 //!
-//! A leader that knows no primary asks too, and proposes that command first if it is elected. Otherwise the commands
-//! that wait for a new cluster would get the behaviour of version 0.
+//! A leader that knows no primary polls too, so that the activation can be its first command if it
+//! is elected. Otherwise a new cluster would apply its first client commands with version 0.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -17,21 +17,23 @@ use crate::membership::party::Party;
 use crate::paxos::{Command, Stance};
 use crate::status::StatusRequest;
 
-/// The interval at which a primary asks the other leaders for their versions.
-const INTERVAL: Duration = Duration::from_millis(500);
+/// The interval at which a leader asks the other leaders for their versions of the state machine.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 pub(super) struct Rollout {
-    /// The newest version that each other leader reported in the last poll.
+    /// The newest version of the state machine that each other leader has reported since the last
+    /// poll was sent.
     newest: BTreeMap<Party, u32>,
-    /// The time of the next poll; `None` before the first one.
-    asks_at: Option<Instant>,
-    /// True if the last poll has ended with a submitted version.
+    /// When the other leaders are next asked for their versions; `None` before the first poll.
+    next_poll_at: Option<Instant>,
+    /// True if the last call of `activation` returned a command. The primary then waits for the next
+    /// regular poll before it submits another.
     has_submitted: bool,
 }
 
 impl Rollout {
-    pub(super) fn hear(&mut self, from: Party, newest: u32) {
+    pub(super) fn on_version(&mut self, from: Party, newest: u32) {
         self.newest.insert(from, newest);
     }
 
@@ -43,26 +45,31 @@ impl Rollout {
         self.newest.retain(|peer, _| keeps(*peer));
     }
 
-    /// Asks the other leaders for their versions if it is time to do so. A primary submits a version that all have.
+    /// Regularly asks the other leaders for their versions, while this leader has a newer version of
+    /// the state machine than the active one. On a primary, also activates a version that all have.
     pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
-        let Some(leader) = view.leader().filter(|_| view.takes_part) else { return };
+        let Some(leader) = view.leader() else { return };
         let machine = leader.executor().machine();
-        if machine.version() <= machine.active() {
+        if !view.takes_part || machine.version() <= machine.active() {
             return;
         }
-        let is_due = self.asks_at <= Some(view.now);
+        let is_poll_due = self.next_poll_at <= Some(view.now);
         if leader.is_current() {
-            // A version that all have named need not wait for the next poll.
-            if is_due || !self.has_submitted && self.common_version(view).is_some() {
-                out.inputs.extend(self.activation(view).map(Input::Own));
-                self.ask(view, out);
+            // Once all leaders have reported a newer version, do not wait for the next poll: until
+            // the activation, commands are still applied with the old version.
+            if is_poll_due || (!self.has_submitted && self.common_version(view).is_some()) {
+                if let Some(activation) = self.activation(view) {
+                    out.submit(Input::Own(activation));
+                }
+                self.send_poll(view, out);
             }
-        } else if is_due && matches!(leader.stance(), Stance::Follower(None)) {
-            self.ask(view, out);
+        } else if is_poll_due && matches!(leader.stance(), Stance::Follower(None)) {
+            self.send_poll(view, out);
         }
     }
 
-    /// Returns the command that activates a newer version, if all leaders have one. The caller must submit it.
+    /// Returns the command that activates a newer version of the state machine, if all leaders have
+    /// that version. The caller must submit the command.
     pub(super) fn activation(&mut self, view: View<'_>) -> Option<Command> {
         let version = self.common_version(view);
         self.has_submitted = version.is_some();
@@ -74,11 +81,12 @@ impl Rollout {
         Some(Command::activate(version, view.end()))
     }
 
-    /// Returns the newest version that all leaders have named in the last poll, if it is not active yet.
+    /// Returns the newest version that all leaders have, if it is newer than the active one. Returns
+    /// `None` unless every other leader has answered a recent poll.
     fn common_version(&self, view: View<'_>) -> Option<u32> {
         let machine = view.leader()?.executor().machine();
-        // A leader may have gone back to an older program since a poll of long ago.
-        let is_recent = self.asks_at.is_some_and(|at| view.now < at + INTERVAL);
+        // Do not trust old answers: a leader may have been downgraded since it gave one.
+        let is_recent = self.next_poll_at.is_some_and(|at| view.now < at + POLL_INTERVAL);
         let mut version = machine.version();
         for peer in view.other_leaders() {
             if !is_recent {
@@ -89,8 +97,9 @@ impl Rollout {
         (version > machine.active()).then_some(version)
     }
 
-    fn ask(&mut self, view: View<'_>, out: &mut Outbox) {
-        self.asks_at = Some(view.now + INTERVAL);
+    /// Forgets the reported versions, and asks all other leaders again.
+    fn send_poll(&mut self, view: View<'_>, out: &mut Outbox) {
+        self.next_poll_at = Some(view.now + POLL_INTERVAL);
         self.newest.clear();
         for leader in view.other_leader_ids() {
             out.send(leader, Parcel::StatusRequest(StatusRequest::Versions));

@@ -1,8 +1,15 @@
-//! The cluster's time, which a primary writes into the log. It is the time since 1970, but does not follow the steps of
-//! a wall clock, so that a duration stays that duration.
+//! Keeps the **cluster's time**, which a primary writes into the log.
 //!
-//! The time runs by the monotonic clock. Followers take it over from the primary, so it goes on after an election. It
-//! returns to the primary's wall clock at once if nothing waits for it, and otherwise by one part in [`SLEW`].
+//! Like a wall clock, it counts from 1970. But a wall clock can **step**: it jumps when NTP or an
+//! operator sets it, and leases and keys would then expire too early or too late. So the cluster's
+//! time advances with the monotonic clock. Followers copy it from the primary, so it does not jump
+//! at an election either.
+//!
+//! If the cluster's time differs from the primary's wall clock, it jumps to the wall clock only if
+//! no timeout depends on it. Otherwise it **slews**: it runs slightly fast or slow until they agree.
+//!
+//! Leaders read each other's clocks by a **question**, a status request with a number. The answer
+//! repeats that number.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,56 +20,76 @@ use crate::env::Environment;
 use crate::membership::party::Party;
 use crate::status::{ClockConcerns, Clocks};
 
-/// The shortest time between two comparisons with the wall clock.
-const LOOK: Duration = Duration::from_millis(100);
+/// The shortest interval between two comparisons of the cluster's time with the wall clock.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The time between two questions to other leaders, and the time for which an answer counts.
-const POLL: Duration = Duration::from_secs(1);
-const VALID: Duration = Duration::from_secs(5);
+/// The interval at which a leader asks the other leaders for their clocks.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A wall clock that is this near is simply followed, because reading two clocks is not exact.
-const NEAR: Duration = Duration::from_millis(100);
+/// The status stops showing the offset of another leader's clock once the measurement is this old.
+const MAX_OFFSET_AGE: Duration = Duration::from_secs(5);
 
-const SLEW: u32 = 1000;
+/// If the cluster's time is this close to the wall clock, it is simply set to the wall clock. Small
+/// differences are normal, because two clocks cannot be read at exactly the same moment.
+const TOLERANCE: Duration = Duration::from_millis(100);
 
-/// Smaller steps and differences are not reported, in milliseconds.
-const NOTABLE: u64 = 1000;
+/// While the cluster's time gradually approaches the wall clock, it runs fast or slow by one part in
+/// this many.
+const SLEW_DIVISOR: u32 = 1000;
 
-/// The time for which a step is reported.
-const RECENT: Duration = Duration::from_secs(3600);
+/// A jump of the wall clock, or a difference between two clocks, is reported to the operator only if
+/// it is at least this many milliseconds.
+const MIN_NOTABLE_MILLIS: u64 = 1000;
 
-/// Both clocks of a machine, read together.
+/// The status stops showing a jump of the wall clock once the jump is this old.
+const MAX_STEP_AGE: Duration = Duration::from_secs(3600);
+
+/// The readings of this machine's monotonic clock and wall clock, taken together.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Now {
     pub(super) monotonic: Instant,
     pub(super) wall: Duration,
 }
 
+/// One leader's copy of the cluster's time, which does not follow the jumps of a wall clock.
 #[derive(Debug)]
 pub(super) struct SteadyClock {
-    /// The last look, and the cluster's time then.
-    looked: Now,
+    /// When the cluster's time was last compared with the wall clock.
+    checked_at: Now,
+    /// The cluster's time at `checked_at`.
     time: Duration,
-    /// True once the time comes from another leader, or this leader has been primary.
+    /// True once this leader has copied the cluster's time from another leader, or has established
+    /// it as primary. Until then, `time` is only a guess from this machine's own clock.
     is_set: bool,
-    /// The last question.
-    asked: Option<Now>,
-    is_urgent: bool,
-    /// The last notable step of the wall clock, in milliseconds, with its time.
+    /// When this leader last asked another leader for its clocks.
+    asked_at: Option<Now>,
+    /// True if the wall clock or the cluster's time has just jumped. The other leaders are then
+    /// asked for their clocks without waiting for the next interval.
+    must_poll: bool,
+    /// The last notable jump of the wall clock: its size in milliseconds, and when it was noticed.
     step: Option<(i64, Instant)>,
-    /// How far the wall clocks of other leaders are ahead, in milliseconds, each with the time of the answer.
+    /// For each other leader: how many milliseconds its wall clock is ahead of this machine's, and
+    /// when that was measured. An offset that is too small to report is stored as 0.
     offsets: BTreeMap<Party, (i64, Instant)>,
     file: Option<ClockFile>,
 }
 
-/// How far one time is ahead of another, in milliseconds.
+/// Returns `one - other` in milliseconds, which is negative if `one` is earlier.
 fn ahead(one: Duration, other: Duration) -> i64 {
     let millis = i64::try_from(one.abs_diff(other).as_millis()).unwrap_or(i64::MAX);
     if one < other { -millis } else { millis }
 }
 
 fn is_notable(millis: i64) -> bool {
-    millis.unsigned_abs() >= NOTABLE
+    millis.unsigned_abs() >= MIN_NOTABLE_MILLIS
+}
+
+/// Estimates what another leader's clock shows now, from the reading `reported` in its answer.
+///
+/// The reading is at most `round_trip` old, which gives a range of possible values. The estimate is
+/// the one closest to `own`, so that network delay is not mistaken for a difference of clocks.
+fn estimate_remote(own: Duration, reported: Duration, round_trip: Duration) -> Duration {
+    own.clamp(reported, reported.saturating_add(round_trip))
 }
 
 impl Now {
@@ -70,106 +97,165 @@ impl Now {
         Now { monotonic: environment.now(), wall: environment.since_1970() }
     }
 
+    /// Returns the number that identifies a clock request sent at this moment. The number is even:
+    /// [`SteadyClock::ask_back`] uses the lowest bit as a flag.
     fn question(self) -> u64 {
         (self.wall.as_micros() as u64) << 1
     }
 }
 
 impl SteadyClock {
+    /// Starts the cluster's time at the wall clock, plus the offset that is saved in `file`.
     pub(super) fn new(now: Now, file: Option<ClockFile>) -> Self {
         let ahead = file.as_ref().map_or(0, ClockFile::ahead);
-        let by = Duration::from_millis(ahead.unsigned_abs());
-        let time =
-            if ahead < 0 { now.wall.saturating_sub(by) } else { now.wall.saturating_add(by) };
-        let (looked, offsets) = (now, BTreeMap::new());
-        let (is_set, is_urgent) = (false, false);
-        SteadyClock { looked, time, is_set, asked: None, is_urgent, step: None, offsets, file }
+        let offset = Duration::from_millis(ahead.unsigned_abs());
+        let is_behind = ahead < 0;
+        let time = if is_behind {
+            now.wall.saturating_sub(offset)
+        } else {
+            now.wall.saturating_add(offset)
+        };
+        SteadyClock {
+            checked_at: now,
+            time,
+            is_set: false,
+            asked_at: None,
+            must_poll: false,
+            step: None,
+            offsets: BTreeMap::new(),
+            file,
+        }
     }
 
+    /// Returns the cluster's time at `now`, as a duration since 1970.
     pub(super) fn time(&self, now: Instant) -> Duration {
-        self.time.saturating_add(now.saturating_duration_since(self.looked.monotonic))
+        self.time.saturating_add(self.since_check(now))
     }
 
-    pub(super) fn must_look(&self, now: Instant) -> bool {
-        now >= self.looked.monotonic + LOOK
+    fn since_check(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.checked_at.monotonic)
     }
 
-    /// Compares the time with the wall clock. The time is never less than `least`, and jumps only if `may_jump` allows
-    /// it for this time. Returns the step that the wall clock has made, if it is notable.
-    pub(super) fn look(
+    pub(super) fn is_check_due(&self, now: Instant) -> bool {
+        now >= self.checked_at.monotonic + CHECK_INTERVAL
+    }
+
+    /// Moves the cluster's time towards the wall clock, but never below `min_time`. A large
+    /// difference is closed gradually, unless `may_jump` returns true for the cluster's time.
+    ///
+    /// If the wall clock itself has jumped notably since the last check, returns by how many
+    /// milliseconds.
+    pub(super) fn check(
         &mut self,
         now: Now,
-        least: Duration,
+        min_time: Duration,
         may_jump: impl FnOnce(Duration) -> bool,
     ) -> Option<i64> {
-        let passed = now.monotonic.saturating_duration_since(self.looked.monotonic);
-        let (time, slew) = (self.time(now.monotonic), passed / SLEW);
-        let is_near = time.abs_diff(now.wall) <= NEAR;
+        let passed = self.since_check(now.monotonic);
+        let time = self.time(now.monotonic);
+        let is_near = time.abs_diff(now.wall) <= TOLERANCE;
         let jumps = !is_near && may_jump(time);
-        let reach = now.wall.clamp(time.saturating_sub(slew), time.saturating_add(slew));
-        let step = ahead(now.wall, self.looked.wall.saturating_add(passed));
-        self.time = least.max(if is_near || jumps { now.wall } else { reach });
-        self.looked = now;
-        self.is_urgent |= jumps || is_notable(step);
-        is_notable(step).then(|| self.step.insert((step, now.monotonic)).0)
+        let adjusted = if is_near || jumps {
+            now.wall
+        } else {
+            let max_slew = passed / SLEW_DIVISOR;
+            now.wall.clamp(time.saturating_sub(max_slew), time.saturating_add(max_slew))
+        };
+        let step = ahead(now.wall, self.checked_at.wall.saturating_add(passed));
+        self.time = min_time.max(adjusted);
+        self.checked_at = now;
+        self.must_poll |= jumps || is_notable(step);
+        if !is_notable(step) {
+            return None;
+        }
+        self.step = Some((step, now.monotonic));
+        Some(step)
     }
 
-    /// Saves what the last look has found.
+    /// Saves the offset between the cluster's time and the wall clock, so that it survives a restart.
     pub(super) fn save(&mut self) -> io::Result<()> {
-        let ahead = ahead(self.time, self.looked.wall);
-        self.file.as_mut().map_or(Ok(()), |file| file.keep(ahead))
+        match &mut self.file {
+            Some(file) => file.save(ahead(self.time, self.checked_at.wall)),
+            None => Ok(()),
+        }
     }
 
-    /// The number of a question to all other leaders, if one is due. A primary asks regularly, and the others ask it in
-    /// return. They ask by themselves only until their time is set.
+    /// Decides whether to ask all other leaders for their clocks now, and if so, returns the number
+    /// of the request.
+    ///
+    /// A primary asks regularly. A follower asks by itself only until it has learned the cluster's
+    /// time. After that, it asks only [in return](Self::ask_back) for the primary's requests.
     pub(super) fn poll(&mut self, is_primary: bool, now: Now) -> Option<u64> {
-        let is_due = self.asked.is_none_or(|asked| now.monotonic >= asked.monotonic + POLL);
-        // Those who know better have had their time to answer.
-        self.is_set |= is_primary && is_due && self.asked.is_some();
-        let is_urgent = std::mem::take(&mut self.is_urgent);
-        ((is_due || is_urgent) && (is_primary || !self.is_set)).then(|| self.ask(now))
+        let is_due =
+            self.asked_at.is_none_or(|asked| now.monotonic >= asked.monotonic + POLL_INTERVAL);
+        // A leader that knows the cluster's time has had a whole interval to answer. If none has,
+        // the primary's own guess becomes the cluster's time.
+        if is_primary && is_due && self.asked_at.is_some() {
+            self.is_set = true;
+        }
+        let must_poll = std::mem::take(&mut self.must_poll);
+        if (is_due || must_poll) && (is_primary || !self.is_set) {
+            Some(self.ask(now))
+        } else {
+            None
+        }
     }
 
-    /// The number of a question in return for this one. It is odd, and gets no question in return: two leaders may each
-    /// take the other for the primary.
+    /// Returns the number of the clock request that a follower sends in return for the primary's
+    /// request `question`.
+    ///
+    /// Return requests have odd numbers, and for an odd `question` the result is `None`. Otherwise
+    /// two leaders that each take the other for the primary would ask each other for ever.
     pub(super) fn ask_back(&mut self, question: u64, now: Now) -> Option<u64> {
-        question.is_multiple_of(2).then(|| self.ask(now) | 1)
+        if question.is_multiple_of(2) { Some(self.ask(now) | 1) } else { None }
     }
 
+    /// Records that a clock request is sent now, and returns its number.
     fn ask(&mut self, now: Now) -> u64 {
-        self.asked.insert(now).question()
+        self.asked_at = Some(now);
+        now.question()
     }
 
+    /// Returns this leader's clock readings, for the answer to the request `question`. Leaves out
+    /// the cluster's time if this leader only has a guess and is not primary.
     pub(super) fn answer(&self, question: u64, is_primary: bool, now: Now) -> Clocks {
-        let time = (self.is_set || is_primary).then(|| self.time(now.monotonic));
+        let time = if self.is_set || is_primary { Some(self.time(now.monotonic)) } else { None };
         Clocks { question, wall: now.wall, time }
     }
 
-    /// Takes an answer, which was true at some moment since the question. Returns how far the other wall clock is ahead,
-    /// if that has just become notable, or has ceased to be.
-    pub(super) fn hear(
+    /// Handles another leader's answer to the latest clock request, and ignores any other answer.
+    /// Copies the cluster's time from it if the sender is the primary, or if this leader only has a
+    /// guess so far.
+    ///
+    /// If the two wall clocks have just begun to disagree, returns how many milliseconds the
+    /// sender's is ahead. Returns `Some(0)` if they have just ceased to disagree.
+    pub(super) fn on_answer(
         &mut self,
         from: Party,
-        is_primary: bool,
+        is_from_primary: bool,
         clocks: Clocks,
         now: Now,
     ) -> Option<i64> {
-        let asked = self.asked.filter(|asked| asked.question() == clocks.question & !1)?;
-        let round_trip = now.monotonic.saturating_duration_since(asked.monotonic);
-        let nearest =
-            |own: Duration, told: Duration| own.clamp(told, told.saturating_add(round_trip));
-        if let Some(told) = clocks.time.filter(|_| is_primary || !self.is_set) {
-            let passed = now.monotonic.saturating_duration_since(self.looked.monotonic);
-            self.time = nearest(self.time(now.monotonic), told).saturating_sub(passed);
+        let asked_at = self.asked_at?;
+        if asked_at.question() != clocks.question & !1 {
+            return None;
+        }
+        let round_trip = now.monotonic.saturating_duration_since(asked_at.monotonic);
+        if let Some(reported) = clocks.time
+            && (is_from_primary || !self.is_set)
+        {
+            let time = estimate_remote(self.time(now.monotonic), reported, round_trip);
+            self.time = time.saturating_sub(self.since_check(now.monotonic));
             self.is_set = true;
         }
-        let offset = ahead(nearest(now.wall, clocks.wall), now.wall);
-        let before = self.offsets.get(&from).map_or(0, |(before, _)| *before);
-        // A difference near the threshold must not be reported again and again.
-        let counts = is_notable(offset) || before != 0 && is_notable(offset.saturating_mul(2));
-        let offset = if counts { offset } else { 0 };
+        let offset = ahead(estimate_remote(now.wall, clocks.wall, round_trip), now.wall);
+        let disagreed = self.offsets.get(&from).is_some_and(|(previous, _)| *previous != 0);
+        // Clocks that disagreed count as agreeing only below half of the threshold. Otherwise an
+        // offset near the threshold would be logged again and again.
+        let disagrees = is_notable(offset) || (disagreed && is_notable(offset.saturating_mul(2)));
+        let offset = if disagrees { offset } else { 0 };
         self.offsets.insert(from, (offset, now.monotonic));
-        ((before != 0) != counts).then_some(offset)
+        (disagreed != disagrees).then_some(offset)
     }
 
     pub(super) fn peers(&self) -> impl Iterator<Item = Party> {
@@ -180,15 +266,21 @@ impl SteadyClock {
         self.offsets.retain(|peer, _| keeps(*peer));
     }
 
+    /// Returns the clock problems for the status: other leaders whose wall clocks disagree with this
+    /// machine's, a recent jump of the wall clock, and a cluster's time that is far from it.
     pub(super) fn concerns(&self, now: Now) -> ClockConcerns {
         let age = |at: Instant| now.monotonic.saturating_duration_since(at);
-        let offsets = self.offsets.iter().filter(|(_, (by, at))| *by != 0 && age(*at) < VALID);
-        let step = self.step.filter(|(_, at)| age(*at) < RECENT);
-        ClockConcerns {
-            offsets: offsets.map(|(peer, (by, _))| (*peer, *by)).collect(),
-            step: step.map(|(by, at)| (by, age(at).as_secs())),
-            time_ahead: Some(ahead(self.time(now.monotonic), now.wall))
-                .filter(|it| is_notable(*it)),
-        }
+        let offsets = self
+            .offsets
+            .iter()
+            .filter(|(_, (offset, at))| *offset != 0 && age(*at) < MAX_OFFSET_AGE)
+            .map(|(peer, (offset, _))| (*peer, *offset))
+            .collect();
+        let step = match self.step {
+            Some((step, at)) if age(at) < MAX_STEP_AGE => Some((step, age(at).as_secs())),
+            _ => None,
+        };
+        let time_ahead = ahead(self.time(now.monotonic), now.wall);
+        ClockConcerns { offsets, step, time_ahead: is_notable(time_ahead).then_some(time_ahead) }
     }
 }

@@ -1,4 +1,9 @@
-//! Notices a disk that is too slow for the timeouts of leaders.
+//! Warns the operator when this member's disk is too slow for the election timeout.
+//!
+//! While a role syncs its journal, it neither sends nor receives. Normally the election timeout is
+//! longer than a sync, so followers do not notice. If it is not, a healthy primary stays in place
+//! only because the leaders [extend their timeouts](DiskLatency::extension), which also delays
+//! failover.
 
 use std::time::{Duration, Instant};
 
@@ -6,14 +11,11 @@ use crate::env::rate_limit::RateLimit;
 use crate::host::disk_latency::DiskLatency;
 use crate::status::SlowDisk;
 
-/// Notices when the syncs of this member's disk take longer than a leader waits for the primary.
-///
-/// While a member syncs, it neither sends nor receives. On a faster disk, the election timeout covers the syncs of a
-/// healthy primary. On a slower disk, a healthy primary stays in place only because the leaders
-/// [extend their timeouts](DiskLatency::extension).
+/// Detects when this member's disk syncs take as long as the election timeout, and when they recover.
 #[derive(Debug)]
 pub(super) struct DiskWatch {
-    /// The shortest election timeout.
+    /// The sync duration from which the disk counts as slow, which is the shortest election timeout.
+    /// If it is `None`, the disk never counts as slow.
     limit: Option<Duration>,
     /// The time at which the disk became slow; `None` if it is fast enough.
     slow_since: Option<Instant>,
@@ -25,33 +27,41 @@ impl DiskWatch {
         DiskWatch { limit, slow_since: None, rate: RateLimit::default() }
     }
 
-    /// Returns a log line if the disk has become slow, or fast enough again. A single slow or fast sync changes
-    /// nothing.
+    /// Returns a log line if the disk has just become slow, or has just recovered. All recent syncs
+    /// must agree, so a single slow or fast sync changes nothing.
     pub(super) fn look(&mut self, latency: &DiskLatency, now: Instant) -> Option<String> {
-        let limit = self.limit.filter(|it| self.slow_since.is_some() || latency.own() >= *it)?;
-        let fastest = latency.fastest();
-        let words = match self.slow_since {
-            None if fastest >= limit => {
-                self.slow_since = Some(now);
-                Some(format!(
-                    "the disk is slow: each of the last syncs took {} ms or more, and leaders expect less than {} \
-                     ms. Writes may be slow, and so may the change to another primary. See whether other programs \
-                     use the disk, and whether the system's log reports errors of the disk",
-                    fastest.as_millis(),
-                    limit.as_millis()
-                ))
+        let limit = self.limit?;
+        let words = if self.slow_since.is_some() {
+            if latency.own() >= limit {
+                return None;
             }
-            Some(_) if latency.own() < limit => {
-                self.slow_since = None;
-                Some("the disk is fast enough again".to_owned())
+            self.slow_since = None;
+            "the disk is fast enough again".to_owned()
+        } else {
+            if latency.own() < limit {
+                return None;
             }
-            _ => None,
+            let fastest = latency.fastest();
+            if fastest < limit {
+                return None;
+            }
+            self.slow_since = Some(now);
+            format!(
+                "the disk is slow: each of the last syncs took {} ms or more, and leaders expect less than {} \
+                 ms. Writes may be slow, and so may the change to another primary. See whether other programs \
+                 use the disk, and whether the system's log reports errors of the disk",
+                fastest.as_millis(),
+                limit.as_millis()
+            )
         };
-        words.filter(|_| self.rate.allows(now))
+        if self.rate.allows(now) { Some(words) } else { None }
     }
 
+    /// Returns the disk's latency and how long it has been slow, for the status. Returns `None` if
+    /// the disk is fast enough.
     pub(super) fn slow_disk(&self, latency: &DiskLatency, now: Instant) -> Option<SlowDisk> {
-        // The estimate also falls by syncs that `look` is not told of, and by age.
+        // `slow_since` alone may be out of date: the latency can fall without a call of `look`, for
+        // example when old measurements expire.
         if latency.own() < self.limit? {
             return None;
         }
@@ -64,11 +74,11 @@ impl DiskWatch {
 mod tests {
     use super::*;
 
-    /// The election timeout is the limit. One slow sync among fast ones, or one fast sync among slow ones, is no reason
-    /// for a log line.
+    /// One slow sync among fast ones, or one fast sync among slow ones, must not cause a log line.
     #[test]
     fn a_disk_is_slow_if_all_recent_syncs_are() {
-        let (start, limit) = (Instant::now(), Duration::from_millis(120));
+        let start = Instant::now();
+        let limit = Duration::from_millis(120);
         let mut latency = DiskLatency::default();
         let mut watch = DiskWatch::new(Some(limit));
         let mut logged = |syncs: &[u64], watch: &mut DiskWatch| {

@@ -1,54 +1,68 @@
-//! Reports the datagrams that the system has dropped, and the frames that have arrived incomplete.
+//! Warns the operator about lost network traffic, and says what to do about it.
+//!
+//! Two kinds of loss are visible to a role: datagrams that the operating system dropped at the
+//! socket, and large messages of which only some fragments arrived.
 
 use std::time::{Duration, Instant};
 
 use crate::net::udp::Network;
 
-/// The interval between two reports about dropped datagrams.
+/// The interval between two reports about lost datagrams.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-/// The minimum number of incomplete frames for a report, since any network loses a few datagrams.
-const LEAST_INCOMPLETE: u64 = 10;
+
+/// Messages with missing fragments are reported only if one interval has at least this many, since
+/// any network loses a few datagrams.
+const MIN_INCOMPLETE: u64 = 10;
 
 #[derive(Debug)]
 pub(super) struct Drops {
-    looks_at: Instant,
+    next_check_at: Instant,
+    /// The operating system's count of dropped datagrams, as of the last report.
     dropped: u64,
+    /// The total number of messages with missing fragments, as of the last check.
     incomplete: u64,
 }
 
 impl Drops {
-    /// Starts to count, beginning with the datagrams dropped so far.
+    /// Starts to watch for losses. Datagrams that were dropped before `now` are never reported.
     pub(super) fn new(network: Network, now: Instant) -> Self {
         let dropped = network.dropped.unwrap_or_default();
-        Drops { looks_at: now + REPORT_INTERVAL, dropped, incomplete: 0 }
+        Drops { next_check_at: now + REPORT_INTERVAL, dropped, incomplete: 0 }
     }
 
-    /// Once in every [`REPORT_INTERVAL`], returns log lines about what has happened since the last time. `incomplete` is
-    /// the number of all incomplete frames so far.
+    /// Returns log lines about the losses since the last check, at most once in each
+    /// [`REPORT_INTERVAL`]. `incomplete` is the total number of messages with missing fragments.
     pub(super) fn look(
         &mut self,
         network: impl FnOnce() -> Network,
         incomplete: u64,
         now: Instant,
     ) -> Vec<String> {
-        if now < self.looks_at {
-            return Vec::new();
+        let mut lines = Vec::new();
+        if now >= self.next_check_at {
+            self.next_check_at = now + REPORT_INTERVAL;
+            let network = network();
+            lines.extend(self.report_dropped(network));
+            lines.extend(self.report_incomplete(incomplete, network));
         }
-        self.looks_at = now + REPORT_INTERVAL;
-        let network = network();
-        self.dropped(network).into_iter().chain(self.incomplete(incomplete, network)).collect()
+        lines
     }
 
-    fn dropped(&mut self, network: Network) -> Option<String> {
-        let Network { buffer, buffer_wanted, dropped, .. } = network;
-        let more = dropped?.checked_sub(self.dropped).filter(|more| *more > 0)?;
+    /// Returns a log line if the operating system has dropped datagrams since the last report.
+    fn report_dropped(&mut self, network: Network) -> Option<String> {
+        let more = network.dropped?.saturating_sub(self.dropped);
+        if more == 0 {
+            return None;
+        }
         self.dropped += more;
-        let (kib, wanted) = (buffer >> 10, buffer_wanted);
-        let advice = match buffer < wanted {
-            true => format!(
+        let kib = network.buffer >> 10;
+        let wanted = network.buffer_wanted;
+        let advice = if network.buffer < wanted {
+            format!(
                 "allow a larger one with sysctl -w net.core.rmem_max={wanted}, and start the node again"
-            ),
-            false => "more comes than this machine can take".to_owned(),
+            )
+        } else {
+            "more comes than this machine can take".to_owned()
         };
         Some(format!(
             "the system dropped {more} datagrams in {} s, most likely as the receive buffer of {kib} KiB was \
@@ -57,17 +71,20 @@ impl Drops {
         ))
     }
 
-    fn incomplete(&mut self, incomplete: u64, network: Network) -> Option<String> {
-        let more = incomplete.saturating_sub(std::mem::replace(&mut self.incomplete, incomplete));
-        (more >= LEAST_INCOMPLETE).then(|| {
-            format!(
-                "{more} messages came without all of their parts in {} s: the network loses some. If it \
-                 loses all that are large, write less than {} as datagram into [network] of the file, at \
-                 every member and client",
-                REPORT_INTERVAL.as_secs(),
-                network.datagram
-            )
-        })
+    /// Returns a log line if many messages have lost fragments since the last check.
+    fn report_incomplete(&mut self, incomplete: u64, network: Network) -> Option<String> {
+        let more = incomplete.saturating_sub(self.incomplete);
+        self.incomplete = incomplete;
+        if more < MIN_INCOMPLETE {
+            return None;
+        }
+        Some(format!(
+            "{more} messages came without all of their parts in {} s: the network loses some. If it \
+             loses all that are large, write less than {} as datagram into [network] of the file, at \
+             every member and client",
+            REPORT_INTERVAL.as_secs(),
+            network.datagram
+        ))
     }
 }
 
@@ -84,7 +101,8 @@ mod tests {
             buffer,
             dropped,
         };
-        let (start, small) = (Instant::now(), 208 << 10);
+        let start = Instant::now();
+        let small = 208 << 10;
         let mut drops = Drops::new(network(Some(7), small), start);
         let mut look = |at, dropped, buffer, incomplete| {
             drops
@@ -98,8 +116,8 @@ mod tests {
             words.contains("dropped 3 datagrams") && words.contains("rmem_max=4194304"),
             "{words}"
         );
-        assert_eq!(look(33, None, small, LEAST_INCOMPLETE - 1), "", "so many are lost anywhere");
-        let words = look(44, Some(2), small, 2 * LEAST_INCOMPLETE - 1);
+        assert_eq!(look(33, None, small, MIN_INCOMPLETE - 1), "", "so many are lost anywhere");
+        let words = look(44, Some(2), small, 2 * MIN_INCOMPLETE - 1);
         assert!(words.starts_with("10 messages") && words.contains("less than 1400"), "{words}");
         assert!(look(55, Some(11), 4 << 20, 0).contains("more comes"));
     }

@@ -1,4 +1,7 @@
-//! Logs each finding of a role when it begins, now and then while it lasts, and when it ends.
+//! Writes a role's health problems to the log, without repeating them at every check.
+//!
+//! A **finding** is one result of a health check, such as "has heard of no primary". It is logged
+//! when it appears, when its severity changes, every few minutes while it lasts, and when it ends.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -6,14 +9,17 @@ use std::time::{Duration, Instant};
 use crate::env::rate_limit::RateLimit;
 use crate::status::{HealthState, RoleFinding, topic};
 
-/// The time after which a lasting finding is logged again, so that the end of a log has it.
-const REMINDER: Duration = Duration::from_secs(300);
+/// A problem that persists is logged again at this interval, so that an operator who reads only the
+/// end of the log still sees it.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(300);
 
 #[derive(Debug)]
 pub(super) struct FindingLog {
-    /// The state with which each finding was last logged, and when, by its topic and its name.
+    /// The problems that have been logged and have not ended, keyed by topic and name. Each has the
+    /// severity and the time of its last log line.
     logged: BTreeMap<(String, String), (HealthState, Instant)>,
-    /// A line that this limit suppresses is logged at a later call.
+    /// Limits the rate of log lines. A suppressed line is not lost: a later `update` logs it if it
+    /// still applies.
     rate: RateLimit,
 }
 
@@ -24,9 +30,11 @@ impl Default for FindingLog {
 }
 
 impl FindingLog {
-    /// Logs how these findings of the role with this name differ from the earlier ones.
+    /// Compares the role's current `findings` with those logged before. Logs the problems that have
+    /// ended, and those that are new, have changed in severity, or are due for a reminder.
     pub(super) fn update(&mut self, role: &str, findings: &[RoleFinding], now: Instant) {
-        // Admission logs for whom a role waits.
+        // Skip the finding that the role waits to be admitted. The admission service logs that
+        // itself, so it would appear twice.
         let is_logged_here = |finding: &&RoleFinding| {
             finding.state > HealthState::Healthy && finding.about != topic::WAITS
         };
@@ -42,8 +50,9 @@ impl FindingLog {
         for RoleFinding { about, name, state, words } in current() {
             let key = (about.clone(), name.clone());
             let last = self.logged.get(&key);
-            let is_known = last.is_some_and(|(logged, at)| logged == state && now < *at + REMINDER);
-            if is_known || !self.rate.allows(now) {
+            let is_up_to_date =
+                last.is_some_and(|(logged, at)| logged == state && now < *at + REMINDER_INTERVAL);
+            if is_up_to_date || !self.rate.allows(now) {
                 continue;
             }
             self.logged.insert(key, (*state, now));

@@ -1,5 +1,8 @@
-//! Measures a role, and leaves the readings where another thread can fetch them. That thread never waits for a turn, so
-//! a role that hangs can be seen.
+//! Counts and times what a role does, for the metrics.
+//!
+//! The host regularly stores a [`Reading`], a copy of all values, in a slot from which another
+//! thread serves the metrics. That thread never waits for the host, so the metrics still work while
+//! the role hangs, and can show that it does.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -13,19 +16,23 @@ use crate::membership::party::Party;
 use crate::paxos::{Ballot, Instance, Invariants, Message, Refusal, holds};
 use crate::status::{Noticed, RoleStatus, Work};
 
+/// The slot in which a host stores its latest metrics for another thread; `None` until it first does.
 pub type LastReading = Arc<Mutex<Option<Reading>>>;
 
+/// The values of a role's metrics at one moment.
 #[derive(Clone, Debug)]
 pub struct Reading {
     pub at: Instant,
     pub takes_part: bool,
     pub role: RoleStatus,
     pub noticed: Noticed,
-    /// The acceptors, each with true unless this leader finds it silent.
+    /// The name of each member with an acceptor, and whether that acceptor answers. The flag is false
+    /// only if this leader has been waiting too long for an answer.
     pub peers: Vec<(String, bool)>,
     pub epoch: u32,
-    /// The version of the epoch, and the newest that this program speaks.
+    /// The protocol version that the cluster uses now, and the newest one that this program supports.
     pub versions: (u8, u8),
+    /// The number of instances by which this role is behind the primary.
     pub lag: u64,
     pub has_quorum: bool,
     pub journal_bytes: u64,
@@ -33,12 +40,13 @@ pub struct Reading {
     pub totals: Totals,
 }
 
+/// The counts and durations that a role has accumulated since its start.
 #[derive(Clone, Debug, Default)]
 pub struct Totals {
     pub campaigns: u64,
     pub reads: u64,
     pub syncs: Histogram,
-    /// The times from the proposal of a command until it is applied.
+    /// The commit latency: for each command, the time from its proposal until it is applied.
     pub commits: Histogram,
 }
 
@@ -49,60 +57,80 @@ impl Totals {
     }
 }
 
-/// Durations in buckets whose bounds double, from 125 microseconds to 8 seconds.
+/// A histogram of durations. The upper bounds of its buckets double from 125 microseconds to about
+/// 8 seconds, and one more bucket takes all longer durations.
 #[derive(Clone, Debug, Default)]
 pub struct Histogram {
     counts: [u64; 18],
+    /// The sum of all recorded durations.
     pub seconds: f64,
 }
 
 impl Histogram {
+    /// Records `times` events, each of which lasted for `took`.
     pub(super) fn add(&mut self, took: Duration, times: u64) {
         let bucket = took.as_micros().div_ceil(125).next_power_of_two().ilog2().min(17);
-        self.counts.get_mut(bucket as usize).into_iter().for_each(|count| *count += times);
+        if let Some(count) = self.counts.get_mut(bucket as usize) {
+            *count += times;
+        }
         self.seconds += took.as_secs_f64() * times as f64;
     }
 
-    /// Each bucket with its upper bound in seconds, which is infinite for the last.
+    /// Returns the upper bound in seconds and the count of each bucket. The last bound is infinite.
     pub fn buckets(&self) -> Vec<(f64, u64)> {
-        (0..17)
-            .map(|bucket| f64::from(125 << bucket) / 1e6)
-            .chain([f64::INFINITY])
-            .zip(self.counts)
-            .collect()
+        let bounds = (0..17).map(|bucket| f64::from(125 << bucket) / 1e6);
+        bounds.chain([f64::INFINITY]).zip(self.counts).collect()
     }
 }
 
+/// Derives counts and commit latencies from the messages that a role sends.
 #[derive(Debug, Default)]
 pub(super) struct Meter {
     pub(super) totals: Totals,
-    /// The number of replies to the writes of clients.
+    /// The number of client writes that this leader has answered.
     pub(super) answered: u64,
-    /// The number of writes that were refused as too many.
+    /// The number of writes that this leader has refused because it was overloaded.
     pub(super) overloaded: u64,
+    /// The ballot of this leader's last campaign.
     ballot: Ballot,
-    /// The open batches under that ballot: the end and the length of each, and when it was proposed.
-    open: VecDeque<(Instance, u64, Instant)>,
+    /// The batches that this leader has proposed under `ballot` and not yet applied, oldest first.
+    open: VecDeque<OpenBatch>,
+    /// The instance after the last proposed batch. An `Accept` that begins below it is a resend, or a
+    /// copy for another acceptor, and is not timed again.
     proposed: Instance,
 }
 
+/// A proposed batch whose commit latency is being measured.
+#[derive(Debug)]
+struct OpenBatch {
+    /// The instance after the last one of the batch.
+    end: Instance,
+    commands: u64,
+    proposed_at: Instant,
+}
+
 impl Meter {
-    /// Checks that the open batches lie in the window, which bounds their number.
+    /// Checks that each timed batch is listed once, is not applied yet, and lies in the leader's
+    /// window of open instances. So the list cannot grow without bound.
     pub(super) fn invariants(&self, view: View<'_>) -> Invariants {
         let window = view.setup.map_or(u64::MAX, |setup| setup.limits.window);
-        let ends = || self.open.iter().map(|(end, ..)| *end);
+        let ends = || self.open.iter().map(|batch| batch.end);
         holds(ends().is_sorted_by(|one, next| one < next), "a batch is timed twice")?;
         let applied = view.end();
         let are_open = ends().all(|end| applied < end && end <= applied.plus(window));
         holds(are_open, "a batch is timed that is not open")
     }
 
+    /// Records the commit latency of each proposed batch that lies wholly below `applied`.
     pub(super) fn on_applied(&mut self, applied: Instance, now: Instant) {
-        while let Some((_, commands, since)) = self.open.pop_front_if(|(end, ..)| *end <= applied) {
-            self.totals.commits.add(now.saturating_duration_since(since), commands);
+        while let Some(batch) = self.open.pop_front_if(|batch| batch.end <= applied) {
+            let latency = now.saturating_duration_since(batch.proposed_at);
+            self.totals.commits.add(latency, batch.commands);
         }
     }
 
+    /// Updates the counts for a message that the role is about to send. Starts to measure the commit
+    /// latency if the message proposes a new batch.
     #[inline]
     pub(super) fn send(&mut self, to: Id, message: &Message, now: Instant) {
         match message {
@@ -112,13 +140,15 @@ impl Meter {
                 self.overloaded += u64::from(!id.is_read());
             }
             Message::Prepare { ballot, from, .. } if *ballot != self.ballot => {
-                (self.ballot, self.proposed) = (*ballot, *from);
+                self.ballot = *ballot;
+                self.proposed = *from;
                 self.totals.campaigns += 1;
                 self.open.clear();
             }
             Message::Accept(batch) if batch.first >= self.proposed => {
                 self.proposed = batch.end();
-                self.open.push_back((batch.end(), batch.decrees.len() as u64, now));
+                let commands = batch.decrees.len() as u64;
+                self.open.push_back(OpenBatch { end: batch.end(), commands, proposed_at: now });
             }
             _ => {}
         }

@@ -1,7 +1,11 @@
-//! Notices that a role makes no progress, or that a primary takes no writes.
+//! Detects that a role is stuck, and reports it to the operator as a **finding**: a health problem
+//! that appears in the log, the status and the metrics.
 //!
-//! Each check looks at an outcome, such as the end of the log, so it also notices causes that nobody has thought of. A
-//! known cause only chooses the words.
+//! A role is stuck if it hears no primary, or if it is behind and does not catch up. A primary is
+//! stuck if none of its proposals is chosen, or if it refuses all writes.
+//!
+//! Each check watches a symptom, such as a log that does not grow, so it also detects causes that
+//! nobody has thought of. A known cause only selects the advice in the message.
 
 use std::time::{Duration, Instant};
 
@@ -9,43 +13,54 @@ use crate::host::view::View;
 use crate::paxos::{Instance, State, leader};
 use crate::status::{HealthState, RoleFinding, topic};
 
-/// The time for which a role must be stuck before it says so, unless five election timeouts are longer.
+/// A role is reported as stuck after this time without progress, or after five election timeouts if
+/// that is longer.
 const MIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A role has a turn every second. A longer gap means that it was paused, and could not have made progress.
+/// At most this much of the time between two checks counts as time without progress. Checks run at
+/// least once a second, so a longer gap means that the process was paused.
 const MAX_GAP: Duration = Duration::from_secs(2);
 
-/// What the checks need to know beyond the view.
+/// The inputs of the progress checks that are not part of the actor's state.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Signs {
     /// When the last heartbeat arrived.
     pub heartbeat: Option<Instant>,
+    /// False if this leader has noticed that too few acceptors answer for a quorum.
     pub has_quorum: bool,
-    /// A number that changes while a snapshot is being fetched or restored; `None` if none is.
+    /// How many bytes of a snapshot have been fetched or restored so far; `None` if no snapshot is
+    /// being fetched or restored.
     pub transfer: Option<u64>,
-    /// The number of clients' writes that were answered so far, and of those that were refused as too many.
+    /// The number of client writes that this leader has answered so far.
     pub answered: u64,
+    /// The number of writes that this leader has refused so far because it was overloaded.
     pub overloaded: u64,
-    /// Whether the state machine has reached its limit.
+    /// Whether the state machine has reached its size limit.
     pub is_store_full: bool,
 }
 
-/// All times are on a clock of its own, which stands still while the process is paused.
+/// Checks whether a role makes progress, by comparing its state from one check to the next.
 #[derive(Debug)]
 pub(super) struct Progress {
+    /// How long a problem must last before it is reported.
     timeout: Duration,
-    /// The size of the largest datagram that the role sends.
+    /// The size of the largest datagram that the role sends, for the advice about the network's MTU.
     datagram: usize,
+    /// How long the role has been running, not counting long pauses of the process. All checks
+    /// measure time on this clock, so that a pause is not reported as a lack of progress.
     clock: Duration,
     checked_at: Instant,
-    /// The signs at the last check.
+    /// The inputs of the previous check, to see which of them have changed.
     before: Signs,
-    /// When the role last heard a primary, or was one.
+    /// The value of `clock` when the role last heard a heartbeat, was primary itself, or was still
+    /// waiting to be admitted.
     primary_at: Duration,
     catch_up: CatchUp,
-    /// The end of the log at the last check.
+    /// The end of the log at the previous check.
     end: Instance,
+    /// The period in which this leader has had open proposals, and nothing was chosen.
     undecided: Streak,
+    /// The period in which this primary has refused writes, and has answered none.
     refusing: Streak,
 }
 
@@ -65,7 +80,7 @@ impl Progress {
         }
     }
 
-    /// Returns what holds now.
+    /// Runs all progress checks, and returns the problems that the role has now.
     pub(super) fn check(&mut self, signs: Signs, view: View<'_>) -> Vec<RoleFinding> {
         self.clock += view.now.saturating_duration_since(self.checked_at).min(MAX_GAP);
         self.checked_at = view.now;
@@ -86,6 +101,7 @@ impl Progress {
         self.clock - self.primary_at < self.timeout
     }
 
+    /// Reports a leader that has not heard from any primary for too long.
     fn check_primary(&self) -> Option<RoleFinding> {
         if self.hears_primary() {
             return None;
@@ -98,6 +114,7 @@ impl Progress {
         Some(RoleFinding::new(topic::PRIMARY, "none", HealthState::Degraded, words))
     }
 
+    /// Reports a role whose log is behind the cluster's, and does not catch up.
     fn check_catch_up(&mut self, signs: Signs, view: View<'_>) -> Option<RoleFinding> {
         let (end, trimmed) = match view.state {
             State::Leader(leader) => (view.end(), leader.snapshots().trimmed()),
@@ -111,6 +128,7 @@ impl Progress {
         let seconds = (self.clock - stuck.since).as_secs();
         let (name, words) = if !self.hears_primary() {
             if trimmed <= end {
+                // The missing primary explains the lag, and leaders report that separately.
                 return None;
             }
             let words = format!(
@@ -129,14 +147,14 @@ impl Progress {
             let words = format!(
                 "is {lag} instances behind, and has got none of them for {seconds} s, although it hears heartbeats. \
                  Unless its log names another cause, {}",
-                self.narrow_link_hint()
+                self.mtu_hint()
             );
             ("stuck", words)
         };
         Some(RoleFinding::new(topic::BEHIND, name, HealthState::Degraded, words))
     }
 
-    fn narrow_link_hint(&self) -> String {
+    fn mtu_hint(&self) -> String {
         format!(
             "a link may drop datagrams of {} bytes: lower `datagram` under [network] at all members. See \"MTU\" in \
              docs/machines.md",
@@ -144,10 +162,15 @@ impl Progress {
         )
     }
 
-    /// A primary whose proposals get no votes steps down, and is often elected again. So its terms count together.
+    /// Reports a primary that gets none of its proposals chosen, although a quorum answers it.
+    ///
+    /// Such a primary steps down, and is often elected again. So the measured time continues across
+    /// its terms: a single term may be too short to reach the timeout.
     fn check_decisions(&mut self, signs: Signs, leader: &leader::State) -> Option<RoleFinding> {
         let end = leader.learner().first_unchosen();
-        if std::mem::replace(&mut self.end, end) != end || !signs.has_quorum {
+        let has_log_grown = self.end != end;
+        self.end = end;
+        if has_log_grown || !signs.has_quorum {
             self.undecided = Streak::default();
         } else if leader.open_blocks() > 0 {
             self.undecided.extend(self.clock, self.timeout);
@@ -155,11 +178,12 @@ impl Progress {
         let seconds = self.undecided.length(self.clock, self.timeout)?.as_secs();
         let words = format!(
             "has got no proposal decided for {seconds} s, although a quorum answers. Unless disks hang, {}",
-            self.narrow_link_hint()
+            self.mtu_hint()
         );
         Some(RoleFinding::new(topic::WRITES, "undecided", HealthState::Down, words))
     }
 
+    /// Reports a primary whose store is full, or that has refused all writes for too long.
     fn check_refusals(
         &mut self,
         signs: Signs,
@@ -202,15 +226,16 @@ impl Progress {
     }
 }
 
-/// The time during which something has happened again and again.
+/// Measures for how long an event has kept recurring, without a long gap between two occurrences.
 #[derive(Debug, Default)]
 struct Streak {
-    /// The first and the last time; `None` before the first.
+    /// The times of the first and the latest occurrence; `None` if the event has not occurred.
     times: Option<(Duration, Duration)>,
 }
 
 impl Streak {
-    /// Notes that it has happened. After a gap of `timeout`, a new streak begins.
+    /// Records that the event has occurred at `now`. Begins a new streak if the previous occurrence
+    /// was at least `timeout` ago.
     fn extend(&mut self, now: Duration, timeout: Duration) {
         let first = match self.times {
             Some((first, last)) if now - last < timeout => first,
@@ -219,14 +244,16 @@ impl Streak {
         self.times = Some((first, now));
     }
 
-    /// Returns the length of a streak that has lasted for `timeout`, and is not over.
+    /// Returns how long the streak has lasted. Returns `None` if that is less than `timeout`, or if
+    /// the event has not occurred within the last `timeout`.
     fn length(&self, now: Duration, timeout: Duration) -> Option<Duration> {
         let (first, last) = self.times?;
-        (last - first >= timeout && now - last < timeout).then(|| last - first)
+        let length = last - first;
+        if length >= timeout && now - last < timeout { Some(length) } else { None }
     }
 }
 
-/// How far a role has come at one moment.
+/// The end of a role's log and the end of the cluster's log, at one moment.
 #[derive(Clone, Copy, Debug)]
 struct Position {
     at: Duration,
@@ -234,6 +261,7 @@ struct Position {
     end: Instance,
     /// The end of the cluster's log, as far as the role knows it.
     target: Instance,
+    /// How many bytes of a snapshot the role has fetched or restored, while it is doing so.
     transfer: Option<u64>,
 }
 
@@ -246,19 +274,23 @@ impl Position {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Stuck {
     since: Duration,
-    /// True if the role gets decrees, but too few.
+    /// True if the role's log grows, but too slowly to catch up. False if it does not grow at all.
     is_moving: bool,
 }
 
-/// Tells a role that catches up, or follows at a small distance, from one whose lag does not fall.
+/// Detects a role that is behind and does not catch up. Lag alone does not show that: under load, a
+/// healthy follower is always a little behind.
 #[derive(Debug, Default)]
 struct CatchUp {
-    /// The position with which later ones are compared; `None` while the role lacks nothing.
+    /// The earlier position against which progress is measured; `None` while the role is not behind.
     baseline: Option<Position>,
     stuck: Option<Stuck>,
 }
 
 impl CatchUp {
+    /// Returns `Some` if the role has been behind for at least `timeout` without progress. It makes
+    /// progress if its lag shrinks, if its log reaches the point where the cluster's log ended
+    /// earlier, if a snapshot transfer advances, or if its log grows again after a standstill.
     fn check(&mut self, now: Position, timeout: Duration) -> Option<Stuck> {
         if now.lag() == 0 {
             *self = CatchUp::default();
@@ -282,7 +314,9 @@ impl CatchUp {
 mod tests {
     use super::*;
 
-    /// Checks a role once a second for a minute. Returns the first second at which it is stuck, and whether it moves.
+    /// Checks a role once a second for a minute. Returns the first second at which it counts as
+    /// stuck, and whether its log still grows then. For each second, `position` gives the end of the
+    /// role's log, the end of the cluster's log, and the progress of a snapshot transfer.
     fn first_stuck(position: impl Fn(u64) -> (u64, u64, Option<u64>)) -> Option<(u64, bool)> {
         let mut catch_up = CatchUp::default();
         (0..60).find_map(|second| {

@@ -1,6 +1,7 @@
-//! Tells how large a state machine on disk is.
+//! Reports how much disk space a state machine on disk uses.
 //!
-//! The size is a finding, and not that of the store: `status` would compare it with the limit of a member's memory.
+//! The size is reported as an informational finding (a line in `synod status`). It is not reported
+//! as the size of the store, because `status` would compare that with the member's memory limit.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,8 @@ use crate::status::{HealthState, RoleFinding, topic};
 use crate::storage::disk_machine::OnDisk;
 use crate::text::grouped;
 
-/// The time between two measurements, each of which asks the file system about every file of the machine.
+/// How long a measured size is cached. Measuring is costly: it asks the file system about every file
+/// of the state machine.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
@@ -19,14 +21,16 @@ pub(super) struct StateSize {
 }
 
 impl StateSize {
-    /// Returns `None` for an acceptor, and for a state machine in memory.
+    /// Returns the status line with the state machine's size on disk. Returns `None` for an acceptor,
+    /// and for a state machine in memory.
     pub(super) fn finding(&mut self, view: View<'_>) -> Option<RoleFinding> {
         let machine = OnDisk::of(view.leader()?.executor().machine())?;
         if self.measures_at <= Some(view.now) {
             self.bytes = machine.measure();
             self.measures_at = Some(view.now + INTERVAL);
         }
-        // Whole mebibytes let the members share one line.
+        // Round to whole MiB. `status` merges equal lines of different members, and exact sizes would
+        // rarely be equal.
         let words = format!("the state has {} MiB on disk", grouped(self.bytes.div_ceil(1 << 20)));
         Some(RoleFinding::new(topic::STATE, "size", HealthState::Healthy, words))
     }
