@@ -60,7 +60,7 @@ impl<A: HostedActor> Core<A> {
             me: &self.me,
             state: &self.state,
             setup: self.actor.leader_setup(),
-            takes_part: self.held.is_none(),
+            is_admitted: self.held.is_none(),
             lag: &self.lag,
         }
     }

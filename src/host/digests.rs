@@ -85,7 +85,7 @@ impl Digests {
     pub(super) fn on_request(&mut self, at: Instance, view: View<'_>, out: &mut Outbox) {
         if self.own.is_some_and(|own| own.at == at) {
             self.broadcast(view, out);
-        } else if self.is_enabled && view.takes_part {
+        } else if self.is_enabled && view.is_admitted {
             self.wanted = Some(at);
             self.after_step(view);
         }

@@ -137,7 +137,7 @@ impl DiskLatency {
         self.follow(view.membership());
         self.refresh(view.now);
         // Nobody waits for the disk of a role that is not admitted, so its latency does not matter.
-        self.next_probe = if view.takes_part { self.probe_at() } else { None };
+        self.next_probe = if view.is_admitted { self.probe_at() } else { None };
     }
 
     /// Switches to the acceptors and the quorum size of this membership, if it is new.

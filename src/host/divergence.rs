@@ -272,7 +272,7 @@ impl Divergence {
     /// Checks for divergence if a check is due, and then removes from the outbox the messages that must not be sent
     /// now. The host calls this each time before it sends.
     pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
-        if !view.takes_part {
+        if !view.is_admitted {
             return;
         }
         let Some(leader) = view.leader() else { return };
@@ -465,7 +465,7 @@ impl Divergence {
 
     /// Returns this leader's report of its panics, for a peer; `None` until the leader is admitted to the protocol.
     pub(super) fn report(&self, view: View<'_>) -> Option<Report> {
-        if !view.takes_part {
+        if !view.is_admitted {
             return None;
         }
         let machine = view.leader()?.executor().machine();
@@ -493,9 +493,9 @@ impl Divergence {
     /// Returns whether this leader's state has diverged, may have diverged, or agrees with that of its peers.
     pub(super) fn soundness(&self) -> Soundness {
         if let Some(at) = self.diverged_at {
-            Soundness::Differs(at)
+            Soundness::Diverged(at)
         } else if let Some(at) = self.first_unresolved() {
-            Soundness::Doubted(at)
+            Soundness::Unresolved(at)
         } else {
             Soundness::Sound
         }

@@ -229,7 +229,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             }
             self.commit()?;
         };
-        if is_admitted && !self.core.view().takes_part {
+        if is_admitted && !self.core.view().is_admitted {
             self.services.on_admitted();
             self.core.on_admitted(self.services.has_folder(), &mut self.outbox);
         }
@@ -369,7 +369,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
 
     /// Returns true if the role is admitted, and all other roles know that it has started.
     pub fn has_told_all(&self) -> bool {
-        self.core.view().takes_part && self.services.is_confirmed_by_all()
+        self.core.view().is_admitted && self.services.is_confirmed_by_all()
     }
 
     /// Tells a primary to hand over to another leader before its member stops. Returns false if the role is not primary.

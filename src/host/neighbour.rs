@@ -47,7 +47,7 @@ impl Neighbour {
 
     /// Tells the other role the current party and epoch of this role.
     pub(super) fn publish_identity(&self, view: View<'_>) {
-        let own = if view.takes_part { identity(view.me.party(), view) } else { 0 };
+        let own = if view.is_admitted { identity(view.me.party(), view) } else { 0 };
         if self.own.load(Ordering::Relaxed) != own {
             self.own.store(own, Ordering::Relaxed);
         }

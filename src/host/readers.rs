@@ -199,7 +199,7 @@ impl Readers {
     }
 
     pub(super) fn deadline(&self, view: View<'_>) -> Option<Instant> {
-        let may_read = view.takes_part && self.read.is_none() && !self.gathered.is_empty();
+        let may_read = view.is_admitted && self.read.is_none() && !self.gathered.is_empty();
         if may_read || self.desk.has_orders.load(Ordering::SeqCst) {
             return Some(view.now);
         }
@@ -216,7 +216,7 @@ impl Readers {
             }
         }
         let Some(leader) = view.leader() else { return };
-        if !view.takes_part {
+        if !view.is_admitted {
             return;
         }
         if self.read.is_none()

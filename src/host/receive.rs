@@ -72,7 +72,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let view = self.core.view();
         self.latency.on_header(header, view);
         let is_trusted = self.services.trusts(header, view);
-        if !is_trusted || !view.takes_part {
+        if !is_trusted || !view.is_admitted {
             return false;
         }
         self.silence.on_answer(header.from);
@@ -151,7 +151,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     }
 
     fn on_frame_of_requests(&mut self, src: Id, datagram: &Datagram, requests: &[CommandRef<'_>]) {
-        if !self.core.view().takes_part {
+        if !self.core.view().is_admitted {
             for request in requests {
                 self.outbox.reject(Party::of(src), &request.id);
             }

@@ -483,7 +483,7 @@ impl Services {
     }
 
     pub(super) fn has_diverged(&self) -> bool {
-        self.soundness().differs().is_some()
+        self.soundness().diverged_at().is_some()
     }
 
     /// Returns true if all other roles have confirmed this role's journal since it started.
@@ -512,7 +512,7 @@ impl Services {
         let mut findings = self.reporter.findings();
         let degraded =
             |topic, name, words| RoleFinding::new(topic, name, HealthState::Degraded, words);
-        if !view.takes_part && !view.is_spare() {
+        if !view.is_admitted && !view.is_spare() {
             let words = format!("waits for {}", self.waits_for(view).join(", "));
             findings.push(degraded(topic::WAITS, "admission", words));
         }
@@ -543,6 +543,6 @@ impl Services {
     /// Returns whether the state machine has diverged, and which clocks disagree.
     pub(super) fn concerns(&self, view: View<'_>) -> Concerns {
         let clocks = self.leader.as_ref().map(|leader| leader.submitter.concerns(view));
-        Concerns { differs: self.soundness().differs(), clocks: clocks.unwrap_or_default() }
+        Concerns { differs: self.soundness().diverged_at(), clocks: clocks.unwrap_or_default() }
     }
 }

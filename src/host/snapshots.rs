@@ -324,13 +324,13 @@ impl Snapshots {
                 };
                 out.send(from, Parcel::Transfer(answer));
             }
-            (Party::Client, Transfer::Want(below)) if view.takes_part => {
+            (Party::Client, Transfer::Want(below)) if view.is_admitted => {
                 if let Some(answer) = self.back_up(below, view) {
                     out.send(from, Parcel::Transfer(answer));
                 }
             }
             (Party::Client, transfer @ Transfer::Ask { .. }) | (Party::Leader(_), transfer) => {
-                if !view.takes_part || state.differs().is_some() {
+                if !view.is_admitted || state.differs().is_some() {
                     return;
                 }
                 let answers = self.snapshotter.hear(from, transfer, view.end());

@@ -198,15 +198,15 @@ fn snapshots_give_no_backup_of_a_state_that_is_in_doubt_or_differs() {
             }))
         };
     assert_eq!(answer(Soundness::Sound, 2), [Parcel::Transfer(Transfer::Behind(Instance(1)))]);
-    assert_eq!(answer(Soundness::Doubted(Instance(0)), 2), [Parcel::Transfer(Transfer::Soon)]);
-    let refusal = answer(Soundness::Differs(Instance(0)), 0);
+    assert_eq!(answer(Soundness::Unresolved(Instance(0)), 2), [Parcel::Transfer(Transfer::Soon)]);
+    let refusal = answer(Soundness::Diverged(Instance(0)), 0);
     assert!(matches!(refusal[..], [Parcel::Transfer(Transfer::Failed(_))]), "{refusal:?}");
 }
 
 #[test]
 fn divergence_holds_the_reply_to_a_panic_until_the_other_leaders_have_panicked_too() {
     for (have_panicked, state) in
-        [(true, Soundness::Sound), (false, Soundness::Differs(Instance(0)))]
+        [(true, Soundness::Sound), (false, Soundness::Diverged(Instance(0)))]
     {
         let mut bench = Bench::primary(Touchy::new(|_| true));
         let mut divergence = Divergence::open(Box::new(Disk::default())).unwrap();
@@ -217,7 +217,7 @@ fn divergence_holds_the_reply_to_a_panic_until_the_other_leaders_have_panicked_t
             bench.out.messages.iter().any(|(_, it)| matches!(it, Message::Reply { .. }))
         };
         assert!(!replies(&mut divergence));
-        assert_eq!(divergence.soundness(), Soundness::Doubted(Instance(0)));
+        assert_eq!(divergence.soundness(), Soundness::Unresolved(Instance(0)));
         let mut skipped = Skipped::default();
         skipped.instances.extend(have_panicked.then_some(Instance(0)));
         let panics = Panics { skipped, end: Instance(1), finals: [].into(), differs: false };

@@ -92,7 +92,7 @@ impl Timers {
             let is_current = running.unextended.is_none_or(|end| end + extension == running.ends);
             holds(is_current, "a timer is extended by a latency that is over")?;
         }
-        holds(view.takes_part || self.running.is_empty(), "a timer is set before it takes part")?;
+        holds(view.is_admitted || self.running.is_empty(), "a timer is set before it takes part")?;
         holds(self.deadline == self.ends().min(), "another timer is the next")
     }
 }

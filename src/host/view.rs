@@ -24,7 +24,7 @@ pub struct View<'a> {
     /// The settings of a leader; `None` for an acceptor.
     pub setup: Option<&'a Setup>,
     /// False until peers have confirmed the role's journal after its start. Until then the actor gets no input.
-    pub takes_part: bool,
+    pub is_admitted: bool,
     pub lag: &'a Lag,
 }
 
@@ -79,10 +79,10 @@ impl<'a> View<'a> {
 pub enum Soundness {
     #[default]
     Sound,
-    /// The state machine has panicked at this instance, and the other leaders have not yet confirmed that theirs did too.
-    Doubted(Instance),
+    /// The state machine has panicked at this instance, and the other leaders have not yet said whether theirs did too.
+    Unresolved(Instance),
     /// The state machine has diverged at this instance: it has panicked and another has not, or the reverse.
-    Differs(Instance),
+    Diverged(Instance),
 }
 
 impl Soundness {
@@ -90,12 +90,12 @@ impl Soundness {
     pub fn covers(self, end: Instance) -> bool {
         match self {
             Soundness::Sound => true,
-            Soundness::Doubted(at) => end <= at,
-            Soundness::Differs(_) => false,
+            Soundness::Unresolved(at) => end <= at,
+            Soundness::Diverged(_) => false,
         }
     }
 
-    pub fn differs(self) -> Option<Instance> {
-        if let Soundness::Differs(at) = self { Some(at) } else { None }
+    pub fn diverged_at(self) -> Option<Instance> {
+        if let Soundness::Diverged(at) = self { Some(at) } else { None }
     }
 }

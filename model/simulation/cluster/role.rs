@@ -93,7 +93,7 @@ impl Role {
 
     /// Returns true if the role runs, and its peers have admitted it.
     pub fn is_admitted(&self) -> bool {
-        self.running.as_ref().is_some_and(|running| running.host.core.view().takes_part)
+        self.running.as_ref().is_some_and(|running| running.host.core.view().is_admitted)
     }
 
     /// Returns true if the role is admitted, and all its peers know of its last start.

@@ -595,7 +595,7 @@ impl Admission {
 
     /// Checks the invariants of this service, after a turn of the host's event loop that started at `began`.
     pub(super) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
-        holds(self.is_admitted() == view.takes_part, "a role takes part, and is not admitted")?;
+        holds(self.is_admitted() == view.is_admitted, "a role takes part, and is not admitted")?;
         holds(!self.is_marking_start, "the mark of a start is left for the next turn")?;
         let mut confirming = self.others.values().filter(|other| other.has_confirmed);
         let are_intact =

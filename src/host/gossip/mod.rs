@@ -364,7 +364,7 @@ impl Gossip {
     /// Returns a gossip message that describes this role, and neither asks nor answers anything.
     fn own_message(&self, view: View<'_>) -> GossipMessage {
         let reached = match epoch_of_actor(view.state) {
-            Some((epoch, _)) if view.takes_part => Some(epoch.number),
+            Some((epoch, _)) if view.is_admitted => Some(epoch.number),
             _ => None,
         };
         GossipMessage {
@@ -477,7 +477,7 @@ impl Gossip {
         if message.stage < membership.stage() {
             answer.epoch = Some(membership.epoch.clone());
         }
-        if from == Party::Client && !view.takes_part {
+        if from == Party::Client && !view.is_admitted {
             // Tell the operator's tool from which peers this waiting role has got gossip.
             answer.hears = membership
                 .needed()

@@ -133,7 +133,7 @@ impl Submitter {
         {
             tracing::warn!("{name}: cannot save the cluster's time: {error}");
         }
-        if view.takes_part
+        if view.is_admitted
             && let Some(question) = self.clock.poll(view.is_primary(), now)
         {
             for peer in view.other_leader_ids() {
@@ -151,7 +151,7 @@ impl Submitter {
         view: View<'_>,
         out: &mut Outbox,
     ) -> Option<Report> {
-        if !view.takes_part {
+        if !view.is_admitted {
             return None;
         }
         let now = Now::of(view.environment);

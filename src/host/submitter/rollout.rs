@@ -50,7 +50,7 @@ impl Rollout {
     pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = view.leader() else { return };
         let machine = leader.executor().machine();
-        if !view.takes_part || machine.version() <= machine.active() {
+        if !view.is_admitted || machine.version() <= machine.active() {
             return;
         }
         let is_poll_due = self.next_poll_at <= Some(view.now);

@@ -213,7 +213,7 @@ impl Telemetry {
         };
         *last = Some(Reading {
             at: view.now,
-            takes_part: view.takes_part,
+            takes_part: view.is_admitted,
             role: RoleStatus::of(view.state),
             peers: membership.acceptors().map(peer).collect(),
             noticed,

@@ -84,7 +84,7 @@ impl Progress {
     pub(super) fn check(&mut self, signs: Signs, view: View<'_>) -> Vec<RoleFinding> {
         self.clock += view.now.saturating_duration_since(self.checked_at).min(MAX_GAP);
         self.checked_at = view.now;
-        if view.is_primary() || signs.heartbeat != self.before.heartbeat || !view.takes_part {
+        if view.is_primary() || signs.heartbeat != self.before.heartbeat || !view.is_admitted {
             self.primary_at = self.clock;
         }
         let mut findings = Vec::from_iter(self.check_catch_up(signs, view));
