@@ -323,7 +323,7 @@ impl Readers {
             // need not wait for any further instance.
             self.waiting.entry(Instance(0)).or_default().extend(read.orders);
         }
-        if soundness.differs().is_some() {
+        if soundness.diverged_at().is_some() {
             self.fail_all(&Failure::Differs);
             return;
         }

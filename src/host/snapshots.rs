@@ -318,7 +318,7 @@ impl Snapshots {
         match (Party::of(from), transfer) {
             // A backup must not contain a state that has diverged from the peers', or may have diverged.
             (Party::Client, Transfer::Want(_)) if !state.covers(view.end()) => {
-                let answer = match state.differs() {
+                let answer = match state.diverged_at() {
                     Some(at) => Transfer::Failed(differs_in_words(&view.me.name(), at)),
                     None => Transfer::Soon,
                 };
@@ -330,7 +330,7 @@ impl Snapshots {
                 }
             }
             (Party::Client, transfer @ Transfer::Ask { .. }) | (Party::Leader(_), transfer) => {
-                if !view.is_admitted || state.differs().is_some() {
+                if !view.is_admitted || state.diverged_at().is_some() {
                     return;
                 }
                 let answers = self.snapshotter.hear(from, transfer, view.end());
