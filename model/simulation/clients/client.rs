@@ -22,9 +22,11 @@ use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::sockets::Socket;
 use crate::model::simulation::cluster::watched::ActiveRules;
-use crate::model::simulation::failure::Failure;
+use crate::model::simulation::failure::{Failure, fail};
 use crate::model::simulation::random::{one_in, up_to};
-use crate::paxos::{Asking, ClientId, Handle, Invariants, LeaderId, Outcome, RequestId, Session};
+use crate::paxos::{
+    Asking, ClientId, Handle, Invariants, LeaderId, Outcome, Rejected, RequestId, Session, holds,
+};
 use crate::wire::encode_one;
 use crate::wire::gossip::GossipMessage;
 use crate::wire::me::Me;
@@ -34,6 +36,9 @@ const LAST_COMMANDS: u64 = 2;
 
 /// The timeout of a client that does not give up.
 pub const NEVER: Duration = Duration::from_secs(3600);
+
+/// A client must not send a command under a lease that it has not used for this long, because that may have expired.
+const MAX_IDLE_LEASE: Duration = Duration::from_millis(1_100);
 
 /// When a client sends its commands.
 #[derive(Clone, Debug)]
@@ -102,6 +107,8 @@ struct Process {
     reads: SessionKey,
     /// The session for writes as it was after the last turn.
     before: Option<Session>,
+    /// The time since which the session for writes has no open request.
+    idle_since: Option<Time>,
 }
 
 /// A request that has no outcome yet.
@@ -126,12 +133,18 @@ impl Process {
         driver.asking = Asking::by(rules.0);
         let writes = driver.new_session()?;
         let reads = driver.new_session()?;
-        Ok(Process { driver, writes, reads, before: None })
+        Ok(Process { driver, writes, reads, before: None, idle_since: None })
     }
 
-    fn invariants(&mut self) -> Invariants {
+    /// Checks the process after a turn.
+    fn invariants(&mut self, now: Time) -> Invariants {
         self.driver.invariants()?;
         let Some(session) = self.driver.session(self.writes) else { return Ok(()) };
+        if session.is_idle() {
+            self.idle_since.get_or_insert(now);
+        } else if self.idle_since.take().is_some_and(|since| now > since + MAX_IDLE_LEASE) {
+            holds(session.client().is_none(), "a command goes under a lease that was long idle")?;
+        }
         match self.before.replace(session.clone()) {
             Some(before) => session.follows(&before),
             None => Ok(()),
@@ -223,7 +236,11 @@ impl Client {
                 break;
             }
         }
-        self.process.invariants().map_err(Failure::new)?;
+        self.process.invariants(now).map_err(Failure::new)?;
+        // Every other client has no thread of its own, like `synod::Client`. Its timers do not run between two calls.
+        if self.open.is_empty() && self.commands.client % 2 == 1 {
+            return Ok(self.next_request_at());
+        }
         let due = self.process.driver.deadline().map(|at| self.socket.clock.until(at));
         Ok(due.into_iter().chain(self.next_request_at()).min())
     }
@@ -310,6 +327,13 @@ impl Client {
     ) -> Result<(), Failure> {
         let now = cluster.now();
         let Some(request) = self.open.remove(&(session, settled.handle)) else { return Ok(()) };
+        // The client cannot know whether an earlier process has sent the request, so it must never say that none was sent.
+        if let Outcome::Rejected(why @ (Rejected::Unreachable | Rejected::NoPrimary)) =
+            settled.outcome
+            && request.name.is_some()
+        {
+            fail!("a resumed request is rejected: {why}");
+        }
         if let (Outcome::Unknown(_), Some(name)) = (&settled.outcome, request.name)
             && now >= request.gives_up_at
             && self.random.bool()

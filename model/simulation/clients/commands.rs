@@ -26,6 +26,9 @@ const MAX_LARGE_COMMAND: usize = 100_000;
 /// One in this many commands goes in pieces, if any does.
 const LARGE_INTERVAL: u32 = 20;
 
+/// The lifetime of a key that nobody touches, so that it is still there when the first faults come.
+const LONG_LIFETIME: Duration = Duration::from_secs(10);
+
 /// An intruder's values have up to this many bytes, so that some of its requests take several datagrams.
 const INTRUDER_VALUE: usize = 4_000;
 
@@ -99,6 +102,15 @@ impl Commands {
     pub fn next(&mut self, random: &mut Rng) -> Vec<u8> {
         let number = self.count;
         self.count += 1;
+        if self.mix.has_locks && self.client == 0 && number == 0 && !one_in(random, 4) {
+            let set = KvOperation::Set {
+                key: b"lasting".to_vec(),
+                value: Vec::new(),
+                condition: KvCondition::Always,
+                expire: Some(LONG_LIFETIME),
+            };
+            return KvOperation::encode(&[set]).unwrap_or_default();
+        }
         if self.mix.has_hostile && one_in(random, 60) {
             return match random.u8(..4) {
                 0 => FALSE_LENGTH.to_vec(),

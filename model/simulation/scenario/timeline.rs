@@ -243,7 +243,7 @@ impl Timeline<'_> {
         for member in members {
             self.add(self.now, lasts, Fault::Step(member, by));
         }
-        if self.random.bool() {
+        if !one_in(self.random, 4) {
             // Then only the disks know how far the cluster's time is from the wall clocks.
             self.add(self.now + lasts / 2, Duration::ZERO, Fault::Reboot(self.all_members()));
         }
