@@ -16,7 +16,7 @@ use stateright::actor::Id;
 
 use super::admission::Admission;
 use super::campaigns::Campaigns;
-use super::clients;
+use super::clients::{self, WaitingRequest};
 use super::divergence::Divergence;
 use super::gossip::Gossip;
 use super::handshake::Handshake;
@@ -160,10 +160,7 @@ impl Services {
     }
 
     /// Takes out of the queue the requests for which the leader has room now.
-    pub(super) fn release_requests(
-        &mut self,
-        view: View<'_>,
-    ) -> Vec<(Id, (Command, Option<Arc<Quota>>))> {
+    pub(super) fn release_requests(&mut self, view: View<'_>) -> Vec<(Id, WaitingRequest)> {
         match &mut self.leader {
             Some(leader) => leader.clients.release(view),
             None => Vec::new(),

@@ -24,7 +24,8 @@ use ahash::{AHashMap, AHashSet};
 use stateright::actor::Id;
 
 pub use self::quota::within_quota;
-use self::waiting::{Waiting, WaitingRequest};
+use self::waiting::Waiting;
+pub use self::waiting::WaitingRequest;
 use self::window::Window;
 use super::outbox::{Outbox, TimerOrder};
 use super::view::View;
