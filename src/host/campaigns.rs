@@ -4,10 +4,11 @@
 //! This service shortens it in three cases:
 //!
 //! - The leader has just started, so the cluster may have no primary at all.
-//! - The leader has **resigned**: it gave up its ballot because the acceptors did not answer in time.
+//! - The leader has **resigned**: it stepped down as primary or candidate, because the acceptors did not answer in
+//!   time.
 //! - The back-off after failed campaigns has grown too long.
 //!
-//! The protocol is safe whenever a timer expires, so none of this affects what the models check.
+//! The protocol is safe no matter when a timer expires, so shorter timeouts do not affect what the models check.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -17,35 +18,36 @@ use super::view::View;
 use crate::membership::party::Party;
 use crate::paxos::{Ballot, Instance, Stance, Timer};
 
-/// The length of the shortened election timeout, in heartbeat intervals. It is long enough to hear
-/// from a primary, if there is one.
+/// The length of the shortened election timeout, in heartbeat intervals. A member uses it after it starts or steps
+/// down. It is long enough to hear from a primary, if there is one.
 const SHORT_TIMEOUT_HEARTBEATS: u32 = 8;
 
 /// Failed campaigns raise the upper bound of the random election timeout, but only to this multiple
 /// of its lower bound. Without a cap, a leader could wait for minutes after the fault has ended.
 const MAX_BACKOFF_FACTOR: u32 = 4;
 
-/// The election timeout may always back off to this duration, even if that is more than
+/// Failed campaigns may always raise the election timeout to this duration, even if that is more than
 /// [`MAX_BACKOFF_FACTOR`] allows.
 const MIN_BACKOFF_CAP: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub struct Campaigns {
-    /// The shortened election timeout; `None` if this role always waits for the full timeout.
+    /// The shorter election timeout that applies after starting or stepping down; `None` if the full timeout always
+    /// applies.
     short_timeout: Option<Duration>,
     /// True once the leader has set its first election timer.
     has_started: bool,
     last_resignation: Option<Resignation>,
 }
 
-/// Records that this leader gave up its ballot because the acceptors did not answer in time.
+/// Records that this leader stepped down as primary or candidate, because the acceptors did not answer in time.
 #[derive(Clone, Copy, Debug)]
 struct Resignation {
     ballot: Ballot,
-    /// The end of the log when the leader resigned.
+    /// The end of the committed log when this leader stepped down.
     end: Instance,
-    /// Whether the leader may campaign again before the others. It may not if nothing was chosen
-    /// since its previous resignation, because the fault may then lie with this leader itself.
+    /// Whether this leader may campaign again before its peers do. False if nothing was committed since it last stepped
+    /// down, because the fault may then lie with this leader itself.
     tries_again_soon: bool,
 }
 
@@ -55,7 +57,7 @@ impl Campaigns {
         Campaigns { short_timeout, ..Campaigns::default() }
     }
 
-    /// Adjusts the duration of the election timer in the outbox, if the leader has just set it.
+    /// Shortens or caps the election timeout, if the leader has just put an order to set that timer into the outbox.
     pub(super) fn pace(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(order) = out.timers.get_mut(&Timer::Election) else { return };
         let TimerOrder::Set(Range { start, end }) = *order else { return };
@@ -68,7 +70,8 @@ impl Campaigns {
             // disturbs nobody: it sends only pre-votes until the acceptors answer again.
             TimerOrder::SetExactly(short)
         } else if is_first && short < start {
-            // The whole cluster may be starting. A full timeout would delay its first election.
+            // This member has just started, maybe with the whole cluster. A full timeout would delay the first
+            // election.
             TimerOrder::Set(short..short + short / 2)
         } else {
             let cap = MIN_BACKOFF_CAP.max(start * MAX_BACKOFF_FACTOR);
@@ -76,8 +79,8 @@ impl Campaigns {
         };
     }
 
-    /// Returns true if this leader should campaign again before the others: it has given up its own
-    /// ballot, has seen no higher one since, and has not resigned twice without any progress.
+    /// Returns true if this leader should campaign again before its peers do. It should if it has stepped down, and has
+    /// seen no higher ballot (Raft's term) since. It should not if it has stepped down twice with no commit in between.
     fn tries_again_soon(&mut self, view: View<'_>) -> bool {
         let Some(leader) = view.leader() else { return false };
         let ballot = leader.seen();

@@ -1,5 +1,5 @@
-//! Checks and decodes the datagrams that a role receives. This is the first stage of the host, and
-//! it never calls the actor.
+//! Checks and decodes the datagrams that a role (a leader or an acceptor) receives. This first stage of the host never
+//! calls the protocol's code.
 //!
 //! A **frame** is a header with its messages. A frame that is too large for one datagram arrives as
 //! **fragments**, which are reassembled here. For each frame, this module checks the protocol
@@ -33,21 +33,20 @@ use crate::wire::notice::Notice;
 use crate::wire::reference::Reference;
 use crate::wire::{Header, Kind, Opened, WireError, open, requests};
 
-/// How much work one client may cause in one turn of the host. Opening a session costs 1, and a
-/// query costs [`QUERY_COST`]. Commands and reads cost nothing here, because they have their own
-/// limits.
+/// How much work one client may cause in one iteration of the event loop. Opening a session costs 1, and a query costs
+/// [`QUERY_COST`]. Commands and reads cost nothing here, because they have their own limits.
 const CLIENT_BUDGET: Limit = Limit::new(4096, Site::FewQuestions, 2 * QUERY_COST);
 
-/// What a client's frame outside the Paxos protocol, such as a status request, costs of its budget.
-/// The cost is high because the answer may be a whole page of the log or of a snapshot.
+/// How much of a client's [`CLIENT_BUDGET`] one query uses up. A query is a request outside the Paxos protocol, such as
+/// a status request. The cost is high because the answer may be a large piece of the log or of a snapshot.
 const QUERY_COST: usize = 128;
 
-/// A received frame that has been checked and decoded.
+/// A received frame (a header with its messages) that has been checked and decoded.
 #[derive(Debug)]
 pub struct Arrival<'a> {
     pub header: Header,
-    /// The sender's id, to which answers go. A client's id stands for its network address. For a
-    /// frame that is not meant for this role, the id is only a placeholder.
+    /// The sender's id, to which answers go. A client's id stands for its network address. If the frame has reached the
+    /// wrong addressee, the id is only a placeholder.
     pub src: Id,
     /// True if the sender is a client with an outdated membership, and must be sent the current one.
     pub is_behind: bool,
@@ -56,8 +55,8 @@ pub struct Arrival<'a> {
 
 #[derive(Debug)]
 pub enum Content<'a> {
-    /// A client's frame for a leader that contains nothing but ordinary commands and reads. Their
-    /// payloads are borrowed from the datagram, which saves a copy.
+    /// Ordinary commands and reads from a client to a leader, if the frame contains nothing else. Their payloads are
+    /// borrowed from the datagram, which saves a copy.
     Requests(Vec<CommandRef<'a>>),
     Messages(Vec<Message>),
     References(Vec<Reference>),
@@ -67,23 +66,24 @@ pub enum Content<'a> {
     Gossip(GossipMessage),
     Transfer(Transfer),
     Notice(Notice),
-    /// A frame that has just been reassembled from its fragments. It is not decoded yet: the caller
-    /// must pass it to [`Inbound::receive`].
+    /// A frame that was split over several datagrams, and has just been reassembled. The frame is not decoded yet: the
+    /// caller must pass it to [`Inbound::receive`].
     Assembled(Datagram),
-    /// A frame that comes from another cluster, or is meant for another role. Only its kind is kept.
+    /// A frame that comes from another cluster, or is addressed to another leader or acceptor. Only its kind is kept.
     Foreign(Kind),
 }
 
 /// The stage of the host that checks and decodes received datagrams.
 #[derive(Debug)]
 pub struct Inbound {
-    /// The buffers that reassemble frames from fragments, one for each access level and quota. With
-    /// a shared buffer, a client could inject fragments into a member's frame, or evict that frame.
+    /// The buffers that reassemble frames which were split over several datagrams. Senders with different access rights
+    /// or quotas get different buffers. Otherwise a client could inject fragments into a member's frame, or evict that
+    /// frame.
     assemblies: BTreeMap<(Access, Option<Arc<Quota>>), Assembly>,
-    /// How much of its [`CLIENT_BUDGET`] each client has spent in this turn.
+    /// How much of its [`CLIENT_BUDGET`] each client has spent in this iteration of the event loop.
     spent: AHashMap<Id, usize>,
-    /// Limits the notices that tell clients that they have reached the wrong cluster or role. Members
-    /// have a separate limit, because a misconfigured member retries for ever and would use this up.
+    /// Limits how often clients are told that they have reached the wrong cluster or addressee. Members have a separate
+    /// limit, because a misconfigured member retries for ever and would leave no notices for clients.
     notices_to_clients: RateLimit,
     notices_to_members: RateLimit,
     warnings: RateLimit,
@@ -107,7 +107,7 @@ impl Inbound {
         self.spent.clear();
     }
 
-    /// Uses up the budget of `client`, so that its further datagrams in this turn are dropped.
+    /// Drops all further datagrams of `client` in this iteration of the event loop, by using up its work budget.
     pub fn exhaust(&mut self, client: Id, out: &mut Outbox) {
         self.spent.insert(client, CLIENT_BUDGET.usual);
         out.tally.beyond_share += 1;
@@ -123,8 +123,8 @@ impl Inbound {
         self.assemblies.values().try_for_each(Assembly::invariants)
     }
 
-    /// Checks and decodes a datagram. Returns `None` if the datagram is dropped, or if it is a
-    /// fragment of a frame that is still incomplete. Dropped datagrams are counted in `out`.
+    /// Checks and decodes a datagram. Returns `None` if the datagram is dropped, or if it is one fragment of a larger
+    /// frame that is still incomplete. Dropped datagrams are counted in `out`.
     ///
     /// `id_of` turns a client's network address into an id.
     #[inline]
@@ -174,14 +174,14 @@ impl Inbound {
         }
         let is_client = header.from == Party::Client;
         let is_behind = kind == Kind::Protocol && is_client && has_old_membership(&header, view);
-        // A sender that does not know which role is at this address names `Party::Client` as the
-        // addressee. Any role of the cluster takes gossip and fragments that are addressed so.
+        // `Party::Client` as the addressee means that the sender does not know who is at this address. Any leader or
+        // acceptor of the cluster takes gossip and fragments with that addressee.
         let is_for_any_role = matches!(kind, Kind::Gossip | Kind::Fragment)
             && header.to == Party::Client
             && view.me.is_of_cluster(&header);
         if kind == Kind::Notice || !(view.me.is_meant(&header) || is_for_any_role) {
-            // A client with an outdated membership may address the wrong role. It gets the current
-            // membership, and must not be told that it is misconfigured.
+            // A client with an outdated membership may name the wrong addressee. Such a client is sent the current
+            // membership later, and must not be told that it is misconfigured.
             let content = if is_behind {
                 Content::Foreign(kind)
             } else {
@@ -189,8 +189,8 @@ impl Inbound {
             };
             return Ok(Some(Arrival { header, src: Id::default(), is_behind, content }));
         }
-        // Call `id_of` only after the checks above. An IPv6 address takes a place in the transport's
-        // table of ids, and senders from other clusters must not fill that table.
+        // Call `id_of` only now that the sender is known to be of this cluster. The call stores an IPv6 address in the
+        // transport's table of ids, and senders from other clusters must not fill that table.
         let src = header.from.id().unwrap_or_else(|| id_of(datagram.from));
         let cost = if matches!(kind, Kind::Protocol | Kind::Fragment) { 0 } else { QUERY_COST };
         if is_client && !self.try_spend(src, cost, view, out) {
@@ -206,8 +206,8 @@ impl Inbound {
         Ok(Some(Arrival { header, src, is_behind, content }))
     }
 
-    /// Decodes the body of a frame. Returns `None` if the sender may not send this kind of frame, or
-    /// if it is a fragment of a frame that is still incomplete.
+    /// Decodes the body of a received frame. Returns `None` if the sender may not send this kind of frame, or if the
+    /// frame is one fragment of a larger frame that is still incomplete.
     fn decode<'a>(
         &mut self,
         datagram: &Datagram,
@@ -246,7 +246,8 @@ impl Inbound {
         Ok(Some(content))
     }
 
-    /// Stores a fragment. Returns the reassembled frame if this was its last missing fragment.
+    /// Stores one fragment of a frame that spans several datagrams. Returns the whole frame once all its fragments have
+    /// arrived.
     fn assemble(
         &mut self,
         datagram: &Datagram,
@@ -264,15 +265,15 @@ impl Inbound {
         let given_up_before = assembly.given_up();
         let added = assembly.add(from, fragment, view.now);
         out.counters.incomplete.add(assembly.given_up() - given_up_before);
-        // Each change of a quota in the key file creates a new buffer, and the old one never gets
-        // another fragment. Without this cleanup, such buffers would pile up.
+        // Drop unused reassembly buffers whenever a new one is created. Each quota has its own buffer, so every change
+        // of a quota in the key file would otherwise leave an old buffer behind.
         if self.assemblies.len() > assemblies_before {
             self.drop_unused_assemblies(view, out);
         }
         Ok(added?.map(|bytes| Datagram { from, bytes, access, quota }))
     }
 
-    /// Discards the incomplete frames that have timed out, and then the buffers that are empty.
+    /// Discards the partly received frames that have timed out, and then the reassembly buffers that are empty.
     fn drop_unused_assemblies(&mut self, view: View<'_>, out: &Outbox) {
         self.assemblies.retain(|_, assembly| {
             let given_up_before = assembly.given_up();
@@ -282,8 +283,8 @@ impl Inbound {
         });
     }
 
-    /// Charges `cost` to the client's budget for this turn. If the budget was already used up,
-    /// counts a drop and returns false.
+    /// Charges `cost` to the client's work budget for this iteration of the event loop. If the budget was already used
+    /// up, counts a dropped request and returns false.
     fn try_spend(&mut self, client: Id, cost: usize, view: View<'_>, out: &mut Outbox) -> bool {
         if self.spent.get(&client).is_some_and(|spent| *spent >= view.limit(CLIENT_BUDGET)) {
             out.tally.beyond_share += 1;
@@ -295,9 +296,9 @@ impl Inbound {
         true
     }
 
-    /// Handles a frame that comes from another cluster, or is meant for another role. If the sender
-    /// expects an answer, sends it a [`Notice`] that says which role and cluster it has reached. If
-    /// the frame is itself such a notice, logs it.
+    /// Handles a frame that comes from another cluster, or is addressed to another leader or acceptor. If the sender
+    /// expects an answer, replies with a [`Notice`] that says whom the sender has really reached. If the frame is
+    /// itself such a notice, logs it.
     fn on_foreign(
         &mut self,
         address: SocketAddr,
@@ -321,8 +322,8 @@ impl Inbound {
             Kind::Protocol | Kind::Fragment | Kind::Gossip => is_client,
             _ => false,
         };
-        // A joining role learns that it is in the membership a moment later than its peers. A notice
-        // in answer to their first handshakes would make them log a false warning.
+        // A joining member learns a moment later than its peers that it is in the membership. Until then, do not answer
+        // their handshakes with a "wrong addressee" notice: the peers would log a false warning.
         let is_early = me.since.is_none() && kind == Kind::Handshake && me.is_of_cluster(&header);
         let (rate_limit, cluster) = if is_client {
             (&mut self.notices_to_clients, me.cluster())
@@ -338,11 +339,10 @@ impl Inbound {
     }
 }
 
-/// Returns true if `header` comes from a client of this cluster that knows only the membership of an
-/// earlier epoch.
+/// Returns true if `header` comes from a client of this cluster that knows only an outdated membership.
 fn has_old_membership(header: &Header, view: View<'_>) -> bool {
-    // A client has no journal, so it uses `entry_count` for its epoch plus one. Zero means that it
-    // does not state its epoch.
+    // A client has no journal entries to count. So it uses the field `entry_count` for its epoch (membership version)
+    // plus one. Zero means that the client does not state its epoch.
     let epoch = u64::from(view.membership().epoch.number);
     (1..=epoch).contains(&header.entry_count) && view.me.is_of_cluster(header)
 }

@@ -1,24 +1,23 @@
-//! Tracks how far a leader's log is behind the primary's, and whether the leader is still replaying.
+//! Tracks how far a member's log is behind the primary's, and whether the member is still replaying its log.
 //!
-//! A restarted leader **replays**: it applies commands again that it had applied before the restart.
-//! The host needs to know this, so that it does not report their panics as new ones.
+//! A restarted member **replays**: it applies commands again that it had applied before the restart. If such a command
+//! makes the state machine panic again, the host must not report the panic as a new one.
 
 use std::time::{Duration, Instant};
 
 use crate::env::earlier;
 use crate::paxos::{Instance, Message, Stance, leader};
 
-/// A restarted follower still counts as replaying old commands for this long after it has caught up
-/// with the primary's heartbeat. The first heartbeat of a new primary may not cover all of them.
+/// A restarted follower still counts as replaying old commands for this long after it has reached the commit index in
+/// the primary's heartbeat. A new primary's first heartbeat may not cover all the old commands.
 const REPLAY_GRACE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub struct Lag {
-    /// The end of the primary's chosen log according to its last heartbeat, like Raft's
-    /// `leaderCommit`.
+    /// The end of the primary's committed log according to its last heartbeat, like Raft's `leaderCommit`.
     primary_end: Instance,
-    /// The time from which this leader counts as having applied all commands from before its start;
-    /// `None` until it first catches up.
+    /// When this member counts as having finished replaying the commands from before its restart; `None` until it first
+    /// catches up with the primary.
     replays_until: Option<Instant>,
 }
 
@@ -43,7 +42,7 @@ impl Lag {
         self.replays_until = earlier(self.replays_until, replay_ends);
     }
 
-    /// Returns by how many instances a log that ends at `end` is behind the primary's.
+    /// Returns by how many entries a log that ends at `end` is behind the primary's committed log.
     pub fn behind(&self, end: Instance) -> u64 {
         self.primary_end.0.saturating_sub(end.0)
     }

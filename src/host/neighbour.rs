@@ -1,7 +1,7 @@
 //! Lets the leader and the acceptor of one member exchange the protocol's messages without a socket.
 //!
-//! After a change of membership, the same id may belong to a role of another process. So frames bypass the network only
-//! while both roles are admitted and know the same epoch.
+//! After a change of membership, the same id may belong to a role of another process. So messages bypass the network
+//! only while both roles are admitted by their peers, and know the same epoch (membership version).
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -13,21 +13,23 @@ use super::view::View;
 use crate::membership::party::Party;
 use crate::wire::datagram::Datagram;
 
-/// The source address of a frame that has bypassed the network. No real datagram has it.
+/// The source address of a message that was passed within this process. No real datagram has this address.
 const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
-/// A role's link to the other role of its member. The default is for a member with one role.
+/// The in-process link between the two roles of a member, its leader and its acceptor. Each role holds one end. The
+/// default value is unconnected, for a member with only one role.
 #[derive(Debug, Default)]
 pub struct Neighbour {
-    /// The [`identity`] of this role, which the other role reads; 0 until this role is admitted.
+    /// The [`identity`] of this role (leader or acceptor), for the member's other role to read. It is 0 until peers
+    /// have admitted this role after its start.
     own: Arc<AtomicU64>,
-    /// The same of the other role.
+    /// The [`identity`] that the member's other role has published; 0 until that role is admitted.
     other: Arc<AtomicU64>,
-    /// The frames for the other role that the pump has not taken yet.
+    /// The encoded messages for the member's other role that the event loop has not collected yet.
     frames: Vec<Datagram>,
 }
 
-/// Packs a party and the current epoch into one number, which is never 0.
+/// Packs a role's id (`party`) and the current epoch (membership version) into one number, which is never 0.
 fn identity(party: Party, view: View<'_>) -> u64 {
     let [kind, low, high] = party.encode();
     let epoch = u64::from(view.membership().epoch.number);
@@ -45,7 +47,7 @@ impl Neighbour {
         [first, second]
     }
 
-    /// Tells the other role the current party and epoch of this role.
+    /// Publishes the id and the membership version of this role (leader or acceptor) to the member's other role.
     pub(super) fn publish_identity(&self, view: View<'_>) {
         let own = if view.is_admitted { identity(view.me.party(), view) } else { 0 };
         if self.own.load(Ordering::Relaxed) != own {
@@ -53,7 +55,8 @@ impl Neighbour {
         }
     }
 
-    /// Returns true if this id belongs to the other role of this member.
+    /// Returns true if `id` belongs to this member's other role: to the acceptor if the caller is the leader, or the
+    /// reverse.
     pub(super) fn is(&self, id: Id, view: View<'_>) -> bool {
         self.other.load(Ordering::Relaxed) == identity(Party::of(id), view)
     }

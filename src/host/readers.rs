@@ -1,16 +1,14 @@
 //! Lets the application that embeds a member read that member's state machine directly.
 //!
-//! A **reader** is a handle that the application holds. It places an **order** at the [`Desk`], a
-//! queue that it shares with the leader's thread. The leader fills the order with a read-only view
-//! of its state machine. Orders that are filled together share one view. No code of a reader runs in
-//! the leader's turn, so a slow reader cannot stall the leader.
+//! A **reader** is a handle that the application holds. It places an **order** (a request for a read-only view of the
+//! state machine) at the [`Desk`], a queue that the leader's thread empties. Orders that the leader fills together
+//! share one view. No code of a reader runs on the leader's thread, so a slow reader cannot stall the leader.
 //!
-//! For a linearizable view, this service submits a [local read](crate::paxos::leader::local_reads),
-//! which works like Raft's ReadIndex. One local read is in flight at a time, and it serves all
-//! orders that were placed before it began.
+//! For a linearizable view, this service submits a [local read](crate::paxos::leader::local_reads), which works like
+//! Raft's ReadIndex. One local read is in flight at a time, and it serves all orders that were placed before it began.
 //!
-//! While a follower has readers, it also submits a local read now and then without any order. That
-//! makes the primary tell this follower of chosen decrees without delay.
+//! While a follower has readers, it also submits a local read now and then without any order. These reads make the
+//! primary tell the follower of committed entries without delay.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,63 +26,64 @@ use crate::paxos::{
 };
 use crate::storage::disk_machine::{OnDisk, Place};
 
-/// An unanswered local read is first retried after this timeout. The timeout doubles with each retry.
+/// An unanswered local read (like Raft's ReadIndex request) is first retried after this timeout. The timeout doubles
+/// with each retry.
 const FIRST_RETRY_TIMEOUT: Limit<Duration> =
     Limit::new(Duration::from_millis(50), Site::HastyReaders, Duration::from_millis(1));
 
-/// The longest time between two retries of an unanswered local read.
+/// The longest time between two retries of an unanswered local read (like Raft's ReadIndex request).
 const MAX_RETRY_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// A sweep drops the orders for which no reader waits any more. If it leaves `n` orders, the next
-/// sweep comes after `n + SWEEP_SLACK` new ones. So sweeping takes constant time for each order.
+/// Spaces out the sweeps that drop abandoned read requests. If a sweep leaves `n` requests, the next sweep comes after
+/// `n + SWEEP_SLACK` new ones. So sweeping takes constant time per request.
 const SWEEP_SLACK: Limit = Limit::new(1024, Site::HastyReaders, 1);
 
-/// A follower that has readers sends the primary a local read at least this often. Without these
-/// reminders, the primary would delay telling this follower of chosen decrees.
+/// A follower whose application reads its state directly sends the primary a read request at least this often. Without
+/// these reminders, the primary would delay telling the follower of committed entries.
 const REMINDER_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How recent the state must be that a reader asks for.
+/// How recent the state machine must be when the application reads it.
 #[derive(Clone, Copy, Debug)]
 pub enum Wanted {
-    /// The state must include all commands before this instance.
+    /// The state must include all commands before this log position.
     Until(Instance),
-    /// The state must include every command that any leader had applied when the reader asked. The
-    /// read is then linearizable.
+    /// The state must include every command that any member had applied when the read began. The read is then
+    /// linearizable.
     Current,
 }
 
-/// What a reader gets: a view of the state machine, and the first instance that the view does not
-/// include. For a state machine on disk, the third field keeps its folder from being deleted.
+/// What the application gets for a read: a read-only view of the state machine, and the first log position that the
+/// view does not include. For a state machine on disk, the third field keeps its directory from being deleted.
 pub type Delivery = (AnyView, Instance, Option<Arc<Place>>);
 
-/// Why a reader gets no view of the state machine.
+/// Why the application gets no read-only view of the state machine.
 #[derive(Clone, Debug)]
 pub enum Failure {
     /// The leader has stopped.
     Ended,
-    /// This leader's state machine has diverged from those of the other leaders.
+    /// This member's state machine has diverged from those of the other members.
     Differs,
     /// The state machine has failed to create a view, with this error message.
     Machine(String),
 }
 
-/// A reader's request for a view of the state machine, which the leader fills later. The reader and
-/// the leader each hold it in an `Arc`, and the reader abandons it by dropping its `Arc`.
+/// The application's request for a read-only view of the state machine. The leader's thread stores the result later.
+/// Both sides hold the request in an `Arc`, and the application abandons the request by dropping its `Arc`.
 #[derive(Debug, Default)]
 pub struct Order(Mutex<OrderState>);
 
 #[derive(Debug, Default)]
 struct OrderState {
     result: Option<Filled>,
-    /// Wakes the reader once `result` is set.
+    /// Wakes the task that waits for `result`, once `result` is set.
     waker: Option<Waker>,
 }
 
 type Filled = Result<Delivery, Failure>;
 
 impl Order {
-    /// Returns the result if the leader has filled this order. Otherwise registers `waker`, which is
-    /// woken when it does.
+    /// Returns the result of this read request, if the leader has stored one. Otherwise registers `waker`, to be woken
+    /// when the result is stored.
     pub fn poll(&self, waker: &Waker) -> Poll<Filled> {
         let mut state = lock(&self.0);
         if let Some(result) = &state.result {
@@ -98,7 +97,7 @@ impl Order {
         let mut state = lock(&self.0);
         state.result = Some(result);
         let waker = state.waker.take();
-        // Unlock first: a waker that polls the order at once would deadlock otherwise.
+        // Unlock before waking: a waker may call `poll` at once, and would then deadlock on this mutex.
         drop(state);
         if let Some(waker) = waker {
             wake(waker);
@@ -110,28 +109,29 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The queue through which the application's threads pass their requests for views to the leader.
+/// The queue through which the application's threads ask the leader's thread for read-only views of the state machine.
 #[derive(Debug, Default)]
 pub struct Desk {
     inner: Mutex<Inner>,
-    /// True while orders are queued. It lets the leader check for them without taking the lock.
+    /// True while read requests are queued. The leader checks this flag to avoid taking the lock.
     has_orders: AtomicBool,
-    /// Each reader holds a clone, so the reference count tells the leader whether it has readers.
+    /// Each read handle of the application holds a clone. So the reference count tells the leader whether any handle
+    /// exists.
     pub token: Arc<()>,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
     orders: Vec<(Wanted, Arc<Order>)>,
-    /// True once the leader has stopped. New orders then fail at once.
+    /// True once the leader has stopped. New read requests then fail at once.
     is_closed: bool,
-    /// Wakes the leader's event loop, so that it notices new orders.
+    /// Wakes the leader's event loop, so that it notices new read requests.
     pump: Option<Waker>,
 }
 
 impl Desk {
-    /// Queues a request for a view, and wakes the leader. The caller polls the returned order for
-    /// the result.
+    /// Queues a request for a read-only view of the state machine, and wakes the leader. The caller polls the returned
+    /// [`Order`] for the result.
     pub fn order(&self, wanted: Wanted) -> Arc<Order> {
         let order = Arc::new(Order::default());
         let mut inner = lock(&self.inner);
@@ -162,36 +162,37 @@ impl Desk {
 #[derive(Debug)]
 struct Read {
     id: RequestId,
-    /// The orders that were placed before this read was first submitted. Later orders must not join
-    /// them: the answer could miss commands that were applied in between.
+    /// The application's requests that this ReadIndex round serves: those made before the round began. Later requests
+    /// must not be added, because the answer could miss commands that were applied in between.
     orders: Vec<Arc<Order>>,
-    /// The highest ballot that the leader had seen when this read was last submitted. If that ballot
-    /// changes, there may be a new primary, so the read is retried at once.
+    /// The highest ballot (Raft's term) that this member had seen when this read was last submitted. A higher ballot
+    /// may mean a new primary, so the read is then retried at once.
     seen: Ballot,
     retry_timeout: Duration,
     retries_at: Instant,
 }
 
-/// The service that gives views of a leader's state machine to the application in the same process.
+/// The service that gives the application in the same process read-only views of a member's state machine.
 #[derive(Debug, Default)]
 pub struct Readers {
     pub desk: Arc<Desk>,
-    /// The orders that wait for the log. Each is filled once the leader has applied all instances
-    /// below its key.
+    /// The read requests that wait for the state machine to catch up. Each is answered once the log is applied up to
+    /// its key in this map.
     waiting: BTreeMap<Instance, Vec<Arc<Order>>>,
-    /// The orders for a linearizable view that wait for the next local read to begin.
+    /// The linearizable read requests that wait for the next ReadIndex round to begin.
     gathered: Vec<Arc<Order>>,
     read: Option<Read>,
     next_read_id: RequestId,
-    /// When a follower with readers submits its next local read, even if no order needs one.
+    /// When a follower next sends the primary a read that no request needs. Such reads remind the primary that the
+    /// application reads from this follower, so commits must be passed on without delay.
     reminds_at: Option<Instant>,
-    /// How many more orders may arrive before `sweep` drops the abandoned ones.
+    /// How many more read requests may arrive before `sweep` drops those that the application has abandoned.
     sweeps_in: usize,
 }
 
 impl Readers {
-    /// Creates the service. `number` becomes part of the request ids of its reads. It must be unique
-    /// among all starts of all leaders, or the answer to an old read could be taken for a new one.
+    /// Creates the service. `number` becomes part of the id of each read request. Every start of every member needs a
+    /// different number, or the answer to an old read could be taken for the answer to a new one.
     pub fn new(number: u128) -> Self {
         let mut readers = Readers::default();
         readers.next_read_id = RequestId::of_read(number, 0);
@@ -206,8 +207,8 @@ impl Readers {
         self.read.as_ref().map(|read| read.retries_at)
     }
 
-    /// Collects the readers' new orders. Then starts a local read if one is needed, or retries the
-    /// one in flight if it has timed out.
+    /// Collects the application's new read requests. Then starts a ReadIndex round (a "local read") if one is needed,
+    /// or retries the running round if it has timed out.
     pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
         if self.desk.has_orders.load(Ordering::SeqCst) {
             self.take_orders();
@@ -237,14 +238,14 @@ impl Readers {
         }
     }
 
-    /// Returns true if this leader is a follower with readers, and has not started a local read for
-    /// [`REMINDER_INTERVAL`].
+    /// Returns true if this member is a follower, the application holds a read handle, and the primary has not been
+    /// sent a new read for [`REMINDER_INTERVAL`].
     fn is_reminder_due(&self, stance: &Stance, now: Instant) -> bool {
         let has_readers = Arc::strong_count(&self.desk.token) > 1;
         has_readers && matches!(stance, Stance::Follower(Some(_))) && self.reminds_at <= Some(now)
     }
 
-    /// Creates a local read for all orders that wait for one. The caller must submit it.
+    /// Creates one ReadIndex request for all waiting linearizable reads. The caller must submit that request.
     fn begin_read(&mut self, seen: Ballot, view: View<'_>) {
         self.read = Some(Read {
             id: self.next_read_id,
@@ -267,8 +268,8 @@ impl Readers {
         }
     }
 
-    /// Drops the orders for which no reader waits any more. They would pile up otherwise while they
-    /// cannot be filled, for example while the cluster has no primary.
+    /// Drops the read requests that the application has abandoned. Otherwise they would pile up while no request can be
+    /// answered, for example while the cluster has no primary.
     fn sweep(&mut self, view: View<'_>) {
         let mut left = 0;
         for orders in self.order_lists() {
@@ -297,7 +298,7 @@ impl Readers {
         holds(is_retried, "a local read is not repeated in time")
     }
 
-    /// Returns every list in which this service keeps unfilled orders.
+    /// Returns every list in which this service keeps unanswered read requests.
     fn order_lists(&mut self) -> impl Iterator<Item = &mut Vec<Arc<Order>>> {
         let in_flight = self.read.as_mut().map(|read| &mut read.orders);
         self.waiting.values_mut().chain([&mut self.gathered]).chain(in_flight)
@@ -313,14 +314,14 @@ impl Readers {
         self.read = None;
     }
 
-    /// Gives a view of the state machine to each order for which the state is now recent enough.
-    /// Fails all orders instead if the state machine has diverged from those of the other leaders.
+    /// Answers each read request for which the state machine is now recent enough, with a read-only view of it. Fails
+    /// all requests instead if the state machine has diverged from those of the other members.
     pub(super) fn deliver(&mut self, soundness: Soundness, view: View<'_>, out: &Outbox) {
         if let Some(read) = self.read.take_if(|read| is_answered(read.id, view, out))
             && !read.orders.is_empty()
         {
-            // The leader answers a local read only once its state is recent enough. So these orders
-            // need not wait for any further instance.
+            // The ReadIndex request is answered only once the local state is recent enough. So file its reads under log
+            // position 0, where they wait for no further entry.
             self.waiting.entry(Instance(0)).or_default().extend(read.orders);
         }
         if soundness.diverged_at().is_some() {
@@ -332,8 +333,8 @@ impl Readers {
         }
         let Some(leader) = view.leader() else { return };
         let end = applied_end(view);
-        // After a panic that the other leaders have not confirmed yet, the state may have diverged.
-        // Readers must not see it.
+        // If the state machine has panicked, and the peers have not yet confirmed that theirs did the same, its state
+        // may have diverged. The application must not read such a state.
         if !soundness.covers(end) {
             return;
         }
@@ -348,21 +349,22 @@ impl Readers {
     }
 }
 
-/// Returns true if the outbox contains the leader's reply to its own local read `read_id`.
+/// Returns true if the outbox contains this member's reply to its own ReadIndex request `read_id`.
 fn is_answered(read_id: RequestId, view: View<'_>, out: &Outbox) -> bool {
     out.messages.iter().any(|(to, message)| {
         *to == view.me.id() && matches!(message, Message::Reply { id, .. } if *id == read_id)
     })
 }
 
-/// Returns the first instance that the state machine has not applied. After a restart, a state
-/// machine on disk may be ahead of the leader's log.
+/// Returns the first log position that the state machine has not applied. After a restart, a state machine on disk may
+/// be ahead of the member's log.
 fn applied_end(view: View<'_>) -> Instance {
     let on_disk = view.leader().and_then(|leader| leader.executor().machine().has_applied());
     view.end().max(on_disk.unwrap_or_default())
 }
 
-/// Creates a view of `machine` for readers. `end` is the first instance that it has not applied.
+/// Creates a read-only view of `machine` for the application. `end` is the first log position that `machine` has not
+/// applied.
 fn create_delivery(machine: &AnyStateMachine, end: Instance) -> Filled {
     let machine_view = machine.view().map_err(Failure::Machine)?;
     let place = OnDisk::of(machine).and_then(OnDisk::place);

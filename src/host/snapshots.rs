@@ -1,9 +1,9 @@
 //! Does the IO for a leader's snapshots: writes them to disk, fetches them from peers, and serves them to peers and to
 //! clients that make a backup.
 //!
-//! The Paxos actor decides when to take a snapshot, but does no IO. This service sees that the actor has a new
-//! snapshot, and has the [`Snapshotter`] write it in the background. Once the snapshot is durable, the service tells
-//! the actor by firing [`Timer::Snapshot`].
+//! The Paxos actor (the protocol's logic) decides when to take a snapshot, but does no IO. When the actor has a new
+//! snapshot, this service has the [`Snapshotter`] write it in the background. Once the snapshot is durable, the service
+//! tells the actor by firing [`Timer::Snapshot`].
 //!
 //! # Terms
 //!
@@ -40,19 +40,20 @@ use crate::storage::snapshots::{
     Transfer, Trouble,
 };
 
-/// Writes, fetches and serves the snapshots of one leader. The default value has no folder to write to, so its
+/// Writes, fetches and serves the snapshots of one member. The default value has no directory to write to, so its
 /// snapshots never become durable.
 #[derive(Debug, Default)]
 pub struct Snapshots {
     pub snapshotter: Snapshotter,
-    /// The running hash of the log, by which the logs of two leaders can be compared.
+    /// The running hash of the log, by which the logs of two members can be compared.
     chain: Chain,
     /// The range of the log that each peer has last requested in order to catch up.
     asked: BTreeMap<Id, Range<Instance>>,
-    /// A snapshot that was fetched from a peer and passed to the actor. The next `poll` checks whether the actor has
-    /// installed it.
+    /// A snapshot that was fetched from a peer and handed to the protocol. The next call of `poll` checks whether the
+    /// protocol has installed it.
     fetched: Option<Stored>,
-    /// The previous snapshot, after a newer one has become durable. The next `poll` frees it on a background thread.
+    /// The previous snapshot, once a newer one is durable. The next call of `poll` frees the previous one on a
+    /// background thread.
     replaced: Option<Arc<Snapshot>>,
     warnings: RateLimit,
     /// Limits how often the progress of a fetch is logged; `None` while no snapshot is being fetched.
@@ -101,8 +102,8 @@ impl Snapshots {
         self.asked.retain(|peer, _| view.has_role(Party::of(*peer)));
     }
 
-    /// Remembers which range of the log a peer requests in order to catch up. If the actor answers with a snapshot,
-    /// [`route`](Self::route) may be able to send that range from disk instead.
+    /// Remembers which range of the log a peer requests in order to catch up. If that range is already trimmed, the
+    /// protocol answers with a snapshot. [`route`](Self::route) may then be able to send the range from disk instead.
     #[inline]
     pub fn hear(&mut self, from: Id, message: &Message, view: View<'_>) {
         if let Message::CatchUp { from: first, until } = message.parts().1
@@ -112,8 +113,8 @@ impl Snapshots {
         }
     }
 
-    /// Makes progress on writing and fetching snapshots. If this call submits an input for the actor, the host must
-    /// call it again after the actor has handled that input.
+    /// Makes progress on writing and fetching snapshots. This may put an input for the protocol into `out`. If so, the
+    /// caller must have the protocol handle that input, and then call this method again.
     pub fn poll(&mut self, state: Soundness, view: View<'_>, out: &mut Outbox) -> Result<(), Stop> {
         let Some(leader) = view.leader() else { return Ok(()) };
         let saving = leader.snapshots().saving();
@@ -125,7 +126,8 @@ impl Snapshots {
         if let Some(Stored { snapshot, chain }) = self.fetched.take()
             && saving.is_some_and(|saving| saving.until == snapshot.until)
         {
-            // The actor has installed the fetched snapshot. Its file is already on disk, so it is durable.
+            // The protocol has installed the snapshot that was fetched from a peer. Its file is already on disk, so the
+            // snapshot is durable.
             self.chain = chain;
             tracing::info!("{}: has fetched a {snapshot}", view.me.name());
             self.on_durable(leader, out);
@@ -136,7 +138,8 @@ impl Snapshots {
         {
             self.start_writing(saving, leader, view);
         }
-        // Do not complete a snapshot whose state may have diverged from the peers': a restart would load that state.
+        // Do not finish writing a snapshot whose state may have diverged from the peers': a restart would load that
+        // state.
         let saving_until = saving.map_or(Instance(0), |saving| saving.until);
         if state.covers(saving_until) {
             match self.snapshotter.go_on() {
@@ -159,14 +162,14 @@ impl Snapshots {
             self.snapshotter.replace_damaged(current_state(leader, &self.chain));
         }
         self.fetch(view, out)?;
-        // Extend the hash of the log last. A fetched snapshot replaces the hash with its own, which lacks any entries
-        // that the leader knows beyond that snapshot.
+        // Extend the running hash of the log only now, after any fetched snapshot is installed. Installing one resets
+        // the hash to the snapshot's position, and the leader may already know entries beyond that position.
         self.chain.follow(leader.learner(), view.end());
         Ok(())
     }
 
-    /// Starts to write the actor's new snapshot in the background. For a large state, offers the snapshotter the log
-    /// entries since the previous snapshot, which it may write instead of the whole state.
+    /// Starts to write the new snapshot `saving` in the background. For a large state, also gives the writer the log
+    /// entries since the previous snapshot. The writer may save these entries instead of the whole state.
     fn start_writing(&mut self, saving: &Arc<Snapshot>, leader: &leader::State, view: View<'_>) {
         let log = leader.learner();
         let previous_until = leader.snapshots().kept_until();
@@ -182,8 +185,8 @@ impl Snapshots {
         };
         self.snapshotter.keep(saving, self.chain.end(), increment);
 
-        // A change of membership forces a snapshot, after which even a short log is trimmed. Save these log entries to
-        // a file, or `synod log` could no longer show them.
+        // A change of membership forces a snapshot, after which even a short log is trimmed. Save the entries since the
+        // previous snapshot to a file, or the command `synod log` could no longer show them.
         let has_membership_changed = previous_until < saving.epoch.begin;
         if has_membership_changed {
             let decrees = decrees_in(log, previous_until..saving.until);
@@ -194,15 +197,15 @@ impl Snapshots {
         }
     }
 
-    /// Tells the actor that its new snapshot is durable. Keeps a reference to the previous snapshot, so that the actor
-    /// does not have to free it on this thread.
+    /// Tells the protocol that its new snapshot is durable. Holds on to the previous snapshot, which the protocol would
+    /// otherwise free on this thread. Freeing a large state is slow.
     fn on_durable(&mut self, leader: &leader::State, out: &mut Outbox) {
         self.replaced = leader.snapshots().kept().cloned();
         out.submit(Input::Timer(Timer::Snapshot));
     }
 
     /// Requests the next pieces of the snapshot that is being fetched from a peer, if any. Once the snapshot is
-    /// complete, passes it to the actor as if it had arrived in one message.
+    /// complete, hands it to the protocol as if it had arrived in one message.
     fn fetch(&mut self, view: View<'_>, out: &mut Outbox) -> Result<(), Stop> {
         match self.snapshotter.next_question(view.end()) {
             Ok(Some((to, question))) => out.send(to, Parcel::Transfer(question)),
@@ -219,7 +222,8 @@ impl Snapshots {
             Ok(None) => {}
             Err(SnapshotError::Outdated(outdated)) => return Err(outdated.into()),
             Err(error) => {
-                // A failing task is logged without a rate limit, because the snapshotter pauses between its attempts.
+                // A snapshot task that keeps failing is logged without a rate limit, because it pauses between its
+                // attempts anyway.
                 match self.trouble() {
                     Some(trouble) => {
                         tracing::warn!("{}: {trouble}; it tries again", view.me.name())
@@ -263,8 +267,8 @@ impl Snapshots {
 
     /// Replaces each snapshot message in the outbox, because a snapshot is too large to send as a message.
     ///
-    /// The actor sends a snapshot to a peer that has requested trimmed log entries. If these entries are still on disk,
-    /// the peer gets them instead. Otherwise it is offered a snapshot file, which it then fetches in pieces.
+    /// The protocol sends a snapshot to a peer that has requested trimmed log entries. If these entries are still on
+    /// disk, the peer gets them instead. Otherwise the peer is offered a snapshot file, to fetch in pieces.
     pub fn route(&mut self, view: View<'_>, out: &mut Outbox) {
         let is_snapshot =
             |(_, message): &mut (Id, Message)| matches!(message.parts().1, Message::Snapshot(_));
@@ -284,8 +288,8 @@ impl Snapshots {
         }
     }
 
-    /// Answers a request for the log from position `asked` on, if that part is trimmed, but was saved to a file at a
-    /// change of membership. Returns `None` otherwise.
+    /// Answers a request for trimmed log entries, from position `asked` on. Reads them from the files that are saved at
+    /// each change of membership. Returns `None` if the entries are not trimmed, or are in no such file.
     pub fn page_of_history(&mut self, asked: Instance, view: View<'_>) -> Option<Report> {
         let trimmed = view.leader()?.learner().trimmed();
         if asked >= trimmed {
@@ -343,7 +347,8 @@ impl Snapshots {
     }
 
     /// Answers a client that wants a backup of at least the log before position `below`. Starts to write a snapshot for
-    /// the backup if necessary. The actor is not told, so a backup does not cause the log to be trimmed.
+    /// the backup if necessary. The protocol is not told of that snapshot, so a backup does not cause the log to be
+    /// trimmed.
     fn back_up(&mut self, below: Instance, view: View<'_>) -> Option<Transfer> {
         let leader = view.leader()?;
         let end = view.end();
@@ -363,11 +368,11 @@ fn decrees_in(log: &Learner, range: Range<Instance>) -> Spans {
     decrees
 }
 
-/// Takes a snapshot of the leader's current state, without telling the actor. It is used for a backup, or to replace a
-/// damaged file.
+/// Takes a snapshot of the leader's current state, for a backup or to replace a damaged file. The protocol is not told
+/// of this snapshot.
 fn current_state(leader: &leader::State, chain: &Chain) -> Stored {
-    // Extend a copy of the log's hash, and not the original. The actor may have just taken a snapshot at an earlier
-    // position, and that snapshot still needs the hash at its own position.
+    // Extend a copy of the log's running hash, and not the original. A regular snapshot may have just been taken at an
+    // earlier log position, and that snapshot still needs the hash at its own position.
     let chain = chain.ahead(leader.learner(), leader.learner().first_unchosen());
     Stored { snapshot: Arc::new(leader.back_up()), chain }
 }

@@ -1,9 +1,8 @@
-//! Keeps an actor's running timers, and extends them while disks are slow.
+//! Keeps the running timers of a leader or an acceptor, and extends them while disks are slow.
 //!
-//! Some timeouts, such as the election timeout, must outlast a disk sync. They are extended
-//! according to the [disk latency](super::disk_latency). Each update computes the extension again
-//! from the current latency. So a timer that was set while a disk was slow becomes short again as
-//! soon as the disk recovers.
+//! Some timeouts, such as the election timeout, must outlast a disk sync. They are extended according to the [disk
+//! latency](super::disk_latency). Each update computes the extension again from the current latency. So a timer that
+//! was set while a disk was slow becomes short again as soon as the disk recovers.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -25,13 +24,13 @@ struct Running {
     /// When the timer would expire without any extension for slow disks; `None` for a timer that is
     /// never extended.
     unextended: Option<Instant>,
-    /// When the timer expires, including its current extension.
+    /// When the timer expires, including the time that is currently added for slow disks.
     ends: Instant,
 }
 
 impl Timers {
-    /// Sets and cancels timers as `orders` says, and empties `orders`. Then adjusts the running
-    /// timers to the current disk latency.
+    /// Sets and cancels timers as `orders` says, and empties `orders`. Then recomputes how much each running timer is
+    /// extended for slow disks.
     pub(super) fn update(
         &mut self,
         orders: &mut BTreeMap<Timer, TimerOrder>,

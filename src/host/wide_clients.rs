@@ -1,7 +1,8 @@
-//! Chooses the size of the frames that answer a client.
+//! Chooses the size of the frames (packets of messages) that answer a client.
 //!
-//! A [wide](Width) frame spans several datagrams. It saves system calls, but is lost if any of its datagrams is. Only a
-//! client notices such losses, and it then sends narrow frames. So a leader answers in the width that the client used last.
+//! A [wide](Width) frame spans several datagrams, and a narrow frame fits into one. A wide frame saves system calls,
+//! but is lost if any of its datagrams is lost. Only a client notices such losses, and it then sends narrow frames. So
+//! a leader answers in the width that the client used last.
 
 use stateright::actor::Id;
 
@@ -11,10 +12,10 @@ use crate::env::buggify::{Limit, Site};
 use crate::paxos::Invariants;
 use crate::wire::Width;
 
-/// The maximum number of clients that get wide frames at the same time.
+/// The maximum number of clients at a time whose replies are packed into wide frames, which span several datagrams.
 const MAX_CLIENTS: Limit = Limit::new(16, Site::OneWideClient, 1);
 
-/// The clients whose last frame was wide.
+/// The clients that last packed their requests into a wide frame: one that spans several datagrams.
 #[derive(Debug)]
 pub(super) struct WideClients(BoundedQueue<Id>);
 
@@ -23,7 +24,8 @@ impl WideClients {
         WideClients(BoundedQueue::new(view.limit(MAX_CLIENTS)))
     }
 
-    /// Notes the size of a client's frame, and the number of requests in it.
+    /// Records whether a client has packed several requests into a frame that spans several datagrams. If so, its
+    /// replies are packed in the same way.
     pub(super) fn on_frame(
         &mut self,
         client: Id,
@@ -32,7 +34,8 @@ impl WideClients {
         max_datagram: usize,
     ) {
         self.0.remove(&client);
-        // A single large request needs several datagrams at any width.
+        // A single large request needs several datagrams anyway, so it does not show that the client prefers large
+        // frames.
         if requests > 1 && bytes > Width::Narrow.bytes(max_datagram) {
             self.0.push_evicting(client);
         }

@@ -1,9 +1,8 @@
 //! Keeps any one client from overloading a leader or starving the other clients.
 //!
-//! The leader serves requests in the order in which it gets them. So the host passes on only as many
-//! as fit into the **window**, which limits the requests that the leader has taken and not yet
-//! answered. The other requests wait in a queue that treats all clients alike. To the protocol, this
-//! looks like a network that delays and loses messages.
+//! The leader serves requests in the order in which it gets them. So the host limits the requests in flight: those that
+//! the leader has taken and not yet answered. This limit is the **window**. Further requests wait in a queue that
+//! treats all clients alike. To the protocol, the queue looks like a network that delays and loses messages.
 //!
 //! | module | contents |
 //! | --- | --- |
@@ -35,26 +34,25 @@ use crate::paxos::log_time::LEASE_TIME;
 use crate::paxos::{CommandRef, Invariants, RequestId, Timer};
 use crate::wire::keys::Quota;
 
-/// The host lets a leader have at least this many unanswered commands, even if the leader is
-/// configured to propose fewer at a time. The leader then queues or refuses the excess itself.
+/// The lowest limit on a leader's unanswered commands. It applies even if the leader is configured to propose fewer
+/// commands at a time. The leader then queues or refuses the excess itself.
 const MIN_WINDOW: Limit = Limit::new(1024, Site::NarrowWindow, 1);
 
-/// Once a leader has this many unanswered reads, further reads wait in the host's queue.
+/// Once a leader has this many unanswered reads, further reads are queued before they reach the leader.
 const MAX_READS: Limit = Limit::new(MOST_READS, Site::NarrowWindow, 2);
 
-/// The acceptors count as busy while this many proposed blocks of commands await their votes. Two
-/// are enough: they save one block while the next is on its way.
+/// The acceptors count as busy while this many proposed batches of commands are unacknowledged. Two are enough: an
+/// acceptor saves one batch while the next is on its way.
 const BUSY_BLOCKS: usize = 2;
 
-/// While the acceptors are busy, the primary collects new commands for at most this long before it
-/// proposes them. The limit matters only where a round trip takes longer than this.
+/// While the acceptors are busy with earlier proposals, the primary collects new commands for at most this long before
+/// it proposes them. The limit matters only where a round trip takes longer.
 const LINGER: Duration = Duration::from_millis(1);
 
-/// New sessions are counted for each client machine in periods of this many milliseconds.
+/// The rate limit on new sessions counts them for each client machine, in periods of this many milliseconds.
 const PERIOD_MILLIS: u64 = 250;
 
-/// A client machine may always open this many sessions in one period, however small the session
-/// table is.
+/// A client machine may always open this many sessions within [`PERIOD_MILLIS`], however small the session table is.
 const MIN_OPENS_PER_PERIOD: Limit<u64> = Limit::new(1024, Site::FewOpens, 8);
 
 /// The service that decides which client requests a leader gets now, and queues the others.
@@ -64,7 +62,7 @@ pub struct Clients {
     commands: Lane,
     reads: Lane,
     window: Window,
-    /// The end of the period in which `opened` counts new sessions.
+    /// When the current period of the rate limit on new sessions ends. The counts in `opened` are then reset.
     period_ends: Option<Instant>,
     /// How many sessions each client machine has asked to open in the current period.
     opened: AHashMap<IpAddr, u64>,
@@ -74,10 +72,11 @@ pub struct Clients {
 #[derive(Debug, Default)]
 struct Lane {
     waiting: Waiting,
-    /// The number of requests that went straight to the leader in this turn of the host. It is
-    /// limited too, because duplicate and refused requests cost time but never fill the window.
+    /// The number of requests that bypassed the queue in this iteration of the event loop. This count has a limit,
+    /// because duplicates and refused requests cost time but never count as in flight.
     passed: usize,
-    /// The sender and the first request of each frame in this turn, to recognise resent frames.
+    /// The sender and the first request id of each frame (packet of requests) in this iteration of the event loop. A
+    /// second frame with the same pair is a resend.
     first_requests: AHashSet<(Id, RequestId)>,
 }
 
@@ -87,18 +86,17 @@ impl Lane {
         self.first_requests.clear();
     }
 
-    /// Returns true if the frame that begins with the request `first` may bypass the queue: the
-    /// queue is empty, and the same frame has not arrived before in this turn.
+    /// Returns true if a client's requests, which begin with `first`, may bypass the queue. They may if the queue is
+    /// empty, and they have not already arrived in this iteration of the event loop.
     ///
-    /// While a leader stalls, clients resend their requests many times, and each copy would get a
-    /// reply. So copies go through the queue, which keeps each request only once.
+    /// While a leader stalls, clients resend their requests many times, and each copy would get a reply. So copies go
+    /// through the queue, which keeps each request only once.
     fn may_bypass_queue(&mut self, src: Id, first: RequestId) -> bool {
         self.waiting.is_empty() && self.first_requests.insert((src, first))
     }
 }
 
-/// How many more requests and bytes a leader can take now. A request fits as long as any bytes are
-/// left, even if it is larger than those.
+/// How many more requests and bytes a leader can take now. As long as one byte is left, a request of any size fits.
 struct Room {
     requests: usize,
     bytes: usize,
@@ -109,7 +107,8 @@ impl Room {
         self.requests > 0 && self.bytes > 0
     }
 
-    /// Uses up the room for one request. Returns false if there was no room left for it.
+    /// Subtracts one request from the leader's remaining capacity. Returns false if no capacity was left for the
+    /// request.
     #[inline]
     fn take(&mut self, payload: &[u8]) -> bool {
         let is_left = self.is_left();
@@ -149,8 +148,8 @@ impl Clients {
         if is_read { &mut self.reads } else { &mut self.commands }
     }
 
-    /// Returns how many more reads (if `is_read`) or commands the leader can take now. `passed` is
-    /// the number of them that it has already been given in this turn.
+    /// Returns how many more reads (if `is_read`) or commands the leader can take now. `passed` is how many requests of
+    /// that kind the leader has already been given in this iteration of the event loop.
     fn room(&self, is_read: bool, passed: usize, view: View<'_>) -> Room {
         let (max_requests, max_bytes) = if is_read {
             (view.limit(MAX_READS), WINDOW_BYTES)
@@ -210,7 +209,7 @@ impl Clients {
         true
     }
 
-    /// Removes and returns as many queued requests as the leader has room for.
+    /// Removes and returns as many queued requests as the leader can take now.
     pub fn release(&mut self, view: View<'_>) -> Vec<(Id, WaitingRequest)> {
         let mut released = Vec::new();
         for (is_read, passed) in [(false, self.commands.passed), (true, self.reads.passed)] {
@@ -225,9 +224,11 @@ impl Clients {
         released
     }
 
-    /// Updates the size of the window, and postpones the primary's next proposal while the acceptors
-    /// are busy. More commands then share one proposal, so batches grow with the load. The primary
-    /// proposes them as soon as an earlier proposal is decided, or after [`LINGER`].
+    /// Updates the limit on the bytes in flight, and postpones the primary's next proposal while the acceptors are
+    /// busy.
+    ///
+    /// Postponing lets more commands share one proposal, so batches grow with the load. The primary proposes the
+    /// commands as soon as an earlier proposal is committed, or after [`LINGER`].
     pub fn pace(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = view.leader() else { return };
         let (commands, bytes) = leader.unanswered(false);
@@ -239,8 +240,8 @@ impl Clients {
         }
     }
 
-    /// Returns the current time if the leader has room for a queued request, so that the host runs
-    /// again at once. Returns `None` otherwise.
+    /// Returns the current time if the leader can take a queued request, so that the event loop runs again at once.
+    /// Returns `None` otherwise.
     pub fn deadline(&self, view: View<'_>) -> Option<Instant> {
         let can_release = |is_read, lane: &Lane| {
             !lane.waiting.is_empty() && self.room(is_read, 0, view).is_left()
@@ -252,14 +253,14 @@ impl Clients {
         }
     }
 
-    /// Counts a client machine's request to open a session. Returns false if it opens them too fast.
+    /// Counts a client machine's request to open a session. Returns false if that machine opens sessions too fast.
     ///
-    /// The limit applies only once the session table is more than a quarter full. At the allowed
-    /// rate, one machine fills half of the table before its first sessions can expire.
+    /// The limit applies only once the session table is more than a quarter full. At the allowed rate, one machine
+    /// fills half of the table before its first sessions can expire.
     pub fn may_open(&mut self, machine: IpAddr, view: View<'_>) -> bool {
         let (Some(leader), Some(setup)) = (view.leader(), view.setup) else { return true };
-        // The lease is the number of log entries for which an idle session is kept. Each session
-        // needs an entry, so the lease also serves as the size of the session table.
+        // An idle session is kept for `lease` log entries. Opening a session takes one entry, so `lease` also serves as
+        // the size of the session table.
         let table_size = setup.limits.lease;
         if leader.executor().sessions().clients() as u64 <= table_size / 4 {
             return true;

@@ -13,11 +13,10 @@ use crate::machine::kv::KvStore;
 use crate::paxos::{CommandRef, Message, Refusal, StoreFull, leader};
 use crate::wire::keys::Quota;
 
-/// Returns the requests that the client's quota allows, and sends the client a refusal for each of
-/// the others.
+/// Returns the requests that the client's quota allows, and sends the client a refusal for each other request.
 ///
-/// A refusal does not promise that the command was never applied. So it is safe to refuse a resent
-/// request, even if an earlier copy got through.
+/// A refusal does not promise that the command was never applied. So it is safe to refuse a resent request, even if an
+/// earlier copy got through.
 #[inline]
 pub fn within_quota<'a>(
     src: Id,
@@ -42,7 +41,7 @@ pub fn within_quota<'a>(
     Cow::Owned(allowed)
 }
 
-/// Returns the reason why `quota` forbids `request`, or `None` if it allows the request.
+/// Returns the reason why `quota` forbids `request`, or `None` if the request is allowed.
 fn violation(quota: &Quota, request: CommandRef<'_>, leader: &leader::State) -> Option<StoreFull> {
     let id = request.id;
     if id.is_read() {
@@ -51,15 +50,15 @@ fn violation(quota: &Quota, request: CommandRef<'_>, leader: &leader::State) -> 
     let executor = leader.executor();
     let machine = executor.machine();
     let prefix = quota.prefix.as_bytes();
-    // Each quota has its own range of client numbers. Without this check, a client could send a
-    // command under another client's request id, and so displace that client's command.
+    // A client may use only the client ids that are reserved for its quota. Otherwise it could send a command under
+    // another client's request id, and so displace that client's command.
     let has_own_number = quota.client_number(id.client.number) == id.client.number;
     if !has_own_number || !KvStore::writes_only(prefix, request.payload) {
         return Some(StoreFull::FORBIDDEN);
     }
     let Some(store) = machine.downcast_ref::<KvStore>() else { return Some(StoreFull::FORBIDDEN) };
-    // The size limit applies only to a request that this leader would newly propose. A follower
-    // must still redirect the client, and a resent request must get the answer to its first copy.
+    // Apply the size limit only to a request that this member would newly propose. A follower must redirect the client
+    // instead of refusing. A resent request must get the same answer as its first copy.
     let is_new = leader.stance().ballot().is_some() && !executor.has(id) && !leader.is_pending(id);
     let bytes = store.footprint_of(prefix);
     if is_new && bytes >= quota.bytes && machine.may_grow(request.payload) {

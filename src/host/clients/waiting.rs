@@ -1,7 +1,7 @@
-//! Queues the client requests for which a leader has no room yet.
+//! Queues the client requests that a leader cannot take yet, because too many are in flight.
 //!
-//! The queue serves all clients at the same rate in bytes, however much each of them sends. It keeps
-//! a resent request only once, and drops a request that its client has stopped resending.
+//! The queue serves all clients at the same rate in bytes, however much each client sends. It keeps a resent request
+//! only once, and drops a request that its client has stopped resending.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use crate::paxos::limits::PENDING_BYTES;
 use crate::paxos::{Command, CommandRef, Invariants, RequestId, holds};
 use crate::wire::keys::Quota;
 
-/// The maximum number of queued requests. A single client can use half of it.
+/// The maximum number of queued requests. A single client can have half as many.
 const MAX_REQUESTS: Limit = Limit::new(32 * 1024, Site::ShortQueue, 8);
 
 /// The maximum total size of the queued requests, in bytes. A single client can use half of it.
@@ -87,8 +87,7 @@ impl Waiting {
         is_queued
     }
 
-    /// Removes and returns the next request. Discards on the way any request that its client has
-    /// stopped resending.
+    /// Removes and returns the next request. Discards any request ahead of it whose client has stopped resending.
     pub(super) fn pop(&mut self, now: Instant) -> Option<(Id, WaitingRequest)> {
         while let Some((src, (request, quota))) = self.queue.pop() {
             let arrived = self.arrived.remove(&(src, request.id));

@@ -11,18 +11,19 @@ use crate::env::buggify::{Buggify, Limit, Site};
 use crate::paxos::limits::WINDOW_BYTES;
 use crate::paxos::{Instance, Invariants, holds};
 
-/// The initial size of the window, and its smallest size, in bytes.
+/// The initial and the lowest limit on the bytes of commands in flight.
 const MIN_BYTES: Limit = Limit::new(512 << 10, Site::SmallByteWindow, 256);
 
-/// The window is sized so that a command takes three times the shortest round trip, plus this time.
+/// The bytes in flight are limited so that committing a command takes three times the shortest round trip, plus this
+/// time.
 const SLACK: Duration = Duration::from_millis(2);
 
-/// After this many samples, the window is reset to [`MIN_BYTES`]. The queues then drain, so the
-/// shortest round trip can be measured again, in case it has changed.
+/// After this many measured round trips, the limit on the bytes in flight is reset to [`MIN_BYTES`]. Queues then drain,
+/// so the shortest round trip can be measured again, in case it has changed.
 const MAX_SAMPLES: Limit<u32> = Limit::new(256, Site::SmallByteWindow, 8);
 
-/// On a slow link or disk, [`MAX_SAMPLES`] samples would take too long. So the window is also reset
-/// after this many samples, if together they have taken at least [`SLOW_SAMPLES_TIME`].
+/// The limit on the bytes in flight is also reset after this many measured round trips, if together they took at least
+/// [`SLOW_SAMPLES_TIME`]. On a slow link or disk, waiting for [`MAX_SAMPLES`] round trips would take too long.
 const SLOW_SAMPLES: u32 = 16;
 const SLOW_SAMPLES_TIME: Duration = Duration::from_secs(10);
 
@@ -30,25 +31,24 @@ const SLOW_SAMPLES_TIME: Duration = Duration::from_secs(10);
 pub(super) struct Window {
     pub(super) bytes: usize,
     sample: Option<Sample>,
-    /// The instance after the last command that was in flight at the previous update.
+    /// The log position after the last command that was in flight at the previous call of `update`.
     end: Instance,
-    /// The shortest round trip since the window was last reset.
+    /// The shortest time to commit a command, since the limit on the bytes in flight was last reset.
     shortest: Duration,
-    /// The number of completed samples since the window was last reset.
+    /// The number of round trips measured since the limit on the bytes in flight was last reset.
     sample_count: u32,
-    /// The total duration of the completed samples since the window was last reset.
+    /// The total duration of the round trips measured since the limit on the bytes in flight was last reset.
     sampled_time: Duration,
     buggify: Buggify,
 }
 
-/// A running measurement of one round trip. It ends when all commands that were in flight at its
-/// start are chosen.
+/// A running measurement of one round trip. It ends when all commands that were in flight at its start are committed.
 #[derive(Debug)]
 struct Sample {
     began: Instant,
-    /// The total size of the commands that were in flight at the start.
+    /// The total size of the commands that were in flight when the measurement began.
     bytes: usize,
-    /// The instance after the last command that was in flight at the start.
+    /// The log position after the last command that was in flight when the measurement began.
     end: Instance,
 }
 
@@ -78,9 +78,10 @@ impl Window {
         holds(self.sample_count < max_samples, "the shortest round trip never expires")
     }
 
-    /// Resizes the window if the round trip that was being measured has ended, and starts to measure
-    /// the next. `chosen` is the end of the chosen log. `commands` and `bytes` are the number and
-    /// the total size of the commands in flight.
+    /// Recomputes the limit on the bytes in flight if a measured round trip has ended, and starts to measure the next.
+    ///
+    /// `chosen` is the end of the committed log. `commands` and `bytes` are the number and the total size of the
+    /// commands in flight.
     pub(super) fn update(&mut self, now: Instant, chosen: Instance, commands: usize, bytes: usize) {
         if let Some(sample) = self.sample.take_if(|sample| sample.end <= chosen) {
             self.resize(&sample, now);
@@ -92,16 +93,16 @@ impl Window {
             self.sample = None;
             return;
         }
-        // Start a sample only with a new command: an older one has part of its round trip behind it.
-        // And start none while far more than the window is in flight, which happens after the window
-        // has shrunk: the sample would mostly measure time spent in queues.
+        // Start timing a round trip only with a new command, because an older one is already part of the way. Do not
+        // start while the bytes in flight far exceed their limit (`self.bytes`), as they do after the limit has shrunk.
+        // Such a measurement would mostly show time spent in queues.
         if has_new_command && bytes <= 2 * self.bytes {
             self.sample.get_or_insert(Sample { began: now, bytes, end });
         }
     }
 
-    /// Computes the size of the window from a sample that ends `now`. Resets the window if enough
-    /// samples have been taken.
+    /// Computes the limit on the bytes in flight from `sample`, a round trip that ends `now`. After enough samples,
+    /// resets the limit to its minimum.
     fn resize(&mut self, sample: &Sample, now: Instant) {
         let took = now.saturating_duration_since(sample.began).max(Duration::from_micros(1));
         self.sample_count += 1;
@@ -123,9 +124,9 @@ impl Window {
 mod tests {
     use super::*;
 
-    /// Simulates a primary that always fills its window, and returns the window after each round.
-    /// `round_trip` gives the link's latency in each round, in microseconds. `rate` is its bandwidth,
-    /// in bytes a second.
+    /// Simulates a primary that always has as many bytes in flight as allowed, and returns that limit after each round.
+    /// `round_trip` gives the link's latency in each round, in microseconds. `rate` is the link's bandwidth, in bytes a
+    /// second.
     fn windows(round_trip: fn(u64) -> u64, rate: f64) -> Vec<usize> {
         let mut window = Window::default();
         let mut now = Instant::now();

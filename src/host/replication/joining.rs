@@ -1,8 +1,8 @@
-//! Merges small batches that were delayed together, so that their receiver saves or applies them in
-//! one step.
+//! Merges small batches of log entries that were delayed together, so that their receiver saves or applies them in one
+//! step.
 //!
-//! A batch holds the decrees (log entries) of consecutive instances. To an actor, it means the same
-//! as one message for each decree, so merging batches does not change what the actor is told.
+//! A batch holds consecutive log entries. The protocol treats a batch like one message for each entry, so merging
+//! batches does not change their meaning.
 
 use crate::bounded::{BoundedQueue, Measure};
 use crate::env::buggify::{Buggify, Limit, Site};
@@ -12,10 +12,10 @@ use crate::paxos::{Batch, Block};
 /// commands that a primary sends to another machine.
 const MAX_JOINED_BYTES: Limit = Limit::new(8 << 10, Site::ShortJoins, 256);
 
-/// A queue of delayed batches, with a limit on the total size of their decrees.
+/// A queue of delayed batches of log entries, with a limit on the total size of the entries.
 pub type WaitingBatches = BoundedQueue<Batch, DecreeBytes>;
 
-/// Makes a [`BoundedQueue`] measure each batch by the size of its decrees.
+/// Makes a [`BoundedQueue`] measure each batch by the size of its log entries.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct DecreeBytes;
 
@@ -25,8 +25,8 @@ impl Measure<Batch> for DecreeBytes {
     }
 }
 
-/// Merges neighbouring batches, up to [`MAX_JOINED_BYTES`] each, and keeps their order. Two batches
-/// are merged only if they have the same ballot, and the second begins where the first ends.
+/// Merges neighbouring batches of log entries, up to [`MAX_JOINED_BYTES`] each, and keeps their order. Two batches are
+/// merged only if they have the same ballot (Raft's term), and the second begins where the first ends.
 pub fn join(
     batches: impl IntoIterator<Item = Batch>,
     buggify: Buggify,

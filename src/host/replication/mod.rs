@@ -1,8 +1,8 @@
 //! Makes replication cheaper, by deciding when each protocol message is sent, and in which form.
 //!
-//! The protocol sends every decree (log entry) in full, at once, and to everybody. This service
-//! saves most of that traffic. To the actors, it looks like a network that delays and loses
-//! messages, so the protocol needs to know nothing about it.
+//! The protocol sends every decree (log entry) in full, at once, and to everybody. This service saves most of that
+//! traffic. To the protocol, the service looks like a network that delays and loses messages, so the protocol needs to
+//! know nothing about it.
 //!
 //! | module | contents |
 //! | --- | --- |
@@ -36,25 +36,26 @@ use crate::paxos::{Invariants, Message, State, holds};
 use crate::wire::me::Me;
 use crate::wire::reference::Reference;
 
-/// How long a leader that is catching up waits for the next page of decrees. After this timeout, a
-/// heartbeat may make it repeat its request.
+/// How long a member that is catching up waits for the next page (one message full of log entries). After this timeout,
+/// a heartbeat may make the member repeat its request.
 const NEXT_PAGE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// After a follower has forwarded a read, the primary sends it chosen decrees without delay for
-/// this long. A follower that has readers forwards a read more often than this.
+/// For this long after a follower has forwarded a read, the primary tells that follower of committed entries without
+/// delay. A follower whose application reads its state directly forwards a read more often than this.
 const WATCH_TIME: Duration = Duration::from_millis(1500);
 
-/// The service that delays outgoing protocol messages and shortens them, and that restores incoming
-/// shortened ones.
+/// The service that saves replication traffic. It delays outgoing messages, and strips them of log entries that the
+/// receiver already has. It also puts those entries back into incoming messages.
 #[derive(Debug, Default)]
 pub struct Replication {
     references: References,
     thrift: Thrift,
     shared: Shared,
-    /// When this leader last received a full page of chosen decrees that left no gap in its log.
+    /// When this member last received a full page (a maximum-size message) of committed entries that left no gap in its
+    /// log.
     last_page_at: Option<Instant>,
-    /// The followers that have recently forwarded a read. Each is told of chosen decrees without
-    /// delay until the given time, because its reads wait for them.
+    /// The followers that have recently forwarded a read, each with a deadline. Until its deadline, a follower is told
+    /// of committed entries without delay, because its reads wait for those entries.
     watched: BTreeMap<Id, Instant>,
 }
 
@@ -79,12 +80,12 @@ impl Replication {
         self.thrift.deadline()
     }
 
-    /// Inspects an incoming message before the actor gets it, and may lower the trim point in a
-    /// `Trimmed`. Returns false if the caller must drop any `CatchUp` that the actor sends in reply.
+    /// Inspects an incoming message before the protocol handles it. May rewrite a `Trimmed` message, so that the
+    /// acceptor deletes less of its log.
     ///
-    /// A leader that is behind requests the next page of decrees after each page. It also repeats
-    /// the request at each heartbeat, in case a page was lost. While pages are arriving, those
-    /// repetitions are dropped: on a slow link, duplicate pages would crowd out the new ones.
+    /// Returns false if the caller must drop any `CatchUp` (a request for missing log entries) that the message causes.
+    /// A lagging member repeats its `CatchUp` at each heartbeat, in case the answer was lost. While answers keep
+    /// arriving, the repetitions are dropped: on a slow link, duplicate answers would crowd out new ones.
     #[inline]
     pub fn hear(&mut self, from: Id, message: &mut Message, view: View<'_>) -> bool {
         match (message.parts(), view.state) {
@@ -116,15 +117,16 @@ impl Replication {
         true
     }
 
-    /// Removes the `CatchUp` requests from the outbox, except among its first `after` messages.
+    /// Removes the requests for missing log entries (`CatchUp`) from the outbox. Leaves the first `after` messages
+    /// alone.
     pub fn drop_requests(out: &mut Outbox, after: usize) {
         let is_catch_up =
             |(_, message): &mut (Id, Message)| matches!(message.parts().1, Message::CatchUp { .. });
         out.messages.extract_if(after.., is_catch_up).for_each(drop);
     }
 
-    /// Turns a reference (a message that was sent without its decrees) back into full messages.
-    /// Returns none if this member lacks the decrees, or if `from` may not send such a reference.
+    /// Rebuilds full messages from `reference`, which has only the positions of their log entries. The result is empty
+    /// if this member lacks those entries, or if `from` may not send such a message.
     pub fn restore(
         &mut self,
         from: Party,
@@ -133,8 +135,8 @@ impl Replication {
         out: &mut Outbox,
     ) -> Vec<Message> {
         self.follow_epoch(view, out);
-        // Record the acceptor's response time here. A vote for decrees that are already chosen
-        // yields no message, so `hear` would never see it, and the acceptor would seem dead.
+        // Record the acceptor's response time now. If it acknowledges entries that are already committed, no message is
+        // rebuilt below. `Self::hear` would then miss the answer, and the acceptor would seem dead.
         if let Some(from) = from.id() {
             let answered = Answered::Votes(reference.ballot, reference.instances.end);
             self.thrift.on_answer(from, reference.epoch, answered, view.now);
@@ -148,10 +150,10 @@ impl Replication {
         }
     }
 
-    /// Prepares the messages in the outbox for sending. Replaces some by references (which leave
-    /// out the decrees), delays those that can wait, and adds the delayed ones that are now due.
+    /// Prepares the messages in the outbox for sending. Strips them of log entries that the receiver already has,
+    /// delays the messages that can wait, and adds the delayed messages that are now due.
     ///
-    /// Also drops duplicate `CatchUp` requests. While a member waits for a slow disk, heartbeats
+    /// Also drops duplicate requests for missing entries (`CatchUp`). While a member waits for a slow disk, heartbeats
     /// queue up, and each causes the same request. Each answer would give the disk more to save.
     pub fn route(&mut self, view: View<'_>, out: &mut Outbox) {
         self.follow_epoch(view, out);
@@ -162,8 +164,8 @@ impl Replication {
         let mut catch_ups = BTreeSet::new();
         let mut is_urgent = std::mem::take(&mut out.is_urgent) || !view.is_primary();
         out.messages.retain(|(to, message)| {
-            // A message to this leader itself answers a command that its own host has submitted.
-            // No client waits for it on the network.
+            // Drop a message to this leader's own id. It answers a command that this process has submitted internally,
+            // so no client waits for it on the network.
             if *to == own_id {
                 return false;
             }
@@ -195,8 +197,8 @@ impl Replication {
         self.announce(is_urgent, out);
     }
 
-    /// Starts afresh if the membership has moved to a new epoch. First sends all messages that were
-    /// delayed in the old epoch, which would otherwise be lost.
+    /// Resets this service if the membership has changed, which begins a new epoch. First sends all messages that were
+    /// delayed in the old epoch, because the reset would lose them.
     fn follow_epoch(&mut self, view: View<'_>, out: &mut Outbox) {
         if self.references.epoch() != view.membership().epoch.number {
             self.announce(true, out);
@@ -206,8 +208,8 @@ impl Replication {
         }
     }
 
-    /// Puts the delayed `Chosen` messages that are due into the outbox, or all of them if
-    /// `is_urgent` is true.
+    /// Puts the delayed commit notifications (`Chosen`) that are due into the outbox. If `is_urgent` is true, all of
+    /// them are due.
     fn announce(&mut self, is_urgent: bool, out: &mut Outbox) {
         let due = self.references.due(|follower| is_urgent || self.watched.contains_key(&follower));
         let mut whole = Vec::new();
@@ -217,8 +219,8 @@ impl Replication {
                 None => whole.push((to, message)),
             }
         }
-        // Send these first. If a heartbeat overtook them, the follower would see that it is behind,
-        // and would request the same decrees again.
+        // Put the messages with committed entries at the front of the outbox. If a heartbeat overtook them, the
+        // follower would see that it is behind, and would request the same entries again.
         if !whole.is_empty() {
             out.messages.splice(..0, whole);
         }

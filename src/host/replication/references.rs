@@ -1,10 +1,10 @@
 //! Leaves the decrees (log entries) out of a message if the receiving member already has them.
 //!
-//! A ballot proposes only one decree in each instance. So an epoch, a ballot and a range of
-//! instances identify the decrees, and these three are sent instead: a **reference**. The receiving
-//! host looks the decrees up, and restores exactly the message that the sending actor has made. If
-//! it lacks the decrees, the message counts as lost. So the actors see only a network that delays
-//! and loses messages, as in their models.
+//! A ballot (Raft's term) proposes only one decree at each instance (log position). So an epoch (membership version), a
+//! ballot and a range of instances identify the decrees. These three values, called a **reference**, are sent instead.
+//! The receiver looks the decrees up, and rebuilds exactly the original message. If the receiver lacks the decrees, the
+//! message counts as lost. So the protocol sees only a network that delays and loses messages, which is what its models
+//! assume.
 //!
 //! | message | from | to | where the receiving host finds the decrees |
 //! | --- | --- | --- | --- |
@@ -32,27 +32,27 @@ use crate::paxos::{Ballot, Batch, Block, Instance, Invariants, Message, holds, l
 use crate::wire::me::Me;
 use crate::wire::reference::Reference;
 
-/// The primary collects this many bytes of chosen decrees before it tells a follower about them, so
-/// that followers wake up less often. A heartbeat sends them earlier.
+/// The primary collects this many bytes of committed entries before it tells a follower about them, so that followers
+/// wake up less often. The collected entries also go out with each heartbeat.
 const ANNOUNCE_AT_BYTES: Limit = Limit::new(128 << 10, Site::EarlyAnnouncements, 128);
 
-/// The maximum size of the chosen decrees that the primary delays for one follower, in bytes. It
-/// delays them until the follower's acceptor has voted, because a reference is then enough.
+/// The maximum size of the committed entries that the primary holds back from one follower, in bytes. The primary waits
+/// until the acceptor in the follower's member has stored the entries. Sending their positions is then enough.
 const MAX_WAITING_BYTES: Limit = Limit::new(2 << 20, Site::EarlyAnnouncements, 512);
 
-/// The maximum size of a member's cache of [`Proposals`], in bytes. The cached decrees are not
-/// copies: they share their memory with the log.
+/// The maximum size of a member's cache of [`Proposals`], in bytes. The cached log entries are not copies: they share
+/// their memory with the log.
 const MAX_PROPOSED_BYTES: Limit =
     Limit::new(WINDOW_BYTES + 2 * MAX_WAITING_BYTES.usual, Site::FewProposals, 4 << 10);
 
-/// The primary remembers in which instances each acceptor has voted, as at most this many ranges.
+/// The primary remembers which log positions each acceptor has acknowledged, as at most this many ranges.
 const MAX_VOTE_RANGES: Limit = Limit::new(32, Site::OneVoteRange, 1);
 
-/// A cache of the latest proposals under the highest ballot that a member has seen. The member's
-/// leader and acceptor use it to restore messages that were sent without their decrees.
+/// A cache of the log entries that were last proposed under the highest ballot (Raft's term) that a member has seen.
+/// The member uses the cache to rebuild messages that carry only the positions of their entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Proposals {
-    /// The epoch and the ballot of all cached proposals.
+    /// The epoch (membership version) and the ballot (Raft's term) that all cached proposals have.
     highest: (u32, Ballot),
     spans: Spans,
     buggify: Buggify,
@@ -63,8 +63,8 @@ impl Proposals {
         Proposals { buggify, ..Proposals::default() }
     }
 
-    /// Caches a proposed batch, unless a higher ballot has been seen. If the cache is full, evicts
-    /// the lowest instances.
+    /// Caches a batch of proposed log entries, unless a higher ballot (Raft's term) has been seen. If the cache is
+    /// full, evicts the entries with the lowest positions.
     pub fn add(&mut self, epoch: u32, batch: &Batch) {
         if (epoch, batch.ballot) > self.highest {
             self.highest = (epoch, batch.ballot);
@@ -83,7 +83,7 @@ impl Proposals {
         holds(self.spans.size() <= max_bytes, "too many proposals are kept")
     }
 
-    /// Returns the batch that `reference` identifies, or `None` if any of its decrees is not cached.
+    /// Returns the log entries whose ballot and positions `reference` gives, or `None` if any of them is not cached.
     fn get(&self, reference: Reference) -> Option<Batch> {
         let Reference { epoch, ballot, instances } = reference;
         let (.., mut decrees) = self.spans.spans(instances.clone()).next()?;
@@ -91,7 +91,7 @@ impl Proposals {
             return None;
         }
         let is_complete = |block: &Block| span(instances.start, block) == instances;
-        // Copy decrees into a new block only if the first cached block does not have them all.
+        // Avoid a copy if the first cached block has all wanted log entries. Otherwise gather them into a new block.
         if !is_complete(&decrees) {
             decrees = self.spans.page(instances.clone(), MAX_DATAGRAM);
         }
@@ -107,39 +107,39 @@ impl Proposals {
 pub enum Route {
     /// The message is sent now, unchanged.
     Whole,
-    /// This reference is sent instead of the message. The receiver already has the decrees.
+    /// Only the positions of the message's log entries are sent, because the receiver already has the entries.
     Reference(Reference),
     /// The message is delayed. A later call of [`References::due`] returns it.
     Later,
 }
 
-/// Decides which outgoing messages of one role can be sent without their decrees.
+/// Decides which outgoing messages can be sent without their log entries, because the receiver already has the entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct References {
-    /// The current epoch. Messages of any other epoch are sent unchanged.
+    /// The current epoch (membership version). Messages of any other epoch are sent unchanged.
     epoch: u32,
     /// The acceptor that runs in the same member as this leader, if there is one.
     own_acceptor: Option<Party>,
-    /// The highest ballot under which this leader has proposed, and the instance after its last
-    /// proposal. An `Accept` that begins below this point is a resend.
+    /// The highest ballot (Raft's term) under which this leader has proposed, and the log position after its last
+    /// proposal. A proposal (`Accept`) that begins below this point is a resend.
     proposed: (Ballot, Instance),
     followers: Vec<Follower>,
     buggify: Buggify,
 }
 
-/// What the primary tracks for each other leader, to tell it cheaply which decrees are chosen.
+/// What the primary tracks for each follower, to tell it with few bytes which log entries are committed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Follower {
     id: Id,
     /// The acceptor that runs in the same member as the follower, if there is one.
     acceptor: Option<Party>,
-    /// The latest votes of the follower's acceptor, in order of arrival. The follower can look up
-    /// the decrees of these votes in its own member.
+    /// The latest ranges of the log that the acceptor in the follower's member has acknowledged, in order of arrival.
+    /// The follower can look up these entries locally.
     votes: BoundedQueue<Reference>,
-    /// The chosen batches that the follower has not been told about yet, in log order.
+    /// The batches of committed entries that the follower has not been told about yet, in log order.
     waiting: WaitingBatches,
-    /// The instance after the last batch that was ever added to `waiting`. A `Chosen` that begins
-    /// below it is sent at once, with its decrees.
+    /// The log position after the last batch that was ever queued for this follower. A commit notification (`Chosen`)
+    /// that begins below this position is sent at once and in full.
     end: Instance,
 }
 
@@ -182,8 +182,8 @@ impl References {
         Ok(())
     }
 
-    /// Records that the acceptor `from` has voted in a range of instances. Its member then has the
-    /// decrees, so the follower in that member need not be sent them again.
+    /// Records that the acceptor `from` has stored a range of log entries. The follower that runs in the same member
+    /// can look them up locally, so it need not be sent them again.
     fn on_votes(&mut self, from: Party, votes: &Reference) {
         if votes.epoch != self.epoch {
             return;
@@ -204,8 +204,8 @@ impl References {
         }
     }
 
-    /// Turns a received reference back into full messages, leaving out those whose decrees this
-    /// member lacks. Returns `None` if `from` is not allowed to send this reference.
+    /// Rebuilds full messages from `reference`, which has only the positions of their log entries. Skips a message if
+    /// this member lacks its entries. Returns `None` if `from` is not allowed to send `reference`.
     ///
     /// `leader` is the state of the receiving role, or `None` if that role is an acceptor.
     pub fn restore(
@@ -234,7 +234,7 @@ impl References {
         Some(batches.into_iter().map(|batch| to_message(batch).in_epoch(epoch)).collect())
     }
 
-    /// Decides whether an outgoing message is sent unchanged, sent without its decrees, or delayed.
+    /// Decides whether an outgoing message is sent unchanged, sent without its log entries, or delayed.
     #[inline]
     pub fn route(&mut self, to: Id, message: &Message, shared: &Shared) -> Route {
         let (epoch, message) = message.parts();
@@ -255,8 +255,8 @@ impl References {
         }
     }
 
-    /// Routes an `Accept`, and caches its decrees if they are new. Only the acceptor of the same
-    /// member gets a reference, because it can read that cache.
+    /// Decides how to send a proposal (`Accept`), and caches its log entries if they are new. The acceptor of the same
+    /// member shares the cache, so it is sent only the entries' positions.
     fn route_proposal(&mut self, to: Party, batch: &Batch, shared: &Shared) -> Route {
         let is_resend = (batch.ballot, batch.first) < self.proposed;
         if is_resend || self.own_acceptor.is_some_and(|own| own != to) {
@@ -270,8 +270,8 @@ impl References {
         }
     }
 
-    /// Routes a `Chosen`. Delays it if this leader has proposed its decrees, and has not told the
-    /// follower about them before.
+    /// Decides how to send a commit notification (`Chosen`) to a follower. Delays the notification if this leader has
+    /// itself proposed the entries, and has not told the follower about them before.
     fn route_chosen(&mut self, to: Id, batch: Batch, shared: &Shared) -> Route {
         let Some(follower) = self.followers.iter_mut().find(|it| it.id == to) else {
             return Route::Whole;
@@ -279,7 +279,7 @@ impl References {
         if batch.first < follower.end {
             return Route::Whole;
         }
-        // A higher ballot may have chosen other decrees than this leader proposed. A reference to
+        // A higher ballot may have committed other entries than this leader proposed. Sending only their positions and
         // this leader's ballot would then make the follower learn the wrong ones.
         let proposed = shared.lock().proposals.get(Reference::of(self.epoch, &batch));
         if proposed.as_ref() != Some(&batch) {
@@ -291,11 +291,11 @@ impl References {
         Route::Later
     }
 
-    /// Removes and returns the delayed `Chosen` messages that must be sent now. A follower for which
-    /// `is_urgent` is true gets all of its messages.
+    /// Removes and returns the delayed commit notifications (`Chosen`) that must be sent now. A follower for which
+    /// `is_urgent` is true gets all of its notifications.
     ///
-    /// Each item has the follower, the message, and the reference to send instead of the message if
-    /// the follower's member already has the decrees.
+    /// Each item has the follower, the full message, and maybe a short form to send instead. The short form has only
+    /// the positions of the log entries. It is present if the follower's member already has the entries.
     pub fn due(&mut self, is_urgent: impl Fn(Id) -> bool) -> Vec<(Id, Message, Option<Reference>)> {
         let mut due = Vec::new();
         for follower in &mut self.followers {
@@ -325,8 +325,9 @@ impl References {
 }
 
 impl Follower {
-    /// Removes the oldest waiting batch, unless the follower's acceptor may still vote for it. Does
-    /// not wait for that vote if `sends_all` is true, or if the queue is over its limit.
+    /// Removes the oldest batch that is queued for this follower, unless the acceptor in the follower's member may
+    /// still acknowledge that batch. Does not wait for the acceptor if `sends_all` is true, or if the queue is over its
+    /// limit.
     fn pop_due(&mut self, sends_all: bool) -> Option<Batch> {
         let must_send = sends_all || self.waiting.is_overfull();
         let last_vote = self.votes.back().map(|last| (last.ballot, last.instances.end));
@@ -337,7 +338,7 @@ impl Follower {
     }
 }
 
-/// Returns true if one range in `votes` has the ballot of `wanted`, and covers all its instances.
+/// Returns true if a single range in `votes` has the same ballot as `wanted`, and covers all log positions of `wanted`.
 fn has_voted(votes: &VecDeque<Reference>, wanted: &Reference) -> bool {
     let Range { start, end } = wanted.instances;
     votes.iter().rev().any(|vote| {
@@ -361,8 +362,8 @@ mod tests {
     const LEADERS: [Party; 2] = [Party::Leader(LeaderId(0)), Party::Leader(LeaderId(1))];
     const ACCEPTORS: [Party; 2] = [Party::Acceptor(AcceptorId(0)), Party::Acceptor(AcceptorId(1))];
 
-    /// Returns a batch under the ballot of `round`. Each decree has 16 KiB, and its contents depend
-    /// on the round.
+    /// Returns a batch of log entries under the ballot of `round`. Each entry has 16 KiB, and its contents depend on
+    /// the round.
     fn batch(round: u8, instances: Range<u64>) -> Batch {
         let command = |acknowledged| Command {
             id: Default::default(),

@@ -1,10 +1,8 @@
-//! The state that the leader and the acceptor of one member share, although they run in separate
-//! hosts.
+//! The state that the leader and the acceptor of one member share, although each role has its own host (event loop).
 //!
-//! A host uses this state to change incoming protocol messages in two ways. It restores the decrees
-//! of messages that were [sent without them](super::references). And it
-//! [lowers trim points](Common::hold_back), which tell an acceptor how much of its log to delete.
-//! The models in `tests/library/hosted` check both changes with this same code.
+//! A host uses this state to change incoming protocol messages in two ways. It puts the log entries back into messages
+//! that were [sent without them](super::references). And it [lowers trim points](Common::hold_back), which tell an
+//! acceptor how much of its log to delete. The models in `tests/library/hosted` check both changes with this same code.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -12,16 +10,16 @@ use super::references::Proposals;
 use crate::paxos::limits::LOG_SLACK;
 use crate::paxos::{Instance, Message, acceptor};
 
-/// An acceptor normally keeps its votes until its own member has a snapshot that covers them. Once
-/// the votes exceed this many bytes, it trims them without waiting for that snapshot.
+/// An acceptor normally keeps its log entries until its own member has a snapshot that covers them. Once the entries
+/// exceed this many bytes, the acceptor deletes old ones without waiting for that snapshot.
 const MAX_HELD_BYTES: u64 = 4 * LOG_SLACK;
 
 /// The state that the leader and the acceptor of one member share.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Common {
     pub proposals: Proposals,
-    /// The first instance that the leader's last durable snapshot does not cover. It is `None` if
-    /// the member does not have both a leader and an acceptor.
+    /// The first log position that the leader's last durable snapshot does not cover. It is `None` unless the member
+    /// runs both roles, leader and acceptor.
     pub kept: Option<Instance>,
 }
 
@@ -40,18 +38,18 @@ impl Shared {
 }
 
 impl Common {
-    /// Records that the member's leader has a durable snapshot of all instances below `until`.
+    /// Records that the member's leader has a durable snapshot of the log before position `until`.
     pub fn on_kept(&mut self, until: Instance) {
         if let Some(kept) = &mut self.kept {
             *kept = until;
         }
     }
 
-    /// Rewrites a `Trimmed` message, so that the acceptor deletes only the votes that its own
-    /// member's snapshot covers. Returns true if it has changed the message.
+    /// Rewrites a `Trimmed` message, which tells an acceptor to delete old log entries. The acceptor then deletes only
+    /// entries that its own member's snapshot covers. Returns true if the message was changed.
     ///
-    /// The snapshot and the remaining votes then have no gap between them, so `synod recover` can
-    /// rebuild the whole state from this one disk.
+    /// This leaves no gap between the snapshot and the remaining entries, so `synod recover` can rebuild the whole
+    /// state from this one disk.
     pub fn hold_back(&self, message: &mut Message, acceptor: &acceptor::State) -> bool {
         let (epoch, &Message::Trimmed { until }) = message.parts() else { return false };
         let Some(kept) = self.kept else { return false };

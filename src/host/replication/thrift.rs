@@ -1,14 +1,13 @@
-//! Sends new proposals and polls to the fastest quorum at once, and to the other acceptors a moment
-//! later, in bulk. A **poll** is a `Confirm` message, by which the primary checks that it still
-//! leads before it answers reads.
+//! Sends new proposals and leadership checks to the fastest quorum at once, and to the other acceptors a moment later,
+//! in bulk. A leadership check, called a **poll** in the code, is a `Confirm` message. With it, the primary makes sure
+//! that it still leads before it answers reads.
 //!
-//! A command needs only a quorum. Each further acceptor would cost a datagram, a thread wake-up and
-//! an fsync for every batch. The delayed messages are sent as soon as an acceptor of the quorum is
-//! late, and the quorum is then chosen again. So a slow or dead acceptor of another member costs a
-//! few milliseconds, once.
+//! A command needs only a quorum. Each further acceptor would cost a datagram, a thread wake-up and an fsync for every
+//! batch. If an acceptor of the quorum is late, the delayed messages are sent at once, and the quorum is chosen again.
+//! So a slow or dead acceptor of another member costs a few milliseconds, once.
 //!
-//! To the actors, this looks like a network that delays messages, and that loses a poll if a later
-//! one replaces it.
+//! To the protocol, this looks like a network that delays messages, and that loses a leadership check if a later check
+//! replaces it.
 
 use std::time::{Duration, Instant};
 
@@ -33,19 +32,19 @@ const MIN_ANSWER_TIMEOUT: Duration = Duration::from_millis(3);
 /// What an acceptor has answered.
 #[derive(Clone, Copy, Debug)]
 pub enum Answered {
-    /// It has voted under this ballot, for a batch that ends before this instance.
+    /// The acceptor has stored a batch of log entries under this ballot. The batch ends before this log position.
     Votes(Ballot, Instance),
-    /// It has confirmed this ballot, in answer to the poll with this number.
+    /// The acceptor has confirmed that this ballot still leads, in answer to the leadership check with this number.
     Poll(Ballot, u64),
 }
 
-/// Ranks the acceptors by response time, and delays the primary's messages to those that are not
-/// needed for a quorum.
+/// Ranks the acceptors by response time, and delays the primary's messages to the acceptors that are not needed for a
+/// quorum.
 #[derive(Debug, Default)]
 pub struct Thrift {
-    /// The current epoch. Messages of any other epoch are never delayed.
+    /// The current epoch (membership version). Messages of any other epoch are never delayed.
     epoch: u32,
-    /// The number of acceptors whose votes are needed to choose a decree.
+    /// The number of acceptors that must store a log entry before it is committed.
     quorum: usize,
     /// All acceptors. The first `quorum` of them are the fastest quorum.
     acceptors: Vec<Acceptor>,
@@ -63,9 +62,9 @@ struct Acceptor {
     /// True if this acceptor runs in the primary's own member. Messages to it are never delayed,
     /// because they cost no datagram.
     is_own: bool,
-    /// The ballot and the end of the newest proposal to this acceptor, whether sent or delayed.
+    /// The ballot and the end position of the newest proposal to this acceptor, whether sent or delayed.
     proposed: (Ballot, Instance),
-    /// The ballot and the number of the newest poll to this acceptor, whether sent or delayed.
+    /// The ballot and the number of the newest leadership check for this acceptor, whether sent or delayed.
     polled: (Ballot, u64),
     delayed_batches: WaitingBatches,
     has_delayed_poll: bool,
@@ -79,9 +78,9 @@ struct Acceptor {
 #[derive(Debug)]
 struct Measurement {
     sent_at: Instant,
-    /// A vote ends the measurement if its ballot and the end of its batch are at least these.
+    /// An acknowledgement of log entries ends the measurement if its ballot and end position are at least this pair.
     votes: (Ballot, Instance),
-    /// The answer to a poll ends the measurement if its ballot and its number are at least these.
+    /// An answer to a leadership check ends the measurement if its ballot and number are at least this pair.
     poll: (Ballot, u64),
 }
 
@@ -108,8 +107,8 @@ impl Acceptor {
         }
     }
 
-    /// Records `message` and returns true if it is a new proposal or a new poll. Returns false for
-    /// resends, for pre-votes (poll 0), and for all other kinds of message.
+    /// Records `message` and returns true if it is a new proposal or a new leadership check (`Confirm`). Returns false
+    /// for resends, for pre-votes (a `Confirm` with the number 0), and for all other kinds of message.
     fn record_if_new(&mut self, message: &Message) -> bool {
         match message {
             Message::Accept(batch) if (batch.ballot, batch.first) >= self.proposed => {
@@ -124,15 +123,15 @@ impl Acceptor {
         }
     }
 
-    /// Starts to measure the response time to the newest poll if `is_poll` is true, and to the
-    /// newest proposal otherwise. Does nothing if a measurement is already running.
+    /// Starts to time this acceptor's answer to the newest leadership check if `is_poll` is true, or else to the newest
+    /// proposal. Does nothing if an answer is already being timed.
     fn start_measurement(&mut self, is_poll: bool, now: Instant) {
         if self.measurement.is_some() {
             return;
         }
         let mut measurement = Measurement { sent_at: now, votes: self.proposed, poll: self.polled };
-        // The newest message of the other kind may have been sent earlier. If its answer ended the
-        // measurement, the acceptor would seem faster than it is.
+        // When timing a leadership check, ignore answers to earlier proposals, and the other way round. Such an answer
+        // would end the measurement too soon, and the acceptor would seem faster than it is.
         if is_poll {
             measurement.votes.1 = measurement.votes.1.plus(1);
         } else {
@@ -147,8 +146,8 @@ impl Acceptor {
         Some(measurement.sent_at + (2 * self.response_time).max(MIN_ANSWER_TIMEOUT))
     }
 
-    /// Estimates this acceptor's next response time. That is its average, or, if an answer is late,
-    /// the time for which that answer has been awaited.
+    /// Estimates this acceptor's next response time. Normally the estimate is its average response time. If an answer
+    /// is overdue, the estimate is how long that answer has been awaited.
     fn expected_response_time(&self, now: Instant) -> Duration {
         match &self.measurement {
             Some(measurement) if self.late_at() <= Some(now) => {
@@ -176,8 +175,8 @@ impl Thrift {
         Thrift { epoch, quorum, acceptors, buggify, ..Thrift::default() }
     }
 
-    /// Checks that only messages that may wait are delayed, and that none of them was already
-    /// overdue at `began`, the start of the host's last turn.
+    /// Checks that only a primary delays messages, and only to acceptors outside the fastest quorum. Also checks that
+    /// no delayed message was already overdue at `began`, when the event loop's last iteration started.
     pub fn invariants(&self, is_primary: bool, began: Instant) -> Invariants {
         let mut any_waits = false;
         for (rank, acceptor) in self.acceptors.iter().enumerate() {
@@ -192,9 +191,9 @@ impl Thrift {
         holds(is_in_time, "a message waits too long")
     }
 
-    /// Delays an outgoing message if it is a new proposal or poll for an acceptor outside the
-    /// fastest quorum. Returns true if it did: the caller must then not send the message, because
-    /// [`flush_if_due`](Self::flush_if_due) will.
+    /// Delays an outgoing message if it is a new proposal or leadership check for an acceptor outside the fastest
+    /// quorum. Returns true if the message was delayed. The caller must then not send it:
+    /// [`flush_if_due`](Self::flush_if_due) does so later.
     #[inline]
     pub fn try_delay(&mut self, to: Id, message: &Message, now: Instant) -> bool {
         let mut ranked = self.acceptors.iter_mut().enumerate();
@@ -203,7 +202,7 @@ impl Thrift {
         };
         let (epoch, message) = message.parts();
         if epoch != self.epoch || !acceptor.record_if_new(message) {
-            // This message is sent at once. Without a flush, it would overtake the delayed ones.
+            // This message is sent at once. Flush the delayed messages first, or it would overtake them.
             self.must_flush = true;
             return false;
         }
@@ -235,8 +234,8 @@ impl Thrift {
         }
     }
 
-    /// Returns when the delayed messages must be sent: after [`MAX_DELAY`], or as soon as an answer
-    /// of the fastest quorum is late. Returns `None` if no message is delayed.
+    /// Returns when the delayed messages must be sent: after [`MAX_DELAY`], or as soon as an acceptor of the fastest
+    /// quorum is late with its answer. Returns `None` if no message is delayed.
     pub fn deadline(&self) -> Option<Instant> {
         let mut deadline = Some(self.delayed_since? + MAX_DELAY);
         for acceptor in self.acceptors.iter().take(self.quorum) {
@@ -245,8 +244,8 @@ impl Thrift {
         deadline
     }
 
-    /// If the delayed messages are due, inserts them at the front of `messages`, and chooses the
-    /// fastest quorum again. They are always due once this leader is no longer primary.
+    /// If the delayed messages are due, inserts them at the front of `messages`, and chooses the fastest quorum again.
+    /// Delayed messages are always due if `is_primary` is false.
     pub fn flush_if_due(
         &mut self,
         is_primary: bool,
@@ -332,7 +331,7 @@ mod tests {
             Primary { thrift: Thrift::new(&me, Buggify::NONE), now: Instant::now(), size }
         }
 
-        /// Addresses each of these messages to every acceptor, and returns what is sent now.
+        /// Addresses each message in `all` to every acceptor, and returns the messages that are sent without delay.
         fn commit(&mut self, all: &[Message]) -> Vec<(Id, Message)> {
             let to_all = |message: &Message| {
                 (0..self.size).map(|to| (id(to), message.clone())).collect::<Vec<_>>()
@@ -343,8 +342,8 @@ mod tests {
             messages
         }
 
-        /// Proposes a command in the instance `at`, and returns the microseconds until two of three
-        /// acceptors have voted. `micros` has the response time of each acceptor.
+        /// Proposes a command at log position `at`, and returns the microseconds until two of three acceptors have
+        /// acknowledged it. `micros` has the response time of each acceptor.
         fn put(&mut self, at: u64, micros: [u64; 3]) -> u64 {
             let mut votes = Vec::new();
             let mut voted = 0;

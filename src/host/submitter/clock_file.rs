@@ -8,7 +8,8 @@ use std::io;
 use crate::env::folder::Folder;
 use crate::storage::journal::identity::CLOCK;
 
-/// The file is rewritten only if the offset has changed by at least this many milliseconds.
+/// The file is rewritten only if the offset between the cluster's time and the wall clock has changed by at least this
+/// many milliseconds.
 const MIN_CHANGE: u64 = 200;
 
 #[derive(Debug)]
@@ -19,8 +20,8 @@ pub struct ClockFile {
 }
 
 impl ClockFile {
-    /// Reads the saved clock offset from `folder`, the folder of the leader's journal. If the file
-    /// is missing or unreadable, the offset is zero.
+    /// Reads the saved offset between the cluster's time and the wall clock. `folder` is the directory of the leader's
+    /// journal. If the file is missing or unreadable, the offset is zero.
     pub fn open(folder: Box<dyn Folder>) -> Self {
         let bytes = folder.read(CLOCK, 32).unwrap_or_default();
         let ahead = String::from_utf8_lossy(&bytes).trim().parse().unwrap_or_default();
@@ -31,8 +32,8 @@ impl ClockFile {
         self.ahead
     }
 
-    /// Saves the offset `ahead` if it differs from the saved one by at least [`MIN_CHANGE`]. After
-    /// an error, the next call tries again.
+    /// Saves the clock offset `ahead` if it differs from the saved offset by at least [`MIN_CHANGE`]. After an error,
+    /// the next call tries again.
     pub(super) fn save(&mut self, ahead: i64) -> io::Result<()> {
         if ahead.abs_diff(self.ahead) >= MIN_CHANGE {
             self.folder.replace(CLOCK, format!("{ahead}\n").as_bytes())?;

@@ -32,35 +32,36 @@ use crate::paxos::machine::LEAST_DUE;
 use crate::paxos::{Command, Instance, Invariants, RequestId, Stance, Timer, holds};
 use crate::status::{ClockConcerns, Clocks, Report, StatusRequest, offset_in_words};
 
-/// To find out whether the state machine has any deadline at all, such as a key that will expire,
-/// the submitter asks it what would be due this far in the future.
+/// To find out whether the state machine has any deadline at all, such as a key that will expire, the primary asks
+/// which commands would be due this far in the future.
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
 
-/// The service that creates the commands which a primary proposes by itself. All its times are the
-/// cluster's time, in milliseconds since 1970.
+/// The service that creates the commands which a primary proposes without a client, such as the expiry of keys. Its
+/// time fields use the clock that the cluster shares, in milliseconds since 1970.
 #[derive(Debug)]
 pub struct Submitter {
     clock: SteadyClock,
     rollout: Rollout,
     /// The end of the log when this leader last created a tick (a log entry with the time).
     last_tick_end: Instance,
-    /// The time that the last tick contains.
+    /// The time that this leader wrote into its last tick (a log entry with the time).
     last_tick_time: u64,
-    /// The id of the last command that was submitted because the state machine said it was due.
+    /// The id of the last submitted command that the state machine itself had scheduled, such as the expiry of a key.
     last_due_id: RequestId,
-    /// When due commands were last submitted; 0 if the next ones may follow without a pause.
+    /// When the state machine's scheduled commands (such as key expiry) were last submitted; 0 if more may follow
+    /// without a pause.
     last_due_time: u64,
-    /// How many bytes of due commands to request from the state machine next. At 0, one command is
-    /// requested.
+    /// How many bytes of scheduled commands (such as key expiry) to request from the state machine next. At 0, one
+    /// command is requested.
     due_bytes: usize,
-    /// The round of this leader's last campaign, to detect when a new campaign begins.
+    /// The round (Raft's term) of this leader's last election campaign, to detect when a new campaign begins.
     campaign_round: u32,
-    /// The command that tells the state machine of this leader's election, until it is applied.
+    /// The command that tells the state machine that this member was elected; `None` once the command is applied.
     election_command: Option<Command>,
     warnings: RateLimit,
 }
 
-/// Returns true if this leader is a follower, and believes that `peer` is the primary.
+/// Returns true if this member is a follower, and believes that `peer` is the primary.
 fn follows(peer: Party, view: View<'_>) -> bool {
     let stance = view.leader().map(|leader| leader.stance());
     matches!(stance, Some(Stance::Follower(Some(primary))) if Party::Leader(*primary) == peer)
@@ -98,8 +99,8 @@ impl Submitter {
         self.clock.time(view.now).as_millis() as u64
     }
 
-    /// Periodically adjusts the cluster's time towards the wall clock, saves the offset between the
-    /// two, and asks the other leaders for their clocks.
+    /// Periodically moves the cluster's shared time towards this machine's wall clock, and saves the offset between the
+    /// two. Also asks the other members for their clock readings.
     pub(super) fn keep_time(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = view.leader() else { return };
         if !self.clock.is_check_due(view.now) {
@@ -108,15 +109,15 @@ impl Submitter {
         let now = Now::of(view.environment);
         let name = view.me.name();
         let machine = leader.executor().machine();
-        // The time in the log never goes back. If the cluster's time were behind it, the state
+        // Keep the cluster's time at or above the last time in the log, which never goes back. Otherwise the state
         // machine would see time stand still, and its timeouts would last too long.
         let min_time = if machine.reads_time() {
             Duration::from_millis(leader.executor().sessions().time.now())
         } else {
             Duration::ZERO
         };
-        // A jump would shorten or lengthen running timeouts. So it is allowed only on an up-to-date
-        // primary whose state machine neither reads the time nor has any deadline.
+        // A jump of the cluster's time would shorten or lengthen running timeouts. So allow a jump only on an
+        // up-to-date primary whose state machine neither reads the time nor has any deadline.
         let may_jump = |time: Duration| {
             let far_future = time.saturating_add(CENTURY).as_millis() as u64;
             leader.is_current() && !machine.reads_time() && machine.due(far_future, 1).is_empty()
@@ -142,8 +143,8 @@ impl Submitter {
         }
     }
 
-    /// Returns this leader's clock readings in answer to a request from `to`, or `None` if this
-    /// leader is not admitted yet. If `to` is the primary, also asks for its clocks in return.
+    /// Returns this member's clock readings in answer to a request from `to`, or `None` until peers have admitted this
+    /// member after its start. If `to` is the primary, also asks `to` for its own readings.
     pub(super) fn answer(
         &mut self,
         to: Id,
@@ -171,8 +172,8 @@ impl Submitter {
         }
     }
 
-    /// Handles another leader's clock readings. Logs a warning when its wall clock begins or ceases
-    /// to disagree with this machine's.
+    /// Handles the clock readings of the peer `from`. Logs a warning when the peer's wall clock begins or ceases to
+    /// disagree with this machine's.
     fn on_clocks(&mut self, from: Party, clocks: Clocks, view: View<'_>) {
         let is_from_primary = follows(from, view);
         let now = Now::of(view.environment);
@@ -192,19 +193,19 @@ impl Submitter {
         self.clock.concerns(Now::of(view.environment))
     }
 
-    /// Submits the primary's own commands that are needed now, so that they are proposed together
-    /// with those of the clients. `window` is the limit on the clients' bytes in flight.
+    /// Submits the commands that the primary itself needs now, such as key expiry, so that they are proposed together
+    /// with the clients' commands. `window` is the limit on the clients' bytes in flight.
     pub(super) fn poll(&mut self, window: usize, view: View<'_>, out: &mut Outbox) {
         self.rollout.poll(view, out);
         self.submit_due(window, view, out);
         self.tick_for_leases(view, out);
     }
 
-    /// Returns the commands that this leader must propose first if it wins the campaign that it has
-    /// just begun. Returns `None` if no new campaign has begun.
+    /// Returns the commands that this leader must propose first if it wins the election campaign that it has just
+    /// begun. Returns `None` if no new campaign has begun.
     ///
-    /// The commands activate a new version of the state machine, and tell it of the election. A
-    /// candidate queues commands in order of arrival, so these come before those of any client.
+    /// The commands activate a new version of the state machine, and tell the state machine who was elected. A
+    /// candidate queues commands in order of arrival, so these commands come before any client's.
     #[inline]
     pub(super) fn on_campaign(&mut self, view: View<'_>) -> Option<Vec<Command>> {
         let leader = view.leader()?;
@@ -226,8 +227,8 @@ impl Submitter {
         Some(commands)
     }
 
-    /// Makes sure that the state machine learns of this primary's election. Returns true while the
-    /// command that tells it has not been applied yet.
+    /// Resubmits the command that tells the state machine of this primary's election, if that command is neither
+    /// applied nor pending. Returns true as long as the command is not applied.
     fn ensure_election_command(&mut self, view: View<'_>, out: &mut Outbox) -> bool {
         let Some(leader) = view.leader() else { return false };
         let Some(command) = &mut self.election_command else { return false };
@@ -236,8 +237,8 @@ impl Submitter {
             return false;
         }
         if !leader.is_pending(command.id) {
-            // The command's session lease started at the end of the candidate's log. If that log was
-            // far behind, the lease has expired and the command was refused. Retry with a new lease.
+            // The command was probably refused because its session had expired. A session's lifetime counts from a log
+            // position, and a lagging candidate picks one that is too old. Retry from the current end of the log.
             command.id.client.lease_start = view.end();
             let elected = command.clone();
             if let Some(tick) = self.tick_for_own(view) {
@@ -254,18 +255,18 @@ impl Submitter {
         self.last_tick_end = view.end();
         self.last_tick_time = time;
         let mut tick = Command::tick(time, view.end());
-        // Without its own sequence number, a tick would be taken for a duplicate of an earlier tick
-        // that is still pending.
+        // Use the time as the sequence number. With equal numbers, this command would be taken for a duplicate of an
+        // earlier tick (a log entry with the time) that is still pending.
         tick.id.sequence = time;
         tick.acknowledged = time;
         tick
     }
 
-    /// Creates the tick (a log entry with the time) that goes before a command which the state
-    /// machine has asked for. Returns `None` if the state machine does not read the time.
+    /// Creates a tick (a log entry with the time), to go before a command that the state machine has asked for. Returns
+    /// `None` if the state machine does not read the time.
     ///
-    /// Without this tick, such a command in an idle cluster would see the time of the last client
-    /// command, which may be long ago.
+    /// Without the tick, that command would see the time of the last client command. In an idle cluster, that may be
+    /// long ago.
     fn tick_for_own(&mut self, view: View<'_>) -> Option<Command> {
         let reads_time = view.leader()?.executor().machine().reads_time();
         if reads_time { Some(self.tick(view)) } else { None }
@@ -287,11 +288,11 @@ impl Submitter {
         }
     }
 
-    /// Submits a tick (a log entry with the time) ahead of a client's commands, if the state machine
-    /// reads the time and the last tick is old.
+    /// Submits a tick (a log entry with the time) ahead of a client's commands, if the state machine reads the time and
+    /// the last tick is old.
     ///
-    /// Call this only when the commands are passed to the leader. A tick for commands that still
-    /// wait in the host's queue would use up the room that they are waiting for.
+    /// Call just before handing the commands to the leader. Any earlier, the tick would take the capacity that the
+    /// commands are waiting for.
     pub(super) fn tick_for_machine(&mut self, view: View<'_>, out: &mut Outbox) {
         if let Some(leader) = view.leader()
             && leader.stance().ballot().is_some()
@@ -302,12 +303,12 @@ impl Submitter {
         }
     }
 
-    /// Asks the state machine which commands are due now, such as the expiry of keys, and submits
-    /// them as one group. Does nothing while the previous group is pending or very recent.
+    /// Asks the state machine which commands are due now, such as the expiry of keys, and submits them as one group.
+    /// Does nothing while the previous group is pending or very recent.
     ///
-    /// `window` is the limit on the clients' bytes in flight. Each group may be twice as large as
-    /// the previous one, up to two windows. Clients add at most one window of commands while a group
-    /// is pending, so the due commands keep up with them.
+    /// `window` is the limit on the clients' bytes in flight. Each group may be twice as large as the previous one, up
+    /// to `2 * window` bytes. Clients add at most `window` bytes while a group is pending, so expiry keeps up with the
+    /// clients.
     pub(super) fn submit_due(&mut self, window: usize, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = view.leader() else { return };
         if !leader.is_current() || leader.is_pending(self.last_due_id) {
@@ -324,7 +325,7 @@ impl Submitter {
         if due.is_empty() {
             return;
         }
-        // A large group suggests that more commands are due. A pause would let that backlog grow.
+        // After a large group of commands, more are probably due. Skip the usual pause, or that backlog would grow.
         let is_large = bytes > MAX_COMMAND / 4;
         self.last_due_time = if is_large { 0 } else { time };
         if let Some(tick) = self.tick_for_own(view) {
@@ -332,8 +333,8 @@ impl Submitter {
         }
         for (sequence, payload) in (0..).zip(due) {
             let mut command = Command::due(&payload, view.end());
-            // With equal sequence numbers, the commands would be taken for duplicates. Each also
-            // acknowledges the earlier ones, so that leaders do not store replies that nobody reads.
+            // Number the commands, or they would be taken for duplicates of each other. Each command also acknowledges
+            // the replies to the earlier ones, so that members do not store replies that nobody reads.
             command.id.sequence = sequence;
             command.acknowledged = sequence;
             self.last_due_id = command.id;

@@ -1,12 +1,11 @@
 //! Keeps the **cluster's time**, which a primary writes into the log.
 //!
-//! Like a wall clock, it counts from 1970. But a wall clock can **step**: it jumps when NTP or an
-//! operator sets it, and leases and keys would then expire too early or too late. So the cluster's
-//! time advances with the monotonic clock. Followers copy it from the primary, so it does not jump
-//! at an election either.
+//! Like a wall clock, the cluster's time counts from 1970. But a wall clock can **step**: it jumps when NTP or an
+//! operator sets it, and leases and keys would then expire too early or too late. So the cluster's time advances with
+//! the monotonic clock. Followers copy the time from the primary, so it does not jump at an election either.
 //!
-//! If the cluster's time differs from the primary's wall clock, it jumps to the wall clock only if
-//! no timeout depends on it. Otherwise it **slews**: it runs slightly fast or slow until they agree.
+//! If the cluster's time differs from the primary's wall clock, it jumps to the wall clock only if no timeout would be
+//! affected. Otherwise it **slews**: it runs slightly fast or slow until the two agree.
 //!
 //! Leaders read each other's clocks by a **question**, a status request with a number. The answer
 //! repeats that number.
@@ -23,17 +22,17 @@ use crate::status::{ClockConcerns, Clocks};
 /// The shortest interval between two comparisons of the cluster's time with the wall clock.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The interval at which a leader asks the other leaders for their clocks.
+/// The interval at which a member asks its peers for their clock readings.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The status stops showing the offset of another leader's clock once the measurement is this old.
+/// The status output stops showing the offset of a peer's clock once the measurement is this old.
 const MAX_OFFSET_AGE: Duration = Duration::from_secs(5);
 
 /// If the cluster's time is this close to the wall clock, it is simply set to the wall clock. Small
 /// differences are normal, because two clocks cannot be read at exactly the same moment.
 const TOLERANCE: Duration = Duration::from_millis(100);
 
-/// While the cluster's time gradually approaches the wall clock, it runs fast or slow by one part in
+/// The cluster's time approaches the wall clock by running slightly fast or slow. Its rate is then off by one part in
 /// this many.
 const SLEW_DIVISOR: u32 = 1000;
 
@@ -41,7 +40,7 @@ const SLEW_DIVISOR: u32 = 1000;
 /// it is at least this many milliseconds.
 const MIN_NOTABLE_MILLIS: u64 = 1000;
 
-/// The status stops showing a jump of the wall clock once the jump is this old.
+/// The status output stops showing a jump of the wall clock once the jump is this old.
 const MAX_STEP_AGE: Duration = Duration::from_secs(3600);
 
 /// The readings of this machine's monotonic clock and wall clock, taken together.
@@ -51,25 +50,27 @@ pub(super) struct Now {
     pub(super) wall: Duration,
 }
 
-/// One leader's copy of the cluster's time, which does not follow the jumps of a wall clock.
+/// One member's copy of the cluster's time: a shared clock that counts from 1970, but does not jump when a wall clock
+/// is set.
 #[derive(Debug)]
 pub(super) struct SteadyClock {
     /// When the cluster's time was last compared with the wall clock.
     checked_at: Now,
     /// The cluster's time at `checked_at`.
     time: Duration,
-    /// True once this leader has copied the cluster's time from another leader, or has established
-    /// it as primary. Until then, `time` is only a guess from this machine's own clock.
+    /// True once this member has copied the cluster's time from a peer, or has established that time as primary. Until
+    /// then, `time` is only a guess from this machine's own clock.
     is_set: bool,
-    /// When this leader last asked another leader for its clocks.
+    /// When this member last asked a peer for its clock readings.
     asked_at: Option<Now>,
-    /// True if the wall clock or the cluster's time has just jumped. The other leaders are then
-    /// asked for their clocks without waiting for the next interval.
+    /// True if the wall clock or the cluster's time has just jumped. The peers are then asked for their clock readings
+    /// without waiting for the next interval.
     must_poll: bool,
-    /// The last notable jump of the wall clock: its size in milliseconds, and when it was noticed.
+    /// The wall clock's last jump of at least [`MIN_NOTABLE_MILLIS`]: its size in milliseconds, and when it was
+    /// noticed.
     step: Option<(i64, Instant)>,
-    /// For each other leader: how many milliseconds its wall clock is ahead of this machine's, and
-    /// when that was measured. An offset that is too small to report is stored as 0.
+    /// For each peer: how many milliseconds its wall clock is ahead of this machine's, and when that was measured. An
+    /// offset that is too small for a warning is stored as 0.
     offsets: BTreeMap<Party, (i64, Instant)>,
     file: Option<ClockFile>,
 }
@@ -84,10 +85,10 @@ fn is_notable(millis: i64) -> bool {
     millis.unsigned_abs() >= MIN_NOTABLE_MILLIS
 }
 
-/// Estimates what another leader's clock shows now, from the reading `reported` in its answer.
+/// Estimates what a peer's clock shows now, from the reading `reported` that the peer has sent.
 ///
-/// The reading is at most `round_trip` old, which gives a range of possible values. The estimate is
-/// the one closest to `own`, so that network delay is not mistaken for a difference of clocks.
+/// The reading is at most `round_trip` old, so the true value lies in a range. Returns the value in that range that is
+/// closest to the local reading `own`. Network delay is then not mistaken for a difference of clocks.
 fn estimate_remote(own: Duration, reported: Duration, round_trip: Duration) -> Duration {
     own.clamp(reported, reported.saturating_add(round_trip))
 }
@@ -97,7 +98,7 @@ impl Now {
         Now { monotonic: environment.now(), wall: environment.since_1970() }
     }
 
-    /// Returns the number that identifies a clock request sent at this moment. The number is even:
+    /// Returns the id for a request for a peer's clock readings, if sent at this moment. The id is even, because
     /// [`SteadyClock::ask_back`] uses the lowest bit as a flag.
     fn question(self) -> u64 {
         (self.wall.as_micros() as u64) << 1
@@ -140,11 +141,11 @@ impl SteadyClock {
         now >= self.checked_at.monotonic + CHECK_INTERVAL
     }
 
-    /// Moves the cluster's time towards the wall clock, but never below `min_time`. A large
-    /// difference is closed gradually, unless `may_jump` returns true for the cluster's time.
+    /// Moves the cluster's time towards the wall clock, but never below `min_time`. A large difference is closed
+    /// gradually, unless `may_jump` returns true for the cluster's time.
     ///
-    /// If the wall clock itself has jumped notably since the last check, returns by how many
-    /// milliseconds.
+    /// If the wall clock itself has jumped by at least [`MIN_NOTABLE_MILLIS`] since the last check, returns the size of
+    /// the jump in milliseconds.
     pub(super) fn check(
         &mut self,
         now: Now,
@@ -180,16 +181,15 @@ impl SteadyClock {
         }
     }
 
-    /// Decides whether to ask all other leaders for their clocks now, and if so, returns the number
-    /// of the request.
+    /// Decides whether to ask all peers for their clock readings now, and if so, returns the id of the request.
     ///
-    /// A primary asks regularly. A follower asks by itself only until it has learned the cluster's
-    /// time. After that, it asks only [in return](Self::ask_back) for the primary's requests.
+    /// A primary asks regularly. A follower asks regularly only until it has learned the cluster's time. Afterwards,
+    /// the follower only [asks back](Self::ask_back) whenever the primary asks.
     pub(super) fn poll(&mut self, is_primary: bool, now: Now) -> Option<u64> {
         let is_due =
             self.asked_at.is_none_or(|asked| now.monotonic >= asked.monotonic + POLL_INTERVAL);
-        // A leader that knows the cluster's time has had a whole interval to answer. If none has,
-        // the primary's own guess becomes the cluster's time.
+        // The peers have had a whole interval to tell this primary the cluster's time. If none has done so, the
+        // primary's own guess becomes the cluster's time.
         if is_primary && is_due && self.asked_at.is_some() {
             self.is_set = true;
         }
@@ -201,34 +201,33 @@ impl SteadyClock {
         }
     }
 
-    /// Returns the number of the clock request that a follower sends in return for the primary's
-    /// request `question`.
+    /// Lets a follower ask for the primary's clock readings, after the primary has asked for the follower's in the
+    /// request `question`. Returns the id of the follower's request, which is odd.
     ///
-    /// Return requests have odd numbers, and for an odd `question` the result is `None`. Otherwise
-    /// two leaders that each take the other for the primary would ask each other for ever.
+    /// Returns `None` if `question` is itself odd. Otherwise two members that each take the other for the primary would
+    /// ask each other for ever.
     pub(super) fn ask_back(&mut self, question: u64, now: Now) -> Option<u64> {
         if question.is_multiple_of(2) { Some(self.ask(now) | 1) } else { None }
     }
 
-    /// Records that a clock request is sent now, and returns its number.
+    /// Records that a request for a peer's clock readings is sent now, and returns the request's id.
     fn ask(&mut self, now: Now) -> u64 {
         self.asked_at = Some(now);
         now.question()
     }
 
-    /// Returns this leader's clock readings, for the answer to the request `question`. Leaves out
-    /// the cluster's time if this leader only has a guess and is not primary.
+    /// Returns this member's clock readings, to answer the request with the id `question`. Leaves out the cluster's
+    /// time if this member is not primary and has not learned that time yet.
     pub(super) fn answer(&self, question: u64, is_primary: bool, now: Now) -> Clocks {
         let time = if self.is_set || is_primary { Some(self.time(now.monotonic)) } else { None };
         Clocks { question, wall: now.wall, time }
     }
 
-    /// Handles another leader's answer to the latest clock request, and ignores any other answer.
-    /// Copies the cluster's time from it if the sender is the primary, or if this leader only has a
-    /// guess so far.
+    /// Handles a peer's answer to the latest request for clock readings, and ignores any other answer. Copies the
+    /// cluster's time from the answer if the peer is the primary, or if this member has not learned that time yet.
     ///
-    /// If the two wall clocks have just begun to disagree, returns how many milliseconds the
-    /// sender's is ahead. Returns `Some(0)` if they have just ceased to disagree.
+    /// If the peer's wall clock has just begun to disagree with this machine's, returns how many milliseconds the
+    /// peer's is ahead. Returns `Some(0)` if the two clocks have just come to agree again.
     pub(super) fn on_answer(
         &mut self,
         from: Party,
@@ -250,8 +249,8 @@ impl SteadyClock {
         }
         let offset = ahead(estimate_remote(now.wall, clocks.wall, round_trip), now.wall);
         let disagreed = self.offsets.get(&from).is_some_and(|(previous, _)| *previous != 0);
-        // Clocks that disagreed count as agreeing only below half of the threshold. Otherwise an
-        // offset near the threshold would be logged again and again.
+        // Once two clocks disagree, their offset must fall below half of the warning threshold before they count as
+        // agreeing. Otherwise an offset near the threshold would be logged again and again.
         let disagrees = is_notable(offset) || (disagreed && is_notable(offset.saturating_mul(2)));
         let offset = if disagrees { offset } else { 0 };
         self.offsets.insert(from, (offset, now.monotonic));
@@ -266,8 +265,8 @@ impl SteadyClock {
         self.offsets.retain(|peer, _| keeps(*peer));
     }
 
-    /// Returns the clock problems for the status: other leaders whose wall clocks disagree with this
-    /// machine's, a recent jump of the wall clock, and a cluster's time that is far from it.
+    /// Returns the clock problems for the status output: peers whose wall clocks disagree with this machine's, a recent
+    /// jump of this machine's wall clock, and a large gap between that clock and the cluster's time.
     pub(super) fn concerns(&self, now: Now) -> ClockConcerns {
         let age = |at: Instant| now.monotonic.saturating_duration_since(at);
         let offsets = self
