@@ -17,7 +17,7 @@ pub trait HostedActor:
     /// Returns true if the sender `src` is allowed to send this message to the actor.
     fn admits(&self, src: Id, message: &Message) -> bool;
 
-    /// Handles a message that [`admits`](HostedActor::admits) has allowed.
+    /// Handles a message from `src`. The caller must have checked the message with [`admits`](HostedActor::admits).
     fn on_admitted(&self, state: &mut Cow<State>, src: Id, message: Message, out: &mut Out<Self>);
 
     /// Handles several requests of one client at once. This saves building a [`Message`] for each request.

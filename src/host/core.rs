@@ -1,6 +1,7 @@
-//! Holds the actor and its state, and runs its steps. No other part of the host calls the actor.
+//! Holds the Paxos actor (the logic of one leader or acceptor) and its state, and feeds it inputs. No other part of the
+//! host calls the actor.
 //!
-//! The effects of a step go into the outbox, so this file does no I/O for the actor.
+//! The actor's writes, messages and timers are only queued in the outbox, so this file does no I/O for the actor.
 
 use std::borrow::Cow;
 use std::time::Instant;
@@ -27,14 +28,15 @@ pub struct Core<A> {
     environment: Environment,
     now: Instant,
     recorder: Recorder,
-    /// The effects of the actor's start, which wait here until the role is admitted; `None` from then on.
+    /// The writes, messages and timers from the actor's start. They are held back until this role is admitted to the
+    /// protocol; `None` from then on.
     held: Option<Vec<Effect>>,
     lag: Lag,
     saved: Saved,
 }
 
 impl<A: HostedActor> Core<A> {
-    /// Starts the actor with the records that it saved before.
+    /// Starts the Paxos actor from the records that it saved before this start.
     pub fn start(
         actor: A,
         me: Me,
@@ -65,7 +67,8 @@ impl<A: HostedActor> Core<A> {
         }
     }
 
-    /// Ends the role. A state machine on disk saves its last replies, for clients that repeat their requests.
+    /// Stops the actor, and returns its state. A state machine on disk first saves its last replies, for clients that
+    /// retry their requests.
     pub fn into_state(self) -> State {
         if let Some(leader) = self.state.as_leader()
             && let Some(machine) = OnDisk::of(leader.executor().machine())
@@ -85,8 +88,8 @@ impl<A: HostedActor> Core<A> {
         self.now
     }
 
-    /// Puts the effects of the actor's start into the outbox. If the role `has_disk`, it must from now on save each
-    /// promise and vote before it sends it.
+    /// Releases the writes, messages and timers that were held back since the actor's start. If `has_disk` is true,
+    /// also turns on the check that each promise and vote is saved before it is sent.
     pub fn on_admitted(&mut self, has_disk: bool, outbox: &mut Outbox) {
         if let Some(held) = self.held.take() {
             self.saved.is_kept |= has_disk;
@@ -94,9 +97,10 @@ impl<A: HostedActor> Core<A> {
         }
     }
 
-    /// Returns true if the actor may get this message from this sender.
+    /// Returns true if the Paxos actor may handle this message from the sender `src`.
     pub fn admits(&self, src: Id, message: &Message) -> bool {
-        // In epochs before an acceptor joined, its id belonged to another disk. It must not vote in that disk's place.
+        // An acceptor ignores messages of memberships from before it joined. Its id then belonged to another acceptor,
+        // in whose place it must not vote.
         let is_own = self.state.as_leader().is_some() || Some(message.parts().0) >= self.me.since;
         is_own && self.actor.admits(src, message)
     }
@@ -109,7 +113,7 @@ impl<A: HostedActor> Core<A> {
                 self.step(Input::Requests(self.me.id(), &[command.view()]), outbox);
                 return;
             }
-            // A recording lists the effects of each request separately, so each needs its own step.
+            // Handle the requests one at a time, because the debug recording lists the effects of each separately.
             Input::Requests(src, requests) if requests.len() > 1 && recorder.is_on() => {
                 for request in requests.chunks(1) {
                     self.step(Input::Requests(src, request), outbox);
@@ -137,8 +141,8 @@ impl<A: HostedActor> Core<A> {
         outbox.add(out);
     }
 
-    /// Fails if the host must stop without sending what is in the outbox: the state machine has failed, or is too old
-    /// for the log, or a message tells of something that is not saved.
+    /// Fails if the host must stop before it sends the queued messages. That is the case if the state machine has
+    /// failed, if it is too old for the log, or if a message depends on a ballot that is not saved.
     pub fn check_before_commit(&mut self, outbox: &Outbox) -> Result<(), Stop> {
         if let Some(leader) = self.state.as_leader() {
             let machine = leader.executor().machine();
@@ -147,7 +151,7 @@ impl<A: HostedActor> Core<A> {
                 if let Some(error) = machine.failure() {
                     return Err(Stop::Machine(error.to_owned()));
                 }
-                // A step may have replaced the state machine by one from a snapshot, which the next start must find.
+                // A snapshot may just have replaced the state machine. Make sure that a restart opens the new one.
                 machine.keep();
             }
         }
@@ -160,10 +164,11 @@ impl<A: HostedActor> Core<A> {
         Ok(())
     }
 
-    /// Writes the last steps to the recording of `synod node --record`. It must be called after the records have become
-    /// durable, and before the messages are sent.
+    /// Writes the actor's latest inputs and effects to the debug recording (`synod node --record`). Must be called
+    /// after the journal is synced, and before the messages are sent.
     pub fn on_saved(&mut self, has_diverged: bool) {
-        // A replay could not follow: it knows only the first membership, and not which inputs a diverged leader ignores.
+        // Stop recording once the run could not be replayed. A replay knows only the initial membership, and does not
+        // know which inputs a leader ignores after its state machine has diverged.
         if has_diverged || self.me.membership().epoch.number > 0 {
             self.recorder.stop_recording();
         } else if self.held.is_none() {

@@ -28,16 +28,16 @@ use crate::membership::party::Party;
 use crate::paxos::{AnyStateMachine, Instance, Invariants, holds};
 use crate::status::{HealthState, MachineDigest, Report, RoleFinding, StatusRequest, topic};
 
-/// The interval between the primary's requests for digests. It is also the minimum time for which a leader waits for
-/// missing digests of its peers.
+/// The interval at which the primary asks its peers for digests (hashes of their state). Each leader also waits at
+/// least this long for its peers' digests before it compares without them.
 const INTERVAL: Limit<Duration> =
     Limit::new(Duration::from_secs(2), Site::FrequentDigests, Duration::from_millis(200));
 
-/// After computing a digest, the primary pauses this many times as long as the computation took. So digests use about
-/// 1 % of a core at most.
+/// After hashing its state, the primary pauses this many times as long as the hashing took. So hashing uses at most
+/// about 1 % of a CPU core.
 const PAUSE_FACTOR: u32 = 100;
 
-/// A digest that a background thread is computing.
+/// A digest (a hash of the state machine) that a background thread is computing.
 #[derive(Debug)]
 struct Job {
     /// The log position at which the state is hashed.
@@ -52,14 +52,14 @@ struct Job {
 pub struct Digests {
     /// False if the state machine is known not to support digests.
     is_enabled: bool,
-    /// The log position at which the primary has requested a digest, while this leader has not reached it yet.
+    /// The log position at which the primary wants a hash of the state; `None` once this leader has reached it.
     wanted: Option<Instance>,
     job: Option<Job>,
     /// The latest digest of this leader's own state.
     own: Option<MachineDigest>,
     /// The latest digest that each peer has sent.
     peers: BTreeMap<Party, MachineDigest>,
-    /// The deadline for the peers' digests. After it, the digests that have arrived are compared without the others.
+    /// The deadline for the peers' digests. After the deadline, the comparison uses only the digests that have arrived.
     compare_at: Option<Instant>,
     /// When the primary next asks its peers for their digests; `None` means at once.
     next_request: Option<Instant>,
@@ -91,7 +91,7 @@ impl Digests {
         }
     }
 
-    /// Stores a peer's digest, and compares the digests unless more are expected.
+    /// Stores a peer's digest (a hash of its state). Compares the digests unless other peers' are still awaited.
     pub(super) fn on_digest(&mut self, from: Party, digest: MachineDigest, view: View<'_>) {
         self.peers.insert(from, digest);
         self.forget_former_members(view);
@@ -152,8 +152,8 @@ impl Digests {
         self.mismatch.clone().into_iter().chain(failure)
     }
 
-    /// Asks the peers for their digests at the log position of the primary's own digest. First starts to compute a new
-    /// digest, if the log has grown and the pause after the last one is over.
+    /// Asks the peers for hashes of their state at the log position of the primary's own hash. First starts to compute
+    /// a new hash, if the log has grown and `pause_until` has passed.
     fn request_digests(&mut self, view: View<'_>, out: &mut Outbox) {
         if view.other_leaders().next().is_none() {
             self.mismatch = None;
@@ -167,7 +167,7 @@ impl Digests {
         let running = self.job.as_ref().map(|job| job.at);
         let Some(at) = running.or(self.own.map(|own| own.at)) else { return };
         // Send the chosen commands at once. If they were batched with later ones, the followers would execute past `at`
-        // in one step, and could not take a digest there.
+        // in one step, and could not hash their state at `at`.
         out.is_urgent = true;
         for leader in view.other_leader_ids() {
             out.send(leader, Parcel::StatusRequest(StatusRequest::MachineDigest(at)));
@@ -177,8 +177,8 @@ impl Digests {
         }
     }
 
-    /// Starts to compute a digest of the current state on a background thread. Does nothing if a digest is still being
-    /// computed, or if a state machine on disk is ahead of the log, as it can be after a restart.
+    /// Starts to hash the current state on a background thread. Does nothing while an earlier hash is being computed.
+    /// Also does nothing while a state machine on disk is ahead of the log, as it can be after a restart.
     fn start_job(&mut self, view: View<'_>) {
         let Some(leader) = view.leader() else { return };
         let machine = leader.executor().machine();
@@ -236,8 +236,8 @@ impl Digests {
         }
     }
 
-    /// Compares the digests if all peers have sent theirs, or if the deadline for them is over. An earlier comparison
-    /// could blame a correct leader that has so far heard only from a diverged peer.
+    /// Compares the digests once all peers have sent theirs, or the deadline has passed. An earlier comparison could
+    /// blame a correct leader that has so far heard only from a peer with a wrong state.
     fn compare_if_complete(&mut self, view: View<'_>) {
         let Some(own) = self.own else { return };
         let has_answered = |peer| self.peers.get(&peer).is_some_and(|digest| digest.at == own.at);
@@ -246,8 +246,8 @@ impl Digests {
         }
     }
 
-    /// Compares this leader's digest with the peers' digests of the same log position, and records a mismatch unless
-    /// its own is in the majority. Keeps the previous result if no peer has sent a digest of that position.
+    /// Compares this leader's digest with the peers' digests of the same log position. Records a mismatch unless this
+    /// leader's digest is in the majority. Keeps the previous result if no peer has a digest of that position.
     fn compare(&mut self, view: View<'_>) {
         self.compare_at = None;
         let Some(own) = self.own else { return };

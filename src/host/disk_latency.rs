@@ -9,8 +9,8 @@
 //! - A single slow sync does not raise the estimate, because it may be a stall that is over. Two do.
 //! - Measurements expire. So that the estimate stays true, an idle role whose disk was slow **probes** it: now and then
 //!   it makes a sync only to measure it.
-//! - An acceptor's report does not count once the acceptor has been silent for longer than its disk explains. So a
-//!   primary that hears nobody steps down after the usual timeout.
+//! - An acceptor's report is ignored once the acceptor has been silent for longer than two of its syncs could take. A
+//!   primary that hears no acceptor then stops extending its timeout, and steps down.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -26,47 +26,50 @@ use crate::wire::Header;
 /// The number of recent disk syncs that determine the latency.
 const RECENT: usize = 8;
 
-/// The age at which a measurement expires. It is long enough for two probes of the slowest supported disk.
+/// The age at which a measurement expires. It is long enough to measure the slowest supported disk twice.
 const MAX_AGE: Duration = Duration::from_secs(25);
 
 /// The latency of a disk whose measurements have expired. It is not zero, which stands for "never measured".
 const MIN_LATENCY: Duration = Duration::from_micros(1);
 
-/// A disk is probed if its syncs take this long. Shorter syncs cannot make a leader time out.
+/// If a disk's syncs take at least this long, an idle role keeps measuring the disk with extra syncs. Shorter syncs
+/// cannot make a leader time out.
 const SLOW: Duration = Duration::from_millis(100);
 
-/// The pause before a probe, after a slow sync and after a fast one. Timeouts stay long until the next probes, so a
-/// longer pause would delay a failover that comes just after the disks have recovered.
+/// The pause before an extra sync that only measures the disk, if the last sync was slow and if it was fast. Longer
+/// pauses would delay a failover after the disks recover, because timeouts stay extended until the next measurements.
 const PAUSE_AFTER_SLOW: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_FAST: Duration = Duration::from_millis(100);
 
-/// An acceptor's report stops counting when the acceptor has been silent for this time plus two of its syncs.
+/// The disk latency that an acceptor has reported is ignored once the acceptor has sent nothing for this time plus
+/// twice that latency.
 const SILENCE: Duration = Duration::from_secs(1);
 
-/// The interval at which the estimates are computed anew, so that expired measurements drop out.
+/// The interval at which the estimates of disk latency are recomputed, so that expired measurements drop out.
 const REFRESH: Duration = Duration::from_millis(100);
 
-/// The number of disk syncs by which an election timeout is extended.
+/// An election timeout is extended by this many times the estimated duration of a disk sync.
 pub const ELECTION_SYNCS: u32 = 4;
 
 /// The durations of disk syncs at this member, and the disk latencies that acceptors have reported.
 #[derive(Clone, Debug)]
 pub struct DiskLatency {
     epoch: u32,
-    /// The number of acceptors in the larger of the two quorums.
+    /// The size of the phase 1 quorum or of the phase 2 quorum, whichever is larger.
     quorum_size: usize,
     /// This member's recent disk syncs, with the newest last.
     syncs: BoundedQueue<Sample>,
-    /// True after an odd number of syncs. See [`for_header`](Self::for_header).
+    /// Flips with each sync. [`for_header`](Self::for_header) uses it to vary the reported latency, so that peers see
+    /// each measurement as new.
     is_odd: bool,
     reports: BTreeMap<Party, Report>,
-    /// The estimated latency of this member's disk, and of the fastest quorum of acceptors. They are cached, because each
-    /// frame and each turn reads them.
+    /// The estimated disk latency of this member (`own`), and of the fastest quorum of acceptors (`quorum`). Both are
+    /// cached, because they are read for every send.
     own: Duration,
     quorum: Duration,
-    /// The time at which the estimates were computed; `None` if a report has changed since.
+    /// When `own` and `quorum` were computed; `None` if an acceptor's reported latency has changed since.
     refreshed_at: Option<Instant>,
-    /// The time of the next probe, as of the last commit.
+    /// When to make the next extra sync that only measures the disk; `None` if no such sync is needed.
     next_probe: Option<Instant>,
 }
 
@@ -92,13 +95,13 @@ struct Sample {
     ended: Instant,
 }
 
-/// The disk latency that an acceptor has reported in the header of its last frame.
+/// The disk latency that an acceptor has reported in the header of its last message.
 #[derive(Clone, Copy, Debug)]
 struct Report {
     latency: Duration,
     entry_count: u64,
-    /// The time at which the latency or the entry count last changed. A mere repetition is no new measurement: an idle
-    /// acceptor of 0.1.3 repeats its slowest sync for ever.
+    /// When `latency` or `entry_count` last changed. Repeated values are not a new measurement: an idle acceptor of
+    /// synod 0.1.3 reports its slowest sync for ever.
     measured_at: Instant,
     heard_at: Instant,
 }
@@ -123,7 +126,8 @@ fn has_rank(value: Duration, rank: usize, latencies: impl Iterator<Item = Durati
 }
 
 impl Report {
-    /// Returns the latency that counts now; `None` if the acceptor is silent, or has saved nothing yet.
+    /// Returns the acceptor's disk latency as of `now`; `None` if the acceptor has stopped answering, or has saved
+    /// nothing yet.
     fn current(&self, now: Instant) -> Option<Duration> {
         let latency = aged(self.latency.min(SLOWEST), self.measured_at, now);
         let is_silent = now >= self.heard_at + 2 * latency + SILENCE;
@@ -132,15 +136,15 @@ impl Report {
 }
 
 impl DiskLatency {
-    /// Brings the estimates and the time of the next probe up to date. The host calls it in each commit.
+    /// Updates the estimates of disk latency, and schedules the next measurement. The host calls this after each send.
     pub(super) fn update(&mut self, view: View<'_>) {
         self.follow(view.membership());
         self.refresh(view.now);
-        // Nobody waits for the disk of a role that is not admitted, so its latency does not matter.
+        // Do not measure until this role is admitted to the protocol: before that, nobody waits for its disk.
         self.next_probe = if view.is_admitted { self.probe_at() } else { None };
     }
 
-    /// Switches to the acceptors and the quorum size of this membership, if it is new.
+    /// Switches to the acceptors and the quorum size of `membership`, if the membership has changed.
     fn follow(&mut self, membership: &Membership) {
         if self.quorum_size == 0 || self.epoch != membership.epoch.number {
             let (phase1, phase2) = membership.sizes();
@@ -151,9 +155,10 @@ impl DiskLatency {
         }
     }
 
-    /// Notes the disk latency in the header of a frame, if it comes from an acceptor. No role waits for a leader's disk.
+    /// Records the disk latency that an acceptor reports in a message header. Ignores the headers of leaders, because
+    /// nobody waits for a leader's disk.
     pub(super) fn on_header(&mut self, header: &Header, view: View<'_>) {
-        // An acceptor that is being removed counts too, because it still votes on the rest of its epoch.
+        // Include acceptors that are being removed: they still vote on the log entries of the old membership.
         let roles = &view.membership().roles;
         if roles.iter().any(|role| role.party == header.from && !role.is_leader()) {
             let latency = Duration::from_millis(header.sync.into());
@@ -178,7 +183,7 @@ impl DiskLatency {
         self.reports.insert(from, report);
     }
 
-    /// Notes a sync of this member's disk, which has ended now.
+    /// Records the duration of a sync of this member's disk. The sync has ended at `now`.
     pub fn add_own(&mut self, took: Duration, now: Instant) {
         // This role could not receive during the sync, so that time must not count as the silence of a peer.
         for report in self.reports.values_mut() {
@@ -201,7 +206,7 @@ impl DiskLatency {
         self.refreshed_at = Some(now);
     }
 
-    /// Checks that the estimates are recent, and have the right rank among the measurements.
+    /// Checks that the estimates of disk latency are recent, and agree with the measurements.
     pub(super) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
         self.syncs.invariants("too many syncs are remembered")?;
         let are_members = self.reports.keys().all(|peer| view.has_role(*peer));
@@ -219,7 +224,8 @@ impl DiskLatency {
         )
     }
 
-    /// Returns the duration of the second slowest recent sync. If there is only one sync so far, that one counts.
+    /// Returns the duration of the second slowest recent sync, so that one outlier is ignored. If there is only one
+    /// sync so far, returns its duration.
     fn estimate_own(&self, now: Instant) -> Duration {
         let mut slowest = Duration::ZERO;
         let mut second = Duration::ZERO;
@@ -231,8 +237,8 @@ impl DiskLatency {
         if self.syncs.len() == 1 { slowest } else { second }
     }
 
-    /// Returns the time that the fastest quorum of acceptors needs to save a record. If fewer acceptors have reported, it
-    /// returns the highest latency among them.
+    /// Returns the time that the fastest quorum of acceptors needs to save a record. If less than a quorum has reported
+    /// a disk latency, returns the highest reported one.
     fn estimate_quorum(&self, now: Instant) -> Duration {
         let current = self.reports.values().filter_map(|report| report.current(now));
         let mut latencies: Vec<Duration> = current.collect();
@@ -246,10 +252,10 @@ impl DiskLatency {
         self.own
     }
 
-    /// Returns the latency of this member's disk for the header of a frame, in milliseconds.
+    /// Returns the latency of this member's disk in milliseconds, as reported to peers in each message header.
     pub fn for_header(&self) -> u16 {
-        // The duration is rounded up, because 0 means that the member has saved nothing yet. The maximum disk latency
-        // fits into a u16.
+        // Round up, because 0 means that the member has saved nothing yet. The cast is safe: the latency is capped at a
+        // value that fits into a u16.
         let millis = self.own.as_micros().div_ceil(1000) as u16;
         // Leaders let a report expire unless its latency or its entry count changes, and a probe adds no entry. So the
         // latency of a slow disk changes by a millisecond with each sync.
@@ -269,7 +275,7 @@ impl DiskLatency {
         self.syncs.iter().map(|sync| sync.took).min().unwrap_or_default()
     }
 
-    /// Returns the time at which the role must probe its disk; `None` if the disk is fast.
+    /// Returns when to make an extra sync that only measures the disk; `None` if the disk is fast.
     pub(super) fn next_probe(&self) -> Option<Instant> {
         self.next_probe
     }
@@ -283,10 +289,10 @@ impl DiskLatency {
         }
     }
 
-    /// Returns the time by which a running timer is extended, because what it waits for needs a disk sync.
+    /// Returns how much longer `timer` must run to allow for the disk syncs that delay the awaited messages.
     pub fn extension(&self, timer: Timer, awaits_acceptors: bool) -> Duration {
         match timer {
-            // A member receives nothing while its own disk is busy.
+            // Allow for this member's own disk as well as the acceptors': a role receives nothing while it syncs.
             Timer::Election => self.quorum.max(self.own) * ELECTION_SYNCS,
             // An idle primary's timer is not extended. If it asked its acceptors less often, they would seem silent.
             Timer::Resend if awaits_acceptors => self.quorum,
@@ -414,7 +420,7 @@ mod tests {
         }
     }
 
-    /// After one slow sync, an idle acceptor of 0.1.3 reports the same latency for ever.
+    /// After one slow sync, an idle acceptor of synod 0.1.3 reports the same latency for ever.
     #[test]
     fn a_report_that_is_only_repeated_expires() {
         let mut latency = of_three();

@@ -40,26 +40,29 @@ use crate::storage::journal::identity::PANICS;
 /// peer that is down would block all replies.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The interval between requests for the peers' panic reports, while a panic is waiting for these reports.
+/// The interval at which peers are asked which commands have panicked for them, while a local panic awaits their
+/// answers.
 const URGENT_INTERVAL: Duration = Duration::from_millis(20);
-/// The interval between requests for the peers' panic reports, while no panic is waiting for them.
+/// The interval at which peers are asked which commands have panicked for them, while no local panic awaits their
+/// answers.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The maximum number of replies that are held back after a panic, which limits their memory to 32 MiB. Further
+/// The maximum number of client replies that are held back after a panic. It limits their memory to 32 MiB. Further
 /// replies are dropped, and their clients retry.
 const MAX_DELAYED: Limit = Limit::new(1024, Site::FewDelayedReplies, 1);
 
 /// A panic of this leader's state machine.
 #[derive(Clone, Copy, Debug)]
 struct Panic {
-    /// The deadline for the peers' reports on this panic; `None` once the panic is resolved.
+    /// The deadline for the peers to report whether the same command has panicked for them; `None` once this leader has
+    /// stopped waiting.
     deadline: Option<Instant>,
-    /// True if the panic happened while the log was replayed after a restart. Such a panic is never confirmed, because
-    /// the command may have succeeded before the restart, and a client may have been told so.
+    /// True if the panic happened while the log was replayed after a restart. Such a panic never makes the cluster skip
+    /// the command for good: the command may have succeeded before the restart, and a client may have been told so.
     is_in_replay: bool,
 }
 
-/// The facts about this leader and its cluster that a check for divergence needs.
+/// The facts that are needed to check whether this leader's state machine has diverged from those of its peers.
 struct Local<'a> {
     /// The log positions whose commands this leader has skipped, because they panicked.
     skipped: &'a Skipped,
@@ -67,13 +70,14 @@ struct Local<'a> {
     end: Instance,
     /// True if this leader may still be replaying commands that it had executed before its restart.
     is_replaying: bool,
-    /// The other leaders, including learners.
+    /// The other replicas of the state machine, including learners (non-voting members).
     peers: &'a [Party],
-    /// The leaders that may become primary. A majority of them is needed to confirm a panic.
+    /// The leaders that may become primary. A command is skipped for good once it has panicked on a majority of them.
     electable: &'a [Party],
 }
 
-/// A reply to a client that is held back until the peers have reported on a panic.
+/// A reply to a client that is held back after a local panic, until the peers have reported whether the same command
+/// has panicked for them.
 #[derive(Debug)]
 struct DelayedReply {
     /// The end of the executed log when the reply was made. Only a panic before this position can affect the reply.
@@ -86,13 +90,13 @@ struct DelayedReply {
 #[derive(Debug, Default)]
 struct PeerReports {
     latest: BTreeMap<Party, Panics>,
-    /// The peers that have missed a deadline for a report. Later panics do not wait for them until they report again.
+    /// The peers that did not report their panics in time. This leader does not wait for them again until they report.
     overdue: BTreeSet<Party>,
 }
 
 impl PeerReports {
-    /// Returns the peers that have yet to report what they did with the command at `at`. Leaves out peers that have
-    /// diverged, or have missed an earlier deadline.
+    /// Returns the peers that have yet to report whether the command at `at` has panicked for them. Leaves out peers
+    /// whose state has diverged, and peers that have missed an earlier deadline.
     fn awaited(&self, at: Instance, peers: &[Party]) -> Vec<Party> {
         let mut awaited = Vec::new();
         for peer in peers {
@@ -125,43 +129,46 @@ impl PeerReports {
     }
 }
 
-/// Compares the panics of this leader's state machine with those of its peers. If the state has diverged from theirs,
+/// Compares the panics of this leader's state machine with those of its peers. If this leader's state has diverged,
 /// keeps the leader from serving clients and from becoming primary.
 #[derive(Debug)]
 pub struct Divergence {
-    /// The folder of the leader's journal, in which confirmed panics and a divergence are saved.
+    /// The leader's data directory. A file in it records which commands have panicked on a majority, and whether this
+    /// leader has diverged.
     folder: Box<dyn Folder>,
-    /// False if the file of panics is out of date.
+    /// False if the file that records panics and divergence must be written again.
     is_saved: bool,
     /// The log positions of the commands that have panicked on a majority. Every leader must skip these commands.
     confirmed: BTreeSet<Instance>,
     /// The log position at which this leader's state has diverged from that of its peers, if it has.
     diverged_at: Option<Instance>,
-    /// The log position at which this leader had diverged before its restart. It is cleared once the replay of the log
-    /// has passed this position without diverging again.
+    /// The log position at which this leader's state had diverged before the restart. The field is cleared once the
+    /// replay of the log has passed this position without diverging again.
     diverged_before_restart: Option<Instance>,
-    /// True if the snapshot on disk may contain the state that had diverged before the restart. It is cleared once the
-    /// snapshot is found to be older than the divergence.
+    /// True if the snapshot on disk may contain state that had diverged from the peers' before the restart. The flag is
+    /// cleared once the snapshot is found to be older than the divergence.
     is_snapshot_suspect: bool,
     /// This leader's own panics, by log position.
     panics: BTreeMap<Instance, Panic>,
     reports: PeerReports,
-    /// When the peers were last asked for their reports; `None` before the first check.
+    /// When the peers were last asked which commands have panicked for them; `None` if they were never asked.
     last_request: Option<Instant>,
-    /// When the next check for divergence is due. `None` means at once, for example because a report has arrived.
+    /// When to compare this leader's panics with the peers' again. `None` means at once.
     next_check: Option<Instant>,
-    /// The next log position whose command has panicked on a majority, and which this leader has not reached yet.
-    /// Passing it triggers a check, because the leader has diverged if it has applied that command.
+    /// The next log position, not yet executed here, whose command has panicked on a majority. If this leader executes
+    /// that command without a panic, its state has diverged.
     next_confirmed: Option<Instance>,
-    /// The state machine's total number of panics at the last check. A change of the number triggers a new check.
+    /// The state machine's total number of panics when they were last compared with the peers'. A change of the number
+    /// triggers a new comparison.
     panic_count: u64,
     delayed: BoundedQueue<DelayedReply>,
     warnings: RateLimit,
 }
 
-// The file of panics, and what it means for a restart.
+// The file that preserves panics and divergence across a restart.
 impl Divergence {
-    /// Reads the file of panics from the folder of the leader's journal. A missing file counts as empty.
+    /// Reads the file that records panics and divergence from the leader's data directory. A missing file counts as
+    /// empty.
     ///
     /// Each line has a word and a log position:
     ///
@@ -212,7 +219,8 @@ impl Divergence {
         Divergence { delayed: BoundedQueue::new(buggify.limit(MAX_DELAYED)), ..self }
     }
 
-    /// Writes the file of panics if it is out of date. After an error, the next call tries again.
+    /// Writes the file that records panics and divergence, if it is out of date. After an error, the next call tries
+    /// again.
     fn save(&mut self) -> io::Result<()> {
         if self.is_saved {
             return Ok(());
@@ -229,8 +237,8 @@ impl Divergence {
         Ok(())
     }
 
-    /// Returns the word and the log position with which the file must record that this leader has diverged, if it has.
-    /// The word is `differs` if the snapshot on disk may contain the diverged state, and `differed` if it is clean.
+    /// Returns the word and the log position of the line that records on disk that this leader has diverged, if it has.
+    /// The word is `differs` if the snapshot on disk may contain the diverged state, and `differed` otherwise.
     fn divergence_line(&self) -> Option<(&'static str, Instance)> {
         let at = self.diverged_at.or(self.diverged_before_restart)?;
         let may_be_in_snapshot = self.diverged_at.is_some() || self.is_snapshot_suspect;
@@ -243,8 +251,8 @@ impl Divergence {
         &self.confirmed
     }
 
-    /// Checks whether a state that was rebuilt from disk is still affected by a divergence from before the restart. If
-    /// so, returns the log position of the divergence. `skipped` has the commands that the rebuilt state has skipped.
+    /// Returns the log position at which this leader diverged before its restart, if the state that was rebuilt from
+    /// disk is still affected. `skipped` lists the commands that the rebuilt state has skipped after a panic.
     ///
     /// The state is affected if it comes from a snapshot that was taken after the divergence, or if the same command
     /// has panicked again.
@@ -255,7 +263,8 @@ impl Divergence {
         is_tainted.then_some(at)
     }
 
-    /// Returns true if the command at `at` was skipped, although it is not known to have panicked on a majority.
+    /// Returns true if this leader has skipped the command at `at` after a panic, but the command is not known to have
+    /// panicked on a majority.
     fn is_unconfirmed_skip(&self, skipped: &Skipped, at: Instance) -> bool {
         skipped.instances.contains(&at) && !self.confirmed.contains(&at)
     }
@@ -267,10 +276,10 @@ fn parse_line(line: &str) -> Option<(&str, Instance)> {
     Some((word, Instance(number.parse().ok()?)))
 }
 
-// The comparison with the peers.
+// Comparing this leader's panics with those of its peers.
 impl Divergence {
-    /// Checks for divergence if a check is due, and then removes from the outbox the messages that must not be sent
-    /// now. The host calls this each time before it sends.
+    /// Checks, when due, whether this leader's state has diverged from its peers'. Then removes from the outbox the
+    /// messages that could spread a diverged state. The host calls this before each send.
     pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
         if !view.is_admitted {
             return;
@@ -292,15 +301,16 @@ impl Divergence {
         }
     }
 
-    /// Returns true if a check for divergence is due: the state machine has panicked again, the interval is over, or
-    /// this leader has passed a command that has panicked on a majority.
+    /// Returns true if this leader's panics must be compared with the peers' now. The triggers are a new panic, the
+    /// periodic deadline, and executing a command that has panicked on a majority.
     fn is_check_due(&self, panic_count: u64, end: Instance, now: Instant) -> bool {
         panic_count != self.panic_count
             || self.next_check.is_none_or(|at| at <= now)
             || self.next_confirmed.is_some_and(|at| at < end)
     }
 
-    /// Checks for divergence, logs and saves the result, and exchanges panic reports with the peers if that is due.
+    /// Checks whether this leader's state has diverged, and logs and saves the result. When due, also asks the peers
+    /// which commands have panicked for them.
     fn run_check(&mut self, skipped: &Skipped, view: View<'_>, out: &mut Outbox) {
         let now = view.now;
         let name = view.me.name();
@@ -331,8 +341,8 @@ impl Divergence {
         }
     }
 
-    /// Records new panics of this leader, compares them with the peers' reports, and resolves those that need not wait
-    /// any longer.
+    /// Records this leader's new panics, and compares all its panics with those that the peers have reported. Stops
+    /// waiting for peers that have answered or are overdue.
     fn check(&mut self, local: &Local<'_>, now: Instant) {
         self.reports.latest.retain(|peer, _| local.peers.contains(peer));
         self.panics.retain(|at, _| local.skipped.instances.contains(at));
@@ -356,8 +366,8 @@ impl Divergence {
         self.next_confirmed = self.confirmed.range(local.end..).next().copied();
     }
 
-    /// Returns the log position of a divergence from before the restart, if the current state still has it. Otherwise
-    /// forgets that divergence once the replay of the log has passed it.
+    /// Returns the log position at which this leader diverged before its restart, if the current state is still
+    /// affected. Otherwise forgets that position once the replay of the log has passed it.
     fn recheck_old_divergence(&mut self, local: &Local<'_>) -> Option<Instance> {
         if let Some(at) = self.taints(local.skipped) {
             return Some(at);
@@ -369,8 +379,8 @@ impl Divergence {
         None
     }
 
-    /// Returns the first log position at which this leader has diverged: it has skipped a command that a peer has
-    /// applied, or it has applied a command that has panicked on a majority.
+    /// Returns the first log position at which this leader has diverged from its peers. There, either a command has
+    /// panicked here but succeeded on a peer, or a command has succeeded here but panicked on a majority.
     fn find_divergence(&self, local: &Local<'_>) -> Option<Instance> {
         let reports = self.reports.latest.values().filter(|report| !report.differs);
         let wrongly_skipped = reports
@@ -385,8 +395,8 @@ impl Divergence {
         wrongly_skipped.chain(wrongly_applied).min()
     }
 
-    /// Stops waiting for reports on each panic whose outcome is known, or whose deadline has passed. Confirms such a
-    /// panic if a majority has panicked too.
+    /// Stops waiting for the peers' reports on a local panic once they are complete or overdue. If a majority has
+    /// panicked on the same command, records that every leader must skip the command.
     fn resolve_panics(&mut self, local: &Local<'_>, now: Instant) {
         let mut newly_confirmed = Vec::new();
         for (&at, panic) in &mut self.panics {
@@ -420,8 +430,8 @@ impl Divergence {
         }
     }
 
-    /// Schedules the next check, and returns true if the peers must be asked for their panic reports now.
-    /// `unresolved_before` is the first panic that was waiting for reports before the current check.
+    /// Schedules the next comparison of panics, and returns true if the peers must be asked for their panics now.
+    /// `unresolved_before` is the first local panic that awaited the peers' answers before the current comparison.
     fn schedule_requests(&mut self, unresolved_before: Option<Instance>, now: Instant) -> bool {
         let unresolved = self.first_unresolved();
         let interval = if unresolved.is_some() { URGENT_INTERVAL } else { IDLE_INTERVAL };
@@ -436,12 +446,13 @@ impl Divergence {
         is_request_due
     }
 
-    /// Sends this leader's panic report to each peer whose own report is missing or out of date, and asks for a new
-    /// report in return.
+    /// Sends this leader's list of panics to each peer whose own list is missing or out of date here, and asks for the
+    /// peer's current list.
     fn request_reports(&self, peers: &[Party], view: View<'_>, out: &mut Outbox) {
         let to_ask = peers.iter().copied().filter(|peer| self.needs_report_from(*peer));
         for to in to_ask.filter_map(Party::id) {
-            // Tell the peers at once which commands are chosen. They cannot report on a command before they execute it.
+            // Tell the peers at once which commands are chosen. A peer must execute a command before it can report
+            // whether the command panics.
             out.is_urgent = true;
             if let Some(report) = self.report(view) {
                 out.send(to, Parcel::Report(report));
@@ -450,8 +461,8 @@ impl Divergence {
         }
     }
 
-    /// Returns true if `peer` has sent no panic report yet, or if its last report is out of date. Returns false if
-    /// either side has diverged.
+    /// Returns true if `peer` has not reported its panics yet, or if its last report is out of date. Returns false if
+    /// the state of this leader or of the peer has diverged.
     fn needs_report_from(&self, peer: Party) -> bool {
         if self.diverged_at.is_some() {
             return false;
@@ -463,7 +474,8 @@ impl Divergence {
         !report.differs && (is_before_last_panic || lacks_last_confirmed)
     }
 
-    /// Returns this leader's report of its panics, for a peer; `None` until the leader is admitted to the protocol.
+    /// Returns the message that tells a peer which commands have panicked here; `None` until this leader is admitted to
+    /// the protocol.
     pub(super) fn report(&self, view: View<'_>) -> Option<Report> {
         if !view.is_admitted {
             return None;
@@ -477,7 +489,7 @@ impl Divergence {
         }))
     }
 
-    /// Stores a peer's report of its panics, and makes the next call of `poll` check for divergence.
+    /// Stores a peer's report of its panics, and schedules an immediate comparison with this leader's own.
     pub(super) fn hear(&mut self, from: Party, panics: Panics) {
         self.add_confirmed(panics.finals.iter().copied());
         self.reports.overdue.remove(&from);
@@ -485,7 +497,7 @@ impl Divergence {
         self.next_check = None;
     }
 
-    /// Returns the log position of the first panic that is still waiting for the peers' reports.
+    /// Returns the log position of the first local panic for which this leader still awaits the peers' results.
     fn first_unresolved(&self) -> Option<Instance> {
         self.panics.iter().find(|(_, panic)| panic.deadline.is_some()).map(|(at, _)| *at)
     }
@@ -501,7 +513,8 @@ impl Divergence {
         }
     }
 
-    /// Returns when the host must wake up for the next check; `None` unless a panic is waiting for the peers' reports.
+    /// Returns when the host must wake up to compare panics with the peers; `None` unless a local panic awaits the
+    /// peers' results.
     pub(super) fn deadline(&self) -> Option<Instant> {
         if self.first_unresolved().is_some() { self.next_check } else { None }
     }
@@ -528,8 +541,8 @@ impl Divergence {
     }
 }
 
-/// Returns the first log position whose command was skipped by only one of this leader and a peer, among the positions
-/// that both have executed. Only the first difference matters, because later ones may be its consequences.
+/// Returns the first log position whose command has panicked here but not on `peer`, or the reverse. Considers only
+/// positions that both have executed. Later differences may be mere consequences of the first.
 fn first_difference(local: &Local<'_>, peer: &Panics) -> Option<Instance> {
     let start = local.skipped.since().max(peer.skipped.since());
     let end = local.end.min(peer.end);
@@ -539,8 +552,8 @@ fn first_difference(local: &Local<'_>, peer: &Panics) -> Option<Instance> {
 
 // What a leader must not do after a panic, or after it has diverged.
 impl Divergence {
-    /// Holds back the replies in `messages` while a panic is waiting for the peers' reports. Adds to `messages` the
-    /// earlier replies that need not wait any longer. `end` is the end of the executed log.
+    /// Holds back the client replies in `messages` while a local panic awaits the peers' results. Adds to `messages`
+    /// the replies that were held back earlier, and are now safe to send. `end` is the end of the executed log.
     fn delay_and_release_replies(&mut self, messages: &mut Vec<(Id, Message)>, end: Instance) {
         let unresolved = self.first_unresolved();
         if unresolved.is_some() {
@@ -555,8 +568,8 @@ impl Divergence {
         }
     }
 
-    /// Returns true if this input must be dropped because this leader has diverged. A diverged leader must not become
-    /// primary, and stops learning chosen commands once its log has reached the memory limit.
+    /// Returns true if `input` must be dropped because this leader's state has diverged from its peers'. Such a leader
+    /// must not become primary. It also takes no more log entries once its log has reached the memory limit.
     #[inline]
     pub(super) fn ignores(&self, input: &Input<'_>, view: View<'_>) -> bool {
         if self.diverged_at.is_none() {
@@ -573,7 +586,7 @@ impl Divergence {
         }
     }
 
-    /// Makes a primary that has diverged hand over to another leader.
+    /// Hands over to another leader if this leader is primary, and its state has diverged from its peers'.
     pub(super) fn resign(&self, view: View<'_>, out: &mut Outbox) {
         if self.diverged_at.is_some() && view.is_primary() {
             out.submit(Input::Timer(Timer::Handover));
@@ -582,14 +595,14 @@ impl Divergence {
 }
 
 impl DelayedReply {
-    /// Returns true if the reply was made after the panic at the log position `unresolved`, and so may depend on it.
+    /// Returns true if this reply may depend on the command that has panicked at the log position `unresolved`.
     fn must_wait_for(&self, unresolved: Option<Instance>) -> bool {
         unresolved.is_some_and(|at| at < self.end)
     }
 }
 
-/// Returns true if a leader that has diverged may still send this message. It must not spread its state by replies or
-/// snapshots, stand for election, or ask for commands that its log has no room for.
+/// Returns true if a leader whose state has diverged may still send this message. Such a leader must not send replies
+/// or snapshots, stand for election, or ask for more entries while its log is full.
 fn may_send_when_diverged(message: &Message, is_log_full: bool) -> bool {
     match message.parts().1 {
         Message::Reply { .. }
@@ -601,8 +614,8 @@ fn may_send_when_diverged(message: &Message, is_log_full: bool) -> bool {
     }
 }
 
-/// Returns true if the log in memory has exceeded its size limit. This happens to a leader that has diverged: it saves
-/// no more snapshots, so it cannot trim its log.
+/// Returns true if the log in memory has exceeded its size limit. This happens to a leader whose state has diverged:
+/// such a leader saves no more snapshots, and so cannot trim its log.
 fn is_log_full(view: View<'_>) -> bool {
     let Some(leader) = view.leader() else { return false };
     let Some(setup) = view.setup else { return false };

@@ -9,8 +9,8 @@ use crate::storage::journal::identity::JournalId;
 use crate::storage::journal::peers::Remembered;
 use crate::wire::{Framed, Kind};
 
-/// Describes the sender's journal, and what the sender remembers of the receiver's journal. The current length of the
-/// sender's journal is not in here, because the header of every datagram has it.
+/// A message that describes the sender's journal, and what the sender remembers of the receiver's journal. It omits the
+/// current length of the sender's journal, which is in the header of every datagram.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handshake {
     /// The number of the latest membership that the sender knows.

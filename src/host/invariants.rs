@@ -8,11 +8,11 @@ use crate::paxos::{Ballot, Batch, Checks, Invariants, Message, Record, Standing,
 /// Tracks which ballots a role has saved to disk, so that its outgoing messages can be checked against them.
 #[derive(Debug, Default)]
 pub(super) struct Saved {
-    /// True if the role has a disk. A role in a demo may keep everything in memory, and its messages are not checked.
+    /// True if the role has a disk. If false, as in a demo that runs in memory, outgoing messages are not checked.
     pub(super) is_kept: bool,
     /// The highest ballots in the saved records.
     standing: Standing,
-    /// Decides how often the invariants of the actor's own state are checked.
+    /// Decides how often the invariants of the Paxos state are checked.
     pub(super) checks: Checks,
 }
 

@@ -86,14 +86,16 @@ use crate::storage::journal::Journal;
 use crate::wire::datagram::Datagram;
 use crate::wire::me::Me;
 
-/// While all recent syncs of an acceptor are shorter than this, the thread of its member's leader may run its turns.
+/// The limit for a quick disk sync. While all recent syncs of an acceptor are quick, the acceptor may run on the thread
+/// of the same member's leader.
 const QUICK_SYNC: Duration = Duration::from_millis(1);
 
 /// A running actor, with its journal, its network and its timers.
 #[derive(Debug)]
 pub struct Host<A, T, J> {
     inbound: Inbound,
-    /// Declared before `outbound`, so that the services' threads end before the journal unlocks the folder.
+    /// Declared before `outbound`, and so dropped first: the services' threads must end before the journal unlocks the
+    /// data directory.
     services: Services,
     pub core: Core<A>,
     outbox: Outbox,
@@ -119,7 +121,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Turn for Host<A, T, J> {
     fn turn(&mut self, datagrams: &mut Vec<Datagram>) -> Result<(), Stop> {
         let began = self.core.read_clock();
         let view = self.core.view();
-        // A state machine that replays the log repeats its old panics, which must not be printed again.
+        // After a restart, replaying the log repeats the state machine's old panics. Do not print them again.
         let replays = view.leader().is_some() && view.lag.replays(began);
         let result = if replays {
             holding_panics(|| self.take_turn(datagrams, began))
@@ -139,14 +141,16 @@ impl<A: HostedActor, T: Transport, J: Journal> Turn for Host<A, T, J> {
         self.outbound.take_local_frames(frames);
     }
 
-    /// A leader's turn is never quick, because it may apply any number of commands.
+    /// Returns true if this host is fast enough to share another host's thread. A leader never is, because it may apply
+    /// any number of commands at once.
     fn is_quick(&self) -> bool {
         !self.services.serves_clients() && self.latency.slowest() < QUICK_SYNC
     }
 }
 
 impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
-    /// Starts the actor with the records that it saved before. The actor gets no input until the role is admitted.
+    /// Starts the Paxos actor from its saved records. The actor gets no input until peers have confirmed that its
+    /// journal is up to date.
     pub fn start(
         prepared: Prepared<A, J>,
         transport: T,
@@ -178,7 +182,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         Ok(host)
     }
 
-    /// Runs the phases of a turn. The head of this file explains them.
+    /// Runs one iteration of the event loop. The module's documentation explains each phase.
     fn take_turn(&mut self, datagrams: &mut Vec<Datagram>, began: Instant) -> Result<(), Stop> {
         self.begin_turn();
         self.receive_all(datagrams)?;
@@ -212,7 +216,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
         self.services.submit_own_requests(self.core.view(), &mut self.outbox);
         self.step_submitted();
-        // A primary only collects requests. It proposes them when a timer fires, whose duration is normally zero.
+        // So far the primary has only collected the requests. It proposes them when a timer fires, normally at once.
         self.services.pace_proposals(self.core.view(), &mut self.outbox);
         self.outbox.fire_immediate_timers();
         self.step_submitted();
@@ -262,7 +266,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         Ok(())
     }
 
-    /// Gives the actor the inputs that wait in the outbox. Returns false if there were none.
+    /// Gives the Paxos actor the inputs that are queued in the outbox. Returns false if there were none.
     fn step_submitted(&mut self) -> bool {
         let has_inputs = !self.outbox.inputs.is_empty();
         while let Some(input) = self.outbox.inputs.pop_front() {
@@ -271,7 +275,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         has_inputs
     }
 
-    /// Gives the actor one input. Its effects go into the outbox.
+    /// Gives the Paxos actor one input. The resulting writes, messages and timers are queued in the outbox.
     fn step(&mut self, input: Input<'_>) {
         let view = self.core.view();
         if self.services.withholds(&input, view) {
@@ -287,7 +291,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
     }
 
-    /// Saves the records in the outbox, then sends its frames, then sets its timers.
+    /// Carries out the effects that are queued in the outbox: saves the records, then sends the messages, then sets the
+    /// timers.
     fn commit(&mut self) -> Result<(), Stop> {
         self.core.check_before_commit(&self.outbox)?;
         self.adopt(Services::membership_of_actor(self.core.view()))?;
@@ -317,8 +322,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         Ok(())
     }
 
-    /// Makes the records in the outbox durable, and measures the disk. Returns the duration of the sync, if there was
-    /// one.
+    /// Writes the queued records to the journal, and measures the disk's latency. Returns the duration of the disk
+    /// sync, if there was one.
     fn save(&mut self) -> Result<Option<Duration>, Stop> {
         let view = self.core.view();
         if let Some(duration) = self.outbox.synced.take() {
@@ -332,7 +337,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         Ok(Some(sync.duration))
     }
 
-    /// Switches to a newer membership, if there is one. The membership changes nowhere else.
+    /// Switches to `membership`, if one is given. This is the only place where the host's membership changes.
     fn adopt(&mut self, membership: Option<Membership>) -> Result<(), Stop> {
         let Some(membership) = membership else { return Ok(()) };
         if let Some(me) = self.services.adopt(membership, self.core.view())? {
@@ -342,8 +347,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         Ok(())
     }
 
-    /// Checks the bounds and invariants of all parts after a turn. Entries that had expired when the turn `began` must be
-    /// gone. Those that have expired since may stay until the next turn.
+    /// Checks the size limits and invariants of all parts of the host, after an iteration of the event loop that
+    /// started at `began`. Anything that had expired by `began` must have been removed.
     fn invariants(&self, began: Instant) -> Invariants {
         let view = self.core.view();
         if let Some((leader, setup)) = view.leader().zip(view.setup) {
@@ -367,12 +372,12 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         &self.core.me
     }
 
-    /// Returns true if the role is admitted, and all other roles know that it has started.
+    /// Returns true if this role is admitted to the protocol, and all its peers know that it has started.
     pub fn has_told_all(&self) -> bool {
         self.core.view().is_admitted && self.services.is_confirmed_by_all()
     }
 
-    /// Tells a primary to hand over to another leader before its member stops. Returns false if the role is not primary.
+    /// Makes a primary hand over to another leader before its member stops. Returns false if this role is not primary.
     pub fn hand_over(&mut self) -> Result<bool, Stop> {
         if !self.core.view().is_primary() {
             return Ok(false);

@@ -1,6 +1,6 @@
-//! Carries out what is in the outbox: saves its records, sends its frames, and sets its timers.
+//! Carries out the effects that are queued in the outbox: saves records, sends messages, and sets timers.
 //!
-//! No other part of the host writes to the journal, the network or the timers, and this part makes no decisions.
+//! No other part of the host writes to the journal, the network or the timers. This module makes no decisions.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -22,10 +22,10 @@ use crate::storage::journal::{Journal, JournalStats};
 use crate::wire::datagram::Datagram;
 use crate::wire::{Frame, Framed, Header, WireError, encode_one};
 
-/// The time for which the socket's statistics are cached. On a machine with many sockets, reading them takes milliseconds.
+/// How long the socket's statistics are cached. On a machine with many sockets, reading them takes milliseconds.
 const NETWORK_CACHE_TIME: Duration = Duration::from_secs(1);
 
-/// The outbox keeps memory for this many messages between commits, and frees the rest after a burst.
+/// The queue of outgoing messages keeps memory for this many messages, and frees the rest after a burst.
 const KEPT_CAPACITY: usize = 1024;
 
 #[derive(Debug)]
@@ -47,20 +47,21 @@ pub(super) struct JournalSync {
     pub(super) ended: Instant,
 }
 
-/// What other parts of the host contribute to the headers and the sizes of frames.
+/// The values from other parts of the host that determine the header and the size of an outgoing frame (a batch of
+/// messages).
 #[derive(Clone, Copy)]
 pub(super) struct Framing<'a> {
-    /// The tag of this start of the role, by which peers notice a restart.
+    /// A random id that changes at each restart of this role, so that peers notice the restart.
     pub(super) incarnation: u32,
-    /// The latency of this member's disk.
+    /// The latency of this member's disk, in milliseconds.
     pub(super) sync_millis: u16,
     pub(super) wide_clients: &'a WideClients,
 }
 
-/// The socket from which a frame is sent.
+/// The socket from which a message is sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Socket {
-    /// The socket on which the role receives. It is needed if the receiver answers to the datagram's source address.
+    /// The socket on which this role listens. Use it if the receiver will answer to the datagram's source address.
     Listening,
     Any,
 }
@@ -78,7 +79,8 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         }
     }
 
-    /// Makes the outbox's records durable. If it has none, the journal is synced only if `must_sync` is true.
+    /// Appends the queued records to the journal, and syncs it. If there are no records, syncs only if `must_sync` is
+    /// true.
     pub(super) fn save(
         &mut self,
         outbox: &mut Outbox,
@@ -103,7 +105,8 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         Ok(self.last_sync)
     }
 
-    /// Sends the outbox's references, then its messages, then its parcels.
+    /// Sends all that is queued: first the Paxos messages whose commands are left out (`references`), then the full
+    /// Paxos messages, then the messages of the services (`parcels`).
     pub(super) fn send(&mut self, outbox: &mut Outbox, framing: Framing<'_>, view: View<'_>) {
         let Outbox { references, messages, parcels, counters, .. } = outbox;
         self.neighbour.publish_identity(view);
@@ -115,7 +118,7 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
                 To::Address(address) => self.id(address),
             };
             let addressed = self.header(to, framing, view);
-            // Gossip also goes to roles whose place in the membership the sender does not know.
+            // Gossip names no receiver in its header, because the sender may not know the receiver's id.
             let unaddressed = view.me.header(Party::Client, 0);
             let (frame, socket) = match &parcel {
                 Parcel::StatusRequest(request) => (encode_one(addressed, request), Socket::Any),
@@ -126,7 +129,8 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
                 }
                 Parcel::Gossip(gossip) => (encode_one(unaddressed, gossip), Socket::Listening),
                 Parcel::Probe(gossip) => (encode_one(unaddressed, gossip), Socket::Any),
-                // A notice goes to strangers. If its header named the cluster, they could forge frames of members.
+                // A notice (an error reply) goes to senders outside the cluster. Leave the cluster's id out of its
+                // header, or they could use the id to forge messages of members.
                 Parcel::Notice(to, notice) => {
                     (encode_one(Header { to: *to, ..Header::NOBODYS }, notice), Socket::Any)
                 }
@@ -135,7 +139,7 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         }
     }
 
-    /// Sends and removes these messages. Those with the same destination share frames, and keep their order.
+    /// Sends `messages`, and empties the vector. Messages to the same destination are batched, and keep their order.
     fn send_bundled<M: Framed>(
         &mut self,
         messages: &mut Vec<(Id, M)>,
@@ -176,7 +180,8 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
                 self.neighbour.push(frame);
                 counters.sent.add(1);
             }
-            // The demo runs its clients in hosts too, and members answer a client at the address from which it sends.
+            // A client (the demo runs clients in hosts) must send from its listening socket, because members answer to
+            // the source address.
             _ if view.me.party() == Party::Client => {
                 self.transmit(to, frame, Socket::Listening, counters);
             }
@@ -213,7 +218,7 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         }
     }
 
-    /// Appends the frames that were sent to the other role of this member to `frames`.
+    /// Moves to `frames` the messages between this member's own leader and acceptor, which bypass the network.
     pub(super) fn take_local_frames(&mut self, frames: &mut Vec<Datagram>) {
         self.neighbour.take_frames(frames);
     }
@@ -227,7 +232,7 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         self.timers.update(&mut outbox.timers, latency, view);
     }
 
-    /// Removes and returns the timers that had expired at this time.
+    /// Removes and returns the timers that had expired by `time`.
     pub(super) fn take_timers(&mut self, time: Instant) -> impl Iterator<Item = Timer> {
         self.timers.take(time)
     }
@@ -254,7 +259,7 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         self.network
     }
 
-    /// Returns `None` if the journal is not on a disk.
+    /// Returns the journal's statistics, including its last sync; `None` if the journal is not on a disk.
     pub(super) fn journal_stats(&self, now: Instant) -> Option<JournalStats> {
         let mut stats = self.journal.stats()?;
         let millis_ago =

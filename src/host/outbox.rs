@@ -1,6 +1,6 @@
-//! Collects what the actor and the services want done: records to save, frames to send, and timers to set.
+//! Collects what the Paxos actor and the services want done: records to save, messages to send, and timers to set.
 //!
-//! The outbox does no I/O. The host empties it in a commit, so that many steps share one sync of the journal.
+//! The outbox does no I/O. The host carries out its contents in batches, so that many inputs share one disk sync.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
@@ -23,33 +23,34 @@ use crate::wire::gossip::GossipMessage;
 use crate::wire::notice::Notice;
 use crate::wire::reference::Reference;
 
-/// If the outbox has more messages or parcels, the host commits before it handles the next datagram. Otherwise memory
-/// could run out: one datagram may contain tens of thousands of requests, or ask for a megabyte.
+/// If more messages than these limits are queued, the host sends them before it handles the next datagram. Otherwise
+/// memory could run out: one datagram may contain tens of thousands of requests, or ask for a megabyte.
 const MAX_MESSAGES: Limit = Limit::new(16 * 1024, Site::SmallOutbox, 2);
 const MAX_PARCELS: Limit = Limit::new(256, Site::SmallOutbox, 1);
 
-/// The cause of one step of the actor.
+/// An event for the Paxos actor to handle.
 #[derive(Debug)]
 pub enum Input<'a> {
-    /// A message that the actor [admits](super::HostedActor::admits) from this sender, or a snapshot that was fetched.
+    /// A message that this sender is [allowed](super::HostedActor::admits) to send, or a fetched snapshot.
     Message(Id, Message),
     /// Requests of a client. They borrow their bytes from the datagram.
     Requests(Id, &'a [CommandRef<'a>]),
-    /// A command that comes from this leader's own services, and not from a client.
+    /// A command that this leader has generated itself, such as a change of membership. No client has sent it.
     Own(Command),
     Timer(Timer),
 }
 
 pub type Effect = actor::Command<Message, Timer, (), Storage>;
 
-/// The contents of a frame that a service sends. Unlike a [`Message`], it is no part of the consensus protocol.
+/// An outgoing message that is not part of Paxos, such as gossip or a status report. Paxos uses [`Message`].
 #[derive(Debug, PartialEq)]
 pub enum Parcel {
     StatusRequest(StatusRequest),
     Report(Report),
     Handshake(Handshake),
     Gossip(GossipMessage),
-    /// A gossip message that is sent from the same socket as the protocol's messages, to test whether those would arrive.
+    /// A gossip message that tests whether Paxos messages would reach an address. It is sent from the socket that Paxos
+    /// messages use.
     Probe(GossipMessage),
     Notice(Party, Notice),
     Transfer(Transfer),
@@ -64,7 +65,7 @@ pub enum To {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TimerOrder {
-    /// Restarts the timer with a random duration from this range. Slow disks may extend it.
+    /// Restarts the timer with a random duration from this range. The host extends the duration if disks are slow.
     Set(Range<Duration>),
     /// Restarts the timer with this duration.
     SetExactly(Duration),
@@ -73,35 +74,38 @@ pub enum TimerOrder {
     Cancel,
 }
 
-/// Further counters for the metrics. They cannot be fields of [`Counters`], whose format is released.
+/// Counters for the metrics that cannot be added to [`Counters`], because that type's format must stay compatible.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tally {
-    /// The number of times that a client's requests were dropped because it had used up its fair share.
+    /// How often a client's requests were dropped because the client had used up its fair share of the leader's
+    /// capacity.
     pub beyond_share: u64,
 }
 
 #[derive(Debug, Default)]
 pub struct Outbox {
-    /// The inputs that services have submitted. The actor gets them before the next datagram.
+    /// The inputs that services have queued for the Paxos actor. The actor handles them before the next datagram.
     pub inputs: VecDeque<Input<'static>>,
     pub records: Vec<Record>,
-    /// True if an empty entry must be added to the journal. Peers then notice a copy of the journal from before this start.
+    /// True if an empty entry must be appended to the journal to record this start. With that entry, peers can tell the
+    /// journal from any copy that was made before the start.
     pub marks_start: bool,
-    /// The duration of a sync that a service has made on the journal's disk. It counts toward the disk's latency.
+    /// The duration of a disk sync that a service has made outside the journal. It counts toward the disk's latency.
     pub synced: Option<Duration>,
     pub messages: Vec<(Id, Message)>,
     pub references: Vec<(Id, Reference)>,
-    /// True if the messages that were held back to save traffic must be sent in this commit too.
+    /// True if messages that are being delayed for batching must be sent now, together with the queued ones.
     pub is_urgent: bool,
     pub parcels: Vec<(To, Parcel)>,
-    /// The last order for each timer. A turn may set the same timer many times, and only the last counts.
+    /// The latest instruction for each timer. If a timer is set several times before the outbox is emptied, only the
+    /// last one counts.
     pub timers: BTreeMap<Timer, TimerOrder>,
     pub counters: Arc<Counters>,
     pub tally: Tally,
 }
 
 impl Outbox {
-    /// Adds the effects of a step.
+    /// Queues the writes, messages and timer changes that the Paxos actor has produced.
     #[inline]
     pub fn add(&mut self, effects: impl IntoIterator<Item = Effect>) {
         for effect in effects {
@@ -136,13 +140,13 @@ impl Outbox {
         self.parcels.push((To::Address(to), parcel));
     }
 
-    /// Counts and logs a received message that is dropped, because its sender must not send it, or not yet.
+    /// Counts and logs a received message that is dropped because its sender is not allowed to send it now.
     pub fn reject(&self, from: Party, what: &impl Debug) {
         tracing::debug!(%from, ?what, "rejected");
         self.counters.rejected.add(1);
     }
 
-    /// Turns the timers whose duration is zero into inputs.
+    /// Fires the timers that were set with a duration of zero, by queueing them as inputs for the Paxos actor.
     pub fn fire_immediate_timers(&mut self) {
         let is_immediate = |_: &Timer, order: &mut _| matches!(order, TimerOrder::Set(after) if after.end.is_zero());
         let immediate = self.timers.extract_if(.., is_immediate);
@@ -155,7 +159,8 @@ impl Outbox {
             || self.parcels.len() > view.limit(MAX_PARCELS)
     }
 
-    /// Checks that the outbox is empty after a turn. What is left in it could wait for ever, as it causes no turn.
+    /// Checks that the outbox is empty after an iteration of the event loop. Anything left could wait for ever, because
+    /// it does not wake the host.
     pub fn invariants(&self) -> Invariants {
         holds(self.inputs.is_empty(), "an input is left for the next turn")?;
         let is_committed = self.is_empty() && self.references.is_empty() && !self.marks_start;

@@ -1,4 +1,5 @@
-//! Everything that a host needs to start. A member reads it from the role's folder, and may adjust it before the start.
+//! Everything that a host needs to start a leader or an acceptor. A member reads these values from the data directory,
+//! and may adjust them before the start.
 
 use super::admission::Admission;
 use super::clients::Clients;
@@ -21,12 +22,12 @@ use crate::paxos::{Instance, Storage};
 use crate::storage::recording::Recorder;
 use crate::wire::me::Me;
 
-/// A role that is ready to start.
+/// A leader or an acceptor that is ready to start.
 #[derive(Debug)]
 pub struct Prepared<A, J> {
     pub me: Me,
     pub actor: A,
-    /// The records that the actor saved before this start; `None` if it never saved any.
+    /// The records that the Paxos actor saved before this start; `None` if it never saved any.
     pub storage: Option<Storage>,
     pub journal: J,
     pub recorder: Recorder,
@@ -36,18 +37,19 @@ pub struct Prepared<A, J> {
 
 #[derive(Debug, Default)]
 pub struct PreparedServices {
-    /// `None` for a role without a folder, which is admitted at once.
+    /// Checks with the peers that the journal is up to date; `None` without a data directory, which needs no check.
     pub admission: Option<Admission>,
-    /// `None` for a role without a folder, whose membership never changes.
+    /// Spreads changes of membership; `None` without a data directory, in which case the membership is fixed.
     pub gossip: Option<Gossip>,
     pub replication: Replication,
-    /// `None` for an acceptor.
+    /// The services that only a leader has; `None` for an acceptor.
     pub leader: Option<LeaderServices>,
-    /// Wakes the threads that wait for the role to be admitted.
+    /// Wakes the threads that wait for this role to be admitted to the protocol.
     pub bell: Bell,
-    /// The problems that the application has reported. It reports them only to the first role of its member.
+    /// The health problems that the embedding application has reported. If a member has both a leader and an acceptor,
+    /// only the first of the two gets them.
     pub reporter: Reporter,
-    /// The simulator's settings for the services that [`Prepared::together`] creates.
+    /// The simulator's fault injection, for the services that [`Prepared::together`] creates.
     pub buggify: Buggify,
 }
 
@@ -57,14 +59,14 @@ pub struct LeaderServices {
     pub clients: Clients,
     pub submitter: Submitter,
     pub snapshots: Snapshots,
-    /// `None` for a leader without a folder.
+    /// Detects commands that panic on only some replicas; `None` for a leader without a data directory.
     pub divergence: Option<Divergence>,
     pub readers: Readers,
     pub digests: Digests,
 }
 
 impl<A, J> Prepared<A, J> {
-    /// Prepares a role without a folder, which has saved nothing yet.
+    /// Prepares a leader or an acceptor that has no data directory, and has saved nothing yet.
     pub fn new(me: Me, actor: A, journal: J, environment: &Environment) -> Self {
         let mut services = PreparedServices::default();
         if let Party::Leader(_) = me.party() {
@@ -88,11 +90,11 @@ impl<A, J> Prepared<A, J> {
         }
     }
 
-    /// Connects the leader and the acceptor of one member. They are then admitted together, and a command that one of
-    /// them has received need not be sent to the other.
+    /// Connects the leader and the acceptor of one member. The two are then admitted to the protocol together. They
+    /// also share received commands, so a command need be sent to only one of them.
     ///
-    /// Their messages to each other bypass the network. The caller must take them from one host with
-    /// [`take_local`](crate::net::pump::Turn::take_local), and give them to the other.
+    /// Messages between the two bypass the network. The caller must take these messages from one host with
+    /// [`take_local`](crate::net::pump::Turn::take_local), and give them to the other host.
     pub fn together(roles: Vec<&mut Self>) {
         let kept = (roles.len() > 1).then_some(Instance(0));
         let buggify = roles.first().map_or(Buggify::NONE, |role| role.services.buggify);

@@ -38,8 +38,8 @@ const MAX_RETRY_TIMEOUT: Duration = Duration::from_millis(800);
 /// `n + SWEEP_SLACK` new ones. So sweeping takes constant time per request.
 const SWEEP_SLACK: Limit = Limit::new(1024, Site::HastyReaders, 1);
 
-/// A follower whose application reads its state directly sends the primary a read request at least this often. Without
-/// these reminders, the primary would delay telling the follower of committed entries.
+/// The primary announces commits at once only to followers that have lately sent it a read request. So a follower whose
+/// application reads its state directly sends such a request at least this often.
 const REMINDER_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How recent the state machine must be when the application reads it.

@@ -1,4 +1,5 @@
-//! The receive phase of a turn: passes the contents of each datagram to the actor or to the services.
+//! Passes the contents of each received datagram to the Paxos actor, or to the service (such as gossip) that handles
+//! them.
 
 use stateright::actor::Id;
 
@@ -67,7 +68,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         Ok(())
     }
 
-    /// Notes what a frame's header says about the sender. Returns true if the actor may get the frame's messages.
+    /// Records what a message header says about the sender's disk and journal. Returns true if the messages under this
+    /// header may be passed to the Paxos actor.
     fn accept_header(&mut self, header: &Header) -> bool {
         let view = self.core.view();
         self.latency.on_header(header, view);
@@ -96,7 +98,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
     }
 
-    /// Handles references: messages from which the sender has left out the commands that this member already has.
+    /// Handles messages that were sent without their commands, because this member already has those commands. Restores
+    /// each full message, and then handles it as usual.
     fn on_references(
         &mut self,
         header: &Header,
@@ -162,7 +165,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         self.on_requests(src, datagram, requests);
     }
 
-    /// Gives the leader as many of a client's requests as it has room for, and queues the others.
+    /// Gives the leader as many of a client's requests as the leader can take now, and queues the rest.
     fn on_requests(&mut self, src: Id, datagram: &Datagram, requests: &[CommandRef<'_>]) {
         // Reads and writes have separate queues.
         for same_kind in requests.chunk_by(|one, next| one.id.is_read() == next.id.is_read()) {
@@ -175,7 +178,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
     }
 
-    /// Gives the leader those requests that the client's quota allows. Either all requests are reads, or none is.
+    /// Gives the leader those requests that the client's storage quota allows. `requests` must be all reads or all
+    /// writes.
     pub(super) fn step_requests(
         &mut self,
         src: Id,
@@ -184,7 +188,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     ) {
         let Some(first) = requests.first() else { return };
         let are_reads = first.id.is_read();
-        // A follower has room only for the local reads of its own member, so clients must not send any.
+        // Clients must not send local reads, which a follower answers from its own replica. A follower has capacity
+        // only for the local reads of its own member.
         if are_reads && requests.iter().any(CommandRef::is_local_read) {
             self.outbox.reject(Party::Client, &first.id);
             return;

@@ -142,7 +142,8 @@ impl Reporter {
 
         let metrics = &mut self.lock().metrics;
         let key = (name, labels.clone());
-        // All series with one name have the same type and are adjacent in the map, so checking the first is enough.
+        // All series with one name are adjacent in the map, and are all counters or all gauges. So check only the
+        // first.
         let first = metrics.range((name, Labels::new())..).next().map(|(_, series)| series);
         if first.is_some_and(|other| other.name == name && other.is_counter != is_counter) {
             return Err(refuse("a gauge and a counter cannot share a name"));

@@ -1,10 +1,10 @@
 //! Routes the events of a turn to the services of a role.
 //!
-//! A **service** is a job that a member needs beside the protocol, such as writing snapshots or queueing the requests of
-//! clients. It owns its state, reads a [`View`] of the role, and writes to the [`Outbox`].
+//! A **service** is a job that a member needs beside the protocol, such as writing snapshots or queueing the requests
+//! of clients. It owns its state, reads a [`View`] of the role, and writes to the [`Outbox`].
 //!
-//! **Architecture invariant: a service knows neither the host, nor the network, nor another service.** If one needs what
-//! another knows, this file passes it on.
+//! **Architecture invariant: a service knows neither the host, nor the network, nor another service.** If one service
+//! needs a value from another, this file passes the value on.
 
 use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
@@ -41,7 +41,7 @@ use crate::wire::notice::Notice;
 use crate::wire::reference::Reference;
 use crate::wire::{Header, Kind};
 
-/// The services of a running role. [`PreparedServices`] says when one is missing.
+/// The jobs that a leader or an acceptor runs beside Paxos. [`PreparedServices`] says when an optional one is `None`.
 #[derive(Debug)]
 pub(super) struct Services {
     admission: Option<Admission>,
@@ -51,19 +51,19 @@ pub(super) struct Services {
     leader: Option<LeaderServices>,
     bell: Bell,
     reporter: Reporter,
-    /// The tag of this start of the role; 0 for a role without a folder.
+    /// A random id that changes at each restart of the role; 0 for a role without a data directory.
     incarnation: u32,
 }
 
-/// The result of [`Services::take_in_requests`].
+/// What became of a client's requests in [`Services::take_in_requests`].
 pub(super) struct Intake<'a, 'b> {
-    /// The requests for which the leader has room now.
+    /// The requests that the leader can take now, without queueing.
     pub(super) ready: &'a [CommandRef<'b>],
     /// True if requests were dropped, because the client has used up its share of the queue.
     pub(super) has_overflowed: bool,
 }
 
-/// Start, stop and membership.
+/// Starting and stopping the services, and changes of membership.
 impl Services {
     pub(super) fn new(prepared: PreparedServices, heartbeat_interval: Option<Duration>) -> Self {
         let PreparedServices { admission, gossip, replication, leader, bell, reporter, .. } =
@@ -73,7 +73,7 @@ impl Services {
         Services { admission, gossip, replication, campaigns, leader, bell, reporter, incarnation }
     }
 
-    /// Sets the waker by which other threads ask for a turn, when they want to read the state machine.
+    /// Sets the waker by which other threads wake the host's event loop when they want to read the state machine.
     pub(super) fn set_waker(&mut self, waker: Waker) {
         if let Some(leader) = &self.leader {
             leader.readers.desk.set_waker(waker);
@@ -92,17 +92,17 @@ impl Services {
         self.incarnation
     }
 
-    /// Returns the membership that the role saved before this start.
+    /// Returns the membership that was saved on disk, or else the initial one; `None` without a data directory.
     pub(super) fn saved_membership(&mut self, view: View<'_>) -> Option<Membership> {
         Some(self.gossip.as_mut()?.recall(view))
     }
 
-    /// Returns the membership that the actor has learned from the log, if it is newer than the host's.
+    /// Returns the membership that the Paxos actor has learned from the log, if the host still uses an older one.
     pub(super) fn membership_of_actor(view: View<'_>) -> Option<Membership> {
         Gossip::news_of_actor(view)
     }
 
-    /// Returns the role's identity in a new membership; `None` if the role's membership never changes.
+    /// Switches to a new membership, and returns this role's identity in it; `None` if the membership is fixed.
     pub(super) fn adopt(
         &mut self,
         membership: Membership,
@@ -114,7 +114,7 @@ impl Services {
         }
     }
 
-    /// Drops what the services know about removed members, so that it does not pile up.
+    /// Drops the services' state about removed members, which would otherwise pile up.
     pub(super) fn forget_former_members(&mut self, view: View<'_>) {
         let Some(leader) = &mut self.leader else { return };
         leader.submitter.forget_former_members(view);
@@ -132,9 +132,9 @@ impl Services {
     }
 }
 
-/// The phases of a turn, in their order. The receive phase has its own block below.
+/// The phases of one iteration of the host's event loop, in order. Receiving has its own `impl` block below.
 impl Services {
-    /// Returns the time at which a service needs a turn, even if no datagram arrives.
+    /// Returns when the host must next wake up for a service, even if no datagram arrives.
     pub(super) fn deadline(&self, view: View<'_>) -> Option<Instant> {
         let admission = self.admission.as_ref().and_then(|admission| admission.deadline(view));
         let mut deadline = earlier(admission, self.gossip.as_ref().map(Gossip::deadline));
@@ -148,7 +148,7 @@ impl Services {
         deadline
     }
 
-    /// Submits the commands that must come before the requests of this turn, such as the expiry of keys.
+    /// Submits the commands that must precede the next client requests in the log, such as the expiry of keys.
     pub(super) fn begin_turn(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = &mut self.leader else { return };
         leader.clients.begin_turn();
@@ -159,7 +159,7 @@ impl Services {
         leader.submitter.submit_due(leader.clients.window_bytes(), view, out);
     }
 
-    /// Takes out of the queue the requests for which the leader has room now.
+    /// Removes and returns the queued client requests that the leader can take now.
     pub(super) fn release_requests(&mut self, view: View<'_>) -> Vec<(Id, WaitingRequest)> {
         match &mut self.leader {
             Some(leader) => leader.clients.release(view),
@@ -167,22 +167,23 @@ impl Services {
         }
     }
 
-    /// Submits the reads of the program that embeds this member, and the commands that a primary proposes by itself.
+    /// Submits the requests that come from no client: reads by the application that embeds this member, and the
+    /// primary's own commands.
     pub(super) fn submit_own_requests(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = &mut self.leader else { return };
         leader.readers.poll(view, out);
         leader.submitter.poll(leader.clients.window_bytes(), view, out);
     }
 
-    /// Delays a primary's next proposal while its acceptors are busy, so that more commands share their next sync.
+    /// Delays the primary's next proposal while the acceptors are busy, so that one disk sync covers more commands.
     pub(super) fn pace_proposals(&mut self, view: View<'_>, out: &mut Outbox) {
         if let Some(leader) = &mut self.leader {
             leader.clients.pace(view, out);
         }
     }
 
-    /// Sends the handshakes that are due, and returns true if the role is admitted. `entry_count` is the length of the
-    /// role's journal.
+    /// Asks the peers, when due, to confirm that this role's journal is up to date. Returns true once the role is
+    /// admitted to the protocol. `entry_count` is the length of the journal.
     pub(super) fn poll_admission(
         &mut self,
         entry_count: u64,
@@ -199,7 +200,8 @@ impl Services {
         self.bell.ring();
     }
 
-    /// Continues to write and to fetch snapshots. If this submits an input, the host must call it again after the step.
+    /// Continues to write and to fetch snapshots. If this call queues an input for the Paxos actor, the host must
+    /// deliver the input and then call again.
     pub(super) fn poll_snapshots(&mut self, view: View<'_>, out: &mut Outbox) -> Result<(), Stop> {
         let soundness = self.soundness();
         match &mut self.leader {
@@ -208,7 +210,8 @@ impl Services {
         }
     }
 
-    /// Asks the other leaders for the digests of their states, and spreads the membership, whenever that is due.
+    /// Sends the periodic messages that are due: requests for hashes of the peers' state machines, and gossip about the
+    /// membership.
     pub(super) fn poll_peers(&mut self, view: View<'_>, out: &mut Outbox) {
         let soundness = self.soundness();
         if let Some(leader) = &mut self.leader {
@@ -219,7 +222,7 @@ impl Services {
         }
     }
 
-    /// See [`Host::invariants`](super::Host::invariants).
+    /// Checks the invariants of each service. [`Host::invariants`](super::Host::invariants) explains `began`.
     pub(super) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
         if let Some(admission) = &self.admission {
             admission.invariants(began, view)?;
@@ -241,14 +244,14 @@ impl Services {
     }
 }
 
-/// The receive phase.
+/// The handlers for received messages.
 impl Services {
-    /// Returns false if the frame's sender has lost its journal, or runs from an older copy of it.
+    /// Returns false if the sender of `header` has lost its journal, or runs from an older copy of the journal.
     pub(super) fn trusts(&mut self, header: &Header, view: View<'_>) -> bool {
         self.admission.as_mut().is_none_or(|admission| admission.trusts(header, view))
     }
 
-    /// Sends the current membership to a client that uses an older one.
+    /// Sends the current membership to a client whose own copy is out of date.
     pub(super) fn send_membership(&self, client: SocketAddr, view: View<'_>, out: &mut Outbox) {
         if let Some(gossip) = &self.gossip {
             gossip.update_client(client, view, out);
@@ -289,7 +292,7 @@ impl Services {
         }
     }
 
-    /// Handles a frame that comes from another cluster, or is addressed to another role.
+    /// Handles a message that comes from another cluster, or is addressed to another leader or acceptor.
     pub(super) fn on_foreign_frame(&mut self, from: Party, kind: Kind) {
         if kind == Kind::Handshake
             && let Some(admission) = &mut self.admission
@@ -298,7 +301,7 @@ impl Services {
         }
     }
 
-    /// Handles a request for a part of a snapshot, or the answer to one.
+    /// Handles a request for a chunk of a snapshot, or the answer to such a request.
     pub(super) fn on_transfer(
         &mut self,
         header: &Header,
@@ -318,7 +321,7 @@ impl Services {
     }
 
     pub(super) fn on_report(&mut self, from: Party, report: Report, view: View<'_>) {
-        // The services keep the last report of each sender, so reports of strangers would pile up.
+        // Ignore senders outside the membership. The last report of each sender is kept, so theirs would pile up.
         if !view.has_role(from) {
             return;
         }
@@ -330,7 +333,7 @@ impl Services {
         }
     }
 
-    /// Answers a status request that is about the actor or about a single service.
+    /// Answers a status request that the Paxos actor's state or a single service can answer alone.
     pub(super) fn on_status_request(
         &mut self,
         from: Id,
@@ -339,7 +342,7 @@ impl Services {
         out: &mut Outbox,
     ) {
         if let StatusRequest::MachineDigest(at) = request {
-            // A digest of the state machine is costly, so clients must not ask for one.
+            // Hashing the state machine is costly, so only other leaders may ask for a digest.
             match (Party::of(from), &mut self.leader) {
                 (Party::Leader(_), Some(leader)) => leader.digests.on_request(at, view, out),
                 (party, _) => out.reject(party, &request),
@@ -358,7 +361,8 @@ impl Services {
         }
     }
 
-    /// Returns the messages that a reference stands for; none if this member lacks the commands that were left out.
+    /// Restores the full messages from `reference`, a message that was sent without its commands. Returns no messages
+    /// if this member lacks those commands.
     pub(super) fn restore(
         &mut self,
         from: Party,
@@ -369,8 +373,8 @@ impl Services {
         self.replication.restore(from, reference, view, out)
     }
 
-    /// Shows the services a message before the actor gets it. Returns false if the actor's step must not ask for missing
-    /// log entries, because an earlier such request is still being answered.
+    /// Shows the services a message before the Paxos actor handles it. Returns false if the actor must not react by
+    /// asking for missing log entries, because the answer to its previous request is still arriving.
     #[inline]
     pub(super) fn before_message(
         &mut self,
@@ -384,17 +388,18 @@ impl Services {
         self.replication.hear(src, message, view)
     }
 
-    /// Drops the requests for missing log entries from the outbox. The first `earlier_messages` stay as they are.
+    /// Drops the requests for missing log entries from the outbox, except among its first `earlier_messages` messages.
     pub(super) fn drop_catch_up_requests(out: &mut Outbox, earlier_messages: usize) {
         Replication::drop_requests(out, earlier_messages);
     }
 
-    /// Counts a new session of a client at this address. Returns false if the address has opened too many lately.
+    /// Counts a new client session from `address`. Returns false if that address has opened too many sessions lately.
     pub(super) fn may_open_session(&mut self, address: IpAddr, view: View<'_>) -> bool {
         self.leader.as_mut().is_some_and(|leader| leader.clients.may_open(address, view))
     }
 
-    /// Queues those of a client's requests for which the leader has no room now. Either all are reads, or none is.
+    /// Returns those of a client's requests that the leader can take now, and queues the rest. `requests` must be all
+    /// reads or all writes.
     pub(super) fn take_in_requests<'a, 'b>(
         &mut self,
         src: Id,
@@ -410,7 +415,7 @@ impl Services {
         Intake { ready, has_overflowed: !are_queued }
     }
 
-    /// Refuses the requests that a client's quota forbids, and returns the others.
+    /// Refuses the requests that the client's storage quota forbids, and returns the rest.
     #[inline]
     pub(super) fn apply_quota<'a>(
         src: Id,
@@ -422,7 +427,7 @@ impl Services {
         clients::within_quota(src, requests, quota, view, out)
     }
 
-    /// Submits the current time before a client's writes, if the state machine reads the time.
+    /// Proposes the current time as a command ahead of a client's writes, if the state machine uses the time.
     pub(super) fn before_writes(&mut self, view: View<'_>, out: &mut Outbox) {
         if let Some(leader) = &mut self.leader {
             leader.submitter.tick_for_machine(view, out);
@@ -430,16 +435,16 @@ impl Services {
     }
 }
 
-/// Steps and commits, which happen in any phase.
+/// Hooks that run around each input to the Paxos actor, and before messages are sent.
 impl Services {
-    /// Returns true if the actor must not get this input, because its state machine has diverged from the others.
+    /// Returns true if this input must be dropped, because this leader's state machine has diverged from its peers'.
     #[inline]
     pub(super) fn withholds(&self, input: &Input<'_>, view: View<'_>) -> bool {
         self.divergence().is_some_and(|divergence| divergence.ignores(input, view))
     }
 
-    /// Must be called after each step. If the step has begun a campaign, returns the commands that the candidate must get
-    /// before any client's.
+    /// Must be called after the Paxos actor has handled an input. If the leader has just become a candidate, returns
+    /// the commands that it must propose ahead of any client's command.
     #[inline]
     pub(super) fn after_step(&mut self, view: View<'_>) -> Option<Vec<Command>> {
         let leader = self.leader.as_mut()?;
@@ -447,8 +452,8 @@ impl Services {
         leader.submitter.on_campaign(view)
     }
 
-    /// Holds back the replies that rest on a state which may have diverged, and serves the reads of the program that
-    /// embeds this member.
+    /// Holds back replies to clients while this state machine may have diverged from its peers'. Also serves the reads
+    /// of the application that embeds this member.
     pub(super) fn filter_messages(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = &mut self.leader else { return };
         let mut soundness = Soundness::default();
@@ -459,7 +464,7 @@ impl Services {
         leader.readers.deliver(soundness, view, out);
     }
 
-    /// Decides when and in which form the messages in the outbox are sent, and how long the election timer runs.
+    /// Decides when and in which form the queued messages are sent. Also adjusts the election timeout.
     pub(super) fn route_messages(&mut self, view: View<'_>, out: &mut Outbox) {
         self.campaigns.pace(view, out);
         self.replication.route(view, out);
@@ -469,7 +474,7 @@ impl Services {
     }
 }
 
-/// Status.
+/// Queries for the status and the health of the role.
 impl Services {
     fn divergence(&self) -> Option<&Divergence> {
         self.leader.as_ref()?.divergence.as_ref()
@@ -483,12 +488,12 @@ impl Services {
         self.soundness().diverged_at().is_some()
     }
 
-    /// Returns true if all other roles have confirmed this role's journal since it started.
+    /// Returns true if, since this role started, all peers have confirmed that its journal is up to date.
     pub(super) fn is_confirmed_by_all(&self) -> bool {
         self.admission.as_ref().is_none_or(Admission::is_confirmed_by_all)
     }
 
-    /// Returns who must act before the role is admitted: peers, or an operator.
+    /// Returns whom this role is waiting for before it may take part in Paxos: peers, or an operator.
     pub(super) fn waits_for(&self, view: View<'_>) -> Vec<String> {
         if let Some(gossip) = &self.gossip
             && view.me.since.is_none()
@@ -499,12 +504,12 @@ impl Services {
         self.admission.as_ref().map(Admission::waits_for).unwrap_or_default()
     }
 
-    /// Returns the names of the peers that have lost their journals, or run from older copies.
+    /// Returns the names of the peers that have lost their journals, or run from older copies of them.
     pub(super) fn refused_peers(&self) -> Vec<String> {
         self.admission.as_ref().map(Admission::refused).unwrap_or_default()
     }
 
-    /// Returns the problems that the services and the application report.
+    /// Returns the health problems that the services and the embedding application report.
     pub(super) fn findings(&self, view: View<'_>) -> Vec<RoleFinding> {
         let mut findings = self.reporter.findings();
         let degraded =
@@ -532,12 +537,12 @@ impl Services {
         findings
     }
 
-    /// Returns the bytes of a snapshot that are fetched or restored so far; `None` if no snapshot is under way.
+    /// Returns how many bytes of a snapshot have been fetched or restored so far; `None` if neither is in progress.
     pub(super) fn transferred(&self) -> Option<u64> {
         Some(self.leader.as_ref()?.snapshots.progress()?.done)
     }
 
-    /// Returns whether the state machine has diverged, and which clocks disagree.
+    /// Returns whether this state machine has diverged from its peers', and which members' clocks disagree.
     pub(super) fn concerns(&self, view: View<'_>) -> Concerns {
         let clocks = self.leader.as_ref().map(|leader| leader.submitter.concerns(view));
         Concerns { differs: self.soundness().diverged_at(), clocks: clocks.unwrap_or_default() }

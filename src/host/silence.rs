@@ -14,16 +14,16 @@ use crate::membership::Membership;
 use crate::membership::party::Party;
 use crate::paxos::{AcceptorId, Invariants, Message, holds};
 
-/// An acceptor is silent if it owes at least this many messages, and has owed the first of them for [`MIN_SILENCE`].
+/// An acceptor counts as silent once this many expected messages are missing, the oldest for [`MIN_SILENCE`].
 const MIN_OWED: u32 = 10;
 const MIN_SILENCE: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(super) struct Silence {
-    /// The epoch whose acceptors are watched.
+    /// The number of the membership from which `acceptors` was built.
     epoch: u32,
     acceptors: Vec<Acceptor>,
-    /// The number of acceptors in the larger of the two quorums.
+    /// The size of the phase 1 quorum or of the phase 2 quorum, whichever is larger.
     quorum_size: usize,
 }
 
@@ -31,18 +31,18 @@ pub(super) struct Silence {
 pub(super) struct Acceptor {
     party: Party,
     pub(super) name: String,
-    /// The time since which the acceptor owes a message; `None` if it owes none.
+    /// Since when this leader has been waiting for a message from the acceptor; `None` if it expects no message.
     owes_since: Option<Instant>,
-    /// The number of messages that the acceptor owes.
+    /// The number of messages that this leader has expected from the acceptor since it last heard from the acceptor.
     owed: u32,
     is_silent: bool,
 }
 
-/// An acceptor has become silent, or answers again.
+/// The event that an acceptor has stopped answering, or answers again.
 #[derive(Debug)]
 pub(super) struct Change {
     pub(super) name: String,
-    /// The time for which the acceptor has owed a message; `None` if it answers again.
+    /// How long this leader has been waiting for the acceptor; `None` if the acceptor answers again.
     pub(super) silent_for: Option<Duration>,
 }
 
@@ -52,7 +52,7 @@ impl Acceptor {
         self.owed = self.owed.saturating_add(1);
     }
 
-    /// Returns the time for which the acceptor has owed a message.
+    /// Returns how long this leader has been waiting for a message from the acceptor.
     pub(super) fn owes_for(&self, now: Instant) -> Duration {
         self.owes_since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
     }
@@ -79,7 +79,7 @@ impl Silence {
         self.acceptors.iter_mut().find(|acceptor| acceptor.party == party)
     }
 
-    /// Notes that a role has sent something, and so owes no message.
+    /// Records that a message has arrived from `from`. If the sender is an acceptor, stops waiting for it.
     pub(super) fn on_answer(&mut self, from: Party) {
         if let Some(acceptor) = self.acceptor(from) {
             acceptor.owes_since = None;
@@ -96,7 +96,7 @@ impl Silence {
 
     fn on_message(&mut self, from: Party, message: &Message, now: Instant) {
         self.on_answer(from);
-        // The primary has sent this heartbeat to all acceptors too, and each of them must forward it.
+        // Expect a copy from every acceptor: the primary sends each heartbeat to the acceptors, which forward it.
         if let (Party::Leader(_), Message::Heartbeat { .. }) = (from, message) {
             for acceptor in &mut self.acceptors {
                 acceptor.expect_message(now);
@@ -104,7 +104,7 @@ impl Silence {
         }
     }
 
-    /// Notes the messages that the role is about to send.
+    /// Records which of these outgoing messages an acceptor must answer.
     pub(super) fn on_sending(&mut self, messages: &[(Id, Message)], view: View<'_>) {
         if self.epoch != view.membership().epoch.number {
             *self = Silence::new(view.membership());
@@ -123,7 +123,7 @@ impl Silence {
         }
     }
 
-    /// Decides anew which acceptors are silent, and returns the changes.
+    /// Updates which acceptors count as silent (unresponsive), and returns the changes.
     pub(super) fn update(&mut self, now: Instant) -> Vec<Change> {
         let mut changes = Vec::new();
         for acceptor in &mut self.acceptors {
@@ -139,7 +139,7 @@ impl Silence {
         changes
     }
 
-    /// Returns the silent acceptors, each with the seconds for which it has owed a message.
+    /// Returns the acceptors that have stopped answering, each with the seconds that this leader has waited for it.
     pub(super) fn silent(&self, now: Instant) -> Vec<(AcceptorId, u64)> {
         let mut silent = Vec::new();
         for acceptor in self.acceptors.iter().filter(|acceptor| acceptor.is_silent) {
@@ -149,12 +149,12 @@ impl Silence {
         silent
     }
 
-    /// Returns the acceptors that owe at least half as many messages as a silent one.
+    /// Returns the acceptors that may be down: at least half of [`MIN_OWED`] expected messages are missing from each.
     pub(super) fn suspects(&self) -> impl Iterator<Item = &Acceptor> {
         self.acceptors.iter().filter(|acceptor| acceptor.owed >= MIN_OWED / 2)
     }
 
-    /// Returns the acceptors that owed a message at this time, and have sent nothing since.
+    /// Returns the acceptors for which this leader was already waiting at `time`, and which have sent nothing since.
     pub(super) fn owing_since(&self, time: Instant) -> impl Iterator<Item = &Acceptor> {
         let owed_then = move |since| since <= time;
         self.acceptors.iter().filter(move |acceptor| acceptor.owes_since.is_some_and(owed_then))
@@ -215,7 +215,8 @@ mod tests {
         assert_eq!((silent_after(9, 60), silent_after(10, 1), silent_after(10, 2)), (0, 0, 1));
     }
 
-    /// After a quiet time, acceptors get many requests at once, and their answers are still on the way.
+    /// After an idle period, acceptors get many requests at once. They must not count as unresponsive while their
+    /// answers are still on the way.
     #[test]
     fn a_burst_after_a_quiet_time_makes_nobody_silent() {
         let start = Instant::now();

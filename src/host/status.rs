@@ -46,11 +46,11 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         noticed
     }
 
-    /// Logs what has changed in a turn, and updates the metrics. `replays` is true if the turn may have applied commands
-    /// that were already applied before the last restart.
+    /// Logs what has changed in this iteration of the event loop, and updates the metrics. `replays` is true if the
+    /// leader may still be replaying its log after a restart.
     pub(super) fn update_telemetry(&mut self, replays: bool) {
         let view = self.core.view();
-        // Only a leader sends messages that acceptors must answer.
+        // Only a leader can detect unresponsive acceptors, because only a leader expects answers from them.
         if view.leader().is_some() {
             let changes = self.silence.update(view.now);
             self.telemetry.end_turn_of_leader(replays, &self.silence, &changes, view);

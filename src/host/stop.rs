@@ -5,10 +5,10 @@ use std::io;
 use crate::compat::HostError;
 use crate::paxos::Outdated;
 
-/// The reason why a host must stop. It is converted to the public [`HostError`], which has the error message.
+/// The reason why a host must stop. The error messages are in the public [`HostError`], to which this is converted.
 #[derive(Debug)]
 pub enum Stop {
-    /// A write to the journal, or to a file beside it, has failed.
+    /// A write to the journal, or to another file in the data directory, has failed.
     Journal(io::Error),
     /// A state machine that keeps its state on disk has failed, with this error message.
     Machine(String),
@@ -18,7 +18,7 @@ pub enum Stop {
     OldMachine(Outdated),
     /// The cluster uses `version` of the protocol, but this program supports only versions up to `speaks`.
     OldProtocol { version: u8, speaks: u8 },
-    /// `role` has lost its disk: `peer` remembers that it had a different journal.
+    /// `role` has lost its disk: `peer` remembers a different journal for `role`.
     Lost { role: String, peer: String },
     /// `role` runs from an older copy of its disk: `peer` remembers more journal entries than were found at the start.
     WentBack { role: String, peer: String, remembered: u64, found: u64 },

@@ -1,4 +1,5 @@
-//! The read-only view that a service has of its role: the time, the membership, and the state of the actor.
+//! The read-only view that a service (such as gossip) has of its leader or acceptor: the time, the membership, and the
+//! Paxos state.
 
 use std::time::Instant;
 
@@ -12,18 +13,19 @@ use crate::membership::party::Party;
 use crate::paxos::{Instance, Setup, Stance, State, leader};
 use crate::wire::me::Me;
 
-/// The state of a role between two steps of its actor. A service gets a new view in each call.
+/// A read-only view of a leader or an acceptor, between two of its inputs. Services get a new view in each call.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
-    /// The time at which the turn began, or at which its last commit ended.
+    /// The cached time. It is read at the start of each iteration of the event loop, and again before each send.
     pub now: Instant,
     pub environment: &'a Environment,
-    /// The role's identity and the current membership. A service that caches members must notice a new epoch here.
+    /// This role's identity, and the current membership. A service that caches members must watch this for changes.
     pub me: &'a Me,
     pub state: &'a State,
     /// The settings of a leader; `None` for an acceptor.
     pub setup: Option<&'a Setup>,
-    /// False until peers have confirmed the role's journal after its start. Until then the actor gets no input.
+    /// True once peers have confirmed, after this start, that this role's journal is up to date. Until then the Paxos
+    /// actor gets no input.
     pub is_admitted: bool,
     pub lag: &'a Lag,
 }
@@ -33,7 +35,7 @@ impl<'a> View<'a> {
         self.me.membership()
     }
 
-    /// Returns true if the membership has this role, even if the role is being removed.
+    /// Returns true if `party` is in the membership, even if it is being removed.
     pub fn has_role(self, party: Party) -> bool {
         self.membership().roles.iter().any(|role| role.party == party)
     }
@@ -52,14 +54,15 @@ impl<'a> View<'a> {
         self.leader().is_some_and(|leader| matches!(leader.stance(), Stance::Primary(_)))
     }
 
-    /// Returns true for the acceptor of a learner. It has nothing to do until the learner is promoted to a voter.
+    /// Returns true if this role is the acceptor of a learner (a non-voting member). Such an acceptor is idle until the
+    /// learner is promoted.
     pub fn is_spare(self) -> bool {
         let name = self.me.name();
         let is_of_learner = |learner| name.split('/').next() == Some(learner);
         self.leader().is_none() && self.membership().learners().any(is_of_learner)
     }
 
-    /// Returns the end of a leader's log: the first instance that it does not know to be chosen. It is 0 for an acceptor.
+    /// Returns the first log position that this leader does not know to be chosen (committed); 0 for an acceptor.
     pub fn end(self) -> Instance {
         self.leader().map(|leader| leader.learner().first_unchosen()).unwrap_or_default()
     }
@@ -74,19 +77,20 @@ impl<'a> View<'a> {
     }
 }
 
-/// Whether a leader's state machine agrees with those of the other leaders. A panic in only one of them ends that.
+/// Whether a leader's state machine agrees with those of its peers. They disagree if a command has panicked on only
+/// some of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Soundness {
     #[default]
     Sound,
-    /// The state machine has panicked at this instance, and the other leaders have not yet said whether theirs did too.
+    /// A command has panicked at this log position, and the peers have not yet reported whether it panicked for them.
     Unresolved(Instance),
-    /// The state machine has diverged at this instance: it has panicked and another has not, or the reverse.
+    /// The command at this log position has panicked here but not on a peer, or the reverse.
     Diverged(Instance),
 }
 
 impl Soundness {
-    /// Returns true if the state that results from the instances before `end` may be used for replies and snapshots.
+    /// Returns true if the state after applying the log up to `end` (exclusive) is safe for replies and snapshots.
     pub fn covers(self, end: Instance) -> bool {
         match self {
             Soundness::Sound => true,

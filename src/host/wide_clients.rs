@@ -34,8 +34,8 @@ impl WideClients {
         max_datagram: usize,
     ) {
         self.0.remove(&client);
-        // A single large request needs several datagrams anyway, so it does not show that the client prefers large
-        // frames.
+        // Count only a client that has chosen to pack several requests into more than one datagram. With a single
+        // large request, the client had no choice.
         if requests > 1 && bytes > Width::Narrow.bytes(max_datagram) {
             self.0.push_evicting(client);
         }

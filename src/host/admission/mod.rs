@@ -87,19 +87,20 @@ use crate::storage::journal::peers::{LAG, Peers, Remembered};
 use crate::wire::Header;
 use crate::wire::notice::Notice;
 
-/// The interval between handshakes while a role waits to be admitted.
+/// How often a starting role asks its peers to confirm its journal, until the role is admitted to the protocol.
 const WAITING_INTERVAL: Duration = Duration::from_millis(50);
-/// The interval between handshakes after admission. They go only to peers that have not confirmed the journal yet.
+/// How often a role that is already admitted to the protocol asks the remaining peers to confirm its journal.
 const RUNNING_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a role checks whether the other role of its member is ready, once it waits for nobody else.
+/// How often a starting leader checks whether the same member's acceptor is ready, and the reverse. The checks begin
+/// once enough peers have answered.
 const SIBLING_INTERVAL: Duration = Duration::from_millis(5);
-/// How often a role that is not admitted yet logs what it is waiting for.
+/// How often a starting role logs what it is waiting for, until it is admitted to the protocol.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The warning that is logged if the entry counts of the peers' journals cannot be written to disk.
 const SAVE_FAILED: &str = "cannot save how old the others' journals are";
 
-/// The journal of a role, as it was when the role started.
+/// The journal (write-ahead log) of a leader or an acceptor, as it was at startup.
 #[derive(Clone, Copy, Debug)]
 pub struct OpenedJournal {
     pub journal: JournalId,
@@ -110,8 +111,8 @@ pub struct OpenedJournal {
 }
 
 impl OpenedJournal {
-    /// Compares this journal with what `peer` remembers of it. Fails if the peer's memory shows that `role` has lost
-    /// its disk, or has started from an older copy.
+    /// Compares this journal with what `peer` remembers of it. Fails if the comparison shows that `role` has lost its
+    /// disk, or has started from an older copy of the disk.
     fn check(&self, remembered: Remembered, role: &str, peer: &str) -> Result<(), Stop> {
         if remembered.journal != self.journal {
             return Err(Stop::Lost { role: role.to_owned(), peer: peer.to_owned() });
@@ -135,7 +136,7 @@ pub struct Admission {
     own: OpenedJournal,
     /// The id and the entry count of each peer's journal. They are kept on disk, and survive a restart.
     peers: Peers,
-    /// The state of the handshake with each peer. It is kept only in memory.
+    /// What the exchange of journal ids and lengths has shown about each peer. It is kept only in memory.
     others: BTreeMap<Party, Other>,
     /// The number of the latest membership that this role knows.
     epoch: u32,
@@ -144,23 +145,24 @@ pub struct Admission {
     /// True while the host appends the empty entry that records this start in the journal.
     is_marking_start: bool,
     rule: Rule,
-    /// True once enough peers have confirmed the journal. The other role of this member reads the flag too.
+    /// True once enough peers have confirmed that the journal is up to date. The flag is shared between the leader and
+    /// the acceptor of this member.
     is_confirmed: Arc<AtomicBool>,
-    /// The other role of this member, if the two must be admitted together.
+    /// This member's other role (its acceptor or its leader), if the two must be admitted to the protocol together.
     sibling: Option<Sibling>,
-    /// False if this role had never been in the membership when it started. An example is the acceptor of a member
-    /// that has joined as a learner, and has not been promoted yet.
+    /// True if this role was in the membership at its start, or earlier. It is false, for example, for the acceptor of
+    /// a learner that has not been promoted yet.
     pub(super) was_named: bool,
-    /// When to check again whether the other role of this member is ready to be admitted.
+    /// When to check again whether this member's other role (its acceptor or its leader) is ready to start.
     next_sibling_check: Option<Instant>,
-    /// The entry count of this journal that a peer must remember for its answer to count as a confirmation. It is 0 at
-    /// first, and is raised once this start has been recorded in the journal.
+    /// A peer's answer confirms this role's journal only if the peer remembers at least this many entries. The value is
+    /// 0 until an entry that records this start has been appended to the journal.
     required_entry_count: u64,
-    /// True once the role is admitted. Other threads read the flag too.
+    /// True once this role may take part in Paxos. The flag is shared with other threads.
     is_admitted: Arc<AtomicBool>,
     /// True if, at its first start, this role has heard from a member with a different configuration file.
     has_config_conflict: bool,
-    /// When to send the next handshakes to the peers that have not confirmed the journal.
+    /// When to ask again the peers that have not yet confirmed that this role's journal is up to date.
     next_handshakes: Instant,
     /// When to log again what the role is waiting for.
     next_log: Instant,
@@ -171,30 +173,30 @@ pub struct Admission {
 #[derive(Debug)]
 struct Sibling {
     name: String,
-    /// True once enough peers have confirmed the sibling's journal.
+    /// True once enough peers have confirmed that the other role's journal is up to date.
     is_confirmed: Arc<AtomicBool>,
-    /// The sibling's disk, if the sibling has yet to join the cluster. This role does not wait for such a sibling until
-    /// the membership contains its disk.
+    /// The id of the other role's disk, if that role has yet to join the cluster. It is not waited for until the
+    /// membership contains this disk.
     joining_disk: Option<DiskId>,
 }
 
-/// The state of the handshake with one peer.
+/// What this role and one peer have found out about each other's journals.
 #[derive(Debug)]
 struct Other {
     name: String,
     disk: DiskId,
-    /// True if the peer has confirmed this role's journal since this role started. Never true unless the peer's own
-    /// journal is intact.
+    /// True if, since this role started, the peer has confirmed that this role's journal is up to date. Never true
+    /// unless the peer's own journal is intact.
     has_confirmed: bool,
     journal: PeerJournal,
     /// The name of the peer's state machine, if it is known to differ from the one that this member runs.
     different_machine: Option<String>,
 }
 
-/// What a peer's last handshake has shown about the peer's own journal.
+/// Whether a peer's journal, as the peer last described it, matches what this role remembers of that journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PeerJournal {
-    /// The peer has not sent a handshake yet.
+    /// The peer has not described its journal yet.
     Unknown,
     /// The peer has the journal that this role remembers, and no entry is missing.
     Intact {
@@ -203,11 +205,11 @@ enum PeerJournal {
         /// The number of entries that the peer's journal had when this run began.
         began: u64,
     },
-    /// The peer has another journal than this role remembers, or an older copy of it.
+    /// The peer has a different journal than this role remembers, or an older copy of the remembered one.
     Refused,
 }
 
-/// Whether a starting role may be admitted now.
+/// Whether a starting leader or acceptor may take part in Paxos now.
 #[derive(Debug, PartialEq, Eq)]
 enum Decision {
     Wait,
@@ -217,7 +219,7 @@ enum Decision {
     Admit,
 }
 
-/// How a role responds to a handshake.
+/// How a role responds to a handshake, the message by which peers check each other's journals.
 #[derive(Debug, PartialEq, Eq)]
 enum Answer {
     Handshake(Handshake),
@@ -240,7 +242,7 @@ impl Other {
 
 // Start, and changes of membership.
 impl Admission {
-    /// Creates the admission of the role `me`, which will not wait for the members in `without`.
+    /// Creates the startup check of the journal of the role `me`. It will not wait for the members in `without`.
     pub fn new(
         me: Party,
         own: OpenedJournal,
@@ -277,16 +279,18 @@ impl Admission {
         }
     }
 
-    /// Marks the role as one that joins an existing cluster. Such a role is exempt from the stricter rule for first
-    /// starts: the membership lists the id of its journal, so a replaced disk is noticed anyway.
+    /// Marks the role as one that joins an existing cluster. Such a role does not need the majority of confirmations
+    /// that a first start otherwise needs: the membership lists its journal's id, so a replaced disk is noticed anyway.
     pub fn joining(mut self) -> Self {
         self.rule.is_first_start = false;
         self
     }
 
-    /// Links the leader and the acceptor of one member, so that neither is admitted before both journals are confirmed.
+    /// Links the leader and the acceptor of one member, so that neither takes part in Paxos before peers have confirmed
+    /// that both journals are complete.
     ///
-    /// A role at its first start is not linked: it needs more confirmations, and would hold the other role up.
+    /// A role that starts for the first time is not linked: it waits for more peers than at a restart, and would
+    /// delay the other role.
     pub fn together<'a>(roles: impl Iterator<Item = &'a mut Admission>) {
         let mut roles = roles.filter(|role| !role.rule.is_first_start);
         let Some(one) = roles.next() else { return };
@@ -308,8 +312,8 @@ impl Admission {
 
     /// Returns the id of this role's disk if the role has yet to join the cluster.
     fn joining_disk(&self) -> Option<DiskId> {
-        // `was_named` alone is not enough: a role may have joined, and then crashed before it saved the membership.
-        // Its journal is not empty in that case, because admission has added an entry.
+        // `was_named` is false also if the role has joined, but crashed before it saved the membership. So check the
+        // journal too: joining has added an entry to it.
         let has_yet_to_join = !self.was_named && self.own.began == 0;
         has_yet_to_join.then_some(DiskId(self.own.journal.0))
     }
@@ -336,8 +340,8 @@ impl Admission {
             self.others.insert(role.party, other);
         }
         if membership.epoch.number != self.epoch && !self.is_admitted() {
-            // Start over. Peers that already knew the new membership have ignored this role's handshakes so far, and
-            // they may be the only ones who can tell that its journal is out of date.
+            // Collect the confirmations again. Peers that already knew the new membership have ignored this role so
+            // far. They may be the only ones who can tell that this role's journal is out of date.
             self.forget_confirmations();
             self.is_confirmed.store(false, Ordering::Relaxed);
         }
@@ -364,10 +368,10 @@ fn is_in_membership(role: &str, journal: JournalId, membership: &Membership) -> 
         || membership.role(role, DiskId(journal.0)).is_some()
 }
 
-// The decision to admit the role.
+// Deciding whether a starting role may take part in Paxos.
 impl Admission {
-    /// Admits the role if enough peers have confirmed its journal, and sends the handshakes that are due. Returns true
-    /// if the role is admitted. `entry_count` is the current number of entries in the role's journal.
+    /// Admits this role to the protocol once enough peers have confirmed that its journal is up to date, and asks the
+    /// remaining peers when due. Returns true if the role is admitted. `entry_count` is the journal's current length.
     pub(super) fn poll(
         &mut self,
         entry_count: u64,
@@ -405,15 +409,15 @@ impl Admission {
         }
     }
 
-    /// Decides whether the role is admitted now, and saves a positive decision to disk before returning it.
-    /// `entry_count` is the current number of entries in the role's journal.
+    /// Decides whether this role may take part in Paxos now. A positive decision is saved to disk before it is
+    /// returned. `entry_count` is the current number of entries in the role's journal.
     fn decide(&mut self, entry_count: u64, now: Instant) -> Result<Decision, Stop> {
         if self.is_admitted() {
             return Ok(Decision::Admit);
         }
         if self.is_marking_start {
-            // The journal now has an entry for this start. Repeat the handshakes until every peer remembers that entry,
-            // or the peers would accept a copy of the journal from before this start.
+            // The journal now has an entry that records this start. Ask all peers again until each remembers that
+            // entry. Otherwise they would accept a copy of the journal from before this start.
             self.is_marking_start = false;
             self.required_entry_count = entry_count;
             self.next_handshakes = now;
@@ -424,8 +428,8 @@ impl Admission {
                 return Ok(Decision::Wait);
             }
             self.peers.join().map_err(Stop::Journal)?;
-            // A first start need not be recorded in the journal. A copy from before it is empty, so a role that starts
-            // from that copy has to pass the stricter rule for first starts again.
+            // Record each restart in the journal, so that peers can detect an older copy of the data directory. A first
+            // start needs no record: a copy from before it is empty, and an empty journal needs a majority's approval.
             if !self.rule.is_first_start {
                 self.is_marking_start = true;
                 return Ok(Decision::MarkStart);
@@ -436,19 +440,19 @@ impl Admission {
         Ok(Decision::Admit)
     }
 
-    /// Returns true if the role cannot be admitted yet. Also lets the other role of this member know once enough peers
-    /// have confirmed this role's journal.
+    /// Returns true if this role may not take part in Paxos yet. Also sets the flag that tells this member's other role
+    /// (its acceptor or its leader) that enough peers have confirmed this role's journal.
     fn must_wait(&mut self, now: Instant) -> bool {
         let is_confirmed = self.awaited_peers().next().is_none();
         self.is_confirmed.fetch_or(is_confirmed, Ordering::Relaxed);
         let must_wait = !self.waits_for().is_empty();
-        // No message arrives when the other role of this member becomes ready, so its flag must be polled.
+        // Check again soon: no message arrives when this member's other role (acceptor or leader) becomes ready.
         let polls_sibling = must_wait && is_confirmed && self.sibling.is_some();
         self.next_sibling_check = polls_sibling.then_some(now + SIBLING_INTERVAL);
         must_wait
     }
 
-    /// Returns a shared flag that becomes true once the role is admitted.
+    /// Returns a shared flag that becomes true once this role may take part in Paxos.
     pub(crate) fn taking_part(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.is_admitted)
     }
@@ -457,8 +461,8 @@ impl Admission {
         self.is_admitted.load(Ordering::Relaxed)
     }
 
-    /// Lists whom the role is waiting for before it can be admitted: peers, or an operator who must fix something. The
-    /// list is empty if the role need not wait.
+    /// Lists whom this role is waiting for before it may take part in Paxos: peers, or an operator who must fix
+    /// something. The list is empty if the role need not wait.
     ///
     /// For a role that is already admitted, the list is empty unless too many peers run a different state machine.
     pub(super) fn waits_for(&self) -> Vec<String> {
@@ -480,7 +484,8 @@ impl Admission {
         names
     }
 
-    /// Returns the other role of this member, if this role must still wait for that role's journal to be confirmed.
+    /// Returns this member's other role (its acceptor or its leader), if this role must still wait until peers have
+    /// confirmed the other role's journal.
     fn awaited_sibling(&self) -> Option<&Sibling> {
         let sibling = self.sibling.as_ref()?;
         let is_member = match sibling.joining_disk {
@@ -498,7 +503,7 @@ impl Admission {
 
     /// Returns the ids of the peers whose answers this role is waiting for, or none if enough peers have answered.
     ///
-    /// Once the role is admitted, every peer counts as having answered, unless it runs a different state machine.
+    /// Once this role takes part in Paxos, only peers that run a different state machine count as missing.
     fn awaited_parties(&self) -> Vec<Party> {
         let is_admitted = self.is_admitted();
         self.rule.missing(|party| match self.others.get(&party) {
@@ -536,7 +541,7 @@ impl Admission {
         tracing::warn!("{}", self.describe_wait());
     }
 
-    /// Returns the log message that says why the role is not admitted yet, and what an operator can do about it.
+    /// Returns the log message that says why this role may not take part in Paxos yet, and what an operator can do.
     fn describe_wait(&self) -> String {
         let member = self.peers.member();
         if self.has_config_conflict {
@@ -574,8 +579,8 @@ impl Admission {
         )
     }
 
-    /// Returns when the host must call `poll` again, even if no datagram arrives. Nothing is due while this role is
-    /// not in the membership.
+    /// Returns when the host must next call [`Self::poll`], even if no datagram arrives. Returns `None` while this role
+    /// is not in the membership.
     pub(super) fn deadline(&self, view: View<'_>) -> Option<Instant> {
         if view.me.since.is_some() { self.next_timeout() } else { None }
     }
@@ -585,15 +590,15 @@ impl Admission {
         [handshakes, self.peers.save_at(), self.next_sibling_check].into_iter().flatten().min()
     }
 
-    /// Saves the latest entry counts of the peers' journals at an orderly stop. Without them, this role could miss
-    /// after its restart that a peer runs from a slightly older copy of its journal.
+    /// Saves the latest known lengths of the peers' journals at an orderly stop. Otherwise this role could fail to
+    /// notice, after its restart, that a peer runs from a slightly older copy of its journal.
     pub(super) fn on_stop(&mut self) {
         if let Err(error) = self.peers.save_now() {
             tracing::warn!("{SAVE_FAILED}: {error}");
         }
     }
 
-    /// Checks the invariants of this service, after a turn of the host's event loop that started at `began`.
+    /// Checks the invariants of this service, after an iteration of the host's event loop that started at `began`.
     pub(super) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
         holds(self.is_admitted() == view.is_admitted, "a role takes part, and is not admitted")?;
         holds(!self.is_marking_start, "the mark of a start is left for the next turn")?;
@@ -613,10 +618,10 @@ impl Admission {
     }
 }
 
-// The exchange of handshakes.
+// The exchange of handshakes, the messages by which peers check each other's journals.
 impl Admission {
-    /// Returns a handshake for each peer that has not confirmed this role's journal, if the next round of handshakes
-    /// is due. Schedules the round after that.
+    /// Returns a request for each peer that has not yet confirmed this role's journal, and schedules the next requests.
+    /// Returns nothing if no requests are due yet.
     fn due_handshakes(&mut self, now: Instant) -> Vec<(Party, Handshake)> {
         if now < self.next_handshakes {
             return Vec::new();
@@ -632,14 +637,15 @@ impl Admission {
         self.peers_to_ask().next().is_none()
     }
 
-    /// Returns the peers that could confirm this role's journal, and have not done so yet.
+    /// Returns the peers that may confirm that this role's journal is up to date, and have not done so yet.
     fn peers_to_ask(&self) -> impl Iterator<Item = (&Party, &Other)> {
         self.others.iter().filter(|(_, other)| {
             !other.has_confirmed && self.rule.accepts_confirmation_from(other.disk)
         })
     }
 
-    /// Builds a handshake for the peer with the name `to`. If `asks` is true, the peer must answer it.
+    /// Builds the message that describes this role's journal to the peer `to`, and says what this role remembers of the
+    /// peer's journal. If `asks` is true, the peer must answer.
     fn handshake(&self, to: &str, asks: bool) -> Handshake {
         let OpenedJournal { journal, incarnation, began } = self.own;
         Handshake {
@@ -652,7 +658,8 @@ impl Admission {
         }
     }
 
-    /// Handles a peer's handshake, and sends the answer, if any. Fails if this role must stop.
+    /// Handles a handshake, by which a peer and this role check each other's journals. Sends the answer, if any. Fails
+    /// if this role must stop.
     pub(super) fn on_handshake(
         &mut self,
         header: &Header,
@@ -674,11 +681,11 @@ impl Admission {
         Ok(())
     }
 
-    /// Checks a peer's handshake in both directions, and returns the answer. `entry_count` is the current number of
-    /// entries in the peer's journal.
+    /// Compares the peer's journal and this role's journal with what the other side remembers, and returns the answer.
+    /// `entry_count` is the current number of entries in the peer's journal.
     ///
-    /// If this role's journal is not what the peer remembers, the call fails, and the role must stop. If the peer's
-    /// journal is not what this role remembers, the peer is refused.
+    /// If this role's journal is not what the peer remembers, the call fails, and this role must stop. If the peer's
+    /// journal is not what this role remembers, the peer's Paxos messages are ignored.
     fn receive(
         &mut self,
         from: Party,
@@ -719,8 +726,8 @@ impl Admission {
         }
         other.different_machine = None;
 
-        // A handshake about an earlier run of this role confirms nothing. It may have been delayed in the network, and
-        // the peer may have seen more entries since it sent the handshake.
+        // The peer confirms nothing if it remembers only an earlier run of this role. Its message may have been delayed
+        // in the network, and it may have seen more of this role's entries since.
         let confirms = handshake.remembers.is_some_and(|remembered| {
             remembered.incarnation == self.own.incarnation
                 && remembered.entry_count >= self.required_entry_count
@@ -728,7 +735,7 @@ impl Admission {
         other.has_confirmed = is_intact && (other.has_confirmed || confirms);
         let needs_confirmation = !other.has_confirmed;
 
-        // Answer a refused peer even if it has not asked, so that it learns that its journal is wrong, and stops.
+        // If the peer's journal is lost or out of date, answer even unasked, so that the peer finds out and stops.
         if handshake.asks || !is_intact {
             Ok(Answer::Handshake(self.handshake(&peer, needs_confirmation)))
         } else {
@@ -750,25 +757,25 @@ impl Admission {
     }
 
     /// Records how many entries a peer's journal has, as reported in the header of a datagram. The count is ignored
-    /// unless a handshake has shown, since the peer's last restart, that its journal is intact.
+    /// unless the peer's journal has been found intact since the peer's last restart.
     fn record_entry_count(&mut self, from: Party, tag: u32, entry_count: u64, now: Instant) {
         let Some(other) = self.others.get_mut(&from) else { return };
         let PeerJournal::Intact { incarnation, began } = other.journal else { return };
         if tag_of(incarnation) == tag {
             self.peers.note(&other.name, (incarnation, began), entry_count, now);
         } else {
-            // The peer has restarted since its last handshake. Clearing the flag makes this role ask for a new one.
+            // The peer has restarted since its journal was checked. Clearing the flag triggers a new check.
             other.has_confirmed = false;
         }
     }
 
-    /// Returns the short id of this run of the role, which goes into the header of each datagram that the role sends.
+    /// Returns a random id that changes at each restart of this role. It goes into the header of each datagram.
     pub(super) fn incarnation(&self) -> u32 {
         tag_of(self.own.incarnation)
     }
 
-    /// Handles a notice, by which a peer says that it has dropped a datagram of this role, and describes its own
-    /// cluster configuration.
+    /// Handles a peer's notice that it has dropped a datagram from this role. The notice describes the peer's cluster
+    /// configuration, so it shows how the two configurations differ.
     pub(super) fn on_notice(&mut self, notice: &Notice) {
         let Notice { here: sender, cluster } = notice;
         let own = self.peers.cluster().with_machine(self.peers.machine());
@@ -778,13 +785,13 @@ impl Admission {
             }
         } else if self.rule.is_first_start && cluster.is_of(&own) && *cluster != own.brief() {
             // The peer is in the same cluster, but has a different configuration file. An operator may have added this
-            // role to the file by hand, without a change of membership, so it must not be admitted.
+            // role to the file by hand, without a change of membership. So keep this role out of Paxos.
             self.has_config_conflict = true;
         }
     }
 
-    /// Handles a handshake whose header does not match this role's cluster configuration. Its sender may have restarted
-    /// with a different state machine. To find out, an admitted role sends it handshakes again, which the sender
+    /// Handles a peer whose request to check journals does not match this role's cluster configuration. The peer may
+    /// have restarted with a different state machine. To find out, a running role contacts the peer again, and the peer
     /// answers with a description of its configuration.
     pub(super) fn on_foreign(&mut self, from: Party) {
         if self.is_admitted()

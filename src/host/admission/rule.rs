@@ -1,4 +1,4 @@
-//! Decides whether enough peers have confirmed a starting role's journal for the role to be admitted.
+//! Decides whether enough peers have confirmed that the journal of a starting leader or acceptor is up to date.
 //!
 //! There is one rule for the first start of a role, and one for restarts. The [parent module](super) gives the reasons.
 
@@ -8,10 +8,10 @@ use crate::membership::party::Party;
 use crate::membership::{MemberRole, Membership};
 use crate::paxos::DiskId;
 
-/// Which peers must confirm a starting role's journal before the role is admitted to the protocol.
+/// Which peers must confirm that a starting role's journal is up to date before the role may take part in Paxos.
 #[derive(Clone, Debug)]
 pub(super) struct Rule {
-    /// True if the role belongs to the initial membership, and has never been admitted before.
+    /// True if the role belongs to the initial membership, and has never taken part in Paxos before.
     pub(super) is_first_start: bool,
     membership: Membership,
     /// The name of the member to which the starting role belongs, such as "n1".
@@ -33,7 +33,7 @@ impl Rule {
         Rule { is_first_start, membership, own_member, excluded: excluded.clone() }
     }
 
-    /// Returns true if the peer with this disk may confirm the journal.
+    /// Returns true if the peer with this disk may confirm that the starting role's journal is up to date.
     ///
     /// Only the initial members may confirm a first start. A member that was added later may never have seen the
     /// role's previous journal, so it could not tell that the role has lost its disk.
@@ -51,7 +51,7 @@ impl Rule {
         }
     }
 
-    /// Returns an empty list if enough peers have confirmed the journal. Otherwise returns the peers that have not.
+    /// Returns the peers that have not yet confirmed the starting role's journal, or an empty list if enough have.
     pub(super) fn missing(&self, has_confirmed: impl Fn(Party) -> bool) -> Vec<Party> {
         let is_own = |role: &&MemberRole| Some(&role.member) == self.own_member.as_ref();
         let (own, mut others): (Vec<_>, Vec<_>) = self.membership.active().partition(is_own);
@@ -69,18 +69,18 @@ impl Rule {
         silent.iter().map(|role| role.party).collect()
     }
 
-    /// Returns true if a restarting role has enough confirmations: its own member and the members that have confirmed
-    /// must together have a leader and a quorum of acceptors.
+    /// Returns true if enough peers have confirmed a restarting role's journal. The role's own member and the members
+    /// that have confirmed must together have a leader and a quorum of acceptors.
     ///
-    /// `own` are the roles of its own member, and `others` are those of the other members. `silent` are those among
-    /// `others` that have not confirmed.
+    /// `own` are the roles (leader and acceptor) of the restarting member, and `others` are the roles of all other
+    /// members. `silent` are those among `others` that have not confirmed.
     fn is_enough_for_restart(
         &self,
         own: &[&MemberRole],
         others: &[&MemberRole],
         silent: &[&MemberRole],
     ) -> bool {
-        // A member counts only once all of its roles have confirmed.
+        // A member counts only once all of its roles (leader and acceptor) have confirmed the journal.
         let is_silent = |member: &str| silent.iter().any(|role| role.member == member);
         let confirmed: Vec<&MemberRole> =
             others.iter().copied().filter(|role| !is_silent(&role.member)).collect();

@@ -63,8 +63,8 @@ pub trait Observer: Debug + Send {
     /// which gossip should go, because a process there may know a later membership.
     fn on_members(&mut self, membership: &Membership) -> Vec<Party>;
 
-    /// Gives the transport the addresses that a preflight check wants to probe before a change of membership. They
-    /// replace the addresses of the previous check. Returns the ids under which the host can send to them.
+    /// Gives the transport the addresses whose reachability is to be tested before a change of membership. They replace
+    /// the addresses of the previous test. Returns the ids under which the host can send to them.
     fn on_trial(&mut self, membership: &Membership, addresses: &[String]) -> Vec<Party>;
 
     /// Returns how much memory and disk space this member has for the state machine.
@@ -80,7 +80,7 @@ pub trait Observer: Debug + Send {
 #[derive(Debug)]
 pub struct Gossip {
     pub observer: Option<Box<dyn Observer>>,
-    /// The folder of the role's journal, in which the membership is saved.
+    /// The role's data directory, in which the membership is saved.
     folder: Box<dyn Folder>,
     /// The id by which the membership identifies this role's disk.
     disk: DiskId,
@@ -90,7 +90,8 @@ pub struct Gossip {
     saved_version: Stage,
     /// The highest membership version that each peer has reported since the members last changed.
     membership_versions: BTreeMap<Party, Stage>,
-    /// The newest protocol version that each admitted peer supports, as reported since the last round of gossip.
+    /// The newest protocol version that each peer supports, as reported since the last round of gossip. Peers that do
+    /// not take part in Paxos yet are left out.
     protocol_versions: BTreeMap<Party, u8>,
     /// Further addresses that get gossip in each round. They come from a configuration file that is newer than the
     /// membership that this role knows.
@@ -142,8 +143,8 @@ impl Gossip {
         self.loaded.take().unwrap_or_else(|| view.membership().clone())
     }
 
-    /// Returns the membership that the Paxos actor has reached, if it is newer than the host's. The host must adopt it
-    /// before it sends the actor's messages, or it would lack the addresses of new members.
+    /// Returns the membership that the Paxos actor has reached, if the host still uses an older one. The host must
+    /// switch before it sends the actor's messages, or it would lack the addresses of new members.
     pub(super) fn news_of_actor(view: View<'_>) -> Option<Membership> {
         let (epoch, is_released) = epoch_of_actor(view.state)?;
         if (epoch.number, is_released) > view.membership().stage() {
@@ -204,8 +205,8 @@ impl Gossip {
         Ok(own_role)
     }
 
-    /// Writes the membership to disk if this role is in it, and the saved one is older. After an error, the next call
-    /// tries again.
+    /// Writes the membership to disk if the saved one is older, and this role is a member. After an error, the next
+    /// call tries again.
     fn save_membership(&mut self, view: View<'_>) {
         let membership = view.membership();
         if view.me.since.is_none() || self.saved_version >= membership.stage() {
@@ -221,7 +222,7 @@ impl Gossip {
         }
     }
 
-    /// Checks the invariants of this service, after a turn of the host's event loop that started at `began`.
+    /// Checks the invariants of this service, after an iteration of the host's event loop that started at `began`.
     pub(super) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
         let mut peers = self.membership_versions.keys().chain(self.protocol_versions.keys());
         holds(peers.all(|peer| view.has_role(*peer)), "the gossip of a former member is kept")?;
@@ -234,7 +235,7 @@ impl Gossip {
 }
 
 /// Returns the epoch (the membership) in which a Paxos actor currently works. The flag is true if the actor knows that
-/// no earlier epoch is needed any more.
+/// the members of earlier epochs are no longer needed.
 fn epoch_of_actor(state: &State) -> Option<(&Epoch, bool)> {
     match state {
         State::Leader(leader) => Some((leader.epoch(), leader.is_released())),
@@ -254,8 +255,8 @@ fn log_new_epoch(membership: &Membership, view: View<'_>) {
         membership.members().join(", "),
         membership.version
     );
-    // Log each promotion, because it may be an accident: synod 0.1.2 does not know learners, so a change of membership
-    // that is made with that version promotes them without saying so.
+    // Log each promotion of a learner, because it may be an accident. Synod 0.1.2 does not know learners, so a change
+    // of membership that is made with that version promotes them silently.
     for name in promoted_learners(view.membership(), membership) {
         tracing::info!(
             event = "epoch",
@@ -326,7 +327,8 @@ impl Gossip {
     }
 
     /// Sends a gossip message to each peer that may lack the latest membership, to one more peer (round-robin), and to
-    /// the seed addresses. A primary that could upgrade the protocol asks all peers, to learn what they support.
+    /// the extra addresses in `seeds`. A primary that could upgrade the protocol asks all peers which versions they
+    /// support.
     fn send_round(&self, view: View<'_>, out: &mut Outbox) {
         let peers = self.peers(view);
         let round_robin = peers.get(self.rounds % peers.len().max(1)).copied();
@@ -339,8 +341,8 @@ impl Gossip {
         }
     }
 
-    /// Returns the peers with which this role gossips. Removed peers that are no longer needed are included only in the
-    /// first rounds after the change, so that they learn that they can stop.
+    /// Returns the peers with which this role gossips. Removed peers that are no longer needed are included only
+    /// shortly after the change of membership, to tell them that they can stop.
     fn peers(&self, view: View<'_>) -> Vec<Party> {
         let membership = view.membership();
         let is_change_recent = self.interval < MAX_INTERVAL;
@@ -385,8 +387,8 @@ impl Gossip {
         out.answer(client, Parcel::Gossip(GossipMessage { epoch, ..self.own_message(view) }));
     }
 
-    /// Returns a hint for the operator that says what this role is waiting for while it is not a member yet: an answer
-    /// from the cluster, or the command that adds it.
+    /// Returns a hint for the operator while this role is not a member yet. The hint says what the role is waiting for:
+    /// an answer from the cluster, or the command that adds the role.
     pub(super) fn invitation(&self, view: View<'_>) -> String {
         if self.membership_versions.is_empty() {
             return "an answer from any member: see whether they are up at the addresses in the file. A cluster that has \
@@ -401,10 +403,11 @@ impl Gossip {
 
 // Receiving gossip.
 impl Gossip {
-    /// Handles a gossip message from a peer or from an operator's tool, and answers it if necessary. If the message
-    /// contains a newer membership, the host must have adopted that before this call.
+    /// Handles a gossip message from a peer or from an operator's command, and answers if necessary. If the message
+    /// contains a newer membership, the host must have switched to that membership before this call.
     ///
-    /// `silent` returns the acceptors that have stopped answering this role. Only a preflight check calls it.
+    /// `silent` returns the acceptors that have stopped answering this role. It is called only if the message asks for
+    /// the preflight check that precedes a change of membership.
     pub(super) fn hear(
         &mut self,
         address: SocketAddr,
@@ -421,8 +424,8 @@ impl Gossip {
                 if let Some(sender) = sender {
                     self.trials.on_probe(*number, sender.name());
                 }
-                // Do not record the sender as a peer that answers. A probe shows only that the sender can reach this
-                // role, and not that this role can reach the sender.
+                // Do not record the sender as a peer that answers. This test message shows only that the sender can
+                // reach this role, and not that this role can reach the sender.
                 return;
             }
             Some(Trial::Ask { number, addresses }) => {
@@ -442,7 +445,7 @@ impl Gossip {
             self.record_versions(sender.party, message);
         }
         // If the two sides know different memberships, answer even unasked, so that the older side gets the newer one.
-        // A message that carries a membership ends that exchange: answering it too could go on for ever.
+        // But do not answer unasked if the message already carries a membership, or the exchange might never end.
         let must_reconcile = message.stage != membership.stage() && message.epoch.is_none();
         if message.asks || must_reconcile {
             let answer = self.answer_to(from, message, findings, view);
@@ -452,7 +455,8 @@ impl Gossip {
         self.upgrade_protocol(view, out);
     }
 
-    /// Records which membership `peer` knows. If the peer is admitted, also records which protocol it supports.
+    /// Records which membership `peer` knows. If the peer takes part in Paxos, also records the newest protocol version
+    /// that the peer supports.
     fn record_versions(&mut self, peer: Party, message: &GossipMessage) {
         let version = self.membership_versions.entry(peer).or_default();
         *version = message.stage.max(*version);
@@ -462,8 +466,8 @@ impl Gossip {
         }
     }
 
-    /// Builds the answer to a gossip message. It includes the membership if the sender's is older. `findings` is the
-    /// result of the preflight check that the message has asked for, if any.
+    /// Builds the answer to a gossip message. The answer includes this role's membership if the sender's is older.
+    /// `findings` is the result of a preflight check for a change of membership, if the message has asked for one.
     fn answer_to(
         &self,
         from: Party,
@@ -478,7 +482,7 @@ impl Gossip {
             answer.epoch = Some(membership.epoch.clone());
         }
         if from == Party::Client && !view.is_admitted {
-            // Tell the operator's tool from which peers this waiting role has got gossip.
+            // This role cannot take part in Paxos yet. Tell the operator's command which peers it has heard from.
             answer.hears = membership
                 .needed()
                 .filter(|role| self.membership_versions.contains_key(&role.party))
@@ -492,8 +496,8 @@ impl Gossip {
         answer
     }
 
-    /// Proposes the change of membership in a message from an operator's tool, if there is one. Refuses a change that
-    /// would alter the protocol version, or would promote learners by accident.
+    /// Proposes the change of membership that an operator's command requests in `message`, if any. Refuses a change
+    /// that would alter the protocol version, or would promote learners by accident.
     fn submit_requested_change(
         &mut self,
         message: &GossipMessage,
@@ -505,8 +509,8 @@ impl Gossip {
         if next.version != membership.version {
             return;
         }
-        // The tool of synod 0.1.2 does not know learners, and would turn them all into full members. It can be
-        // recognised because it is the only one that sends a change without a preflight check (`trial`).
+        // Synod 0.1.2 does not know learners, so its changes would turn them all into full members. Only that version
+        // sends a change without a preflight check (`trial`).
         let knows_learners = message.trial.is_some();
         let promoted = promoted_learners(membership, &next);
         if knows_learners || promoted.is_empty() {
@@ -523,8 +527,8 @@ impl Gossip {
         }
     }
 
-    /// Does this role's part of the preflight check `number`, which an operator's tool runs before it changes the
-    /// membership. Sends a probe to each of the new `addresses`, and returns this role's findings for the tool.
+    /// Does this role's part of the preflight check `number`, which an operator's command runs before it changes the
+    /// membership. Sends a test message to each of the new `addresses`, and returns this role's results.
     fn run_preflight(
         &mut self,
         number: u64,
@@ -549,8 +553,8 @@ impl Gossip {
         }))
     }
 
-    /// Lets the primary propose a newer protocol version for the cluster, once all roles have reported that they
-    /// support it.
+    /// Proposes a newer protocol version for the cluster, if this role is the primary and all peers have reported that
+    /// they support that version.
     fn upgrade_protocol(&mut self, view: View<'_>, out: &mut Outbox) {
         if !may_upgrade(view) {
             return;
@@ -586,7 +590,7 @@ fn may_upgrade(view: View<'_>) -> bool {
 }
 
 /// Proposes `close`, the log entry that changes the membership. Does nothing unless this role is the primary, and has
-/// caught up with all that was chosen before its election.
+/// learned all log entries that were chosen before its election.
 fn submit_close(close: &[u8], view: View<'_>, out: &mut Outbox) {
     if view.leader().is_some_and(|leader| leader.is_current()) {
         out.submit(Input::Own(Command::close(close, view.end())));

@@ -10,25 +10,28 @@ use crate::bounded::BoundedQueue;
 use crate::membership::party::Party;
 use crate::paxos::{Invariants, holds};
 
-/// How long the addresses of one preflight check are kept before another check may replace them. Two checks that run at
-/// the same time thus take turns.
+/// How long one preflight check (of the addresses of a new member) runs before another may replace it. Two concurrent
+/// checks thus take turns.
 const MIN_TURN: Duration = Duration::from_millis(500);
 
-/// A preflight check ends if no request for it has arrived for this long. Otherwise the transport would keep resolving
-/// its host names for ever.
+/// A preflight check (of the addresses of a new member) ends if no request for it has arrived for this long. Otherwise
+/// the transport would keep resolving the tested host names for ever.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The maximum number of addresses in a preflight check. It concerns one member, which has a leader and an acceptor.
+/// The maximum number of addresses that are tested before a change of membership. The test concerns one member, which
+/// has one address for its leader and one for its acceptor.
 const MAX_ADDRESSES: usize = 2;
 
-/// The maximum number of received probes that are remembered. It allows two from each role of the largest cluster.
+/// The maximum number of received probes (messages that test connectivity) to remember. This is enough for two from
+/// each leader and acceptor of the largest cluster.
 const MAX_PROBES: usize = 512;
 
-/// A role's state for preflight checks: the addresses that it is probing, and the probes that it has received.
+/// A role's state for the preflight checks that precede a change of membership: the addresses to which it sends probes
+/// (test messages), and the probes that it has received.
 #[derive(Debug)]
 pub struct Trials {
     targets: Option<Targets>,
-    /// The received probes, each with the id of its preflight check and the name of its sender.
+    /// The received test messages, each as the id of its preflight check and the name of its sender.
     probes: BoundedQueue<(u64, String)>,
 }
 
@@ -38,7 +41,7 @@ impl Default for Trials {
     }
 }
 
-/// The addresses that the current preflight check probes.
+/// The addresses whose reachability is being tested before a change of membership.
 #[derive(Debug)]
 struct Targets {
     addresses: Vec<String>,
@@ -49,8 +52,8 @@ struct Targets {
 }
 
 impl Trials {
-    /// Handles a request to probe these addresses, and returns the ids to which the probes must be sent. Returns no ids
-    /// if it is still the turn of another check, or if the number of addresses is invalid.
+    /// Handles a request to test whether `addresses` are reachable, and returns the ids to which test messages must be
+    /// sent. Returns no ids if a test of other addresses has only just begun, or if the number of addresses is invalid.
     ///
     /// If the addresses are new, calls `register`, which must give them to the transport and return their ids.
     pub fn on_ask(
@@ -81,19 +84,19 @@ impl Trials {
         parties
     }
 
-    /// Forgets the probed addresses after a change of membership, because the transport has dropped them too.
+    /// Forgets the addresses under test. Call this after a change of membership, which removes them from the transport.
     pub fn on_members(&mut self) {
         self.targets = None;
     }
 
-    /// Ends the current preflight check if its requests have stopped. Returns true if it did, in which case the caller
-    /// must remove the probed addresses from the transport.
+    /// Ends the current preflight check (of the addresses of a new member) if requests for it have stopped. Returns
+    /// true if the check has ended. The caller must then remove the tested addresses from the transport.
     pub fn expire(&mut self, now: Instant) -> bool {
         let expired = self.targets.take_if(|targets| now >= targets.last_request + IDLE_TIMEOUT);
         expired.is_some()
     }
 
-    /// Records that a probe of the preflight check `number` has arrived from `role`.
+    /// Records that a test message of the preflight check `number` has arrived from `role`.
     pub fn on_probe(&mut self, number: u64, role: String) {
         let probe = (number, role);
         if !self.probes.contains(&probe) {
@@ -107,7 +110,7 @@ impl Trials {
         self.probes.invariants("too many probes are kept")
     }
 
-    /// Returns the names of the roles from which a probe of the preflight check `number` has arrived.
+    /// Returns the names of the roles from which a test message of the preflight check `number` has arrived.
     pub fn reached_by(&self, number: u64) -> Vec<String> {
         let probes = self.probes.iter().filter(|(check, _)| *check == number);
         probes.map(|(_, role)| role.clone()).collect()

@@ -14,8 +14,8 @@ use crate::status::SlowDisk;
 /// Detects when this member's disk syncs take as long as the election timeout, and when they recover.
 #[derive(Debug)]
 pub(super) struct DiskWatch {
-    /// The sync duration from which the disk counts as slow, which is the shortest election timeout.
-    /// If it is `None`, the disk never counts as slow.
+    /// The disk counts as slow if its syncs take at least this long, which is the shortest election timeout. With
+    /// `None`, the disk never counts as slow.
     limit: Option<Duration>,
     /// The time at which the disk became slow; `None` if it is fast enough.
     slow_since: Option<Instant>,
@@ -27,8 +27,8 @@ impl DiskWatch {
         DiskWatch { limit, slow_since: None, rate: RateLimit::default() }
     }
 
-    /// Returns a log line if the disk has just become slow, or has just recovered. All recent syncs
-    /// must agree, so a single slow or fast sync changes nothing.
+    /// Returns a log line if the disk has just become slow, or has just recovered. A single slow or fast sync changes
+    /// nothing, because the decision rests on several recent syncs.
     pub(super) fn look(&mut self, latency: &DiskLatency, now: Instant) -> Option<String> {
         let limit = self.limit?;
         let words = if self.slow_since.is_some() {
@@ -60,8 +60,8 @@ impl DiskWatch {
     /// Returns the disk's latency and how long it has been slow, for the status. Returns `None` if
     /// the disk is fast enough.
     pub(super) fn slow_disk(&self, latency: &DiskLatency, now: Instant) -> Option<SlowDisk> {
-        // `slow_since` alone may be out of date: the latency can fall without a call of `look`, for
-        // example when old measurements expire.
+        // Check the latency too, because `slow_since` is updated only after a sync. The latency can also fall without a
+        // sync, when old measurements expire.
         if latency.own() < self.limit? {
             return None;
         }

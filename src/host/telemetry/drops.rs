@@ -7,31 +7,31 @@ use std::time::{Duration, Instant};
 
 use crate::net::udp::Network;
 
-/// The interval between two reports about lost datagrams.
+/// The interval between two warnings about lost datagrams.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Messages with missing fragments are reported only if one interval has at least this many, since
-/// any network loses a few datagrams.
+/// Messages with missing fragments cause a warning only if there are at least this many in one [`REPORT_INTERVAL`]. Any
+/// network loses a few datagrams.
 const MIN_INCOMPLETE: u64 = 10;
 
 #[derive(Debug)]
 pub(super) struct Drops {
     next_check_at: Instant,
-    /// The operating system's count of dropped datagrams, as of the last report.
+    /// The operating system's count of dropped datagrams, as of the last warning.
     dropped: u64,
     /// The total number of messages with missing fragments, as of the last check.
     incomplete: u64,
 }
 
 impl Drops {
-    /// Starts to watch for losses. Datagrams that were dropped before `now` are never reported.
+    /// Starts to watch for lost datagrams. Those that were dropped before `now` are never reported.
     pub(super) fn new(network: Network, now: Instant) -> Self {
         let dropped = network.dropped.unwrap_or_default();
         Drops { next_check_at: now + REPORT_INTERVAL, dropped, incomplete: 0 }
     }
 
-    /// Returns log lines about the losses since the last check, at most once in each
-    /// [`REPORT_INTERVAL`]. `incomplete` is the total number of messages with missing fragments.
+    /// Returns log lines about the datagrams that were lost since the last check, at most once per [`REPORT_INTERVAL`].
+    /// `incomplete` is the total number of messages with missing fragments.
     pub(super) fn look(
         &mut self,
         network: impl FnOnce() -> Network,
@@ -48,7 +48,7 @@ impl Drops {
         lines
     }
 
-    /// Returns a log line if the operating system has dropped datagrams since the last report.
+    /// Returns a log line if the operating system has dropped datagrams since the last such line.
     fn report_dropped(&mut self, network: Network) -> Option<String> {
         let more = network.dropped?.saturating_sub(self.dropped);
         if more == 0 {

@@ -18,8 +18,7 @@ pub(super) struct FindingLog {
     /// The problems that have been logged and have not ended, keyed by topic and name. Each has the
     /// severity and the time of its last log line.
     logged: BTreeMap<(String, String), (HealthState, Instant)>,
-    /// Limits the rate of log lines. A suppressed line is not lost: a later `update` logs it if it
-    /// still applies.
+    /// Limits the rate of log lines. A suppressed line is logged by a later call of `update`, if it still applies.
     rate: RateLimit,
 }
 
@@ -30,11 +29,11 @@ impl Default for FindingLog {
 }
 
 impl FindingLog {
-    /// Compares the role's current `findings` with those logged before. Logs the problems that have
-    /// ended, and those that are new, have changed in severity, or are due for a reminder.
+    /// Compares the role's current health problems (`findings`) with those logged before. Logs each problem that is
+    /// new, has ended, has changed in severity, or is due for a reminder.
     pub(super) fn update(&mut self, role: &str, findings: &[RoleFinding], now: Instant) {
-        // Skip the finding that the role waits to be admitted. The admission service logs that
-        // itself, so it would appear twice.
+        // Skip the problem that the role is still waiting to take part in Paxos. `Admission` already logs that wait, so
+        // it would appear twice.
         let is_logged_here = |finding: &&RoleFinding| {
             finding.state > HealthState::Healthy && finding.about != topic::WAITS
         };

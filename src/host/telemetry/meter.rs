@@ -32,7 +32,7 @@ pub struct Reading {
     pub epoch: u32,
     /// The protocol version that the cluster uses now, and the newest one that this program supports.
     pub versions: (u8, u8),
-    /// The number of instances by which this role is behind the primary.
+    /// The number of log entries by which this role is behind the primary.
     pub lag: u64,
     pub has_quorum: bool,
     pub journal_bytes: u64,
@@ -91,27 +91,27 @@ pub(super) struct Meter {
     pub(super) answered: u64,
     /// The number of writes that this leader has refused because it was overloaded.
     pub(super) overloaded: u64,
-    /// The ballot of this leader's last campaign.
+    /// The ballot (like a Raft term) with which this leader last stood for election.
     ballot: Ballot,
     /// The batches that this leader has proposed under `ballot` and not yet applied, oldest first.
     open: VecDeque<OpenBatch>,
-    /// The instance after the last proposed batch. An `Accept` that begins below it is a resend, or a
-    /// copy for another acceptor, and is not timed again.
+    /// The log position after the last proposed batch. An `Accept` that begins before this position is a resend, or a
+    /// copy for another acceptor, so its latency is not measured again.
     proposed: Instance,
 }
 
 /// A proposed batch whose commit latency is being measured.
 #[derive(Debug)]
 struct OpenBatch {
-    /// The instance after the last one of the batch.
+    /// The log position just after the batch.
     end: Instance,
     commands: u64,
     proposed_at: Instant,
 }
 
 impl Meter {
-    /// Checks that each timed batch is listed once, is not applied yet, and lies in the leader's
-    /// window of open instances. So the list cannot grow without bound.
+    /// Checks that each batch whose latency is being measured is listed once, is not applied yet, and is within the
+    /// limit on proposals in flight. So the list cannot grow without bound.
     pub(super) fn invariants(&self, view: View<'_>) -> Invariants {
         let window = view.setup.map_or(u64::MAX, |setup| setup.limits.window);
         let ends = || self.open.iter().map(|batch| batch.end);
@@ -121,7 +121,7 @@ impl Meter {
         holds(are_open, "a batch is timed that is not open")
     }
 
-    /// Records the commit latency of each proposed batch that lies wholly below `applied`.
+    /// Records the commit latency of each proposed batch that ends at or before the log position `applied`.
     pub(super) fn on_applied(&mut self, applied: Instance, now: Instant) {
         while let Some(batch) = self.open.pop_front_if(|batch| batch.end <= applied) {
             let latency = now.saturating_duration_since(batch.proposed_at);

@@ -1,4 +1,4 @@
-//! Observes a role, for the log, `synod status` and the metrics. It has no influence on what the role does.
+//! Observes a leader or an acceptor, for the log, `synod status` and the metrics. It never influences the protocol.
 
 mod disk_watch;
 mod drops;
@@ -32,8 +32,8 @@ use crate::paxos::{Invariants, Message, Panic, Timer};
 use crate::status::{Noticed, RoleFinding, RoleStatus, StoreStatus};
 use crate::storage::journal::JournalStats;
 
-/// The minimum time between two updates of the metrics, and between two checks of progress. The maximum is a second,
-/// because a role has at least one turn in each.
+/// The minimum time between two updates of the metrics, and between two checks of whether the role is stuck. The actual
+/// time can be up to a second, because an idle host wakes only that often.
 const INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
@@ -44,14 +44,14 @@ pub struct Telemetry {
     disk_watch: DiskWatch,
     progress: Progress,
     state_size: StateSize,
-    /// The problems that the last check of progress has found.
+    /// The health problems that were found when the role was last checked for being stuck.
     findings: Vec<RoleFinding>,
     finding_log: FindingLog,
     checks_at: Instant,
-    /// The number of panics of the state machine at the end of the last turn.
+    /// The state machine's total number of panics after the last iteration of the event loop.
     panics: u64,
     warnings: RateLimit,
-    /// The place from which another thread takes the values of the metrics; `None` if nobody needs them.
+    /// The slot from which another thread reads the values of the metrics; `None` if metrics are not served.
     pub last_reading: Option<LastReading>,
     reads_at: Instant,
 }
@@ -100,8 +100,8 @@ impl Telemetry {
         }
     }
 
-    /// Logs what has changed in a leader's turn. `replays` is true if the turn may have applied commands that were
-    /// already applied before the last restart.
+    /// Logs what has changed for a leader in this iteration of the event loop. `replays` is true if the leader may
+    /// still be replaying its log after a restart.
     pub(super) fn end_turn_of_leader(
         &mut self,
         replays: bool,
@@ -138,8 +138,8 @@ impl Telemetry {
         self.checks_at <= now
     }
 
-    /// Checks whether the role makes progress, and logs its problems together with those that the services have found.
-    /// `transfer` is the number of bytes done so far, if a snapshot is being fetched or restored.
+    /// Checks whether this role is stuck, and logs any problems together with those in `of_services`. `transfer` is the
+    /// number of bytes done so far, if a snapshot is being fetched or restored.
     pub(super) fn check_progress(
         &mut self,
         transfer: Option<u64>,
@@ -162,7 +162,7 @@ impl Telemetry {
         self.finding_log.update(&view.me.name(), &all, view.now);
     }
 
-    /// Warns if the operating system drops datagrams, or if fragments are lost.
+    /// Warns if the operating system drops datagrams, or if large messages arrive with fragments missing.
     pub(super) fn check_drops(
         &mut self,
         network: impl FnOnce() -> Network,
@@ -194,7 +194,8 @@ impl Telemetry {
         self.last_reading.is_some() && self.reads_at <= now
     }
 
-    /// Updates the values of the metrics. If another thread is reading them, it skips the update rather than wait.
+    /// Publishes the current values of the metrics. Skips the update rather than wait if another thread is reading
+    /// them.
     pub(super) fn publish_reading(
         &mut self,
         noticed: Noticed,
@@ -229,7 +230,7 @@ impl Telemetry {
     }
 }
 
-/// Returns the size of a leader's state machine, and its limit.
+/// Returns the size of a leader's state machine and the limit on that size; `None` for an acceptor.
 fn store(view: View<'_>) -> Option<StoreStatus> {
     view.leader().map(|leader| StoreStatus {
         bytes: leader.executor().machine().footprint(),

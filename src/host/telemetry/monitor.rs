@@ -13,32 +13,33 @@ use crate::paxos::leader::State;
 use crate::paxos::{Ballot, Instance, Invariants, LeaderId, Message, Stance, holds};
 use crate::wire::me::Me;
 
-/// A leader logs that it is catching up once it is more than this many instances behind the primary.
+/// A follower logs that it is catching up once it is more than this many log entries behind the primary.
 const MAX_LAG: u64 = 1000;
 
-/// A new primary waits for this many resend timeouts, and then logs which acceptors never answered its campaign.
+/// A new primary logs which acceptors never answered its election, after its resend timer has fired this many times.
 const RESENDS_AFTER_ELECTION: u32 = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Monitor {
-    /// The epoch of the membership from which `names` are taken.
+    /// The number of the membership from which `names` are taken.
     epoch: Option<u32>,
     /// The name of the leader's role, such as "n2/leader".
     me: String,
     names: Names,
-    /// True if the last line about the quorum has said that it is lost.
+    /// True if the last log message about the quorum has reported its loss.
     is_quorum_lost: bool,
-    /// True from a change of membership until the new epoch has a primary.
+    /// True from a change of membership until the new membership has a primary.
     is_new_epoch: bool,
-    /// The stance that was logged last; `None` before the first.
+    /// The state (follower, candidate or primary) that was logged last; `None` until one is recorded.
     stance: Option<LoggedStance>,
-    /// The time at which the leader's last campaign began.
+    /// When this leader last became a candidate.
     campaign_began: Option<Instant>,
-    /// Counts down from [`RESENDS_AFTER_ELECTION`] while the leader is primary.
+    /// How many more times the resend timer must fire before a new primary logs which acceptors never answered its
+    /// election. It starts at [`RESENDS_AFTER_ELECTION`].
     resends_left: u32,
     /// The former primary, if it has asked the other leaders to take over.
     handed_over: Option<LeaderId>,
-    /// The time of the primary's last heartbeat, which came directly or through an acceptor.
+    /// When the primary's last heartbeat arrived, either directly or forwarded by an acceptor.
     pub(super) primary_heard: Option<Instant>,
     is_catching_up: bool,
     rate: RateLimit,
@@ -46,7 +47,7 @@ pub(super) struct Monitor {
     suppressed: u64,
 }
 
-/// Whether a leader is follower, candidate or primary. A follower may know the primary.
+/// Whether a leader is follower, candidate or primary. `Follower` holds the primary, if one is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LoggedStance {
     Follower(Option<LeaderId>),
@@ -73,7 +74,8 @@ impl Monitor {
         monitor
     }
 
-    /// Switches to this membership, if it is new.
+    /// Takes the members' names from `membership`, and resets the logged state of the quorum, if the membership has
+    /// changed.
     pub(super) fn follow(&mut self, membership: &Membership) {
         let epoch = membership.epoch.number;
         if self.epoch == Some(epoch) {
@@ -102,7 +104,7 @@ impl Monitor {
         }
     }
 
-    /// Counts a resend timeout. Soon after an election, logs the acceptors that never answered the campaign.
+    /// Handles the resend timer. Soon after this leader has won an election, logs the acceptors that never answered it.
     pub(super) fn on_resend(&mut self, silence: &Silence, now: Instant) {
         let missing = self.missing_at_election(silence, now);
         if !missing.is_empty() {
@@ -128,7 +130,7 @@ impl Monitor {
     pub(super) fn log_stance(&mut self, state: &State, silence: &Silence, now: Instant) {
         let stance = LoggedStance::of(state);
         let before = self.stance.replace(stance);
-        // Each leader starts as a follower without a primary, which is not worth a line.
+        // Do not log the initial state: every leader starts as a follower that knows no primary.
         if before.unwrap_or(LoggedStance::Follower(None)) == stance {
             return;
         }
@@ -154,7 +156,8 @@ impl Monitor {
                 if highest == Ballot::NONE {
                     format!("{before}follower from now on: {name} is to lead the new epoch")
                 } else if highest.leader != primary {
-                    // The successor has not campaigned yet, so the highest ballot is still this leader's own.
+                    // This leader has handed over. Its successor is not a candidate yet, so the highest known ballot is
+                    // still this leader's own.
                     format!("{before}has handed over, and sends clients to {name}")
                 } else {
                     let ballot = ballot(highest);
@@ -190,7 +193,8 @@ impl Monitor {
         }
     }
 
-    /// Logs the acceptors that have become silent or answer again, and whether that has lost or restored the quorum.
+    /// Logs the acceptors that have stopped answering, or answer again. Also logs if the quorum is lost or restored as
+    /// a result.
     pub(super) fn log_acceptors(&mut self, silence: &Silence, changes: &[Change], now: Instant) {
         if changes.is_empty() {
             return;
@@ -218,7 +222,7 @@ impl Monitor {
         }
     }
 
-    /// Logs that the leader has fallen far behind the primary, or has caught up. Its log ends at `end`.
+    /// Logs that this follower has fallen far behind the primary, or has caught up. `end` is the end of its log.
     pub(super) fn log_catch_up(&mut self, end: Instance, lag: u64, now: Instant) {
         if !self.is_catching_up && lag > MAX_LAG {
             self.is_catching_up = true;
@@ -246,7 +250,8 @@ impl Monitor {
     }
 }
 
-/// Names the acceptors that have left several messages unanswered, as a likely reason why there is no primary.
+/// Returns the end of a log message that names the acceptors from which several expected messages are missing. They are
+/// a likely reason why there is no primary.
 fn suspects_in_words(silence: &Silence) -> String {
     let names: Vec<&str> = silence.suspects().map(|acceptor| acceptor.name.as_str()).collect();
     if names.is_empty() {
@@ -301,7 +306,7 @@ mod tests {
         silence.on_answer(acceptor(1));
         monitor.stance = Some(LoggedStance::Primary(ballot));
         monitor.note_election(LoggedStance::Primary(ballot), later);
-        // This acceptor has answered the campaign, so it must not be named for a later message.
+        // This acceptor has answered during the election. A later unanswered message must not make it count as absent.
         silence.on_send(acceptor(0), &PREPARE, later);
         let named: Vec<_> = (0..4).map(|_| monitor.missing_at_election(&silence, later)).collect();
         let expected = vec!["n3/acceptor (no answer for 0.3 s)".to_owned()];

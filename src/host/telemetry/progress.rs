@@ -21,7 +21,7 @@ const MIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// least once a second, so a longer gap means that the process was paused.
 const MAX_GAP: Duration = Duration::from_secs(2);
 
-/// The inputs of the progress checks that are not part of the actor's state.
+/// The facts, beyond the Paxos state, that are needed to decide whether a role is stuck.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Signs {
     /// When the last heartbeat arrived.
@@ -44,7 +44,7 @@ pub(super) struct Signs {
 pub(super) struct Progress {
     /// How long a problem must last before it is reported.
     timeout: Duration,
-    /// The size of the largest datagram that the role sends, for the advice about the network's MTU.
+    /// The size of the largest datagram that the role sends. Warnings quote it when the network's MTU may be too small.
     datagram: usize,
     /// How long the role has been running, not counting long pauses of the process. All checks
     /// measure time on this clock, so that a pause is not reported as a lack of progress.
@@ -52,15 +52,15 @@ pub(super) struct Progress {
     checked_at: Instant,
     /// The inputs of the previous check, to see which of them have changed.
     before: Signs,
-    /// The value of `clock` when the role last heard a heartbeat, was primary itself, or was still
-    /// waiting to be admitted.
+    /// The value of `clock` when the role last heard a heartbeat, was primary itself, or was not yet allowed to take
+    /// part in Paxos.
     primary_at: Duration,
     catch_up: CatchUp,
     /// The end of the log at the previous check.
     end: Instance,
-    /// The period in which this leader has had open proposals, and nothing was chosen.
+    /// The period in which this leader has had proposals in flight, and none was chosen (committed).
     undecided: Streak,
-    /// The period in which this primary has refused writes, and has answered none.
+    /// The period in which this primary has refused writes, and has completed none.
     refusing: Streak,
 }
 
@@ -101,7 +101,7 @@ impl Progress {
         self.clock - self.primary_at < self.timeout
     }
 
-    /// Reports a leader that has not heard from any primary for too long.
+    /// Returns a health problem if this leader has not heard from any primary for too long.
     fn check_primary(&self) -> Option<RoleFinding> {
         if self.hears_primary() {
             return None;
@@ -114,7 +114,7 @@ impl Progress {
         Some(RoleFinding::new(topic::PRIMARY, "none", HealthState::Degraded, words))
     }
 
-    /// Reports a role whose log is behind the cluster's, and does not catch up.
+    /// Returns a health problem if this role's log is behind the cluster's, and does not catch up.
     fn check_catch_up(&mut self, signs: Signs, view: View<'_>) -> Option<RoleFinding> {
         let (end, trimmed) = match view.state {
             State::Leader(leader) => (view.end(), leader.snapshots().trimmed()),
@@ -128,7 +128,7 @@ impl Progress {
         let seconds = (self.clock - stuck.since).as_secs();
         let (name, words) = if !self.hears_primary() {
             if trimmed <= end {
-                // The missing primary explains the lag, and leaders report that separately.
+                // Report no lag: its cause is the lack of a primary, which `check_primary` reports.
                 return None;
             }
             let words = format!(
@@ -162,7 +162,7 @@ impl Progress {
         )
     }
 
-    /// Reports a primary that gets none of its proposals chosen, although a quorum answers it.
+    /// Returns a health problem if this primary gets none of its proposals chosen, although a quorum answers it.
     ///
     /// Such a primary steps down, and is often elected again. So the measured time continues across
     /// its terms: a single term may be too short to reach the timeout.
@@ -183,7 +183,7 @@ impl Progress {
         Some(RoleFinding::new(topic::WRITES, "undecided", HealthState::Down, words))
     }
 
-    /// Reports a primary whose store is full, or that has refused all writes for too long.
+    /// Returns a health problem if this primary's state machine is full, or if it has refused all writes for too long.
     fn check_refusals(
         &mut self,
         signs: Signs,
@@ -234,8 +234,8 @@ struct Streak {
 }
 
 impl Streak {
-    /// Records that the event has occurred at `now`. Begins a new streak if the previous occurrence
-    /// was at least `timeout` ago.
+    /// Records that the event has occurred at `now`. Restarts the measurement if the previous occurrence was at least
+    /// `timeout` ago.
     fn extend(&mut self, now: Duration, timeout: Duration) {
         let first = match self.times {
             Some((first, last)) if now - last < timeout => first,
@@ -244,8 +244,8 @@ impl Streak {
         self.times = Some((first, now));
     }
 
-    /// Returns how long the streak has lasted. Returns `None` if that is less than `timeout`, or if
-    /// the event has not occurred within the last `timeout`.
+    /// Returns for how long the event has kept recurring. Returns `None` if that time is less than `timeout`, or if the
+    /// event has not occurred within the last `timeout`.
     fn length(&self, now: Duration, timeout: Duration) -> Option<Duration> {
         let (first, last) = self.times?;
         let length = last - first;
@@ -257,7 +257,7 @@ impl Streak {
 #[derive(Clone, Copy, Debug)]
 struct Position {
     at: Duration,
-    /// The first instance that the role lacks.
+    /// The first log position that the role lacks.
     end: Instance,
     /// The end of the cluster's log, as far as the role knows it.
     target: Instance,
@@ -274,12 +274,12 @@ impl Position {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Stuck {
     since: Duration,
-    /// True if the role's log grows, but too slowly to catch up. False if it does not grow at all.
+    /// True if the role's log grows, but too slowly to catch up. False if the log does not grow at all.
     is_moving: bool,
 }
 
-/// Detects a role that is behind and does not catch up. Lag alone does not show that: under load, a
-/// healthy follower is always a little behind.
+/// Detects a role that is behind and does not catch up. Being behind is not enough: under load, a healthy follower is
+/// always a little behind.
 #[derive(Debug, Default)]
 struct CatchUp {
     /// The earlier position against which progress is measured; `None` while the role is not behind.
@@ -288,9 +288,9 @@ struct CatchUp {
 }
 
 impl CatchUp {
-    /// Returns `Some` if the role has been behind for at least `timeout` without progress. It makes
-    /// progress if its lag shrinks, if its log reaches the point where the cluster's log ended
-    /// earlier, if a snapshot transfer advances, or if its log grows again after a standstill.
+    /// Returns `Some` if the role has been behind for at least `timeout` without progress. Any of these is progress:
+    /// the lag shrinks, the role's log reaches an earlier end of the cluster's log, a snapshot transfer advances, or
+    /// the role's log grows again after a standstill.
     fn check(&mut self, now: Position, timeout: Duration) -> Option<Stuck> {
         if now.lag() == 0 {
             *self = CatchUp::default();
@@ -314,9 +314,9 @@ impl CatchUp {
 mod tests {
     use super::*;
 
-    /// Checks a role once a second for a minute. Returns the first second at which it counts as
-    /// stuck, and whether its log still grows then. For each second, `position` gives the end of the
-    /// role's log, the end of the cluster's log, and the progress of a snapshot transfer.
+    /// Simulates one check per second for a minute. Returns the first second at which the role counts as stuck, and
+    /// whether its log still grows then. For each second, `position` gives the end of the role's log, the end of the
+    /// cluster's log, and the progress of a snapshot transfer.
     fn first_stuck(position: impl Fn(u64) -> (u64, u64, Option<u64>)) -> Option<(u64, bool)> {
         let mut catch_up = CatchUp::default();
         (0..60).find_map(|second| {

@@ -10,7 +10,7 @@ use crate::status::{HealthState, RoleFinding, topic};
 use crate::storage::disk_machine::OnDisk;
 use crate::text::grouped;
 
-/// How long a measured size is cached. Measuring is costly: it asks the file system about every file
+/// How long the state machine's size on disk is cached. Measuring is costly: it asks the file system about every file
 /// of the state machine.
 const INTERVAL: Duration = Duration::from_secs(2);
 
@@ -29,8 +29,8 @@ impl StateSize {
             self.bytes = machine.measure();
             self.measures_at = Some(view.now + INTERVAL);
         }
-        // Round to whole MiB. `status` merges equal lines of different members, and exact sizes would
-        // rarely be equal.
+        // Round to whole MiB. `synod status` merges equal lines of different members, and exact sizes would rarely be
+        // equal.
         let words = format!("the state has {} MiB on disk", grouped(self.bytes.div_ceil(1 << 20)));
         Some(RoleFinding::new(topic::STATE, "size", HealthState::Healthy, words))
     }
