@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use super::common::first_request;
 use super::machines::salted;
@@ -67,7 +68,7 @@ fn a_member_behind_a_narrow_link_says_so_until_it_has_caught_up() {
 }
 
 #[test]
-fn a_member_that_fetches_a_snapshot_for_long_reports_nothing() {
+fn a_member_that_catches_up_from_below_the_trim_point_for_long_reports_nothing() {
     let mut settings = members(3);
     settings.limits.snapshot = 100_000;
     settings.network.delay = 40 * MILLI;
@@ -75,17 +76,25 @@ fn a_member_that_fetches_a_snapshot_for_long_reports_nothing() {
     let mut cluster = Script::new(settings);
     cluster.elect(0);
     cluster.kill(2);
-    for key in 0..120 {
-        let put = KvCommand::Put { key: vec![key], value: vec![key; 30_000] };
+    for key in 0..380_u16 {
+        let put = KvCommand::Put { key: key.to_be_bytes().into(), value: vec![0; 30_000] };
         assert!(cluster.ask(&put.encode().unwrap()).is_some());
     }
     cluster.start(2);
-    let began = cluster.now();
-    while cluster.members[2].leader().is_none_or(|leader| leader.executor().count() < 120) {
-        cluster.pass(200 * MILLI);
+    cluster.pass(300 * MILLI);
+    let mut lacks_trimmed_for = Duration::ZERO;
+    while cluster.members[2].leader().is_none_or(|leader| leader.executor().count() < 380) {
+        let before = cluster.now();
         assert_eq!(findings(&mut cluster, &[2]), NONE);
+        let leader = cluster.leader(2);
+        if leader.learner().first_unchosen() < leader.snapshots().trimmed() {
+            lacks_trimmed_for += cluster.now() - before;
+        }
     }
-    assert!(cluster.now() - began > 6 * SECOND, "it must take longer than a member may be stuck");
+    assert!(
+        lacks_trimmed_for > 6 * SECOND,
+        "it must take longer than a member may be stuck: {lacks_trimmed_for:?}"
+    );
 }
 
 #[test]

@@ -326,7 +326,7 @@ impl Script {
     pub(super) fn exchange<M: Framed>(&mut self, member: usize, message: &impl Framed) -> Vec<M> {
         self.send(member, message);
         let round_trip = self.settings.network.longest_round_trip();
-        self.pass((round_trip + MILLI).max(3 * MILLI));
+        self.pass((2 * round_trip).max(3 * MILLI));
         self.answers()
     }
 

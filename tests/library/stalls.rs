@@ -127,7 +127,8 @@ fn two_seconds_after_the_last_slow_sync_a_primary_is_replaced_as_usual() {
             for member in 0..3 {
                 cluster.speed_up(member);
             }
-            cluster.pass(sync + 2 * SECOND);
+            // A turn that has begun may still make two slow syncs.
+            cluster.pass(2 * sync + 2 * SECOND);
             cluster
         });
         assert!(outages.iter().all(|outage| *outage < SECOND), "{seconds}: {outages:?}");
