@@ -6,7 +6,7 @@ use std::thread;
 use synod::{ClusterConfig, Member};
 use tokio::runtime::Handle;
 
-use crate::front::{Front, Retention};
+use crate::front::{Front, Retention, workers};
 use crate::http::{STOP_TIME, Server};
 use crate::listeners::{self, Listener};
 use crate::options::{Options, Url};
@@ -58,7 +58,7 @@ impl Endpoint {
         };
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
-            .max_blocking_threads(4)
+            .max_blocking_threads(workers::MAX_THREADS)
             .build()?;
         let front = Arc::new(Front::new(member, config, self.options.limits)?);
         let (server, mut urls) = (Arc::new(Server::new(Arc::clone(&front))), Vec::new());

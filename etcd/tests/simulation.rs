@@ -12,6 +12,8 @@ use prost::Message as _;
 use synod::lab::{Exchange, Simulation, Told, Workload};
 use synod::{Answer, AnyStateMachine, Context, RestoreError, StateMachine};
 use synod_etcd::api::*;
+use synod_etcd::store::budget::Budget;
+use synod_etcd::store::history_index::HistoryIndex;
 use synod_etcd::store::watcher::{Step, Watcher};
 use synod_etcd::store::{Command, Reply, Store};
 
@@ -47,10 +49,10 @@ impl StateMachine for Watched {
         let [WATCH, start @ ..] = command else { return false };
         let mut watcher = Watcher::new(&all_from(i64::decode(start).unwrap()), &self.0.keys);
         let mut response = WatchResponse::default();
-        match watcher.step(&self.0.keys, 30_000) {
+        match watcher.step(&self.0.keys, &HistoryIndex::default(), &mut Budget::of(30_000)) {
             Step::Events { events, .. } => response.events = events,
             Step::Compacted => response.compact_revision = self.0.keys.compacted,
-            Step::Needs(_) => {}
+            Step::NeedsBytes(_) | Step::NeedsKeys => {}
         }
         response.encode(reply).is_ok()
     }

@@ -7,20 +7,33 @@ use super::{SharedKv, default};
 /// The header of a response. Responses inside a `TxnResponse` have only its revision.
 pub type Header = Option<ResponseHeader>;
 
-/// The type of an [`Event`] that deletes.
+/// The types of an [`Event`].
+pub const PUT: i32 = 0;
 pub const DELETE: i32 = 1;
-/// The [`WatchCreateRequest`]'s filter that leaves out puts.
+/// A [`WatchCreateRequest`]'s filters.
 pub const NO_PUT: i32 = 0;
+pub const NO_DELETE: i32 = 1;
 /// A [`RangeRequest`]'s orders.
+pub const UNSORTED: i32 = 0;
 pub const ASCEND: i32 = 1;
 pub const DESCEND: i32 = 2;
-/// A [`RangeRequest`]'s target for sorting by `create_revision`.
+/// A [`RangeRequest`]'s targets for sorting.
+pub const BY_KEY: i32 = 0;
+pub const BY_VERSION: i32 = 1;
 pub const BY_CREATION: i32 = 2;
-/// A [`Compare`]'s targets `create_revision` and `mod_revision`.
+pub const BY_MODIFICATION: i32 = 3;
+pub const BY_VALUE: i32 = 4;
+/// A [`Compare`]'s targets.
+pub const VERSION: i32 = 0;
 pub const CREATION: i32 = 1;
 pub const MODIFICATION: i32 = 2;
-/// A [`Compare`]'s result.
+pub const VALUE: i32 = 3;
+pub const LEASE: i32 = 4;
+/// A [`Compare`]'s results.
+pub const EQUAL: i32 = 0;
 pub const GREATER: i32 = 1;
+pub const LESS: i32 = 2;
+pub const NOT_EQUAL: i32 = 3;
 /// An [`AlarmRequest`]'s actions.
 pub const ACTIVATE: i32 = 1;
 pub const DEACTIVATE: i32 = 2;
@@ -300,6 +313,12 @@ impl TxnRequest {
     /// The operations of both branches.
     pub fn ops(&self) -> impl Iterator<Item = Op<'_>> {
         self.success.iter().chain(&self.failure).filter_map(RequestOp::op)
+    }
+
+    /// Returns the operations that run if the comparisons hold, or those that run if they do not.
+    pub fn branch(&self, succeeded: bool) -> impl Iterator<Item = Op<'_>> {
+        let ops = if succeeded { &self.success } else { &self.failure };
+        ops.iter().filter_map(RequestOp::op)
     }
 
     /// Whether it may put a key.

@@ -53,9 +53,15 @@ impl Deref for SharedKv {
     }
 }
 
+impl From<Arc<KeyValue>> for SharedKv {
+    fn from(version: Arc<KeyValue>) -> Self {
+        SharedKv { version, omits_value: false }
+    }
+}
+
 impl From<KeyValue> for SharedKv {
     fn from(version: KeyValue) -> Self {
-        SharedKv { version: Arc::new(version), omits_value: false }
+        SharedKv::from(Arc::new(version))
     }
 }
 

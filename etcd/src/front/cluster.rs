@@ -6,10 +6,10 @@ use prost::Message as _;
 use synod::{Change, ClusterConfig, StateMachine};
 use tokio::time::{sleep, timeout};
 
-use super::output::Share;
 use super::{Front, PATIENCE};
 use crate::api::*;
-use crate::store::keys::Span;
+use crate::store::keys::Keys;
+use crate::store::span::Span;
 use crate::store::{Command, id_of};
 
 /// A member without an answer from a quorum for this long has no leader, for clients that require one.
@@ -141,41 +141,19 @@ impl Front {
         Ok(AlarmResponse { header: self.header_of(&view), alarms: alarms.cloned().collect() })
     }
 
-    /// A checksum of the keys at the compacted revision, and of all changes from there to the requested one.
-    pub async fn hash_kv(
-        &self,
-        request: HashKvRequest,
-        share: &mut Share,
-    ) -> Result<HashKvResponse> {
+    pub async fn hash_kv(&self, request: HashKvRequest) -> Result<HashKvResponse> {
+        let worker = self.workers.long.enter().await?;
         let view = self.local().await?;
-        view.keys.check(request.revision)?;
+        view.keys.check_revision(request.revision)?;
         let header = self.header_of(&view);
-        let hash = move || {
-            let (keys, mut hasher) = (&view.keys, crc32fast::Hasher::new_with_initial(1));
-            let from = keys.point_after(keys.compacted);
-            let to =
-                if request.revision > 0 { keys.point_after(request.revision) } else { keys.end };
-            let changes = keys.changes(from).take_while(|(point, _)| *point < to).map(|(_, it)| it);
-            keys.range(Span::ALL, from)
-                .chain(changes)
-                .for_each(|it| hasher.update(&it.encode_length_delimited_to_vec()));
-            Ok((
-                HashKvResponse {
-                    header: header.clone(),
-                    hash: hasher.finalize(),
-                    compact_revision: keys.compacted,
-                },
-                0,
-            ))
-        };
-        self.work(share, hash).await
+        let compact_revision = view.keys.compacted;
+        let hash = worker.run(move || checksum(&view.keys, request.revision)).await?;
+        Ok(HashKvResponse { header, hash, compact_revision })
     }
 
-    pub async fn hash(&self, share: &mut Share) -> Result<HashKvResponse> {
-        Ok(HashKvResponse {
-            compact_revision: 0,
-            ..self.hash_kv(HashKvRequest::default(), share).await?
-        })
+    pub async fn hash(&self) -> Result<HashKvResponse> {
+        let response = self.hash_kv(HashKvRequest::default()).await?;
+        Ok(HashKvResponse { compact_revision: 0, ..response })
     }
 
     pub async fn move_leader(&self, request: MoveLeaderRequest) -> Result<Acknowledgement> {
@@ -186,10 +164,25 @@ impl Front {
         if name == self.name {
             return Ok(default());
         }
-        let hand_over = move || {
-            let done = Change::hand_over(&name).apply(&config, PATIENCE, |_| {});
-            done.map(|_| (header.clone().into(), 0)).map_err(|why| Status::new(UNAVAILABLE, why))
+        let hand_over = move || match Change::hand_over(&name).apply(&config, PATIENCE, |_| {}) {
+            Ok(_) => Ok(Acknowledgement { header }),
+            Err(why) => Err(Status::new(UNAVAILABLE, why)),
         };
-        self.work(&mut self.output.share(), hand_over).await
+        self.workers.handover.enter().await?.run(hand_over).await?
     }
+}
+
+/// Returns a checksum of the keys at the compacted revision, and of all changes from there up to `revision`. Zero means
+/// the newest revision.
+fn checksum(keys: &Keys, revision: i64) -> u32 {
+    let start = keys.point_after(keys.compacted);
+    let end = if revision > 0 { keys.point_after(revision) } else { keys.end };
+    let mut hasher = crc32fast::Hasher::new_with_initial(1);
+    for version in keys.range(Span::ALL, start) {
+        hasher.update(&version.encode_length_delimited_to_vec());
+    }
+    for (_, change) in keys.changes(start).take_while(|(point, _)| *point < end) {
+        hasher.update(&change.to_version().encode_length_delimited_to_vec());
+    }
+    hasher.finalize()
 }

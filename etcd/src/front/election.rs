@@ -90,7 +90,7 @@ impl Front {
     /// In these two services, etcd's errors lose their code.
     async fn own_txn(&self, txn: TxnRequest) -> Result<TxnResponse> {
         let code = |code| if code == UNAVAILABLE { code } else { UNKNOWN };
-        let done = self.txn(txn, &mut self.output.share()).await;
+        let done = self.txn(txn, &mut self.response_memory.reservation()).await;
         done.map_err(|why| Status { code: code(why.code), ..why })
     }
 
@@ -146,7 +146,7 @@ impl Front {
                     WatchCreateRequest { key, start_revision, filters: vec![NO_PUT], ..default() };
                 require(!stream.create(&watch).await?.canceled, TOO_MANY_REQUESTS)?;
             }
-            stream.next(&mut self.output.share()).await;
+            stream.next(&mut self.response_memory.reservation()).await?;
         }
     }
 
@@ -203,7 +203,7 @@ impl<'a> Observer<'a> {
                     });
                 }
             }
-            let changes = self.stream.next(&mut self.front.output.share()).await;
+            let changes = self.stream.next(&mut self.front.response_memory.reservation()).await?;
             require(!changes.canceled, COMPACTED)?;
             self.revisions
                 .extend(changes.events.iter().flat_map(|it| &it.kv).map(|it| it.mod_revision));

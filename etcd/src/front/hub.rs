@@ -1,52 +1,40 @@
-//! Follows the member's store, and wakes the streams whose watchers have something to look at.
+//! Follows the member's store for all watch streams, so that they share one view of it.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, Semaphore};
 
-use super::{Front, View};
-use crate::store::watcher::Watcher;
+use super::watchers::Watchers;
+use super::{Front, PATIENCE, View};
+use crate::store::history_index::HistoryIndex;
+use crate::store::keys::Point;
 
-/// The memory for all watchers, in bytes. Each counts with [`WATCHER`] and its range.
-const MEMORY: usize = 64 << 20;
-pub const WATCHER: usize = 512;
+/// The memory for all watchers, in bytes.
+const WATCHER_MEMORY: usize = 64 << 20;
+/// A view that is more changes than this behind the next one is freed on another thread.
+const MAX_FREED_HERE: u64 = 16_384;
 
 pub struct Hub {
     state: Mutex<State>,
+    pub history: Arc<HistoryIndex>,
+    /// Has a permit for each byte that watchers may still take.
     pub memory: Arc<Semaphore>,
     has_view: Notify,
 }
 
 #[derive(Default)]
 pub struct State {
-    /// There is one while there are streams. It only goes forward.
+    /// Exists while there are streams, and is only ever replaced by a newer one.
     pub view: Option<View>,
-    pub streams: BTreeMap<u64, Stream>,
-    pub next_id: u64,
-}
-
-#[derive(Default)]
-pub struct Stream {
-    pub watchers: BTreeMap<i64, Entry>,
-    /// Invariant: these are the watchers whose `next` is set. The others have had all events of the view.
-    pub behind: BTreeSet<i64>,
-    pub wake: Arc<Notify>,
-}
-
-pub struct Entry {
-    pub watcher: Watcher,
-    pub wants_progress: bool,
-    /// True if it has had no event since the last time for progress.
-    pub is_quiet: bool,
-    pub _memory: OwnedSemaphorePermit,
+    pub watchers: Watchers,
 }
 
 impl Default for Hub {
     fn default() -> Self {
         Hub {
             state: Mutex::default(),
-            memory: Arc::new(Semaphore::new(MEMORY)),
+            history: Arc::default(),
+            memory: Arc::new(Semaphore::new(WATCHER_MEMORY)),
             has_view: Notify::new(),
         }
     }
@@ -57,46 +45,65 @@ impl Hub {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Moves the streams to this view, unless they have a newer one.
     pub fn advance(&self, new: View) {
-        let State { view, streams, .. } = &mut *self.lock();
-        match view {
-            _ if streams.is_empty() => return,
-            None => self.has_view.notify_one(),
-            Some(old) if old.end() >= new.end() => return,
-            Some(old) if old.keys.end == new.keys.end => {}
-            Some(old) => {
-                let from = old.keys.end;
-                let has_gap = from < new.keys.first;
-                let mut changed: Vec<_> = new.keys.changes(from).map(|(_, it)| &it.key).collect();
-                changed.sort_unstable();
-                for Stream { watchers, behind, wake } in streams.values_mut() {
-                    for (id, Entry { watcher, .. }) in
-                        watchers.iter_mut().filter(|(_, it)| it.watcher.next.is_none())
-                    {
-                        let first =
-                            changed.get(changed.partition_point(|key| **key < watcher.span.start));
-                        if has_gap || first.is_some_and(|key| watcher.span.contains(key)) {
-                            watcher.next = Some(from);
-                            behind.insert(*id);
-                            wake.notify_one();
-                        }
-                    }
-                }
-            }
+        let mut state = self.lock();
+        let is_outdated = state.view.as_ref().is_some_and(|old| old.end() >= new.end());
+        if is_outdated || !state.watchers.has_streams() {
+            return;
         }
-        *view = Some(new);
+        state.watchers.dispatch(&new.keys);
+        self.history.forget_before(new.keys.first);
+        let progress = |view: &View| view.keys.end + view.keys.swept;
+        let new_progress = progress(&new);
+        match state.view.replace(new) {
+            None => self.has_view.notify_one(),
+            // The old view may be the last owner of a whole store, if the member has restored a snapshot.
+            Some(old) if new_progress > progress(&old) + MAX_FREED_HERE => {
+                tokio::task::spawn_blocking(move || drop(old));
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// Dispatches some of the changes that [`advance`](Self::advance) has left. Returns false if there were none.
+    fn dispatch_more(&self) -> bool {
+        let State { view, watchers } = &mut *self.lock();
+        match view {
+            Some(view) if !watchers.is_dispatched(&view.keys) => {
+                watchers.dispatch(&view.keys);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    pub fn close_stream(&self, id: u64) {
+        let mut state = self.lock();
+        state.watchers.close_stream(id);
+        if !state.watchers.has_streams() {
+            // While a view exists, each write must copy the parts of the store that it shares with the view.
+            state.view = None;
+            self.history.forget_before(Point::MAX);
+        }
     }
 }
 
 impl Front {
-    pub(super) async fn follow(&self) {
+    /// Gives the hub each new state of the store, for as long as there are streams.
+    pub(super) async fn follow_store(&self) {
         loop {
+            if self.hub.dispatch_more() {
+                tokio::task::yield_now().await;
+                continue;
+            }
             let end = self.hub.lock().view.as_ref().map(View::end);
             match end {
                 None => self.hub.has_view.notified().await,
                 Some(end) => match self.reader.after(end).await {
                     Ok(view) => self.hub.advance(view),
-                    Err(_) => tokio::time::sleep(super::PATIENCE).await,
+                    // The member has stopped or diverged. Asking again at once would spin.
+                    Err(_) => tokio::time::sleep(PATIENCE).await,
                 },
             }
         }

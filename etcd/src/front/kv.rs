@@ -1,21 +1,19 @@
-//! The service KV. Each call but `Compact` is a transaction.
+//! The service KV. Each call but `Compact` is run as a transaction.
+
+use std::time::Duration;
 
 use synod::StateMachine;
+use tokio::time::timeout;
 
-use super::output::Share;
+use super::response_memory::Reservation;
 use super::{Front, View};
 use crate::api::*;
-use crate::store::txn::Room;
-use crate::store::{Command, Store};
+use crate::store::budget::Budget;
+use crate::store::{Command, Store, Trace};
 
-/// Whether the transaction, or a nested one, has an operation that is no range with this property.
-fn needs_more_than(txn: &TxnRequest, is_enough: fn(&RangeRequest) -> bool) -> bool {
-    txn.ops().any(|op| match op {
-        Op::Range(range) => !is_enough(range),
-        Op::Txn(nested) => needs_more_than(nested, is_enough),
-        Op::Put(_) | Op::Delete(_) => true,
-    })
-}
+/// How long the large response of a write may wait for a worker and for memory. Meanwhile it holds a view of the store,
+/// which keeps a compaction from freeing anything.
+const MAX_WRITE_RESPONSE_WAIT: Duration = Duration::from_secs(60);
 
 /// How a response reaches its client.
 #[derive(Clone, Copy)]
@@ -25,87 +23,120 @@ enum Delivery {
     Stream,
 }
 
+/// Returns true if each operation of the transaction, and of nested ones, is a range that meets the condition.
+fn has_only_ranges(txn: &TxnRequest, condition: fn(&RangeRequest) -> bool) -> bool {
+    txn.ops().all(|op| match op {
+        Op::Range(range) => condition(range),
+        Op::Txn(nested) => has_only_ranges(nested, condition),
+        Op::Put(_) | Op::Delete(_) => false,
+    })
+}
+
 impl Front {
-    pub async fn range(&self, request: RangeRequest, share: &mut Share) -> Result<RangeResponse> {
-        self.range_as(Delivery::OneMessage, request, share).await
+    pub async fn range(
+        &self,
+        request: RangeRequest,
+        reservation: &mut Reservation,
+    ) -> Result<RangeResponse> {
+        self.read_range(request, Delivery::OneMessage, reservation).await
     }
 
     /// Returns the messages of `RangeStream`, which are all of one revision.
     pub async fn range_stream(
         &self,
         request: RangeRequest,
-        share: &mut Share,
+        reservation: &mut Reservation,
     ) -> Result<impl Iterator<Item = RangeStreamResponse> + use<>> {
-        Ok(self.range_as(Delivery::Stream, request, share).await?.into_stream())
+        Ok(self.read_range(request, Delivery::Stream, reservation).await?.into_stream())
     }
 
-    async fn range_as(
+    async fn read_range(
         &self,
-        delivery: Delivery,
         request: RangeRequest,
-        share: &mut Share,
+        delivery: Delivery,
+        reservation: &mut Reservation,
     ) -> Result<RangeResponse> {
         let txn = TxnRequest::of(RangeRequest { revision: request.revision.max(0), ..request });
         check::txn(&txn, self.limits.max_txn_ops as usize)?;
-        let TxnResponse { header, mut responses, .. } = self.read(txn, delivery, share).await?;
-        let response = responses.pop().and_then(|op| op.response_range);
-        Ok(RangeResponse { header, ..response.unwrap_or_default() })
+        let mut response = self.read(txn, delivery, reservation).await?;
+        let range = response.responses.pop().and_then(|op| op.response_range);
+        Ok(RangeResponse { header: response.header, ..range.unwrap_or_default() })
     }
 
-    pub async fn put(&self, request: PutRequest, share: &mut Share) -> Result<PutResponse> {
-        let (header, op) = self.single(request, share).await?;
-        Ok(PutResponse { header, ..op.response_put.unwrap_or_default() })
+    pub async fn put(
+        &self,
+        request: PutRequest,
+        reservation: &mut Reservation,
+    ) -> Result<PutResponse> {
+        // At etcd, a put alone reports a missing lease before a missing key, unlike one in a transaction.
+        let lease = request.lease;
+        let mut response = self.transact(TxnRequest::of(request), lease, reservation).await?;
+        let put = response.responses.pop().and_then(|op| op.response_put);
+        Ok(PutResponse { header: response.header, ..put.unwrap_or_default() })
     }
 
     pub async fn delete_range(
         &self,
         request: DeleteRangeRequest,
-        share: &mut Share,
+        reservation: &mut Reservation,
     ) -> Result<DeleteRangeResponse> {
-        let (header, op) = self.single(request, share).await?;
-        Ok(DeleteRangeResponse { header, ..op.response_delete_range.unwrap_or_default() })
+        let mut response = self.txn(TxnRequest::of(request), reservation).await?;
+        let deletion = response.responses.pop().and_then(|op| op.response_delete_range);
+        Ok(DeleteRangeResponse { header: response.header, ..deletion.unwrap_or_default() })
     }
 
-    async fn single(
-        &self,
-        op: impl Into<RequestOp>,
-        share: &mut Share,
-    ) -> Result<(Header, ResponseOp)> {
-        let op = op.into();
-        // A put alone misses its lease before its key, unlike one in a transaction.
-        let lease = op.request_put.as_ref().map_or(0, |it| it.lease);
-        let mut response = self.transact(TxnRequest::of(op), lease, share).await?;
-        Ok((response.header, response.responses.pop().unwrap_or_default()))
+    pub async fn txn(&self, txn: TxnRequest, reservation: &mut Reservation) -> Result<TxnResponse> {
+        self.transact(txn, 0, reservation).await
     }
 
-    pub async fn txn(&self, txn: TxnRequest, share: &mut Share) -> Result<TxnResponse> {
-        self.transact(txn, 0, share).await
-    }
-
+    /// Runs a transaction, which fails first of all if the lease `needs_lease` does not exist. Zero is no lease.
     async fn transact(
         &self,
         txn: TxnRequest,
         needs_lease: i64,
-        share: &mut Share,
+        reservation: &mut Reservation,
     ) -> Result<TxnResponse> {
         check::txn(&txn, self.limits.max_txn_ops as usize)?;
-        if !needs_more_than(&txn, |_| true) {
-            return self.read(txn, Delivery::OneMessage, share).await;
+        if has_only_ranges(&txn, |_| true) {
+            return self.read(txn, Delivery::OneMessage, reservation).await;
         }
+        // Deletions must work in a full store.
         let base = if txn.puts() { self.growing() } else { Command::default() };
-        let (header, reply) =
-            self.propose(Command { txn: Some(txn.clone()), needs_lease, ..base }).await?;
+        let command = Command { txn: Some(txn.clone()), needs_lease, ..base };
+        let (header, reply) = self.propose(command).await?;
         let response = match reply.trace {
             None => reply.txn.unwrap_or_default(),
             Some(trace) => {
-                let answer = move |store: &Store, room: &mut Room| store.answer(&txn, &trace, room);
-                let view = self.local().await.map_err(|_| RESPONSE_LOST)?;
-                self.answer(view, Delivery::OneMessage, share, answer)
-                    .await
-                    .map_err(|_| RESPONSE_LOST)?
+                // Boxed, because few writes need it, and all would carry its state.
+                let building = Box::pin(self.build_from_trace(txn, trace, reservation));
+                // The write has taken effect. Any other error could make the client repeat it.
+                match timeout(MAX_WRITE_RESPONSE_WAIT, building).await {
+                    Ok(Ok(response)) => response,
+                    _ => return Err(RESPONSE_LOST),
+                }
             }
         };
         Ok(TxnResponse { header, ..response })
+    }
+
+    /// Builds the response of a write that was too large for the reply of the state machine.
+    async fn build_from_trace(
+        &self,
+        txn: TxnRequest,
+        trace: Trace,
+        reservation: &mut Reservation,
+    ) -> Result<TxnResponse> {
+        // Each attempt gets the same view, because a later one may have lost the history to a compaction.
+        let view = self.local().await?;
+        let same_view = || std::future::ready(Ok(view.clone()));
+        let max_bytes = self.limits.largest_response(view.size());
+        let job = move |store: &Store, budget: &mut Budget| {
+            // The budget counts only the keys of ranges, but each deleted key may be listed too.
+            budget.spend_keys(trace.deleted.iter().sum::<u64>() as usize)?;
+            store.spend_on_hidden_keys(&txn, budget)?;
+            store.answer(&txn, &trace, budget)
+        };
+        self.workers.build(view.clone(), same_view, reservation, max_bytes, job).await
     }
 
     /// Answers a transaction that writes nothing.
@@ -113,55 +144,59 @@ impl Front {
         &self,
         txn: TxnRequest,
         delivery: Delivery,
-        share: &mut Share,
+        reservation: &mut Reservation,
     ) -> Result<TxnResponse> {
-        let is_local = txn.ops().next().is_some() && !needs_more_than(&txn, |it| it.serializable);
-        let view = if is_local { self.local().await? } else { self.current().await? };
-        require(view.meta.import == 0, IMPORTING)?;
-        let header = self.header_of(&view);
-        let answer = move |store: &Store, room: &mut Room| store.read(&txn, room);
-        let response = self.answer(view, delivery, share, answer).await?;
-        Ok(TxnResponse { header, ..response })
-    }
-
-    /// Works out a small response at once, and a large one on another thread.
-    async fn answer(
-        &self,
-        view: View,
-        delivery: Delivery,
-        share: &mut Share,
-        answer: impl Fn(&Store, &mut Room) -> Result<TxnResponse> + Send + Sync + 'static,
-    ) -> Result<TxnResponse> {
-        match answer(&view, &mut { Room::SMALL }) {
-            Err(why) if why == RESPONSE_TOO_LARGE || why == TOO_MANY_KEYS => {}
-            small => return small,
-        }
-        let most = match delivery {
+        let is_serializable =
+            txn.ops().next().is_some() && has_only_ranges(&txn, |range| range.serializable);
+        let view = if is_serializable { self.local().await? } else { self.current().await? };
+        let max_bytes = match delivery {
             Delivery::OneMessage => self.limits.largest_response(view.size()),
             Delivery::Stream => usize::MAX,
         };
-        let measured = move || {
-            let mut room = Room::of(most);
-            answer(&view, &mut room).map(|response| (response, most - room.bytes))
+        let job = move |store: &Store, budget: &mut Budget| {
+            require(store.meta.import == 0, IMPORTING)?;
+            store.read(&txn, budget)
         };
-        self.work(share, measured).await
+        let (header, response) = self.build_read(view, reservation, max_bytes, job).await?;
+        Ok(TxnResponse { header, ..response })
+    }
+
+    /// Builds the response of a read from this view, or from a later one if it must wait. A later view is as good: the
+    /// member has reached it while the call lasted. Returns the header of the view that was used.
+    pub(super) async fn build_read<T: Send + 'static>(
+        &self,
+        view: View,
+        reservation: &mut Reservation,
+        max_bytes: usize,
+        job: impl Fn(&Store, &mut Budget) -> Result<T> + Send + Sync + 'static,
+    ) -> Result<(Header, T)> {
+        let job = move |store: &Store, budget: &mut Budget| {
+            Ok((store.keys.revision, store.meta.term, job(store, budget)?))
+        };
+        let (revision, term, response) =
+            self.workers.build(view, || self.local(), reservation, max_bytes, job).await?;
+        Ok((self.header(revision, term), response))
     }
 
     pub async fn compact(&self, request: CompactionRequest) -> Result<Acknowledgement> {
-        let (header, _) =
-            self.propose(Command { compact: Some(request.clone()), ..default() }).await?;
+        let command = Command { compact: Some(request.clone()), ..default() };
+        let (header, _) = self.propose(command).await?;
         if request.physical {
-            self.swept(request.revision).await?;
+            self.wait_for_sweep(request.revision).await?;
         }
         Ok(Acknowledgement { header })
     }
 
-    /// Returns once the memory of all that is compacted is free. There is nothing else to do.
+    /// Waits until the memory of all that is compacted is free. A store in memory has no file to defragment.
     pub async fn defragment(&self) -> Result<Acknowledgement> {
-        self.swept(self.local().await?.keys.compacted).await.map(|_| Acknowledgement::default())
+        let compacted = self.local().await?.keys.compacted;
+        self.wait_for_sweep(compacted).await?;
+        Ok(Acknowledgement::default())
     }
 
-    async fn swept(&self, revision: i64) -> Result<View> {
-        self.until(|store| store.keys.kept.max(0) >= revision && store.keys.is_swept()).await
+    /// Waits until this member has freed what only earlier revisions than this one need.
+    async fn wait_for_sweep(&self, revision: i64) -> Result<()> {
+        self.until(|store| store.keys.kept.max(0) >= revision && store.keys.is_swept()).await?;
+        Ok(())
     }
 }

@@ -1,28 +1,31 @@
 //! The service Lease. Renewals go through the log, so each member knows when a lease ends.
 
+use bytes::Bytes;
+
 use super::Front;
-use super::output::Share;
+use super::response_memory::Reservation;
 use crate::api::*;
-use crate::store::Command;
+use crate::store::budget::Budget;
+use crate::store::{Command, Store};
 
 /// The most renewals in one command. Their reply must fit into 32 KiB.
-pub const MOST_RENEWALS: usize = 512;
+pub const MAX_RENEWALS: usize = 512;
+/// What a lease counts in the list of leases, in bytes.
+const LISTED_LEASE_BYTES: usize = 16;
 
 impl Front {
-    async fn leases_of(&self, command: Command) -> Result<Vec<LeaseResponse>> {
-        let (header, reply) = self.propose(command).await?;
-        Ok(reply
-            .leases
-            .into_iter()
-            .map(|it| LeaseResponse { header: header.clone(), ..it })
-            .collect())
+    /// Proposes a command about leases, and returns a response for each lease.
+    async fn propose_for_leases(&self, command: Command) -> Result<Vec<LeaseResponse>> {
+        let (header, mut reply) = self.propose(command).await?;
+        for lease in &mut reply.leases {
+            lease.header = header.clone();
+        }
+        Ok(reply.leases)
     }
 
     pub async fn grant(&self, request: LeaseGrantRequest) -> Result<LeaseResponse> {
-        self.leases_of(Command { grant: Some(request), ..self.growing() })
-            .await?
-            .pop()
-            .ok_or(RESPONSE_LOST)
+        let command = Command { grant: Some(request), ..self.growing() };
+        self.propose_for_leases(command).await?.pop().ok_or(RESPONSE_LOST)
     }
 
     pub async fn revoke(&self, lease: LeaseId) -> Result<Acknowledgement> {
@@ -31,36 +34,50 @@ impl Front {
     }
 
     pub async fn renew(&self, ids: Vec<i64>) -> Result<Vec<LeaseResponse>> {
-        self.leases_of(Command { renew: ids, ..default() }).await
+        self.propose_for_leases(Command { renew: ids, ..default() }).await
     }
 
     pub async fn time_to_live(
         &self,
         request: LeaseTimeToLiveRequest,
-        share: &mut Share,
+        reservation: &mut Reservation,
     ) -> Result<LeaseResponse> {
-        let command = Command { time_to_live: Some(LeaseId { id: request.id }), ..default() };
-        let mut response = self.leases_of(command).await?.pop().ok_or(RESPONSE_LOST)?;
+        let id = request.id;
+        let command = Command { time_to_live: Some(LeaseId { id }), ..default() };
+        let mut response = self.propose_for_leases(command).await?.pop().ok_or(RESPONSE_LOST)?;
         if request.keys {
             let view = self.local().await?;
-            let list = move || {
-                let keys: Vec<_> = view.leases.keys(request.id).cloned().collect();
-                let bytes = keys.iter().map(|key| key.len() + size_of_val(key)).sum();
-                Ok((keys, bytes))
-            };
-            response.keys = self.work(share, list).await?;
+            let job = move |store: &Store, budget: &mut Budget| list_keys(store, id, budget);
+            (_, response.keys) = self.build_read(view, reservation, usize::MAX, job).await?;
         }
         Ok(response)
     }
 
-    pub async fn leases(&self, share: &mut Share) -> Result<LeaseLeasesResponse> {
+    pub async fn leases(&self, reservation: &mut Reservation) -> Result<LeaseLeasesResponse> {
         let view = self.current().await?;
-        let header = self.header_of(&view);
-        let list = move || {
-            let leases: Vec<_> = view.leases.iter().map(|(id, _)| LeaseId { id }).collect();
-            let bytes = 16 * leases.len();
-            Ok((LeaseLeasesResponse { header: header.clone(), leases }, bytes))
-        };
-        self.work(share, list).await
+        let (header, leases) = self.build_read(view, reservation, usize::MAX, list_leases).await?;
+        Ok(LeaseLeasesResponse { header, leases })
     }
+}
+
+fn list_keys(store: &Store, lease: i64, budget: &mut Budget) -> Result<Vec<Bytes>> {
+    let mut keys = Vec::new();
+    for key in store.keys.scan_lease(lease) {
+        budget.spend_keys(1)?;
+        if let Some(key) = key {
+            budget.spend_bytes(key.len() + size_of::<Bytes>())?;
+            keys.push(key.clone());
+        }
+    }
+    Ok(keys)
+}
+
+fn list_leases(store: &Store, budget: &mut Budget) -> Result<Vec<LeaseId>> {
+    let mut leases = Vec::new();
+    for (id, _) in store.leases.iter() {
+        budget.spend_keys(1)?;
+        budget.spend_bytes(LISTED_LEASE_BYTES)?;
+        leases.push(LeaseId { id });
+    }
+    Ok(leases)
 }

@@ -9,8 +9,11 @@ mod findings;
 mod hub;
 mod kv;
 mod lease;
-pub mod output;
+pub mod response_memory;
+pub mod span_index;
 mod watch;
+pub mod watchers;
+pub mod workers;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -25,8 +28,10 @@ use tokio::time::timeout;
 
 pub use self::compactor::{Retention, Schedule};
 pub use self::election::Observer;
-pub use self::lease::MOST_RENEWALS;
+pub use self::lease::MAX_RENEWALS;
+use self::response_memory::ResponseMemory;
 pub use self::watch::WatchStream;
+use self::workers::Workers;
 use crate::api::*;
 use crate::options::Limits;
 use crate::store::{Command, Reply, Store, id_of};
@@ -40,7 +45,8 @@ pub type View = Seen<Store>;
 
 pub struct Front {
     pub limits: Limits,
-    pub output: Arc<output::Output>,
+    pub response_memory: Arc<ResponseMemory>,
+    pub workers: Workers,
     /// The size of the store at which this member, as the primary, refuses writes whatever the quota is.
     memory_limit: u64,
     config: ClusterConfig,
@@ -53,8 +59,6 @@ pub struct Front {
     hub: hub::Hub,
     /// The bytes of commands that may still be proposed.
     proposing: Semaphore,
-    /// The threads that may still work on large responses.
-    workers: Arc<Semaphore>,
     /// The last instance of a command from here. No view lacks it, so clients see their own writes.
     floor: AtomicU64,
     /// False until the member has all that it had before its start.
@@ -75,7 +79,8 @@ impl Front {
         client.gather();
         Ok(Front {
             limits,
-            output: Arc::new(output::Output::new(limits.unread_responses())),
+            response_memory: Arc::new(ResponseMemory::new(limits.unread_responses())),
+            workers: Workers::default(),
             memory_limit: config.store_limit_of(member.name())?,
             config: config.clone(),
             name: member.name().into(),
@@ -86,7 +91,6 @@ impl Front {
             reporter: member.reporter(),
             hub: hub::Hub::default(),
             proposing: Semaphore::new(synod::MOST_BYTES / 4 * 3),
-            workers: Arc::new(Semaphore::new(2)),
             floor: AtomicU64::new(0),
             is_ready: latest::Sender::new(false),
             has_quorum: latest::Sender::new(true),
@@ -104,7 +108,7 @@ impl Front {
             crate::systemd::notify_ready();
             self.compact_by(retention).await;
         };
-        tokio::join!(once_ready, self.follow(), self.probe(), self.report_health());
+        tokio::join!(once_ready, self.follow_store(), self.probe(), self.report_health());
     }
 
     fn header(&self, revision: i64, raft_term: u64) -> Header {
@@ -171,27 +175,6 @@ impl Front {
             view = look(self.reader.after(view.end())).await?;
         }
         Ok(view)
-    }
-
-    /// Does long work on another thread, and reserves the bytes that it says its result has. If it must wait for them, it
-    /// keeps neither the result nor the thread, and does the work again.
-    async fn work<T: Send + 'static>(
-        &self,
-        share: &mut output::Share,
-        work: impl Fn() -> Result<(T, usize)> + Send + Sync + 'static,
-    ) -> Result<T> {
-        let work = Arc::new(work);
-        loop {
-            let worker = Arc::clone(&self.workers).acquire_owned().await.map_err(|_| STOPPED)?;
-            let work = Arc::clone(&work);
-            let done = tokio::task::spawn_blocking(move || (work(), worker).0);
-            let (result, bytes) = done.await.map_err(|_| STOPPED)??;
-            if share.try_reserve(bytes) {
-                return Ok(result);
-            }
-            drop(result);
-            share.reserve(bytes).await;
-        }
     }
 }
 

@@ -1,6 +1,7 @@
-//! The service Watch: the watchers of one stream, and the order of their responses.
+//! The service Watch: the requests of one stream, and the order of its responses.
 //!
-//! A stream keeps no view while it waits for its client, so a client that does not read holds nothing of the store.
+//! A stream holds no view of the store while it waits for its client, so a client that does not read keeps no old
+//! versions in memory.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,90 +9,98 @@ use std::sync::Arc;
 use synod::StateMachine;
 use tokio::sync::Notify;
 
-use super::Front;
-use super::hub::{Entry, State, Stream, WATCHER};
-use super::output::Share;
+use super::hub::State;
+use super::response_memory::Reservation;
+use super::watchers::{Entry, Stream, StreamId, WatchId, Watchers};
+use super::{Front, View};
 use crate::api::*;
 use crate::store::Store;
+use crate::store::budget::Budget;
 use crate::store::watcher::{Step, Watcher};
 
 /// The id of a response that is for no watcher, or for all.
-const NO_ID: i64 = -1;
+const NO_ID: WatchId = -1;
+/// The memory of a watcher beyond the keys of its range, in bytes.
+const WATCHER_OVERHEAD: usize = 512;
+/// The most changes that a stream examines on the serving thread before it lets other tasks run.
+const MAX_EXAMINED: usize = 16_384;
+/// What a step counts beyond the changes that it examines.
+const STEP_COST: usize = 64;
 
 pub struct WatchStream<'a> {
     front: &'a Front,
-    id: u64,
+    id: StreamId,
     wake: Arc<Notify>,
-    next_id: i64,
-    /// The first watcher whose turn it may be.
-    turn: i64,
-    /// The watchers that are owed a notice of progress. [`NO_ID`] stands for the whole stream.
-    owed: VecDeque<i64>,
+    /// The lowest id that a watcher may get whose client names none.
+    next_watch_id: WatchId,
+    /// Watchers that are behind take turns in the order of their ids. The next turn is that of the first from this id on.
+    next_turn: WatchId,
+    /// The watchers that are owed a progress notification. [`NO_ID`] stands for the whole stream.
+    owed_progress: VecDeque<WatchId>,
+    /// The changes that the stream has examined since it last let other tasks run.
+    examined: usize,
     /// True between the fragments of a revision, where no other response may come.
     pub is_in_fragments: bool,
 }
 
-enum Turn {
-    Send(WatchResponse),
-    Reserve(usize),
-    Again,
-    Wait,
-}
-
 impl<'a> WatchStream<'a> {
     pub async fn open(front: &'a Front) -> Result<Self> {
-        let (view, stream) = (front.local().await?, Stream::default());
-        let (wake, mut state) = (Arc::clone(&stream.wake), front.hub.lock());
-        let id = state.next_id;
-        state.next_id += 1;
-        state.streams.insert(id, stream);
+        let view = front.local().await?;
+        let mut state = front.hub.lock();
+        let id = state.watchers.open_stream();
+        let wake = Arc::clone(&state.watchers.stream(id).wake);
         drop(state);
         front.hub.advance(view);
         Ok(WatchStream {
             front,
             id,
             wake,
-            next_id: 0,
-            turn: 0,
-            owed: VecDeque::new(),
+            next_watch_id: 0,
+            next_turn: 0,
+            owed_progress: VecDeque::new(),
+            examined: 0,
             is_in_fragments: false,
         })
     }
 
-    fn with<T>(&mut self, act: impl FnOnce(&mut Self, &mut Stream, &Store) -> T) -> T {
-        let State { view, streams, .. } = &mut *self.front.hub.lock();
-        let (stream, view) =
-            streams.get_mut(&self.id).zip(view.as_ref()).expect("an open stream has a view");
-        act(self, stream, view)
+    /// Calls a function with the member's watchers and their view, under the hub's lock.
+    fn with_hub<T>(&mut self, action: impl FnOnce(&mut Self, &mut Watchers, &View) -> T) -> T {
+        let State { view, watchers } = &mut *self.front.hub.lock();
+        action(self, watchers, view.as_ref().expect("the hub has a view while a stream is open"))
     }
 
-    fn response(&self, watch_id: i64, store: &Store) -> WatchResponse {
+    /// Moves the hub to a view with all writes of this member's clients, who would otherwise see the revision go back.
+    async fn refresh(&self) -> Result<()> {
+        self.front.hub.advance(self.front.local().await?);
+        Ok(())
+    }
+
+    fn response(&self, watch_id: WatchId, store: &Store) -> WatchResponse {
         WatchResponse { header: self.front.header_of(store), watch_id, ..default() }
     }
 
+    /// Handles a request, and returns its response if that is due at once.
     pub async fn on_request(&mut self, request: WatchRequest) -> Result<Option<WatchResponse>> {
         if let Some(request) = request.create_request {
-            return self.create(&request).await.map(Some);
+            return Ok(Some(self.create(&request).await?));
         }
-        self.front.hub.advance(self.front.local().await?);
-        if request.progress_request.is_some() && !self.owed.contains(&NO_ID) {
-            self.owed.push_back(NO_ID);
+        self.refresh().await?;
+        if request.progress_request.is_some() && !self.owed_progress.contains(&NO_ID) {
+            self.owed_progress.push_back(NO_ID);
         }
-        let cancel = |WatchCancelRequest { watch_id }| {
-            self.with(|me, stream, store| me.cancel(watch_id, stream, store))
-        };
-        Ok(request.cancel_request.and_then(cancel))
+        let Some(WatchCancelRequest { watch_id }) = request.cancel_request else { return Ok(None) };
+        Ok(self.with_hub(|this, watchers, store| this.cancel(watch_id, watchers, store)))
     }
 
     pub async fn create(&mut self, request: &WatchCreateRequest) -> Result<WatchResponse> {
-        self.front.hub.advance(self.front.local().await?);
-        Ok(self.with(|me, stream, store| match me.add(request, stream, store) {
-            Ok(id) => WatchResponse { created: true, ..me.response(id, store) },
+        self.refresh().await?;
+        Ok(self.with_hub(|this, watchers, store| match this.add(request, watchers, store) {
+            Ok(id) => WatchResponse { created: true, ..this.response(id, store) },
             Err(why) => WatchResponse {
                 created: true,
                 canceled: true,
                 cancel_reason: why.into(),
-                ..me.response(NO_ID, store)
+                ..this.response(NO_ID, store)
             },
         }))
     }
@@ -99,145 +108,239 @@ impl<'a> WatchStream<'a> {
     fn add(
         &mut self,
         request: &WatchCreateRequest,
-        stream: &mut Stream,
+        watchers: &mut Watchers,
         store: &Store,
-    ) -> Result<i64, &'static str> {
+    ) -> Result<WatchId, &'static str> {
         let watcher = Watcher::new(request, &store.keys);
-        if !watcher.span.contains(&watcher.span.start) {
+        if watcher.span.is_empty() {
             return Err("mvcc: watcher range is empty");
-        } else if request.watch_id != 0 && stream.watchers.contains_key(&request.watch_id) {
+        }
+        let entries = &watchers.stream(self.id).entries;
+        if request.watch_id != 0 && entries.contains_key(&request.watch_id) {
             return Err("mvcc: duplicate watch ID provided on the WatchStream");
         }
-        let bytes = WATCHER + 2 * request.key.len() + request.range_end.len();
-        let memory = Arc::clone(&self.front.hub.memory).try_acquire_many_owned(bytes as u32);
-        let _memory = memory.map_err(|_| "synod-etcd: this member has too many watchers")?;
+        // The span of a single key has that key twice.
+        let bytes = WATCHER_OVERHEAD + 2 * request.key.len() + request.range_end.len();
+        let memory = Arc::clone(&self.front.hub.memory)
+            .try_acquire_many_owned(bytes as u32)
+            .map_err(|_| "synod-etcd: this member has too many watchers")?;
         let mut id = request.watch_id;
         if id == 0 {
-            id = (self.next_id..).find(|it| !stream.watchers.contains_key(it)).unwrap_or_default();
-            self.next_id = id + 1;
+            id = self.next_watch_id;
+            while entries.contains_key(&id) {
+                id += 1;
+            }
+            self.next_watch_id = id + 1;
         }
-        stream.watchers.insert(
+        let wants_progress = request.progress_notify;
+        watchers.add(
+            self.id,
             id,
-            Entry { watcher, wants_progress: request.progress_notify, is_quiet: true, _memory },
+            Entry { watcher, wants_progress, is_quiet: true, _memory: memory },
         );
-        stream.behind.insert(id);
         Ok(id)
     }
 
-    fn cancel(&mut self, id: i64, stream: &mut Stream, store: &Store) -> Option<WatchResponse> {
-        stream.behind.remove(&id);
+    /// Removes a watcher. Returns the response that says so, unless there is no such watcher.
+    fn cancel(
+        &mut self,
+        id: WatchId,
+        watchers: &mut Watchers,
+        store: &Store,
+    ) -> Option<WatchResponse> {
         self.is_in_fragments = false;
-        stream
-            .watchers
-            .remove(&id)
-            .map(|_| WatchResponse { canceled: true, ..self.response(id, store) })
+        if !watchers.remove(self.id, id) {
+            return None;
+        }
+        Some(WatchResponse { canceled: true, ..self.response(id, store) })
     }
 
-    /// Tells the progress to the watchers that want it, and that have had no event since the last call.
+    /// Ends an interval of progress notifications. Each watcher that wants them and has had no event is owed one.
     pub fn on_interval(&mut self) {
-        self.with(|me, stream, _| {
-            me.owed.retain(|id| *id == NO_ID);
-            for (id, entry) in &mut stream.watchers {
-                if std::mem::replace(&mut entry.is_quiet, true) && entry.wants_progress {
-                    me.owed.push_front(*id);
+        self.with_hub(|this, watchers, _| {
+            this.owed_progress.retain(|id| *id == NO_ID);
+            for (id, entry) in &mut watchers.stream(this.id).entries {
+                if entry.is_quiet && entry.wants_progress {
+                    this.owed_progress.push_front(*id);
                 }
+                entry.is_quiet = true;
             }
         });
     }
 
-    /// Waits for the next response. Nothing is lost if the wait is given up.
-    pub async fn next(&mut self, share: &mut Share) -> WatchResponse {
+    /// Waits for the next response. It is for callers that send the stream no requests meanwhile.
+    pub async fn next(&mut self, reservation: &mut Reservation) -> Result<WatchResponse> {
         loop {
-            match self.with(|me, stream, store| me.take_turn(stream, store, share.room())) {
-                Turn::Send(response) => return response,
-                Turn::Reserve(bytes) => {
-                    share.held = None;
-                    share.reserve(bytes).await;
-                }
-                Turn::Again => tokio::task::yield_now().await,
-                Turn::Wait => {
-                    share.held = None;
-                    self.wake.notified().await;
-                }
+            self.ready().await;
+            if let Some(response) = self.take_turn(reservation).await? {
+                return Ok(response);
             }
         }
     }
 
-    fn take_turn(&mut self, stream: &mut Stream, store: &Store, room: usize) -> Turn {
-        if let Some(id) = self.next_progress(stream, store.keys.revision) {
-            return Turn::Send(self.response(id, store));
+    /// Waits until [`take_turn`](Self::take_turn) has something to do. Nothing is lost if the wait is given up.
+    pub async fn ready(&mut self) {
+        while !self.with_hub(Self::is_ready) {
+            self.wake.notified().await;
         }
-        let Some(&id) = stream.behind.range(self.turn..).next().or(stream.behind.first()) else {
-            return Turn::Wait;
+    }
+
+    fn is_ready(&mut self, watchers: &mut Watchers, view: &View) -> bool {
+        if !watchers.stream(self.id).behind.is_empty() {
+            return true;
+        }
+        if self.owed_progress.is_empty() {
+            return false;
+        }
+        let is_dispatched = watchers.is_dispatched(&view.keys);
+        if !is_dispatched {
+            watchers.wake_when_dispatched(self.id);
+        }
+        is_dispatched
+    }
+
+    /// Returns a progress notification that is due, or lets one watcher take a step. That may give no response.
+    ///
+    /// The caller should see it through: starting again for each request would lose the place in the queues for memory
+    /// and for a worker.
+    pub async fn take_turn(
+        &mut self,
+        reservation: &mut Reservation,
+    ) -> Result<Option<WatchResponse>> {
+        if self.examined >= MAX_EXAMINED {
+            self.examined = 0;
+            tokio::task::yield_now().await;
+        }
+        if let Some(progress) = self.with_hub(Self::next_progress) {
+            return Ok(Some(progress));
+        }
+        let Some(id) = self.with_hub(|this, watchers, _| this.whose_turn(watchers)) else {
+            return Ok(None);
         };
-        let entry = stream.watchers.get_mut(&id).expect("only watchers are behind");
-        self.turn = id;
-        match entry.watcher.step(&store.keys, room) {
-            Step::Needs(bytes) if bytes <= self.front.limits.largest_response(store.size()) => {
-                Turn::Reserve(bytes)
+        loop {
+            let mut step = self.step_here(id, reservation.capacity());
+            if step == Step::NeedsKeys {
+                step = self.step_on_worker(id, reservation.capacity()).await?;
             }
-            Step::Needs(_) => {
-                let cancel_reason =
-                    "synod-etcd: a revision is larger than --max-response-bytes: ask for fragments"
-                        .into();
-                Turn::Send(WatchResponse {
-                    cancel_reason,
-                    ..self.cancel(id, stream, store).unwrap_or_default()
-                })
+            if let Step::NeedsBytes(bytes) = step
+                && bytes <= self.largest_response()
+            {
+                reservation.reserve(bytes).await;
+                continue;
             }
-            Step::Compacted => {
-                let (header, compact_revision) =
-                    (self.front.header(0, store.meta.term), store.keys.compacted.max(1));
-                Turn::Send(WatchResponse {
-                    header,
-                    compact_revision,
-                    ..self.cancel(id, stream, store).unwrap_or_default()
-                })
+            let response =
+                self.with_hub(|this, watchers, store| this.respond(id, step, watchers, store));
+            if response.is_none() {
+                reservation.release();
             }
-            Step::Events { events, fragment } => {
-                (self.turn, self.is_in_fragments) =
-                    (id.wrapping_add(i64::from(!fragment)), fragment);
-                if entry.watcher.next.is_none() {
-                    stream.behind.remove(&id);
-                }
-                if events.is_empty() {
-                    return Turn::Again;
-                }
-                entry.is_quiet = false;
-                Turn::Send(WatchResponse { events, fragment, ..self.response(id, store) })
-            }
+            return Ok(response);
         }
     }
 
-    /// Progress says that all events up to its revision are sent. A client resumes from there, so a watcher that starts
-    /// later must not get it.
-    fn next_progress(&mut self, stream: &Stream, revision: i64) -> Option<i64> {
-        let is_level = |it: &Entry| it.watcher.next.is_none() && it.watcher.start <= revision + 1;
-        while !self.is_in_fragments
-            && let Some(&id) = self.owed.front()
-        {
+    fn whose_turn(&self, watchers: &mut Watchers) -> Option<WatchId> {
+        let behind = &watchers.stream(self.id).behind;
+        behind.range(self.next_turn..).next().or(behind.first()).copied()
+    }
+
+    fn largest_response(&mut self) -> usize {
+        self.with_hub(|this, _, store| this.front.limits.largest_response(store.size()))
+    }
+
+    fn step_here(&mut self, id: WatchId, max_bytes: usize) -> Step {
+        let mut budget = Budget { bytes: max_bytes, keys: MAX_EXAMINED };
+        let step = self.with_hub(|this, watchers, store| {
+            let watcher = &mut watchers.entry(this.id, id).watcher;
+            watcher.step(&store.keys, &this.front.hub.history, &mut budget)
+        });
+        self.examined += STEP_COST + MAX_EXAMINED - budget.keys;
+        step
+    }
+
+    /// Takes the step on another thread, for a revision with very many changes.
+    async fn step_on_worker(&mut self, id: WatchId, max_bytes: usize) -> Result<Step> {
+        let worker = self.front.workers.long.enter().await?;
+        let history = Arc::clone(&self.front.hub.history);
+        // The hub leaves a watcher alone while it is behind, so the copy can replace it afterwards.
+        let (mut watcher, view) = self.with_hub(|this, watchers, view| {
+            (watchers.entry(this.id, id).watcher.clone(), view.clone())
+        });
+        let job = move || {
+            let mut budget = Budget { bytes: max_bytes, keys: usize::MAX };
+            (watcher.step(&view.keys, &history, &mut budget), watcher)
+        };
+        let (step, watcher) = worker.run(job).await?;
+        self.with_hub(|this, watchers, _| watchers.entry(this.id, id).watcher = watcher);
+        Ok(step)
+    }
+
+    /// Turns the last step of a watcher's turn into its response.
+    fn respond(
+        &mut self,
+        id: WatchId,
+        step: Step,
+        watchers: &mut Watchers,
+        store: &Store,
+    ) -> Option<WatchResponse> {
+        match step {
+            Step::Events { events, fragment } => {
+                self.is_in_fragments = fragment;
+                self.next_turn = if fragment { id } else { id.wrapping_add(1) };
+                watchers.idle_if_caught_up(self.id, id, &store.keys);
+                if events.is_empty() {
+                    return None;
+                }
+                watchers.entry(self.id, id).is_quiet = false;
+                Some(WatchResponse { events, fragment, ..self.response(id, store) })
+            }
+            Step::NeedsBytes(_) | Step::NeedsKeys => {
+                let reason =
+                    "synod-etcd: a revision is larger than --max-response-bytes: ask for fragments";
+                let response = self.cancel(id, watchers, store)?;
+                Some(WatchResponse { cancel_reason: reason.into(), ..response })
+            }
+            Step::Compacted => Some(WatchResponse {
+                header: self.front.header(0, store.meta.term),
+                compact_revision: store.keys.compacted.max(1),
+                ..self.cancel(id, watchers, store)?
+            }),
+        }
+    }
+
+    /// Returns the next progress notification that may be sent. It promises that all events up to its revision are sent,
+    /// which is unknown while some changes are not dispatched.
+    fn next_progress(&mut self, watchers: &mut Watchers, view: &View) -> Option<WatchResponse> {
+        if self.is_in_fragments || !watchers.is_dispatched(&view.keys) {
+            return None;
+        }
+        let stream = watchers.stream(self.id);
+        let revision = view.keys.revision;
+        while let Some(&id) = self.owed_progress.front() {
             if id == NO_ID && !stream.behind.is_empty() {
+                // The client has asked for it, so it is sent once the watchers have caught up.
                 return None;
             }
-            self.owed.pop_front();
+            self.owed_progress.pop_front();
             let is_due = match id {
-                NO_ID => stream.watchers.values().all(is_level),
-                _ => stream.watchers.get(&id).is_some_and(is_level),
+                NO_ID => stream.entries.keys().all(|id| has_reached(stream, *id, revision)),
+                _ => has_reached(stream, id, revision),
             };
             if is_due {
-                return Some(id);
+                return Some(self.response(id, view));
             }
         }
         None
     }
 }
 
+/// Returns true if the watcher has had all events up to this revision, and wants all later ones. A client resumes from
+/// the revision of its last notification, so a watcher that starts in the future must not get one.
+fn has_reached(stream: &Stream, id: WatchId, revision: i64) -> bool {
+    let has_started = |entry: &Entry| entry.watcher.start <= revision + 1;
+    !stream.behind.contains(&id) && stream.entries.get(&id).is_some_and(has_started)
+}
+
 impl Drop for WatchStream<'_> {
     fn drop(&mut self) {
-        let mut state = self.front.hub.lock();
-        state.streams.remove(&self.id);
-        if state.streams.is_empty() {
-            state.view = None;
-        }
+        self.front.hub.close_stream(self.id);
     }
 }

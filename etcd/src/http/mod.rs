@@ -2,6 +2,7 @@
 
 pub mod authority;
 mod connections;
+pub mod delivery;
 pub mod probes;
 mod requests;
 mod responses;
@@ -20,11 +21,12 @@ use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{self, sleep};
 
 use self::authority::Lenient;
 use self::connections::{Seat, Seats};
+use self::delivery::Recipient;
 use crate::front::Front;
 use crate::tls::{self, Acceptor};
 
@@ -80,7 +82,7 @@ type Place = [OwnedSemaphorePermit; 2];
 struct Connection {
     /// Three quarters of those of the member.
     places: Places,
-    close: Notify,
+    recipient: Arc<Recipient>,
 }
 
 fn room(size: usize) -> Arc<Semaphore> {
@@ -196,6 +198,9 @@ impl Server {
         let _ = socket.set_nodelay(true);
         // HTTP/1 has no pings, so a quiet watch of a host that is gone would stay for ever.
         let _ = set_socket_keepalive(&socket, true).and(set_tcp_keepidle(&socket, GREETING));
+        // Otherwise the kernel takes megabytes at a time, and a slow client seems to read nothing in between.
+        #[cfg(target_os = "linux")]
+        let _ = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(128 << 10);
         let Some(tls) = tls else { return self.serve(socket, seat).await };
         let Ok(peer) = socket.peer_addr() else { return };
         let handshake = async {
@@ -237,8 +242,10 @@ impl Server {
         let Some(Ok(input)) = self.greeting(Lenient::new(input)).await else { return };
         let socket = tokio::io::join(input, output);
         let most = self.front.limits.max_concurrent_streams as usize;
-        let connection =
-            Arc::new(Connection { places: [most - most / 4; 2].map(room), close: Notify::new() });
+        let connection = Arc::new(Connection {
+            places: [most - most / 4; 2].map(room),
+            recipient: Arc::default(),
+        });
         let service = service_fn(|request| {
             seat.keep();
             let answer = routes::answer(Arc::clone(&self), request, Arc::clone(&connection));
@@ -247,7 +254,7 @@ impl Server {
         let mut served = pin!(self.builder.serve_connection(TokioIo::new(socket), service));
         tokio::select! {
             _ = &mut served => {}
-            () = connection.close.notified() => tracing::warn!("a connection is closed, because it does not read responses for which others wait"),
+            () = connection.recipient.must_close.notified() => tracing::warn!("a connection is closed, because it does not read responses for which others wait"),
             () = self.stopping() => {
                 // In HTTP/2 this sends GOAWAY, so that clients make their next calls elsewhere.
                 served.as_mut().graceful_shutdown();

@@ -5,119 +5,60 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame};
 use hyper::{HeaderMap, Response, StatusCode};
 use serde_json::json;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tokio::time::timeout;
+use tokio::sync::mpsc;
 
-use super::{Connection, Place};
+use super::Place;
+use super::delivery::{Recipient, deliver};
 use crate::api::Message;
 use crate::api::framing::Format;
 use crate::api::pieces::Pieces;
 use crate::api::status::*;
-use crate::front::output::Share;
+use crate::front::Front;
+use crate::front::response_memory::Reservation;
+use crate::front::workers::Lane;
 
-/// While others wait for room, a client must read this many bytes in each second.
-const SLOWEST: usize = 4 << 20;
-
+/// The end into which a call sends its responses.
 pub struct Responses {
-    pub share: Share,
+    /// The memory for the next response.
+    pub reservation: Reservation,
     format: Format,
-    sender: mpsc::Sender<Bytes>,
-    connection: Arc<Connection>,
-}
-
-/// The share of the budget that a large response holds, until the connection has sent all its pieces or is closed.
-struct Reservation {
-    _held: OwnedSemaphorePermit,
-    _gone: oneshot::Sender<()>,
-}
-
-/// A piece of a large response.
-struct Unread {
-    bytes: Vec<u8>,
-    _reservation: Arc<Reservation>,
-}
-
-impl AsRef<[u8]> for Unread {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
+    body: mpsc::Sender<Bytes>,
+    recipient: Arc<Recipient>,
+    encoders: Lane,
 }
 
 impl Responses {
+    /// Sends a message. It first waits for memory, unless the call has reserved that.
     pub async fn send(&mut self, message: impl Message) -> Result<()> {
-        if self.share.held.is_none() {
-            self.share.reserve(message.encoded_len()).await;
+        if self.reservation.is_empty() {
+            self.reservation.reserve(message.encoded_len()).await;
         }
         self.send_all(std::iter::once(message)).await
     }
 
-    /// Sends messages that are small together, or for which the call has reserved room.
+    /// Sends messages that are small together, or for which the call has reserved memory.
     pub async fn send_all<M: Message>(
         &mut self,
         messages: impl Iterator<Item = M> + Send + 'static,
     ) -> Result<()> {
         let format = self.format;
-        let Some(held) = self.share.held.take() else {
-            for bytes in messages.map(|message| format.encode(&message)) {
-                self.sender.send(bytes.into()).await.map_err(|_| STOPPED)?;
+        let Some(grant) = self.reservation.take_grant() else {
+            for message in messages {
+                self.body.send(format.encode(&message).into()).await.map_err(|_| STOPPED)?;
             }
             return Ok(());
         };
-        let pieces = Box::new(messages.flat_map(move |message| Pieces::new(format, message)));
-        let sending = send_pieces(pieces, held, self.sender.clone(), Arc::clone(&self.connection));
-        // A task of its own, because the call may end first.
-        tokio::spawn(sending).await.map_err(|_| STOPPED)
-    }
-}
-
-/// Encodes each piece of a large response once the connection has taken the one before.
-async fn send_pieces(
-    pieces: Box<dyn Iterator<Item = Vec<u8>> + Send>,
-    held: OwnedSemaphorePermit,
-    sender: mpsc::Sender<Bytes>,
-    connection: Arc<Connection>,
-) {
-    let budget = Arc::clone(held.semaphore());
-    let (gone_sender, gone) = oneshot::channel();
-    let reservation = Arc::new(Reservation { _held: held, _gone: gone_sender });
-    let mut pieces = pieces.peekable();
-    while pieces.peek().is_some() && !sender.is_closed() {
-        let send_some = async {
-            let mut sent = 0;
-            while sent < SLOWEST
-                && let Some(bytes) = pieces.next()
-            {
-                sent += bytes.len();
-                let piece = Unread { bytes, _reservation: Arc::clone(&reservation) };
-                if sender.send(Bytes::from_owner(piece)).await.is_err() {
-                    return;
-                }
-                // Other calls get their turn, even if the client reads as fast as this encodes.
-                tokio::task::yield_now().await;
-            }
-        };
-        connection.must_read(send_some, &budget).await;
-    }
-    drop((pieces, reservation));
-    connection.must_read(gone, &budget).await;
-}
-
-impl Connection {
-    async fn must_read(&self, is_read: impl Future, budget: &Semaphore) {
-        let (mut is_read, mut patience) = (std::pin::pin!(is_read), Duration::from_secs(1));
-        while timeout(patience, &mut is_read).await.is_err() {
-            // A waiter takes all that is free, until it has enough.
-            if budget.available_permits() == 0 {
-                self.close.notify_one();
-            }
-            patience = Duration::from_millis(100);
-        }
+        let encoding = Box::new(messages.flat_map(move |message| Pieces::new(format, message)));
+        let recipient = Arc::clone(&self.recipient);
+        let delivery =
+            deliver(encoding, grant, self.body.clone(), recipient, self.encoders.clone());
+        // A task of its own, because the pieces hold their memory even if the call ends first.
+        tokio::spawn(delivery).await.map_err(|_| STOPPED)
     }
 }
 
@@ -133,11 +74,19 @@ impl Outgoing {
     /// Runs a call until it ends or its client leaves, and returns once the call has a response or an error.
     pub async fn of<F: Future<Output = Result<()>> + Send + 'static>(
         format: Format,
-        (share, connection, place): (Share, Arc<Connection>, Place),
+        front: &Front,
+        recipient: Arc<Recipient>,
+        place: Place,
         call: impl FnOnce(Responses) -> F,
     ) -> Response<Outgoing> {
         let (sender, receiver) = mpsc::channel(1);
-        let task = tokio::spawn(call(Responses { share, format, sender, connection }));
+        let task = tokio::spawn(call(Responses {
+            reservation: front.response_memory.reservation(),
+            format,
+            body: sender,
+            recipient,
+            encoders: front.workers.encoders.clone(),
+        }));
         let mut body =
             Outgoing { format, first: None, rest: Some((receiver, task)), place: Some(place) };
         match poll_fn(|context| body.poll_next(context)).await {

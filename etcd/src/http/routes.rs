@@ -13,7 +13,7 @@ use super::responses::{Outgoing, Responses};
 use super::{Connection, Server, probes, timeout};
 use crate::api::framing::{Decoder, Format};
 use crate::api::*;
-use crate::front::{Front, MOST_RENEWALS, Observer, WatchStream};
+use crate::front::{Front, MAX_RENEWALS, Observer, WatchStream};
 
 /// A call is `Name [as "name in gRPC"] ["path in JSON"]...,`.
 macro_rules! routes {
@@ -115,7 +115,7 @@ pub async fn answer(
         [header("hasleader"), header("grpc-metadata-hasleader")].contains(&&b"true"[..]);
     let decoder = Decoder::new(format, front.limits.max_request_bytes as usize + (512 << 10));
     let requests = Requests::new(body, decoder, Arc::clone(&server.input));
-    let share = front.output.share();
+    let shared_front = Arc::clone(&front);
     let run = |responses| async move {
         require(!may_last || !*server.is_stopping.borrow(), STOPPED)?;
         let mut has_quorum = front.has_quorum.subscribe();
@@ -128,7 +128,7 @@ pub async fn answer(
             ended = serve(&front, route, requests, responses) => ended,
         }
     };
-    Outgoing::of(format, (share, connection, place), run).await
+    Outgoing::of(format, &shared_front, Arc::clone(&connection.recipient), place, run).await
 }
 
 async fn page(front: &Front, path: &str, query: &str) -> Response<Outgoing> {
@@ -167,24 +167,24 @@ async fn serve(
         };
     }
     match route {
-        Route::Put => unary!(it => front.put(it, &mut out.share)),
-        Route::Range => unary!(it => front.range(it, &mut out.share)),
-        Route::Txn => unary!(it => front.txn(it, &mut out.share)),
-        Route::DeleteRange => unary!(it => front.delete_range(it, &mut out.share)),
+        Route::Put => unary!(it => front.put(it, &mut out.reservation)),
+        Route::Range => unary!(it => front.range(it, &mut out.reservation)),
+        Route::Txn => unary!(it => front.txn(it, &mut out.reservation)),
+        Route::DeleteRange => unary!(it => front.delete_range(it, &mut out.reservation)),
         Route::Compact => unary!(it => front.compact(it)),
         Route::RangeStream => Box::pin(range_stream(front, requests, out)).await,
         Route::Watch => Box::pin(watch(front, requests, out)).await,
         Route::LeaseGrant => unary!(it => front.grant(it)),
         Route::LeaseRevoke => unary!(it => front.revoke(it)),
         Route::LeaseKeepAlive => Box::pin(keep_alive(front, requests, out)).await,
-        Route::LeaseTimeToLive => unary!(it => front.time_to_live(it, &mut out.share)),
-        Route::LeaseLeases => unary!(Empty {} => front.leases(&mut out.share)),
+        Route::LeaseTimeToLive => unary!(it => front.time_to_live(it, &mut out.reservation)),
+        Route::LeaseLeases => unary!(Empty {} => front.leases(&mut out.reservation)),
         Route::MemberList => unary!(it => front.member_list(it)),
         Route::Status => unary!(Empty {} => front.status()),
         Route::Alarm => unary!(it => front.alarm(it)),
         Route::Defragment => unary!(Empty {} => front.defragment()),
-        Route::Hash => unary!(Empty {} => front.hash(&mut out.share)),
-        Route::HashKV => unary!(it => front.hash_kv(it, &mut out.share)),
+        Route::Hash => unary!(Empty {} => front.hash()),
+        Route::HashKV => unary!(it => front.hash_kv(it)),
         Route::MoveLeader => unary!(it => front.move_leader(it)),
         Route::Lock => unary!(it => front.lock(it)),
         Route::Unlock => unary!(it => front.unlock(it)),
@@ -200,7 +200,7 @@ async fn serve(
 
 async fn range_stream(front: &Front, mut requests: Requests, mut out: Responses) -> Result<()> {
     let request = requests.only().await?;
-    let messages = requests.during(front.range_stream(request, &mut out.share)).await?;
+    let messages = requests.during(front.range_stream(request, &mut out.reservation)).await?;
     requests.during(out.send_all(messages)).await
 }
 
@@ -222,7 +222,7 @@ async fn watch(front: &Front, mut requests: Requests, mut out: Responses) -> Res
                     None
                 }
             },
-            response = stream.next(&mut out.share) => Some(response),
+            () = stream.ready() => requests.during(stream.take_turn(&mut out.reservation)).await?,
             _ = progress.tick() => {
                 stream.on_interval();
                 None
@@ -238,7 +238,7 @@ async fn watch(front: &Front, mut requests: Requests, mut out: Responses) -> Res
 async fn keep_alive(front: &Front, mut requests: Requests, mut out: Responses) -> Result<()> {
     while let Some(LeaseId { id }) = requests.next().await? {
         let mut ids = vec![id];
-        while ids.len() < MOST_RENEWALS {
+        while ids.len() < MAX_RENEWALS {
             let next = tokio::select! { biased; next = requests.next() => next?, none = ready(None) => none };
             let Some(LeaseId { id }) = next else { break };
             ids.push(id);

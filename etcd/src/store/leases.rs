@@ -1,6 +1,5 @@
 //! Leases. Times are those of the [`LeaseClock`](super::LeaseClock), in milliseconds.
 
-use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 
 use super::keys::OVERHEAD;
@@ -30,7 +29,6 @@ pub struct Leases {
     all: OrdMap<i64, Lease>,
     /// Has each lease once. It ignores `all_renewed`, so a lease may end later than it says.
     deadlines: OrdSet<(u64, i64)>,
-    keys: OrdSet<(i64, Bytes)>,
     /// Each lease counts as renewed at this time.
     pub all_renewed: u64,
 }
@@ -76,19 +74,5 @@ impl Leases {
         let id = self.deadlines.get_min()?.1;
         let Lease { ttl, renewed } = self.get(id)?;
         (self.set(id, ttl, renewed).deadline() <= now).then_some(id)
-    }
-
-    pub fn keys(&self, id: i64) -> impl Iterator<Item = &Bytes> {
-        self.keys.range((id, Bytes::new())..).take_while(move |it| it.0 == id).map(|it| &it.1)
-    }
-
-    /// Zero is no lease.
-    pub fn move_key(&mut self, key: &Bytes, from: i64, to: i64) {
-        if from != to && from != 0 {
-            self.keys.remove(&(from, key.clone()));
-        }
-        if from != to && to != 0 {
-            self.keys.insert((to, key.clone()));
-        }
     }
 }

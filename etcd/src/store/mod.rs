@@ -5,28 +5,34 @@
 //! | 0 | has its whole time again |
 //! | 1 | has the time that it had before |
 
+pub mod budget;
 mod commands;
+mod deletion;
+pub mod history_index;
 pub mod keys;
 mod lease_clock;
 pub mod leases;
+mod response;
 mod snapshot;
-pub mod txn;
+pub mod span;
+mod txn;
 pub mod watcher;
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use prost::Message as _;
 use synod::{Context, Instance, RestoreError, StateMachine};
 
+use self::budget::Budget;
 pub use self::commands::*;
 use self::keys::Keys;
 use self::leases::Leases;
-use self::txn::Room;
 use crate::api::*;
 
 /// The most leases or changes that one command of the store's own deals with, so that it takes a few milliseconds.
 const BATCH: usize = 1000;
+/// The number of deleted keys that each command settles. A primary that has none left proposes no command for them.
+const SETTLED_PER_COMMAND: usize = 8;
 /// What is compacted stays for this many milliseconds, for responses and watchers that are about to need it.
 const SWEEPS_AFTER: u64 = 1000;
 /// In version 0, a lease that is overdue by this many milliseconds without any command shows an outage.
@@ -55,6 +61,7 @@ impl Store {
     fn run(&mut self, command: Command, length: usize, context: Context) -> Result<Reply> {
         let now = (context.time.as_millis() as u64).max(command.tidies_at).max(self.meta.time);
         self.pass_time(now, context.instance);
+        self.keys.settle(SETTLED_PER_COMMAND);
         let mut reply = Reply::default();
         if command.elected {
             self.meta.term += 1;
@@ -126,6 +133,7 @@ impl Store {
             self.keys.kept = self.meta.sweeps_to.min(self.keys.compacted);
             self.plan_sweep(now);
         }
+        self.keys.settle(BATCH);
         self.keys.sweep(BATCH);
     }
 
@@ -137,7 +145,7 @@ impl Store {
         let told = |id, ttl| LeaseResponse { id, ttl, ..default() };
         if let Some(txn) = command.txn {
             let trace = self.execute(&txn)?;
-            reply.txn = self.answer(&txn, &trace, &mut { Room::SMALL }).ok();
+            reply.txn = self.answer(&txn, &trace, &mut { Budget::SMALL }).ok();
             reply.trace = reply.txn.is_none().then_some(trace);
         } else if let Some(CompactionRequest { revision, .. }) = command.compact {
             require(revision > self.keys.compacted, COMPACTED)?;
@@ -217,27 +225,8 @@ impl Store {
         Some(alarm)
     }
 
-    fn change(&mut self, version: KeyValue) {
-        let (key, lease) = (version.key.clone(), version.lease);
-        let before = self.keys.change(version);
-        self.leases.move_key(&key, before.map_or(0, |it| it.lease), lease);
-    }
-
-    fn load(&mut self, version: KeyValue) {
-        self.leases.move_key(
-            &version.key,
-            self.keys.get(&version.key).map_or(0, |it| it.lease),
-            version.lease,
-        );
-        self.keys.load(version);
-    }
-
-    fn delete(&mut self, keys: Vec<Bytes>, mod_revision: i64) {
-        keys.into_iter().for_each(|key| self.change(KeyValue { key, mod_revision, ..default() }));
-    }
-
     fn revoke(&mut self, id: i64) {
-        self.delete(self.leases.keys(id).cloned().collect(), self.keys.revision + 1);
+        self.keys.delete_keys_of_lease(id, self.keys.revision + 1);
         self.leases.remove(id);
     }
 
@@ -266,7 +255,7 @@ impl Store {
         for LeaseGrantRequest { id, ttl } in step.leases {
             self.leases.set(id, ttl, lease_time);
         }
-        step.keys.into_iter().filter(|it| !it.is_deletion()).for_each(|it| self.load(it));
+        step.keys.into_iter().filter(|it| !it.is_deletion()).for_each(|it| self.keys.load(it));
         if step.ends_at > 0 {
             // The gap in the points tells watchers of the empty store that they have missed something.
             let keys = &mut self.keys;
@@ -331,7 +320,9 @@ impl StateMachine for Store {
         let for_leases = self.meta.is_new_term
             || self.is_pulse_due(now)
             || self.leases.next_deadline() <= self.lease_time(now);
-        let is_due = for_leases || self.may_sweep_more(now) || !self.keys.is_swept();
+        let for_keys =
+            self.may_sweep_more(now) || !self.keys.is_swept() || self.keys.unsettled() > 0;
+        let is_due = for_leases || for_keys;
         let tidy = || Command { tidies_at: now, ..default() }.encode_to_vec();
         (is_due && self.meta.import == 0).then(tidy)
     }

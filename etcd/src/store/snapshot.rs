@@ -3,7 +3,7 @@
 use prost::Message as _;
 use synod::RestoreError;
 
-use super::keys::Span;
+use super::span::Span;
 use super::{Head, Record, SavedLease, Store};
 use crate::api::{KeyValue, default};
 
@@ -21,9 +21,13 @@ pub fn write(store: &Store) -> impl Iterator<Item = Vec<u8>> {
         all_renewed: leases.all_renewed,
     };
     let leases = leases.iter().map(|(id, it)| SavedLease { id, ttl: it.ttl, renewed: it.renewed });
-    let changes = keys.changes(keys.first).map(|(point, it)| match point < keys.swept {
-        true => Record { swept: Some(KeyValue::clone(it)), ..default() },
-        false => Record { change: Some(KeyValue::clone(it)), ..default() },
+    let changes = keys.changes(keys.first).map(|(point, change)| {
+        let version = Some(KeyValue::clone(&change.to_version()));
+        if point < keys.swept {
+            Record { swept: version, ..default() }
+        } else {
+            Record { change: version, ..default() }
+        }
     });
     let mut records = std::iter::once(Record { head: Some(head), ..default() })
         .chain(leases.map(|it| Record { lease: Some(it), ..default() }))
@@ -78,14 +82,14 @@ fn add(store: &mut Store, record: Record, last: u8) -> Option<u8> {
         store.leases.set(id, ttl, renewed);
         Some(2)
     } else if let Some(version) = record.key {
-        store.load(version);
+        store.keys.load(version);
         Some(3)
     } else if let Some(version) = record.swept {
         store.keys.load_swept(version);
         Some(4)
     } else if let Some(version) = record.change.filter(|it| it.mod_revision <= store.keys.revision)
     {
-        store.change(version);
+        store.keys.change(version);
         Some(5)
     } else {
         record.end.then_some(6)

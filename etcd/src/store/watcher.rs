@@ -1,42 +1,73 @@
-//! A watcher is a place in the history. It holds no events, so a slow one costs nothing until compaction overtakes it.
+//! Turns the history into the events of one watcher.
+//!
+//! A watcher is only a position in the history. It buffers no events, so a slow one costs no memory. If a compaction
+//! overtakes it, it is cancelled.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::keys::{Keys, Point, Span};
-use super::txn::Room;
+use super::budget::Budget;
+use super::history_index::HistoryIndex;
+use super::keys::{Change, Keys, Point};
+use super::span::Span;
 use crate::api::*;
 
-/// The most changes that one step looks at, unless they are of one revision.
-const MOST_SCANNED: u64 = 4096;
 /// A revision with more bytes than this is sent in fragments, if the client takes them.
-const FRAGMENT: usize = 1 << 20;
+const FRAGMENT_BYTES: usize = 1 << 20;
+/// What the lookup of an event's `prev_kv` counts, in keys.
+const PREVIOUS_COST: usize = 4;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Watcher {
     pub span: Span,
-    /// The first revision that it wants.
+    /// The first revision that the client wants.
     pub start: i64,
-    /// The first change that it may want and has not had. `None` if it has had all. Then somebody must set it when a key
-    /// of its span changes.
-    pub next: Option<Point>,
-    /// The compacted revision when it was created.
+    /// The first change that the watcher has not examined.
+    next: Point,
+    /// The store's compacted revision when the watcher was created.
     compacted: i64,
-    /// By the type of the event.
-    skips: [bool; 2],
-    prev_kv: bool,
-    fragment: bool,
+    skips_puts: bool,
+    skips_deletions: bool,
+    wants_previous: bool,
+    takes_fragments: bool,
 }
 
+/// The result of [`Watcher::step`].
 #[derive(Debug, PartialEq)]
 pub enum Step {
-    /// They may be none, and more may follow. With `fragment`, their last revision goes on in the next step.
+    /// The next events. They may be none, even if more follow. With `fragment`, their last revision goes on in the next
+    /// step.
     Events { events: Vec<Event>, fragment: bool },
-    /// The next revision needs this many bytes.
-    Needs(usize),
-    /// Changes that it has not had are gone.
+    /// The events of the next revision need a budget of this many bytes.
+    NeedsBytes(usize),
+    /// The next revision has more changes than the budget allows to examine.
+    NeedsKeys,
+    /// Changes that the watcher has not examined are compacted.
     Compacted,
+}
+
+/// The events that one step has collected.
+struct Batch {
+    /// Only those that fit into `max_bytes`.
+    events: Vec<Event>,
+    /// The size of all events, also of those that do not fit.
+    bytes: usize,
+    max_bytes: usize,
+    last: Option<LastRevision>,
+    is_fragment: bool,
+}
+
+/// The newest revision of a batch. It is left for the next step if it is incomplete or does not fit.
+#[derive(Clone, Copy)]
+struct LastRevision {
+    revision: i64,
+    /// The point of its first event.
+    first_event: Point,
+    /// The point at which its events' `prev_kv` are looked up, unless they get none.
+    previous_at: Option<Point>,
+    events_before: usize,
+    bytes_before: usize,
 }
 
 impl Watcher {
@@ -47,72 +78,138 @@ impl Watcher {
         Watcher {
             span: Span::new(key, &request.range_end),
             start,
-            next: Some(keys.point_after(start.saturating_sub(1))),
+            next: keys.point_after(start.saturating_sub(1)),
             compacted: keys.compacted,
-            skips: [0, 1].map(|kind| request.filters.contains(&kind)),
-            prev_kv: request.prev_kv,
-            fragment: request.fragment,
+            skips_puts: request.filters.contains(&NO_PUT),
+            skips_deletions: request.filters.contains(&NO_DELETE),
+            wants_previous: request.prev_kv,
+            takes_fragments: request.fragment,
         }
     }
 
-    fn wants(&self, change: &KeyValue) -> bool {
-        change.mod_revision >= self.start
-            && !self.skips[usize::from(change.is_deletion())]
-            && self.span.contains(&change.key)
+    /// Returns true if there are changes that the watcher has not examined.
+    pub fn is_behind(&self, keys: &Keys) -> bool {
+        self.next < keys.end
     }
 
-    fn previous<'a>(&self, keys: &'a Keys, change: &KeyValue) -> Option<&'a Arc<KeyValue>> {
-        let is_kept = change.mod_revision > self.compacted.max(keys.kept);
-        let has_one = self.prev_kv && is_kept && change.create_revision != change.mod_revision;
-        has_one
-            .then(|| keys.get_at(&change.key, keys.point_after(change.mod_revision - 1)))
-            .flatten()
+    /// Skips the changes before this point, of which the caller knows that they are outside the span.
+    pub fn skip_to(&mut self, point: Point) {
+        self.next = self.next.max(point);
     }
 
-    /// Takes the next events that fit into this many bytes.
-    pub fn step(&mut self, keys: &Keys, room: usize) -> Step {
-        let next = self.next.unwrap_or(keys.end);
-        let is_gone = next < keys.first && self.start < keys.kept;
-        if is_gone || self.start < self.compacted.max(0) {
+    /// Takes the next events whose size is within the budget. It stops soon after the budget's keys are used up.
+    pub fn step(&mut self, keys: &Keys, index: &HistoryIndex, budget: &mut Budget) -> Step {
+        let is_overtaken = self.next < keys.first && self.start < keys.kept;
+        if is_overtaken || self.start < self.compacted.max(0) {
             return Step::Compacted;
         }
-        // `whole` is the end of the last revision that fits.
-        let (mut whole, mut revision, mut bytes, mut fitting) = (next, None, 0, 0);
-        let (mut end, mut fragment) = (keys.end, false);
-        for (point, change) in keys.changes(next) {
-            let begins =
-                revision.replace(change.mod_revision).is_some_and(|it| it != change.mod_revision);
-            if begins && bytes <= room {
-                (whole, fitting) = (point, bytes);
-            }
-            fragment = !begins && self.fragment && bytes - fitting >= FRAGMENT;
-            if fragment || (begins && (bytes > room || point - next >= MOST_SCANNED)) {
-                end = point;
-                break;
-            } else if self.wants(change) {
-                bytes += Room::cost(change);
-                bytes += self.previous(keys, change).map_or(0, |it| Room::cost(it));
-            }
-        }
-        if bytes > room && fitting == 0 {
-            return Step::Needs(bytes);
-        } else if bytes > room {
-            (end, fragment) = (whole, false);
-        }
-        // A fragment promises more events of its revision.
-        let mut rest = keys.changes(end).take_while(|(_, it)| Some(it.mod_revision) == revision);
-        fragment = fragment && rest.any(|(_, it)| self.wants(it));
-        let wanted = keys
-            .changes(next)
-            .take_while(|(point, _)| *point < end)
-            .filter(|(_, it)| self.wants(it));
-        let event = |(_, it): (Point, &Arc<KeyValue>)| Event {
-            kind: i32::from(it.is_deletion()),
-            kv: Some(SharedKv::new(it)),
-            prev_kv: self.previous(keys, it).map(SharedKv::new),
+        let mut batch = Batch {
+            events: Vec::new(),
+            bytes: 0,
+            max_bytes: budget.bytes,
+            last: None,
+            is_fragment: false,
         };
-        let events = wanted.map(event).collect();
-        self.next = (end < keys.end).then_some(end);
-        Step::Events { events, fragment }
+        let mut position = self.next.max(keys.first);
+        while position < keys.end && budget.keys > 0 {
+            let candidates = index.candidates(keys, &self.span, position, budget);
+            position = candidates.end();
+            for (point, change) in candidates.changes(keys) {
+                budget.count_keys(1);
+                if !self.wants(change) {
+                    continue;
+                }
+                if self.ends_before(change, &mut batch) {
+                    return self.finish(batch, point, keys);
+                }
+                self.add(point, change, &mut batch, keys, budget);
+            }
+        }
+        self.finish(batch, position, keys)
+    }
+
+    fn wants(&self, change: Change<'_>) -> bool {
+        let is_skipped =
+            if change.put().is_some() { self.skips_puts } else { self.skips_deletions };
+        change.revision() >= self.start && !is_skipped && self.span.contains(change.key())
+    }
+
+    /// Decides whether the batch ends before this wanted change, and marks it if it is then a fragment.
+    fn ends_before(&self, change: Change<'_>, batch: &mut Batch) -> bool {
+        let is_overfull = batch.bytes > batch.max_bytes;
+        match batch.last {
+            Some(last) if last.revision == change.revision() => {
+                batch.is_fragment =
+                    self.takes_fragments && batch.bytes - last.bytes_before >= FRAGMENT_BYTES;
+                // A first revision that does not fit is measured to its end, so that the caller learns its size.
+                batch.is_fragment || (is_overfull && last.events_before > 0)
+            }
+            _ => is_overfull,
+        }
+    }
+
+    fn add(
+        &self,
+        point: Point,
+        change: Change<'_>,
+        batch: &mut Batch,
+        keys: &Keys,
+        budget: &mut Budget,
+    ) {
+        let revision = change.revision();
+        let last = match batch.last {
+            Some(last) if last.revision == revision => last,
+            _ => {
+                let has_previous = self.wants_previous && revision > self.compacted.max(keys.kept);
+                LastRevision {
+                    revision,
+                    first_event: point,
+                    previous_at: has_previous.then(|| keys.point_after(revision - 1)),
+                    events_before: batch.events.len(),
+                    bytes_before: batch.bytes,
+                }
+            }
+        };
+        batch.last = Some(last);
+        let put = change.put();
+        let mut previous: Option<&Arc<KeyValue>> = None;
+        if let Some(previous_at) = last.previous_at
+            && put.is_none_or(|version| version.create_revision != revision)
+        {
+            budget.count_keys(PREVIOUS_COST);
+            previous = keys.get_at(change.key(), previous_at);
+        }
+        batch.bytes += put.map_or(change.key().len() + Budget::KEY_OVERHEAD, Budget::size_of);
+        batch.bytes += previous.map_or(0, |version| Budget::size_of(version));
+        if batch.bytes <= batch.max_bytes {
+            batch.events.push(Event {
+                kind: if put.is_some() { PUT } else { DELETE },
+                kv: Some(SharedKv::from(change.to_version())),
+                prev_kv: previous.map(SharedKv::new),
+            });
+        }
+    }
+
+    /// Ends a step that has examined the changes before `position`. Clients rely on getting a revision in one response,
+    /// so a last revision that is incomplete or too large is left for the next step.
+    fn finish(&mut self, batch: Batch, position: Point, keys: &Keys) -> Step {
+        let Batch { mut events, bytes, max_bytes, last, is_fragment } = batch;
+        if let Some(last) = last {
+            let next_revision = keys.change_at(position).map(Change::revision);
+            let is_complete = is_fragment || next_revision != Some(last.revision);
+            if !is_complete || bytes > max_bytes {
+                self.next = last.first_event;
+                events.truncate(last.events_before);
+                return if !events.is_empty() {
+                    Step::Events { events, fragment: false }
+                } else if is_complete {
+                    Step::NeedsBytes(bytes)
+                } else {
+                    Step::NeedsKeys
+                };
+            }
+        }
+        self.next = position;
+        Step::Events { events, fragment: is_fragment }
     }
 }

@@ -194,6 +194,16 @@ impl Cluster {
         line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() / 1000
     }
 
+    /// The processor time that the process has used, on Linux.
+    pub fn processor_time(&self, n: usize) -> Duration {
+        const TICK: Duration = Duration::from_millis(10);
+        let stat =
+            fs::read_to_string(format!("/proc/{}/stat", self.pid(n).as_raw_nonzero())).unwrap();
+        let after_name = stat.rsplit_once(')').unwrap().1;
+        let user_and_system = after_name.split_whitespace().skip(11).take(2);
+        user_and_system.map(|ticks| TICK * ticks.parse::<u32>().unwrap()).sum()
+    }
+
     /// Waits until the member serves.
     pub async fn client(&self, n: usize) -> Etcd {
         let connect = async || {

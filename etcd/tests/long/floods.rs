@@ -197,3 +197,28 @@ async fn a_member_with_little_memory_refuses_and_serves_on() {
     streams_and_connections(&cluster, &etcd).await;
     assert_eq!(etcd.status().await.unwrap().raft_term, 1);
 }
+
+#[tokio::test]
+async fn watchers_that_do_not_read_stop_nobody_and_see_no_gap() {
+    let cluster = Cluster::start(1, &["--max-response-bytes", "8388608"]).await;
+    let (etcd, mut deaf) = (cluster.client(0).await, Vec::new());
+    for _ in 0..12 {
+        deaf.push(cluster.client(0).await.watch(all_from(0)).await.unwrap());
+    }
+    let mut keen = etcd.watch(all_from(0)).await.unwrap();
+    for revision in 2..8 {
+        etcd.put(put("a", vec![0; 1 << 20])).await.unwrap();
+        assert_eq!(next(&mut keen).await.events[0].kv.as_ref().unwrap().mod_revision, revision);
+    }
+    let mut closed = 0;
+    for mut stream in deaf {
+        let mut expected = 2;
+        while expected < 8 {
+            let Ok(response) = stream.next::<WatchResponse>().await else { break };
+            assert_eq!(response.unwrap().events[0].kv.as_ref().unwrap().mod_revision, expected);
+            expected += 1;
+        }
+        closed += usize::from(expected < 8);
+    }
+    assert!((1..12).contains(&closed), "{closed}");
+}

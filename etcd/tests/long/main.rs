@@ -4,6 +4,7 @@ mod chaos;
 #[path = "../common/mod.rs"]
 mod common;
 mod floods;
+mod load;
 mod speed;
 mod twins;
 

@@ -10,6 +10,7 @@ use synod_etcd::api::framing::{Decoder, Format};
 use synod_etcd::api::*;
 use synod_etcd::http::authority::Lenient;
 use synod_etcd::http::timeout;
+use synod_etcd::store::budget::Budget;
 use synod_etcd::store::watcher::Watcher;
 use synod_etcd::store::{Command, Store};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -72,7 +73,7 @@ fn no_request_makes_a_decoder_or_the_store_panic() {
         for request in
             fuzz(create(draw.watch()), &mut draw.random).iter().flat_map(|it| &it.create_request)
         {
-            Watcher::new(request, &store.keys).step(&store.keys, 1000);
+            Watcher::new(request, &store.keys).step(&store.keys, &default(), &mut Budget::of(1000));
         }
         store.apply(&spoil(draw.command().encode_to_vec(), &mut draw.random));
         draw.revision = store.keys.revision;

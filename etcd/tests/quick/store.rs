@@ -6,22 +6,23 @@ use std::time::Duration;
 use prost::Message as _;
 use synod::{Context, Instance, StateMachine};
 use synod_etcd::api::*;
-use synod_etcd::store::txn::Room;
+use synod_etcd::store::budget::Budget;
+use synod_etcd::store::history_index::HistoryIndex;
 use synod_etcd::store::watcher::{Step, Watcher};
 use synod_etcd::store::{Command, Reply, Store};
 
 use crate::common::{draw::Draw, *};
 
 #[derive(Clone, Default)]
-struct Log {
-    store: Store,
+pub struct Log {
+    pub store: Store,
     /// In milliseconds.
     now: u64,
     instance: Instance,
 }
 
 impl Log {
-    fn of_version(version: u32) -> Self {
+    pub fn of_version(version: u32) -> Self {
         let mut log = Log { now: 1_000_000, ..Log::default() };
         log.store.upgrade(version);
         log.pass(10);
@@ -29,7 +30,7 @@ impl Log {
     }
 
     /// Returns the same log at a member that has started from a snapshot.
-    fn restarted(&self, version: u32) -> Self {
+    pub fn restarted(&self, version: u32) -> Self {
         let mut store = Store::assemble(self.store.pieces()).unwrap();
         store.upgrade(version);
         Log { store, ..*self }
@@ -46,15 +47,22 @@ impl Log {
         Reply::decode(&reply[..]).unwrap().result()
     }
 
-    fn run(&mut self, command: Command) -> Result<Reply> {
+    pub fn run(&mut self, command: Command) -> Result<Reply> {
         self.apply(&command.encode_to_vec(), self.now)
     }
 
-    fn write(&mut self, op: impl Into<RequestOp>) {
+    pub fn write(&mut self, op: impl Into<RequestOp>) {
         self.run(Command { txn: Some(TxnRequest::of(op)), ..default() }).unwrap();
     }
 
-    fn compact(&mut self, revision: i64) {
+    /// Puts the keys `k00000`, `k00001` and so on, in one revision.
+    pub fn fill(&mut self, count: usize, lease: i64) {
+        let puts = (0..count).map(|n| PutRequest { lease, ..put(&numbered(n), "") }.into());
+        let txn = TxnRequest { success: puts.collect(), ..default() };
+        self.run(Command { txn: Some(txn), ..default() }).unwrap();
+    }
+
+    pub fn compact(&mut self, revision: i64) {
         self.run(Command {
             compact: Some(CompactionRequest { revision, physical: false }),
             ..default()
@@ -63,7 +71,7 @@ impl Log {
     }
 
     /// A primary works for this long. The log has no new time for its own commands.
-    fn pass(&mut self, milliseconds: u64) {
+    pub fn pass(&mut self, milliseconds: u64) {
         for _ in 0..milliseconds / 10 {
             self.now += 10;
             if let Some(command) = self.store.due(Duration::from_millis(self.now)) {
@@ -72,8 +80,8 @@ impl Log {
         }
     }
 
-    fn read(&self, range: RangeRequest) -> Result<Vec<SharedKv>> {
-        let mut response = self.store.read(&TxnRequest::of(range), &mut Room::of(usize::MAX))?;
+    pub fn read(&self, range: RangeRequest) -> Result<Vec<SharedKv>> {
+        let mut response = self.store.read(&TxnRequest::of(range), &mut Budget::of(usize::MAX))?;
         Ok(response.responses.remove(0).response_range.unwrap().kvs)
     }
 
@@ -110,6 +118,14 @@ impl Log {
     }
 }
 
+pub fn numbered(n: usize) -> String {
+    format!("k{n:05}")
+}
+
+fn step(watcher: &mut Watcher, store: &Store, max_bytes: usize) -> Step {
+    watcher.step(&store.keys, &HistoryIndex::default(), &mut Budget::of(max_bytes))
+}
+
 #[test]
 fn the_past_the_events_and_snapshots_agree_with_what_was_there() {
     for seed in 0..12 {
@@ -130,8 +146,8 @@ fn the_past_the_events_and_snapshots_agree_with_what_was_there() {
             log.pass(draw.random.u64(..300));
             draw.revision = log.store.keys.revision;
 
-            while watcher.next.is_some() {
-                let Step::Events { events, .. } = watcher.step(&log.store.keys, 1 << 20) else {
+            while watcher.is_behind(&log.store.keys) {
+                let Step::Events { events, .. } = step(&mut watcher, &log.store, 1 << 20) else {
                     panic!("seed {seed}")
                 };
                 for kv in events.into_iter().flat_map(|it| it.kv) {
@@ -142,7 +158,6 @@ fn the_past_the_events_and_snapshots_agree_with_what_was_there() {
                     });
                 }
             }
-            watcher.next = Some(log.store.keys.end);
             assert_eq!(watched.values().cloned().collect::<Vec<_>>(), log.read(get_all()).unwrap());
             for (&revision, state) in states.iter().rev().take(15) {
                 let expected = if revision < log.store.keys.compacted {
@@ -179,7 +194,7 @@ fn a_large_response_is_worked_out_later_until_its_history_is_swept() {
     log.write(delete_all());
     log.compact(4);
     let [before, replaced, after] =
-        &log.store.answer(&txn, &trace, &mut Room::of(1 << 20)).unwrap().responses[..]
+        &log.store.answer(&txn, &trace, &mut Budget::of(1 << 20)).unwrap().responses[..]
     else {
         panic!()
     };
@@ -187,7 +202,10 @@ fn a_large_response_is_worked_out_later_until_its_history_is_swept() {
     assert_eq!((found(before).value.len(), found(after).to_kv().value), (40_000, bytes("two")));
     assert_eq!(replaced.response_put.as_ref().unwrap().prev_kv, Some(found(before)));
     log.pass(2000);
-    assert_eq!(log.store.answer(&txn, &trace, &mut Room::of(1 << 20)), Err(status::RESPONSE_LOST));
+    assert_eq!(
+        log.store.answer(&txn, &trace, &mut Budget::of(1 << 20)),
+        Err(status::RESPONSE_LOST)
+    );
 }
 
 #[test]
@@ -331,11 +349,11 @@ fn a_revision_is_never_split_but_into_fragments() {
             &log.store.keys,
         );
         let (mut steps, mut room) = (Vec::new(), 1000);
-        while watcher.next.is_some() {
-            match watcher.step(&log.store.keys, std::mem::replace(&mut room, 1000)) {
-                Step::Needs(bytes) => room = bytes,
+        while watcher.is_behind(&log.store.keys) {
+            match step(&mut watcher, &log.store, std::mem::replace(&mut room, 1000)) {
+                Step::NeedsBytes(bytes) => room = bytes,
                 Step::Events { events, fragment } => steps.push((events.len(), fragment)),
-                Step::Compacted => panic!(),
+                Step::Compacted | Step::NeedsKeys => panic!(),
             }
         }
         assert_eq!(steps, expected);
@@ -349,12 +367,12 @@ fn a_watcher_is_told_once_its_events_are_gone() {
     let slow = |log: &Log| Watcher::new(&all_from(3), &log.store.keys);
     let (mut in_time, mut too_late) = (slow(&log), slow(&log));
     log.compact(4);
-    assert_eq!(slow(&log).step(&log.store.keys, 1000), Step::Compacted);
+    assert_eq!(step(&mut slow(&log), &log.store, 1000), Step::Compacted);
     assert!(
-        matches!(in_time.step(&log.store.keys, 1000), Step::Events { events, .. } if events.len() == 3)
+        matches!(step(&mut in_time, &log.store, 1000), Step::Events { events, .. } if events.len() == 3)
     );
     log.pass(2000);
-    assert_eq!(too_late.step(&log.store.keys, 1000), Step::Compacted);
+    assert_eq!(step(&mut too_late, &log.store, 1000), Step::Compacted);
 }
 
 #[test]
@@ -364,8 +382,8 @@ fn a_deletion_at_the_compacted_revision_is_still_watched_after_a_restart() {
     log.write(delete_all());
     log.compact(3);
     log.pass(2000);
-    let keys = Store::restore(&log.store.snapshot()).unwrap().keys;
-    let step = Watcher::new(&all_from(3), &keys).step(&keys, 1000);
+    let store = Store::restore(&log.store.snapshot()).unwrap();
+    let step = step(&mut Watcher::new(&all_from(3), &store.keys), &store, 1000);
     assert!(matches!(step, Step::Events { events, .. } if events[0].kind == DELETE));
 }
 
