@@ -25,10 +25,11 @@ use crate::{Error, tls};
 pub struct Client {
     url: Url,
     sender: SendRequest<Queue>,
-    /// Is sent with each call.
+    /// The headers that are sent with each call.
     pub metadata: HeaderMap,
 }
 
+/// The body of a request: the messages that the caller has sent.
 #[derive(Debug)]
 struct Queue(mpsc::UnboundedReceiver<Bytes>);
 
@@ -48,8 +49,9 @@ fn broken(why: impl std::fmt::Display) -> Status {
     Status::new(UNAVAILABLE, why)
 }
 
-fn check(headers: &HeaderMap) -> Result<()> {
-    let text = |name| headers.get(name).and_then(|it| it.to_str().ok());
+/// Returns the error that the head or the trailers of a response report.
+fn check_status(headers: &HeaderMap) -> Result<()> {
+    let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     match text("grpc-status").unwrap_or("0").parse().unwrap_or(UNKNOWN) {
         0 => Ok(()),
         code => Err(Status::new(code, text("grpc-message").unwrap_or(""))),
@@ -80,11 +82,13 @@ impl Client {
         Ok(Client { url: url.clone(), sender, metadata: HeaderMap::new() })
     }
 
-    /// `method` is such as `etcdserverpb.KV/Range`.
+    /// Makes a call with one request and one response. `method` is a name such as `etcdserverpb.KV/Range`.
     pub async fn call<R: Message>(&self, method: &str, request: &impl Message) -> Result<R> {
         let mut stream = self.start(method, request, false).await?;
         let response = stream.next().await?.ok_or_else(|| broken("there is no response"))?;
-        stream.next::<R>().await.map(|_| response)
+        // The status follows the response.
+        stream.next::<R>().await?;
+        Ok(response)
     }
 
     /// Begins a call that takes further requests.
@@ -96,22 +100,23 @@ impl Client {
         let (sender, queue) = mpsc::unbounded_channel();
         let _ = sender.send(Format::Grpc.encode(first).into());
         let sender = stays_open.then_some(sender);
-        let head = Request::post(format!("{}/{method}", self.url))
-            .header("content-type", "application/grpc");
-        let mut request = head.header("te", "trailers").body(Queue(queue)).map_err(broken)?;
+        let mut request = Request::post(format!("{}/{method}", self.url))
+            .header("content-type", "application/grpc")
+            .header("te", "trailers")
+            .body(Queue(queue))
+            .map_err(broken)?;
         request.headers_mut().extend(self.metadata.clone());
         let (head, body) =
             self.sender.clone().send_request(request).await.map_err(broken)?.into_parts();
-        check(&head.headers).map(|()| Stream {
-            sender,
-            body,
-            decoder: Decoder::new(Format::Grpc, usize::MAX),
-        })
+        check_status(&head.headers)?;
+        Ok(Stream { sender, body, decoder: Decoder::new(Format::Grpc, usize::MAX) })
     }
 }
 
+/// A call that is under way.
 #[derive(Debug)]
 pub struct Stream {
+    /// `None` if the call takes no further requests.
     sender: Option<mpsc::UnboundedSender<Bytes>>,
     body: Incoming,
     decoder: Decoder,
@@ -119,7 +124,10 @@ pub struct Stream {
 
 impl Stream {
     pub fn send(&self, request: &impl Message) {
-        let _ = self.sender.as_ref().map(|it| it.send(Format::Grpc.encode(request).into()));
+        if let Some(sender) = &self.sender {
+            // If the call has ended, `next` says why.
+            let _ = sender.send(Format::Grpc.encode(request).into());
+        }
     }
 
     pub async fn next<R: Message>(&mut self) -> Result<Option<R>> {
@@ -132,8 +140,12 @@ impl Stream {
                 return Ok(None);
             };
             let frame = frame.map_err(broken)?;
-            frame.trailers_ref().map_or(Ok(()), check)?;
-            self.decoder.buffer.extend_from_slice(frame.data_ref().map_or(&[], |it| it));
+            if let Some(trailers) = frame.trailers_ref() {
+                check_status(trailers)?;
+            }
+            if let Some(bytes) = frame.data_ref() {
+                self.decoder.buffer.extend_from_slice(bytes);
+            }
         }
     }
 }

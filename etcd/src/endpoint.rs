@@ -35,7 +35,7 @@ impl Stopper {
             server.stop().await;
             let _ = sender.send(());
         });
-        // The server keeps to its time only while its thread is not held up.
+        // The server's own timeouts cannot fire while its thread is blocked.
         let _ = has_stopped.recv_timeout(2 * STOP_TIME);
     }
 }
@@ -50,7 +50,7 @@ impl Endpoint {
         self.stopper.clone()
     }
 
-    /// A member that has only an acceptor has no store, and serves no clients.
+    /// Opens the sockets and starts the threads. A member that is only an acceptor has no store, and serves no clients.
     pub fn start(self, member: &Member, config: &ClusterConfig) -> Result<(), Error> {
         let Some(leader) = &config.member(member.name())?.leader else {
             systemd::notify_ready();
@@ -61,10 +61,11 @@ impl Endpoint {
             .max_blocking_threads(workers::MAX_THREADS)
             .build()?;
         let front = Arc::new(Front::new(member, config, self.options.limits)?);
-        let (server, mut urls) = (Arc::new(Server::new(Arc::clone(&front))), Vec::new());
-        for Listener { url, address: at, sockets } in listeners::open(&self.options.urls())? {
+        let server = Arc::new(Server::new(Arc::clone(&front)));
+        let mut urls = Vec::new();
+        for Listener { url, address, sockets } in listeners::open(&self.options.urls())? {
             tracing::info!("serves etcd's API at {url}");
-            if !at.ip().is_loopback() && !url.is_tls {
+            if !address.ip().is_loopback() && !url.is_tls {
                 tracing::warn!(
                     "{url} has no TLS: whoever can reach it can read and write all keys"
                 );
@@ -75,22 +76,29 @@ impl Endpoint {
                 let tls = if url.is_tls { self.tls.clone() } else { None };
                 runtime.spawn(Arc::clone(&server).listen(socket, tls));
             }
-            let own_host = || leader.to_string().rsplit_once(':').unwrap_or_default().0.to_owned();
-            urls.push(if at.ip().is_unspecified() { Url { host: own_host(), ..url } } else { url });
+            if address.ip().is_unspecified() {
+                // No client can connect to 0.0.0.0, so advertise the host at which the other members reach this one.
+                let host = leader.to_string().rsplit_once(':').unwrap_or_default().0.to_owned();
+                urls.push(Url { host, ..url });
+            } else {
+                urls.push(url);
+            }
         }
         if let Some(tls) = self.tls {
             runtime.spawn(tls.report(member.reporter()));
         }
         let _ = self.stopper.0.set((runtime.handle().clone(), server));
-        let advertised = self.options.advertise_client_urls;
-        let urls = if advertised.is_empty() { urls } else { advertised }
-            .iter()
-            .map(Url::to_string)
-            .collect();
-        let (events, listening) = (member.events().clone(), Arc::clone(&front));
-        thread::Builder::new()
-            .name("etcd-events".into())
-            .spawn(move || events.iter().for_each(|it| listening.on_event(it)))?;
+        if !self.options.advertise_client_urls.is_empty() {
+            urls = self.options.advertise_client_urls;
+        }
+        let urls = urls.iter().map(Url::to_string).collect();
+        let events = member.events().clone();
+        let listener = Arc::clone(&front);
+        thread::Builder::new().name("etcd-events".into()).spawn(move || {
+            for event in events.iter() {
+                listener.on_event(event);
+            }
+        })?;
         thread::Builder::new()
             .name("etcd-front".into())
             .spawn(move || runtime.block_on(front.run(urls, self.retention)))?;

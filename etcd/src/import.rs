@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 use std::io::{IsTerminal, stderr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,10 +17,15 @@ use crate::options::Url;
 use crate::store::{Command, Import};
 use crate::{Error, front, tls};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long each request to etcd or to the new cluster may take.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The size that a page from etcd should have, and that of a command, in bytes.
-const PAGE: usize = 8 << 20;
-const COMMAND: usize = 512 << 10;
+const PAGE_BYTES: usize = 8 << 20;
+const COMMAND_BYTES: usize = 512 << 10;
+/// The most keys in a page.
+const MAX_PAGE_KEYS: i64 = 2000;
+/// What a key counts in a command beyond its bytes. Without it, a command of small keys would take long to apply.
+const KEY_OVERHEAD: usize = 256;
 
 /// Copy the keys and leases of a running etcd into a new cluster, which must be running too.
 ///
@@ -57,8 +62,17 @@ pub struct Options {
 struct Importer {
     source: Client,
     target: SharedClient,
+    /// Tells this import from another one into the same cluster.
     id: u64,
     ignores_writes: bool,
+}
+
+/// What an import has copied.
+struct Summary {
+    keys: i64,
+    leases: usize,
+    /// The revision of the new store.
+    revision: i64,
 }
 
 fn revision_of(header: &Header) -> i64 {
@@ -71,8 +85,9 @@ fn shown(key: &[u8]) -> impl std::fmt::Display {
 }
 
 impl Importer {
+    /// Makes a call at etcd.
     async fn ask<R: Message>(&self, method: &str, request: &impl Message) -> Result<R, Error> {
-        match timeout(PATIENCE, self.source.call(method, request)).await {
+        match timeout(REQUEST_TIMEOUT, self.source.call(method, request)).await {
             Ok(Err(why)) if why == COMPACTED => {
                 Err("etcd has compacted what was being copied: stop its clients, and import again"
                     .into())
@@ -84,22 +99,23 @@ impl Importer {
         }
     }
 
+    /// Proposes one step of the import to the new cluster.
     async fn add(&self, step: Import) -> Result<(), Error> {
-        // The quota is for clients, but the limit of the primary's memory holds.
+        // An import may exceed the quota. But only a command that has one is checked against the primary's memory.
         let quota = if step.keys.is_empty() { 0 } else { u64::MAX };
         let command = Command { quota, import: Some(Import { id: self.id, ..step }), ..default() };
-        match front::propose(&self.target, &command, PATIENCE).await.and_then(|(_, reply)| reply.result()) {
+        match front::propose(&self.target, &command, REQUEST_TIMEOUT).await.and_then(|(_, reply)| reply.result()) {
             Err(why) if why == NO_SPACE => Err("the members have too little memory for these keys: `synod-etcd status` shows the limit".into()),
             done => Ok(done.map(drop).map_err(|why| format!("the new cluster does not take the keys: {why}"))?),
         }
     }
 
-    /// Fails if a client has made one of the changes in these revisions of etcd, which the copy lacks.
+    /// Fails if a client has written to etcd after the revision `after`, up to `until`. The copy would lack that write.
     async fn check_for_writes(&self, after: i64, until: i64) -> Result<(), Error> {
         if until <= after || self.ignores_writes {
             return Ok(());
         }
-        let found = timeout(PATIENCE, self.find_write(after, until)).await;
+        let found = timeout(REQUEST_TIMEOUT, self.find_write(after, until)).await;
         let what = match found.unwrap_or_else(|why| Err(why.into())) {
             Ok(None) => return Ok(()),
             Ok(Some(key)) => {
@@ -114,8 +130,8 @@ impl Importer {
         .into())
     }
 
-    /// Returns the key of a change that is not the end of a lease. Leases end just because their clients were stopped,
-    /// and will end in the copy too.
+    /// Returns the key of a change in these revisions that is not the end of a lease. Leases are expected to end, because
+    /// their clients are stopped, and they will end in the copy too.
     async fn find_write(&self, after: i64, until: i64) -> Result<Option<Bytes>, Error> {
         let all = Bytes::from_static(&[0]);
         let watch = WatchCreateRequest {
@@ -131,7 +147,8 @@ impl Importer {
         let mut seen = after;
         while seen < until {
             let response = stream.next::<WatchResponse>().await?;
-            let response = response.filter(|it| !it.canceled).ok_or("it has ended the watch")?;
+            let response =
+                response.filter(|response| !response.canceled).ok_or("it has ended the watch")?;
             for event in response.events {
                 let change = event.kv.unwrap_or_default();
                 let lease = event.prev_kv.map_or(0, |previous| previous.lease);
@@ -153,45 +170,56 @@ impl Importer {
         self.ask("etcdserverpb.Lease/LeaseTimeToLive", &request).await
     }
 
-    /// Returns the numbers of keys and leases, and the revision.
-    async fn run(&self) -> Result<(i64, usize, i64), Error> {
+    /// Copies the keys of one page. `leases` has the ids of the leases that are copied already.
+    async fn copy_page(
+        &self,
+        versions: &[SharedKv],
+        leases: &mut BTreeSet<i64>,
+    ) -> Result<(), Error> {
+        let mut step = Import::default();
+        let mut bytes = 0;
+        for version in versions {
+            let size = version.encoded_len();
+            if size > synod::LARGEST_COMMAND - 1024 {
+                let key = shown(&version.key);
+                return Err(format!(
+                    "{key} has {size} bytes, but keys must be below 2 MiB: shorten it in etcd"
+                )
+                .into());
+            }
+            if bytes > 0 && bytes + size > COMMAND_BYTES {
+                self.add(std::mem::take(&mut step)).await?;
+                bytes = 0;
+            }
+            if version.lease != 0 && leases.insert(version.lease) {
+                // A lease that has ended meanwhile reports no time, and gets the shortest.
+                let ttl = self.lease(version.lease).await?.granted_ttl;
+                step.leases.push(LeaseGrantRequest { id: version.lease, ttl });
+            }
+            bytes += size + KEY_OVERHEAD;
+            step.keys.push(version.to_kv());
+        }
+        self.add(step).await
+    }
+
+    /// Copies etcd's keys as of one revision, page by page.
+    async fn run(&self) -> Result<Summary, Error> {
         let all = Bytes::from_static(&[0]);
         let mut request = RangeRequest { key: all.clone(), range_end: all, limit: 16, ..default() };
         let mut page: RangeResponse = self.ask("etcdserverpb.KV/Range", &request).await?;
-        let (total, mut leases) = (page.count, BTreeSet::new());
+        let total = page.count;
+        let mut leases = BTreeSet::new();
         request.revision = revision_of(&page.header);
         let mut newest = request.revision;
         self.add(Import { begins: true, ..default() }).await?;
         while let Some(last) = page.kvs.last() {
+            self.copy_page(&page.kvs, &mut leases).await?;
             request.key = [&last.key, &[0][..]].concat().into();
-            request.limit = (request.limit * PAGE as i64 / page.encoded_len() as i64)
-                .clamp(1, 2 * request.limit)
-                .min(2000);
-            let (mut step, mut bytes) = (Import::default(), 0);
-            for kv in page.kvs {
-                if kv.encoded_len() > synod::LARGEST_COMMAND - 1024 {
-                    let key = shown(&kv.key);
-                    let size = kv.encoded_len();
-                    return Err(format!(
-                        "{key} has {size} bytes, but keys must be below 2 MiB: shorten it in etcd"
-                    )
-                    .into());
-                } else if bytes + kv.encoded_len() > COMMAND && bytes > 0 {
-                    self.add(std::mem::take(&mut step)).await?;
-                    bytes = 0;
-                }
-                if kv.lease != 0 && leases.insert(kv.lease) {
-                    // One that has ended meanwhile gets the shortest time.
-                    let lease = self.lease(kv.lease).await?;
-                    step.leases.push(LeaseGrantRequest { id: kv.lease, ttl: lease.granted_ttl });
-                }
-                // Small keys cost more time than their bytes tell.
-                bytes += kv.encoded_len() + 256;
-                step.keys.push(kv.to_kv());
-            }
-            self.add(step).await?;
+            // The limit at most doubles, because the next values may be far larger than the last.
+            let fitting = request.limit * PAGE_BYTES as i64 / page.encoded_len() as i64;
+            request.limit = fitting.clamp(1, 2 * request.limit).min(MAX_PAGE_KEYS);
             page = self.ask("etcdserverpb.KV/Range", &request).await?;
-            // The last page is empty, so it is read once all keys are copied.
+            // The last page is empty, so this check also runs once after all keys are copied.
             let checked = std::mem::replace(&mut newest, revision_of(&page.header));
             self.check_for_writes(checked, newest).await?;
             if stderr().is_terminal() {
@@ -202,30 +230,39 @@ impl Importer {
             let lacking = newest - request.revision;
             eprintln!("warning: the copy lacks the last {lacking} revisions of etcd");
         }
-        // A watch may begin at the compacted revision, and the events of etcd's last one are not known.
+        // The store goes on one above etcd. At etcd's revision, a watch could ask for its events, which are not copied.
         let ends_at = newest + 1;
         self.add(Import { ends_at, ..default() }).await?;
-        Ok((total, leases.len(), ends_at))
+        Ok(Summary { keys: total, leases: leases.len(), revision: ends_at })
     }
 }
 
+/// Reads the new cluster's file. Without `key_file`, it takes the keys from `cluster.keys` beside it, if that exists.
+fn read_config(path: &Path, key_file: Option<PathBuf>) -> Result<ClusterConfig, Error> {
+    let with_path = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
+    let bytes = std::fs::read(path).map_err(|why| with_path(&why))?;
+    let mut config = ClusterConfig::from_bytes(&bytes).map_err(|why| with_path(&why))?;
+    let default_keys = path.with_file_name("cluster.keys");
+    if let Some(key_file) = key_file {
+        config.set_key_file(&key_file);
+    } else if default_keys.exists() {
+        config.set_key_file(&default_keys);
+    }
+    Ok(config)
+}
+
+/// Runs the command `import`, and returns what it should print.
 pub async fn run(options: Options) -> Result<String, Error> {
     let Options { from, config: path, key_file, cacert, cert, key, ignore_writes, json } = options;
-    let named = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
-    let mut config = ClusterConfig::from_bytes(&std::fs::read(&path).map_err(|why| named(&why))?)
-        .map_err(|why| named(&why))?;
-    if let Some(keys) =
-        key_file.or(Some(path.with_file_name("cluster.keys")).filter(|it| it.exists()))
-    {
-        config.set_key_file(&keys);
-    }
+    let config = read_config(&path, key_file)?;
     if from.is_tls != cacert.is_some() {
         return Err("a URL with https needs --cacert, and one with http takes none".into());
     }
-    let tls =
-        cacert.map(|it| tls::connector(&it, cert.as_deref().zip(key.as_deref()))).transpose()?;
-    let source =
-        timeout(PATIENCE, Client::connect(&from, tls)).await.unwrap_or_else(|why| Err(why.into()));
+    let identity = cert.as_deref().zip(key.as_deref());
+    let tls = cacert.map(|cacert| tls::connector(&cacert, identity)).transpose()?;
+    let source = timeout(REQUEST_TIMEOUT, Client::connect(&from, tls))
+        .await
+        .unwrap_or_else(|why| Err(why.into()));
     let source = source.map_err(|why| format!("cannot connect to {from}: {why}"))?;
     let importer = Importer {
         source,
@@ -233,13 +270,11 @@ pub async fn run(options: Options) -> Result<String, Error> {
         id: RandomState::new().hash_one(0) | 1,
         ignores_writes: ignore_writes,
     };
-    let (keys, leases, revision) = importer.run().await?;
-    Ok(match json {
-        true => {
+    let Summary { keys, leases, revision } = importer.run().await?;
+    if json {
+        return Ok(
             serde_json::json!({"keys": keys, "leases": leases, "revision": revision}).to_string()
-        }
-        false => {
-            format!("The store is at revision {revision}. Copied keys: {keys}, leases: {leases}.")
-        }
-    })
+        );
+    }
+    Ok(format!("The store is at revision {revision}. Copied keys: {keys}, leases: {leases}."))
 }

@@ -1,4 +1,4 @@
-//! Opens the sockets for clients, at the addresses at which etcd is reached with the same URLs.
+//! Opens the sockets for clients. A URL gets the same addresses as it would at etcd.
 
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
@@ -74,7 +74,7 @@ fn open_first(url: &Url, earlier: &[Listener]) -> io::Result<Listener> {
     })
 }
 
-/// Returns the address that belongs to the URL beside that of IPv4: ::1 for `localhost`, and :: for 0.0.0.0.
+/// Returns the IPv6 address that a URL stands for besides its IPv4 address: ::1 for `localhost`, and :: for 0.0.0.0.
 pub fn ipv6_twin(url: &Url) -> Option<SocketAddr> {
     if is_localhost(url) {
         Some((Ipv6Addr::LOCALHOST, url.port).into())
@@ -85,7 +85,7 @@ pub fn ipv6_twin(url: &Url) -> Option<SocketAddr> {
     }
 }
 
-/// Listens at the twin too, if there is one. A machine without IPv6 does without.
+/// Listens at the URL's [IPv6 address](ipv6_twin) too, if it has one. It is no error if the machine lacks IPv6.
 fn add_ipv6(listener: &mut Listener, taken: &[SocketAddr]) {
     let Some(address) = ipv6_twin(&listener.url) else { return };
     let covers = |other: &SocketAddr| {

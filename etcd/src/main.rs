@@ -1,4 +1,5 @@
-//! The command line: synod's commands with the store, `import`, `manpages`, and a cluster of one if there is no command.
+//! The command line. It has synod's commands with etcd's store as the state machine, and adds `import` and `manpages`.
+//! Without a command, it runs a cluster of one member.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -20,6 +21,7 @@ use synod_etcd::{Error, import, manual};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const NAME: &str = "synod-etcd";
+/// The commands that synod's command line runs without any help from here.
 const COMMANDS: [&str; 8] =
     ["init", "status", "member", "auth", "snapshot", "recover", "inspect", "log"];
 
@@ -63,21 +65,43 @@ struct Manpages {
     folder: PathBuf,
 }
 
+/// Exit codes, as synod has them: a wrong command line, a command that has failed, and output that cannot be written.
+const EXIT_USAGE: u8 = 2;
+const EXIT_FAILED: u8 = 4;
+const EXIT_OUTPUT: u8 = 5;
+
+/// An error with its exit code.
+struct Failure {
+    code: u8,
+    why: Error,
+}
+
+impl Failure {
+    fn new(code: u8, why: impl Into<Error>) -> Self {
+        Failure { code, why: why.into() }
+    }
+}
+
 fn main() -> ExitCode {
-    run(env::args_os().collect()).unwrap_or_else(|(code, why)| {
-        if let Some(usage) = why.downcast_ref::<clap::Error>() {
-            usage.exit();
+    match run(env::args_os().collect()) {
+        Ok(code) => code,
+        Err(Failure { code, why }) => {
+            if let Some(usage) = why.downcast_ref::<clap::Error>() {
+                usage.exit();
+            }
+            for line in why.to_string().lines() {
+                complain(line);
+            }
+            ExitCode::from(code)
         }
-        why.to_string().lines().for_each(complain);
-        ExitCode::from(code)
-    })
+    }
 }
 
 fn complain(line: &str) {
     let _ = writeln!(io::stderr(), "{NAME}: {line}");
 }
 
-/// Exits with clap's message if the arguments are wrong.
+/// Parses the arguments of a command, or exits with clap's message.
 fn parse<T: Args + FromArgMatches>(
     name: &'static str,
     arguments: impl IntoIterator<Item = OsString>,
@@ -87,31 +111,14 @@ fn parse<T: Args + FromArgMatches>(
     T::from_arg_matches(&matches).unwrap_or_else(|why| why.exit())
 }
 
-/// An error comes with its exit code.
-fn run(mut arguments: Vec<OsString>) -> Result<ExitCode, (u8, Error)> {
+fn run(mut arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
     let application =
         Application::new(NAME, AnyStateMachine::new(Store::default())).tolerant_timing();
-    let prepared = match arguments.get(1).and_then(|it| it.to_str()) {
-        Some("import") => {
-            synod::cli::misspelt_variables().iter().for_each(|warning| complain(warning));
-            let options = parse("synod-etcd import", arguments.split_off(2));
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()
-                .map_err(|why| (4, why.into()))?;
-            let told = runtime.block_on(import::run(options)).map_err(|why| (4, why))?;
-            return writeln!(io::stdout(), "{told}")
-                .map(|()| ExitCode::SUCCESS)
-                .map_err(|why| (5, why.into()));
-        }
-        Some("manpages") => {
-            let Manpages { folder } = parse("synod-etcd manpages", arguments.split_off(2));
-            manual::write(command_alone(), &folder).map_err(|why| {
-                (4, format!("cannot write into {}: {why}", folder.display()).into())
-            })?;
-            return Ok(ExitCode::SUCCESS);
-        }
-        Some("node") if arguments.iter().any(|it| it == "--help" || it == "-h") => {
+    let prepared = match arguments.get(1).and_then(|command| command.to_str()) {
+        Some("import") => return run_import(arguments.split_off(2)),
+        Some("manpages") => return write_manual(arguments.split_off(2)),
+        Some("node") if has_any(&arguments, &["--help", "-h"]) => {
+            // The help of synod's `node` lacks the options for clients.
             let _ = Options::augment_args(clap::Command::new(NAME))
                 .help_template("{all-args}\n\n")
                 .disable_help_flag(true)
@@ -122,13 +129,41 @@ fn run(mut arguments: Vec<OsString>) -> Result<ExitCode, (u8, Error)> {
         Some(command) if COMMANDS.contains(&command) => return Ok(application.main_with(arguments)),
         _ => prepare_alone(arguments.into_iter().skip(1).collect()),
     };
-    let Prepared { settings, endpoint, for_node } = prepared.map_err(|why| (2, why))?;
+    let Prepared { settings, endpoint, for_node } =
+        prepared.map_err(|why| Failure::new(EXIT_USAGE, why))?;
     let stopper = endpoint.stopper();
     Ok(application
         .preflight(|member| settings.check_member(member))
         .beside(|member, config| endpoint.start(member, config))
         .before_stop(move || stopper.stop())
         .main_with([NAME.into(), "node".into()].into_iter().chain(for_node)))
+}
+
+fn has_any(arguments: &[OsString], flags: &[&str]) -> bool {
+    arguments.iter().any(|argument| flags.iter().any(|flag| argument == flag))
+}
+
+fn run_import(arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
+    for warning in synod::cli::misspelt_variables() {
+        complain(&warning);
+    }
+    let options = parse("synod-etcd import", arguments);
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|why| Failure::new(EXIT_FAILED, why))?;
+    let summary =
+        runtime.block_on(import::run(options)).map_err(|why| Failure::new(EXIT_FAILED, why))?;
+    writeln!(io::stdout(), "{summary}").map_err(|why| Failure::new(EXIT_OUTPUT, why))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn write_manual(arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
+    let Manpages { folder } = parse("synod-etcd manpages", arguments);
+    manual::write(command_alone(), &folder).map_err(|why| {
+        Failure::new(EXIT_FAILED, format!("cannot write into {}: {why}", folder.display()))
+    })?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// A member that is about to start.
@@ -145,23 +180,32 @@ fn prepare_node(arguments: Vec<OsString>) -> Result<Prepared, Error> {
     Ok(Prepared { for_node: settings.others.clone(), settings, endpoint })
 }
 
-/// The log has not begun, so after an error this prints the warnings. One may name the cause, such as a misspelling.
+/// Checks the options for clients. After an error it prints the warnings, which would otherwise wait for the member's
+/// log. One of them may name the cause, such as a misspelt variable.
 fn checked_endpoint(options: Options, settings: &Settings) -> Result<Endpoint, Error> {
-    Endpoint::new(options).inspect_err(|_| settings.warnings().iter().for_each(|it| complain(it)))
+    let endpoint = Endpoint::new(options);
+    if endpoint.is_err() {
+        for warning in settings.warnings() {
+            complain(warning);
+        }
+    }
+    endpoint
 }
 
-/// The command line without a command, with the options for clients in its help.
+/// Returns the definition of the command line without a command, with the options for clients in its help.
 fn command_alone() -> clap::Command {
     let about = Alone::command().get_about().cloned().unwrap_or_default();
     Options::augment_args(Alone::command()).about(about)
 }
 
 fn prepare_alone(arguments: Vec<OsString>) -> Result<Prepared, Error> {
-    if arguments.iter().any(|it| it == "--help" || it == "-h") {
-        // No setting may stand in the way of the help.
-        command_alone().mut_args(|it| it.hide_env_values(true)).try_get_matches_from(["--help"])?;
+    if has_any(&arguments, &["--help", "-h"]) {
+        // This comes before the settings are read, so that a wrong one does not hide the help.
+        command_alone()
+            .mut_args(|argument| argument.hide_env_values(true))
+            .try_get_matches_from(["--help"])?;
     }
-    if arguments.iter().any(|it| it == "--version" || it == "-version" || it == "-V") {
+    if has_any(&arguments, &["--version", "-version", "-V"]) {
         Alone::try_parse_from(["--version"])?;
     }
     let mut settings = Settings::read(Mode::Alone, arguments, env::vars_os())?;
@@ -184,7 +228,8 @@ fn prepare_alone(arguments: Vec<OsString>) -> Result<Prepared, Error> {
     Ok(Prepared { settings, endpoint, for_node })
 }
 
-/// Returns the file of the cluster of one in this folder. Its two UDP ports are the first free ones from `port` on.
+/// Creates the cluster of one in this folder unless it exists, and returns its file. A new cluster gets the first two free
+/// UDP ports from `port` on.
 fn create_once(folder: &Path, port: u16) -> Result<PathBuf, Error> {
     let config = config_of_one(folder);
     if config.exists() {
@@ -196,7 +241,7 @@ fn create_once(folder: &Path, port: u16) -> Result<PathBuf, Error> {
     let from = if port == 0 { UdpSocket::bind("127.0.0.1:0")?.local_addr()?.port() } else { port };
     let port = (from..u16::MAX)
         .chain(1024..from)
-        .find(|it| is_free(*it) && is_free(it + 1))
+        .find(|port| is_free(*port) && is_free(port + 1))
         .ok_or("no UDP port is free")?;
     let init = ["init", "etcd", "--members", "1", "--port", &port.to_string()];
     let done = Command::new(env::current_exe()?).args(init).current_dir(folder).output()?;

@@ -23,7 +23,8 @@ pub fn write(command: clap::Command, folder: &Path) -> io::Result<()> {
             Rule::Name | Rule::Warn => "A warning",
             Rule::Refuse => "Refused",
         };
-        let flags: Vec<String> = group.entries.iter().map(|it| format!("--{}", it.name)).collect();
+        let flags: Vec<String> =
+            group.entries.iter().map(|entry| format!("--{}", entry.name)).collect();
         more.control("TP", []);
         more.text([bold(flags.join(", "))]);
         more.text([roman(format!("{treatment}: {}.", group.reason.replace('`', "")))]);

@@ -102,13 +102,15 @@ impl Limits {
         self.max_response_bytes.unwrap_or(256 << 20) as usize
     }
 
-    /// Returns the size of the largest message from a store of this size, which an import may take beyond the quota.
+    /// Returns the size of the largest response. By default the whole store fits, even if an import has taken it beyond
+    /// the quota.
     pub fn largest_response(&self, store_size: u64) -> usize {
         let whole_store = self.quota().max(store_size).max(self.unread_responses() as u64);
         // In gRPC, the length of a message has 32 bits.
         self.max_response_bytes.unwrap_or(u32::try_from(whole_store).unwrap_or(u32::MAX)) as usize
     }
 
+    /// Returns the quota in bytes. A negative option gives a number that no store reaches.
     pub fn quota(&self) -> u64 {
         if self.quota_backend_bytes == 0 { 2 << 30 } else { self.quota_backend_bytes as u64 }
     }
@@ -122,7 +124,7 @@ enum Mode {
 
 const MIN_PERIOD: Duration = Duration::from_millis(100);
 
-/// As in etcd, zero stands for the default.
+/// Parses the interval of progress notifications. As at etcd, zero stands for the default.
 fn period(text: &str) -> Result<Duration, humantime::DurationError> {
     Ok(match go::duration(text)? {
         Duration::ZERO => Duration::from_secs(600),
@@ -147,24 +149,26 @@ impl Options {
         warnings
     }
 
+    /// Returns how much history automatic compaction keeps, or `None` if it is off.
     pub fn retention(&self) -> Result<Option<Retention>, String> {
         let text = &self.auto_compaction_retention;
-        let retention = match (self.auto_compaction_mode, text.parse::<u32>()) {
-            (_, Ok(0)) => return Ok(None),
-            (Mode::Revision, count) => count
-                .map(|it| Retention::Revisions(it.into()))
-                .map_err(|_| "it is no number of revisions".into()),
-            (Mode::Periodic, Ok(hours)) => Ok(Retention::Time(Duration::from_secs(3600) * hours)),
+        let invalid = |why: &dyn fmt::Display| format!("--auto-compaction-retention {text}: {why}");
+        match (self.auto_compaction_mode, text.parse::<u32>()) {
+            (_, Ok(0)) => Ok(None),
+            (Mode::Revision, Ok(count)) => Ok(Some(Retention::Revisions(count.into()))),
+            (Mode::Revision, Err(_)) => Err(invalid(&"it is no number of revisions")),
+            (Mode::Periodic, Ok(hours)) => {
+                Ok(Some(Retention::Time(Duration::from_secs(3600) * hours)))
+            }
             (Mode::Periodic, Err(_)) => match go::duration(text) {
-                Ok(Duration::ZERO) => return Ok(None),
-                time => time.map(Retention::Time).map_err(|why| why.to_string()),
+                Ok(Duration::ZERO) => Ok(None),
+                Ok(time) => Ok(Some(Retention::Time(time))),
+                Err(why) => Err(invalid(&why)),
             },
-        };
-        retention
-            .map(Some)
-            .map_err(|why: String| format!("--auto-compaction-retention {text}: {why}"))
+        }
     }
 
+    /// Returns the URLs to listen at.
     pub fn urls(&self) -> Vec<Url> {
         let default =
             Url { is_tls: self.cert_file.is_some(), host: "127.0.0.1".into(), port: 2379 };
@@ -175,15 +179,13 @@ impl Options {
         }
     }
 
+    /// Returns the files for TLS, or `None` if no URL has https. Fails if the options contradict each other.
     pub fn tls(&self) -> Result<Option<tls::Files>, &'static str> {
-        match (
-            self.cert_file.clone(),
-            self.key_file.clone(),
-            self.urls().iter().any(|it| it.is_tls),
-        ) {
-            _ if self.client_cert_auth == Some(true) && self.trusted_ca_file.is_none() => {
-                Err("--client-cert-auth needs --trusted-ca-file")
-            }
+        if self.client_cert_auth == Some(true) && self.trusted_ca_file.is_none() {
+            return Err("--client-cert-auth needs --trusted-ca-file");
+        }
+        let has_https = self.urls().iter().any(|url| url.is_tls);
+        match (self.cert_file.clone(), self.key_file.clone(), has_https) {
             (None, None, false) => Ok(None),
             (Some(cert), Some(key), true) => Ok(Some(tls::Files {
                 cert,
@@ -254,19 +256,15 @@ impl FromStr for Url {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let uri = text
-            .trim()
-            .parse::<hyper::Uri>()
-            .ok()
-            .filter(|it| it.path_and_query().is_none_or(|path| path == "/"));
-        match uri.as_ref().map(|it| (it.scheme_str(), it.host(), it.port_u16())) {
-            Some((Some(scheme @ ("http" | "https")), Some(host), Some(port))) => {
-                Ok(Url { is_tls: scheme == "https", host: host.into(), port })
-            }
-            _ => {
-                Err("it must have http or https, a host and a port, such as http://127.0.0.1:2379")
-            }
+        if let Ok(uri) = text.trim().parse::<hyper::Uri>()
+            && uri.path_and_query().is_none_or(|path| path == "/")
+            && let Some(scheme @ ("http" | "https")) = uri.scheme_str()
+            && let Some(host) = uri.host()
+            && let Some(port) = uri.port_u16()
+        {
+            return Ok(Url { is_tls: scheme == "https", host: host.into(), port });
         }
+        Err("it must have http or https, a host and a port, such as http://127.0.0.1:2379")
     }
 }
 

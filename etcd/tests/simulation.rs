@@ -249,7 +249,7 @@ fn times_of_service(exchanges: &[Exchange]) -> Vec<Range<u64>> {
 fn find_overdue_lease(exchanges: &[Exchange]) -> Option<String> {
     /// The time to live and the grace.
     const LIFE: u64 = 2250 * MILLISECOND;
-    /// An outage may count from a pulse and a heartbeat before its beginning.
+    /// An outage may count from a tick and a heartbeat before its beginning.
     const UNCERTAIN: u64 = 350 * MILLISECOND;
 
     let service = times_of_service(exchanges);

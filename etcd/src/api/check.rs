@@ -1,21 +1,29 @@
-//! Refuses requests by their form, whatever the store has. The order of the checks decides the error, and is etcd's.
+//! Refuses malformed requests, whatever the store contains.
+//!
+//! A request with several faults gets the error of the first check that fails, so the checks are in etcd's order.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
 use super::status::*;
-use super::{DeleteRangeRequest, Op, RequestOp, TxnRequest, WatchRequest};
+use super::{
+    BY_KEY, BY_VALUE, Compare, DESCEND, DeleteRangeRequest, Op, RequestOp, TxnRequest, UNSORTED,
+    WatchRequest,
+};
 
 /// The most comparisons and operations in a transaction, with those of nested ones.
-pub const MOST_PARTS: usize = 8192;
+pub const MAX_PARTS: usize = 8192;
 /// The most transactions inside one another.
-pub const DEEPEST: usize = 32;
+pub const MAX_DEPTH: usize = 32;
 
-/// `most` limits each list. A nested transaction has what its parent leaves.
-pub fn txn(txn: &TxnRequest, most: usize) -> Result<()> {
-    require(parts(txn, most, 1)? <= MOST_PARTS, TOO_MANY_OPS)?;
-    writes(&txn.success).and(writes(&txn.failure)).map(drop)
+/// Checks a transaction. `max_ops` limits the length of each of its three lists.
+pub fn txn(txn: &TxnRequest, max_ops: usize) -> Result<()> {
+    require(check_parts(txn, max_ops, 1)? <= MAX_PARTS, TOO_MANY_OPS)?;
+    check_writes(&txn.success)?;
+    check_writes(&txn.failure)?;
+    Ok(())
 }
 
 pub fn watch(request: &WatchRequest) -> Result<()> {
@@ -31,15 +39,20 @@ fn one_case(is_set: impl IntoIterator<Item = bool>) -> Result<()> {
     require(is_set.into_iter().filter(|is_set| *is_set).count() <= 1, SEVERAL_CASES)
 }
 
-fn parts(txn: &TxnRequest, most: usize, depth: usize) -> Result<usize> {
+/// Checks each comparison and operation, and returns their number, with those of nested transactions.
+fn check_parts(txn: &TxnRequest, max_ops: usize, depth: usize) -> Result<usize> {
     let longest = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
-    require(longest <= most && depth <= DEEPEST, TOO_MANY_OPS)?;
-    require(txn.compare.iter().all(|it| !it.key.is_empty()), EMPTY_KEY)?;
+    require(longest <= max_ops && depth <= MAX_DEPTH, TOO_MANY_OPS)?;
+    require(txn.compare.iter().all(|compare| !compare.key.is_empty()), EMPTY_KEY)?;
     let mut count = txn.compare.len() + txn.success.len() + txn.failure.len();
-    for compare in &txn.compare {
-        let numbers =
-            [compare.version, compare.create_revision, compare.mod_revision, compare.lease];
-        one_case(numbers.map(|number| number != 0).into_iter().chain([!compare.value.is_empty()]))?;
+    for Compare { version, create_revision, mod_revision, lease, value, .. } in &txn.compare {
+        one_case([
+            *version != 0,
+            *create_revision != 0,
+            *mod_revision != 0,
+            *lease != 0,
+            !value.is_empty(),
+        ])?;
     }
     for op in txn.success.iter().chain(&txn.failure) {
         one_case([
@@ -48,18 +61,21 @@ fn parts(txn: &TxnRequest, most: usize, depth: usize) -> Result<usize> {
             op.request_delete_range.is_some(),
             op.request_txn.is_some(),
         ])?;
+        // This is the error that etcd has for an empty operation.
         match op.op().ok_or(KEY_NOT_FOUND)? {
-            Op::Range(it) => {
-                require(!it.key.is_empty(), EMPTY_KEY)?;
-                require(matches!((it.sort_order, it.sort_target), (0..3, 0..5)), INVALID_SORT)?;
+            Op::Range(range) => {
+                require(!range.key.is_empty(), EMPTY_KEY)?;
+                require((UNSORTED..=DESCEND).contains(&range.sort_order), INVALID_SORT)?;
+                require((BY_KEY..=BY_VALUE).contains(&range.sort_target), INVALID_SORT)?;
             }
-            Op::Put(it) => {
-                require(!it.key.is_empty(), EMPTY_KEY)?;
-                require(!it.ignore_value || it.value.is_empty(), VALUE_PROVIDED)?;
-                require(!it.ignore_lease || it.lease == 0, LEASE_PROVIDED)?;
+            Op::Put(put) => {
+                require(!put.key.is_empty(), EMPTY_KEY)?;
+                require(!put.ignore_value || put.value.is_empty(), VALUE_PROVIDED)?;
+                require(!put.ignore_lease || put.lease == 0, LEASE_PROVIDED)?;
             }
-            Op::Delete(it) => require(!it.key.is_empty(), EMPTY_KEY)?,
-            Op::Txn(it) => count += parts(it, most - longest, depth + 1)?,
+            Op::Delete(delete) => require(!delete.key.is_empty(), EMPTY_KEY)?,
+            // As at etcd, a nested transaction gets what its parent leaves of the limit.
+            Op::Txn(nested) => count += check_parts(nested, max_ops - longest, depth + 1)?,
         }
     }
     Ok(count)
@@ -67,54 +83,92 @@ fn parts(txn: &TxnRequest, most: usize, depth: usize) -> Result<usize> {
 
 /// The keys that a branch may put, and the ranges that it may delete.
 #[derive(Default)]
-struct Writes<'a>(BTreeSet<&'a Bytes>, Vec<&'a DeleteRangeRequest>);
+struct Writes<'a> {
+    puts: BTreeSet<&'a Bytes>,
+    deletions: Vec<&'a DeleteRangeRequest>,
+}
 
 impl<'a> Writes<'a> {
-    fn put(&mut self, key: &'a Bytes) -> Result<()> {
-        // Like etcd, this overlooks ranges without an end.
-        let deletes = |it: &&DeleteRangeRequest| match it.range_end.is_empty() {
-            true => it.key == key,
-            false => (&it.key..&it.range_end).contains(&key),
-        };
-        require(self.0.insert(key) && !self.1.iter().any(deletes), DUPLICATE_KEY)
+    fn add_put(&mut self, key: &'a Bytes) -> Result<()> {
+        let is_new = self.puts.insert(key);
+        let is_deleted = self.deletions.iter().any(|deletion| deletes(deletion, key));
+        require(is_new && !is_deleted, DUPLICATE_KEY)
     }
 }
 
-fn writes(branch: &[RequestOp]) -> Result<Writes<'_>> {
+/// Like etcd's check, this takes a `range_end` of a zero byte literally, and so overlooks ranges without an end.
+fn deletes(deletion: &DeleteRangeRequest, key: &Bytes) -> bool {
+    if deletion.range_end.is_empty() {
+        deletion.key == key
+    } else {
+        (&deletion.key..&deletion.range_end).contains(&key)
+    }
+}
+
+/// Fails if a branch may put a key twice, or both put and delete it. Returns its writes.
+fn check_writes(branch: &[RequestOp]) -> Result<Writes<'_>> {
     let ops = || branch.iter().filter_map(RequestOp::op);
-    let mut all = Writes::default();
-    all.1.extend(ops().filter_map(|op| if let Op::Delete(it) = op { Some(it) } else { None }));
+    let mut writes = Writes::default();
+    for op in ops() {
+        if let Op::Delete(deletion) = op {
+            writes.deletions.push(deletion);
+        }
+    }
     for op in ops() {
         let Op::Txn(nested) = op else { continue };
-        let (success, failure) = (writes(&nested.success)?, writes(&nested.failure)?);
-        success.0.union(&failure.0).try_for_each(|key| all.put(key))?;
-        all.1.extend(success.1.into_iter().chain(failure.1));
+        let success = check_writes(&nested.success)?;
+        let failure = check_writes(&nested.failure)?;
+        // Only one of the two branches runs, so they may put the same key.
+        for key in success.puts.union(&failure.puts) {
+            writes.add_put(key)?;
+        }
+        writes.deletions.extend(success.deletions);
+        writes.deletions.extend(failure.deletions);
     }
-    ops().try_for_each(|op| if let Op::Put(it) = op { all.put(&it.key) } else { Ok(()) })?;
-    Ok(all)
+    for op in ops() {
+        if let Op::Put(put) = op {
+            writes.add_put(&put.key)?;
+        }
+    }
+    Ok(writes)
 }
 
 /// Counts the parts of a transaction before it is decoded, because two bytes of it can take 400 in memory.
 pub fn encoded_txn(bytes: &[u8]) -> Result<usize> {
-    use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
-    /// Even levels are transactions, and odd ones are operations. The decoder reports what is malformed.
-    fn count(mut bytes: &[u8], level: usize, parts: &mut usize) -> Option<()> {
-        while !bytes.is_empty() && *parts <= MOST_PARTS {
-            let (tag, kind) = decode_key(&mut bytes).ok()?;
-            if kind != WireType::LengthDelimited {
-                skip_field(kind, tag, &mut bytes, DecodeContext::default()).ok()?;
-                continue;
-            }
-            let length = decode_varint(&mut bytes).ok()?.try_into().ok()?;
-            let field = bytes.split_off(..length)?;
-            *parts += if level >= 2 * DEEPEST { MOST_PARTS } else { 1 - level % 2 };
-            if matches!((level % 2, tag), (0, 2 | 3) | (1, 4)) {
-                count(field, level + 1, parts)?;
-            }
-        }
-        Some(())
-    }
     let mut parts = 0;
-    count(bytes, 0, &mut parts);
-    require(parts <= MOST_PARTS, TOO_MANY_OPS).map(|()| parts)
+    count_encoded_parts(bytes, 0, &mut parts);
+    require(parts <= MAX_PARTS, TOO_MANY_OPS)?;
+    Ok(parts)
+}
+
+/// Adds the parts of one message to `parts`. Transactions and operations contain each other, so a message at an even
+/// level is a transaction, and one at an odd level an operation. Returns `None` for malformed bytes, which the decoder
+/// then reports.
+fn count_encoded_parts(mut bytes: &[u8], level: usize, parts: &mut usize) -> Option<()> {
+    // The numbers of the fields that lead to a nested transaction.
+    const SUCCESS: u32 = 2;
+    const FAILURE: u32 = 3;
+    const REQUEST_TXN: u32 = 4;
+
+    let is_txn = level.is_multiple_of(2);
+    while !bytes.is_empty() && *parts <= MAX_PARTS {
+        let (tag, wire_type) = decode_key(&mut bytes).ok()?;
+        if wire_type != WireType::LengthDelimited {
+            skip_field(wire_type, tag, &mut bytes, DecodeContext::default()).ok()?;
+            continue;
+        }
+        let length = decode_varint(&mut bytes).ok()?.try_into().ok()?;
+        let field = bytes.split_off(..length)?;
+        if level >= 2 * MAX_DEPTH {
+            // This ends the recursion, and refuses the request.
+            *parts += MAX_PARTS;
+        } else if is_txn {
+            *parts += 1;
+        }
+        let may_nest = if is_txn { tag == SUCCESS || tag == FAILURE } else { tag == REQUEST_TXN };
+        if may_nest {
+            count_encoded_parts(field, level + 1, parts)?;
+        }
+    }
+    Some(())
 }

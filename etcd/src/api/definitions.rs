@@ -37,7 +37,8 @@ pub const NOT_EQUAL: i32 = 3;
 /// An [`AlarmRequest`]'s actions.
 pub const ACTIVATE: i32 = 1;
 pub const DEACTIVATE: i32 = 2;
-/// The alarm of a full store.
+/// The types of alarms. In a request for the list, `NO_ALARM` means all types.
+pub const NO_ALARM: i32 = 0;
 pub const NOSPACE: i32 = 1;
 
 super::messages! {
@@ -47,9 +48,9 @@ super::messages! {
         revision: i64 = 3, int64;
         raft_term: u64 = 4, uint64;
     }
-    /// Each request without fields.
+    /// Stands for each request that has no fields.
     Empty {}
-    /// Each response that has only a header.
+    /// Stands for each response that has only a header.
     Acknowledgement { header: Header = 1, message optional; }
 
     /// A version of a key. That of a deletion has only `key` and `mod_revision`.
@@ -275,7 +276,7 @@ super::messages! {
     }
 }
 
-/// The one case of a [`RequestOp`].
+/// The operation that a [`RequestOp`] holds.
 #[derive(Clone, Copy, Debug)]
 pub enum Op<'a> {
     Range(&'a RangeRequest),
@@ -286,10 +287,15 @@ pub enum Op<'a> {
 
 impl RequestOp {
     pub fn op(&self) -> Option<Op<'_>> {
-        (self.request_txn.as_ref().map(Op::Txn))
-            .or(self.request_delete_range.as_ref().map(Op::Delete))
-            .or(self.request_put.as_ref().map(Op::Put))
-            .or(self.request_range.as_ref().map(Op::Range))
+        if let Some(txn) = &self.request_txn {
+            Some(Op::Txn(txn))
+        } else if let Some(delete) = &self.request_delete_range {
+            Some(Op::Delete(delete))
+        } else if let Some(put) = &self.request_put {
+            Some(Op::Put(put))
+        } else {
+            self.request_range.as_ref().map(Op::Range)
+        }
     }
 }
 
@@ -305,12 +311,12 @@ macro_rules! operations {
 operations!(RangeRequest: request_range, PutRequest: request_put, DeleteRangeRequest: request_delete_range, TxnRequest: request_txn);
 
 impl TxnRequest {
-    /// The transaction that has only this operation.
+    /// Returns the transaction that has only this operation.
     pub fn of(op: impl Into<RequestOp>) -> Self {
         TxnRequest { success: vec![op.into()], ..default() }
     }
 
-    /// The operations of both branches.
+    /// Returns the operations of both branches.
     pub fn ops(&self) -> impl Iterator<Item = Op<'_>> {
         self.success.iter().chain(&self.failure).filter_map(RequestOp::op)
     }
@@ -321,9 +327,13 @@ impl TxnRequest {
         ops.iter().filter_map(RequestOp::op)
     }
 
-    /// Whether it may put a key.
+    /// Returns true if any branch has a put.
     pub fn puts(&self) -> bool {
-        self.ops().any(|op| matches!(op, Op::Put(_)) || matches!(op, Op::Txn(it) if it.puts()))
+        self.ops().any(|op| match op {
+            Op::Put(_) => true,
+            Op::Txn(nested) => nested.puts(),
+            Op::Range(_) | Op::Delete(_) => false,
+        })
     }
 }
 

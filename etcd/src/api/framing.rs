@@ -10,11 +10,14 @@ use super::status::{
 };
 use super::{Message, RequestOp, Result, Status, TxnRequest, check};
 
-/// The most values in a request in JSON. Each takes far more memory than text.
-const MOST_VALUES: usize = 16 * check::MOST_PARTS;
+/// The most values in a request in JSON. A parsed value takes far more memory than its text.
+const MAX_VALUES: usize = 16 * check::MAX_PARTS;
 
 /// The memory of an operation in a transaction, with the copy that is proposed.
-const PART: usize = 2 * size_of::<RequestOp>();
+const PART_BYTES: usize = 2 * size_of::<RequestOp>();
+
+/// In gRPC, each message follows a byte that tells whether it is compressed, and four bytes with its length.
+const PREFIX_BYTES: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
@@ -27,7 +30,7 @@ pub enum Format {
 impl Format {
     pub fn encode(self, message: &impl Message) -> Vec<u8> {
         let length = message.encoded_len();
-        let mut out = Vec::with_capacity(5 + length);
+        let mut out = Vec::with_capacity(PREFIX_BYTES + length);
         self.write_prefix(length, &mut out);
         message.write_whole(self, &mut out);
         out.extend(self.suffix().as_bytes());
@@ -66,11 +69,32 @@ pub struct Decoder {
 /// How far the search for the end of an object in JSON has come.
 #[derive(Debug, Default)]
 struct Scan {
+    /// The number of bytes that are scanned.
     at: usize,
+    /// The number of objects and arrays that are open there.
     depth: usize,
     values: usize,
     in_string: bool,
     is_escaped: bool,
+}
+
+impl Scan {
+    fn advance(&mut self, byte: u8) {
+        self.at += 1;
+        match byte {
+            _ if self.is_escaped => self.is_escaped = false,
+            b'\\' => self.is_escaped = true,
+            b'"' => self.in_string = !self.in_string,
+            _ if self.in_string => {}
+            b'{' | b'[' => {
+                self.depth += 1;
+                self.values += 1;
+            }
+            b'}' | b']' => self.depth = self.depth.saturating_sub(1),
+            b',' => self.values += 1,
+            _ => {}
+        }
+    }
 }
 
 impl Decoder {
@@ -78,7 +102,7 @@ impl Decoder {
         Decoder { format, limit, buffer: BytesMut::new(), scan: Scan::default(), taken: 0 }
     }
 
-    /// What the buffer and the last message take, in bytes.
+    /// Returns the memory of the buffer and of the last message, in bytes.
     pub fn memory(&self) -> usize {
         self.buffer.len() + self.taken
     }
@@ -88,6 +112,7 @@ impl Decoder {
         self.taken = 0;
         let message = if self.format == Format::Grpc { self.protobuf() } else { self.json() };
         if self.buffer.is_empty() {
+            // Free the capacity too, which a quiet stream would keep without being counted for it.
             self.buffer = BytesMut::new();
         }
         message
@@ -95,18 +120,21 @@ impl Decoder {
 
     fn protobuf<M: Message>(&mut self) -> Result<Option<M>> {
         let [is_compressed, a, b, c, d, ref rest @ ..] = self.buffer[..] else { return Ok(None) };
-        let (length, limit) = (u32::from_be_bytes([a, b, c, d]) as usize, self.limit);
+        let length = u32::from_be_bytes([a, b, c, d]) as usize;
+        let limit = self.limit;
         if is_compressed != 0 {
             return Err(Status::new(UNIMPLEMENTED, "grpc: compressed messages are not supported"));
-        } else if length > limit {
+        }
+        if length > limit {
             let text = format!("grpc: received message larger than max ({length} vs. {limit})");
             return Err(Status::new(EXHAUSTED, text));
         }
         let Some(bytes) = rest.get(..length) else { return Ok(None) };
         let is_txn = TypeId::of::<M>() == TypeId::of::<TxnRequest>();
-        self.taken = length + if is_txn { PART * check::encoded_txn(bytes)? } else { 0 };
+        let parts = if is_txn { check::encoded_txn(bytes)? } else { 0 };
+        self.taken = length + parts * PART_BYTES;
         let message = M::decode(bytes);
-        self.buffer.advance(5 + length);
+        self.buffer.advance(PREFIX_BYTES + length);
         message.map(Some).map_err(|why| {
             Status::new(INTERNAL, format_args!("grpc: error unmarshalling request: {why}"))
         })
@@ -115,33 +143,24 @@ impl Decoder {
     fn json<M: Message>(&mut self) -> Result<Option<M>> {
         if self.scan.at == 0 {
             // Editors put a byte-order mark before the text of a file.
-            let is_blank = |it: &&u8| it.is_ascii_whitespace() || b"\xef\xbb\xbf".contains(it);
+            let is_blank =
+                |byte: &&u8| byte.is_ascii_whitespace() || b"\xef\xbb\xbf".contains(byte);
             self.buffer.advance(self.buffer.iter().take_while(is_blank).count());
         }
-        let scan = &mut self.scan;
-        while let Some(&byte) = self.buffer.get(scan.at) {
-            scan.at += 1;
-            match byte {
-                _ if scan.is_escaped => scan.is_escaped = false,
-                b'\\' => scan.is_escaped = true,
-                b'"' => scan.in_string = !scan.in_string,
-                _ if scan.in_string => {}
-                b'{' | b'[' => (scan.depth, scan.values) = (scan.depth + 1, scan.values + 1),
-                b'}' | b']' => scan.depth = scan.depth.saturating_sub(1),
-                b',' => scan.values += 1,
-                _ => {}
-            }
-            if scan.depth == 0 {
-                require(scan.values <= MOST_VALUES, TOO_MANY_OPS)?;
-                self.taken = scan.at + scan.values * PART / 2;
-                let text = self.buffer.split_to(std::mem::take(scan).at);
-                let value = serde_json::from_slice(&text);
-                let value = value.map_err(|why| {
+        while let Some(&byte) = self.buffer.get(self.scan.at) {
+            self.scan.advance(byte);
+            if self.scan.depth == 0 {
+                require(self.scan.values <= MAX_VALUES, TOO_MANY_OPS)?;
+                let scan = std::mem::take(&mut self.scan);
+                self.taken = scan.at + scan.values * PART_BYTES / 2;
+                let text = self.buffer.split_to(scan.at);
+                let value = serde_json::from_slice(&text).map_err(|why| {
                     Status::new(INVALID, format_args!("the body is no JSON in UTF-8: {why}"))
                 })?;
                 return M::read(&value, &[]).map(Some);
             }
         }
-        require(scan.at <= self.limit.saturating_add(self.limit / 2), TOO_LARGE).map(|()| None)
+        require(self.scan.at <= self.limit.saturating_add(self.limit / 2), TOO_LARGE)?;
+        Ok(None)
     }
 }

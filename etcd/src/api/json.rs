@@ -10,12 +10,13 @@ use serde_json::{Map, Value};
 
 use super::status::{INVALID, Result, Status};
 
-/// `names` are those of the values of an enum, and are empty for other types.
+/// A value with an encoding in JSON. `names` are those of the values of an enum, and are empty for other types.
 pub trait Json: Sized {
     fn write(&self, names: &[&str], out: &mut Vec<u8>);
     fn read(value: &Value, names: &[&str]) -> Result<Self>;
 }
 
+/// Writes a field of the object that `out` ends in, unless it has its default value.
 pub fn write_field<T: Json + Default + PartialEq>(
     name: &str,
     value: &T,
@@ -29,8 +30,8 @@ pub fn write_field<T: Json + Default + PartialEq>(
     }
 }
 
-/// Takes `rangeEnd` for `range_end` too. Any other spelling is an unknown field, as at etcd, but for `ttl` and `id`:
-/// programs for 0.1.3 may spell them so, and would get leases that end at once.
+/// Reads a field, which may be spelt as `range_end` or as `rangeEnd`. Any other spelling is an unknown field, as at etcd.
+/// The exceptions are `ttl` and `id`: programs for 0.1.3 may spell them so, and would get leases that end at once.
 pub fn read_field<T: Json + Default>(
     name: &str,
     object: &Map<String, Value>,
@@ -61,7 +62,7 @@ fn in_camel_case(name: &str) -> impl Iterator<Item = u8> {
 
 /// Takes a number or a string, also with a fraction of zero or an exponent: some languages have only floating point.
 fn whole_number(value: &Value) -> Option<i128> {
-    /// From here on, the number that was meant is not known.
+    /// From this magnitude on, floating point cannot tell neighbouring integers apart.
     const INEXACT: f64 = (1u64 << f64::MANTISSA_DIGITS) as f64;
     let (exact, float) = match value {
         Value::Number(number) => (number.as_i128(), number.as_f64()?),
@@ -134,7 +135,9 @@ impl Json for Bytes {
 
 impl<T: Json> Json for Option<T> {
     fn write(&self, names: &[&str], out: &mut Vec<u8>) {
-        self.iter().for_each(|it| it.write(names, out));
+        if let Some(value) = self {
+            value.write(names, out);
+        }
     }
 
     fn read(value: &Value, names: &[&str]) -> Result<Self> {
@@ -146,13 +149,15 @@ impl<T: Json> Json for Vec<T> {
     fn write(&self, names: &[&str], out: &mut Vec<u8>) {
         out.push(b'[');
         for (at, item) in self.iter().enumerate() {
-            out.extend((at > 0).then_some(b','));
+            if at > 0 {
+                out.push(b',');
+            }
             item.write(names, out);
         }
         out.push(b']');
     }
 
     fn read(value: &Value, names: &[&str]) -> Result<Self> {
-        expected(value.as_array(), "an array")?.iter().map(|it| T::read(it, names)).collect()
+        expected(value.as_array(), "an array")?.iter().map(|item| T::read(item, names)).collect()
     }
 }

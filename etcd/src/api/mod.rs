@@ -12,12 +12,12 @@ pub use self::definitions::*;
 pub use self::shared::SharedKv;
 pub use self::status::*;
 
-/// The fields that a message leaves out.
+/// Is short for `Default::default()`, with which most literals of messages end.
 pub fn default<T: Default>() -> T {
     T::default()
 }
 
-/// A message in both encodings.
+/// A message that can be encoded in protobuf and in JSON, whole or in pieces.
 pub trait Message: prost::Message + json::Json + pieces::Split + Default + 'static {}
 
 impl<M: prost::Message + json::Json + pieces::Split + Default + 'static> Message for M {}

@@ -20,7 +20,7 @@ pub trait Split {
 }
 
 pub enum Field {
-    /// A field that is never large, as a message that has no other.
+    /// A number, a string or the like, which is never large. It is held as a message with only this field set.
     Small(Box<dyn AnyMessage>),
     One(Name, Value),
     List(Name, Box<dyn Iterator<Item = Value> + Send>),
@@ -94,7 +94,7 @@ enum Step {
 pub struct Pieces {
     format: Format,
     piece: Vec<u8>,
-    /// The next step is the last.
+    /// A stack: its last element is written next.
     steps: Vec<Step>,
 }
 
@@ -166,7 +166,7 @@ impl Pieces {
                 let start = self.piece.len();
                 message.write_whole(self.format, &mut self.piece);
                 if self.is_json() {
-                    // The field belongs in the braces of its own message.
+                    // Drop the braces of the message that only holds the field.
                     self.piece.remove(start);
                     self.piece.pop();
                 }

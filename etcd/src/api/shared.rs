@@ -1,4 +1,4 @@
-//! A version of a key that a response shares with the store, so that a long list costs two words for each key.
+//! Lets a response share the versions of keys with the store, so that a long list takes only 16 bytes for each key.
 
 use std::ops::Deref;
 use std::sync::Arc;

@@ -11,6 +11,7 @@ pub struct Status {
     pub message: Cow<'static, str>,
 }
 
+pub const OK: u32 = 0;
 pub const UNKNOWN: u32 = 2;
 pub const INVALID: u32 = 3;
 pub const DEADLINE: u32 = 4;
@@ -72,7 +73,7 @@ impl Status {
         Status { code, message: message.to_string().into() }
     }
 
-    /// The status that etcd's JSON gateway has for this code.
+    /// Returns the HTTP status that etcd's JSON gateway has for this code.
     pub fn http(&self) -> u16 {
         match self.code {
             INVALID | PRECONDITION | OUT_OF_RANGE => 400,

@@ -6,79 +6,84 @@ use prost::Message as _;
 use synod::{Change, ClusterConfig, StateMachine};
 use tokio::time::{sleep, timeout};
 
-use super::{Front, PATIENCE};
+use super::{Front, REQUEST_TIMEOUT};
 use crate::api::*;
 use crate::store::keys::Keys;
 use crate::store::span::Span;
 use crate::store::{Command, id_of};
 
-/// A member without an answer from a quorum for this long has no leader, for clients that require one.
-const CUT_OFF: Duration = Duration::from_secs(3);
-/// The pause between two such questions.
-const PROBE: Duration = Duration::from_millis(250);
+/// If no quorum confirms a read for this long, clients that require a leader are told that there is none.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
+/// The pause between two such reads.
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// It stays the same when the member gets another disk or address.
+/// Returns the id that clients see. It stays the same when the member gets another disk or address.
 pub fn member_id(config: &ClusterConfig, name: &str) -> u64 {
     id_of(format!("{name}/{}", config.id).as_bytes())
 }
 
 impl Front {
+    /// Records a change of the members or of the primary.
     pub fn on_event(&self, event: synod::Event) {
-        self.members.send_replace(Some(event));
+        self.membership.send_replace(Some(event));
     }
 
     pub(super) fn is_primary(&self) -> bool {
         self.primary() == self.member_id
     }
 
-    /// Zero if there is none.
+    /// Returns the id of the primary, or zero if there is none.
     fn primary(&self) -> u64 {
-        let members = self.members.borrow();
-        let name = members
-            .as_ref()
-            .and_then(|it| it.primary.as_ref())
-            .filter(|_| *self.has_quorum.borrow());
+        if !*self.has_quorum.borrow() {
+            return 0;
+        }
+        let membership = self.membership.borrow();
+        let name = membership.as_ref().and_then(|event| event.primary.as_ref());
         name.map_or(0, |name| member_id(&self.config, name))
     }
 
+    fn is_learner(&self) -> bool {
+        self.membership.borrow().as_ref().is_some_and(|event| event.learners.contains(&self.name))
+    }
+
+    /// Writes this member's URLs into the store. It tries until that works, and then the member has caught up.
     pub(super) async fn publish(&self, client_urls: Vec<String>) {
-        let own = self
-            .config
-            .members
-            .iter()
-            .filter(|it| it.name == self.name)
-            .flat_map(|it| it.addresses());
-        let peer_urls = own.map(|address| format!("udp://{address}")).collect();
+        let own_config = self.config.members.iter().filter(|member| member.name == self.name);
+        let addresses = own_config.flat_map(|member| member.addresses());
+        let peer_urls = addresses.map(|address| format!("udp://{address}")).collect();
         let member = Member { name: self.name.clone(), peer_urls, client_urls, ..default() };
-        // A member that waits to be added must not tell clients to come yet.
-        while self.current().await.is_err()
-            || self.propose(Command { publish: Some(member.clone()), ..default() }).await.is_err()
-        {
-            sleep(PROBE).await;
+        let command = Command { publish: Some(member), ..default() };
+        // The read fails at a member that waits to be added. It could propose, but must not invite clients yet.
+        while self.current().await.is_err() || self.propose(command.clone()).await.is_err() {
+            sleep(PROBE_INTERVAL).await;
         }
     }
 
-    pub(super) async fn probe(&self) {
+    /// Keeps `has_quorum` up to date, by one linearizable read after the other.
+    pub(super) async fn probe_quorum(&self) {
         loop {
-            let mut look = self.reader.current();
-            let seen = timeout(CUT_OFF, &mut look).await;
-            let has_quorum = matches!(seen, Ok(Ok(_)));
-            self.has_quorum.send_if_modified(|it| std::mem::replace(it, has_quorum) != has_quorum);
-            if seen.is_ok() {
-                drop(seen);
-                sleep(PROBE).await;
+            let read = timeout(QUORUM_TIMEOUT, self.reader.current()).await;
+            let has_timed_out = read.is_err();
+            let has_quorum = read.is_ok_and(|view| view.is_ok());
+            if *self.has_quorum.borrow() != has_quorum {
+                self.has_quorum.send_replace(has_quorum);
+            }
+            if !has_timed_out {
+                sleep(PROBE_INTERVAL).await;
             }
         }
     }
 
-    /// The reason why this member cannot serve, if it cannot.
-    pub async fn health(&self, is_local: bool, with_alarms: bool) -> Option<&'static str> {
-        if !is_local && !*self.has_quorum.borrow() {
+    /// Returns the reason why this member cannot serve, in etcd's words, or `None` if it can.
+    pub async fn health(&self, is_serializable: bool, counts_alarms: bool) -> Option<&'static str> {
+        if !is_serializable && !*self.has_quorum.borrow() {
             return Some("RAFT NO LEADER");
         }
-        match if is_local { self.local().await } else { self.current().await } {
+        let view = if is_serializable { self.local().await } else { self.current().await };
+        match view {
             Ok(view) if view.meta.import != 0 => Some("IMPORT NOT FINISHED"),
-            Ok(view) => (with_alarms && !view.meta.alarms.is_empty()).then_some("ALARM NOSPACE"),
+            Ok(view) if counts_alarms && !view.meta.alarms.is_empty() => Some("ALARM NOSPACE"),
+            Ok(_) => None,
             Err(why) if why == CORRUPT => Some("ALARM CORRUPT"),
             Err(_) => Some("RAFT NO LEADER"),
         }
@@ -86,23 +91,31 @@ impl Front {
 
     pub async fn member_list(&self, request: MemberListRequest) -> Result<MemberListResponse> {
         let view = if request.linearizable { self.current().await? } else { self.local().await? };
-        let event = self.members.borrow().clone().ok_or(NO_LEADER)?;
-        let member = |name: &String| Member {
-            id: member_id(&self.config, name),
-            name: name.clone(),
-            is_learner: event.learners.contains(name),
-            ..view.meta.members.iter().find(|it| it.name == *name).cloned().unwrap_or_default()
-        };
-        Ok(MemberListResponse {
-            header: self.header(0, view.meta.term),
-            members: event.members.iter().map(member).collect(),
-        })
+        let event = self.membership.borrow().clone().ok_or(NO_LEADER)?;
+        let mut members = Vec::new();
+        for name in &event.members {
+            // A member that has never served has published no URLs.
+            let published = view.meta.members.iter().find(|member| member.name == *name);
+            members.push(Member {
+                id: member_id(&self.config, name),
+                name: name.clone(),
+                is_learner: event.learners.contains(name),
+                ..published.cloned().unwrap_or_default()
+            });
+        }
+        Ok(MemberListResponse { header: self.header(0, view.meta.term), members })
     }
 
     pub async fn status(&self) -> Result<StatusResponse> {
-        let (view, leader) = (self.local().await?, self.primary());
-        let alarms =
-            view.meta.alarms.iter().map(|it| format!("memberID:{} alarm:NOSPACE ", it.member_id));
+        let view = self.local().await?;
+        let leader = self.primary();
+        let mut errors = Vec::new();
+        if leader == 0 {
+            errors.push(NO_LEADER.to_string());
+        }
+        for alarm in &view.meta.alarms {
+            errors.push(format!("memberID:{} alarm:NOSPACE ", alarm.member_id));
+        }
         Ok(StatusResponse {
             header: self.header_of(&view),
             version: self.limits.advertise_version.to_string(),
@@ -112,33 +125,29 @@ impl Front {
             raft_index: view.end().0,
             raft_applied_index: view.end().0,
             raft_term: view.meta.term,
-            errors: (leader == 0)
-                .then(|| NO_LEADER.to_string())
-                .into_iter()
-                .chain(alarms)
-                .collect(),
-            is_learner: self
-                .members
-                .borrow()
-                .as_ref()
-                .is_some_and(|it| it.learners.contains(&self.name)),
+            errors,
+            is_learner: self.is_learner(),
         })
     }
 
     pub async fn alarm(&self, request: AlarmRequest) -> Result<AlarmResponse> {
-        if request.action == ACTIVATE && ![0, NOSPACE].contains(&request.alarm) {
+        if request.action == ACTIVATE && ![NO_ALARM, NOSPACE].contains(&request.alarm) {
             return Err(Status::new(
                 UNIMPLEMENTED,
                 "synod-etcd: the only alarm is NOSPACE; `synod-etcd status` tells if members differ",
             ));
-        } else if let ACTIVATE | DEACTIVATE = request.action {
+        }
+        if let ACTIVATE | DEACTIVATE = request.action {
             let (header, reply) =
                 self.propose(Command { alarm: Some(request), ..default() }).await?;
             return Ok(AlarmResponse { header, alarms: reply.alarms });
         }
         let view = self.current().await?;
-        let alarms = view.meta.alarms.iter().filter(|it| [0, it.alarm].contains(&request.alarm));
-        Ok(AlarmResponse { header: self.header_of(&view), alarms: alarms.cloned().collect() })
+        let mut alarms = view.meta.alarms.clone();
+        if request.alarm != NO_ALARM {
+            alarms.retain(|raised| raised.alarm == request.alarm);
+        }
+        Ok(AlarmResponse { header: self.header_of(&view), alarms })
     }
 
     pub async fn hash_kv(&self, request: HashKvRequest) -> Result<HashKvResponse> {
@@ -159,15 +168,18 @@ impl Front {
     pub async fn move_leader(&self, request: MoveLeaderRequest) -> Result<Acknowledgement> {
         require(self.is_primary(), NOT_LEADER)?;
         let MemberListResponse { header, members } = self.member_list(default()).await?;
-        let target = members.into_iter().find(|it| it.id == request.target_id && !it.is_learner);
-        let (name, config) = (target.ok_or(BAD_TRANSFEREE)?.name, self.config.clone());
+        let target =
+            members.into_iter().find(|member| member.id == request.target_id && !member.is_learner);
+        let name = target.ok_or(BAD_TRANSFEREE)?.name;
         if name == self.name {
             return Ok(default());
         }
-        let hand_over = move || match Change::hand_over(&name).apply(&config, PATIENCE, |_| {}) {
-            Ok(_) => Ok(Acknowledgement { header }),
-            Err(why) => Err(Status::new(UNAVAILABLE, why)),
-        };
+        let config = self.config.clone();
+        let hand_over =
+            move || match Change::hand_over(&name).apply(&config, REQUEST_TIMEOUT, |_| {}) {
+                Ok(_) => Ok(Acknowledgement { header }),
+                Err(why) => Err(Status::new(UNAVAILABLE, why)),
+            };
         self.workers.handover.enter().await?.run(hand_over).await?
     }
 }

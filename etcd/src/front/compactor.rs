@@ -1,4 +1,5 @@
-//! Compacts by itself. Each member keeps a schedule, so that a new primary goes on where the last one has stopped.
+//! Automatic compaction. Only the primary compacts, but each member keeps a schedule, so that a new primary goes on where
+//! the last one has stopped.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -29,20 +30,27 @@ pub struct Schedule {
     /// The revision to which the store should be compacted by now.
     target: i64,
     /// For a retention by time: the revisions that are not old enough yet, each with the time at which it was the newest.
-    noted: VecDeque<(Instant, i64)>,
+    samples: VecDeque<(Instant, i64)>,
     /// For a retention by revisions: when the target was last moved, and the store's smallest size since.
-    moved: Instant,
+    target_moved_at: Instant,
     smallest_size: u64,
 }
 
 impl Schedule {
     pub fn new(retention: Retention, size_limit: u64, now: Instant) -> Self {
-        let noted = VecDeque::new();
-        Schedule { retention, size_limit, target: 0, noted, moved: now, smallest_size: 0 }
+        let samples = VecDeque::new();
+        Schedule {
+            retention,
+            size_limit,
+            target: 0,
+            samples,
+            target_moved_at: now,
+            smallest_size: 0,
+        }
     }
 
     /// Returns the time between two calls of [`target`](Self::target).
-    fn pause(&self) -> Duration {
+    fn interval(&self) -> Duration {
         match self.retention {
             Retention::Time(time) => {
                 (time / 10).clamp(Duration::from_millis(100), Duration::from_secs(360))
@@ -51,23 +59,24 @@ impl Schedule {
         }
     }
 
-    /// Notes the store's revision and size, and returns the revision to which it should be compacted.
+    /// Records the store's revision and size, and returns the revision to which it should be compacted.
     pub fn target(&mut self, revision: i64, size: u64, now: Instant) -> i64 {
         match self.retention {
             Retention::Time(time) => {
-                self.noted.push_back((now, revision));
-                let old = self.noted.partition_point(|(at, _)| now - *at >= time);
-                if let Some((_, old_revision)) = self.noted.drain(..old).next_back() {
+                self.samples.push_back((now, revision));
+                let old = self.samples.partition_point(|(at, _)| now - *at >= time);
+                if let Some((_, old_revision)) = self.samples.drain(..old).next_back() {
                     self.target = old_revision;
                 }
             }
             Retention::Revisions(count) => {
                 self.smallest_size = self.smallest_size.min(size);
-                // Half of the room that was left, and not of the limit: live keys alone may take more than that.
+                // Compact early once half of the free room is used. Half of the limit would not do: live keys alone may
+                // take more than that, and each check would compact.
                 let is_memory_short = size >= self.smallest_size.midpoint(self.size_limit);
-                if is_memory_short || now - self.moved >= REVISIONS_PERIOD {
+                if is_memory_short || now - self.target_moved_at >= REVISIONS_PERIOD {
                     self.target = revision - count;
-                    self.moved = now;
+                    self.target_moved_at = now;
                     self.smallest_size = size;
                 }
             }
@@ -77,18 +86,19 @@ impl Schedule {
 }
 
 impl Front {
-    pub(super) async fn compact_by(&self, retention: Option<Retention>) {
+    pub(super) async fn compact_automatically(&self, retention: Option<Retention>) {
         let Some(retention) = retention else { return };
         let size_limit = self.limits.quota().min(self.memory_limit);
         let mut schedule = Schedule::new(retention, size_limit, Instant::now());
         loop {
-            sleep(schedule.pause()).await;
+            sleep(schedule.interval()).await;
             let Ok(view) = self.local().await else { continue };
             let revision = schedule.target(view.keys.revision, view.size(), Instant::now());
             let is_due = revision > view.keys.compacted.max(0);
+            // A view that is held during the compaction would keep its memory.
             drop(view);
             if is_due && self.is_primary() {
-                // If it fails, it is still due after the next pause.
+                // If it fails, it is still due at the next check.
                 let _ = self.compact(CompactionRequest { revision, physical: false }).await;
             }
         }

@@ -1,5 +1,7 @@
-//! The services Lock and Election. They use the keys that etcd's clients use for the same, so both can be mixed: each
-//! candidate has a key `NAME/LEASE`, and the oldest key wins.
+//! The services Lock and Election.
+//!
+//! They use the same keys as the package `concurrency` of etcd's client, so both can be mixed. Each candidate has a key
+//! `NAME/LEASE`, and the oldest key wins.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,93 +11,117 @@ use bytes::Bytes;
 use super::{Front, WatchStream};
 use crate::api::*;
 
-/// The time to live of the lease for a candidate that names none.
-const SESSION: i64 = 60;
+/// The time to live of the lease for a candidate that names none, in seconds.
+const SESSION_TTL: i64 = 60;
 
-/// The oldest key of this name, or with `before` the newest one that is older than that revision.
-fn candidates(name: &[u8], before: Option<i64>) -> RangeRequest {
+/// Returns the request for the oldest key of this name, which is the leader's.
+fn oldest_candidate(name: &[u8]) -> RangeRequest {
     RangeRequest {
         key: [name, b"/"].concat().into(),
+        // In ASCII, `0` follows `/`.
         range_end: [name, b"0"].concat().into(),
         limit: 1,
         sort_target: BY_CREATION,
-        sort_order: if before.is_some() { DESCEND } else { ASCEND },
-        max_create_revision: before.map_or(0, |it| it - 1),
+        sort_order: ASCEND,
         ..default()
     }
 }
 
-fn if_created_at(key: &Bytes, create_revision: i64, then: impl Into<RequestOp>) -> TxnRequest {
+/// Returns the request for the key that is next ahead of the one that was created at this revision.
+fn candidate_before(name: &[u8], revision: i64) -> RangeRequest {
+    RangeRequest {
+        sort_order: DESCEND,
+        max_create_revision: revision - 1,
+        ..oldest_candidate(name)
+    }
+}
+
+/// The lease is in hexadecimal with a sign, as Go prints it.
+fn candidate_key(name: &[u8], lease: i64) -> Bytes {
+    let sign = if lease < 0 { "-" } else { "" };
+    [name, format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat().into()
+}
+
+/// Returns a transaction that runs the operation only if the key has not been deleted since this revision.
+fn if_created_at(key: &Bytes, create_revision: i64, op: impl Into<RequestOp>) -> TxnRequest {
     let compare = Compare { key: key.clone(), target: CREATION, create_revision, ..default() };
-    TxnRequest { compare: vec![compare], ..TxnRequest::of(then) }
+    TxnRequest { compare: vec![compare], ..TxnRequest::of(op) }
 }
 
 fn deletion(key: &Bytes) -> DeleteRangeRequest {
     DeleteRangeRequest { key: key.clone(), ..default() }
 }
 
-fn first_of(response: &TxnResponse) -> Option<&KeyValue> {
-    response.responses.last()?.response_range.as_ref()?.kvs.first().map(|kv| &**kv)
+/// Returns the first key that the last operation of a transaction has read.
+fn first_key(response: &TxnResponse) -> Option<&KeyValue> {
+    let range = response.responses.last()?.response_range.as_ref()?;
+    range.kvs.first().map(|version| &**version)
 }
 
-fn revision_of(header: &Header) -> i64 {
-    header.as_ref().map_or(0, |it| it.revision)
-}
-
-/// Withdraws a candidate whose client has stopped waiting.
-struct Waiting {
+/// A candidate that waits. If its call ends before it has won, dropping it deletes its key. Otherwise the key would win
+/// later, unknown to its client, and block all others until its lease ends.
+struct Candidate {
     front: Arc<Front>,
+    create_revision: i64,
     /// `None` once the candidate has won.
     withdrawal: Option<TxnRequest>,
     /// Makes a member that stops wait for the withdrawal.
-    candidacy: Candidacy,
+    registration: tokio::sync::watch::Receiver<()>,
 }
 
-/// Exists from before a candidate's key is put until it has won or is withdrawn.
-type Candidacy = tokio::sync::watch::Receiver<()>;
-
-impl Drop for Waiting {
+impl Drop for Candidate {
     fn drop(&mut self) {
         let Some(withdrawal) = self.withdrawal.take() else { return };
         let front = Arc::clone(&self.front);
-        let candidacy = self.candidacy.clone();
+        let registration = self.registration.clone();
         tokio::spawn(async move {
-            let _ = front.own_txn(withdrawal).await;
-            drop(candidacy);
+            let _ = front.election_txn(withdrawal).await;
+            drop(registration);
         });
     }
 }
 
-/// Deletes the key, unless another call with the same lease may have got the lock: a later one, or an earlier one if no
-/// candidate is ahead.
+/// Returns the transaction that deletes a candidate's key. Calls with the same lease share a key, so it leaves the key
+/// alone if another of them may have won.
 fn withdrawal(name: &[u8], own: &KeyValue) -> TxnRequest {
     let mut txn = TxnRequest::of(deletion(&own.key));
     if own.version > 1 {
-        let RangeRequest { key, range_end, .. } = candidates(name, None);
-        let (result, create_revision) = (GREATER, own.create_revision - 1);
-        let compare =
-            Compare { key, range_end, target: CREATION, result, create_revision, ..default() };
-        txn = TxnRequest::of(TxnRequest {
-            compare: vec![compare],
-            failure: txn.success,
+        // An earlier call has put the key too. That call has won if no other key is older.
+        let all = oldest_candidate(name);
+        let none_is_older = Compare {
+            key: all.key,
+            range_end: all.range_end,
+            target: CREATION,
+            result: GREATER,
+            create_revision: own.create_revision - 1,
             ..default()
-        });
+        };
+        let unless_won =
+            TxnRequest { compare: vec![none_is_older], failure: txn.success, ..default() };
+        txn = TxnRequest::of(unless_won);
     }
-    let (key, mod_revision) = (own.key.clone(), own.mod_revision);
-    txn.compare.push(Compare { key, target: MODIFICATION, mod_revision, ..default() });
+    // If a later call has put the key again, it is that call's to withdraw.
+    txn.compare.push(Compare {
+        key: own.key.clone(),
+        target: MODIFICATION,
+        mod_revision: own.mod_revision,
+        ..default()
+    });
     txn
 }
 
 impl Front {
-    /// In these two services, etcd's errors lose their code.
-    async fn own_txn(&self, txn: TxnRequest) -> Result<TxnResponse> {
-        let code = |code| if code == UNAVAILABLE { code } else { UNKNOWN };
-        let done = self.txn(txn, &mut self.response_memory.reservation()).await;
-        done.map_err(|why| Status { code: code(why.code), ..why })
+    /// Runs a transaction for one of these two services. As at etcd, its errors lose their code, unless they tell the
+    /// client to try again.
+    async fn election_txn(&self, txn: TxnRequest) -> Result<TxnResponse> {
+        match self.txn(txn, &mut self.response_memory.reservation()).await {
+            Err(why) if why.code != UNAVAILABLE => Err(Status { code: UNKNOWN, ..why }),
+            result => result,
+        }
     }
 
     /// Waits until each candidate of this member has won or is withdrawn.
-    pub async fn without_candidates(&self) {
+    pub async fn wait_for_candidates(&self) {
         self.candidates.closed().await;
     }
 
@@ -106,107 +132,130 @@ impl Front {
     }
 
     pub async fn unlock(&self, UnlockRequest { key }: UnlockRequest) -> Result<Acknowledgement> {
-        Ok(self.own_txn(TxnRequest::of(deletion(&key))).await?.header.into())
+        Ok(self.election_txn(TxnRequest::of(deletion(&key))).await?.header.into())
     }
 
     pub async fn campaign(self: &Arc<Self>, request: CampaignRequest) -> Result<CampaignResponse> {
         let CampaignRequest { name, mut lease, value } = request;
         if lease == 0 {
-            lease = self.grant(LeaseGrantRequest { ttl: SESSION, id: 0 }).await?.id;
+            lease = self.grant(LeaseGrantRequest { ttl: SESSION_TTL, id: 0 }).await?.id;
         }
-        let sign = if lease < 0 { "-" } else { "" };
-        let key: Bytes =
-            [&name, format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat().into();
+        let key = candidate_key(&name, lease);
         let put = PutRequest { key: key.clone(), value, lease, ..default() };
-        let success = vec![put.into(), RangeRequest { key: key.clone(), ..default() }.into()];
-        let (front, own_name) = (Arc::clone(self), name.clone());
-        let candidacy = self.candidates.subscribe();
-        // A task of its own, so that the key is withdrawn even if the client leaves before it is known.
-        let enter = tokio::spawn(async move {
-            let entered = front.own_txn(TxnRequest { success, ..default() }).await?;
-            let own = first_of(&entered).ok_or(RESPONSE_LOST)?;
-            let waiting =
-                Waiting { front, withdrawal: Some(withdrawal(&own_name, own)), candidacy };
-            Ok::<_, Status>((own.create_revision, waiting))
-        });
-        let (rev, mut waiting) = enter.await.map_err(|_| STOPPED)??;
+        let mut candidate = self.nominate(name.clone(), put).await?;
+        let rev = candidate.create_revision;
         loop {
-            let look = if_created_at(&key, rev, candidates(&name, Some(rev)));
-            let seen = self.own_txn(look).await?;
-            require(seen.succeeded, SESSION_EXPIRED)?;
-            let Some(ahead) = first_of(&seen) else {
-                waiting.withdrawal = None;
+            let check = if_created_at(&key, rev, candidate_before(&name, rev));
+            let response = self.election_txn(check).await?;
+            require(response.succeeded, SESSION_EXPIRED)?;
+            let Some(ahead) = first_key(&response) else {
+                candidate.withdrawal = None;
                 let leader = Some(LeaderKey { name, key, rev, lease });
-                return Ok(CampaignResponse { header: seen.header, leader });
+                return Ok(CampaignResponse { header: response.header, leader });
             };
-            let (mut stream, start_revision) =
-                (WatchStream::open(self).await?, revision_of(&seen.header) + 1);
-            for key in [ahead.key.clone(), key.clone()] {
-                let watch =
-                    WatchCreateRequest { key, start_revision, filters: vec![NO_PUT], ..default() };
-                require(!stream.create(&watch).await?.canceled, TOO_MANY_REQUESTS)?;
-            }
-            stream.next(&mut self.response_memory.reservation()).await?;
+            let checked_at = response.header.as_ref().map_or(0, |header| header.revision);
+            // The candidate's own key is deleted if its lease ends.
+            self.wait_for_deletion([&ahead.key, &key], checked_at + 1).await?;
         }
+    }
+
+    /// Puts the key of a candidate.
+    async fn nominate(self: &Arc<Self>, name: Bytes, put: PutRequest) -> Result<Candidate> {
+        let read_back = RangeRequest { key: put.key.clone(), ..default() };
+        let txn = TxnRequest { success: vec![put.into(), read_back.into()], ..default() };
+        let front = Arc::clone(self);
+        let registration = self.candidates.subscribe();
+        // A task of its own, so that the key is withdrawn even if the client leaves while the put is under way.
+        let task = tokio::spawn(async move {
+            let response = front.election_txn(txn).await?;
+            let own = first_key(&response).ok_or(RESPONSE_LOST)?;
+            let withdrawal = Some(withdrawal(&name, own));
+            Ok(Candidate { front, create_revision: own.create_revision, withdrawal, registration })
+        });
+        task.await.map_err(|_| STOPPED)?
+    }
+
+    /// Waits until one of the keys is deleted at this revision or later, or until a compaction makes that unknown.
+    async fn wait_for_deletion(&self, keys: [&Bytes; 2], start_revision: i64) -> Result<()> {
+        let mut stream = WatchStream::open(self).await?;
+        for key in keys {
+            let watch = WatchCreateRequest {
+                key: key.clone(),
+                start_revision,
+                filters: vec![NO_PUT],
+                ..default()
+            };
+            require(!stream.create(&watch).await?.canceled, TOO_MANY_REQUESTS)?;
+        }
+        stream.next(&mut self.response_memory.reservation()).await?;
+        Ok(())
     }
 
     pub async fn proclaim(&self, request: ProclaimRequest) -> Result<Acknowledgement> {
         let LeaderKey { key, rev, lease, .. } = request.leader.ok_or(NO_LEADER_KEY)?;
         let put = PutRequest { key: key.clone(), value: request.value, lease, ..default() };
-        let response = self.own_txn(if_created_at(&key, rev, put)).await?;
-        require(response.succeeded, NOT_ELECTED).map(|()| response.header.into())
+        let response = self.election_txn(if_created_at(&key, rev, put)).await?;
+        require(response.succeeded, NOT_ELECTED)?;
+        Ok(response.header.into())
     }
 
     pub async fn resign(&self, request: ProclaimRequest) -> Result<Acknowledgement> {
         let LeaderKey { key, rev, .. } = request.leader.ok_or(NO_LEADER_KEY)?;
-        Ok(self.own_txn(if_created_at(&key, rev, deletion(&key))).await?.header.into())
+        Ok(self.election_txn(if_created_at(&key, rev, deletion(&key))).await?.header.into())
     }
 
     pub async fn leader(&self, request: CampaignRequest) -> Result<LeaderResponse> {
-        let response = self.own_txn(TxnRequest::of(candidates(&request.name, None))).await?;
-        let kv = first_of(&response).cloned().ok_or(NOBODY_ELECTED)?;
+        let response = self.election_txn(TxnRequest::of(oldest_candidate(&request.name))).await?;
+        let kv = first_key(&response).cloned().ok_or(NOBODY_ELECTED)?;
         Ok(LeaderResponse { header: response.header, kv: Some(kv) })
     }
 }
 
-/// Yields each leader of an election, and each value that it proclaims.
+/// The call `Observe`: yields each leader of an election, and each value that it proclaims.
 pub struct Observer<'a> {
     front: &'a Front,
+    /// Watches the keys of all candidates.
     stream: WatchStream<'a>,
-    oldest: RangeRequest,
-    /// The revisions in which the leader may have changed.
-    revisions: VecDeque<i64>,
-    last: Option<KeyValue>,
+    leader_request: RangeRequest,
+    /// The revisions in which the leader may have changed. Each is read, so that no brief leader is missed.
+    unread_revisions: VecDeque<i64>,
+    last_sent: Option<KeyValue>,
 }
 
 impl<'a> Observer<'a> {
     pub async fn open(front: &'a Front, name: &[u8]) -> Result<Self> {
-        let (oldest, revision) = (candidates(name, None), front.current().await?.keys.revision);
-        let (key, range_end) = (oldest.key.clone(), oldest.range_end.clone());
-        let watch =
-            WatchCreateRequest { key, range_end, start_revision: revision + 1, ..default() };
+        let leader_request = oldest_candidate(name);
+        let revision = front.current().await?.keys.revision;
+        let watch = WatchCreateRequest {
+            key: leader_request.key.clone(),
+            range_end: leader_request.range_end.clone(),
+            start_revision: revision + 1,
+            ..default()
+        };
         let mut stream = WatchStream::open(front).await?;
         require(!stream.create(&watch).await?.canceled, TOO_MANY_REQUESTS)?;
-        Ok(Observer { front, stream, oldest, revisions: [revision].into(), last: None })
+        let unread_revisions = VecDeque::from([revision]);
+        Ok(Observer { front, stream, leader_request, unread_revisions, last_sent: None })
     }
 
     pub async fn next(&mut self) -> Result<LeaderResponse> {
         loop {
-            while let Some(revision) = self.revisions.pop_front() {
-                let at = RangeRequest { revision, serializable: true, ..self.oldest.clone() };
-                let response = self.front.own_txn(TxnRequest::of(at)).await?;
-                if let Some(kv) = first_of(&response).filter(|it| self.last.as_ref() != Some(it)) {
-                    self.last = Some(kv.clone());
-                    return Ok(LeaderResponse {
-                        header: response.header.map(|it| ResponseHeader { revision, ..it }),
-                        kv: self.last.clone(),
-                    });
+            while let Some(revision) = self.unread_revisions.pop_front() {
+                let request =
+                    RangeRequest { revision, serializable: true, ..self.leader_request.clone() };
+                let response = self.front.election_txn(TxnRequest::of(request)).await?;
+                let leader = first_key(&response).cloned();
+                if leader.is_some() && leader != self.last_sent {
+                    self.last_sent = leader.clone();
+                    let header =
+                        response.header.map(|header| ResponseHeader { revision, ..header });
+                    return Ok(LeaderResponse { header, kv: leader });
                 }
             }
-            let changes = self.stream.next(&mut self.front.response_memory.reservation()).await?;
-            require(!changes.canceled, COMPACTED)?;
-            self.revisions
-                .extend(changes.events.iter().flat_map(|it| &it.kv).map(|it| it.mod_revision));
+            let response = self.stream.next(&mut self.front.response_memory.reservation()).await?;
+            require(!response.canceled, COMPACTED)?;
+            let versions = response.events.iter().flat_map(|event| &event.kv);
+            self.unread_revisions.extend(versions.map(|version| version.mod_revision));
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Tells the member when the store refuses writes or soon will, so that the log, `status` and the alerts say so.
+//! Reports to the member when the store refuses writes or soon will. Such a report is a **finding**, and shows in the
+//! log, in `status` and in the alerts.
 
 use std::time::Duration;
 
@@ -16,12 +17,13 @@ impl Front {
         let quota = self.limits.quota();
         let gauge = |name, help| self.reporter.gauge(name, help, &[]).unwrap_or_default();
         gauge("etcd_server_quota_backend_bytes", "The quota of the store").set(quota as f64);
-        let size = gauge("etcd_mvcc_db_total_size_in_bytes", "The size that the quota counts");
+        let size_gauge =
+            gauge("etcd_mvcc_db_total_size_in_bytes", "The size that the quota counts");
         let mut interval = interval(INTERVAL);
         loop {
             interval.tick().await;
             if let Ok(store) = self.local().await {
-                size.set(store.size() as f64);
+                size_gauge.set(store.size() as f64);
                 report(&store, quota, &self.reporter);
             }
         }
@@ -29,9 +31,9 @@ impl Front {
 }
 
 fn report(store: &Store, quota: u64, reporter: &Reporter) {
-    let update = |name, holds: bool, state, words: &dyn std::fmt::Display| {
-        if holds {
-            reporter.raise(name, state, words);
+    let update = |name, applies: bool, state, message: &dyn std::fmt::Display| {
+        if applies {
+            reporter.raise(name, state, message);
         } else {
             reporter.clear(name);
         }

@@ -101,7 +101,7 @@ impl Front {
             return self.read(txn, Delivery::OneMessage, reservation).await;
         }
         // Deletions must work in a full store.
-        let base = if txn.puts() { self.growing() } else { Command::default() };
+        let base = if txn.puts() { self.command_with_quota() } else { Command::default() };
         let command = Command { txn: Some(txn.clone()), needs_lease, ..base };
         let (header, reply) = self.propose(command).await?;
         let response = match reply.trace {

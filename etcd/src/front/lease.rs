@@ -24,7 +24,7 @@ impl Front {
     }
 
     pub async fn grant(&self, request: LeaseGrantRequest) -> Result<LeaseResponse> {
-        let command = Command { grant: Some(request), ..self.growing() };
+        let command = Command { grant: Some(request), ..self.command_with_quota() };
         self.propose_for_leases(command).await?.pop().ok_or(RESPONSE_LOST)
     }
 

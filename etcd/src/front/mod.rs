@@ -1,6 +1,8 @@
-//! Serves requests at one member. It proposes writes to the log, and answers reads from views of the member's store.
+//! Runs the calls of etcd's services at one member.
 //!
-//! It runs on a thread of its own, and the member never waits for it.
+//! A write is proposed to the log as a [`Command`]. A read is answered from a **view**: a clone of the member's store,
+//! which later commands do not change. All calls share one serving thread, and hand long jobs to [`workers`]. The member
+//! never waits for either.
 
 mod cluster;
 mod compactor;
@@ -36,13 +38,17 @@ use crate::api::*;
 use crate::options::Limits;
 use crate::store::{Command, Reply, Store, id_of};
 
-/// How long a request waits for the cluster, as in etcd.
-const PATIENCE: Duration = Duration::from_secs(7);
-/// A command counts as at least this many bytes, so that one budget keeps to both limits of synod's client.
-const SMALLEST: usize = synod::MOST_BYTES / synod::MOST_REQUESTS;
+/// How long a request waits for the cluster. etcd has the same default.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
+/// synod's client limits both the bytes and the number of commands in flight. If each command counts as at least this
+/// many bytes, one budget keeps within both limits.
+const MIN_COMMAND_BYTES: usize = synod::MOST_BYTES / synod::MOST_REQUESTS;
+/// The bytes by which a command may exceed `--max-request-bytes`, for the fields around the client's request.
+const COMMAND_OVERHEAD: usize = 64;
 
 pub type View = Seen<Store>;
 
+/// What all calls at one member share.
 pub struct Front {
     pub limits: Limits,
     pub response_memory: Arc<ResponseMemory>,
@@ -57,15 +63,18 @@ pub struct Front {
     reader: Reader<Store>,
     reporter: synod::Reporter,
     hub: hub::Hub,
-    /// The bytes of commands that may still be proposed.
+    /// Has a permit for each byte of commands that may still be proposed.
     proposing: Semaphore,
-    /// The last instance of a command from here. No view lacks it, so clients see their own writes.
-    floor: AtomicU64,
-    /// False until the member has all that it had before its start.
+    /// The log position of the last command that this member has proposed. Each view must include it, so that clients
+    /// see their own writes.
+    last_write: AtomicU64,
+    /// False until the member has caught up after its start. Until then, even a stale read could go back in time.
     is_ready: latest::Sender<bool>,
+    /// False while a quorum does not confirm reads. etcd would say that it has no leader.
     pub has_quorum: latest::Sender<bool>,
-    members: latest::Sender<Option<synod::Event>>,
-    /// It has a receiver for each call of `Lock` or `Campaign` that waits, or is being withdrawn.
+    /// The last news of the members and the primary.
+    membership: latest::Sender<Option<synod::Event>>,
+    /// Counts the calls of `Lock` or `Campaign` that wait or are being withdrawn: each holds a receiver.
     candidates: latest::Sender<()>,
 }
 
@@ -91,24 +100,24 @@ impl Front {
             reporter: member.reporter(),
             hub: hub::Hub::default(),
             proposing: Semaphore::new(synod::MOST_BYTES / 4 * 3),
-            floor: AtomicU64::new(0),
+            last_write: AtomicU64::new(0),
             is_ready: latest::Sender::new(false),
             has_quorum: latest::Sender::new(true),
-            members: latest::Sender::new(None),
+            membership: latest::Sender::new(None),
             candidates: latest::Sender::new(()),
         })
     }
 
-    /// Does what no request asks for. `urls` are those at which clients reach this member.
+    /// Runs the background tasks, and never returns. `urls` are those at which clients reach this member.
     pub async fn run(&self, urls: Vec<String>, retention: Option<Retention>) {
         let once_ready = async {
             self.publish(urls).await;
             self.is_ready.send_replace(true);
             tracing::info!("ready for clients");
             crate::systemd::notify_ready();
-            self.compact_by(retention).await;
+            self.compact_automatically(retention).await;
         };
-        tokio::join!(once_ready, self.follow_store(), self.probe(), self.report_health());
+        tokio::join!(once_ready, self.follow_store(), self.probe_quorum(), self.report_health());
     }
 
     fn header(&self, revision: i64, raft_term: u64) -> Header {
@@ -124,62 +133,66 @@ impl Front {
         self.header(store.keys.revision, store.meta.term)
     }
 
-    /// The quota for commands that add something.
-    fn growing(&self) -> Command {
+    /// Returns the base of a command that adds data, and so must be refused in a full store.
+    fn command_with_quota(&self) -> Command {
         Command { quota: self.limits.quota(), member: self.member_id, ..default() }
     }
 
+    /// Gets a command applied, and returns its reply with a header for the client.
     async fn propose(&self, command: Command) -> Result<(Header, Reply)> {
         let length = command.encoded_len();
-        require(length <= self.limits.max_request_bytes as usize + 64, TOO_LARGE)?;
-        let turn =
-            timeout(PATIENCE, self.proposing.acquire_many(length.max(SMALLEST) as u32)).await;
-        let _turn = turn.map_err(|_| TOO_MANY_REQUESTS)?;
-        let proposed = propose(&self.client, &command, PATIENCE).await;
+        require(length <= self.limits.max_request_bytes as usize + COMMAND_OVERHEAD, TOO_LARGE)?;
+        let admission = self.proposing.acquire_many(length.max(MIN_COMMAND_BYTES) as u32);
+        let _permit = timeout(REQUEST_TIMEOUT, admission).await.map_err(|_| TOO_MANY_REQUESTS)?;
+        let proposed = propose(&self.client, &command, REQUEST_TIMEOUT).await;
         if proposed.as_ref().is_err_and(|why| *why == NO_SPACE) && self.has_no_alarm().await {
-            // The primary is short of memory before the quota is reached.
+            // The primary has refused the command for its own memory, so the store has not seen it. Clients expect the
+            // alarm with this error all the same.
             let alarm =
                 AlarmRequest { action: ACTIVATE, member_id: self.member_id, alarm: NOSPACE };
-            let _ =
-                propose(&self.client, &Command { alarm: Some(alarm), ..default() }, PATIENCE).await;
+            let command = Command { alarm: Some(alarm), ..default() };
+            let _ = propose(&self.client, &command, REQUEST_TIMEOUT).await;
         }
         let (instance, reply) = proposed?;
-        self.floor.fetch_max(instance.0, Relaxed);
-        reply.result().map(|reply| (self.header(reply.revision, reply.term), reply))
+        self.last_write.fetch_max(instance.0, Relaxed);
+        let reply = reply.result()?;
+        Ok((self.header(reply.revision, reply.term), reply))
     }
 
     async fn has_no_alarm(&self) -> bool {
         self.local().await.is_ok_and(|view| view.meta.alarms.is_empty())
     }
 
-    /// A view that may be stale, but has the commands from here. It needs no quorum.
+    /// Returns a view for a serializable read. It may be stale, but has the writes that went through this member. It
+    /// needs no quorum.
     async fn local(&self) -> Result<View> {
         if !*self.is_ready.borrow() {
-            timeout(PATIENCE, self.is_ready.subscribe().wait_for(|it| *it))
+            let mut is_ready = self.is_ready.subscribe();
+            timeout(REQUEST_TIMEOUT, is_ready.wait_for(|is_ready| *is_ready))
                 .await
                 .map_err(|_| NO_LEADER)?
                 .map_err(|_| STOPPED)?;
         }
-        look(self.reader.after(Instance(self.floor.load(Relaxed)))).await
+        wait_for_view(self.reader.after(Instance(self.last_write.load(Relaxed)))).await
     }
 
-    /// A view that has all commands that were answered anywhere.
+    /// Returns a view for a linearizable read. It has each write that any member has answered.
     async fn current(&self) -> Result<View> {
-        look(self.reader.current()).await
+        wait_for_view(self.reader.current()).await
     }
 
     /// Waits until this member's store meets the condition.
     async fn until(&self, condition: impl Fn(&Store) -> bool) -> Result<View> {
         let mut view = self.local().await?;
         while !condition(&view) {
-            view = look(self.reader.after(view.end())).await?;
+            view = wait_for_view(self.reader.after(view.end())).await?;
         }
         Ok(view)
     }
 }
 
-async fn look(look: Look<Store>) -> Result<View> {
-    let view = timeout(PATIENCE, look).await.map_err(|_| TIMEOUT)?;
+async fn wait_for_view(look: Look<Store>) -> Result<View> {
+    let view = timeout(REQUEST_TIMEOUT, look).await.map_err(|_| TIMEOUT)?;
     view.map_err(|why| if why == LookError::Differs { CORRUPT } else { STOPPED })
 }
 
@@ -210,6 +223,7 @@ pub async fn propose(
 }
 
 impl Reply {
+    /// Turns a reply that has an error into that error.
     pub fn result(self) -> Result<Reply> {
         if self.code == 0 { Ok(self) } else { Err(Status::new(self.code, self.error)) }
     }

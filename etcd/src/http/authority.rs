@@ -33,12 +33,13 @@ const CODES: [u32; 30] = [
 /// The codes of `a`, `b`, `j` and `X`, which have 5, 6, 7 and 8 bits.
 const LETTERS: [u8; 4] = [0b00011, 0b100011, 0b1110100, 0b11111100];
 
+/// Wraps the reading half of a socket, and rewrites the authority in what cleared through.
 pub struct Lenient<T> {
     socket: T,
     /// What is read, but not passed on.
     held: Vec<u8>,
-    /// The number of bytes before the next frame that has not been looked at.
-    passes: usize,
+    /// The number of bytes that may pass before the next frame must be examined. For HTTP/1, it is `usize::MAX`.
+    cleared: usize,
 }
 
 impl<T: AsyncRead + Unpin> Lenient<T> {
@@ -49,8 +50,8 @@ impl<T: AsyncRead + Unpin> Lenient<T> {
             && PREFACE.starts_with(&held)
             && socket.read_buf(&mut held).await? > 0
         {}
-        let passes = if held.starts_with(PREFACE) { PREFACE.len() } else { usize::MAX };
-        Ok(Lenient { socket, held, passes })
+        let cleared = if held.starts_with(PREFACE) { PREFACE.len() } else { usize::MAX };
+        Ok(Lenient { socket, held, cleared })
     }
 }
 
@@ -60,14 +61,16 @@ fn rewrite_frames(bytes: &mut [u8], mut at: usize) -> usize {
         let length = u32::from_be_bytes([0, *a, *b, *c]) as usize;
         if *kind == HEADERS && length <= MAX_FRAME {
             let Some(payload) = rest.get_mut(..length) else { break };
-            fields_of(payload, *flags).and_then(rewrite_authority);
+            if let Some(fields) = fields_of(payload, *flags) {
+                rewrite_authority(fields);
+            }
         }
         at += HEAD + length;
     }
     at
 }
 
-/// The payload of HEADERS, without padding and priority.
+/// Returns the payload of HEADERS, without padding and priority.
 fn fields_of(payload: &mut [u8], flags: u8) -> Option<&mut [u8]> {
     let mut start = if flags & PRIORITY == 0 { 0 } else { 5 };
     let mut end = payload.len();
@@ -80,13 +83,15 @@ fn fields_of(payload: &mut [u8], flags: u8) -> Option<&mut [u8]> {
 
 /// Reads an integer with a prefix of this many bits (RFC 7541, 5.1).
 fn integer(bytes: &[u8], at: &mut usize, bits: u32) -> Option<usize> {
-    let (mut next, full) = (bytes.get(*at..)?.iter().inspect(|_| *at += 1), (1 << bits) - 1);
-    let mut number = usize::from(*next.next()?) & full;
+    let full = (1 << bits) - 1;
+    let mut number = usize::from(*bytes.get(*at)?) & full;
+    *at += 1;
     if number < full {
         return Some(number);
     }
     for shift in [0, 7, 14] {
-        let byte = usize::from(*next.next()?);
+        let byte = usize::from(*bytes.get(*at)?);
+        *at += 1;
         number += (byte & 0x7f) << shift;
         if byte < 0x80 {
             return Some(number);
@@ -103,12 +108,14 @@ fn string<'a>(bytes: &'a mut [u8], at: &mut usize) -> Option<(bool, &'a mut [u8]
     Some((is_coded, bytes.get_mut(*at - length..*at)?))
 }
 
-/// Returns `None` if the fields spell out no authority. h2 reports what is malformed.
+/// Overwrites the authority among the fields of a request. Returns `None` if they spell out none, or are malformed,
+/// which h2 then reports.
 fn rewrite_authority(fields: &mut [u8]) -> Option<()> {
     let mut at = 0;
     loop {
         let start = at;
         let first = *fields.get(at)?;
+        // The first bits tell the kind of the field (RFC 7541, 6), and so how many bits its index has.
         let (bits, has_value) = match first {
             0x80.. => (7, false),
             0x40.. => (6, true),
@@ -143,7 +150,7 @@ fn rewrite_authority(fields: &mut [u8]) -> Option<()> {
     }
 }
 
-/// The number of symbols in a string in the Huffman code.
+/// Counts the symbols in a string in the Huffman code.
 fn count_symbols(bytes: &[u8]) -> usize {
     let mut count = 0;
     // The bits of the current symbol, and its distance from the first code that has so many.
@@ -194,20 +201,22 @@ impl<T: AsyncRead + Unpin> AsyncRead for Lenient<T> {
         context: &mut Context<'_>,
         out: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Lenient { socket, held, passes } = self.get_mut();
+        let Lenient { socket, held, cleared } = self.get_mut();
         loop {
-            *passes = rewrite_frames(held, *passes);
-            let count = held.len().min(*passes).min(out.remaining());
+            *cleared = rewrite_frames(held, *cleared);
+            let count = held.len().min(*cleared).min(out.remaining());
             if count > 0 || out.remaining() == 0 {
                 out.put_slice(&held[..count]);
                 held.drain(..count);
-                *passes -= if *passes == usize::MAX { 0 } else { count };
+                if *cleared != usize::MAX {
+                    *cleared -= count;
+                }
                 return Poll::Ready(Ok(()));
             }
             let before = out.filled().len();
             ready!(Pin::new(&mut *socket).poll_read(context, out))?;
             let new = &out.filled()[before..];
-            if new.is_empty() || *passes == usize::MAX {
+            if new.is_empty() || *cleared == usize::MAX {
                 return Poll::Ready(Ok(()));
             }
             held.extend_from_slice(new);

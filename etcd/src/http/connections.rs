@@ -1,83 +1,85 @@
-//! Bounds the number of connections. Strangers cannot keep others out.
+//! Bounds the number of connections, so that idle sockets of outsiders cannot keep clients out.
 //!
-//! A connection is a stranger until it has shown a certificate or made a request. When all seats are taken, a new
-//! connection gets that of the oldest stranger.
+//! A connection is **unproven** until it has shown a certificate or made a request. When all slots are taken, a new
+//! connection evicts the oldest unproven one.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-pub struct Seats {
+/// The slots for connections.
+pub struct Slots {
     pub count: u32,
     free: Arc<Semaphore>,
-    strangers: Mutex<Strangers>,
+    unproven: Mutex<Unproven>,
 }
 
 #[derive(Default)]
-struct Strangers {
-    /// What tells each that it must leave, the oldest first.
+struct Unproven {
+    /// The signal that evicts each connection, by the order of arrival.
     by_age: BTreeMap<u64, Arc<Notify>>,
-    next: u64,
+    next_number: u64,
 }
 
-impl Seats {
+impl Slots {
     pub fn new(count: u32) -> Arc<Self> {
         let free = Arc::new(Semaphore::new(count as usize));
-        Arc::new(Seats { count, free, strangers: Mutex::default() })
+        Arc::new(Slots { count, free, unproven: Mutex::default() })
     }
 
-    fn strangers(&self) -> MutexGuard<'_, Strangers> {
-        self.strangers.lock().unwrap_or_else(PoisonError::into_inner)
+    fn unproven(&self) -> MutexGuard<'_, Unproven> {
+        self.unproven.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn is_full(&self) -> bool {
         self.free.available_permits() == 0
     }
 
-    /// Returns `None` if all seats are kept.
-    pub async fn take(self: &Arc<Self>) -> Option<Seat> {
+    /// Takes a slot for a new connection. Returns `None` if proven connections have all of them.
+    pub async fn take(self: &Arc<Self>) -> Option<Slot> {
         if self.is_full() {
-            let (_, oldest) = self.strangers().by_age.pop_first()?;
+            let (_, oldest) = self.unproven().by_age.pop_first()?;
             oldest.notify_one();
         }
-        // This waits until the stranger has closed its socket, so the limit of open files holds.
+        // Wait until the evicted connection has closed its socket, or the limit of open files could be passed.
         let permit = Arc::clone(&self.free).acquire_owned().await.ok()?;
-        let must_leave = Arc::new(Notify::new());
-        let mut strangers = self.strangers();
-        let number = strangers.next;
-        strangers.next += 1;
-        strangers.by_age.insert(number, Arc::clone(&must_leave));
-        Some(Seat { seats: Arc::clone(self), number, must_leave, _permit: permit })
+        let eviction = Arc::new(Notify::new());
+        let mut unproven = self.unproven();
+        let number = unproven.next_number;
+        unproven.next_number += 1;
+        unproven.by_age.insert(number, Arc::clone(&eviction));
+        Some(Slot { slots: Arc::clone(self), number, eviction, _permit: permit })
     }
 
     /// Waits until no connection is left.
-    pub async fn empty(&self) {
+    pub async fn all_free(&self) {
         let _ = self.free.acquire_many(self.count).await;
     }
 }
 
-pub struct Seat {
-    seats: Arc<Seats>,
+/// The slot of one connection. Dropping it frees the slot.
+pub struct Slot {
+    slots: Arc<Slots>,
     number: u64,
-    must_leave: Arc<Notify>,
+    eviction: Arc<Notify>,
     _permit: OwnedSemaphorePermit,
 }
 
-impl Seat {
-    /// From now on, no other connection gets this seat.
-    pub fn keep(&self) {
-        self.seats.strangers().by_age.remove(&self.number);
+impl Slot {
+    /// Protects the connection from eviction.
+    pub fn mark_proven(&self) {
+        self.slots.unproven().by_age.remove(&self.number);
     }
 
-    /// Waits until a new connection needs this seat.
-    pub async fn lost(&self) {
-        self.must_leave.notified().await;
+    /// Waits until a new connection needs this slot.
+    pub async fn evicted(&self) {
+        self.eviction.notified().await;
     }
 }
 
-impl Drop for Seat {
+impl Drop for Slot {
     fn drop(&mut self) {
-        self.seats.strangers().by_age.remove(&self.number);
+        self.slots.unproven().by_age.remove(&self.number);
     }
 }

@@ -1,4 +1,6 @@
-//! Accepts connections, and turns their requests into calls. One port speaks gRPC over HTTP/2, and JSON over both versions.
+//! Accepts connections, and turns their requests into calls.
+//!
+//! One port speaks gRPC over HTTP/2, and the JSON of etcd's gateway over HTTP/1 and HTTP/2.
 
 pub mod authority;
 mod connections;
@@ -18,133 +20,179 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{self, sleep};
 
 use self::authority::Lenient;
-use self::connections::{Seat, Seats};
+use self::connections::{Slot, Slots};
 use self::delivery::Recipient;
 use crate::front::Front;
 use crate::tls::{self, Acceptor};
 
-const MOST_CONNECTIONS: u64 = 8192;
-/// The open files that connections leave to the member.
-const MEMBERS_FILES: u64 = 512;
-/// The time for a connection to say what it speaks, and for a request to arrive.
-const GREETING: Duration = Duration::from_secs(30);
-/// The bytes that a client may send on a connection before they are read. The crate h2 also derives from it how many small
-/// messages may arrive at once: 32,768.
+const MAX_CONNECTIONS: u64 = 8192;
+/// The number of file descriptors that connections must leave for the member's own files.
+const RESERVED_FILES: u64 = 512;
+/// The time that a client has for its handshake, and for sending the rest of a request that it has begun.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// An idle connection of HTTP/1 is closed after this time.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+/// An idle connection of HTTP/2 is pinged at this interval.
+const PING_INTERVAL: Duration = Duration::from_secs(120);
+/// The window of HTTP/2: the bytes that a client may send on a connection before they are read. The crate h2 also derives
+/// from it how many small messages may arrive at once: 32,768.
 const WINDOW: u32 = 16 << 20;
-/// The memory for requests, in bytes. The first bytes of each do not count.
-const INPUT: usize = 128 << 20;
+/// The memory for all requests, in bytes. The first bytes of each do not count.
+const REQUEST_MEMORY: usize = 128 << 20;
 /// At a stop, the time for brief calls to finish and for candidates to withdraw.
-const DRAIN: Duration = Duration::from_secs(3);
-/// The time after that for clients to take their responses and leave.
-const FAREWELL: Duration = Duration::from_millis(500);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time after that for clients to read their responses and disconnect.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The longest time that [`Server::stop`] takes.
-pub const STOP_TIME: Duration = DRAIN.saturating_add(FAREWELL);
+pub const STOP_TIME: Duration = DRAIN_TIMEOUT.saturating_add(CLOSE_TIMEOUT);
 
 pub struct Server {
     front: Arc<Front>,
     builder: Builder<TokioExecutor>,
-    seats: Arc<Seats>,
-    places: Places,
-    input: Arc<Semaphore>,
+    slots: Arc<Slots>,
+    calls: CallLimits,
+    /// Has a permit for each byte that requests may still take.
+    request_memory: Arc<Semaphore>,
     is_stopping: watch::Sender<bool>,
     failed_handshakes: Throttle,
-    lack_of_seats: Throttle,
+    lack_of_slots: Throttle,
 }
 
-/// Keeps clients from filling the log with one warning. It has the time of the last one.
+/// Keeps clients from filling the log with one warning.
 #[derive(Default)]
-struct Throttle(Mutex<Option<Instant>>);
+struct Throttle {
+    last_warning: Mutex<Option<Instant>>,
+}
 
 impl Throttle {
-    const PAUSE: Duration = Duration::from_secs(10);
+    const INTERVAL: Duration = Duration::from_secs(10);
 
     fn warn(&self, warning: std::fmt::Arguments<'_>) {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.is_none_or(|last| last.elapsed() > Throttle::PAUSE) {
+        let mut last = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
+        if last.is_none_or(|last| last.elapsed() > Throttle::INTERVAL) {
             *last = Some(Instant::now());
             tracing::warn!("{warning}");
         }
     }
 }
 
-/// For brief calls, and for those that may last, which must not keep out the others.
-type Places = [Arc<Semaphore>; 2];
-/// A call's place at the member, and at its connection.
-type Place = [OwnedSemaphorePermit; 2];
+/// Limits the number of calls. Those that may last, such as watches, count apart, or they could keep out all others.
+struct CallLimits {
+    brief: Arc<Semaphore>,
+    lasting: Arc<Semaphore>,
+}
+
+impl CallLimits {
+    fn new(max_calls: usize) -> Self {
+        CallLimits {
+            brief: Arc::new(Semaphore::new(max_calls)),
+            lasting: Arc::new(Semaphore::new(max_calls)),
+        }
+    }
+
+    fn try_acquire(&self, may_last: bool) -> Option<OwnedSemaphorePermit> {
+        let semaphore = if may_last { &self.lasting } else { &self.brief };
+        Arc::clone(semaphore).try_acquire_owned().ok()
+    }
+}
+
+/// Counts a call in the limits of the member and of its connection, until it is dropped.
+pub struct CallPermit {
+    _of_member: OwnedSemaphorePermit,
+    _of_connection: OwnedSemaphorePermit,
+}
 
 struct Connection {
-    /// Three quarters of those of the member.
-    places: Places,
+    /// They are three quarters of the member's, so that one connection cannot keep out all others.
+    calls: CallLimits,
     recipient: Arc<Recipient>,
 }
 
-fn room(size: usize) -> Arc<Semaphore> {
-    Arc::new(Semaphore::new(size))
+/// Raises the process's limit of open files as far as is useful and allowed. Returns how many connections fit into it.
+fn raise_file_limit() -> u32 {
+    let mut limit = getrlimit(Resource::Nofile);
+    let wanted = limit.maximum.unwrap_or(u64::MAX).min(MAX_CONNECTIONS + RESERVED_FILES);
+    limit.current = limit.current.map(|current| current.max(wanted));
+    let _ = setrlimit(Resource::Nofile, limit);
+    let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    files.saturating_sub(RESERVED_FILES).clamp(16, MAX_CONNECTIONS) as u32
+}
+
+fn connection_builder(max_calls: u32) -> Builder<TokioExecutor> {
+    let mut builder = Builder::new(TokioExecutor::new());
+    builder
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(IDLE_TIMEOUT)
+        .max_buf_size(64 << 10);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(READ_TIMEOUT)
+        // Above our own limits, so that a call beyond them gets an error, and does not wait in its client.
+        .max_concurrent_streams(4 * max_calls)
+        // By default, h2 would close the connection of a client that gives up many calls at once.
+        .max_pending_accept_reset_streams(max_calls as usize)
+        .initial_connection_window_size(WINDOW)
+        .initial_stream_window_size(WINDOW / 16)
+        .max_send_buf_size(16 << 10);
+    builder
+}
+
+fn configure(socket: &TcpStream) {
+    let _ = socket.set_nodelay(true);
+    // HTTP/1 has no pings, so a quiet watch of a host that is gone would stay for ever.
+    let _ = set_socket_keepalive(socket, true);
+    let _ = set_tcp_keepidle(socket, READ_TIMEOUT);
+    // Otherwise the kernel takes megabytes at a time, and a slow client seems to read nothing in between.
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(128 << 10);
 }
 
 impl Server {
     pub fn new(front: Arc<Front>) -> Self {
-        let (limit, most) = (getrlimit(Resource::Nofile), front.limits.max_concurrent_streams);
-        let wanted = limit.maximum.unwrap_or(u64::MAX).min(MOST_CONNECTIONS + MEMBERS_FILES);
-        let _ = setrlimit(
-            Resource::Nofile,
-            Rlimit { current: limit.current.map(|it| it.max(wanted)), ..limit },
-        );
-        let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        let mut builder = Builder::new(TokioExecutor::new());
-        builder
-            .http1()
-            .timer(TokioTimer::new())
-            .header_read_timeout(10 * GREETING)
-            .max_buf_size(64 << 10);
-        (builder.http2().timer(TokioTimer::new()))
-            .keep_alive_interval(4 * GREETING)
-            .keep_alive_timeout(GREETING)
-            .max_concurrent_streams(4 * most)
-            // A client that gives up many calls at once is no attack.
-            .max_pending_accept_reset_streams(most as usize)
-            .initial_connection_window_size(WINDOW)
-            .initial_stream_window_size(WINDOW / 16)
-            .max_send_buf_size(16 << 10);
+        let max_calls = front.limits.max_concurrent_streams;
         Server {
             front,
-            builder,
-            seats: Seats::new(
-                files.saturating_sub(MEMBERS_FILES).clamp(16, MOST_CONNECTIONS) as u32
-            ),
-            places: [most as usize; 2].map(room),
-            input: room(INPUT),
+            builder: connection_builder(max_calls),
+            slots: Slots::new(raise_file_limit()),
+            calls: CallLimits::new(max_calls as usize),
+            request_memory: Arc::new(Semaphore::new(REQUEST_MEMORY)),
             is_stopping: watch::Sender::new(false),
             failed_handshakes: Throttle::default(),
-            lack_of_seats: Throttle::default(),
+            lack_of_slots: Throttle::default(),
         }
+    }
+
+    fn max_calls(&self) -> usize {
+        self.front.limits.max_concurrent_streams as usize
     }
 
     /// Takes no more connections, tells clients to go elsewhere, ends the calls that may last, and lets the others
     /// finish. The member must still run: a candidate that is not withdrawn gets the lock later, unknown to its client.
     pub async fn stop(&self) {
         self.is_stopping.send_replace(true);
-        let [brief, _] = &self.places;
         let drain = async {
-            self.front.without_candidates().await;
-            // Waiting in the semaphore's queue would refuse the calls that are still on their way here.
-            while brief.available_permits() < self.front.limits.max_concurrent_streams as usize {
+            self.front.wait_for_candidates().await;
+            // This polls, because waiting for all permits would take them from the calls that are still arriving.
+            while self.calls.brief.available_permits() < self.max_calls() {
                 sleep(Duration::from_millis(5)).await;
             }
         };
-        if time::timeout(DRAIN, drain).await.is_err() {
+        if time::timeout(DRAIN_TIMEOUT, drain).await.is_err() {
             tracing::warn!(
                 "stops with calls unfinished: the key of a waiting Lock or Campaign may stay until its lease ends"
             );
         }
-        let _ = time::timeout(FAREWELL, self.seats.empty()).await;
+        let _ = time::timeout(CLOSE_TIMEOUT, self.slots.all_free()).await;
     }
 
     /// Waits until the server begins to stop.
@@ -152,11 +200,15 @@ impl Server {
         let _ = self.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
     }
 
-    fn place(&self, connection: &Connection, may_last: bool) -> Option<Place> {
-        let take = |all: &Places| Arc::clone(&all[usize::from(may_last)]).try_acquire_owned().ok();
-        Some([take(&self.places)?, take(&connection.places)?])
+    /// Returns `None` if the member or the connection has too many calls of this kind.
+    fn admit(&self, connection: &Connection, may_last: bool) -> Option<CallPermit> {
+        Some(CallPermit {
+            _of_member: self.calls.try_acquire(may_last)?,
+            _of_connection: connection.calls.try_acquire(may_last)?,
+        })
     }
 
+    /// Serves the connections of one socket, until the server stops.
     pub async fn listen(self: Arc<Self>, listener: TcpListener, tls: Option<Arc<Acceptor>>) {
         if let (Some(tls), Ok(address)) = (&tls, listener.local_addr()) {
             for warning in tls.warnings() {
@@ -172,48 +224,49 @@ impl Server {
     async fn accept(self: &Arc<Self>, listener: TcpListener, tls: Option<Arc<Acceptor>>) {
         loop {
             let Ok((socket, _)) = listener.accept().await else {
+                // The process may be out of files, and trying again at once would spin.
                 sleep(Duration::from_millis(50)).await;
                 continue;
             };
-            if self.seats.is_full() {
-                self.lack_of_seats.warn(format_args!(
+            if self.slots.is_full() {
+                self.lack_of_slots.warn(format_args!(
                     "all {} connections are taken: a new one replaces the oldest that has shown neither a certificate \
                      nor a request, or is closed",
-                    self.seats.count
+                    self.slots.count
                 ));
             }
-            let Some(seat) = self.seats.take().await else { continue };
+            let Some(slot) = self.slots.take().await else { continue };
             let server = Arc::clone(self);
             let tls = tls.clone();
             tokio::spawn(async move {
                 tokio::select! {
-                    () = seat.lost() => {}
-                    () = server.greet(socket, tls, &seat) => {}
+                    () = slot.evicted() => {}
+                    () = server.handshake_and_serve(socket, tls, &slot) => {}
                 }
             });
         }
     }
 
-    async fn greet(self: Arc<Self>, socket: TcpStream, tls: Option<Arc<Acceptor>>, seat: &Seat) {
-        let _ = socket.set_nodelay(true);
-        // HTTP/1 has no pings, so a quiet watch of a host that is gone would stay for ever.
-        let _ = set_socket_keepalive(&socket, true).and(set_tcp_keepidle(&socket, GREETING));
-        // Otherwise the kernel takes megabytes at a time, and a slow client seems to read nothing in between.
-        #[cfg(target_os = "linux")]
-        let _ = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(128 << 10);
-        let Some(tls) = tls else { return self.serve(socket, seat).await };
+    async fn handshake_and_serve(
+        self: Arc<Self>,
+        socket: TcpStream,
+        tls: Option<Arc<Acceptor>>,
+        slot: &Slot,
+    ) {
+        configure(&socket);
+        let Some(tls) = tls else { return self.serve(socket, slot).await };
         let Ok(peer) = socket.peer_addr() else { return };
         let handshake = async {
-            // The files are read only for a peer that says something.
+            // Each handshake reads the certificates' files again. A peer that sends nothing must not cause that.
             socket.readable().await?;
             tls.current().accept(socket).await
         };
-        match self.greeting(handshake).await {
+        match self.before_first_request(handshake).await {
             Some(Ok(socket)) => {
                 if socket.get_ref().1.peer_certificates().is_some() {
-                    seat.keep();
+                    slot.mark_proven();
                 }
-                self.serve(socket, seat).await;
+                self.serve(socket, slot).await;
             }
             Some(Err(why)) => {
                 if let Some(why) = tls::explain(&why) {
@@ -226,9 +279,9 @@ impl Server {
     }
 
     /// Waits for a step before the first request. Returns `None` if it takes too long, or the server stops.
-    async fn greeting<T>(&self, step: impl Future<Output = T>) -> Option<T> {
+    async fn before_first_request<T>(&self, step: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
-            done = time::timeout(GREETING, step) => done.ok(),
+            done = time::timeout(READ_TIMEOUT, step) => done.ok(),
             () = self.stopping() => None,
         }
     }
@@ -236,25 +289,26 @@ impl Server {
     async fn serve(
         self: Arc<Self>,
         socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-        seat: &Seat,
+        slot: &Slot,
     ) {
         let (input, output) = tokio::io::split(socket);
-        let Some(Ok(input)) = self.greeting(Lenient::new(input)).await else { return };
+        let Some(Ok(input)) = self.before_first_request(Lenient::new(input)).await else { return };
         let socket = tokio::io::join(input, output);
-        let most = self.front.limits.max_concurrent_streams as usize;
         let connection = Arc::new(Connection {
-            places: [most - most / 4; 2].map(room),
+            calls: CallLimits::new(self.max_calls() - self.max_calls() / 4),
             recipient: Arc::default(),
         });
         let service = service_fn(|request| {
-            seat.keep();
+            slot.mark_proven();
             let answer = routes::answer(Arc::clone(&self), request, Arc::clone(&connection));
             async { Ok::<_, Infallible>(answer.await) }
         });
         let mut served = pin!(self.builder.serve_connection(TokioIo::new(socket), service));
         tokio::select! {
             _ = &mut served => {}
-            () = connection.recipient.must_close.notified() => tracing::warn!("a connection is closed, because it does not read responses for which others wait"),
+            () = connection.recipient.must_close.notified() => {
+                tracing::warn!("a connection is closed, because it does not read responses for which others wait");
+            }
             () = self.stopping() => {
                 // In HTTP/2 this sends GOAWAY, so that clients make their next calls elsewhere.
                 served.as_mut().graceful_shutdown();

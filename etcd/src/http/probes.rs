@@ -1,4 +1,4 @@
-//! Answers those who ask whether this member serves: the pages for health, and the service `grpc.health.v1`.
+//! Answers health probes: the pages `/health`, `/livez` and `/readyz`, and the service `grpc.health.v1`.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ messages! {
     HealthCheckResponse { status: i32 = 1, int32; }
 }
 
-/// Returns `None` if the path is that of no page for health.
+/// Answers a probe over HTTP. Returns `None` for any other path.
 pub(super) async fn page(front: &Front, path: &str, query: &str) -> Option<Response<Outgoing>> {
     let has = |wanted| query.split('&').any(|pair| pair == wanted);
     let reason = match path {
@@ -41,8 +41,8 @@ pub(super) async fn page(front: &Front, path: &str, query: &str) -> Option<Respo
     Some(Outgoing::json(if reason.is_none() { 200 } else { 503 }, &health))
 }
 
-/// As at etcd, only the server as a whole has a status, and it needs no quorum: a probe that restarted members for
-/// the lack of one would prolong the outage.
+/// Returns the status for gRPC. As at etcd, only the server as a whole has one. It needs no quorum: a probe that
+/// restarted members for the lack of one would prolong the outage.
 async fn status(front: &Front, request: &HealthCheckRequest) -> i32 {
     if !request.service.is_empty() {
         SERVICE_UNKNOWN
@@ -70,7 +70,8 @@ pub(super) async fn watch(front: &Front, mut requests: Requests, mut out: Respon
         let mut sent = None;
         loop {
             let status = status(front, &request).await;
-            if sent.replace(status) != Some(status) {
+            if sent != Some(status) {
+                sent = Some(status);
                 out.send(HealthCheckResponse { status }).await?;
             }
             tokio::time::sleep(PERIOD).await;

@@ -1,4 +1,7 @@
-//! The requests of a call. All that a client sends is read at once, and counted against one budget.
+//! Reads the requests of a call.
+//!
+//! All that a client sends is read at once, and counts against the member's memory for requests. A call that does not
+//! fit is refused.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -8,46 +11,50 @@ use hyper::body::{Body, Incoming};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
-use super::GREETING;
+use super::READ_TIMEOUT;
 use crate::api::framing::Decoder;
 use crate::api::*;
 
-/// The memory of a call that needs no budget, in bytes.
-const FREE: usize = 16 << 10;
+/// So many bytes of each call do not count, so that large requests cannot keep out small ones.
+const UNCOUNTED_BYTES: usize = 16 << 10;
 
 pub struct Requests {
     /// `None` once the client has sent all.
     body: Option<Incoming>,
     decoder: Decoder,
-    budget: Arc<Semaphore>,
-    held: Option<OwnedSemaphorePermit>,
+    /// Has a permit for each byte that the requests of all calls may still take.
+    memory: Arc<Semaphore>,
+    /// This call's part of `memory`.
+    permit: Option<OwnedSemaphorePermit>,
     /// When the request that is being read must be whole.
     deadline: Option<Instant>,
 }
 
 impl Requests {
-    pub fn new(body: Incoming, decoder: Decoder, budget: Arc<Semaphore>) -> Self {
-        Requests { body: Some(body), decoder, budget, held: None, deadline: None }
+    pub fn new(body: Incoming, decoder: Decoder, memory: Arc<Semaphore>) -> Self {
+        Requests { body: Some(body), decoder, memory, permit: None, deadline: None }
     }
 
-    /// The request of a call that has only one. In JSON, it may be left out.
+    /// Reads the request of a call that has only one. An empty body, as JSON allows, is a request without fields.
     pub async fn only<M: Message>(&mut self) -> Result<M> {
-        self.deadline = Some(Instant::now() + GREETING);
+        self.deadline = Some(Instant::now() + READ_TIMEOUT);
         Ok(self.next().await?.unwrap_or_default())
     }
 
-    /// `None` once the client has sent all. Nothing is lost if the wait is given up.
+    /// Reads the next request, or returns `None` once the client has sent all. Nothing is lost if the wait is given up.
     pub async fn next<M: Message>(&mut self) -> Result<Option<M>> {
         loop {
             let message = self.decoder.take()?;
-            self.charge()?;
-            let is_between = self.decoder.buffer.is_empty();
+            self.count_memory()?;
+            let has_part = !self.decoder.buffer.is_empty();
             if message.is_some() || self.body.is_none() {
                 self.deadline = None;
-                let is_cut = message.is_none() && !is_between;
-                return require(!is_cut, CUT_SHORT).map(|()| message);
-            } else if !is_between {
-                self.deadline.get_or_insert_with(|| Instant::now() + GREETING);
+                require(message.is_some() || !has_part, CUT_SHORT)?;
+                return Ok(message);
+            }
+            // A stream may be quiet for ever, but half a request holds memory.
+            if has_part && self.deadline.is_none() {
+                self.deadline = Some(Instant::now() + READ_TIMEOUT);
             }
             match self.deadline {
                 Some(deadline) => {
@@ -58,14 +65,18 @@ impl Requests {
         }
     }
 
-    /// Goes on reading during this work. The connection would otherwise keep what arrives, and nobody would count it.
+    /// Awaits the work, and goes on reading meanwhile. Otherwise the connection would buffer what arrives, and nobody
+    /// would count it.
     pub async fn during<T>(&mut self, work: impl Future<Output = Result<T>>) -> Result<T> {
         let mut work = std::pin::pin!(work);
         loop {
             tokio::select! {
                 biased;
                 done = &mut work => return done,
-                read = self.read(), if self.body.is_some() => read.and_then(|()| self.charge())?,
+                read = self.read(), if self.body.is_some() => {
+                    read?;
+                    self.count_memory()?;
+                }
             }
         }
     }
@@ -80,12 +91,13 @@ impl Requests {
         Ok(())
     }
 
-    fn charge(&mut self) -> Result<()> {
-        let needs = self.decoder.memory().saturating_sub(FREE) as u32;
-        self.held = None;
-        if needs > 0 {
-            let held = Arc::clone(&self.budget).try_acquire_many_owned(needs);
-            self.held = Some(held.map_err(|_| TOO_MANY_REQUESTS)?);
+    /// Adjusts the call's permit to what it holds now.
+    fn count_memory(&mut self) -> Result<()> {
+        let bytes = self.decoder.memory().saturating_sub(UNCOUNTED_BYTES) as u32;
+        self.permit = None;
+        if bytes > 0 {
+            let permit = Arc::clone(&self.memory).try_acquire_many_owned(bytes);
+            self.permit = Some(permit.map_err(|_| TOO_MANY_REQUESTS)?);
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The responses of a call and its end, in either format.
+//! Sends the responses of a call and its final status, in gRPC or in JSON.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -11,8 +11,9 @@ use hyper::body::{Body, Frame};
 use hyper::{HeaderMap, Response, StatusCode};
 use serde_json::json;
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 
-use super::Place;
+use super::CallPermit;
 use super::delivery::{Recipient, deliver};
 use crate::api::Message;
 use crate::api::framing::Format;
@@ -62,24 +63,39 @@ impl Responses {
     }
 }
 
-/// The body of a response: its messages, and then how the call has ended.
+/// The body of an HTTP response: the messages of a call, and then how it has ended.
 pub struct Outgoing {
     format: Format,
+    /// The bytes that were awaited before the head was sent, because an early error changes the head.
     first: Option<Bytes>,
-    rest: Option<(mpsc::Receiver<Bytes>, tokio::task::JoinHandle<Result<()>>)>,
-    place: Option<Place>,
+    /// `None` once the call has ended.
+    call: Option<RunningCall>,
+    /// `None` once the end of the call is sent.
+    permit: Option<CallPermit>,
+}
+
+/// The task of a call. Dropping this ends it, as when the client leaves.
+struct RunningCall {
+    messages: mpsc::Receiver<Bytes>,
+    task: JoinHandle<Result<()>>,
+}
+
+impl Drop for RunningCall {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
 }
 
 impl Outgoing {
-    /// Runs a call until it ends or its client leaves, and returns once the call has a response or an error.
-    pub async fn of<F: Future<Output = Result<()>> + Send + 'static>(
+    /// Starts a call in a task of its own, and returns once it has its first response or has ended.
+    pub async fn start<F: Future<Output = Result<()>> + Send + 'static>(
         format: Format,
         front: &Front,
         recipient: Arc<Recipient>,
-        place: Place,
+        permit: CallPermit,
         call: impl FnOnce(Responses) -> F,
     ) -> Response<Outgoing> {
-        let (sender, receiver) = mpsc::channel(1);
+        let (sender, messages) = mpsc::channel(1);
         let task = tokio::spawn(call(Responses {
             reservation: front.response_memory.reservation(),
             format,
@@ -87,61 +103,67 @@ impl Outgoing {
             recipient,
             encoders: front.workers.encoders.clone(),
         }));
-        let mut body =
-            Outgoing { format, first: None, rest: Some((receiver, task)), place: Some(place) };
-        match poll_fn(|context| body.poll_next(context)).await {
+        let call = Some(RunningCall { messages, task });
+        let mut body = Outgoing { format, first: None, call, permit: Some(permit) };
+        match poll_fn(|context| body.poll_call(context)).await {
             Err(why) => Outgoing::error(format, &why),
             Ok(first) => {
                 body.first = first;
-                body.respond(200)
+                body.with_head(200)
             }
         }
     }
 
     pub fn json(status: u16, value: &serde_json::Value) -> Response<Outgoing> {
-        Outgoing {
-            format: Format::Json,
-            first: Some(value.to_string().into()),
-            rest: None,
-            place: None,
-        }
-        .respond(status)
+        let first = Some(value.to_string().into());
+        Outgoing { format: Format::Json, first, call: None, permit: None }.with_head(status)
     }
 
+    /// Returns the response of a call that has failed before its first message.
     pub fn error(format: Format, why: &Status) -> Response<Outgoing> {
         if format != Format::Grpc {
-            return Outgoing::json(why.http(), &as_json(format, why));
+            return Outgoing::json(why.http(), &error_in_json(format, why));
         }
-        let mut response = Outgoing { format, first: None, rest: None, place: None }.respond(200);
+        // gRPC calls this "trailers only": there is no body, and the head has the status.
+        let mut response =
+            Outgoing { format, first: None, call: None, permit: None }.with_head(200);
         response.headers_mut().extend(trailers(why));
         response
     }
 
-    fn respond(self, status: u16) -> Response<Outgoing> {
-        let kind =
+    fn with_head(self, status: u16) -> Response<Outgoing> {
+        let content_type =
             if self.format == Format::Grpc { "application/grpc" } else { "application/json" };
         Response::builder()
             .status(status)
-            .header("content-type", kind)
+            .header("content-type", content_type)
             .body(self)
-            .expect("both are valid")
+            .expect("the status and the header are valid")
     }
 
-    /// The next message, or how the call has ended.
-    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>>> {
-        let Some((receiver, task)) = &mut self.rest else { return Poll::Ready(Ok(None)) };
-        if let Some(bytes) = ready!(receiver.poll_recv(context)) {
+    /// Polls for the call's next bytes. Returns `None` or an error once the call has ended.
+    fn poll_call(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>>> {
+        let Some(call) = &mut self.call else { return Poll::Ready(Ok(None)) };
+        if let Some(bytes) = ready!(call.messages.poll_recv(context)) {
             return Poll::Ready(Ok(Some(bytes)));
         }
-        let ended = ready!(Pin::new(task).poll(context));
-        self.rest = None;
-        Poll::Ready(ended.unwrap_or_else(|why| Err(Status::new(INTERNAL, why))).map(|()| None))
+        let ended = ready!(Pin::new(&mut call.task).poll(context));
+        self.call = None;
+        Poll::Ready(match ended {
+            Ok(Ok(())) => Ok(None),
+            Ok(Err(why)) => Err(why),
+            Err(panic) => Err(Status::new(INTERNAL, panic)),
+        })
     }
-}
 
-impl Drop for Outgoing {
-    fn drop(&mut self) {
-        self.rest.iter().for_each(|(_, task)| task.abort());
+    /// Returns the frame that tells how the call has ended. JSON has none for success.
+    fn last_frame(&self, error: Option<Status>) -> Option<Frame<Bytes>> {
+        if self.format == Format::Grpc {
+            let status = error.unwrap_or(Status::new(OK, ""));
+            return Some(Frame::trailers(trailers(&status)));
+        }
+        let line = format!("{}\n", error_in_json(self.format, &error?));
+        Some(Frame::data(line.into()))
     }
 }
 
@@ -153,51 +175,57 @@ impl Body for Outgoing {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let next = match self.first.take() {
-            None if self.is_end_stream() => return Poll::Ready(None),
-            None => ready!(self.poll_next(context)),
-            first => Ok(first),
-        };
-        let frame = match next {
+        if let Some(bytes) = self.first.take() {
+            return Poll::Ready(Some(Ok(Frame::data(bytes))));
+        }
+        if self.is_end_stream() {
+            return Poll::Ready(None);
+        }
+        let error = match ready!(self.poll_call(context)) {
             Ok(Some(bytes)) => return Poll::Ready(Some(Ok(Frame::data(bytes)))),
-            _ if self.format == Format::Grpc => {
-                Some(Frame::trailers(trailers(&next.err().unwrap_or(Status::new(0, "")))))
-            }
-            _ => next
-                .err()
-                .map(|why| Frame::data(format!("{}\n", as_json(self.format, &why)).into())),
+            Ok(None) => None,
+            Err(why) => Some(why),
         };
-        self.place = None;
-        Poll::Ready(frame.map(Ok))
+        self.permit = None;
+        Poll::Ready(self.last_frame(error).map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.first.is_none() && self.place.is_none()
+        self.first.is_none() && self.permit.is_none()
     }
 }
 
 fn trailers(status: &Status) -> HeaderMap {
     let mut trailers = HeaderMap::new();
     trailers.insert("grpc-status", status.code.into());
-    let escape = |byte: u8| match byte {
-        b' '..=b'~' if byte != b'%' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    if status.code != 0
-        && let Ok(text) = status.message.bytes().map(escape).collect::<String>().try_into()
+    if status.code != OK
+        && let Ok(message) = percent_encode(&status.message).try_into()
     {
-        trailers.insert("grpc-message", text);
+        trailers.insert("grpc-message", message);
     }
     trailers
 }
 
-fn as_json(format: Format, why: &Status) -> serde_json::Value {
-    let (Status { code, message }, http) = (why, why.http());
-    let reason = StatusCode::from_u16(http).ok().and_then(|it| it.canonical_reason());
-    match format {
-        Format::JsonStream => {
-            json!({"error": {"grpc_code": code, "http_code": http, "message": message, "http_status": reason}})
+/// Encodes the text of an error as gRPC demands for a header.
+fn percent_encode(text: &str) -> String {
+    let mut encoded = String::new();
+    for byte in text.bytes() {
+        if (b' '..=b'~').contains(&byte) && byte != b'%' {
+            encoded.push(char::from(byte));
+        } else {
+            encoded.push_str(&format!("%{byte:02X}"));
         }
-        _ => json!({"error": message, "code": code, "message": message}),
     }
+    encoded
+}
+
+/// Returns an error in the form of etcd's gateway, which has another for streams.
+fn error_in_json(format: Format, why: &Status) -> serde_json::Value {
+    let Status { code, message } = why;
+    if format != Format::JsonStream {
+        return json!({"error": message, "code": code, "message": message});
+    }
+    let http = why.http();
+    let reason = StatusCode::from_u16(http).ok().and_then(|status| status.canonical_reason());
+    json!({"error": {"grpc_code": code, "http_code": http, "message": message, "http_status": reason}})
 }

@@ -1,7 +1,8 @@
-//! Which path is which call.
+//! Finds the call that a request's path names, and runs it.
 
 use std::future::ready;
 use std::sync::Arc;
+use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response};
@@ -15,7 +16,10 @@ use crate::api::framing::{Decoder, Format};
 use crate::api::*;
 use crate::front::{Front, MAX_RENEWALS, Observer, WatchStream};
 
-/// A call is `Name [as "name in gRPC"] ["path in JSON"]...,`.
+/// As at etcd, a message may exceed `--max-request-bytes` by this much before it is refused unread.
+const GRPC_OVERHEAD: usize = 512 << 10;
+
+/// Defines [`Route`] and [`ROUTES`]. A call is written as `Name [as "name in gRPC"] ["path in JSON"]...,`.
 macro_rules! routes {
     ($($service:literal { $($call:ident $(as $name:literal)? $($path:literal)*,)* })*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,85 +56,126 @@ routes! {
     "grpc.health.v1.Health" { Check, WatchHealth as "Watch", }
 }
 
-fn route(path: &str, is_grpc: bool) -> Result<Route> {
-    let short = ["/v3/", "/v3beta/"].iter().find_map(|it| path.strip_prefix(it)).unwrap_or("");
-    let found = ROUTES
-        .iter()
-        .find(|(_, grpc, json)| if is_grpc { *grpc == path } else { json.contains(&short) });
-    found.map(|it| it.0).ok_or_else(|| {
-        let has = |word| path.to_ascii_lowercase().contains(word);
-        let instead = match () {
-            // At this error, etcd's clients go on without their password.
-            () if has("/authenticate") => {
-                return Status::new(PRECONDITION, "etcdserver: authentication is not enabled");
+impl Route {
+    fn find(path: &str, is_grpc: bool) -> Result<Route> {
+        let json_path = path.strip_prefix("/v3/").or(path.strip_prefix("/v3beta/")).unwrap_or("");
+        for (route, grpc_path, json_paths) in ROUTES {
+            let is_match =
+                if is_grpc { *grpc_path == path } else { json_paths.contains(&json_path) };
+            if is_match {
+                return Ok(*route);
             }
-            () if has("auth") => {
-                "there are no users and roles: require certificates with --trusted-ca-file"
-            }
-            () if has("member") => "change the members with `synod-etcd member`",
-            () if has("snapshot") => "save a backup with `synod-etcd snapshot save`",
-            () if is_grpc || has("downgrade") => "there is no such call",
-            () => return Status::new(NOT_FOUND, "Not Found"),
-        };
-        Status::new(UNIMPLEMENTED, format_args!("synod-etcd: {instead}"))
-    })
+        }
+        Err(unknown_call(path, is_grpc))
+    }
+
+    /// Returns true for the calls of etcd that send responses for as long as the client stays.
+    fn is_stream(self) -> bool {
+        matches!(self, Route::Watch | Route::LeaseKeepAlive | Route::Observe)
+    }
+
+    /// Returns true if the call may wait for any length of time.
+    fn may_last(self) -> bool {
+        self.is_stream() || matches!(self, Route::Lock | Route::Campaign | Route::WatchHealth)
+    }
 }
 
+/// Returns the error for a path that is not served. If it is a call of etcd, the error says what to use instead.
+fn unknown_call(path: &str, is_grpc: bool) -> Status {
+    let path = path.to_ascii_lowercase();
+    if path.contains("/authenticate") {
+        // At exactly this error, etcd's clients go on without their password.
+        return Status::new(PRECONDITION, "etcdserver: authentication is not enabled");
+    }
+    let advice = if path.contains("auth") {
+        "there are no users and roles: require certificates with --trusted-ca-file"
+    } else if path.contains("member") {
+        "change the members with `synod-etcd member`"
+    } else if path.contains("snapshot") {
+        "save a backup with `synod-etcd snapshot save`"
+    } else if is_grpc || path.contains("downgrade") {
+        "there is no such call"
+    } else {
+        return Status::new(NOT_FOUND, "Not Found");
+    };
+    Status::new(UNIMPLEMENTED, format_args!("synod-etcd: {advice}"))
+}
+
+/// What the head of a request asks for.
+struct Call {
+    route: Route,
+    timeout: Option<Duration>,
+    /// True if the client wants an error in place of waiting while the member has no quorum.
+    needs_leader: bool,
+}
+
+/// Answers one HTTP request. It returns with the head of the response, and the call goes on while the body is sent.
 pub async fn answer(
     server: Arc<Server>,
     request: Request<Incoming>,
     connection: Arc<Connection>,
 ) -> Response<Outgoing> {
     let (head, body) = request.into_parts();
-    let header = |name| head.headers.get(name).map_or(&[][..], |it| it.as_bytes());
-    let (is_grpc, front) =
-        (header("content-type").starts_with(b"application/grpc"), Arc::clone(&server.front));
-    let route = route(head.uri.path(), is_grpc);
-    let is_stream = matches!(route, Ok(Route::Watch | Route::LeaseKeepAlive | Route::Observe));
-    let format = if is_grpc {
-        Format::Grpc
-    } else if is_stream {
-        Format::JsonStream
-    } else {
-        Format::Json
+    let header = |name| head.headers.get(name).map_or(&[][..], |value| value.as_bytes());
+    let front = Arc::clone(&server.front);
+    let is_grpc = header("content-type").starts_with(b"application/grpc");
+    let route = Route::find(head.uri.path(), is_grpc);
+    let format = match route {
+        _ if is_grpc => Format::Grpc,
+        Ok(route) if route.is_stream() => Format::JsonStream,
+        _ => Format::Json,
     };
     if head.headers.contains_key("origin") {
         // Any page in a browser on this machine could otherwise write to a store on loopback.
-        return Outgoing::error(
-            format,
-            &Status::new(DENIED, "synod-etcd: requests from web pages are refused"),
-        );
-    } else if head.method != Method::POST {
+        let why = Status::new(DENIED, "synod-etcd: requests from web pages are refused");
+        return Outgoing::error(format, &why);
+    }
+    if head.method != Method::POST {
         return page(&front, head.uri.path(), head.uri.query().unwrap_or("")).await;
     }
-    let (route, timeout) = match (route, timeout::parse(header("grpc-timeout"), format)) {
-        (Ok(route), Ok(timeout)) => (route, timeout),
-        (Err(why), _) | (_, Err(why)) => return Outgoing::error(format, &why),
+    let route = match route {
+        Ok(route) => route,
+        Err(why) => return Outgoing::error(format, &why),
     };
-    let may_last = is_stream || matches!(route, Route::Lock | Route::Campaign | Route::WatchHealth);
-    let Some(place) = server.place(&connection, may_last) else {
+    let timeout = match timeout::parse(header("grpc-timeout"), format) {
+        Ok(timeout) => timeout,
+        Err(why) => return Outgoing::error(format, &why),
+    };
+    let Some(permit) = server.admit(&connection, route.may_last()) else {
         return Outgoing::error(format, &TOO_MANY_REQUESTS);
     };
     let needs_leader =
-        [header("hasleader"), header("grpc-metadata-hasleader")].contains(&&b"true"[..]);
-    let decoder = Decoder::new(format, front.limits.max_request_bytes as usize + (512 << 10));
-    let requests = Requests::new(body, decoder, Arc::clone(&server.input));
-    let shared_front = Arc::clone(&front);
-    let run = |responses| async move {
-        require(!may_last || !*server.is_stopping.borrow(), STOPPED)?;
-        let mut has_quorum = front.has_quorum.subscribe();
-        require(!needs_leader || *has_quorum.borrow(), NO_LEADER)?;
-        // A write that is under way gets its own answer, for this error would say that it has had no effect.
-        tokio::select! {
-            _ = has_quorum.wait_for(|it| !it), if needs_leader && is_stream => Err(NO_LEADER),
-            () = server.stopping(), if may_last => Err(STOPPED),
-            () = sleep(timeout.unwrap_or_default()), if timeout.is_some() => Err(DEADLINE_EXCEEDED),
-            ended = serve(&front, route, requests, responses) => ended,
-        }
-    };
-    Outgoing::of(format, &shared_front, Arc::clone(&connection.recipient), place, run).await
+        header("hasleader") == b"true" || header("grpc-metadata-hasleader") == b"true";
+    let call = Call { route, timeout, needs_leader };
+    let decoder = Decoder::new(format, front.limits.max_request_bytes as usize + GRPC_OVERHEAD);
+    let requests = Requests::new(body, decoder, Arc::clone(&server.request_memory));
+    let recipient = Arc::clone(&connection.recipient);
+    let run = |responses| supervise(server, call, requests, responses);
+    Outgoing::start(format, &front, recipient, permit, run).await
 }
 
+/// Runs a call, and ends it early at its deadline, at a stop, or at the loss of the quorum.
+async fn supervise(
+    server: Arc<Server>,
+    call: Call,
+    requests: Requests,
+    responses: Responses,
+) -> Result<()> {
+    let Call { route, timeout, needs_leader } = call;
+    require(!route.may_last() || !*server.is_stopping.borrow(), STOPPED)?;
+    let mut has_quorum = server.front.has_quorum.subscribe();
+    require(!needs_leader || *has_quorum.borrow(), NO_LEADER)?;
+    // Clients take "no leader" to mean that a write has had no effect, so it must not end a write that is under way.
+    let ends_without_quorum = needs_leader && route.is_stream();
+    tokio::select! {
+        _ = has_quorum.wait_for(|has_quorum| !has_quorum), if ends_without_quorum => Err(NO_LEADER),
+        () = server.stopping(), if route.may_last() => Err(STOPPED),
+        () = sleep(timeout.unwrap_or_default()), if timeout.is_some() => Err(DEADLINE_EXCEEDED),
+        ended = serve(&server.front, route, requests, responses) => ended,
+    }
+}
+
+/// Answers a request that is no POST.
 async fn page(front: &Front, path: &str, query: &str) -> Response<Outgoing> {
     if path == "/version" {
         let version = front.limits.advertise_version;
@@ -138,7 +183,7 @@ async fn page(front: &Front, path: &str, query: &str) -> Response<Outgoing> {
         Outgoing::json(200, &json!({"etcdserver": version.to_string(), "etcdcluster": cluster}))
     } else if let Some(health) = probes::page(front, path, query).await {
         health
-    } else if route(path, false).is_ok() {
+    } else if Route::find(path, false).is_ok() {
         Outgoing::error(Format::Json, &Status::new(UNIMPLEMENTED, "Method Not Allowed"))
     } else {
         Outgoing::error(Format::Json, &Status::new(NOT_FOUND, "Not Found"))
@@ -151,7 +196,8 @@ async fn serve(
     mut requests: Requests,
     mut out: Responses,
 ) -> Result<()> {
-    // Each is boxed, or each call would take the memory of the largest.
+    // Runs a call with one request and one response. Each future is boxed, or each call would take the memory of the
+    // largest.
     macro_rules! unary {
         ($request:pat => $call:expr) => {
             Box::pin(async {
@@ -167,33 +213,35 @@ async fn serve(
         };
     }
     match route {
-        Route::Put => unary!(it => front.put(it, &mut out.reservation)),
-        Route::Range => unary!(it => front.range(it, &mut out.reservation)),
-        Route::Txn => unary!(it => front.txn(it, &mut out.reservation)),
-        Route::DeleteRange => unary!(it => front.delete_range(it, &mut out.reservation)),
-        Route::Compact => unary!(it => front.compact(it)),
+        Route::Put => unary!(request => front.put(request, &mut out.reservation)),
+        Route::Range => unary!(request => front.range(request, &mut out.reservation)),
+        Route::Txn => unary!(request => front.txn(request, &mut out.reservation)),
+        Route::DeleteRange => unary!(request => front.delete_range(request, &mut out.reservation)),
+        Route::Compact => unary!(request => front.compact(request)),
         Route::RangeStream => Box::pin(range_stream(front, requests, out)).await,
         Route::Watch => Box::pin(watch(front, requests, out)).await,
-        Route::LeaseGrant => unary!(it => front.grant(it)),
-        Route::LeaseRevoke => unary!(it => front.revoke(it)),
+        Route::LeaseGrant => unary!(request => front.grant(request)),
+        Route::LeaseRevoke => unary!(request => front.revoke(request)),
         Route::LeaseKeepAlive => Box::pin(keep_alive(front, requests, out)).await,
-        Route::LeaseTimeToLive => unary!(it => front.time_to_live(it, &mut out.reservation)),
+        Route::LeaseTimeToLive => {
+            unary!(request => front.time_to_live(request, &mut out.reservation))
+        }
         Route::LeaseLeases => unary!(Empty {} => front.leases(&mut out.reservation)),
-        Route::MemberList => unary!(it => front.member_list(it)),
+        Route::MemberList => unary!(request => front.member_list(request)),
         Route::Status => unary!(Empty {} => front.status()),
-        Route::Alarm => unary!(it => front.alarm(it)),
+        Route::Alarm => unary!(request => front.alarm(request)),
         Route::Defragment => unary!(Empty {} => front.defragment()),
         Route::Hash => unary!(Empty {} => front.hash()),
-        Route::HashKV => unary!(it => front.hash_kv(it)),
-        Route::MoveLeader => unary!(it => front.move_leader(it)),
-        Route::Lock => unary!(it => front.lock(it)),
-        Route::Unlock => unary!(it => front.unlock(it)),
-        Route::Campaign => unary!(it => front.campaign(it)),
-        Route::Proclaim => unary!(it => front.proclaim(it)),
-        Route::Leader => unary!(it => front.leader(it)),
-        Route::Resign => unary!(it => front.resign(it)),
+        Route::HashKV => unary!(request => front.hash_kv(request)),
+        Route::MoveLeader => unary!(request => front.move_leader(request)),
+        Route::Lock => unary!(request => front.lock(request)),
+        Route::Unlock => unary!(request => front.unlock(request)),
+        Route::Campaign => unary!(request => front.campaign(request)),
+        Route::Proclaim => unary!(request => front.proclaim(request)),
+        Route::Leader => unary!(request => front.leader(request)),
+        Route::Resign => unary!(request => front.resign(request)),
         Route::Observe => Box::pin(observe(front, requests, out)).await,
-        Route::Check => unary!(it => probes::check(front, it)),
+        Route::Check => unary!(request => probes::check(front, request)),
         Route::WatchHealth => Box::pin(probes::watch(front, requests, out)).await,
     }
 }
@@ -204,21 +252,22 @@ async fn range_stream(front: &Front, mut requests: Requests, mut out: Responses)
     requests.during(out.send_all(messages)).await
 }
 
-/// Watchers go on after the client has sent its last request.
+/// Runs a watch stream. Its watchers go on after the client has sent its last request, as clients of JSON expect.
 async fn watch(front: &Front, mut requests: Requests, mut out: Responses) -> Result<()> {
-    let (mut stream, mut is_open) = (requests.during(WatchStream::open(front)).await?, true);
+    let mut stream = requests.during(WatchStream::open(front)).await?;
+    let mut has_more_requests = true;
     let period = front.limits.watch_progress_notify_interval;
     let mut progress = interval_at(Instant::now() + period, period);
     progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let response = tokio::select! {
-            request = requests.next(), if is_open && !stream.is_in_fragments => match request? {
+            request = requests.next(), if has_more_requests && !stream.is_in_fragments => match request? {
                 Some(request) => {
                     check::watch(&request)?;
                     requests.during(stream.on_request(request)).await?
                 }
                 None => {
-                    is_open = false;
+                    has_more_requests = false;
                     None
                 }
             },
@@ -234,12 +283,17 @@ async fn watch(front: &Front, mut requests: Requests, mut out: Responses) -> Res
     }
 }
 
-/// The renewals that have arrived together share a command.
+/// Runs a stream of renewals. Those that have arrived together share one command of the log.
 async fn keep_alive(front: &Front, mut requests: Requests, mut out: Responses) -> Result<()> {
     while let Some(LeaseId { id }) = requests.next().await? {
         let mut ids = vec![id];
         while ids.len() < MAX_RENEWALS {
-            let next = tokio::select! { biased; next = requests.next() => next?, none = ready(None) => none };
+            // Take only a request that is there already.
+            let next = tokio::select! {
+                biased;
+                next = requests.next() => next?,
+                () = ready(()) => None,
+            };
             let Some(LeaseId { id }) = next else { break };
             ids.push(id);
         }

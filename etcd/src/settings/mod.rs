@@ -38,7 +38,7 @@ pub struct Settings {
     mode: Mode,
     /// The flags for [`Options`], also those that were given as variables.
     for_clients: Vec<OsString>,
-    /// The arguments that are not etcd's, and those that stand in for one of etcd's.
+    /// The arguments for synod's own command line: those that are not etcd's, and translations such as `--log`.
     pub others: Vec<OsString>,
     warnings: Vec<String>,
     data_dir: Option<Named>,

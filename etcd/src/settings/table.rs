@@ -44,9 +44,9 @@ pub struct Entry {
 
 #[derive(Debug)]
 pub enum Kind {
-    /// A boolean, whose flag needs no value. It holds the value that asks for nothing else than what happens anyway.
+    /// A boolean, whose flag needs no value. It holds the value that describes what synod-etcd does anyway.
     Switch(bool),
-    /// Any other option, with such values.
+    /// An option with a value. It holds the values that describe what synod-etcd does anyway.
     Text(&'static [&'static str]),
 }
 

@@ -1,58 +1,62 @@
-//! What the log and snapshots contain. It is stored, so a field never gets another number or meaning.
+//! The messages in the log and in snapshots. They are stored, so a field never gets another number or meaning.
 
 use crate::api::*;
 
 messages! {
-    /// One of the fields from `txn` on is set.
+    /// An entry of the log. One of the fields from `txn` on is set.
     Command {
-        /// The size above which the command is refused. Only commands that add something have it.
+        /// The size of the store above which the command is refused. Only commands that add data have it. It travels
+        /// with the command, so that members with different options still decide alike.
         quota: u64 = 1, uint64;
-        /// The member that has proposed it.
+        /// The id of the member that has proposed the command, for the alarm NOSPACE.
         member: u64 = 2, uint64;
-        /// A lease that must exist.
+        /// The command fails unless this lease exists. Zero is no lease.
         needs_lease: i64 = 3, int64;
         txn: Option<TxnRequest> = 4, message optional;
         compact: Option<CompactionRequest> = 5, message optional;
         grant: Option<LeaseGrantRequest> = 6, message optional;
         revoke: Option<LeaseId> = 7, message optional;
+        /// The ids of the leases to renew.
         renew: Vec<i64> = 8, int64 repeated;
-        /// Changes nothing, but needs the log's time.
+        /// It changes nothing, but goes through the log because it needs the log's time.
         time_to_live: Option<LeaseId> = 9, message optional;
         alarm: Option<AlarmRequest> = 10, message optional;
-        /// Tells the addresses of a member.
+        /// Records the URLs of a member, for `MemberList`.
         publish: Option<Member> = 11, message optional;
         import: Option<Import> = 12, message optional;
-        /// There is a new primary.
+        /// True in the command that each new primary proposes.
         elected: bool = 13, bool;
-        /// The primary's time. Ends some of the leases whose time is over, and frees some of what is compacted. It is also
-        /// the pulse of the [`LeaseClock`].
-        tidies_at: u64 = 14, uint64;
+        /// Makes the command a tick, which ends leases, frees memory and drives the [`LeaseClock`]. It is the primary's
+        /// time, in milliseconds since 1970.
+        tick_time: u64 = 14, uint64;
     }
     /// One step of an import.
     Import {
         /// Tells imports apart. It is not zero.
         id: u64 = 1, uint64;
-        /// Takes over from an import that has not ended.
+        /// True in the first step, which discards an earlier import that has not ended.
         begins: bool = 2, bool;
         leases: Vec<LeaseGrantRequest> = 3, message repeated;
         keys: Vec<KeyValue> = 4, message repeated;
         /// If it is not zero, the import ends, and this is the store's revision.
         ends_at: i64 = 5, int64;
     }
+    /// The result of a [`Command`].
     Reply {
-        /// Not zero for an error.
+        /// The code of gRPC. It is not zero for an error.
         code: u32 = 1, uint32;
         error: String = 2, string;
         revision: i64 = 3, int64;
         term: u64 = 4, uint64;
-        /// A transaction has its response, or a trace if that is large.
+        /// The response of a transaction. If that is large, the reply has `trace` instead.
         txn: Option<TxnResponse> = 5, message optional;
         trace: Option<Trace> = 6, message optional;
         leases: Vec<LeaseResponse> = 7, message repeated;
         alarms: Vec<AlarmMember> = 8, message repeated;
     }
-    /// The state before a transaction, and what it has done.
+    /// What is needed to build the response of a transaction later.
     Trace {
+        /// The store's next change, its revision and its compacted revision, all before the transaction.
         point: u64 = 1, uint64;
         revision: i64 = 2, int64;
         compacted: i64 = 3, int64;
@@ -64,34 +68,35 @@ messages! {
 
     /// The small parts of the state.
     Meta {
-        /// The number of elections.
+        /// The number of elections, which clients get as `raft_term`.
         term: u64 = 1, uint64;
-        /// The time of the last command.
+        /// The time of the last command, in milliseconds since 1970.
         time: u64 = 2, uint64;
         alarms: Vec<AlarmMember> = 3, message repeated;
         members: Vec<Member> = 4, message repeated;
         /// The id of the import that has begun and not ended.
         import: u64 = 5, uint64;
-        /// A compaction, and the time from which it may be swept.
+        /// A compacted revision, and the time from which the history before it may be freed.
         sweeps_to: i64 = 6, int64;
         sweeps_at: u64 = 7, uint64;
-        /// True from an election until the new primary has told its time.
+        /// True from an election until the first tick of the new primary.
         is_new_term: bool = 8, bool;
-        /// It starts with the first pulse of version 1. Until then, leases age by the log's time.
+        /// It starts with the first tick of version 1. Until then, leases age by the log's time.
         lease_clock: Option<LeaseClock> = 9, message optional;
     }
+    /// The clock by which leases age. It stands still during an outage.
     LeaseClock {
-        /// What the clock showed at the last pulse.
+        /// What the clock showed at the last tick.
         time: u64 = 1, uint64;
-        /// The log's time at the last pulse, and its instance.
-        last_pulse: u64 = 2, uint64;
+        /// The log's time at the last tick, and that tick's position in the log.
+        last_tick: u64 = 2, uint64;
         instance: u64 = 3, uint64;
-        /// Whether the last pulse has ended an outage.
+        /// Whether the last tick has ended an outage.
         follows_outage: bool = 4, bool;
-        /// Whether there has been an election since the last pulse.
+        /// Whether there has been an election since the last tick.
         has_election: bool = 5, bool;
     }
-    /// The first piece of a snapshot.
+    /// The first record of a snapshot.
     Head {
         meta: Option<Meta> = 1, message optional;
         revision: i64 = 2, int64;
@@ -100,13 +105,15 @@ messages! {
         first: u64 = 5, uint64;
         all_renewed: u64 = 6, uint64;
     }
-    /// One of its fields is set. A snapshot has them in this order.
+    /// An item of a snapshot. One field is set, and the records are in the order of the fields.
     Record {
         head: Option<Head> = 1, message optional;
         lease: Option<SavedLease> = 2, message optional;
-        /// A key before the first change that is not swept.
+        /// A key of the oldest state that can still be read.
         key: Option<KeyValue> = 3, message optional;
+        /// A change that is part of that state already, and is only kept for watchers.
         swept: Option<KeyValue> = 4, message optional;
+        /// A change after that state.
         change: Option<KeyValue> = 5, message optional;
         /// The last record.
         end: bool = 6, bool;

@@ -331,6 +331,13 @@ impl Keys {
         }
     }
 
+    /// Sets the number of the first change, in a store that has no history yet.
+    pub fn start_history_at(&mut self, point: Point) {
+        self.first = point;
+        self.swept = point;
+        self.end = point;
+    }
+
     /// Adds a key whose history is not known, from a snapshot or an import.
     pub fn load(&mut self, version: KeyValue) {
         self.size += memory_of(&version);

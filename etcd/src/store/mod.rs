@@ -1,4 +1,10 @@
-//! The replicated state machine. It does no IO, and its only clock is the log's time. Clones share their memory.
+//! The replicated state machine: keys with their history, leases, alarms and the addresses of members.
+//!
+//! It does no IO, and its only clock is the time that the log gives each command. A clone is cheap, so readers and
+//! snapshots work on clones, which are called views.
+//!
+//! Whatever happens without a client happens in a **tick**: a command that the primary proposes when something is
+//! [due](StateMachine::due). A tick ends leases and frees memory, a batch at a time.
 //!
 //! | version | after an outage or an election, a lease |
 //! | --- | --- |
@@ -29,64 +35,123 @@ use self::keys::Keys;
 use self::leases::Leases;
 use crate::api::*;
 
-/// The most leases or changes that one command of the store's own deals with, so that it takes a few milliseconds.
+/// The most leases or changes that one tick deals with, so that it takes a few milliseconds.
 const BATCH: usize = 1000;
-/// The number of deleted keys that each command settles. A primary that has none left proposes no command for them.
+/// The number of deleted keys that any command [settles](deletion). Ticks alone would not do: the primary may have
+/// nothing left to settle, and then proposes none.
 const SETTLED_PER_COMMAND: usize = 8;
-/// What is compacted stays for this many milliseconds, for responses and watchers that are about to need it.
-const SWEEPS_AFTER: u64 = 1000;
-/// In version 0, a lease that is overdue by this many milliseconds without any command shows an outage.
+/// Compacted history is freed only after this many milliseconds, for responses and watchers that are about to need it.
+const SWEEP_DELAY: u64 = 1000;
+/// In version 0, there has been an outage if a lease is overdue by this many milliseconds without any command.
 const OUTAGE: u64 = 1000;
 /// The highest revision that an import or a restore may set. It leaves room for all later writes.
 const MAX_REVISION: i64 = i64::MAX / 2;
 /// The most members whose addresses are kept, and the most alarms.
-const MOST_MEMBERS: usize = 256;
+const MAX_MEMBERS: usize = 256;
+/// The first byte of a [`Command`] that has a quota: protobuf's key for the integer in field 1.
+const QUOTA_KEY: u8 = 1 << 3;
 
 #[derive(Clone, Debug, Default)]
 pub struct Store {
     pub keys: Keys,
     pub leases: Leases,
     pub meta: Meta,
-    /// The active version. Snapshots lack it, since a member tells it after each restore.
+    /// The active version of the state machine. Snapshots lack it, because the member sets it after each restore.
     version: u32,
 }
 
-/// A positive number that depends on all these bytes (FNV-1a).
+/// Derives an id from these bytes, by the hash FNV-1a. It is positive also as an `i64`.
 pub fn id_of(bytes: &[u8]) -> u64 {
-    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
-    (bytes.iter().fold(0xcbf2_9ce4_8422_2325, step) & u64::MAX >> 1).max(1)
+    let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
+    for byte in bytes {
+        hash = (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
+    }
+    (hash & i64::MAX as u64).max(1)
+}
+
+fn lease_response(id: i64, ttl: i64) -> LeaseResponse {
+    LeaseResponse { id, ttl, ..default() }
 }
 
 impl Store {
+    /// Runs a command whose encoding has this length.
     fn run(&mut self, command: Command, length: usize, context: Context) -> Result<Reply> {
-        let now = (context.time.as_millis() as u64).max(command.tidies_at).max(self.meta.time);
-        self.pass_time(now, context.instance);
+        let now = (context.time.as_millis() as u64).max(command.tick_time).max(self.meta.time);
+        self.advance_time(now, context.instance);
         self.keys.settle(SETTLED_PER_COMMAND);
         let mut reply = Reply::default();
         if command.elected {
-            self.meta.term += 1;
-            self.meta.is_new_term = true;
-            if let Some(clock) = &mut self.meta.lease_clock {
-                clock.has_election = true;
-            }
+            self.on_election();
         } else if let Some(member) = command.publish {
-            self.meta.members.retain(|it| it.name != member.name);
+            self.meta.members.retain(|known| known.name != member.name);
             self.meta.members.insert(0, member);
-            self.meta.members.truncate(MOST_MEMBERS);
+            self.meta.members.truncate(MAX_MEMBERS);
         } else if let Some(step) = command.import {
             self.import(step, self.lease_time(now))?;
         } else if let Some(request) = command.alarm {
-            reply.alarms.extend(self.alarm(&request));
+            reply.alarms.extend(self.set_alarm(&request));
         } else {
             require(self.meta.import == 0, IMPORTING)?;
             self.check_quota(&command, length)?;
-            return self.serve(command, now, context);
+            return self.run_on_data(command, now, context.instance);
         }
         Ok(reply)
     }
 
-    /// Moves the store to the time and the place of the next command.
-    fn pass_time(&mut self, now: u64, instance: Instance) {
+    /// Runs a command about keys or leases.
+    fn run_on_data(&mut self, command: Command, now: u64, instance: Instance) -> Result<Reply> {
+        self.check_lease(command.needs_lease)?;
+        let mut reply = Reply::default();
+        let lease_time = self.lease_time(now);
+        if let Some(txn) = command.txn {
+            let trace = self.execute(&txn)?;
+            let mut budget = Budget::SMALL;
+            match self.answer(&txn, &trace, &mut budget) {
+                Ok(response) => reply.txn = Some(response),
+                // The member that has the client builds the response from the trace.
+                Err(_) => reply.trace = Some(trace),
+            }
+        } else if let Some(CompactionRequest { revision, .. }) = command.compact {
+            require(revision > self.keys.compacted, COMPACTED)?;
+            require(revision <= self.keys.revision, FUTURE_REVISION)?;
+            self.keys.compacted = revision;
+            self.plan_sweep(now);
+        } else if let Some(LeaseGrantRequest { ttl, id }) = command.grant {
+            require(ttl <= leases::MAX_TTL, TTL_TOO_LARGE)?;
+            let id = if id == 0 { self.unused_lease_id(instance, now) } else { id };
+            require(self.leases.get(id).is_none(), LEASE_EXISTS)?;
+            let lease = self.leases.set(id, ttl, lease_time);
+            reply.leases.push(lease_response(id, lease.ttl));
+        } else if let Some(LeaseId { id }) = command.revoke {
+            require(self.leases.get(id).is_some(), LEASE_NOT_FOUND)?;
+            self.revoke(id);
+        } else if let Some(LeaseId { id }) = command.time_to_live {
+            reply.leases.push(self.time_to_live(id, lease_time));
+        } else if command.tick_time > 0 {
+            self.tick(now, instance);
+        }
+        for id in command.renew {
+            // As at etcd, a time of zero tells the client that its lease has ended.
+            let ttl = match self.leases.get(id) {
+                Some(lease) => self.leases.set(id, lease.ttl, lease_time).ttl,
+                None => 0,
+            };
+            reply.leases.push(lease_response(id, ttl));
+        }
+        Ok(reply)
+    }
+
+    fn on_election(&mut self) {
+        self.meta.term += 1;
+        self.meta.is_new_term = true;
+        if let Some(clock) = &mut self.meta.lease_clock {
+            clock.has_election = true;
+        }
+    }
+
+    /// Moves the store to the time and the log position of the next command. Extends the leases if their holders could
+    /// not renew them.
+    fn advance_time(&mut self, now: u64, instance: Instance) {
         let last_command = std::mem::replace(&mut self.meta.time, now);
         let Some(clock) = &mut self.meta.lease_clock else {
             let idle_since = last_command.max(self.leases.next_deadline());
@@ -96,10 +161,10 @@ impl Store {
             return;
         };
         if self.leases.is_empty() {
-            // There are no pulses without leases, so this gap is no outage.
+            // Without leases, the primary proposes no regular ticks, so this gap is no outage.
             *clock = LeaseClock::start(clock.time, now, instance);
         } else if clock.is_restored(instance) {
-            // Holders count on renewals that came after the backup.
+            // The backup lacks the later renewals, on which the holders count.
             self.leases.all_renewed = clock.time_at(now);
             clock.instance = instance.0;
         }
@@ -110,26 +175,32 @@ impl Store {
         self.meta.lease_clock.as_ref().map_or(now, |clock| clock.time_at(now))
     }
 
-    fn is_pulse_due(&self, now: u64) -> bool {
-        match &self.meta.lease_clock {
-            Some(clock) => !self.leases.is_empty() && clock.is_pulse_due(now),
+    fn is_tick_due(&self, now: u64) -> bool {
+        let for_clock = match &self.meta.lease_clock {
+            Some(clock) => !self.leases.is_empty() && clock.is_tick_due(now),
+            // The first tick of version 1 starts the clock.
             None => self.version >= 1,
-        }
+        };
+        let for_leases =
+            self.meta.is_new_term || self.leases.next_deadline() <= self.lease_time(now);
+        let for_keys = self.is_sweep_due(now) || !self.keys.is_swept() || self.keys.unsettled() > 0;
+        // A tick would be refused during an import.
+        (for_clock || for_leases || for_keys) && self.meta.import == 0
     }
 
-    /// Runs the command that the primary proposes when something is due.
-    fn tidy(&mut self, now: u64, instance: Instance) {
+    fn tick(&mut self, now: u64, instance: Instance) {
         match &mut self.meta.lease_clock {
-            Some(clock) => clock.on_pulse(now, instance),
-            // An upgrade has no time of its own, and the idle time before it must not pass for an outage.
+            Some(clock) => clock.on_tick(now, instance),
+            // The upgrade cannot start the clock: it is not told the time, so the idle time before it would count as an
+            // outage.
             None if self.version >= 1 => {
                 self.meta.lease_clock = Some(LeaseClock::start(now, now, instance));
             }
             None => {}
         }
         self.meta.is_new_term = false;
-        self.expire(self.lease_time(now));
-        if self.may_sweep_more(now) {
+        self.expire_leases(self.lease_time(now));
+        if self.is_sweep_due(now) {
             self.keys.kept = self.meta.sweeps_to.min(self.keys.compacted);
             self.plan_sweep(now);
         }
@@ -137,92 +208,72 @@ impl Store {
         self.keys.sweep(BATCH);
     }
 
-    /// Runs a command about keys or leases.
-    fn serve(&mut self, command: Command, now: u64, context: Context) -> Result<Reply> {
-        self.check_lease(command.needs_lease)?;
-        let mut reply = Reply::default();
-        let lease_time = self.lease_time(now);
-        let told = |id, ttl| LeaseResponse { id, ttl, ..default() };
-        if let Some(txn) = command.txn {
-            let trace = self.execute(&txn)?;
-            reply.txn = self.answer(&txn, &trace, &mut { Budget::SMALL }).ok();
-            reply.trace = reply.txn.is_none().then_some(trace);
-        } else if let Some(CompactionRequest { revision, .. }) = command.compact {
-            require(revision > self.keys.compacted, COMPACTED)?;
-            require(revision <= self.keys.revision, FUTURE_REVISION)?;
-            self.keys.compacted = revision;
-            self.plan_sweep(now);
-        } else if let Some(LeaseGrantRequest { ttl, id }) = command.grant {
-            require(ttl <= leases::LONGEST, TTL_TOO_LARGE)?;
-            let drawn = (0..).map(|n| {
-                id_of(&[context.instance.0, now, n].map(u64::to_le_bytes).concat()) as i64
-            });
-            let id = if id == 0 {
-                drawn.into_iter().find(|id| self.leases.get(*id).is_none())
-            } else {
-                Some(id)
-            };
-            let id = id.filter(|id| self.leases.get(*id).is_none()).ok_or(LEASE_EXISTS)?;
-            reply.leases.push(told(id, self.leases.set(id, ttl, lease_time).ttl));
-        } else if let Some(LeaseId { id }) = command.revoke {
-            self.leases.get(id).ok_or(LEASE_NOT_FOUND)?;
-            self.revoke(id);
-        } else if let Some(LeaseId { id }) = command.time_to_live {
-            reply.leases.push(self.leases.get(id).map_or(told(id, -1), |lease| {
-                let passed = lease_time.saturating_sub(lease.renewed).div_ceil(1000) as i64;
-                LeaseResponse { granted_ttl: lease.ttl, ..told(id, (lease.ttl - passed).max(0)) }
-            }));
-        } else if command.tidies_at > 0 {
-            self.tidy(now, context.instance);
-        }
-        for id in command.renew {
-            let ttl = self
-                .leases
-                .get(id)
-                .map_or(0, |lease| self.leases.set(id, lease.ttl, lease_time).ttl);
-            reply.leases.push(told(id, ttl));
-        }
-        Ok(reply)
+    fn has_planned_sweep(&self) -> bool {
+        self.meta.sweeps_to > self.keys.kept.max(0)
     }
 
-    fn may_sweep_more(&self, now: u64) -> bool {
-        self.meta.sweeps_to > self.keys.kept.max(0) && self.meta.sweeps_at <= now
+    fn is_sweep_due(&self, now: u64) -> bool {
+        self.has_planned_sweep() && self.meta.sweeps_at <= now
     }
 
+    /// Plans to free what is compacted now. An earlier plan stays, or frequent compactions would put it off for ever.
     fn plan_sweep(&mut self, now: u64) {
-        if self.meta.sweeps_to <= self.keys.kept.max(0) {
-            (self.meta.sweeps_to, self.meta.sweeps_at) =
-                (self.keys.compacted, now.saturating_add(SWEEPS_AFTER));
+        if !self.has_planned_sweep() {
+            self.meta.sweeps_to = self.keys.compacted;
+            self.meta.sweeps_at = now.saturating_add(SWEEP_DELAY);
         }
     }
 
+    /// Refuses a command that adds data while the alarm NOSPACE is raised, and raises it if the command does not fit.
     fn check_quota(&mut self, command: &Command, length: usize) -> Result<()> {
-        let is_raised = self.meta.alarms.iter().any(|it| it.alarm == NOSPACE);
-        if command.quota == 0 || (!is_raised && self.size() + length as u64 <= command.quota) {
+        if command.quota == 0 {
             return Ok(());
-        } else if !is_raised {
-            self.alarm(&AlarmRequest {
-                action: ACTIVATE,
-                member_id: command.member,
-                alarm: NOSPACE,
-            });
         }
-        Err(NO_SPACE)
+        let is_raised = self.meta.alarms.iter().any(|raised| raised.alarm == NOSPACE);
+        require(!is_raised, NO_SPACE)?;
+        if self.size() + length as u64 > command.quota {
+            let member_id = command.member;
+            self.set_alarm(&AlarmRequest { action: ACTIVATE, member_id, alarm: NOSPACE });
+            return Err(NO_SPACE);
+        }
+        Ok(())
     }
 
-    /// Returns the alarm that is raised or cleared.
-    fn alarm(&mut self, request: &AlarmRequest) -> Option<AlarmMember> {
-        let (alarm, all) = (
-            AlarmMember { member_id: request.member_id, alarm: request.alarm },
-            &mut self.meta.alarms,
-        );
-        let cleared = all.iter().position(|it| *it == alarm).map(|at| all.remove(at));
-        if request.action != ACTIVATE || alarm.alarm != NOSPACE {
-            return cleared;
+    /// Raises or clears an alarm, and returns it. Returns `None` if there was none to clear.
+    fn set_alarm(&mut self, request: &AlarmRequest) -> Option<AlarmMember> {
+        let alarm = AlarmMember { member_id: request.member_id, alarm: request.alarm };
+        let alarms = &mut self.meta.alarms;
+        let index = alarms.iter().position(|raised| *raised == alarm);
+        if let Some(index) = index {
+            alarms.remove(index);
         }
-        all.insert(0, alarm.clone());
-        all.truncate(MOST_MEMBERS);
+        if request.action == ACTIVATE && alarm.alarm == NOSPACE {
+            alarms.insert(0, alarm.clone());
+            alarms.truncate(MAX_MEMBERS);
+        } else if index.is_none() {
+            return None;
+        }
         Some(alarm)
+    }
+
+    /// Chooses an id that looks random, and is the same at all members.
+    fn unused_lease_id(&self, instance: Instance, now: u64) -> i64 {
+        let mut attempt = 0;
+        loop {
+            let id = id_of(&[instance.0, now, attempt].map(u64::to_le_bytes).concat()) as i64;
+            if self.leases.get(id).is_none() {
+                return id;
+            }
+            attempt += 1;
+        }
+    }
+
+    /// As at etcd, a lease that does not exist has a time of -1.
+    fn time_to_live(&self, id: i64, lease_time: u64) -> LeaseResponse {
+        let Some(lease) = self.leases.get(id) else { return lease_response(id, -1) };
+        let seconds_passed = lease_time.saturating_sub(lease.renewed).div_ceil(1000) as i64;
+        let seconds_left = (lease.ttl - seconds_passed).max(0);
+        LeaseResponse { granted_ttl: lease.ttl, ..lease_response(id, seconds_left) }
     }
 
     fn revoke(&mut self, id: i64) {
@@ -230,12 +281,14 @@ impl Store {
         self.leases.remove(id);
     }
 
-    fn expire(&mut self, lease_time: u64) {
-        let last = self.keys.end + BATCH as u64;
+    /// Revokes the leases whose time is over, until it has checked a batch of leases or deleted a batch of keys.
+    fn expire_leases(&mut self, lease_time: u64) {
+        let max_end = self.keys.end + BATCH as u64;
         for _ in 0..BATCH {
-            if self.leases.next_deadline() > lease_time || self.keys.end >= last {
+            if self.leases.next_deadline() > lease_time || self.keys.end >= max_end {
                 return;
-            } else if let Some(id) = self.leases.next_ended(lease_time) {
+            }
+            if let Some(id) = self.leases.check_next(lease_time) {
                 self.revoke(id);
             }
         }
@@ -243,25 +296,32 @@ impl Store {
 
     fn import(&mut self, step: Import, lease_time: u64) -> Result<()> {
         if step.begins {
-            let is_new = self.keys.end == 0 && self.leases.size() == 0;
+            let is_new = self.keys.end == 0 && self.leases.is_empty();
             require(is_new || self.meta.import != 0, NOT_NEW)?;
-            (self.keys, self.leases, self.meta.import) =
-                (Keys::default(), Leases::default(), step.id);
+            self.keys = Keys::default();
+            self.leases = Leases::default();
+            self.meta.import = step.id;
         }
-        require(
-            step.id != 0 && step.id == self.meta.import,
-            Status::new(PRECONDITION, "another import has taken over"),
-        )?;
+        if step.id == 0 || step.id != self.meta.import {
+            return Err(Status::new(PRECONDITION, "another import has taken over"));
+        }
         for LeaseGrantRequest { id, ttl } in step.leases {
             self.leases.set(id, ttl, lease_time);
         }
-        step.keys.into_iter().filter(|it| !it.is_deletion()).for_each(|it| self.keys.load(it));
+        for version in step.keys {
+            if !version.is_deletion() {
+                self.keys.load(version);
+            }
+        }
         if step.ends_at > 0 {
-            // The gap in the points tells watchers of the empty store that they have missed something.
-            let keys = &mut self.keys;
-            (keys.first, keys.swept, keys.end) = (1, 1, 1);
-            [keys.revision, keys.compacted, keys.kept] = [step.ends_at.min(MAX_REVISION); 3];
-            (self.meta.import, self.leases.all_renewed) = (0, lease_time);
+            // Skipping change 0 tells the watchers of the empty store that they have missed something.
+            self.keys.start_history_at(1);
+            let revision = step.ends_at.min(MAX_REVISION);
+            self.keys.revision = revision;
+            self.keys.compacted = revision;
+            self.keys.kept = revision;
+            self.meta.import = 0;
+            self.leases.all_renewed = lease_time;
         }
         Ok(())
     }
@@ -282,32 +342,36 @@ impl StateMachine for Store {
 
     fn bump_revision(&mut self, by: u64) -> Option<u64> {
         if by > 0 {
-            self.keys.revision =
-                self.keys.revision.checked_add_unsigned(by).filter(|it| *it <= MAX_REVISION)?;
-            // Watchers and caches must not take the history for what they have seen.
-            self.keys.compacted = self.keys.revision;
+            let revision = self.keys.revision.checked_add_unsigned(by)?;
+            if revision > MAX_REVISION {
+                return None;
+            }
+            self.keys.revision = revision;
+            // Clients may have seen changes that the backup lacks. A compaction makes their watchers list again.
+            self.keys.compacted = revision;
             self.plan_sweep(self.meta.time);
         }
         Some(self.keys.revision as u64)
     }
 
     fn apply(&mut self, command: &[u8]) -> Vec<u8> {
+        let context = Context::new(Instance::default(), Duration::from_millis(self.meta.time));
         let mut reply = Vec::new();
-        self.apply_at(
-            Context::new(Default::default(), Duration::from_millis(self.meta.time)),
-            command,
-            &mut reply,
-        );
+        self.apply_at(context, command, &mut reply);
         reply
     }
 
     fn apply_at(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
-        let decoded = Command::decode(command)
-            .map_err(|_| Status::new(INVALID, "this is no command of synod-etcd"));
-        let failed = |why: Status| Reply { code: why.code, error: why.message.into(), ..default() };
-        let reply =
-            decoded.and_then(|it| self.run(it, command.len(), context)).unwrap_or_else(failed);
-        let reply = Reply { revision: self.keys.revision, term: self.meta.term, ..reply };
+        let result = match Command::decode(command) {
+            Ok(decoded) => self.run(decoded, command.len(), context),
+            Err(_) => Err(Status::new(INVALID, "this is no command of synod-etcd")),
+        };
+        let mut reply = match result {
+            Ok(reply) => reply,
+            Err(why) => Reply { code: why.code, error: why.message.into(), ..default() },
+        };
+        reply.revision = self.keys.revision;
+        reply.term = self.meta.term;
         reply.encode(out).expect("a vector grows");
     }
 
@@ -317,14 +381,7 @@ impl StateMachine for Store {
 
     fn due(&self, time: Duration) -> Option<Vec<u8>> {
         let now = time.as_millis() as u64;
-        let for_leases = self.meta.is_new_term
-            || self.is_pulse_due(now)
-            || self.leases.next_deadline() <= self.lease_time(now);
-        let for_keys =
-            self.may_sweep_more(now) || !self.keys.is_swept() || self.keys.unsettled() > 0;
-        let is_due = for_leases || for_keys;
-        let tidy = || Command { tidies_at: now, ..default() }.encode_to_vec();
-        (is_due && self.meta.import == 0).then(tidy)
+        self.is_tick_due(now).then(|| Command { tick_time: now, ..default() }.encode_to_vec())
     }
 
     fn elected(&self, _member: &str) -> Option<Vec<u8>> {
@@ -335,16 +392,15 @@ impl StateMachine for Store {
         synod::LARGEST_COMMAND
     }
 
-    /// A command that has a quota begins with the key of this field.
     fn may_grow(&self, command: &[u8]) -> bool {
-        command.first() == Some(&(1 << 3))
+        command.first() == Some(&QUOTA_KEY)
     }
 
     fn size(&self) -> u64 {
         self.keys.size + self.leases.size()
     }
 
-    /// The length and the checksum of a snapshot, which has all that makes up the state.
+    /// Combines the length and the checksum of a snapshot, which has all that makes up the state.
     fn digest(&self) -> Option<u64> {
         let mut checksum = crc32fast::Hasher::new();
         let mut length = 0_u64;

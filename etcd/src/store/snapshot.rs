@@ -1,4 +1,9 @@
-//! A snapshot is a row of [`Record`]s, each after its length. It has the oldest state that is kept, and all changes since.
+//! Writes and reads snapshots of the store.
+//!
+//! A snapshot is a sequence of [`Record`]s, each after its length. It has the oldest state that is not swept, and all
+//! changes since. Reading it makes those changes again, which rebuilds the indices.
+
+use std::iter::once;
 
 use prost::Message as _;
 use synod::RestoreError;
@@ -8,19 +13,49 @@ use super::{Head, Record, SavedLease, Store};
 use crate::api::{KeyValue, default};
 
 /// A piece ends with the record that takes it beyond this many bytes.
-const PIECE: usize = 64 << 10;
+const PIECE_BYTES: usize = 64 << 10;
+
+/// The kinds of records, in the order that they have in a snapshot.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Section {
+    Head,
+    Leases,
+    Keys,
+    SweptChanges,
+    Changes,
+    End,
+}
 
 pub fn write(store: &Store) -> impl Iterator<Item = Vec<u8>> {
-    let Store { keys, leases, meta, .. } = store;
+    let mut records = records(store);
+    std::iter::from_fn(move || {
+        let mut piece = Vec::new();
+        while piece.len() < PIECE_BYTES
+            && let Some(record) = records.next()
+        {
+            record.encode_length_delimited(&mut piece).expect("a vector grows");
+        }
+        if piece.is_empty() { None } else { Some(piece) }
+    })
+}
+
+fn records(store: &Store) -> impl Iterator<Item = Record> {
+    let keys = &store.keys;
     let head = Head {
-        meta: Some(meta.clone()),
+        meta: Some(store.meta.clone()),
         revision: keys.revision,
         compacted: keys.compacted,
         kept: keys.kept,
         first: keys.first,
-        all_renewed: leases.all_renewed,
+        all_renewed: store.leases.all_renewed,
     };
-    let leases = leases.iter().map(|(id, it)| SavedLease { id, ttl: it.ttl, renewed: it.renewed });
+    let leases = store.leases.iter().map(|(id, lease)| {
+        let saved = SavedLease { id, ttl: lease.ttl, renewed: lease.renewed };
+        Record { lease: Some(saved), ..default() }
+    });
+    let oldest_state = keys
+        .range(Span::ALL, keys.swept)
+        .map(|version| Record { key: Some(KeyValue::clone(version)), ..default() });
     let changes = keys.changes(keys.first).map(|(point, change)| {
         let version = Some(KeyValue::clone(&change.to_version()));
         if point < keys.swept {
@@ -29,69 +64,69 @@ pub fn write(store: &Store) -> impl Iterator<Item = Vec<u8>> {
             Record { change: version, ..default() }
         }
     });
-    let mut records = std::iter::once(Record { head: Some(head), ..default() })
-        .chain(leases.map(|it| Record { lease: Some(it), ..default() }))
-        .chain(
-            keys.range(Span::ALL, keys.swept)
-                .map(|it| Record { key: Some(KeyValue::clone(it)), ..default() }),
-        )
+    once(Record { head: Some(head), ..default() })
+        .chain(leases)
+        .chain(oldest_state)
         .chain(changes)
-        .chain([Record { end: true, ..default() }]);
-    std::iter::from_fn(move || {
-        let mut piece = Vec::new();
-        while piece.len() < PIECE
-            && let Some(record) = records.next()
-        {
-            record.encode_length_delimited(&mut piece).expect("a vector grows");
-        }
-        (!piece.is_empty()).then_some(piece)
-    })
+        .chain(once(Record { end: true, ..default() }))
 }
 
 pub fn read(pieces: impl Iterator<Item = impl AsRef<[u8]>>) -> Result<Store, RestoreError> {
-    let (mut store, mut last) = (Store::default(), 0);
-    let foreign = || RestoreError::new("it is no whole snapshot of synod-etcd");
+    let malformed = || RestoreError::new("it is no whole snapshot of synod-etcd");
+    let mut store = Store::default();
+    let mut last_section = None;
     for piece in pieces {
         let mut bytes = piece.as_ref();
         while !bytes.is_empty() {
-            let record = Record::decode_length_delimited(&mut bytes).map_err(|_| foreign())?;
-            let field = add(&mut store, record, last).ok_or_else(foreign)?;
-            if field < last || (last == 0) != (field == 1) {
-                return Err(foreign());
+            let record = Record::decode_length_delimited(&mut bytes).map_err(|_| malformed())?;
+            let section = match last_section {
+                None => load_head(&mut store, record),
+                Some(_) => load(&mut store, record),
+            };
+            if section.is_none() || section < last_section {
+                return Err(malformed());
             }
-            last = field;
+            last_section = section;
         }
     }
-    if last == 6 { Ok(store) } else { Err(foreign()) }
+    if last_section == Some(Section::End) { Ok(store) } else { Err(malformed()) }
 }
 
-/// Returns the number of the record's field.
-fn add(store: &mut Store, record: Record, last: u8) -> Option<u8> {
-    let is_sane = |revision: i64| (-1..i64::MAX / 4 * 3).contains(&revision);
-    if let Some(head) = record.head.filter(|_| last == 0) {
-        let keys = &mut store.keys;
-        [head.revision, head.compacted, head.kept, head.first as i64]
-            .into_iter()
-            .all(is_sane)
-            .then_some(())?;
-        (keys.revision, keys.compacted, keys.kept) = (head.revision, head.compacted, head.kept);
-        [keys.first, keys.swept, keys.end] = [head.first & u64::MAX >> 1; 3];
-        (store.meta, store.leases.all_renewed) = (head.meta?, head.all_renewed);
-        Some(1)
-    } else if let Some(SavedLease { id, ttl, renewed }) = record.lease {
+/// Loads the first record. Returns `None` if it is no valid head.
+fn load_head(store: &mut Store, record: Record) -> Option<Section> {
+    let head = record.head?;
+    // With greater numbers, later commands could overflow.
+    let valid = -1..i64::MAX / 4 * 3;
+    let numbers = [head.revision, head.compacted, head.kept, head.first as i64];
+    if !numbers.iter().all(|number| valid.contains(number)) {
+        return None;
+    }
+    store.keys.revision = head.revision;
+    store.keys.compacted = head.compacted;
+    store.keys.kept = head.kept;
+    store.keys.start_history_at(head.first & i64::MAX as u64);
+    store.meta = head.meta?;
+    store.leases.all_renewed = head.all_renewed;
+    Some(Section::Head)
+}
+
+/// Loads any later record, and returns its section. Returns `None` if it is not valid.
+fn load(store: &mut Store, record: Record) -> Option<Section> {
+    if let Some(SavedLease { id, ttl, renewed }) = record.lease {
         store.leases.set(id, ttl, renewed);
-        Some(2)
+        Some(Section::Leases)
     } else if let Some(version) = record.key {
         store.keys.load(version);
-        Some(3)
+        Some(Section::Keys)
     } else if let Some(version) = record.swept {
         store.keys.load_swept(version);
-        Some(4)
-    } else if let Some(version) = record.change.filter(|it| it.mod_revision <= store.keys.revision)
+        Some(Section::SweptChanges)
+    } else if let Some(version) = record.change
+        && version.mod_revision <= store.keys.revision
     {
         store.keys.change(version);
-        Some(5)
+        Some(Section::Changes)
     } else {
-        record.end.then_some(6)
+        record.end.then_some(Section::End)
     }
 }

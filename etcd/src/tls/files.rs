@@ -152,7 +152,7 @@ fn section<'a>(label: &str, lines: &mut impl Iterator<Item = &'a str>) -> Result
     Err(format!("a part {label} does not end with the line {end}: it may be cut short"))
 }
 
-/// Returns `None` for a section that decides nothing here.
+/// Returns the kind of a section, or `None` if it is safe to skip.
 fn kind_of(label: &str, section: &str, wanted: Kind) -> Result<Option<Kind>, String> {
     match label {
         "CERTIFICATE" => Ok(Some(Kind::Certificate)),
@@ -177,7 +177,8 @@ pub struct Watched<T, const N: usize> {
     pub problem: Option<String>,
     paths: [PathBuf; N],
     parse: Parse<T, N>,
-    /// The result of the last reading. Times and sizes would miss changes: `cp -p` keeps the one, a renewal the other.
+    /// The contents at the last reading. Comparing times or sizes would miss changes: `cp -p` keeps the time, and a
+    /// renewed certificate often has the same size.
     seen: Result<[File; N], String>,
 }
 

@@ -63,7 +63,7 @@ fn identity([cert, key]: &[File; 2]) -> Result<CertifiedKey, String> {
     Err(key.error(format_args!("the key cannot be used with {}", cert.error(why))))
 }
 
-/// `own` is a certificate with its key.
+/// Returns the client's end of TLS. `own` has the paths of the certificate and the key that it shows.
 pub fn connector(trusted: &Path, own: Option<(&Path, &Path)>) -> Result<TlsConnector, Error> {
     let trusted = Trusted::parse(&[File::read(trusted)?])?;
     let builder = ClientConfig::builder_with_provider(provider())
@@ -107,7 +107,7 @@ pub struct Files {
     pub policy: Policy,
 }
 
-/// Each part is renewed by itself, so that a key that cannot be read does not hold up a revocation.
+/// The contents of the files. Each is reloaded by itself, so that an unreadable key does not hold up a revocation.
 struct Parts {
     identity: Watched<CertifiedKey, 2>,
     trusted: Option<Watched<Trusted, 1>>,
@@ -130,7 +130,11 @@ impl Parts {
             None => builder.with_no_client_auth(),
             Some(trusted) => builder.with_client_cert_verifier(Arc::new(Clients {
                 trusted: Arc::clone(&trusted.value),
-                revoked: self.revoked.as_ref().map(|it| Arc::clone(&it.value)).unwrap_or_default(),
+                revoked: self
+                    .revoked
+                    .as_ref()
+                    .map(|file| Arc::clone(&file.value))
+                    .unwrap_or_default(),
                 names: self.policy.client_cert_allowed_hostname.clone(),
             })),
         };
@@ -170,7 +174,7 @@ impl Acceptor {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What an operator may not expect of a listener with these files.
+    /// Returns a warning for each surprise that these files hold for an operator.
     pub fn warnings(&self) -> Vec<String> {
         match &self.loaded().parts.trusted {
             Some(trusted) => trusted.value.unusable().collect(),
@@ -199,14 +203,17 @@ impl Acceptor {
             let problem = self.problem();
             match &problem {
                 None => reporter.clear(FINDING),
-                Some(words) if had_problem => reporter.raise(FINDING, HealthState::Degraded, words),
-                // A renewal writes one file after the other.
+                Some(message) if had_problem => {
+                    reporter.raise(FINDING, HealthState::Degraded, message)
+                }
+                // A renewal writes one file after the other, so a problem counts only if the next reading has one too.
                 Some(_) => {}
             }
             had_problem = problem.is_some();
         }
     }
 
+    /// Reads the files again, and returns the acceptor for the next handshake.
     pub fn current(&self) -> TlsAcceptor {
         let mut loaded = self.loaded();
         if loaded.parts.refresh() {

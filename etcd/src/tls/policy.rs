@@ -60,7 +60,9 @@ impl Policy {
         let mut provider = Arc::unwrap_or_clone(provider());
         provider.cipher_suites.retain(|suite| self.allows(suite));
         let mut versions = vec![&TLS13, &TLS12];
-        versions.retain(|version| provider.cipher_suites.iter().any(|it| it.version() == *version));
+        versions.retain(|version| {
+            provider.cipher_suites.iter().any(|suite| suite.version() == *version)
+        });
         if versions.is_empty() {
             let why =
                 "--tls-min-version, --tls-max-version and --cipher-suites leave no cipher suite";

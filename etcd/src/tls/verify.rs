@@ -1,7 +1,8 @@
 //! Decides whether the certificate of a client, or of an etcd to import from, is trusted.
 //!
-//! The crate webpki finds a path and checks its signatures. It believes in any trusted certificate as an authority, for
-//! ever, and knows no certificate that is trusted by itself. The rules here make up for both, so that they are etcd's.
+//! The crate webpki finds a path and checks its signatures. It differs from etcd in two ways, which this file makes up
+//! for. It takes any trusted certificate for an authority, even one that has expired or may not sign. And it refuses a
+//! peer whose own certificate is in the trusted file.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -64,7 +65,7 @@ pub struct Trusted {
     certificates: Vec<(CertificateDer<'static>, Certificate)>,
     anchors: RootCertStore,
     names: Vec<DistinguishedName>,
-    /// Other servers take lists in this file, so they are obeyed too.
+    /// The revocation lists in the same file. Other servers obey those, so an operator may rely on them.
     revoked: Revoked,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -94,7 +95,7 @@ impl Trusted {
         self.certificates.iter().filter_map(|(_, certificate)| certificate.check_key().err())
     }
 
-    /// Checks what a peer has shown, and returns it.
+    /// Checks the chain that a peer has shown, and returns its parsed certificates.
     fn verify(
         &self,
         own: &CertificateDer<'_>,

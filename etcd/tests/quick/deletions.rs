@@ -113,7 +113,7 @@ fn a_member_that_defers_deletions_cannot_be_told_from_one_that_does_not() {
     let mut unsettled_steps = 0;
     for step in 0..70 {
         let command = draw_command(&mut random, lazy.store.keys.revision);
-        let tick = Command { tidies_at: lazy.store.meta.time + 1000, ..default() };
+        let tick = Command { tick_time: lazy.store.meta.time + 1000, ..default() };
         let tick = (step % 9 == 8).then_some(tick);
         for command in [grant(1, 600), grant(2, 600), command].into_iter().chain(tick) {
             assert_eq!(lazy.run(command.clone()), eager.run(command), "step {step}");

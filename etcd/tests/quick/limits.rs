@@ -26,8 +26,8 @@ async fn requests_are_bounded() {
     assert_eq!(etcd.txn(reads(6, 2)).await, Err(status::RESPONSE_TOO_LARGE));
     let nested =
         |depth| (1..depth).fold(TxnRequest::of(put("b", "")), |inner, _| TxnRequest::of(inner));
-    etcd.txn(nested(check::DEEPEST)).await.unwrap();
-    assert_eq!(etcd.txn(nested(check::DEEPEST + 1)).await, Err(status::TOO_MANY_OPS));
+    etcd.txn(nested(check::MAX_DEPTH)).await.unwrap();
+    assert_eq!(etcd.txn(nested(check::MAX_DEPTH + 1)).await, Err(status::TOO_MANY_OPS));
     let wide = |count| TxnRequest {
         success: vec![reads(63, 0).into(); 64],
         failure: vec![reads(63, 0).into(); count],

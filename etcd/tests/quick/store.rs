@@ -239,7 +239,7 @@ fn in_version_0_an_outage_without_an_election_gives_each_lease_its_whole_time() 
     }
 }
 
-/// An outage is measured to within a pulse.
+/// An outage is measured to within a tick.
 fn assert_near(left: u64, expected: u64) {
     assert!(left.abs_diff(expected) <= 260, "{left} ms are left, and not {expected}");
 }
