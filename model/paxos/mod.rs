@@ -36,6 +36,7 @@ pub mod facts;
 pub mod features;
 pub mod findings;
 pub mod hunt;
+pub mod journal;
 mod linearizability;
 pub mod mutants;
 pub mod properties;

@@ -10,6 +10,7 @@ use super::application::{Kept, piece};
 use super::error::CheckError;
 use super::facts::Place;
 use super::facts::Topic;
+use super::journal::append;
 use super::properties::{Kind, PROPERTIES, Property};
 use crate::machine::Machine;
 use crate::machine::kv::KvCommand;
@@ -18,7 +19,7 @@ use crate::paxos::Ballot;
 use crate::paxos::{
     Acceptor, AcceptorId, AnyStateMachine, Client, ClientId, Command, DiskId, Instance, Leader,
     LeaderId, Limits, Members, MembersError, Node, Participant, Quorums, Reductions, RequestId,
-    Role, Roster, Rulebook, Saving, Script, Session, Setup, Start, Storage, Switch, Timer, Timing,
+    Role, Roster, Rulebook, Saving, Script, Session, Setup, Start, Switch, Timer, Timing,
 };
 use crate::text::counted;
 
@@ -212,11 +213,6 @@ impl System {
         let faults = self.bounds.faults(machine);
         Ok((Universe::with_journals(nodes, faults, Some(append))?, members))
     }
-}
-
-/// Adds records to a journal, which then deletes all that it may.
-pub(crate) fn append(journal: Option<&Storage>, records: &Storage) -> Storage {
-    journal.unwrap_or(&Storage::default()).compacted(records)
 }
 
 impl ClientBounds {

@@ -524,7 +524,7 @@ pub(super) fn batches<'a>(
 }
 
 /// Joins votes into batches of at most one page, in the same order.
-pub(super) fn runs_of<'a>(votes: impl IntoIterator<Item = &'a Vote>) -> Vec<Batch> {
+pub fn runs_of<'a>(votes: impl IntoIterator<Item = &'a Vote>) -> Vec<Batch> {
     let votes = votes.into_iter().map(|vote| (vote.instance, vote.ballot, vote.decree.view()));
     batches(votes, PAGE, |end, instance| end == instance)
 }

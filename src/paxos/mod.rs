@@ -91,6 +91,7 @@ pub use client::Client;
 pub use {
     client::Script,
     executor::Executor,
+    message::runs_of,
     rules::{Adopted, Paxos, Rulebook, Rules},
     session::AfterRefusal,
     setup::{Reductions, Switch},
