@@ -484,7 +484,7 @@ impl Replay {
         let Some(node) = self.nodes.get(&party).map(|node| as_recorded(node, None)) else { return };
         let id = party.id().unwrap_or_default();
         let log = StepLog::new(self.level, None);
-        let actor = Watched { id, node, fault: None, log };
+        let actor = Watched { id, node, fault: None, log, is_copied: false };
         let before = self.playing.remove(&party).and_then(Playing::saved);
         let (found, news, done) = (Storage::default(), Vec::new(), Digest::default());
         self.playing.insert(party, Playing { actor, state: None, found, before, news, done });

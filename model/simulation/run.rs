@@ -114,7 +114,7 @@ impl World {
         if turn.has_failed {
             return Ok(());
         }
-        clients.after_turn_of_role(turn, cluster.now(), checkers)?;
+        clients.after_turn_of_role(cluster, turn, checkers)?;
         if faults.trigger(cluster, turn, |cluster| change(cluster, clients, checkers).is_some())? {
             self.on_fault()?;
         }
@@ -193,7 +193,13 @@ impl World {
                 .or(change)
                 .or_else(|| clients.unserved())
                 .or_else(|| clients.unfinished(cluster, checkers));
-            let Some(missing) = missing else { return Ok(()) };
+            let Some(missing) = missing else {
+                if !clients.update(cluster, checkers.steps.closed())? {
+                    return Ok(());
+                }
+                advanced_at = cluster.now();
+                continue;
+            };
             let position = convergence::position(cluster, end) + clients.watched_until().min(end.0);
             if position > furthest || checkers.progress.is_timing {
                 furthest = furthest.max(position);

@@ -1,9 +1,10 @@
 //! Says what a cluster still lacks after the last fault. Most of that is work for which no client waits.
 
 use super::Checkers;
+use super::ledger::Ledger;
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::role::Role;
-use crate::paxos::{Instance, Stance, State, leader};
+use crate::paxos::{Command, Instance, Stance, State, leader};
 use crate::status::{HealthState, topic};
 
 /// Describes the first condition of a converged cluster that does not hold yet.
@@ -30,6 +31,7 @@ pub fn missing(cluster: &Cluster, checkers: &Checkers) -> Option<String> {
     }
     unknown_change(cluster, checkers.steps.closed())
         .or_else(|| undone_chore(cluster).map(str::to_owned))
+        .or_else(|| untold_election(cluster, &checkers.ledger))
         .or_else(|| missing_votes(cluster, ends[0]))
         .or_else(|| lost_vote(cluster))
         .or_else(|| lasting_finding(cluster))
@@ -87,6 +89,19 @@ fn undone_chore(cluster: &Cluster) -> Option<&'static str> {
         return Some("a version that all leaders have is not active");
     }
     None
+}
+
+/// Finds a primary whose state machine wants to hear of its election, and has not.
+fn untold_election(cluster: &Cluster, ledger: &Ledger) -> Option<String> {
+    let member =
+        cluster.listed().find(|member| member.leader().is_some_and(|it| it.is_current()))?;
+    let primary = member.leader()?;
+    let payload = primary.executor().machine().elected(&member.name)?;
+    let expected = Command::elected(&payload, primary.stance().ballot()?, Instance(0)).id;
+    let is_told = ledger.applied().any(|Command { id, .. }| {
+        id.client.number == expected.client.number && id.sequence == expected.sequence
+    });
+    (!is_told).then(|| format!("the state machine does not know that {} is elected", member.name))
 }
 
 fn missing_votes(cluster: &Cluster, end: Instance) -> Option<String> {

@@ -75,9 +75,9 @@ impl DiskChecker {
         if turn.before.trimmed < turn.after.trimmed && !home.buggify.has(Site::ShortTrims) {
             home.check_trim(&turn.before, &turn.after)?;
         }
-        if let Some(torn) = &turn.copies.torn {
-            self.torn_restarts += 1;
-            home.restart_twice(role, torn, &turn.before)?;
+        self.torn_restarts += u32::from(!turn.copies.interrupted.is_empty());
+        for copy in &turn.copies.interrupted {
+            home.restart_twice(role, copy, &turn.before)?;
         }
         if turn.copies.has_renamed {
             match role.kind {
@@ -227,10 +227,10 @@ impl<'a> Home<'a> {
         Ok(state)
     }
 
-    /// Checks that a start after a torn batch leaves a sound journal for the next start.
-    fn restart_twice(&self, role: &Role, torn: &Disk, before: &Summary) -> Result<(), Failure> {
-        let state = self.restart_within_turn(role, torn, before)?;
-        let again = self.restart(role, &torn.cut_power(|_| false))?;
+    /// Checks that a start after a torn batch or a failed sync makes all that it finds durable.
+    fn restart_twice(&self, role: &Role, copy: &Disk, before: &Summary) -> Result<(), Failure> {
+        let state = self.restart_within_turn(role, copy, before)?;
+        let again = self.restart(role, &copy.cut_power(|_| false))?;
         if again.is_torn
             || Summary::of(&again.state).lacks(&Summary::of(&state))
             || self.machine.has_applied().is_none() && again.state != state

@@ -1,7 +1,7 @@
 //! The log as the leaders have learned it, with a state machine that applies it apart from all members. The ledger checks
 //! the states of the leaders, and those that leave the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +24,8 @@ pub struct Ledger {
     /// The size of all commands, and [`MAX_OVERHEAD`] for each decree.
     bytes: u64,
     claims: Vec<DescribedClaim>,
+    /// The answers that state machines on disk have found again after a restart.
+    recovered_answers: BTreeMap<Instance, BTreeSet<Answer>>,
     /// The queries that describe a user's state; `None` for the key-value store.
     queries: Option<Arc<[Vec<u8>]>>,
     /// The last applied command of each client, until its lease has ended.
@@ -61,6 +63,8 @@ struct DescribedClaim {
 #[derive(Debug, PartialEq)]
 enum Description {
     Snapshot(u32, blake3::Hash),
+    /// A reader's view has no version.
+    View(blake3::Hash),
     Answers(Vec<Option<Answer>>),
 }
 
@@ -155,6 +159,19 @@ impl Ledger {
         self.claims.push(DescribedClaim { by, until, applied, state: self.describe(&machine) });
     }
 
+    /// Notes that a reader has seen the state with this snapshot before the instance `until`.
+    pub fn claim_view(&mut self, until: Instance, snapshot: &[u8]) {
+        let state = Description::View(blake3::hash(snapshot));
+        self.claims.push(DescribedClaim { by: "a reader".to_owned(), until, applied: None, state });
+    }
+
+    /// Notes the answers that a leader would give to repeated requests.
+    pub(super) fn claim_answers(&mut self, leader: &leader::State) {
+        for (_, done) in leader.executor().sessions().answers() {
+            self.recovered_answers.entry(done.instance).or_default().insert(done.answer.clone());
+        }
+    }
+
     /// Applies the log to this machine, and checks all claims. `slack` is the longest round trip, or `None` if a wrong
     /// clock may let keys expire early.
     pub(super) fn audit(
@@ -178,14 +195,19 @@ impl Ledger {
             };
             let is_of_store = command.view().activates().is_none() && self.queries.is_none();
             let before = machine.clone();
-            match machine.execute(context, command.view()) {
-                Ok(Answer::Reply(reply)) if is_of_store => {
-                    if let Err(words) = store.check(&command.payload, &reply, entry.at) {
-                        fail!("at instance {instance}, {words}");
-                    }
-                }
-                Ok(_) => {}
-                Err(_) => machine = before,
+            let Ok(answer) = machine.execute(context, command.view()) else {
+                machine = before;
+                continue;
+            };
+            let mut recovered = self.recovered_answers.get(instance).into_iter().flatten();
+            if let Some(wrong) = recovered.find(|recovered| !recovered.agrees_with(&answer)) {
+                fail!("after a restart, a leader has the wrong answer '{wrong}' for {instance}");
+            }
+            if let Answer::Reply(reply) = answer
+                && is_of_store
+                && let Err(words) = store.check(&command.payload, &reply, entry.at)
+            {
+                fail!("at instance {instance}, {words}");
             }
         }
         for claim in claims {
@@ -204,7 +226,10 @@ impl Ledger {
         machine: &AnyStateMachine,
         applied: u64,
     ) -> Result<(), Failure> {
-        let right = self.describe(machine);
+        let right = match claim.state {
+            Description::View(_) => Description::View(blake3::hash(&machine.snapshot())),
+            _ => self.describe(machine),
+        };
         if claim.applied.is_some_and(|claimed| claimed != applied) || claim.state != right {
             let how = self.difference(&claim.state, &right).unwrap_or_default();
             fail!("{} has another state than the log gives before {}{how}", claim.by, claim.until);

@@ -6,7 +6,7 @@
 //! | [`messages`], [`trimming`] | an actor hears only what was sent, and the log is trimmed only below enough snapshots |
 //! | [`turns`] | a role keeps its invariants and bounds, and rests when it has nothing to do |
 //! | [`states`] | an actor takes nothing back, and its state machine follows from its log |
-//! | [`disks`], [`files`] | a role that starts from a copy of its disk finds all that it relies on, and old files go |
+//! | [`disks`], [`files`] | a role that starts from a copy of its disk finds all that it relies on, old files go, and damaged ones are not offered |
 //! | [`ledger`], [`store`] | each state is the one that the log gives, and the store's replies are those of a plain map |
 //! | [`quota`] | a primary takes nothing beyond a quota |
 //! | [`refusals`], [`answers`] | what clients are told is true |
@@ -116,10 +116,16 @@ impl Checkers {
         if turn.has_failed {
             return Ok(());
         }
-        if turn.before.chosen < turn.after.chosen
-            && let Some(leader) = cluster.role_at(turn.place).leader()
-        {
-            self.ledger.check_sessions(leader, &cluster.config.limits)?;
+        if let Some(leader) = cluster.role_at(turn.place).leader() {
+            let has_learned = turn.before.chosen < turn.after.chosen;
+            if has_learned {
+                self.ledger.check_sessions(leader, &cluster.config.limits)?;
+            }
+            // A machine on disk is not asked again for the answers to the commands that it has.
+            let has_replayed = turn.number == 0 || has_learned && turn.before.is_machine_ahead;
+            if has_replayed && leader.executor().machine().has_applied().is_some() {
+                self.ledger.claim_answers(leader);
+            }
         }
         self.states.check(cluster, turn)?;
         self.files.check(cluster, turn)?;

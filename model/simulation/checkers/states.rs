@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::endpoint::Place;
-use crate::model::simulation::cluster::machines::Program;
 use crate::model::simulation::cluster::turn::Turn;
 use crate::model::simulation::failure::{Failure, fail};
 use crate::paxos::State;
@@ -26,7 +25,8 @@ impl StateChecker {
         let role = cluster.role_at(turn.place);
         let Some(state) = role.state() else { return Ok(()) };
         let last = self.last.get(&turn.place);
-        if last.is_some_and(|(_, due)| turn.number < *due) || !can_be_copied(cluster, state) {
+        let is_due = last.is_none_or(|(_, due)| turn.number >= *due);
+        if !is_due || state.as_leader().is_some() && !cluster.settings.program.can_be_copied() {
             return Ok(());
         }
         let follows = last.map_or(Ok(()), |(before, _)| state.follows(before));
@@ -37,11 +37,4 @@ impl StateChecker {
         self.last.insert(turn.place, (state.clone(), due));
         Ok(())
     }
-}
-
-/// A copy of a state machine on disk would keep its files, and that of a user may be slow to copy.
-fn can_be_copied(cluster: &Cluster, state: &State) -> bool {
-    let program = &cluster.settings.program;
-    state.as_leader().is_none()
-        || !(program.features().on_disk || matches!(program, Program::Given(_)))
 }

@@ -2,28 +2,33 @@
 //!
 //! Members are added, removed, moved and upgraded, and disks are lost for good and replaced. Former members are left
 //! running or come back, until their machines are emptied for other members. Sometimes a new address is first given
-//! under a name that only the administrator's machine resolves, and that change must be refused.
+//! under a name that only the administrator's machine resolves, and that change must be refused. Sometimes a [`Rival`]
+//! closes the same epoch. Whatever the tool reports as done must be so.
 
 use std::time::Duration;
 
 use fastrand::Rng;
 
+use super::rival::Rival;
 use crate::client::census::Census;
 use crate::client::change::{Change, ChangeError, Changing};
 use crate::config::{ClusterConfig, MemberConfig};
 use crate::membership::{Membership, VERSION};
 use crate::model::simulation::cluster::Cluster;
-use crate::model::simulation::cluster::endpoint::alias;
+use crate::model::simulation::cluster::endpoint::{Place, alias};
 use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::member::{Member, Software, Standing};
 use crate::model::simulation::cluster::sockets::Socket;
 use crate::model::simulation::failure::{Failure, fail};
-use crate::model::simulation::random::{millis, one_in};
+use crate::model::simulation::random::{millis, one_in, up_to};
 use crate::paxos::Quorums;
 
 /// The time after which the administrator gives a command up, and says it again.
 const TIMEOUT: Duration = Duration::from_secs(8);
+
+/// A rival begins up to this much earlier. Its change takes longer, because the members must try its addresses.
+const RIVAL_LEAD: Duration = Duration::from_millis(120);
 
 /// The checker of steps lists all quorums, and can number only those of so many acceptors.
 const MAX_ACCEPTORS: usize = 9;
@@ -47,6 +52,31 @@ pub enum Plan {
     HandOver(usize),
 }
 
+impl Plan {
+    /// Returns true if these members have what the plan asks for. The cluster still has the file from before.
+    fn is_met(self, cluster: &Cluster, membership: &Membership) -> bool {
+        let roles_of = |number: usize| {
+            let name = &cluster.members[number].name;
+            membership.active().filter(move |role| role.member == *name)
+        };
+        match self {
+            Plan::Remove(old) => roles_of(old).next().is_none(),
+            Plan::AddLearner(new) => roles_of(new).any(|role| role.is_learner),
+            Plan::Promote(learner) => {
+                let voters = roles_of(learner).filter(|role| !role.is_learner);
+                voters.count() == cluster.members[learner].roles.len()
+            }
+            Plan::Add(new) | Plan::Replace(new) | Plan::Move { to: new, .. } => {
+                let renewed =
+                    roles_of(new).filter(|role| role.moved > cluster.current_config.epoch());
+                renewed.count() == cluster.members[new].roles.len()
+            }
+            // Another leader may have taken over since.
+            Plan::HandOver(_) => true,
+        }
+    }
+}
+
 #[derive(Debug)]
 pub struct Administrator {
     pub(super) socket: Socket,
@@ -59,6 +89,9 @@ pub struct Administrator {
     /// The change that comes next, instead of a random one.
     next: Option<Plan>,
     ongoing: Option<(Change, Changing)>,
+    /// The plan of the ongoing change.
+    plan: Option<Plan>,
+    rival: Option<Rival>,
     /// The change that is meant, while the ongoing one has addresses that no member reaches.
     meant: Option<Change>,
     /// The members after the last change.
@@ -94,6 +127,8 @@ impl Administrator {
             is_scripted: false,
             next: None,
             ongoing: None,
+            plan: None,
+            rival: None,
             meant: None,
             last: None,
             waits_for: String::new(),
@@ -125,7 +160,20 @@ impl Administrator {
     }
 
     pub(super) fn waits_for(&self) -> Option<&str> {
-        (self.ongoing.is_some() || self.next.is_some()).then_some(&*self.waits_for)
+        let is_busy = self.ongoing.is_some() || self.next.is_some() || self.rival.is_some();
+        is_busy.then_some(&*self.waits_for)
+    }
+
+    pub(super) fn has_rival_at(&self, place: Place) -> bool {
+        self.rival.as_ref().is_some_and(|rival| rival.socket.place == place)
+    }
+
+    pub(super) fn take_turn_of_rival(&mut self) -> Option<Time> {
+        let next = self.rival.as_mut()?.take_turn();
+        if next.is_none() {
+            self.rival = None;
+        }
+        next
     }
 
     /// Returns the members after the last change, unless another change is under way.
@@ -139,7 +187,13 @@ impl Administrator {
         let next_change_at = now + millis(&mut self.random, 5, 2_000);
         if self.ongoing.is_none() && now >= self.begins_at {
             self.begins_at = next_change_at;
-            if let Some(plan) = self.next_plan(cluster) {
+            if let Some(founder) = self.draw_rivals_founder(cluster) {
+                self.rival = Some(Rival::new(cluster, &founder)?);
+                // The rival's epoch may not be released when the next plan is drawn.
+                self.is_hasty = true;
+                self.begins_at = now + up_to(&mut self.random, RIVAL_LEAD);
+            } else if let Some(plan) = self.next_plan(cluster) {
+                self.plan = Some(plan);
                 let change = self.prepare(cluster, plan)?;
                 cluster.note(|| format!("the administrator asks for {change}"));
                 // If the tool advises against the change, the next attempt forces it.
@@ -151,6 +205,13 @@ impl Administrator {
             }
         }
         if let Some(membership) = self.go_on(&cluster.current_config)? {
+            if let Some(plan) = self.plan.take().filter(|plan| !plan.is_met(cluster, &membership)) {
+                fail!(
+                    "{plan:?} is reported as done, and epoch {} lacks it",
+                    membership.epoch.number
+                );
+            }
+            self.rival = None;
             cluster.current_config = cluster.current_config.at(&membership);
             if membership.is_released {
                 start_former_members(cluster);
@@ -203,18 +264,33 @@ impl Administrator {
 
     /// Returns `None` if there is nothing to ask the cluster for.
     fn next_plan(&mut self, cluster: &mut Cluster) -> Option<Plan> {
-        if !cluster.has_begun || cluster.members.iter().any(|member| member.is_tampered) {
-            return None;
+        if self.may_draw(cluster) {
+            self.draw_plan(cluster)
+        } else if may_change(cluster) {
+            self.next.take()
+        } else {
+            None
         }
-        if self.next.is_some() {
-            return self.next.take();
-        }
+    }
+
+    /// Returns true if the next change is a random one.
+    fn may_draw(&self, cluster: &Cluster) -> bool {
         // Such a member relies on its peers, so none of them may go.
         let relies = |member: &Member| member.has_damaged_snapshot || member.software.is_ailing;
-        if self.is_scripted || self.is_concluding || cluster.members.iter().any(relies) {
+        may_change(cluster)
+            && self.next.is_none()
+            && !self.is_scripted
+            && !self.is_concluding
+            && !cluster.members.iter().any(relies)
+    }
+
+    /// Sometimes returns a founder that a rival is to move.
+    fn draw_rivals_founder(&mut self, cluster: &Cluster) -> Option<MemberConfig> {
+        if self.rival.is_some() || !self.may_draw(cluster) || !one_in(&mut self.random, 4) {
             return None;
         }
-        self.draw_plan(cluster)
+        let number = self.any_machine(cluster, &[Standing::Listed])?;
+        cluster.members[number].joins_with.is_none().then(|| self.entry(cluster, number))
     }
 
     /// Draws a change. Sometimes changes the program of a member instead.
@@ -222,7 +298,9 @@ impl Administrator {
         let old = self.any_machine(cluster, &[Standing::Listed])?;
         let free = self.any_machine(cluster, &[Standing::Spare, Standing::Former]);
         let member = self.entry(cluster, old);
-        if self.has_learners && member.leader.is_some() && one_in(&mut self.random, 3) {
+        let has_rival = self.rival.is_some();
+        if self.has_learners && member.leader.is_some() && !has_rival && one_in(&mut self.random, 3)
+        {
             self.is_hasty = false;
             return Some(Plan::HandOver(old));
         }
@@ -234,7 +312,8 @@ impl Administrator {
         let mut others = config.members.iter().filter(|other| other.name != member.name);
         let has_equal = others.any(|other| roles(other) == roles(&member));
         let has_room = config.listed().acceptors().count() < MAX_ACCEPTORS;
-        let kind = self.random.u8(..10);
+        // While a rival closes the epoch, members are only added or removed, so no disk is lost.
+        let kind = if has_rival { self.random.u8(2..5) } else { self.random.u8(..10) };
         let plan = match (kind, free) {
             (0..3, Some(new)) if has_room => {
                 if self.has_learners && self.machines[new].leader.is_some() {
@@ -381,6 +460,10 @@ impl Administrator {
         cluster.members[member].software.protocol = if goes_back { VERSION } else { VERSION + 1 };
         cluster.start(member);
     }
+}
+
+fn may_change(cluster: &Cluster) -> bool {
+    cluster.has_begun && !cluster.members.iter().any(|member| member.is_tampered)
 }
 
 /// Returns true if the cluster works without the member of this name.

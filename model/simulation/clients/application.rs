@@ -1,7 +1,9 @@
 //! A program whose tasks share one [`SharedClient`], as the gateway and synod-etcd do.
 //!
 //! Each request must end within its timeout. Some are asked for again, by two tasks at once, and all outcomes must agree.
+//! No command may be sent under a second name, because the leaders would apply both.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -19,7 +21,7 @@ use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::sockets::Socket;
 use crate::model::simulation::failure::{Failure, fail};
 use crate::model::simulation::random::{micros, millis, one_in};
-use crate::paxos::Outcome;
+use crate::paxos::{Message, Outcome, RequestId};
 
 #[derive(Debug)]
 pub struct Application {
@@ -31,9 +33,17 @@ pub struct Application {
     commands: Commands,
     random: Rng,
     tasks: Vec<Task>,
+    uses: BTreeMap<Vec<u8>, Uses>,
     /// The time of the next request; `None` once the faults have ended.
     asks_at: Option<Time>,
     pub(super) exchanges: Vec<Exchange>,
+}
+
+/// How often the tasks have asked for one command, and the names under which the client has sent it.
+#[derive(Debug, Default)]
+struct Uses {
+    requests: usize,
+    names: BTreeSet<RequestId>,
 }
 
 /// Waits for an outcome.
@@ -66,6 +76,7 @@ impl Application {
             commands,
             random,
             tasks: Vec::new(),
+            uses: BTreeMap::new(),
             asks_at: Some(Time::ZERO),
             exchanges: Vec::new(),
         })
@@ -90,6 +101,7 @@ impl Application {
         let Progress::Waits(until) = self.thread.resume()? else {
             fail!("the thread of a shared client has ended");
         };
+        self.check_names()?;
         let mut has_repeated = false;
         for mut task in std::mem::take(&mut self.tasks) {
             match Pin::new(&mut task.pending).poll(&mut Context::from_waker(Waker::noop())) {
@@ -103,8 +115,24 @@ impl Application {
         Ok(deadlines.chain(self.asks_at).chain([next]).min())
     }
 
+    fn check_names(&mut self) -> Result<(), Failure> {
+        for message in self.socket.endpoint.sent_messages() {
+            if let Message::Request(command) = message
+                && !command.id.is_read()
+            {
+                let uses = self.uses.entry(command.payload.to_vec()).or_default();
+                uses.names.insert(command.id);
+                if uses.names.len() > uses.requests {
+                    fail!("a shared client sends {command}, for which no task has asked");
+                }
+            }
+        }
+        Ok(())
+    }
+
     fn ask(&mut self, now: Time) -> Result<(), Failure> {
         let command = self.commands.next(&mut self.random);
+        self.uses.entry(command.clone()).or_default().requests += 1;
         let timeout = micros(&mut self.random, 500, 3_000_000);
         let pending = if self.commands.is_read(&command) {
             self.client.read(&command, timeout)

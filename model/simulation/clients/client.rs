@@ -24,6 +24,7 @@ use crate::model::simulation::cluster::sockets::Socket;
 use crate::model::simulation::cluster::watched::ActiveRules;
 use crate::model::simulation::failure::{Failure, fail};
 use crate::model::simulation::random::{one_in, up_to};
+use crate::paxos::limits::MAX_COMMAND;
 use crate::paxos::{
     Asking, ClientId, Handle, Invariants, LeaderId, Outcome, Rejected, RequestId, Session, holds,
 };
@@ -34,8 +35,14 @@ use crate::wire::me::Me;
 /// The number of commands that each client sends after the faults have ended.
 const LAST_COMMANDS: u64 = 2;
 
+/// A client that has an earlier epoch learns the current members within this many commands, once nothing is lost.
+const MAX_OUTDATED_COMMANDS: u32 = 3;
+
 /// The timeout of a client that does not give up.
 pub const NEVER: Duration = Duration::from_secs(3600);
+
+/// It is shorter than most round trips.
+const HASTY_TIMEOUT: Duration = Duration::from_micros(200);
 
 /// A client must not send a command under a lease that it has not used for this long, because that may have expired.
 const MAX_IDLE_LEASE: Duration = Duration::from_millis(1_100);
@@ -94,6 +101,8 @@ pub struct Client {
     asks_at: Time,
     /// The number of commands that it has sent since the faults ended; `None` while there are faults.
     last_commands: Option<u64>,
+    /// The number of further commands that it has sent only to learn the current members.
+    outdated_commands: u32,
     /// The last times at which a write and a read were answered or rightly refused, or at which it got a new file.
     write_served_at: Time,
     read_served_at: Time,
@@ -178,6 +187,7 @@ impl Client {
             open: BTreeMap::new(),
             asked: 0,
             last_commands: None,
+            outdated_commands: 0,
             write_served_at: Time::ZERO,
             read_served_at: Time::ZERO,
             exchanges: Vec::new(),
@@ -191,6 +201,22 @@ impl Client {
         self.pace.pause = Duration::ZERO;
         self.asks_at = cluster.now();
         cluster.wake_client(self.socket.place, self.asks_at);
+    }
+
+    /// Lets a client that [is done](Self::is_done) send one more command if it does not know this epoch. Returns false
+    /// if it does.
+    pub(super) fn update(&mut self, cluster: &mut Cluster, epoch: u32) -> Result<bool, Failure> {
+        // A client's frames have its epoch plus one in this field.
+        if self.net.header(Party::Client).entry_count > u64::from(epoch) {
+            return Ok(false);
+        }
+        if self.outdated_commands == MAX_OUTDATED_COMMANDS {
+            fail!("client {} is not told the members of epoch {epoch}", self.commands.client);
+        }
+        self.outdated_commands += 1;
+        self.last_commands = Some(LAST_COMMANDS - 1);
+        cluster.wake_client(self.socket.place, cluster.now());
+        Ok(true)
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -265,7 +291,9 @@ impl Client {
             *sent += 1;
         }
         let command = self.commands.next(&mut self.random);
-        let is_named = one_in(&mut self.random, self.pace.named);
+        // Large commands are few, and resuming one has steps of its own.
+        let named = if command.len() > MAX_COMMAND { 2 } else { self.pace.named };
+        let is_named = one_in(&mut self.random, named);
         self.send(command, is_named, now)?;
         self.asked += 1;
         self.rest(now);
@@ -296,10 +324,15 @@ impl Client {
 
     /// Sends a request under its stored name.
     fn resume(&mut self, name: RequestId, request: Request, now: Time) -> Result<(), ClientError> {
+        let mut timeout = self.pace.timeout;
+        if request.command.len() > MAX_COMMAND && timeout < NEVER && self.random.bool() {
+            // The client gives up before all pieces are sent, or even the first.
+            timeout = up_to(&mut self.random, HASTY_TIMEOUT);
+        }
         let Process { driver, writes, .. } = &mut self.process;
-        let deadline = self.socket.clock.now() + self.pace.timeout;
+        let deadline = self.socket.clock.now() + timeout;
         let handle = driver.resume(*writes, (name, request.command[..].into()), deadline)?;
-        let gives_up_at = now + self.pace.timeout;
+        let gives_up_at = now + timeout;
         self.open.insert(
             (*writes, handle),
             Request { name: Some(name), sent: now, gives_up_at, ..request },

@@ -15,7 +15,7 @@ use crate::model::simulation::cluster::keys::{Holder, TENANT_PREFIX};
 use crate::model::simulation::cluster::machines::{command_that_panics, read_that_panics};
 use crate::model::simulation::random::one_in;
 use crate::paxos::Answer;
-use crate::paxos::limits::MAX_COMMAND;
+use crate::paxos::limits::{MAX_COMMAND, MAX_JOINED};
 
 /// The beginning of a get whose length field claims that the key is huge.
 const FALSE_LENGTH: [u8; 10] = [0, 0xfd, 255, 255, 255, 255, 255, 255, 255, 255];
@@ -110,6 +110,10 @@ impl Commands {
                 expire: Some(LONG_LIFETIME),
             };
             return KvOperation::encode(&[set]).unwrap_or_default();
+        }
+        if self.mix.has_hostile && self.mix.has_pieces && self.client == 0 && number == 1 {
+            // No state machine takes this, so the client itself must refuse it.
+            return vec![0xff; MAX_JOINED + 1];
         }
         if self.mix.has_hostile && one_in(random, 60) {
             return match random.u8(..4) {

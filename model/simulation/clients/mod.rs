@@ -9,6 +9,7 @@
 //! | [`watcher`] | follows the log, as `synod log` does |
 //! | [`backups`] | saves one backup after another |
 //! | [`administrator`] | adds, removes, replaces, moves and upgrades members |
+//! | [`rival`], [`reckless`] | other administrators: one whose change competes with these, and one who must be refused |
 //! | [`operator`], [`blocking`] | calls the library's blocking functions, as `synod status` and `synod put` do |
 
 pub mod administrator;
@@ -20,6 +21,8 @@ pub mod commands;
 pub mod forger;
 pub mod operator;
 pub mod readers;
+pub mod reckless;
+pub mod rival;
 pub mod watcher;
 pub mod workload;
 
@@ -35,12 +38,12 @@ use self::commands::{Commands, Mix};
 use self::forger::Forger;
 use self::operator::Operator;
 use self::readers::Readers;
+use self::reckless::Reckless;
 use self::watcher::Watcher;
 use super::checkers::Checkers;
 use super::checkers::progress::Wait;
 use super::cluster::Cluster;
 use super::cluster::endpoint::Place;
-use super::cluster::environment::Time;
 use super::cluster::keys::Holder;
 use super::cluster::turn::Turn;
 use super::failure::{Failure, fail};
@@ -69,6 +72,8 @@ pub struct Load {
     /// True if the administrator lets new members begin as learners, and tells primaries to hand over. There is an
     /// administrator whenever there are spare machines.
     pub has_learners: bool,
+    /// True if somebody tries to remove members that the cluster cannot spare.
+    pub has_reckless_administrator: bool,
 }
 
 #[derive(Debug)]
@@ -84,6 +89,7 @@ pub struct Clients {
     backups: Option<BackupClient>,
     pub administrator: Option<Administrator>,
     operator: Option<Operator>,
+    reckless: Option<Reckless>,
 }
 
 impl Clients {
@@ -135,6 +141,9 @@ impl Clients {
                     Commands::new(operator_number, Holder::Writer, &mix.plain(), cluster);
                 Operator::new(cluster, commands, random.fork())
             }),
+            reckless: load
+                .has_reckless_administrator
+                .then(|| Reckless::new(cluster, random.fork())),
         })
     }
 
@@ -168,6 +177,14 @@ impl Clients {
             Some(backups.take_turn(cluster, &mut checkers.ledger)?)
         } else if let Some(operator) = self.operator.as_mut().filter(|own| own.place() == place) {
             operator.take_turn(cluster, checkers)?
+        } else if let Some(reckless) =
+            self.reckless.as_mut().filter(|own| own.socket.place == place)
+        {
+            Some(reckless.take_turn(cluster)?)
+        } else if let Some(admin) =
+            self.administrator.as_mut().filter(|own| own.has_rival_at(place))
+        {
+            admin.take_turn_of_rival()
         } else if let Some(admin) =
             self.administrator.as_mut().filter(|own| own.socket.place == place)
         {
@@ -179,7 +196,7 @@ impl Clients {
             }
             Some(next)
         } else {
-            // An answer has come for a command of the operator that has ended.
+            // An answer has come for a tool that has ended.
             None
         };
         cluster.end_client_turn(place, next);
@@ -189,12 +206,12 @@ impl Clients {
     /// Must be called after each turn of a role.
     pub fn after_turn_of_role(
         &mut self,
+        cluster: &mut Cluster,
         turn: &Turn,
-        now: Time,
         checkers: &mut Checkers,
     ) -> Result<(), Failure> {
         match &mut self.readers {
-            Some(readers) => readers.check_views(turn, now, &mut checkers.ledger),
+            Some(readers) => readers.check_views(cluster, turn, &mut checkers.ledger),
             None => Ok(()),
         }
     }
@@ -222,6 +239,15 @@ impl Clients {
         if let Some(operator) = &mut self.operator {
             operator.conclude();
         }
+    }
+
+    /// Lets each client that has an earlier epoch than this one send another command. Returns false if there is none.
+    pub fn update(&mut self, cluster: &mut Cluster, epoch: u32) -> Result<bool, Failure> {
+        let mut are_outdated = false;
+        for client in &mut self.own {
+            are_outdated |= client.update(cluster, epoch)?;
+        }
+        Ok(are_outdated)
     }
 
     /// Returns all who wait for the cluster now.

@@ -1,23 +1,24 @@
 //! The programs beside the members, which order views of their member's state, and check what they see.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use fastrand::Rng;
 
 use crate::host::readers::{Failure as NoView, Order, Wanted};
-use crate::machine::kv::KvStore;
-use crate::model::simulation::checkers::ledger::{Claim, Ledger};
+use crate::model::simulation::checkers::ledger::Ledger;
 use crate::model::simulation::checkers::progress::{Wait, Waiter};
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::endpoint::Place;
 use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::keys::Holder;
+use crate::model::simulation::cluster::machines::snapshot_of;
 use crate::model::simulation::cluster::member::Standing;
 use crate::model::simulation::cluster::turn::Turn;
 use crate::model::simulation::failure::{Failure, fail};
 use crate::model::simulation::random::{micros, one_in};
-use crate::paxos::{AnyStateMachine, Instance};
+use crate::paxos::Instance;
 
 #[derive(Debug)]
 pub struct Readers {
@@ -25,6 +26,8 @@ pub struct Readers {
     pub(super) place: Place,
     random: Rng,
     open: Vec<OpenOrder>,
+    /// The end of the last view from each leader since its start. Another view with that end is not compared.
+    last_ends: BTreeMap<Place, Instance>,
     is_concluding: bool,
 }
 
@@ -45,7 +48,13 @@ struct OpenOrder {
 impl Readers {
     pub(super) fn new(cluster: &mut Cluster, random: Rng) -> Self {
         let place = cluster.connect(Holder::Nobody).place;
-        Readers { place, random, open: Vec::new(), is_concluding: false }
+        Readers {
+            place,
+            random,
+            open: Vec::new(),
+            last_ends: BTreeMap::new(),
+            is_concluding: false,
+        }
     }
 
     /// Lets each member order one last view.
@@ -98,10 +107,17 @@ impl Readers {
     /// Checks the views that a turn has delivered, and forgets the orders of its role's earlier processes.
     pub(super) fn check_views(
         &mut self,
+        cluster: &mut Cluster,
         turn: &Turn,
-        now: Time,
         ledger: &mut Ledger,
     ) -> Result<(), Failure> {
+        let now = cluster.now();
+        if turn.number == 0 && cluster.role_at(turn.place).leader().is_some() {
+            // Only in the moments after a start can a state machine be ahead of the log.
+            let member = cluster.member_at(turn.place);
+            self.order_at(cluster, member, Wanted::Until(Instance(0)), Instance(0));
+            self.last_ends.remove(&turn.place);
+        }
         let mut delivered = Vec::new();
         self.open.retain_mut(|open| {
             if open.place != turn.place {
@@ -120,14 +136,9 @@ impl Readers {
                     fail!("a reader sees the log below {end}, and must see it below {least}")
                 }
                 Ok((view, until, _)) => {
-                    if let Some(store) = view.downcast_ref::<KvStore>() {
-                        let machine = AnyStateMachine::new(store.clone());
-                        ledger.claim(Claim {
-                            by: "a reader".to_owned(),
-                            until,
-                            applied: None,
-                            machine,
-                        });
+                    let is_new = self.last_ends.insert(turn.place, until) != Some(until);
+                    if is_new && let Some(snapshot) = snapshot_of(&view) {
+                        ledger.claim_view(until, &snapshot);
                     }
                 }
                 Err(NoView::Machine(words)) => fail!("a reader gets no view: {words}"),

@@ -60,7 +60,7 @@ struct State {
 pub struct Watch {
     /// Before each rename, and after each removal.
     pub names: bool,
-    /// During the sync of a journal's batch of several sectors. Each bit says whether one of them is written.
+    /// During the sync of a journal's batch of several sectors. Each bit says whether one of them survives a power cut.
     pub tears: Option<u64>,
 }
 
@@ -69,7 +69,8 @@ pub struct Copies {
     pub at_names: Vec<Disk>,
     /// True if a watched turn has removed a file, or has made a segment or a snapshot.
     pub has_renamed: bool,
-    pub torn: Option<Disk>,
+    /// The disk after a power cut during the sync of a batch, and after a failure of that sync.
+    pub interrupted: Vec<Disk>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -142,13 +143,16 @@ impl State {
     }
 
     /// This file is about to be synced.
-    fn keep_a_torn_copy(&mut self, file: usize) {
+    fn keep_interrupted_copies(&mut self, file: usize) {
         let is_long = |it: &Contents| it.dirty.iter().any(|(_, bytes)| bytes.len() > SECTOR);
         if let Some(bits) = self.watch.tears
             && self.files.get(file).is_some_and(is_long)
             && self.names.iter().any(|(name, it)| *it == file && name.starts_with("journal-"))
         {
-            self.copies.torn = Some(self.after_power_cut(|part| bits >> (part % 64) & 1 == 1));
+            let torn = self.after_power_cut(|part| bits >> (part % 64) & 1 == 1);
+            let mut failed = self.copy();
+            failed.files[file].fail_sync();
+            self.copies.interrupted = vec![torn, failed.into_disk()];
             self.watch.tears = None;
         }
     }
@@ -174,7 +178,11 @@ impl State {
     fn after_power_cut(&self, mut keeps: impl FnMut(usize) -> bool) -> Disk {
         let (mut state, mut numbers) = (self.copy(), 0..);
         state.lose_power(|| numbers.next().is_some_and(&mut keeps));
-        Disk { state: Arc::new(Mutex::new(state)), ..Disk::default() }
+        state.into_disk()
+    }
+
+    fn into_disk(self) -> Disk {
+        Disk { state: Arc::new(Mutex::new(self)), ..Disk::default() }
     }
 
     fn lose_power(&mut self, mut keeps: impl FnMut() -> bool) {
@@ -558,7 +566,7 @@ impl Medium for DiskFile {
     fn sync(&mut self) -> io::Result<()> {
         self.disk.help();
         let state = &mut *locked(&self.disk.state);
-        state.keep_a_torn_copy(self.file);
+        state.keep_interrupted_copies(self.file);
         let failed = std::mem::take(&mut state.sync_fails);
         let result =
             if failed { Err(io::Error::other("the disk has failed")) } else { state.call() };

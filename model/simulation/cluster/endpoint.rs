@@ -205,6 +205,11 @@ impl Endpoint {
         std::mem::take(&mut self.boxes().sent)
     }
 
+    /// Returns the messages in the datagrams that [`take_sent`](Self::take_sent) would take.
+    pub fn sent_messages<M: Framed>(&self) -> Vec<M> {
+        messages_in(&self.boxes().sent)
+    }
+
     pub fn bring(&self, datagram: Datagram) {
         self.boxes().arrived.push_back(datagram);
     }
@@ -419,7 +424,7 @@ fn with_votes_from_the_start(frame: &[u8]) -> Option<Vec<u8>> {
     encode_one(opened.header, &votes).ok()
 }
 
-pub fn messages_in<M: Framed>(sent: &[Sent]) -> Vec<M> {
+pub fn messages_in<'a, M: Framed>(sent: impl IntoIterator<Item = &'a Sent>) -> Vec<M> {
     let mut assembly = Assembly::default();
     let mut messages = Vec::new();
     for Sent { bytes, to, .. } in sent {

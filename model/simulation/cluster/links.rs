@@ -65,6 +65,11 @@ impl Links {
         self.cuts.iter().map(|(link, _)| *link)
     }
 
+    /// Returns true if a link loses all datagrams.
+    pub fn is_cut(&self, link: Link) -> bool {
+        self.cuts.contains(&(link, 100))
+    }
+
     /// Flips a bit of a datagram, as often as the noise says.
     pub(super) fn corrupt(&mut self, bytes: &mut [u8]) {
         if self.happens(self.noise.corrupted) && !bytes.is_empty() {

@@ -12,6 +12,7 @@ use rustc_hash::FxBuildHasher;
 
 use crate::machine::kv::{KvCommand, KvStore};
 use crate::paxos::limits::{MAX_COMMAND, MAX_JOINED};
+use crate::paxos::machine::AnyView;
 use crate::paxos::{AnyStateMachine, Context, Instance, RestoreError, StateMachine};
 use crate::storage::disk_machine::{DiskError, DiskMachine};
 
@@ -48,6 +49,11 @@ impl Program {
         }
     }
 
+    /// A copy of a state machine on disk would keep its files, and that of a user may be slow to copy.
+    pub fn can_be_copied(&self) -> bool {
+        !self.features().on_disk && !matches!(self, Program::Given(_))
+    }
+
     /// Returns the newest state machine, before its first command.
     pub fn machine(&self) -> AnyStateMachine {
         self.build(false)
@@ -68,6 +74,17 @@ impl Program {
             (true, true) => Fragile::<true, 1>::wrapped(on_disk),
         }
     }
+}
+
+/// Returns the snapshot of the state in a reader's view; `None` for a user's state machine.
+pub fn snapshot_of(view: &AnyView) -> Option<Vec<u8>> {
+    let store = view.downcast_ref().or(view.downcast_ref().map(|Minimal(store)| store));
+    store
+        .map(KvStore::snapshot)
+        .or_else(|| Fragile::<false, 0>::snapshot_of(view))
+        .or_else(|| Fragile::<false, 1>::snapshot_of(view))
+        .or_else(|| Fragile::<true, 0>::snapshot_of(view))
+        .or_else(|| Fragile::<true, 1>::snapshot_of(view))
 }
 
 thread_local! {
@@ -98,7 +115,8 @@ impl<const READS_TIME: bool, const VERSION: u32> Fragile<READS_TIME, VERSION> {
             let file = folder.join(FILE);
             let (applied, state) = match file.exists() {
                 true => fs::read(&file)?
-                    .split_first_chunk()
+                    .strip_prefix(&HEADER)
+                    .and_then(<[u8]>::split_first_chunk)
                     .map(|(applied, state)| (u64::from_le_bytes(*applied), Self::restore(state)))
                     .ok_or("it is cut short")?,
                 false => (0, Ok(Self::default())),
@@ -107,10 +125,18 @@ impl<const READS_TIME: bool, const VERSION: u32> Fragile<READS_TIME, VERSION> {
         };
         if on_disk { AnyStateMachine::on_disk(open) } else { AnyStateMachine::new(Self::default()) }
     }
+
+    fn snapshot_of(view: &AnyView) -> Option<Vec<u8>> {
+        let on_disk = view.downcast_ref().map(Lazy::<READS_TIME, VERSION>::contents);
+        on_disk.or_else(|| view.downcast_ref().map(Self::snapshot))
+    }
 }
 
 /// It is in a subfolder, so that the member must sync more than one level.
 const FILE: &str = "tables/state";
+
+/// The file begins with these bytes, so that even an empty store is saved in several short parts.
+const HEADER: [u8; 256] = [b'#'; 256];
 
 fn create(file: &Path) -> io::Result<fs::File> {
     fs::create_dir_all(file.parent().unwrap_or(file))?;
@@ -126,6 +152,13 @@ struct Lazy<const READS_TIME: bool, const VERSION: u32> {
     state: Fragile<READS_TIME, VERSION>,
     applied: Instance,
     file: PathBuf,
+}
+
+impl<const READS_TIME: bool, const VERSION: u32> Lazy<READS_TIME, VERSION> {
+    /// Returns the contents of its file, which are also its snapshot.
+    fn contents(&self) -> Vec<u8> {
+        [&HEADER[..], &self.applied.0.to_le_bytes(), &self.state.snapshot()].concat()
+    }
 }
 
 impl<const TIME: bool, const NEWEST: u32> DiskMachine for Lazy<TIME, NEWEST> {
@@ -157,7 +190,7 @@ impl<const TIME: bool, const NEWEST: u32> DiskMachine for Lazy<TIME, NEWEST> {
     }
 
     fn save(view: &Self, to: &mut dyn Write) -> Result<(), DiskError> {
-        Ok(to.write_all(&[&view.applied.0.to_le_bytes()[..], &view.state.snapshot()].concat())?)
+        Ok(to.write_all(&view.contents())?)
     }
 
     fn restore(folder: &Path, from: &mut dyn Read) -> Result<(), DiskError> {

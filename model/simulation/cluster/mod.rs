@@ -126,7 +126,10 @@ impl Cluster {
         let machine = settings.program.machine();
         let plain_config = parse(&settings.file(), &Past::default()).map_err(Failure::new)?;
         let past = Past::new(settings, &plain_config, &machine).map_err(Failure::new)?;
-        let config = parse(&settings.file(), &past).map_err(Failure::new)?;
+        let mut config = parse(&settings.file(), &past).map_err(Failure::new)?;
+        if let Some(quorums) = settings.named_quorums() {
+            config.quorums = quorums;
+        }
         let all = parse(&settings.file_of_all_machines(), &past).map_err(Failure::new)?;
         let topology = Topology::new(&all, settings.has_keys, settings.quota, variant.fault);
         let recordings = Disk::default();
@@ -205,7 +208,7 @@ impl Cluster {
             self.now = at;
             match due {
                 Due::Arrival(place, datagram) => self.deliver(place, datagram),
-                Due::Turn(place) if place < self.roles.len() => self.take_turn(place),
+                Due::Turn(place) if self.is_role(place) => self.take_turn(place),
                 Due::Turn(place) => self.begin_client_turn(place),
                 Due::Start(member) => self.start_unless_kept_down(member),
             }
@@ -227,6 +230,11 @@ impl Cluster {
     /// Returns the number of datagrams in flight, and of the few turns that are planned.
     pub fn in_flight(&self) -> usize {
         self.agenda.len()
+    }
+
+    /// Returns false for the place of a client.
+    pub fn is_role(&self, place: Place) -> bool {
+        place < self.roles.len()
     }
 
     /// Returns the number of the member that has a role at this place.
@@ -297,7 +305,7 @@ impl Cluster {
         let Statistics { digest, datagrams, .. } = &mut self.statistics;
         *digest = FxBuildHasher.hash_one((*digest, self.now, place as u64, ends));
         *datagrams += 1;
-        if place < self.roles.len() {
+        if self.is_role(place) {
             self.deliver_to_role(place, datagram);
         } else {
             self.deliver_to_client(place, datagram);

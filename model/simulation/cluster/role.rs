@@ -140,7 +140,8 @@ impl Role {
         let node =
             Node::with_rulebook(actor.role().clone(), Saving::Changes, timing, variant.rules);
         let log = StepLog::new(variant.level, fault);
-        let actor = Watched { id: me.id(), node, fault, log: log.clone() };
+        let is_copied = self.kind == RoleKind::Acceptor || settings.program.can_be_copied();
+        let actor = Watched { id: me.id(), node, fault, log: log.clone(), is_copied };
         let journal = SimulatedJournal::new(journal, fault);
         let prepared = Prepared { me, actor, storage, journal, recorder, neighbour, services };
         let host =

@@ -9,7 +9,7 @@ use crate::env::buggify::Buggify;
 use crate::member::run::QUEUE;
 use crate::membership::identity::ClusterId;
 use crate::model::lab::chaos::plan::{File, FileMember};
-use crate::paxos::Limits;
+use crate::paxos::{AcceptorId, AcceptorSet, Limits, Quorums};
 use crate::storage::journal::segment::SMALLEST_SEGMENT;
 
 /// A disk is slow if a sync takes longer than this.
@@ -22,6 +22,8 @@ pub struct Settings {
     pub machines: Vec<Machine>,
     /// The sizes of the quorums of both phases; `None` for majorities.
     pub quorums: Option<(usize, usize)>,
+    /// True if the configuration lists each quorum of these sizes, as only a program can.
+    pub names_quorums: bool,
     pub timing: Timing,
     /// Only the limits that a configuration file can name have an effect.
     pub limits: Limits,
@@ -136,6 +138,7 @@ impl Settings {
             id: ClusterId(7),
             machines,
             quorums: None,
+            names_quorums: false,
             timing: Timing::Default,
             limits: Limits::default(),
             store_limit: None,
@@ -155,6 +158,19 @@ impl Settings {
 
     pub fn founders(&self) -> &[Machine] {
         &self.machines[..self.machines.partition_point(|machine| !machine.is_spare)]
+    }
+
+    pub fn founding_acceptors(&self) -> usize {
+        self.founders().iter().filter(|machine| machine.has_acceptor).count()
+    }
+
+    pub(super) fn named_quorums(&self) -> Option<Quorums> {
+        let (phase1, phase2) = self.quorums.filter(|_| self.names_quorums)?;
+        let acceptors = self.founding_acceptors();
+        Some(Quorums::Sets {
+            phase1: subsets(acceptors, phase1),
+            phase2: subsets(acceptors, phase2),
+        })
     }
 
     pub fn has_spares(&self) -> bool {
@@ -201,4 +217,13 @@ impl Settings {
         }
         text
     }
+}
+
+/// Returns all sets of `size` of the acceptors.
+fn subsets(acceptors: usize, size: usize) -> Vec<AcceptorSet> {
+    let set_of = |bits: u32| {
+        let chosen = (0..acceptors as u8).filter(|number| bits >> number & 1 == 1);
+        chosen.map(AcceptorId).collect::<AcceptorSet>()
+    };
+    (0..1 << acceptors).map(set_of).filter(|set| set.len() == size).collect()
 }

@@ -17,6 +17,8 @@ pub struct Summary {
     pub chosen: Instance,
     /// The end of a leader's last durable snapshot.
     pub kept: Instance,
+    /// True if a leader's state machine on disk has commands that its log still lacks.
+    pub is_machine_ahead: bool,
     pub promised: Ballot,
     pub trimmed: Instance,
     /// The first instance at which an acceptor has no vote.
@@ -37,6 +39,10 @@ impl Summary {
                 reads: leader.unanswered(true).0,
                 chosen: leader.learner().first_unchosen(),
                 kept: leader.snapshots().kept_until(),
+                is_machine_ahead: leader
+                    .executor()
+                    .machine()
+                    .is_ahead_of(leader.learner().first_unchosen()),
                 ..Summary::default()
             },
             State::Acceptor(acceptor) => Summary {

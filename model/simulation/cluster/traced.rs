@@ -84,8 +84,8 @@ impl TracedStep {
 
     pub fn lines(&self, member: &str) -> Vec<String> {
         let mut lines = vec![self.cause.in_words(member)];
-        if !self.saved.is_empty() {
-            lines.push(format!("{member}       saves {:?}", self.saved));
+        for record in &self.saved {
+            lines.push(format!("{member}       saves: {record}"));
         }
         for (to, message) in &self.sent {
             lines.push(format!("{member}       sends {to}: {message}"));

@@ -160,10 +160,14 @@ impl Cluster {
             Some(Unfinished { place, began, sent, exit: result.err().map(Exit::from) });
     }
 
+    /// Returns the datagrams of the turn that the cluster's owner is seeing.
+    pub fn sending(&self) -> &[Sent] {
+        self.unfinished.as_ref().map_or(&[], |turn| &turn.sent)
+    }
+
     /// Returns true if the turn that the cluster's owner is seeing has sent a frame of this kind, to a client or to a member.
     pub fn is_sending(&self, kind: Kind, to_client: bool) -> bool {
-        let mut sent = self.unfinished.iter().flat_map(|turn| &turn.sent);
-        sent.any(|Sent { to, bytes, .. }| {
+        self.sending().iter().any(|Sent { to, bytes, .. }| {
             (*to >= self.roles.len()) == to_client
                 && open(untagged(bytes)).is_ok_and(|frame| frame.kind == kind)
         })

@@ -145,6 +145,15 @@ impl Cluster {
         let member = &mut self.members[number];
         if member.disks().any(|disk| disk.has_ended()) {
             exit.cause = Cause::Killed;
+        } else {
+            // A process that ends with an error still saves what it saves at any stop.
+            let local = member.local(self.now);
+            for role in &mut member.roles {
+                if let Some(running) = role.running.take() {
+                    role.clock.set(local);
+                    running.host.into_state();
+                }
+            }
         }
         member.end();
         let name = member.name.clone();

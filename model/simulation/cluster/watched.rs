@@ -2,9 +2,11 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::hash::BuildHasher;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use rustc_hash::FxBuildHasher;
 use stateright::actor::{Actor, Command as Effect, Id, Out};
 
 use super::endpoint::{Sent, messages_in};
@@ -230,6 +232,9 @@ impl Recorded {
 /// number of steps, because otherwise the checks would take most of the time.
 const CHECK_INTERVAL: usize = 16;
 
+/// The steps since a start that are also taken as the model checker takes them, if a message causes them.
+const REPEATED_STEPS: [usize; 3] = [20, 200, 2_000];
+
 /// A simulated fault makes the journal unable to read payloads that are longer than this, in bytes.
 const MAX_READABLE: usize = 8 << 10;
 
@@ -258,12 +263,26 @@ pub struct Watched {
     pub node: Node<ActiveRules>,
     pub fault: Option<ShellFault>,
     pub log: StepLog,
+    /// True if the actor's state can be copied, so that some steps can be taken twice.
+    pub is_copied: bool,
 }
 
 impl Watched {
     /// Calls `cause` to describe the cause of a step, but only if the run has a trace.
     fn cause(&self, cause: impl FnOnce() -> Cause) -> Option<Cause> {
         self.log.with(|recorded| recorded.level != TraceLevel::Nothing).then(cause)
+    }
+
+    /// Now and then, takes a step as the model checker does, on a state that is only lent. Returns the next state.
+    fn step_as_in_model(&self, state: &State, src: Id, message: &Message) -> Option<State> {
+        let number = self.log.with(|recorded| recorded.seen);
+        // A copy takes as long as the log is, so they become ever rarer.
+        if !self.is_copied || !REPEATED_STEPS.contains(&number) {
+            return None;
+        }
+        let mut lent = Cow::Borrowed(state);
+        self.node.on_msg(self.id, &mut lent, src, message.clone(), &mut Out::new());
+        Some(lent.into_owned())
     }
 
     fn saw(
@@ -397,8 +416,15 @@ impl HostedActor for Watched {
         };
         self.log.with(|recorded| recorded.traffic.hear(src, &message));
         let heard = self.cause(|| Cause::Heard(Party::of(src), message.clone()));
+        let in_model = self.step_as_in_model(state, src, &message);
         let mut effects = Out::new();
         self.node.on_admitted(state, src, message, &mut effects);
+        // The model checker tells states apart by their hashes too.
+        let hash = |state: &State| FxBuildHasher.hash_one(state);
+        if in_model.is_some_and(|other| other != **state || hash(&other) != hash(state)) {
+            let words = "the model checker would come to another state";
+            self.log.with(|recorded| recorded.broken = recorded.broken.or(Some(words)));
+        }
         self.saw(submitted, heard, state, effects, out);
     }
 }

@@ -13,7 +13,7 @@ use crate::model::simulation::clients::client::Pace;
 use crate::model::simulation::clients::commands::Mix;
 use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::machines::{Features, Program};
-use crate::model::simulation::cluster::settings::Settings;
+use crate::model::simulation::cluster::settings::{SLOW_SYNC, Settings};
 use crate::model::simulation::random::{magnitude, micros, one_in, one_of};
 use crate::paxos::Limits;
 
@@ -61,6 +61,11 @@ pub(super) fn draw(
         has_watcher: one_in(random, 3),
         has_operator: one_in(random, 3),
         has_learners: cluster.has_spares() && !one_in(random, 3),
+        // The tool takes a member that is very slow for one that is down.
+        has_reckless_administrator: theme == Theme::Storms
+            && !cluster.has_spares()
+            && cluster.quorums.is_none()
+            && cluster.slowest_sync() < SLOW_SYNC,
     };
     match application {
         Some(application) => {
@@ -82,14 +87,21 @@ pub(super) fn draw(
 
 /// Draws the sites at which the product takes rare branches: none, a few, or many.
 fn draw_rare_branches(random: &mut Rng, cluster: &Settings, load: &Load) -> Buggify {
-    let share = one_of(random, &[0.0, 0.1, 0.25, 0.5]);
+    let share: f64 = one_of(random, &[0.0, 0.1, 0.25, 0.5]);
     let is_light = load.mix.largest_command() < 2_000 && cluster.past <= 100;
     let fits = |site: &Site| {
         // Each retry of a client sends all its open commands again.
         let is_heavy = site.needs_light_load() || *site == Site::HastyRetries;
         (is_light || !is_heavy) && !(cluster.records && site.is_of_protocol())
     };
-    Buggify::of(Site::ALL.iter().copied().filter(fits).filter(|_| random.f64() < share))
+    // Few runs have both a feature and a site that matters only with it, unless they are drawn together.
+    let on_disk = cluster.program.features().on_disk;
+    let share_of = |site: &Site| match site {
+        Site::LostCheckpoints | Site::ShortSnapshotParts if on_disk => share.max(0.4),
+        Site::LostPieces | Site::OnePiece if load.mix.has_pieces => share.max(0.4),
+        _ => share,
+    };
+    Buggify::of(Site::ALL.iter().copied().filter(fits).filter(|site| random.f64() < share_of(site)))
 }
 
 /// Draws the features that need the key-value store.

@@ -84,6 +84,9 @@ impl Scenario {
         if theme != Theme::Duel && !one_in(random, 4) {
             load.pace.bursts = timeline::bursts(random, &faults);
         }
+        // A Close has no room for the many quorums of more acceptors.
+        cluster.names_quorums =
+            cluster.quorums.is_some() && cluster.founding_acceptors() <= 5 && random.bool();
         // A replay would rightly object to files that it has not seen written.
         let changes_files = |planned: &Planned| {
             planned.fault.is_mistake() || matches!(planned.fault, Fault::DamageSnapshot(_))
@@ -149,6 +152,7 @@ impl Scenario {
             ("more than three members", founders.len() > 3),
             ("leaders and acceptors apart", !founders[0].has_acceptor),
             ("quorums other than majorities", cluster.quorums.is_some()),
+            ("quorums by name", cluster.names_quorums),
             ("a history", cluster.past > 0 && !cluster.begins_with_backup),
             ("a start from a backup", cluster.begins_with_backup),
             ("snapshots", cluster.limits.snapshot < Limits::default().snapshot),
@@ -186,6 +190,7 @@ impl Scenario {
             ("backups", load.backup_pause.is_some()),
             ("a watcher", load.has_watcher),
             ("an operator's tools", load.has_operator),
+            ("changes that must be refused", load.has_reckless_administrator),
             ("learners and handovers", load.has_learners),
         ]
     }

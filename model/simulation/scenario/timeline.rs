@@ -9,6 +9,7 @@ use super::hardware::draw_noise;
 use crate::member::run::QUEUE;
 use crate::model::lab::chaos::plan::Mistake;
 use crate::model::simulation::clients::Load;
+use crate::model::simulation::clients::reckless::NOTICE_TIME;
 use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::links::{CLIENTS, Link, Noise};
 use crate::model::simulation::cluster::machines::Program;
@@ -16,6 +17,7 @@ use crate::model::simulation::cluster::settings::{SLOW_SYNC, Settings};
 use crate::model::simulation::faults::fault::{Fault, Moment, Planned};
 use crate::model::simulation::faults::mistakes::MIN_MEMBERS;
 use crate::model::simulation::random::{magnitude, micros, millis, one_in, one_of, up_to};
+use crate::wire::Kind;
 
 /// The time without faults at the beginning of a run, between most episodes, and at its end.
 pub const REST: Duration = Duration::from_secs(2);
@@ -84,7 +86,10 @@ pub(super) fn draw(
     timeline.restarts();
     if timeline.random.bool() {
         timeline.storm_that_stays();
+    } else if cluster.has_spares() || theme == Theme::Storms && one_in(timeline.random, 4) {
+        timeline.laggard_in_quorum();
     }
+    timeline.damage_in_transfer();
     timeline.faults.sort_by_key(|planned| planned.at);
     (timeline.faults, timeline.now + REST)
 }
@@ -126,6 +131,9 @@ impl Timeline<'_> {
             let member = self.any_member();
             let calls = self.random.usize(..60);
             self.add(Time::ZERO, REST / 4, Fault::KillInStart(member, calls));
+        } else if self.cluster.past == 0 && !is_always_noisy && self.may_panic() {
+            // The first command fails at the first primary. All that it has heard from its peers is about that instance.
+            self.add_aimed(Time::ZERO, REST / 2, Fault::Panics(0), Moment::Election);
         }
         for _ in 0..self.random.usize(0..=5) {
             match self.random.u8(..28) {
@@ -136,6 +144,17 @@ impl Timeline<'_> {
                 13..17 if !is_always_noisy && self.may_panic() => self.panics(),
                 _ => self.storm(),
             }
+        }
+        if is_always_noisy {
+            return;
+        }
+        if self.may_panic() && !self.cluster.has_spares() {
+            for _ in 0..self.random.usize(..5) {
+                self.brief_panics();
+            }
+        }
+        if self.load.has_reckless_administrator && self.cluster.founding_acceptors() == 5 {
+            self.long_isolation();
         }
     }
 
@@ -160,6 +179,31 @@ impl Timeline<'_> {
             self.add(self.now + after, Duration::ZERO, Fault::Reboot(vec![member]));
         }
         self.now += REST;
+    }
+
+    /// Like [`panics`](Self::panics), but short. Most mistakes are made in the moment after the first panic.
+    fn brief_panics(&mut self) {
+        self.now += REST / 2;
+        let lasts = REST / 8;
+        if self.cluster.program.features().on_disk {
+            // The member ends at the failure. The second restart shows what it has saved then.
+            let member = self.random.usize(..self.leaders());
+            let after = lasts + up_to(self.random, lasts);
+            self.add(self.now, lasts, Fault::Panics(member));
+            self.add(self.now + after, Duration::ZERO, Fault::Reboot(vec![member]));
+        } else {
+            // Only a primary tells clients of a panic.
+            self.add_aimed(self.now, lasts, Fault::Panics(0), Moment::Leading);
+        }
+        self.now += 2 * lasts;
+    }
+
+    /// A member is cut off from the others for so long that the primary knows it.
+    fn long_isolation(&mut self) {
+        let member = self.any_member();
+        let lasts = NOTICE_TIME + REST / 2;
+        self.add(self.now, lasts, Fault::Cut(self.links_of(member, true, true), 100));
+        self.now += lasts;
     }
 
     /// Several faults come at about the same time, and some wait for their moment.
@@ -361,6 +405,38 @@ impl Timeline<'_> {
         }
     }
 
+    /// Damages a snapshot just when it is offered to a peer. A leader with a machine on disk keeps no view of that
+    /// state, so it must replace the file by a later one.
+    fn damage_in_transfer(&mut self) {
+        // Members do not change any more once a snapshot is damaged.
+        if self.cluster.program.features().on_disk
+            && !self.cluster.has_spares()
+            && self.random.bool()
+        {
+            let moment = Moment::Frame(Kind::Transfer);
+            self.add_aimed(Time::ZERO, self.now, Fault::DamageSnapshot(0), moment);
+        }
+    }
+
+    /// A member misses a part of the log, and maybe some epochs. Just before it comes back, the primary fails for good.
+    /// So the others need the laggard, and nobody is there who would bring it up to date unasked.
+    fn laggard_in_quorum(&mut self) {
+        let member = self.random.usize(..self.cluster.founders().len());
+        let absence = millis(self.random, 500, 2_500);
+        let fault = self.failure_of(member);
+        self.add(self.now, absence, fault);
+        self.now += absence - micros(self.random, 30_000, 100_000);
+        self.add_failure_that_stays(Duration::ZERO, Moment::Leading);
+    }
+
+    /// Adds a failure that waits for its moment, and outlasts the rest after the last fault.
+    fn add_failure_that_stays(&mut self, length: Duration, moment: Moment) {
+        let fault = self.lasting_failure();
+        let planned = Planned::new(self.now, length + REST, fault);
+        self.faults.push(Planned { trigger: Some(moment), stays: true, ..planned });
+        self.now += length;
+    }
+
     /// The faults of a last storm stay at a minority of the members, as in the liveness mode of TigerBeetle's simulator.
     /// A fault that ends by itself hides a member that keeps the others from working, such as a deaf primary.
     fn storm_that_stays(&mut self) {
@@ -371,10 +447,7 @@ impl Timeline<'_> {
                 0 => one_of(self.random, &Moment::ALL),
                 _ => Moment::Leading,
             };
-            let fault = self.lasting_failure();
-            let planned = Planned::new(self.now, length + REST, fault);
-            self.faults.push(Planned { trigger: Some(moment), stays: true, ..planned });
-            self.now += length;
+            self.add_failure_that_stays(length, moment);
             return;
         }
         let minority = self.minority();
@@ -396,7 +469,7 @@ impl Timeline<'_> {
     /// Draws founders without which the others have both quorums of acceptors, and a majority of the leaders.
     fn minority(&mut self) -> Vec<usize> {
         let founders = self.cluster.founders();
-        let acceptors = founders.iter().filter(|machine| machine.has_acceptor).count();
+        let acceptors = self.cluster.founding_acceptors();
         let quorum =
             self.cluster.quorums.map_or(acceptors / 2 + 1, |(phase1, phase2)| phase1.max(phase2));
         let mut spare_leaders = (self.leaders() - 1) / 2;

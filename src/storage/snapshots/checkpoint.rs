@@ -10,10 +10,10 @@ use super::snapshot_dir::{Form, SnapshotDir, SnapshotError, SnapshotFile, Stored
 use crate::env::buggify::Site;
 use crate::paxos::{AnyStateMachine, Instance, PAXOS, RestoreError, Snapshot, StateMachine};
 
-const PREFIX: &str = "checkpoint-";
+pub const PREFIX: &str = "checkpoint-";
 
 /// After a power failure, a machine may lack the commands of the last checkpoint.
-const KEPT: usize = 2;
+pub const KEPT: usize = 2;
 
 fn name(until: Instance) -> String {
     format!("{PREFIX}{:020}", until.0)

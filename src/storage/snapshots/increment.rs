@@ -28,7 +28,7 @@ use crate::membership::identity::ClusterDigest;
 use crate::paxos::spans::{ALL, Spans, places, span};
 use crate::paxos::{Block, Instance};
 
-const PREFIX: &str = "increment-";
+pub const PREFIX: &str = "increment-";
 const MAGIC: &[u8; 4] = b"syni";
 /// Increments came with version 4 of snapshots.
 const VERSION: u32 = 4;

@@ -41,11 +41,15 @@ use stateright::actor::Id;
 use self::background::Background;
 use self::backups::Backup;
 pub use self::beginning::BEGINNING;
+#[cfg(feature = "full")]
+pub use self::checkpoint::{KEPT as KEPT_CHECKPOINTS, PREFIX as CHECKPOINT_PREFIX};
 use self::compaction::Compaction;
 #[cfg(feature = "full")]
 pub use self::history::MOST_HISTORIES;
 pub use self::history::{Excerpt, History};
 use self::incoming::{Incoming, Setbacks};
+#[cfg(feature = "full")]
+pub use self::increment::PREFIX as INCREMENT_PREFIX;
 pub use self::origin::Origin;
 pub use self::progress::{ProgressLog, Task, TaskProgress, Trouble};
 use self::snapshot_dir::Form;

@@ -1,0 +1,135 @@
+//! An administrator who tries to remove a sound member while others are down, or cut off from the primary.
+//!
+//! The change is not forced, so the tool must refuse it if the cluster would then stop, or would stop at the next
+//! failure although it would not now. Only such changes are tried, so the members stay as they are.
+
+use std::time::Duration;
+
+use fastrand::Rng;
+
+use crate::client::census::Census;
+use crate::client::change::{Change, Changing};
+use crate::model::simulation::cluster::Cluster;
+use crate::model::simulation::cluster::environment::Time;
+use crate::model::simulation::cluster::keys::Holder;
+use crate::model::simulation::cluster::links::Noise;
+use crate::model::simulation::cluster::role::Role;
+use crate::model::simulation::cluster::sockets::Socket;
+use crate::model::simulation::failure::{Failure, fail};
+use crate::paxos::Ballot;
+
+/// A primary has noticed after this time that an acceptor does not answer.
+pub const NOTICE_TIME: Duration = Duration::from_secs(3);
+
+/// It is longer than the tool waits for members that do not answer.
+const TIMEOUT: Duration = Duration::from_millis(1_200);
+
+/// The time between two looks at the cluster, while no change is tried.
+const INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Debug)]
+pub struct Reckless {
+    pub(super) socket: Socket,
+    random: Rng,
+    outage: Option<Outage>,
+    /// The time at which a change is tried if the outage lasts; `None` once it has been.
+    tries_at: Option<Time>,
+    ongoing: Option<(Change, Changing)>,
+}
+
+/// A cluster with a primary, in which each member is either lost or has no fault.
+#[derive(Debug, PartialEq)]
+struct Outage {
+    ballot: Ballot,
+    /// The members that are down, or cut off from the primary.
+    lost: Vec<usize>,
+    /// The time of each member's last start.
+    starts: Vec<Time>,
+}
+
+impl Outage {
+    fn of(cluster: &Cluster) -> Option<Self> {
+        let Cluster { members, links, .. } = cluster;
+        let primary =
+            members.iter().position(|member| member.leader().is_some_and(|it| it.is_current()))?;
+        let mut lost = Vec::new();
+        for (number, member) in members.iter().enumerate() {
+            let is_cut_off = links.is_cut((primary, number)) || links.is_cut((number, primary));
+            if is_cut_off || !member.is_up() {
+                lost.push(number);
+            } else if !member.is_sound(cluster.now()) || !member.roles.iter().all(Role::is_admitted)
+            {
+                return None;
+            }
+        }
+        let are_others_linked =
+            links.faulty().all(|(from, to)| lost.contains(&from) || lost.contains(&to));
+        if !are_others_linked || links.noise != Noise::default() {
+            return None;
+        }
+        let ballot = members[primary].leader()?.stance().ballot()?;
+        let starts = members.iter().map(|member| member.started_at).collect();
+        Some(Outage { ballot, lost, starts })
+    }
+
+    /// Returns the members with an acceptor that the cluster cannot spare now.
+    fn needed(&self, cluster: &Cluster) -> Vec<usize> {
+        let mut ready: Vec<usize> = (0..cluster.members.len()).collect();
+        ready.retain(|member| {
+            cluster.members[*member].machine.has_acceptor && !self.lost.contains(member)
+        });
+        let all = cluster.settings.founding_acceptors();
+        if ready.is_empty() || ready.len() == all {
+            return Vec::new();
+        }
+        let spare = |ready: usize, all: usize| ready.checked_sub(all / 2 + 1);
+        let before = spare(ready.len(), all);
+        let after = spare(ready.len() - 1, all - 1);
+        if after.is_none() || after == Some(0) && before > Some(0) { ready } else { Vec::new() }
+    }
+}
+
+impl Reckless {
+    /// The cluster must have majorities, and nobody else may change its members.
+    pub(super) fn new(cluster: &mut Cluster, random: Rng) -> Self {
+        let socket = cluster.connect(Holder::Administrator);
+        Reckless { socket, random, outage: None, tries_at: None, ongoing: None }
+    }
+
+    /// Does everything that is due, and returns the time of the next turn.
+    pub(super) fn take_turn(&mut self, cluster: &Cluster) -> Result<Time, Failure> {
+        let now = cluster.now();
+        let outage = Outage::of(cluster);
+        if outage != self.outage {
+            self.outage = outage;
+            self.tries_at = Some(now + NOTICE_TIME);
+            self.ongoing = None;
+        }
+        if self.tries_at.take_if(|at| *at <= now).is_some() {
+            self.begin(cluster)?;
+        }
+        while let Some((change, changing)) = &mut self.ongoing {
+            let result = changing.turn(&mut |_| {});
+            if changing.may_have_begun() {
+                fail!("'{change}' is proposed, although the cluster cannot spare that member");
+            }
+            if !matches!(result, Ok(None)) {
+                self.ongoing = None;
+            } else if !self.socket.endpoint.has_news() {
+                return Ok(self.socket.clock.until(changing.census.sends_at));
+            }
+        }
+        self.socket.endpoint.discard_arrived();
+        Ok(now + INTERVAL)
+    }
+
+    fn begin(&mut self, cluster: &Cluster) -> Result<(), Failure> {
+        let Some(outage) = &self.outage else { return Ok(()) };
+        let Some(member) = self.random.choice(outage.needed(cluster)) else { return Ok(()) };
+        let config = &cluster.config;
+        let census = Census::new(config, self.socket.net(config)).map_err(Failure::new)?;
+        let change = Change::remove(&cluster.members[member].name);
+        self.ongoing = Some((change.clone(), Changing::new(change, census, TIMEOUT)));
+        Ok(())
+    }
+}
