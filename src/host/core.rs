@@ -71,7 +71,10 @@ impl<A: HostedActor> Core<A> {
     /// retry their requests.
     pub fn into_state(self) -> State {
         if let Some(leader) = self.state.as_leader()
-            && let Some(machine) = OnDisk::of(leader.executor().machine())
+            && let own = leader.executor().machine()
+            // An outdated machine has applied nothing since the activation, so its sessions have empty replies.
+            && own.knows(own.active()).is_ok()
+            && let Some(machine) = OnDisk::of(own)
             && let Err(error) =
                 machine.save_answers(leader.executor().sessions(), self.view().end())
         {

@@ -250,6 +250,29 @@ fn a_member_that_is_being_removed_is_still_needed() {
     assert!(!cluster.members[0].software.is_old, "the old program has never ended");
 }
 
+/// The old program passes over the put, and ends. The new one applies it, and is killed before its next checkpoint.
+#[test]
+fn an_old_program_saves_no_replies_to_commands_that_it_has_not_applied() {
+    let features = Features { has_versions: true, on_disk: true, ..Features::default() };
+    let mut cluster = Script::new(Settings { program: Program::Fragile(features), ..members(3) });
+    cluster.elect(0);
+    cluster.until(|cluster| cluster.leader(0).executor().machine().active() == 1);
+    cluster.kill(2);
+    cluster.put();
+    let after_put = cluster.leader(0).learner().first_unchosen();
+    cluster.members[2].software.is_old = true;
+    cluster.members[2].software.was_rolled_back = true;
+    cluster.start(2);
+    cluster.until(|cluster| !cluster.members[2].software.is_old);
+    cluster.add_load(20 * MILLI);
+    cluster.pass(2 * SECOND);
+    cluster.restart(2);
+    cluster.until(|cluster| cluster.members[2].is_up());
+    assert!(cluster.leader(2).executor().machine().is_ahead_of(after_put));
+    assert!(cluster.leader(2).learner().first_unchosen() < after_put);
+    cluster.finish();
+}
+
 /// The disks refuse a snapshot in the last moment before they have room again.
 #[test]
 fn a_change_of_members_waits_for_a_snapshot_that_is_tried_again() {
