@@ -7,6 +7,9 @@ use std::collections::VecDeque;
 use std::marker::PhantomData;
 use std::ops::Deref;
 
+/// A check of the invariants adds up the weights again only in a queue with at most this many items.
+const MAX_RECOUNTED: usize = 8;
+
 /// Says how much of a queue's bound an item takes. The weight of an item must not change while it is in a queue.
 pub trait Measure<T> {
     fn weight(item: &T) -> usize;
@@ -92,8 +95,13 @@ impl<T, M: Measure<T>> BoundedQueue<T, M> {
         self.items.clear();
     }
 
-    /// Fails with these words if the items exceed the bound. It takes constant time, so it can follow each turn.
+    /// Fails with these words if the items exceed the bound. It takes constant time, so it can follow each turn. A
+    /// wrong weight stays wrong, and shows as soon as the queue is short.
     pub fn invariants(&self, words: &'static str) -> Result<(), &'static str> {
+        let is_short = self.items.len() <= MAX_RECOUNTED;
+        if is_short && self.items.iter().map(M::weight).sum::<usize>() != self.weight {
+            return Err("a bounded queue has miscounted its items");
+        }
         if self.is_overfull() { Err(words) } else { Ok(()) }
     }
 }

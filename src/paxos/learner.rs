@@ -280,6 +280,17 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_close_voids_what_is_known_beyond_a_gap_too() {
+        let mut learner = Learner::after(Instance(0));
+        for instance in [0, 1, 3] {
+            learner.learn_one(Instance(instance), Decree::Noop);
+        }
+        count(&mut learner, 0, vote(4, 1));
+        learner.end_at(Instance(1));
+        assert_eq!((learner.get(Instance(3)), learner.end()), (None, Instance(1)));
+    }
+
     proptest::proptest! {
         #![proptest_config(proptest::test_runner::Config { failure_persistence: None, ..Default::default() })]
 

@@ -83,8 +83,10 @@ fn a_member_that_catches_up_from_below_the_trim_point_for_long_reports_nothing()
     cluster.start(2);
     cluster.pass(300 * MILLI);
     let mut lacks_trimmed_for = Duration::ZERO;
+    let deadline = cluster.now() + 120 * SECOND;
     while cluster.members[2].leader().is_none_or(|leader| leader.executor().count() < 380) {
         let before = cluster.now();
+        assert!(before < deadline, "the member does not catch up");
         assert_eq!(findings(&mut cluster, &[2]), NONE);
         let leader = cluster.leader(2);
         if leader.learner().first_unchosen() < leader.snapshots().trimmed() {

@@ -31,7 +31,7 @@ fn digests(seeds: std::ops::Range<u64>) -> Vec<(u64, u64)> {
 /// The run stays the same even if other threads keep the processor busy.
 #[test]
 fn a_seed_repeats_a_run_to_the_byte() {
-    let alone = digests(0..3);
+    let alone = digests(0..6);
     assert!(alone.iter().all(|(_, datagrams)| *datagrams > 100), "{alone:?}");
     let distinct: std::collections::BTreeSet<_> = alone.iter().collect();
     assert_eq!(distinct.len(), alone.len(), "another seed, another run");
@@ -44,7 +44,7 @@ fn a_seed_repeats_a_run_to_the_byte() {
                 }
             });
         });
-        let beside = digests(0..3);
+        let beside = digests(0..6);
         is_over.store(true, Ordering::Relaxed);
         beside
     });
@@ -58,7 +58,7 @@ fn is_found(name: &str, options: &Options) -> Found {
     found.unwrap_or_else(|| panic!("{name} is not found"))
 }
 
-/// The simulator detects these faults within a second. The script `.ci/deep mutants` looks for all faults.
+/// The simulator detects these faults within its first 200 runs. The script `.ci/deep mutants` looks for all faults.
 #[test]
 fn faults_of_the_surroundings_are_found() {
     let soon = [
@@ -67,6 +67,8 @@ fn faults_of_the_surroundings_are_found() {
         "send-before-sync",
         "wrong-file-synced",
         "wrong-client",
+        "one-socket",
+        "other-machine",
         "panics-uncompared",
     ];
     for name in soon {
