@@ -2,7 +2,8 @@
 //!
 //! Thousands of watchers resume at once when a member has failed. If each scanned the history, the work would be their
 //! number times its length. Instead, the history is cut into blocks. The first watcher that needs a block scans it and
-//! sorts its changes by key. All others only search it. The index takes two bytes for each change.
+//! sorts its changes by key. All others only search it. For each change, the index takes eight bytes and at most a
+//! copy of its key's beginning. Looking up each key in the store instead would cost several cache misses.
 //!
 //! It is a cache of one member, and no part of the replicated state. A change never moves to another point, so one index
 //! serves all views of the store.
@@ -10,8 +11,6 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-use bytes::Bytes;
 
 use super::budget::Budget;
 use super::keys::{Change, Keys, Point};
@@ -24,6 +23,8 @@ const BLOCK_LENGTH: u64 = 4096;
 const MAX_UNINDEXED: u64 = 256;
 /// If a span has more than one in so many changes of a block, a scan is faster than looking up each.
 const DENSE: usize = 8;
+/// Only so many bytes of each key are indexed. Keys that differ later are candidates for each other's watchers.
+const MAX_PREFIX: usize = 128;
 /// What a binary search in a block counts, in keys.
 const SEARCH_COST: usize = BLOCK_LENGTH.ilog2() as usize;
 
@@ -37,10 +38,19 @@ pub struct HistoryIndex {
 struct Block {
     /// The changes that the block had when it was sorted.
     points: Range<Point>,
-    /// The distance of each change from `points.start`, in the order of their keys.
-    by_key: Vec<u16>,
-    smallest_key: Bytes,
-    largest_key: Bytes,
+    /// One for each change, in the order of their prefixes.
+    entries: Vec<Entry>,
+    /// The beginnings of the keys, each once.
+    prefixes: Vec<u8>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    /// The distance of the change from the block's first point.
+    offset: u16,
+    /// The place of its key's beginning in `prefixes`.
+    prefix_start: u32,
+    prefix_length: u8,
 }
 
 /// The changes in the rest of one block that may be in a span.
@@ -87,28 +97,31 @@ impl HistoryIndex {
             return all;
         }
         let block = self.block(keys, keys.first.max(number * BLOCK_LENGTH)..end, budget);
-        let offsets = block.search(keys, span, budget);
-        if offsets.len() * DENSE > block.by_key.len() {
+        let entries = block.search(span, budget);
+        if entries.len() * DENSE > block.entries.len() {
             return all;
         }
-        let mut found: Vec<Point> = offsets.iter().map(|offset| block.point(*offset)).collect();
-        found.retain(|point| *point >= from);
+        // The block may be that of an older or a newer view.
+        let indexed_end = block.points.end.clamp(from, end);
+        let points = entries.iter().map(|entry| block.points.start + u64::from(entry.offset));
+        let mut found: Vec<Point> =
+            points.filter(|point| (from..indexed_end).contains(point)).collect();
         found.sort_unstable();
-        Candidates { found, unindexed: block.points.end..end }
+        Candidates { found, unindexed: indexed_end..end }
     }
 
-    /// Returns a block that has these changes, except at most [`MAX_UNINDEXED`] at their end, and no others.
+    /// Returns a block that has these changes, except at most [`MAX_UNINDEXED`] at their end.
     fn block(&self, keys: &Keys, points: Range<Point>, budget: &mut Budget) -> Arc<Block> {
         let number = points.start / BLOCK_LENGTH;
         if let Some(block) = self.blocks().get(&number)
-            && block.points.start == points.start
-            && (block.points.end..=block.points.end + MAX_UNINDEXED).contains(&points.end)
+            && block.points.start <= points.start
+            && block.points.end + MAX_UNINDEXED >= points.end
         {
             return Arc::clone(block);
         }
         // The lock is not held meanwhile: the serving thread must not wait for a worker.
         let block = Arc::new(Block::new(keys, points));
-        budget.count_keys(block.by_key.len());
+        budget.count_keys(block.entries.len());
         self.blocks().insert(number, Arc::clone(&block));
         block
     }
@@ -124,42 +137,44 @@ impl HistoryIndex {
     }
 }
 
+fn prefix_of(key: &[u8]) -> &[u8] {
+    &key[..key.len().min(MAX_PREFIX)]
+}
+
 impl Block {
     fn new(keys: &Keys, points: Range<Point>) -> Self {
         let changes = keys.changes(points.start).take((points.end - points.start) as usize);
-        let mut sorted: Vec<(&Bytes, u16)> =
-            changes.map(|(_, change)| change.key()).zip(0..).collect();
+        let mut sorted: Vec<(&[u8], u16)> =
+            changes.map(|(_, change)| prefix_of(change.key())).zip(0..).collect();
         sorted.sort_unstable();
-        let key_of = |entry: Option<&(&Bytes, u16)>| {
-            entry.map_or_else(Bytes::new, |(key, _)| (*key).clone())
-        };
-        Block {
-            points,
-            by_key: sorted.iter().map(|(_, offset)| *offset).collect(),
-            smallest_key: key_of(sorted.first()),
-            largest_key: key_of(sorted.last()),
+        let mut entries = Vec::with_capacity(sorted.len());
+        let mut prefixes = Vec::new();
+        for (prefix, offset) in sorted {
+            if !prefixes.ends_with(prefix) {
+                prefixes.extend_from_slice(prefix);
+            }
+            let prefix_start = (prefixes.len() - prefix.len()) as u32;
+            entries.push(Entry { offset, prefix_start, prefix_length: prefix.len() as u8 });
         }
+        prefixes.shrink_to_fit();
+        Block { points, entries, prefixes }
     }
 
-    fn point(&self, offset: u16) -> Point {
-        self.points.start + u64::from(offset)
+    fn prefix(&self, entry: &Entry) -> &[u8] {
+        &self.prefixes[entry.prefix_start as usize..][..usize::from(entry.prefix_length)]
     }
 
-    /// Returns the part of `by_key` whose keys are in the span.
-    fn search(&self, keys: &Keys, span: &Span, budget: &mut Budget) -> &[u16] {
+    /// Returns the entries whose keys may be in the span.
+    fn search(&self, span: &Span, budget: &mut Budget) -> &[Entry] {
+        let is_before = |entry: &Entry| self.prefix(entry) < prefix_of(&span.start);
+        let is_after = |entry: &Entry| !span.ends_after(self.prefix(entry));
         budget.count_keys(1);
-        if self.largest_key < span.start || !span.ends_after(&self.smallest_key) {
+        // A large deletion fills many blocks in the order of its keys, so a span is outside most of them.
+        if self.entries.last().is_none_or(is_before) || self.entries.first().is_none_or(is_after) {
             return &[];
         }
         budget.count_keys(SEARCH_COST);
-        let key_at = |offset: &u16| keys.change_at(self.point(*offset)).map(Change::key);
-        let is_in_span = |offset: &u16| key_at(offset).is_some_and(|key| span.ends_after(key));
-        let start = self.by_key.partition_point(|offset| key_at(offset) < Some(&span.start));
-        let rest = &self.by_key[start..];
-        // Most spans have no change in most blocks, which saves the second search.
-        if !rest.first().is_some_and(is_in_span) {
-            return &[];
-        }
-        &rest[..rest.partition_point(is_in_span)]
+        let rest = &self.entries[self.entries.partition_point(is_before)..];
+        &rest[..rest.partition_point(|entry| !is_after(entry))]
     }
 }

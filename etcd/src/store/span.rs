@@ -28,8 +28,8 @@ impl Span {
         self.start <= key && self.ends_after(key)
     }
 
-    pub fn ends_after(&self, key: &Bytes) -> bool {
-        self.end.as_ref().is_none_or(|end| key < end)
+    pub fn ends_after(&self, key: &[u8]) -> bool {
+        self.end.as_ref().is_none_or(|end| key < &end[..])
     }
 
     pub fn is_empty(&self) -> bool {

@@ -80,7 +80,7 @@ async fn a_put_costs_little_more_beside_50000_quiet_watchers() {
         }
     }
     let [alone, beside] = costs.map(median);
-    println!("processor time of a put: {alone:.0?} alone, {beside:.0?} beside 50,000 watchers");
+    println!("processor time of a put: {alone:.2?} alone, {beside:.2?} beside 50,000 watchers");
     assert!(beside <= alone * 3 / 2);
 }
 

@@ -166,6 +166,18 @@ fn watchers_that_resume_share_one_scan_of_the_history() {
     }
 }
 
+#[test]
+fn the_index_of_the_history_finds_keys_that_differ_only_at_the_end() {
+    let long_key = |n: i64| bytes(&format!("{}{n:0200}", n % 20));
+    let mut keys = Keys::default();
+    for n in 2..400 {
+        keys.change(KeyValue { key: long_key(n), mod_revision: n, version: 1, ..default() });
+    }
+    let request = WatchCreateRequest { key: long_key(205), start_revision: 2, ..default() };
+    let step = Watcher::new(&request, &keys).step(&keys, &default(), &mut Budget::of(1000));
+    assert!(matches!(step, Step::Events { events, .. } if events.len() == 1));
+}
+
 /// The revision is too long for one step on the serving thread, and for one call that dispatches.
 #[tokio::test]
 async fn a_large_deletion_reaches_each_watcher_whole_and_before_progress() {
