@@ -1,4 +1,4 @@
-//! What many watchers and large deletions cost one member and its other clients. Each figure is the median of
+//! What many watchers and large deletions cost one member and its other clients. Each processor time is the median of
 //! `SYNOD_ROUNDS` rounds.
 
 use std::time::{Duration, Instant};
@@ -145,7 +145,7 @@ async fn watchers_resume_for_less_processor_time_than_at_etcd() {
     }
 }
 
-/// Repeats a call until `until` is ready, and returns the time of the slowest.
+/// Repeats a call until `until` is true, and returns the time of the slowest.
 async fn slowest(call: impl AsyncFn(), until: &tokio::sync::watch::Receiver<bool>) -> Duration {
     let mut slowest = Duration::ZERO;
     while !*until.borrow() {
@@ -189,16 +189,21 @@ async fn delete_a_million(name: &str, by_lease: bool) -> [Duration; 2] {
     [get_time, put_time]
 }
 
-/// It prints times on the clock, so it asserts only that the work is done. It runs one round.
-#[tokio::test]
-async fn a_deletion_of_a_million_keys_beside_other_calls() {
+/// Runs one round of each kind. These are times on the clock, so it asserts only that the work is done.
+async fn measure_deletions(name: &str) {
     for by_lease in [false, true] {
-        for name in NAMES {
-            let [get, put] = delete_a_million(name, by_lease).await;
-            let what = if by_lease { "a lease" } else { "a range" };
-            println!(
-                "{name} deletes {what} of a million keys: slowest get {get:.0?}, put {put:.0?}"
-            );
-        }
+        let [get, put] = delete_a_million(name, by_lease).await;
+        let what = if by_lease { "a lease" } else { "a range" };
+        println!("{name} deletes {what} of a million keys: slowest get {get:.0?}, put {put:.0?}");
     }
+}
+
+#[tokio::test]
+async fn a_large_deletion_at_etcd() {
+    measure_deletions("etcd").await;
+}
+
+#[tokio::test]
+async fn a_large_deletion_at_synod_etcd() {
+    measure_deletions("synod-etcd").await;
 }
