@@ -16,9 +16,7 @@ use crate::membership::party::Party;
 use crate::net::udp::Network;
 use crate::paxos::limits::PAGE;
 use crate::paxos::machine::Skipped;
-use crate::paxos::{
-    AcceptorId, AnyStateMachine, Ballot, Block, Decree, Instance, LeaderId, Stance, State,
-};
+use crate::paxos::{AcceptorId, Ballot, Block, Decree, Instance, LeaderId, Stance, State};
 use crate::storage::history_hash::HistoryDigest;
 use crate::storage::journal::JournalStats;
 use crate::wire::{Framed, Kind};
@@ -66,6 +64,20 @@ pub enum Report {
     /// 0.1.4 drop it.
     Findings(Vec<RoleFinding>),
     MachineDigest(MachineDigest),
+    /// A slow follower tells the primary how much it can take. Members before 0.1.4 drop it.
+    Backlog(BacklogReport),
+    /// An acceptor with a slow disk tells the leaders that it repeats this report while it syncs. Members before 0.1.4
+    /// drop it.
+    SlowDisk,
+}
+
+/// See [`backlog`](crate::host::backlog).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BacklogReport {
+    /// The first instance that the follower has not applied.
+    pub applied: Instance,
+    /// The number of decrees from there on that it can apply soon.
+    pub window: u64,
 }
 
 /// The [digest](crate::StateMachine::digest) of a leader's state after all decrees before the instance `at`.
@@ -82,6 +94,14 @@ pub struct Versions {
     pub newest: u32,
     /// The version that the leader runs.
     pub active: u32,
+}
+
+impl Versions {
+    /// Returns `None` unless the role is a leader.
+    pub(crate) fn of(state: &State) -> Option<Self> {
+        let machine = state.as_leader()?.executor().machine();
+        Some(Versions { newest: machine.version(), active: machine.active() })
+    }
 }
 
 impl Framed for StatusRequest {
@@ -275,13 +295,10 @@ pub struct Page {
 impl Report {
     /// The answer from the state of the actor alone; `None` if it needs more.
     pub fn of(request: StatusRequest, state: &State) -> Option<Self> {
-        let machine = state.as_leader().map(|leader| leader.executor().machine());
-        let versions =
-            |it: &AnyStateMachine| Versions { newest: it.version(), active: it.active() };
         match request {
             StatusRequest::Log(from) => Some(Report::Log(Page::of(state, from))),
             StatusRequest::Digest(at) => Some(Report::Digest(at, None)),
-            StatusRequest::Versions => Some(Report::Versions(machine.map(versions))),
+            StatusRequest::Versions => Some(Report::Versions(Versions::of(state))),
             _ => None,
         }
     }

@@ -42,7 +42,7 @@ pub enum Topic {
     Recovered,
     Learned,
     Applied,
-    /// The topic of [`Fact::Late`] and [`Fact::Waived`].
+    /// The topic of [`Fact::Late`], [`Fact::Waived`] and [`Fact::Deferred`].
     Late,
     Executed,
     Primary,
@@ -113,6 +113,8 @@ pub enum Fact {
     /// The leader knows that the command of this instance came too late: either the client's session had expired, or a
     /// later request of the client was already forgotten.
     Late(LeaderId, Instance),
+    /// The leader's backlog begins at this instance.
+    Deferred(LeaderId, Instance),
     /// The leader knows that the client had already acknowledged the command of this instance. The client had put the
     /// acknowledgement into another command, which was chosen at an earlier instance.
     Waived(LeaderId, Instance),
@@ -368,6 +370,9 @@ fn observe_leader(topic: Topic, leader: &Leader, state: &leader::State, facts: &
             let prefix = executed(state);
             let late = expired(&prefix, leader.setup.limits.lease).into_iter();
             facts.extend(late.map(|i| Fact::Late(me, i)));
+            if state.learner().has_backlog() {
+                facts.insert(Fact::Deferred(me, state.learner().first_unchosen()));
+            }
             let waived = waived(&prefix).into_iter();
             facts.extend(waived.map(|i| Fact::Waived(me, i)));
         }

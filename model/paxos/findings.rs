@@ -149,7 +149,9 @@ pub(super) fn chosen_but_not_applied(_: &Members, facts: &Facts) -> Judged<Strin
     let applied: BTreeSet<_> = applied(facts).into_iter().map(|(l, _, id)| (l, id)).collect();
     let learned = learned(facts);
     let due = learned.iter().filter_map(|((leader, instance), decree)| {
-        let in_prefix = (0..instance.0).all(|i| learned.contains_key(&(*leader, Instance(i))));
+        let in_prefix = (0..=instance.0).map(Instance).all(|at| {
+            learned.contains_key(&(*leader, at)) && !facts.contains(&Fact::Deferred(*leader, at))
+        });
         let in_time = !facts.contains(&Fact::Late(*leader, *instance))
             && !facts.contains(&Fact::Waived(*leader, *instance));
         let id = decree.view().filter(|command| command.is_for_machine())?.id;

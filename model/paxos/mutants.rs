@@ -867,7 +867,16 @@ const ON_DISK: Mutant = Mutant {
     ..SOUND
 };
 
-pub static APPLICATIONS: [Mutant; 9] = [
+pub static APPLICATIONS: [Mutant; 10] = [
+    Mutant {
+        name: "backlog-skipped",
+        fault: "a leader skips the commands for which a step has no time",
+        rules: Rules { defer: |_, _| {}, ..PAXOS },
+        system: "member-slow",
+        property: "every chosen command is applied",
+        strays: Strays::No,
+        ..SOUND
+    },
     Mutant {
         name: "follower-reads-early",
         fault: "a follower answers a confirmed read before it has applied the log up to there",

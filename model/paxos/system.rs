@@ -16,6 +16,7 @@ use crate::machine::Machine;
 use crate::machine::kv::KvCommand;
 use crate::model::checker::engine::universe::{DiskModel, Faults, Universe};
 use crate::paxos::Ballot;
+use crate::paxos::budget::NoBudget;
 use crate::paxos::{
     Acceptor, AcceptorId, AnyStateMachine, Client, ClientId, Command, DiskId, Instance, Leader,
     LeaderId, Limits, Members, MembersError, Node, Participant, Quorums, Reductions, RequestId,
@@ -33,7 +34,8 @@ pub struct LeaderBounds {
     pub commands: u64,
     /// The times of the ticks that the leader submits after its own commands.
     pub ticks: &'static [u64],
-    /// Those timers of the leader that may fire, at any time and any number of times.
+    /// Those timers of the leader that may fire, at any time and any number of times. With [`Timer::Apply`], the leader
+    /// applies each command in a step of its own.
     pub timers: &'static [Timer],
     /// True if the leader sends proposals for consecutive instances in one message. If the leader sends each proposal
     /// as a separate message, the checker explores more orders of events.
@@ -355,7 +357,11 @@ impl Bounds {
             .or(self.machine.cloned())
             .unwrap_or_else(|| usual.start());
         let node = |role, timers: &[Timer]| {
-            Node::with_rulebook(role, saving, timing(timers), rulebook.clone())
+            let mut node = Node::with_rulebook(role, saving, timing(timers), rulebook.clone());
+            if timers.contains(&Timer::Apply) {
+                node.set_budget(Arc::new(NoBudget));
+            }
+            node
         };
         let leaders = (0..).zip(self.leaders).map(|(i, bounds)| {
             let run = if bounds.joins { usize::MAX } else { 0 };

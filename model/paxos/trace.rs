@@ -139,6 +139,7 @@ pub(super) fn event_of(
                 Timer::Handover => "is about to stop",
                 Timer::HandoverTo(to) => &format!("is told to hand over to {to}"),
                 Timer::Flush => "has its state machine's changes on disk",
+                Timer::Apply => "applies the next command",
                 Timer::Propose => "proposes what it has gathered",
                 Timer::GiveUp => "gives up its oldest request",
                 Timer::Idle => "lets its lease go",

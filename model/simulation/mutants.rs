@@ -50,6 +50,12 @@ pub enum ShellFault {
     FetchedRemoved,
     /// Leaders do not compare the panics of their state machines.
     PanicsUncompared,
+    /// A leader applies all the commands that it knows in one step.
+    #[cfg_attr(not(test), allow(dead_code))]
+    UnboundedSteps,
+    /// A role sends nothing while its turn is held up.
+    #[cfg_attr(not(test), allow(dead_code))]
+    NoKeepAlive,
     /// A leader takes no turn while its reader visits the acceptor.
     #[cfg_attr(not(test), allow(dead_code))]
     HeldInVisit,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::hash::BuildHasher;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use rustc_hash::{FxBuildHasher, FxHashSet};
@@ -14,6 +14,7 @@ use stateright::actor::{Actor, Command, Out};
 
 use super::checkers::steps::EpochChecker;
 use super::cluster::past::Past;
+use super::cluster::processor::Processor;
 use super::cluster::traced::TraceLevel;
 use super::cluster::watched::{ActiveRules, Step, StepLog, Watched, votes_in};
 use super::failure::Failure;
@@ -24,6 +25,7 @@ use crate::host::actor::HostedActor;
 use crate::membership::identity::ClusterIdentity;
 use crate::membership::party::Party;
 use crate::model::checker::story::Story;
+use crate::paxos::budget::{Budget, Work};
 use crate::paxos::epoch::actor_id::id_of;
 use crate::paxos::spans::span;
 use crate::paxos::{
@@ -31,7 +33,7 @@ use crate::paxos::{
     Reductions, Role, Saving, Setup, Standing, State, Storage, Switch, Vote,
 };
 use crate::storage::recording::{
-    Digest, MOST, RecordedBlock, RecordedInput, RecordingError, RecordingName,
+    Digest, Interruption, MOST, RecordedBlock, RecordedInput, RecordingError, RecordingName,
 };
 
 #[derive(Debug, thiserror::Error)]
@@ -435,7 +437,12 @@ impl Replay {
             _ => {}
         }
         let Some(playing) = self.playing.get_mut(&party) else { return Ok(None) };
-        let actor = playing.actor.clone();
+        let mut actor = playing.actor.clone();
+        if let Some((_, Item::Input(RecordedInput::Interrupted(interruption)))) =
+            self.tapes.get(&party).and_then(Tape::next)
+        {
+            actor.node.set_budget(Arc::new(RecordedBudget(Mutex::new(*interruption))));
+        }
         match (input, &mut playing.state) {
             (RecordedInput::Found(records), _) => {
                 if let Some(before) = &playing.before {
@@ -472,7 +479,8 @@ impl Replay {
             (
                 RecordedInput::Incarnation(..)
                 | RecordedInput::Heard(..)
-                | RecordedInput::TimedOut(_),
+                | RecordedInput::TimedOut(_)
+                | RecordedInput::Interrupted(_),
                 _,
             ) => return Ok(None),
         }
@@ -484,7 +492,14 @@ impl Replay {
         let Some(node) = self.nodes.get(&party).map(|node| as_recorded(node, None)) else { return };
         let id = party.id().unwrap_or_default();
         let log = StepLog::new(self.level, None);
-        let actor = Watched { id, node, fault: None, log, is_copied: false };
+        let actor = Watched {
+            id,
+            node,
+            fault: None,
+            log,
+            is_copied: false,
+            processor: Processor::default(),
+        };
         let before = self.playing.remove(&party).and_then(Playing::saved);
         let (found, news, done) = (Storage::default(), Vec::new(), Digest::default());
         self.playing.insert(party, Playing { actor, state: None, found, before, news, done });
@@ -633,6 +648,20 @@ impl Tape {
         });
         let votes = found.flatten().flat_map(Record::votes);
         self.left.extend(votes.map(|vote| FxBuildHasher.hash_one(vote)));
+    }
+}
+
+/// Lets a step do as much work as it did when it was recorded.
+#[derive(Debug)]
+struct RecordedBudget(Mutex<Interruption>);
+
+impl Budget for RecordedBudget {
+    fn is_spent(&self, work: Work) -> bool {
+        let mut granted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let left = if work == Work::Apply { &mut granted.applies } else { &mut granted.queries };
+        let is_spent = *left == 0;
+        *left = left.saturating_sub(1);
+        is_spent
     }
 }
 

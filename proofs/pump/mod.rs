@@ -4,6 +4,7 @@
 //! Each scenario runs the production code (`src/net/pump`) on loom's threads, which explore all interleavings. Each scenario
 //! also runs on the operating system's threads. For each fault seeded into the pump, some scenario must fail.
 
+mod keep_alive;
 mod neighbours;
 mod scenarios;
 
@@ -23,6 +24,7 @@ use self::scenarios::World;
 
 /// All scenarios.
 mod all {
+    pub(crate) use super::keep_alive::*;
     pub(crate) use super::neighbours::*;
     pub(crate) use super::scenarios::*;
 }
@@ -126,6 +128,8 @@ scenarios! {
     a_deadline_is_far: Some(2);
     a_deadline_is_kept: Some(3);
     another_thread_asks_for_a_turn: Some(3);
+    a_long_turn_leaves_no_question_waiting: Some(2);
+    a_look_at_the_socket_steals_nothing: Some(2);
     // Two pumps have four threads.
     a_vote_comes_back: Some(1);
     a_stalled_disk_stops_no_heartbeat: Some(1);
@@ -152,6 +156,7 @@ seed!(LateAlarm);
 seed!(DeafInVisit);
 seed!(VisitorLeavesQueued);
 seed!(VisitorForgotten);
+seed!(TwoReadAtOnce);
 
 /// Asserts that loom finds an interleaving in which the scenario fails with a message that contains `words`.
 fn assert_fails(test: &str, scenario: impl Fn() + Send + Sync + 'static, words: &str) {
@@ -177,6 +182,7 @@ noticed! {
     a_reader_that_waits_in_vain: LateAlarm in another_thread_asks_for_a_turn by "deadlock";
     a_socket_that_nobody_reads: DeafInVisit in a_stalled_disk_stops_no_heartbeat by "deadlock";
     a_visitor_that_wakes_nobody: VisitorLeavesQueued in a_stalled_disk_stops_no_heartbeat by "deadlock";
+    a_second_reader_of_the_socket: TwoReadAtOnce in a_look_at_the_socket_steals_nothing by "deadlock";
     an_end_without_the_visitor: VisitorForgotten in a_stop_waits_for_the_visitor by "the actor is lost";
 }
 

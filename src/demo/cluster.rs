@@ -24,6 +24,7 @@ use crate::member::run::{Running, run};
 use crate::membership::identity::{ClusterId, ClusterIdentity, Founder};
 use crate::membership::party::Party;
 use crate::net::udp::Udp;
+use crate::paxos::budget::Budget;
 use crate::paxos::leader::Stance;
 use crate::paxos::{
     Acceptor, AcceptorId, AcceptorSet, AnyStateMachine, Client, ClientId, CommandRef, Leader,
@@ -579,6 +580,10 @@ impl Actor for Probe {
 }
 
 impl HostedActor for Probe {
+    fn set_budget(&mut self, budget: Arc<dyn Budget>) {
+        self.node.set_budget(budget);
+    }
+
     fn admits(&self, src: Id, message: &Message) -> bool {
         self.node.admits(src, message)
     }

@@ -57,6 +57,8 @@ sites! {
 
     /// A turn commits after a few messages.
     SmallOutbox,
+    /// The state machine's time in a turn is over after a few commands.
+    ShortSlices,
     /// A client may ask few questions in a turn.
     FewQuestions,
     /// Few frames are assembled at a time.

@@ -66,6 +66,8 @@ pub enum Fault {
     VisitorLeavesQueued,
     /// A pump ends without waiting for its visitor.
     VisitorForgotten,
+    /// The keep-alive reads the socket although the only reader has ended its turn.
+    TwoReadAtOnce,
 }
 
 /// An implementation of threads, with locks and sleeping.

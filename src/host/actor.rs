@@ -4,10 +4,12 @@
 //! is a trait so that tests and the simulator can wrap the node, or replace it.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use stateright::actor::{Actor, Id, Out};
 
+use crate::paxos::budget::Budget;
 use crate::paxos::{CommandRef, Message, Node, Setup, State, Storage, Timer};
 
 /// A Paxos actor, with the methods that a host needs beyond those of Stateright's [`Actor`].
@@ -28,6 +30,9 @@ pub trait HostedActor:
         commands: &[CommandRef<'_>],
         out: &mut Out<Self>,
     );
+
+    /// Limits the work that a step gives the state machine.
+    fn set_budget(&mut self, budget: Arc<dyn Budget>);
 
     /// Returns the minimum election timeout; `None` if the actor has no election timer.
     fn election_timeout(&self) -> Option<Duration> {
@@ -62,6 +67,10 @@ impl HostedActor for Node {
         out: &mut Out<Self>,
     ) {
         Node::on_requests(self, state, src, commands, out);
+    }
+
+    fn set_budget(&mut self, budget: Arc<dyn Budget>) {
+        Node::set_budget(self, budget);
     }
 
     fn election_timeout(&self) -> Option<Duration> {

@@ -8,7 +8,9 @@
 //!   time.
 //! - The back-off after failed campaigns has grown too long.
 //!
-//! The protocol is safe no matter when a timer expires, so shorter timeouts do not affect what the models check.
+//! It lengthens the timeout of a leader with a long [backlog](super::backlog), so that one that can serve at once wins.
+//!
+//! The protocol is safe no matter when a timer expires, so other timeouts do not affect what the models check.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -57,8 +59,13 @@ impl Campaigns {
         Campaigns { short_timeout, ..Campaigns::default() }
     }
 
-    /// Shortens or caps the election timeout, if the leader has just put an order to set that timer into the outbox.
-    pub(super) fn pace(&mut self, view: View<'_>, out: &mut Outbox) {
+    /// Adjusts the election timeout, if the leader has just put an order to set that timer into the outbox.
+    pub(super) fn pace(
+        &mut self,
+        is_far_behind: impl FnOnce() -> bool,
+        view: View<'_>,
+        out: &mut Outbox,
+    ) {
         let Some(order) = out.timers.get_mut(&Timer::Election) else { return };
         let TimerOrder::Set(Range { start, end }) = *order else { return };
         let short = self.short_timeout.map_or(start, |timeout| timeout.min(start));
@@ -75,7 +82,9 @@ impl Campaigns {
             TimerOrder::Set(short..short + short / 2)
         } else {
             let cap = MIN_BACKOFF_CAP.max(start * MAX_BACKOFF_FACTOR);
-            TimerOrder::Set(start..end.min(cap))
+            let end = end.min(cap);
+            let delay = if is_far_behind() { end } else { Duration::ZERO };
+            TimerOrder::Set(start + delay..end + delay)
         };
     }
 

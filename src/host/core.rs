@@ -4,18 +4,21 @@
 //! The actor's writes, messages and timers are only queued in the outbox, so this file does no I/O for the actor.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 use std::time::Instant;
 
 use stateright::actor::{Id, Out};
 
 use super::actor::HostedActor;
 use super::invariants::Saved;
+use super::keep_alive::KeepAlive;
 use super::lag::Lag;
 use super::outbox::{Effect, Input, Outbox};
 use super::stop::Stop;
+use super::time_slice::TimeSlice;
 use super::view::View;
 use crate::env::Environment;
-use crate::paxos::{Message, State, Storage};
+use crate::paxos::{Message, State, Storage, Timer};
 use crate::storage::disk_machine::OnDisk;
 use crate::storage::recording::Recorder;
 use crate::wire::me::Me;
@@ -33,17 +36,22 @@ pub struct Core<A> {
     held: Option<Vec<Effect>>,
     lag: Lag,
     saved: Saved,
+    slice: Arc<TimeSlice>,
+    pub keep_alive: Arc<KeepAlive>,
 }
 
 impl<A: HostedActor> Core<A> {
     /// Starts the Paxos actor from the records that it saved before this start.
     pub fn start(
-        actor: A,
+        mut actor: A,
         me: Me,
         storage: &Option<Storage>,
         mut recorder: Recorder,
+        keep_alive: Arc<KeepAlive>,
         environment: Environment,
     ) -> Self {
+        let slice = Arc::new(TimeSlice::new(&environment, Arc::clone(&keep_alive)));
+        actor.set_budget(slice.clone());
         let mut out = Out::new();
         recorder.start(storage.as_ref());
         let state = Cow::Owned(actor.on_start(me.id(), storage, &mut out));
@@ -51,7 +59,19 @@ impl<A: HostedActor> Core<A> {
         let held = Some(out.into_iter().collect());
         let saved = Saved::new(storage.as_ref());
         let now = environment.now();
-        Core { actor, state, me, environment, now, recorder, held, lag: Lag::default(), saved }
+        Core {
+            actor,
+            state,
+            me,
+            environment,
+            now,
+            recorder,
+            held,
+            lag: Lag::default(),
+            saved,
+            slice,
+            keep_alive,
+        }
     }
 
     #[inline]
@@ -134,10 +154,15 @@ impl<A: HostedActor> Core<A> {
                 recorder.hear(src, &message);
                 actor.on_admitted(state, src, message, &mut out);
             }
+            // A member that is told to stop applies its backlog after its next start.
+            Input::Timer(Timer::Apply) if self.keep_alive.is_stopping() => return,
             Input::Timer(timer) => {
                 recorder.time_out(timer);
                 actor.on_timeout(self.me.id(), state, &timer, &mut out);
             }
+        }
+        if let Some(interruption) = self.slice.end_step() {
+            recorder.interrupt(interruption);
         }
         recorder.note(out.iter());
         outbox.messages.reserve(out.len());
@@ -151,6 +176,10 @@ impl<A: HostedActor> Core<A> {
             let machine = leader.executor().machine();
             machine.knows(machine.active())?;
             if let Some(machine) = OnDisk::of(machine) {
+                // No reply may leave before the machine has stored its batch.
+                self.keep_alive.begin_work(self.now);
+                machine.finish_batch();
+                self.keep_alive.end_work();
                 if let Some(error) = machine.failure() {
                     return Err(Stop::Machine(error.to_owned()));
                 }
@@ -180,6 +209,7 @@ impl<A: HostedActor> Core<A> {
     }
 
     pub fn end_turn(&mut self) -> Result<(), Stop> {
+        self.slice.end_turn(self.now);
         if let Some(leader) = self.state.as_leader() {
             self.lag.look(leader, self.now);
         }

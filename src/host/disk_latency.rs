@@ -9,18 +9,21 @@
 //! - A single slow sync does not raise the estimate, because it may be a stall that is over. Two do.
 //! - Measurements expire. So that the estimate stays true, an idle role whose disk was slow **probes** it: now and then
 //!   it makes a sync only to measure it.
-//! - An acceptor's report is ignored once the acceptor has been silent for longer than two of its syncs could take. A
-//!   primary that hears no acceptor then stops extending its timeout, and steps down.
+//! - An acceptor with a slow disk says so, and its [keep-alive](super::keep_alive) repeats that during each sync. Its
+//!   report is ignored after a second of silence. A primary that hears no acceptor then stops extending its timeout, and
+//!   steps down. An acceptor of synod 0.1.3 is silent during a sync, so it gets the time of two syncs more.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use super::outbox::{Outbox, Parcel};
 use super::view::View;
 use crate::bounded::BoundedQueue;
 use crate::env::folder::SLOWEST;
 use crate::membership::Membership;
 use crate::membership::party::Party;
 use crate::paxos::{Invariants, Timer, holds};
+use crate::status;
 use crate::wire::Header;
 
 /// The number of recent disk syncs that determine the latency.
@@ -41,8 +44,7 @@ const SLOW: Duration = Duration::from_millis(100);
 const PAUSE_AFTER_SLOW: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_FAST: Duration = Duration::from_millis(100);
 
-/// The disk latency that an acceptor has reported is ignored once the acceptor has sent nothing for this time plus
-/// twice that latency.
+/// The disk latency that an acceptor has reported is ignored once the acceptor has sent nothing for this time.
 const SILENCE: Duration = Duration::from_secs(1);
 
 /// The interval at which the estimates of disk latency are recomputed, so that expired measurements drop out.
@@ -71,6 +73,8 @@ pub struct DiskLatency {
     refreshed_at: Option<Instant>,
     /// When to make the next extra sync that only measures the disk; `None` if no such sync is needed.
     next_probe: Option<Instant>,
+    /// When this acceptor last told the leaders that its disk is slow; `None` while it is fast.
+    announced_at: Option<Instant>,
 }
 
 impl Default for DiskLatency {
@@ -85,6 +89,7 @@ impl Default for DiskLatency {
             quorum: Duration::ZERO,
             refreshed_at: None,
             next_probe: None,
+            announced_at: None,
         }
     }
 }
@@ -104,6 +109,9 @@ struct Report {
     /// synod 0.1.3 reports its slowest sync for ever.
     measured_at: Instant,
     heard_at: Instant,
+    incarnation: u32,
+    /// True if this run of the acceptor is known to speak during its syncs.
+    keeps_alive: bool,
 }
 
 /// Returns `latency`, unless its measurement has expired.
@@ -130,7 +138,8 @@ impl Report {
     /// nothing yet.
     fn current(&self, now: Instant) -> Option<Duration> {
         let latency = aged(self.latency.min(SLOWEST), self.measured_at, now);
-        let is_silent = now >= self.heard_at + 2 * latency + SILENCE;
+        let in_syncs = if self.keeps_alive { Duration::ZERO } else { 2 * latency };
+        let is_silent = now >= self.heard_at + in_syncs + SILENCE;
         (!is_silent && !latency.is_zero()).then_some(latency)
     }
 }
@@ -162,13 +171,55 @@ impl DiskLatency {
         let roles = &view.membership().roles;
         if roles.iter().any(|role| role.party == header.from && !role.is_leader()) {
             let latency = Duration::from_millis(header.sync.into());
-            self.add_report(header.from, latency, header.entry_count, view.now);
+            self.add_report(
+                header.from,
+                latency,
+                (header.incarnation, header.entry_count),
+                view.now,
+            );
         }
     }
 
-    fn add_report(&mut self, from: Party, latency: Duration, entry_count: u64, now: Instant) {
-        let mut report = Report { latency, entry_count, measured_at: now, heard_at: now };
+    /// Records that an acceptor has announced its slow disk, in a frame with this header.
+    pub(super) fn on_announcement(&mut self, header: &Header, view: View<'_>) {
+        self.on_header(header, view);
+        if let Some(report) = self.reports.get_mut(&header.from) {
+            report.keeps_alive = true;
+            self.refreshed_at = None;
+        }
+    }
+
+    /// Tells the leaders now and then if this role is an acceptor with a slow disk. Returns true if it is one.
+    pub(super) fn announce(&mut self, view: View<'_>, out: &mut Outbox) -> bool {
+        if self.own < SLOW || view.leader().is_some() || !view.is_admitted {
+            self.announced_at = None;
+        } else if self.announced_at.is_none_or(|at| view.now >= at + REFRESH) {
+            self.announced_at = Some(view.now);
+            for leader in view.other_leader_ids() {
+                out.send(leader, Parcel::Report(status::Report::SlowDisk));
+            }
+        }
+        self.is_announced()
+    }
+
+    pub(super) fn is_announced(&self) -> bool {
+        self.announced_at.is_some()
+    }
+
+    /// `journal` is the sender's incarnation, with the number of entries in its journal.
+    fn add_report(&mut self, from: Party, latency: Duration, journal: (u32, u64), now: Instant) {
+        let (incarnation, entry_count) = journal;
         let before = self.reports.get(&from);
+        let keeps_alive =
+            before.is_some_and(|before| before.keeps_alive && before.incarnation == incarnation);
+        let mut report = Report {
+            latency,
+            entry_count,
+            measured_at: now,
+            heard_at: now,
+            incarnation,
+            keeps_alive,
+        };
         if let Some(before) = before
             && (before.latency, before.entry_count) == (latency, entry_count)
         {
@@ -298,7 +349,7 @@ impl DiskLatency {
             Timer::Resend if awaits_acceptors => self.quorum,
             Timer::Resend | Timer::Heartbeat | Timer::Propose | Timer::Handover => Duration::ZERO,
             Timer::Retry | Timer::GiveUp | Timer::Idle => Duration::ZERO,
-            Timer::Snapshot | Timer::HandoverTo(_) | Timer::Flush => Duration::ZERO,
+            Timer::Snapshot | Timer::HandoverTo(_) | Timer::Flush | Timer::Apply => Duration::ZERO,
         }
     }
 }
@@ -385,7 +436,7 @@ mod tests {
             (0, 70_000, 200),
         ];
         for (place, took, expected) in cases {
-            latency.add_report(acceptor(place), millis(took), 0, now);
+            latency.add_report(acceptor(place), millis(took), (0, 0), now);
             assert_eq!(quorum(&mut latency, now), millis(expected), "{place} {took}");
         }
         let extensions = [Timer::Election, Timer::Resend, Timer::Heartbeat];
@@ -400,7 +451,7 @@ mod tests {
         let mut latency = of_three();
         let start = Instant::now();
         for (place, took) in [(0, 1), (1, 1), (2, 3000)] {
-            latency.add_report(acceptor(place), millis(took), 0, start);
+            latency.add_report(acceptor(place), millis(took), (0, 0), start);
         }
         latency.add_own(millis(4000), start + millis(4000));
         let later = [4000, 5100, 10_900, 11_000].map(|at| quorum(&mut latency, start + millis(at)));
@@ -414,7 +465,7 @@ mod tests {
         let mut now = Instant::now();
         for _ in 0..10 {
             prober.add_own(SLOWEST, now);
-            leader.add_report(acceptor(0), millis(prober.for_header().into()), 0, now);
+            leader.add_report(acceptor(0), millis(prober.for_header().into()), (0, 0), now);
             assert_eq!(quorum(&mut leader, now), SLOWEST);
             now = prober.probe_at().unwrap() + SLOWEST;
         }
@@ -427,7 +478,7 @@ mod tests {
         let start = Instant::now();
         for second in 0..60 {
             let now = start + Duration::from_secs(second);
-            latency.add_report(acceptor(0), SLOWEST, second / 50, now);
+            latency.add_report(acceptor(0), SLOWEST, (0, second / 50), now);
             let expected = if (25..50).contains(&second) { MIN_LATENCY } else { SLOWEST };
             assert_eq!(quorum(&mut latency, now), expected, "after {second} s");
         }

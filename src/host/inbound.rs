@@ -233,7 +233,9 @@ impl Inbound {
             (Kind::Transfer, Party::Client | Party::Leader(_)) => {
                 Content::Transfer(opened.message()?)
             }
-            (Kind::Report, Party::Leader(_)) => Content::Report(opened.message()?),
+            (Kind::Report, Party::Leader(_) | Party::Acceptor(_)) => {
+                Content::Report(opened.message()?)
+            }
             (Kind::Fragment, _) => match self.assemble(datagram, &opened, view, out)? {
                 Some(frame) => Content::Assembled(frame),
                 None => return Ok(None),

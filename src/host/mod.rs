@@ -17,9 +17,12 @@
 //! | [receive](Host::receive_all) | The actor and the services get the datagrams. | Only if the outbox is full, to bound its memory. |
 //! | [propose](Host::propose) | A primary adds the requests that have waited, and proposes all new ones together. | All votes of the turn share this sync, and no answer waits for the later phases. |
 //! | [admit](Host::admit) | A role that has just started checks whether its peers have confirmed its journal. | A restart adds an entry to the journal, which must be durable before peers hear of it. |
-//! | [fire timers](Host::fire_timers) | The actor gets the timers that had expired when the turn began. | Heartbeats must not wait for the work on snapshots. |
+//! | [fire timers](Host::fire_timers) | The actor gets the timers that had expired when the turn began. A leader goes on with its backlog. | Heartbeats must not wait for the work on snapshots. |
 //! | [advance snapshots](Host::advance_snapshots) | The actor learns of snapshots that were written or fetched. | The actor may then trim its log, and tell the others so. |
 //! | [poll peers](Host::poll_peers) | The services send their periodic questions and announcements. | Nothing may stay in the outbox, because no later turn is due for it. |
+//!
+//! The state machine gets a [slice of time](time_slice) in each turn. While a single command or a slow disk holds a turn
+//! up, the [keep-alive](keep_alive) speaks for the role.
 //!
 //! **Architecture invariant: save, then send, then set timers.** [`Host::commit`] sends a message only after all
 //! records of the steps so far are durable. If the journal fails, the host stops before it sends anything.
@@ -29,6 +32,7 @@
 
 pub mod actor;
 pub mod admission;
+pub mod backlog;
 mod campaigns;
 pub mod clients;
 mod core;
@@ -39,6 +43,7 @@ pub mod gossip;
 pub mod handshake;
 mod inbound;
 mod invariants;
+pub mod keep_alive;
 mod lag;
 pub mod neighbour;
 mod outbound;
@@ -55,6 +60,7 @@ mod status;
 pub mod stop;
 pub mod submitter;
 pub mod telemetry;
+pub mod time_slice;
 mod timers;
 mod view;
 mod wide_clients;
@@ -67,6 +73,7 @@ use self::actor::HostedActor;
 use self::core::Core;
 use self::disk_latency::DiskLatency;
 use self::inbound::Inbound;
+use self::keep_alive::{Claim, Signs};
 use self::outbound::{Framing, Outbound};
 use self::outbox::{Input, Outbox};
 use self::prepared::Prepared;
@@ -101,6 +108,8 @@ pub struct Host<A, T, J> {
     outbox: Outbox,
     pub outbound: Outbound<T, J>,
     latency: DiskLatency,
+    signs: Signs,
+    published: Option<status::Published>,
     silence: Silence,
     wide_clients: WideClients,
     pub telemetry: Telemetry,
@@ -120,6 +129,10 @@ impl<A: HostedActor, T: Transport, J: Journal> Turn for Host<A, T, J> {
 
     fn turn(&mut self, datagrams: &mut Vec<Datagram>) -> Result<(), Stop> {
         let began = self.core.read_clock();
+        // Any phase may wait for the disk.
+        if self.latency.is_announced() {
+            self.core.keep_alive.begin_work(began);
+        }
         let view = self.core.view();
         // After a restart, replaying the log repeats the state machine's old panics. Do not print them again.
         let replays = view.leader().is_some() && view.lag.replays(began);
@@ -128,8 +141,10 @@ impl<A: HostedActor, T: Transport, J: Journal> Turn for Host<A, T, J> {
         } else {
             self.take_turn(datagrams, began)
         };
+        self.core.keep_alive.end_work();
         self.update_telemetry(replays);
         result?;
+        self.publish_status();
         self.core.end_turn()?;
         if self.core.view().environment.checks_invariants() {
             self.invariants(began).map_err(Stop::Broken)?;
@@ -142,7 +157,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Turn for Host<A, T, J> {
     }
 
     /// Returns true if this host is fast enough to share another host's thread. A leader never is, because it may apply
-    /// any number of commands at once.
+    /// a command that takes any time.
     fn is_quick(&self) -> bool {
         !self.services.serves_clients() && self.latency.slowest() < QUICK_SYNC
     }
@@ -158,8 +173,9 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         environment: Environment,
     ) -> Result<Self, Stop> {
         let Prepared { me, actor, storage, journal, recorder, neighbour, services } = prepared;
+        let keep_alive = Arc::clone(&services.keep_alive);
         let mut services = Services::new(services, actor.heartbeat_interval());
-        let core = Core::start(actor, me, &storage, recorder, environment);
+        let core = Core::start(actor, me, &storage, recorder, keep_alive, environment);
         let view = core.view();
         let mut outbound = Outbound::new(journal, transport, neighbour, view.now);
         let network = outbound.network(view.now);
@@ -170,6 +186,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             outbox: Outbox { counters, ..Outbox::default() },
             outbound,
             latency: DiskLatency::default(),
+            signs: Signs::default(),
+            published: None,
             silence: Silence::new(view.membership()),
             wide_clients: WideClients::new(view),
             telemetry: Telemetry::new(core.actor.election_timeout(), network, view),
@@ -313,6 +331,12 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             sync_millis: self.latency.for_header(),
             wide_clients: &self.wide_clients,
         };
+        if self.latency.announce(view, &mut self.outbox) {
+            self.core.keep_alive.begin_work(view.now);
+        }
+        let claim = Claim::of(view, self.latency.is_announced() || self.services.is_slow());
+        let header = |to| self.outbound.header(to, framing, view);
+        self.signs.update(&self.core.keep_alive, claim, &self.outbox, header);
         self.outbound.send(&mut self.outbox, framing, view);
         self.latency.update(view);
         self.outbound.set_timers(&mut self.outbox, &self.latency, view);
@@ -359,6 +383,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         self.outbox.invariants()?;
         self.outbound.invariants(&self.latency, view)?;
         self.latency.invariants(began, view)?;
+        self.signs.invariants(&self.core.keep_alive, view)?;
         self.silence.invariants(view.membership())?;
         self.wide_clients.invariants()?;
         self.telemetry.invariants(&self.silence, view)

@@ -189,7 +189,7 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         }
     }
 
-    fn header(&self, to: Id, framing: Framing<'_>, view: View<'_>) -> Header {
+    pub(super) fn header(&self, to: Id, framing: Framing<'_>, view: View<'_>) -> Header {
         Header {
             incarnation: framing.incarnation,
             sync: framing.sync_millis,

@@ -116,6 +116,10 @@ impl Outbox {
                     self.records.extend(records.into_iter().filter(is_for_journal));
                 }
                 Effect::Send(to, message) => self.messages.push((to, message)),
+                // If each message restarted this timer, a busy leader would never get to its backlog.
+                Effect::SetTimer(Timer::Apply, after) => {
+                    self.timers.insert(Timer::Apply, TimerOrder::Start(after.start));
+                }
                 Effect::SetTimer(timer, after) => {
                     self.timers.insert(timer, TimerOrder::Set(after));
                 }

@@ -1,11 +1,15 @@
 //! Everything that a host needs to start a leader or an acceptor. A member reads these values from the data directory,
 //! and may adjust them before the start.
 
+use std::sync::Arc;
+
 use super::admission::Admission;
+use super::backlog::Backlog;
 use super::clients::Clients;
 use super::digests::Digests;
 use super::divergence::Divergence;
 use super::gossip::Gossip;
+use super::keep_alive::KeepAlive;
 use super::neighbour::Neighbour;
 use super::readers::Readers;
 use super::replication::Replication;
@@ -49,6 +53,8 @@ pub struct PreparedServices {
     /// The health problems that the embedding application has reported. If a member has both a leader and an acceptor,
     /// only the first of the two gets them.
     pub reporter: Reporter,
+    /// Speaks for the role, on another thread, while its turn is held up.
+    pub keep_alive: Arc<KeepAlive>,
     /// The simulator's fault injection, for the services that [`Prepared::together`] creates.
     pub buggify: Buggify,
 }
@@ -63,6 +69,7 @@ pub struct LeaderServices {
     pub divergence: Option<Divergence>,
     pub readers: Readers,
     pub digests: Digests,
+    pub backlog: Backlog,
 }
 
 impl<A, J> Prepared<A, J> {
@@ -77,6 +84,7 @@ impl<A, J> Prepared<A, J> {
                 divergence: None,
                 readers: Readers::default(),
                 digests: Digests::default(),
+                backlog: Backlog::default(),
             });
         }
         Prepared {

@@ -12,6 +12,7 @@ use super::stop::Stop;
 use crate::membership::party::Party;
 use crate::net::udp::Transport;
 use crate::paxos::{CommandRef, Message};
+use crate::status::Report;
 use crate::storage::journal::Journal;
 use crate::wire::Header;
 use crate::wire::datagram::Datagram;
@@ -38,6 +39,10 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 self.on_references(&header, src, datagram, references);
             }
             Content::StatusRequest(request) => self.on_status_request(src, request),
+            Content::Report(Report::SlowDisk) => self.latency.on_announcement(&header, view),
+            Content::Report(report) if !matches!(from, Party::Leader(_)) => {
+                out.reject(from, &report)
+            }
             Content::Report(report) => self.services.on_report(from, report, view),
             Content::Transfer(transfer) => {
                 self.services.on_transfer(&header, src, transfer, view, out);

@@ -210,12 +210,14 @@ impl Services {
         }
     }
 
-    /// Sends the periodic messages that are due: requests for hashes of the peers' state machines, and gossip about the
-    /// membership.
+    /// Sends the periodic messages that are due: requests for hashes of the peers' state machines, the backlog of a slow
+    /// follower, and gossip about the membership.
     pub(super) fn poll_peers(&mut self, view: View<'_>, out: &mut Outbox) {
         let soundness = self.soundness();
         if let Some(leader) = &mut self.leader {
             leader.digests.poll(soundness, view, out);
+            leader.backlog.poll(view, out);
+            leader.clients.hold_back(leader.backlog.limit(view));
         }
         if let Some(gossip) = &mut self.gossip {
             gossip.poll(view, out);
@@ -237,6 +239,7 @@ impl Services {
         leader.snapshots.invariants(view)?;
         leader.readers.invariants(self.soundness(), began, view)?;
         leader.digests.invariants(view)?;
+        leader.backlog.invariants(began, view)?;
         if let Some(divergence) = &leader.divergence {
             divergence.invariants(view)?;
         }
@@ -329,6 +332,7 @@ impl Services {
         match (report, &mut leader.divergence) {
             (Report::Panics(panics), Some(divergence)) => divergence.hear(from, panics),
             (Report::MachineDigest(digest), _) => leader.digests.on_digest(from, digest, view),
+            (Report::Backlog(report), _) => leader.backlog.on_report(from, report, view),
             (report, _) => leader.submitter.on_report(from, &report, view),
         }
     }
@@ -437,10 +441,18 @@ impl Services {
 
 /// Hooks that run around each input to the Paxos actor, and before messages are sent.
 impl Services {
-    /// Returns true if this input must be dropped, because this leader's state machine has diverged from its peers'.
+    /// Returns true if this input must be dropped: this leader's state machine has diverged from its peers', or the
+    /// leader is asked to take over while it is too far behind to serve soon.
     #[inline]
     pub(super) fn withholds(&self, input: &Input<'_>, view: View<'_>) -> bool {
-        self.divergence().is_some_and(|divergence| divergence.ignores(input, view))
+        let Some(leader) = &self.leader else { return false };
+        let is_handover = |message: &Message| matches!(message.parts().1, Message::Handover { .. });
+        if matches!(input, Input::Message(_, message) if is_handover(message))
+            && leader.backlog.is_far_behind(view)
+        {
+            return true;
+        }
+        leader.divergence.as_ref().is_some_and(|divergence| divergence.ignores(input, view))
     }
 
     /// Must be called after the Paxos actor has handled an input. If the leader has just become a candidate, returns
@@ -466,7 +478,9 @@ impl Services {
 
     /// Decides when and in which form the queued messages are sent. Also adjusts the election timeout.
     pub(super) fn route_messages(&mut self, view: View<'_>, out: &mut Outbox) {
-        self.campaigns.pace(view, out);
+        let is_far_behind =
+            || self.leader.as_ref().is_some_and(|leader| leader.backlog.is_far_behind(view));
+        self.campaigns.pace(is_far_behind, view, out);
         self.replication.route(view, out);
         if let Some(leader) = &mut self.leader {
             leader.snapshots.route(view, out);
@@ -482,6 +496,11 @@ impl Services {
 
     fn soundness(&self) -> Soundness {
         self.divergence().map(Divergence::soundness).unwrap_or_default()
+    }
+
+    /// Returns true if this leader reports a backlog to the primary.
+    pub(super) fn is_slow(&self) -> bool {
+        self.leader.as_ref().is_some_and(|leader| leader.backlog.is_slow())
     }
 
     pub(super) fn has_diverged(&self) -> bool {
@@ -520,6 +539,7 @@ impl Services {
         }
         let Some(leader) = &self.leader else { return findings };
         findings.extend(leader.digests.findings());
+        findings.extend(leader.backlog.finding(view));
         if let Some(trouble) = leader.snapshots.trouble() {
             let words =
                 format!("{trouble}. It tries again. See whether its disk is full or failing");

@@ -1,26 +1,30 @@
 //! Collects the state of all parts of a host, for `synod status`, the log and the metrics.
 
+use std::mem::{Discriminant, discriminant};
+use std::time::{Duration, Instant};
+
 use stateright::actor::Id;
 
 use super::Host;
 use super::actor::HostedActor;
+use super::keep_alive::LastStatus;
 use super::outbox::Parcel;
 use crate::net::udp::Transport;
-use crate::status::{Noticed, Report, RoleFinding, RoleStatus, Status, StatusRequest};
+use crate::paxos::{Ballot, Stance};
+use crate::status::{Noticed, Report, RoleFinding, RoleStatus, Status, StatusRequest, Versions};
 use crate::storage::journal::Journal;
+
+/// The age at which the status for the keep-alive is renewed.
+const STATUS_AGE: Duration = Duration::from_millis(250);
+
+/// A leader's stance and its highest ballot when it last published its status, and the time of that.
+pub(super) type Published = ((Discriminant<Stance>, Ballot), Instant);
 
 impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     pub(super) fn on_status_request(&mut self, from: Id, request: StatusRequest) {
-        let view = self.core.view();
         match request {
             StatusRequest::Status => {
-                let status = Status {
-                    role: RoleStatus::of(view.state),
-                    counts: self.outbox.counters.read(),
-                    network: self.outbound.network(view.now),
-                    journal: self.outbound.journal_stats(view.now),
-                    waits_for: self.services.waits_for(view),
-                };
+                let status = self.status();
                 self.outbox.send(from, Parcel::Report(Report::Status(Box::new(status))));
             }
             StatusRequest::Noticed => {
@@ -28,8 +32,34 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                     self.outbox.send(from, Parcel::Report(report));
                 }
             }
-            _ => self.services.on_status_request(from, request, view, &mut self.outbox),
+            _ => self.services.on_status_request(from, request, self.core.view(), &mut self.outbox),
         }
+    }
+
+    fn status(&mut self) -> Status {
+        let view = self.core.view();
+        Status {
+            role: RoleStatus::of(view.state),
+            counts: self.outbox.counters.read(),
+            network: self.outbound.network(view.now),
+            journal: self.outbound.journal_stats(view.now),
+            waits_for: self.services.waits_for(view),
+        }
+    }
+
+    /// Gives the keep-alive what it must answer in this leader's place, if what it has is outdated.
+    pub(super) fn publish_status(&mut self) {
+        let view = self.core.view();
+        let Some(leader) = view.leader() else { return };
+        let stance = (discriminant(leader.stance()), leader.seen());
+        if self.published.is_some_and(|(last, at)| last == stance && view.now < at + STATUS_AGE) {
+            return;
+        }
+        self.published = Some((stance, view.now));
+        let me = view.me.clone();
+        let versions = Versions::of(view.state);
+        let last = LastStatus { me, versions, noticed: self.noticed(), status: self.status() };
+        self.core.keep_alive.publish_status(last);
     }
 
     /// Returns the problems that the role has noticed, such as a slow disk or silent peers.

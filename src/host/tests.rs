@@ -54,7 +54,14 @@ impl Bench {
         let role = config.role(party, Default::default(), AnyStateMachine::new(machine)).unwrap();
         let actor = Node::new(role, Saving::Changes, config.timing.clone());
         let me = Me::new(party, Arc::new(config.identity()));
-        let mut core = Core::start(actor, me, &None, Recorder::default(), environment(&clock, 1));
+        let mut core = Core::start(
+            actor,
+            me,
+            &None,
+            Recorder::default(),
+            Arc::default(),
+            environment(&clock, 1),
+        );
         core.on_admitted(false, &mut Outbox::default());
         Bench { core, out: Outbox::default(), clock }
     }
@@ -86,6 +93,7 @@ impl Bench {
     }
 
     fn pass(&mut self, millis: u64) {
+        self.core.end_turn().unwrap();
         self.clock.pass(Duration::from_millis(millis));
         self.core.read_clock();
     }
@@ -279,7 +287,7 @@ const ELECTION: Duration = Duration::from_secs(1);
 fn paced(campaigns: &mut Campaigns, bench: &Bench, end: Duration) -> TimerOrder {
     let mut out = bench.call(|view, out| {
         out.timers.insert(Timer::Election, TimerOrder::Set(ELECTION..end));
-        campaigns.pace(view, out);
+        campaigns.pace(|| false, view, out);
     });
     out.timers.remove(&Timer::Election).unwrap()
 }

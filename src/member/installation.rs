@@ -11,6 +11,7 @@ use crate::config::{Address, BEGINS, ClusterConfig, MemberConfig, check_name};
 use crate::env::Environment;
 use crate::env::folder::Folder;
 use crate::host::admission::{Admission, OpenedJournal};
+use crate::host::backlog::Backlog;
 use crate::host::clients::Clients;
 use crate::host::digests::Digests;
 use crate::host::divergence::Divergence;
@@ -229,6 +230,7 @@ impl<'a> Installation<'a> {
         }
         let clock = ClockFile::open(self.environment.look_at_folder(&path));
         let services = LeaderServices {
+            backlog: Backlog::default(),
             clients: Clients::new(self.environment.buggify()),
             submitter: Submitter::new(self.environment, Some(clock)),
             snapshots: Snapshots::new(Snapshotter::new(folder), last),

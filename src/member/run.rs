@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, bounded};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
 use crate::compat::HostError;
 use crate::env::Environment;
@@ -18,6 +18,7 @@ use crate::env::threads::Native;
 use crate::host::Host;
 use crate::host::actor::HostedActor;
 use crate::host::admission::Admission;
+use crate::host::keep_alive::KeepAlive;
 use crate::host::prepared::Prepared;
 use crate::host::stop::Stop;
 use crate::host::telemetry::meter::LastReading;
@@ -89,21 +90,77 @@ pub fn run<A: HostedActor, S: Source>(
         socket: Arc::downgrade(&socket),
     };
     let bell = role.services.bell.clone();
+    let keep_alive = Arc::clone(&role.services.keep_alive);
+    let party = role.me.party();
+    let interval = KeepAlive::interval(party, role.actor.heartbeat_interval());
     let start = move || {
         let mut host = Host::start(role, socket, counted, environment)?;
         host.telemetry.last_reading = Some(reading);
         Ok(host)
     };
     let pump: Pump<Native, S> = Pump::new(source, QUEUE, Arc::clone(&counters)).with_doors(doors);
-    let pump = if needs_one_reader { pump.with_one_reader() } else { pump };
+    let mut pump = if needs_one_reader { pump.with_one_reader() } else { pump };
     let stopper = pump.stopper();
+    let speaker = Speaker {
+        keep_alive: Arc::clone(&keep_alive),
+        party,
+        door: pump.side_door(),
+        socket: Arc::downgrade(&ear),
+        clock: clock.clone(),
+    };
+    let speaker = speaker.start(interval)?;
     let body = move || {
         let _alive = (alive, RingsAtEnd(bell));
+        let _speaker = speaker;
         live(pump, start, |host| redirect_clients(host, &ear, &clock))
     };
     let thread = Some(thread::Builder::new().name(name).spawn(body)?);
-    let stop = Box::new(move || stopper.stop());
+    let stop = Box::new(move || {
+        keep_alive.stop();
+        stopper.stop();
+    });
     Ok(Running { address, probe, takes_part, stop, thread, ended })
+}
+
+/// The thread that runs a role's [`KeepAlive`].
+struct Speaker {
+    keep_alive: Arc<KeepAlive>,
+    party: Party,
+    door: Door<Native>,
+    socket: Weak<Udp>,
+    clock: Environment,
+}
+
+/// Ends a [`Speaker`] when it is dropped, and waits for that: the socket must be free once the role has ended.
+struct RunningSpeaker(Option<(Sender<()>, JoinHandle<()>)>);
+
+impl Speaker {
+    fn start(self, interval: Duration) -> io::Result<RunningSpeaker> {
+        let (runs, ended) = bounded(0);
+        let body = move || {
+            while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
+                self.speak();
+            }
+        };
+        let thread = thread::Builder::new().name("synod-keep-alive".to_owned()).spawn(body)?;
+        Ok(RunningSpeaker(Some((runs, thread))))
+    }
+
+    fn speak(&self) {
+        let Some(busy_for) = self.keep_alive.busy_for(self.party, self.clock.now()) else { return };
+        let Some(socket) = self.socket.upgrade() else { return };
+        self.keep_alive.repeat(&socket);
+        self.door.serve_waiting(&mut self.keep_alive.answerer(busy_for, &socket));
+    }
+}
+
+impl Drop for RunningSpeaker {
+    fn drop(&mut self) {
+        if let Some((runs, thread)) = self.0.take() {
+            drop(runs);
+            let _ = thread.join();
+        }
+    }
 }
 
 struct RingsAtEnd(Bell);
@@ -182,7 +239,8 @@ impl Running {
         &self.ended
     }
 
-    /// Stops the role after it has handled all datagrams in its queue. Returns `None` if the role panicked.
+    /// Stops the role after it has handled all datagrams in its queue. A leader ends the command that it is applying,
+    /// and leaves a backlog to its next start. Returns `None` if the role panicked.
     pub fn stop(mut self) -> Option<Ended> {
         self.wait()
     }

@@ -1,4 +1,7 @@
 //! The learner of each leader: it counts votes, and stores the chosen decrees.
+//!
+//! A leader applies all decrees before [`Learner::first_unchosen`]. If its [budget](super::budget) is spent first, the
+//! rest becomes its **backlog**. The backlog waits with the decrees beyond a gap, as if their messages were late.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,6 +12,9 @@ use super::message::{Ballot, Batch, Decree, DecreeRef, Instance};
 use super::quorum::{AcceptorId, AcceptorSet, Members};
 use super::rules::Rules;
 use super::spans::{ALL, Spans, places, span};
+
+/// The number of decrees that leave the backlog in one step. Most may have to go back, which must be cheap.
+const RESUMED: u64 = 16 * 1024;
 
 /// The decrees that a leader knows to be chosen, and the votes that it has counted.
 ///
@@ -21,8 +27,7 @@ pub struct Learner {
     /// The decrees of consecutive instances, from the instance `trimmed` up to the first instance
     /// that is not known to be chosen.
     prefix: Spans,
-    /// The chosen decrees above the first unchosen instance. Invariant: every instance is above the
-    /// first unchosen instance.
+    /// The backlog, and the chosen decrees beyond a gap. Invariant: none is below the first unchosen instance.
     beyond: Spans,
     /// For each ballot with votes, the decree and the voters in each instance. Invariant: none of
     /// these instances is known to be chosen.
@@ -50,8 +55,48 @@ impl Learner {
         self.prefix.len() + self.beyond.len()
     }
 
+    /// The first instance that is not known to be chosen, or that is in the backlog.
     pub fn first_unchosen(&self) -> Instance {
         self.trimmed.plus(self.prefix.len() as u64)
+    }
+
+    #[inline]
+    pub fn has_backlog(&self) -> bool {
+        self.beyond.first() == Some(self.first_unchosen())
+    }
+
+    /// The first instance whose decree this leader lacks.
+    pub fn backlog_end(&self) -> Instance {
+        let first = self.first_unchosen();
+        if self.has_backlog() { self.beyond.first_missing(first) } else { first }
+    }
+
+    /// Whether the backlog has less than this number of bytes, or is empty.
+    pub(super) fn backlog_is_below(&self, max_bytes: usize) -> bool {
+        if !self.has_backlog() || self.beyond.size() < max_bytes {
+            return true;
+        }
+        let backlog = self.beyond.spans(self.first_unchosen()..self.backlog_end());
+        backlog.map(|(_, (), decrees)| decrees.size()).sum::<usize>() < max_bytes
+    }
+
+    pub(super) fn has_close_in_backlog(&self) -> bool {
+        let mut backlog = self.beyond.entries(self.first_unchosen()..self.backlog_end());
+        backlog.any(|(.., decree)| decree.is_some_and(|command| command.is_close()))
+    }
+
+    /// Moves the decrees from this instance on into the backlog.
+    pub(super) fn defer(&mut self, from: Instance) {
+        let deferred = from..self.first_unchosen();
+        for (first, (), decrees) in self.prefix.spans(deferred.clone()).rev() {
+            self.beyond.insert(first, (), &decrees);
+        }
+        self.prefix.remove(deferred);
+    }
+
+    /// Takes the first decrees out of the backlog. The leader must apply them, or defer them again.
+    pub(super) fn resume(&mut self) {
+        self.join(RESUMED);
     }
 
     /// Whether this instance is known to be decided, even if its decree is no longer stored.
@@ -76,10 +121,10 @@ impl Learner {
     }
 
     /// The first decrees of a page from another leader, as many as the learner has room for. The
-    /// buffer for out-of-order decrees takes `max_bytes`.
+    /// buffer for out-of-order decrees takes `max_bytes`, and so does the backlog.
     pub(super) fn with_room(&self, first: Instance, decrees: Block, max_bytes: usize) -> Block {
         match max_bytes.saturating_sub(self.beyond.size()) {
-            _ if first <= self.first_unchosen() => decrees,
+            _ if first <= self.backlog_end() && self.backlog_is_below(max_bytes) => decrees,
             0 => decrees.slice(0..0),
             room => decrees.up_to(room),
         }
@@ -123,8 +168,8 @@ impl Learner {
 
     pub(super) fn invariants(&self) -> Invariants {
         let first = self.first_unchosen();
-        let beyond = self.beyond.first().is_none_or(|instance| instance > first);
-        holds(beyond, "an instance is not beyond the first unchosen one")?;
+        let beyond = self.beyond.first().is_none_or(|instance| instance >= first);
+        holds(beyond, "an instance is both applied and waiting")?;
         holds(self.prefix.first_missing(self.trimmed) == first, "the log has a gap")?;
         let mut counted = self.votes.values().flat_map(|votes| votes.entries(ALL));
         let open = !counted.any(|(instance, ..)| self.knows(instance));
@@ -180,7 +225,9 @@ impl Learner {
             let is_next = new.start == self.first_unchosen();
             let known = if is_next { &mut self.prefix } else { &mut self.beyond };
             known.insert(new.start, (), &decrees.slice(places(first, &new)));
-            self.join();
+            if is_next {
+                self.join(u64::MAX);
+            }
         }
     }
 
@@ -191,12 +238,14 @@ impl Learner {
         });
     }
 
-    /// Moves decrees from `beyond` to `prefix` once the gap between them is closed.
-    fn join(&mut self) {
-        let Some(from) = self.beyond.first().filter(|first| *first == self.first_unchosen()) else {
+    /// Moves up to this number of decrees from `beyond` to `prefix`, if there is no gap between them.
+    fn join(&mut self, max: u64) {
+        if !self.has_backlog() {
             return;
-        };
-        let joined = from..self.beyond.first_missing(from);
+        }
+        let from = self.first_unchosen();
+        let end = from.plus(max);
+        let joined = from..self.beyond.gaps(from..end).next().map_or(end, |gap| gap.start);
         for (first, (), decrees) in self.beyond.spans(joined.clone()) {
             self.prefix.insert(first, (), &decrees);
         }
@@ -239,7 +288,7 @@ impl Learner {
         (self.trimmed, self.prefix) = (until, Spans::default());
         self.beyond.remove(Instance(0)..until);
         self.forget_votes(Instance(0)..until);
-        self.join();
+        self.join(u64::MAX);
     }
 
     /// The chosen decrees in the instances `from..until`, up to the first unchosen instance. The
@@ -335,14 +384,31 @@ mod tests {
     }
 
     #[test]
+    fn a_backlog_waits_until_it_is_resumed_and_has_a_bound_in_bytes() {
+        let noops = |count| Block::from_iter(vec![Decree::Noop; count]);
+        let mut learner = Learner::default();
+        learner.learn(Instance(0), &noops(3));
+        learner.learn(Instance(9), &noops(5));
+        learner.defer(Instance(1));
+        learner.learn(Instance(3), &noops(1));
+        assert_eq!((learner.first_unchosen(), learner.backlog_end()), (Instance(1), Instance(4)));
+
+        let size = Decree::Noop.size();
+        let taken = |max_bytes| learner.with_room(Instance(4), noops(2), max_bytes).len();
+        assert_eq!([3 * size, 4 * size].map(taken), [0, 2]);
+        learner.resume();
+        assert_eq!((learner.first_unchosen(), learner.has_backlog()), (Instance(4), false));
+    }
+
+    #[test]
     fn a_broken_learner_is_found() {
         let mut learner = Learner::default();
         learner.learn_one(Instance(0), Decree::Noop);
         count(&mut learner, 0, vote(2, 1));
         assert_eq!(learner.invariants(), Ok(()));
-        let mut adjacent = learner.clone();
-        adjacent.beyond.insert(Instance(1), (), &Block::from_iter([Decree::Noop]));
-        assert!(adjacent.invariants().unwrap_err().contains("not beyond"));
+        let mut twice = learner.clone();
+        twice.beyond.insert(Instance(0), (), &Block::from_iter([Decree::Noop]));
+        assert!(twice.invariants().unwrap_err().contains("both applied and waiting"));
         learner.beyond.insert(Instance(2), (), &Block::from_iter([Decree::Noop]));
         assert!(learner.invariants().unwrap_err().contains("votes are counted"));
     }

@@ -43,6 +43,7 @@
 pub mod acceptor;
 mod audit;
 pub mod block;
+pub mod budget;
 pub mod client;
 mod encoding;
 pub mod epoch;

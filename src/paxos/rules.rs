@@ -122,6 +122,9 @@ pub struct Rules {
     pub still_waiting: fn(waiting: &mut CommandQueue, forced: &BTreeMap<Instance, Decree>),
     /// The decrees of a chosen block that a leader executes: all of them, in order (PMS 3).
     pub executed: fn(chosen: &Block) -> Block,
+    /// Puts off the decrees from this instance on, for which a step has no budget. They are executed later, in order
+    /// (PMS 3).
+    pub defer: fn(learner: &mut Learner, from: Instance),
     /// What a leader that steps down tells the client of an unanswered request: only where to ask
     /// again. Another block may be chosen in the instances of the leader's proposal (PMS 3).
     pub abandoned: fn(state: &State, id: RequestId, primary: Option<LeaderId>) -> Message,
@@ -264,6 +267,7 @@ pub const PAXOS: Rules = Rules {
     gaps: |first, end| first.0..end.0,
     still_waiting,
     executed: Block::clone,
+    defer: Learner::defer,
     abandoned: |_, id, primary| Message::Redirect { id, primary },
     command_of: |decree| decree,
     is_new: |was_applied| !was_applied,

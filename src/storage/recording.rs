@@ -46,6 +46,15 @@ pub enum RecordedInput {
     Blocks,
     /// The actor has all settings of version 0.1.3. This input follows the start in place of [`RecordedInput::Blocks`].
     Contact,
+    /// The step of the input before this one has stopped early.
+    Interrupted(Interruption),
+}
+
+/// How often the [budget](crate::paxos::budget) of a step had allowed a command, and a read, before it was spent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Interruption {
+    pub applies: u32,
+    pub queries: u32,
 }
 
 /// An entry of a block, in its encoded form.
@@ -312,6 +321,10 @@ impl Recorder {
 
     pub fn time_out(&mut self, timer: Timer) {
         self.with(|writer| writer.add(&RecordedInput::TimedOut(timer)));
+    }
+
+    pub fn interrupt(&mut self, interruption: Interruption) {
+        self.with(|writer| writer.add(&RecordedInput::Interrupted(interruption)));
     }
 
     pub fn hear_request(&mut self, from: Id, request: CommandRef<'_>) {

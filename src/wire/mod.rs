@@ -112,6 +112,11 @@ impl Kind {
         Kind::Gossip,
     ];
 
+    /// The kind that a frame claims to have. Nothing is checked.
+    pub fn of(frame: &[u8]) -> Option<Kind> {
+        Kind::ALL.into_iter().find(|kind| frame.get(4..6) == Some(&kind.name()))
+    }
+
     const fn name(self) -> [u8; 2] {
         match self {
             Kind::Protocol => *b"sy",

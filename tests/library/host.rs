@@ -27,6 +27,7 @@ use crate::machine::kv::KvStore;
 use crate::membership::party::Party;
 use crate::model::simulation::cluster::environment::{Disks, Seeded, VirtualClock};
 use crate::net::udp::Network;
+use crate::paxos::budget::Budget;
 use crate::paxos::limits::{MAX_COMMAND, MAX_DATAGRAM};
 use crate::paxos::{
     Acceptor, AcceptorId, AcceptorSet, AnyStateMachine, Ballot, Batch, ClientId, Command, Decree,
@@ -318,6 +319,10 @@ impl Actor for SavesRequests {
 }
 
 impl HostedActor for SavesRequests {
+    fn set_budget(&mut self, budget: Arc<dyn Budget>) {
+        self.0.set_budget(budget);
+    }
+
     fn on_requests(
         &self,
         _: &mut Cow<'_, State>,

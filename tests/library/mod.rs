@@ -33,6 +33,7 @@ mod refinement;
 mod script;
 mod shares;
 mod simulation;
+mod slow_machines;
 mod snapshots;
 mod speed;
 mod stalls;

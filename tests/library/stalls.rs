@@ -135,6 +135,27 @@ fn two_seconds_after_the_last_slow_sync_a_primary_is_replaced_as_usual() {
     }
 }
 
+/// The leaders still take the disks for slow. They must not wait for acceptors that say nothing.
+#[test]
+fn right_after_several_slow_syncs_a_primary_is_replaced_within_three_seconds() {
+    let sync = 5 * SECOND;
+    let outages = outages(|| {
+        let mut cluster = busy(Timing::Default, u64::MAX);
+        cluster.pass(2 * SECOND);
+        for member in 0..3 {
+            cluster.slow_down(member, sync);
+        }
+        cluster.pass(12 * sync);
+        for member in 0..3 {
+            cluster.speed_up(member);
+        }
+        cluster
+            .until(|cluster| cluster.members.iter().all(|member| member.is_sound(cluster.now())));
+        cluster
+    });
+    assert!(outages.iter().all(|outage| *outage < 3 * SECOND), "{outages:?}");
+}
+
 /// The pauses between requests are longer than any measurement counts.
 #[test]
 fn disks_that_stay_slow_keep_their_primary_through_long_pauses() {

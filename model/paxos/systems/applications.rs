@@ -1,8 +1,8 @@
 //! Systems with a member's settings, for what applications need.
 
 use super::members::{
-    ANSWERED, CHOSEN, CLOSE, DECIDES, LISTENER, ONE, OWN_READS, READER, TRIMS, crash_of, founded,
-    ticking, with,
+    ANSWERED, CHOSEN, CLOSE, DECIDES, LISTENER, ONE, OWN_READS, READER, TRIMS, WRITER_AND_READER,
+    crash_of, founded, ticking, with,
 };
 use super::reads::{FRESH, SEES};
 use super::{
@@ -14,7 +14,7 @@ use crate::model::paxos::system::{
     Bounds, ClientBounds, Close, Crashes, LeaderBounds, LeftOut, System,
 };
 use crate::paxos::LeaderId;
-use crate::paxos::Timer::{Election, Handover, Heartbeat, Snapshot};
+use crate::paxos::Timer::{Apply, Election, Handover, Heartbeat, Snapshot};
 
 pub(super) const WHOLE: &str = "half a command is never applied";
 pub(super) const REACHED: &str = "what is done has reached the machine";
@@ -45,7 +45,7 @@ const NO_COMMANDS: &[LeftOut] = no_clients_and![
 const ONE_LEADER: &[LeftOut] =
     &[NONE_REJECTED, NONE_UNKNOWN, ALONE, NONE_FINAL, NONE_TRUE, NONE_OVER];
 
-pub(super) static APPLICATIONS: [System; 10] = [
+pub(super) static APPLICATIONS: [System; 13] = [
     System {
         name: "member-local-read",
         about: "a client reads from the state of a follower",
@@ -215,6 +215,51 @@ pub(super) static APPLICATIONS: [System; 10] = [
         also: &["a machine has each command once", "a reply is not kept"],
         left_out: ONE_LEADER,
         states: 33_309_706,
+        ..SYSTEM
+    },
+    System {
+        name: "member-slow",
+        about: "two leaders apply each command in a step of its own, and a successor takes over with a backlog",
+        bounds: Bounds {
+            leaders: &[
+                to_second(with(&[Apply, Handover], founder(&[1], 2))),
+                follower(&[1], &[Apply]),
+            ],
+            instances: 2,
+            ..ONE
+        },
+        also: &[CHOSEN],
+        left_out: no_clients_and![NONE_FINAL, NONE_TRUE, NONE_OVER],
+        states: 18_608,
+        ..SYSTEM
+    },
+    System {
+        name: "member-slow-read",
+        about: "a client writes and reads, while a command of the primary itself waits in its backlog",
+        bounds: Bounds {
+            leaders: &[with(&[Apply], founder(&[1], 1))],
+            instances: 2,
+            clients: &[WRITER_AND_READER],
+            ..ONE
+        },
+        also: &[FRESH, SEES, OWN_READS, "every request is answered"],
+        left_out: ONE_LEADER,
+        states: 600,
+        ..SYSTEM
+    },
+    System {
+        name: "member-slow-close",
+        about: "a Close waits in the backlog of a primary and of the leader that it adds",
+        bounds: Bounds {
+            leaders: &[with(&[Apply], founder(&[1], 1)), follower(&[1], &[Apply])],
+            instances: 2,
+            rounds: 2,
+            epochs: founded(1, 1, &[Close { leaders: &[1, 2], ..CLOSE }]),
+            ..ONE
+        },
+        also: &[CAN_BEGIN, DECIDES],
+        left_out: no_clients_and![NONE_FINAL, NONE_TRUE, NONE_OVER],
+        states: 2_556,
         ..SYSTEM
     },
 ];

@@ -1,8 +1,9 @@
 //! Checks the one bound on progress: while a [quorum](super::quorums) is sound and connected, nobody waits longer than
 //! [`CONSTANT`] and [`ELECTION_TIMEOUTS`] election timeouts for an answer, or for a [true refusal](super::refusals).
 //!
-//! The bound has no term for faults that are over. Work counts as service in two cases, where it is the only way to
-//! serve: while no leader with a ballot knows the whole log yet, and while more commands wait than the window holds.
+//! The bound has no term for faults that are over. Work counts as service in a few cases, where it is the only way to
+//! serve: while no leader with a ballot knows the whole log yet, and while more commands wait than the window holds,
+//! or than the slowest state machine applies in a second. A reader is also served while its member applies a backlog.
 
 use std::time::Duration;
 
@@ -51,17 +52,21 @@ pub struct ProgressChecker {
     known: u64,
     /// The last time at which work has counted as service.
     worked_at: Time,
+    /// For each member, the end of what it has applied, and the last time at which it has got on with a backlog.
+    backlogs: Vec<(Instance, Time)>,
     /// True if the bound applied to somebody at the last check.
     pub is_timing: bool,
     /// The longest wait while a quorum was sound.
     pub longest_wait: Duration,
 }
 
-/// Returns the longest time for which a leader waits for a heartbeat, with the syncs and the round trip of a campaign.
+/// Returns the longest time for which a leader waits for a heartbeat, with the syncs and the round trip of a campaign,
+/// and one command of the state machine.
 pub fn election_timeout(cluster: &Cluster) -> Duration {
     let timer = cluster.config.timing.election.as_ref().map_or(Duration::ZERO, |range| range.end);
     let settings = &cluster.settings;
-    timer + ELECTION_SYNCS * settings.slowest_sync() + settings.network.longest_round_trip()
+    let work = ELECTION_SYNCS * settings.slowest_sync() + settings.slowest_apply();
+    timer + work + settings.network.longest_round_trip()
 }
 
 pub fn bound(cluster: &Cluster) -> Duration {
@@ -75,6 +80,7 @@ impl ProgressChecker {
             log_end: Instance(0),
             known: 0,
             worked_at: Time::ZERO,
+            backlogs: vec![(Instance(0), Time::ZERO); cluster.members.len()],
             is_timing: false,
             longest_wait: Duration::ZERO,
         }
@@ -93,11 +99,16 @@ impl ProgressChecker {
         if self.has_worked(cluster, ledger, open_writes) {
             self.worked_at = cluster.now();
         }
+        self.follow_backlogs(cluster);
         self.is_timing = false;
         for wait in waits {
             let Some(sound_since) = self.servable_since(cluster, wait.who) else { continue };
             self.is_timing = true;
-            let waited = cluster.now() - wait.since.max(sound_since).max(self.worked_at);
+            let worked_at = match wait.who {
+                Waiter::Reader(member) => self.worked_at.max(self.backlogs[member].1),
+                Waiter::Client(..) => self.worked_at,
+            };
+            let waited = cluster.now() - wait.since.max(sound_since).max(worked_at);
             self.longest_wait = self.longest_wait.max(waited);
             if waited > bound(cluster) {
                 let who = match wait.who {
@@ -113,6 +124,17 @@ impl ProgressChecker {
             }
         }
         Ok(())
+    }
+
+    fn follow_backlogs(&mut self, cluster: &Cluster) {
+        for (member, (end, worked_at)) in cluster.members.iter().zip(&mut self.backlogs) {
+            let Some(learner) = member.leader().map(|leader| leader.learner()) else { continue };
+            let has_applied =
+                std::mem::replace(end, learner.first_unchosen()) < learner.first_unchosen();
+            if has_applied && learner.has_backlog() && !member.machine.apply.is_zero() {
+                *worked_at = cluster.now();
+            }
+        }
     }
 
     fn servable_since(&mut self, cluster: &Cluster, who: Waiter<'_>) -> Option<Time> {
@@ -142,7 +164,8 @@ impl ProgressChecker {
         let is_catching_up = with_ballot.all(|leader| leader.learner().first_unchosen() < end);
         let queued =
             leaders().map(|leader| leader.unanswered(false).0).fold(open_writes, usize::max);
-        let is_overloaded = queued as u64 > cluster.config.limits.window;
+        let is_overloaded = queued as u64 > cluster.config.limits.window
+            || cluster.settings.slowest_apply() * queued as u32 > CONSTANT / 2;
         is_catching_up && has_learned || is_overloaded && has_chosen
     }
 }

@@ -255,7 +255,7 @@ impl Endpoint {
                 return Err(io::ErrorKind::WouldBlock.into());
             };
             boxes.waited += until - now;
-            clock.pass(until - now);
+            clock.set(until);
         }
         if topology.is_off(to) {
             boxes.kept.push_back((clock.elapsed() + KEPT, to));

@@ -1,10 +1,11 @@
 //! The simulated environment, with virtual time, seeded randomness and in-memory disks.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use super::disk::Disk;
@@ -28,17 +29,48 @@ pub struct VirtualClock {
     nanos: Arc<AtomicU64>,
     /// How far the wall clock is ahead, in milliseconds.
     ahead: Arc<AtomicI64>,
+    ticker: Arc<Mutex<Option<Weak<dyn Ticker>>>>,
+}
+
+/// A thread that wakes at a fixed interval while the owner of a clock is held up.
+pub trait Ticker: Debug + Send + Sync {
+    fn interval(&self) -> Duration;
+
+    fn tick(&self, now: Instant);
 }
 
 impl Default for VirtualClock {
     fn default() -> Self {
-        VirtualClock { base: Instant::now(), nanos: Arc::default(), ahead: Arc::default() }
+        VirtualClock {
+            base: Instant::now(),
+            nanos: Arc::default(),
+            ahead: Arc::default(),
+            ticker: Arc::default(),
+        }
     }
 }
 
 impl VirtualClock {
     pub fn pass(&self, time: Duration) {
-        self.nanos.fetch_add(time.as_nanos() as u64, Ordering::Relaxed);
+        let end = self.elapsed() + time;
+        let ticker = self.ticker().as_ref().and_then(Weak::upgrade);
+        if let Some(ticker) = ticker {
+            let interval = ticker.interval().as_nanos();
+            for tick in self.elapsed().as_nanos() / interval + 1..=end.as_nanos() / interval {
+                self.set(Duration::from_nanos((tick * interval) as u64));
+                ticker.tick(self.now());
+            }
+        }
+        self.set(end);
+    }
+
+    fn ticker(&self) -> MutexGuard<'_, Option<Weak<dyn Ticker>>> {
+        self.ticker.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Calls this ticker while time [passes](Self::pass), for as long as it exists.
+    pub fn call(&self, ticker: Weak<dyn Ticker>) {
+        *self.ticker() = Some(ticker);
     }
 
     pub fn set(&self, elapsed: Duration) {

@@ -121,7 +121,7 @@ impl<const READS_TIME: bool, const VERSION: u32> Fragile<READS_TIME, VERSION> {
                     .ok_or("it is cut short")?,
                 false => (0, Ok(Self::default())),
             };
-            Ok(Lazy { state: state?, applied: Instance(applied), file })
+            Ok(Lazy { state: state?, applied: Instance(applied), is_in_batch: false, file })
         };
         if on_disk { AnyStateMachine::on_disk(open) } else { AnyStateMachine::new(Self::default()) }
     }
@@ -151,6 +151,7 @@ pub(super) const AILING: &str = "its disk is full";
 struct Lazy<const READS_TIME: bool, const VERSION: u32> {
     state: Fragile<READS_TIME, VERSION>,
     applied: Instance,
+    is_in_batch: bool,
     file: PathBuf,
 }
 
@@ -179,13 +180,22 @@ impl<const TIME: bool, const NEWEST: u32> DiskMachine for Lazy<TIME, NEWEST> {
         if IS_AILING.get() {
             return Err(AILING.into());
         }
-        if self.state.trail.is_multiple_of(8 + context.instance.0 / 64) {
-            Self::save(self, &mut create(&self.file)?)?;
-        }
+        self.is_in_batch = true;
         Ok(reply)
     }
 
+    fn finish_batch(&mut self) -> Result<(), DiskError> {
+        self.is_in_batch = false;
+        if self.state.trail.is_multiple_of(4 + self.applied.0 / 64) {
+            Self::save(self, &mut create(&self.file)?)?;
+        }
+        Ok(())
+    }
+
     fn view(&self) -> Result<Self, DiskError> {
+        if self.is_in_batch {
+            return Err("its batch is not finished".into());
+        }
         Ok(self.clone())
     }
 

@@ -17,6 +17,7 @@ mod machine_folder;
 pub mod machines;
 pub mod member;
 pub mod past;
+pub mod processor;
 pub mod role;
 pub mod settings;
 pub mod sockets;

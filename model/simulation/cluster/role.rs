@@ -9,10 +9,14 @@ use super::endpoint::{Endpoint, Place};
 use super::environment::{Time, VirtualClock};
 use super::keys::Holder;
 use super::member::Launch;
+use super::processor::{Processor, Speaker};
 use super::watched::{StepLog, Watched};
 use crate::config::ClusterConfig;
 use crate::env::Environment;
+use crate::env::buggify::Site;
 use crate::host::Host;
+use crate::host::actor::HostedActor;
+use crate::host::keep_alive::KeepAlive;
 use crate::host::prepared::Prepared;
 use crate::host::readers::Desk;
 use crate::host::stop::Stop;
@@ -48,6 +52,11 @@ pub struct Running {
     pub endpoint: Endpoint,
     pub(super) log: StepLog,
     pub(super) inbox: Queue,
+    pub(super) processor: Processor,
+    /// `None` for a mutant without a keep-alive.
+    pub(super) speaker: Option<Arc<Speaker>>,
+    /// When the last turn began, if the state machine has taken time in it.
+    pub(super) busy_since: Option<Time>,
     /// Where the member's own program orders views of the state, with the token that says that it has readers.
     pub desk: Option<(Arc<Desk>, Arc<()>)>,
     pub(super) turns: u64,
@@ -140,8 +149,27 @@ impl Role {
         let node =
             Node::with_rulebook(actor.role().clone(), Saving::Changes, timing, variant.rules);
         let log = StepLog::new(variant.level, fault);
-        let is_copied = self.kind == RoleKind::Acceptor || settings.program.can_be_copied();
-        let actor = Watched { id: me.id(), node, fault, log: log.clone(), is_copied };
+        let is_copied = self.kind == RoleKind::Acceptor
+            || settings.program.can_be_copied() && !settings.buggify.has(Site::ShortSlices);
+        let processor = Processor::new(&self.clock);
+        let actor = Watched {
+            id: me.id(),
+            node,
+            fault,
+            log: log.clone(),
+            is_copied,
+            processor: processor.clone(),
+        };
+        let mut speaker = None;
+        if fault != Some(ShellFault::NoKeepAlive) {
+            let running = speaker.insert(Arc::new(Speaker {
+                keep_alive: Arc::clone(&services.keep_alive),
+                party: me.party(),
+                interval: KeepAlive::interval(me.party(), actor.heartbeat_interval()),
+                endpoint: endpoint.clone(),
+            }));
+            self.clock.call(Arc::<Speaker>::downgrade(running));
+        }
         let journal = SimulatedJournal::new(journal, fault);
         let prepared = Prepared { me, actor, storage, journal, recorder, neighbour, services };
         let host =
@@ -152,6 +180,9 @@ impl Role {
             endpoint,
             log,
             inbox: Queue::new(if is_unbounded { usize::MAX } else { settings.queue }),
+            processor,
+            speaker,
+            busy_since: None,
             desk,
             turns: 0,
             free_at: Time::ZERO,

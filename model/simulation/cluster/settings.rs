@@ -60,6 +60,8 @@ pub struct Machine {
     pub drift: i64,
     /// The usual duration of a sync.
     pub sync: Duration,
+    /// The processor time of each command and each read of its state machine.
+    pub apply: Duration,
     /// True if every write needs free space, as on btrfs.
     pub copies_on_write: bool,
     /// The number of system calls that the journal's background thread makes before each call of its role.
@@ -107,6 +109,7 @@ impl Machine {
         is_spare: false,
         drift: 0,
         sync: Duration::from_millis(1),
+        apply: Duration::ZERO,
         copies_on_write: false,
         background_calls: 1,
         vote_gap: 0,
@@ -180,6 +183,11 @@ impl Settings {
     /// Returns the longest usual sync of any machine.
     pub fn slowest_sync(&self) -> Duration {
         self.machines.iter().map(|machine| machine.sync).max().unwrap_or_default()
+    }
+
+    /// Returns the longest time that any machine takes for a command.
+    pub fn slowest_apply(&self) -> Duration {
+        self.machines.iter().map(|machine| machine.apply).max().unwrap_or_default()
     }
 
     /// Returns the configuration file of the founders.

@@ -14,6 +14,7 @@ use super::role::{Receiver, Running};
 use super::summary::Summary;
 use super::watched::{Step, Traffic};
 use super::{Cluster, Event};
+use crate::host::keep_alive::MAX_BUSY;
 use crate::host::stop::Stop;
 use crate::model::simulation::mutants::ShellFault;
 use crate::net::pump::Turn as _;
@@ -70,10 +71,40 @@ impl Cluster {
         let now = self.now;
         let Some(running) = self.running_at(place) else { return };
         let Some(datagram) = running.endpoint.open(datagram) else { return };
+        if running.busy_since.is_some()
+            && now < running.free_at
+            && self.answer_for(place, &datagram)
+        {
+            return;
+        }
+        let Some(running) = self.running_at(place) else { return };
         // The queue drops the datagram if it is full.
         running.inbox.push(datagram);
         let at = running.reads_at(now);
         self.plan_turn(place, at);
+    }
+
+    /// Offers a datagram to the keep-alive of a leader that is in a long turn. Returns true if that has answered it.
+    fn answer_for(&mut self, place: Place, datagram: &Datagram) -> bool {
+        let member = &self.members[self.member_at(place)];
+        let local = member.local(self.now);
+        let role = self.role_at(place);
+        let Some(Running { speaker: Some(speaker), busy_since: Some(since), .. }) = &role.running
+        else {
+            return false;
+        };
+        let busy_for = self.now - *since;
+        if member.is_paused || !(speaker.interval..MAX_BUSY).contains(&busy_for) {
+            return false;
+        }
+        // The role's clock is at the end of its turn.
+        let end = role.clock.elapsed();
+        role.clock.set(local);
+        let is_answered = speaker.keep_alive.answerer(busy_for, &speaker.endpoint)(datagram);
+        role.clock.set(end);
+        let sent = speaker.endpoint.take_sent();
+        self.carry(place, local, sent);
+        is_answered
     }
 
     /// Lets a role take a turn as soon as it is free.
@@ -107,6 +138,7 @@ impl Cluster {
         }
 
         role.clock.set(began);
+        running.processor.set_cost(member.machine.apply);
         let queued = running.inbox.len();
         let mut batch = Vec::new();
         running.inbox.fill(&mut batch);
@@ -115,6 +147,8 @@ impl Cluster {
         let result = ailing_if(member.software.is_ailing, || running.host.turn(&mut batch));
         let ends = now + (role.clock.elapsed() - began) + TURN_TIME + DATAGRAM_TIME * count;
         running.free_at = ends;
+        let has_applied = Summary::of(running.host.state()).chosen > before.chosen;
+        running.busy_since = (has_applied && !member.machine.apply.is_zero()).then_some(now);
         let has_more = running.inbox.len() > 0;
         let deadline = running.host.deadline().map(|at| role.clock.until(at));
         let calls_neighbour = neighbour.is_some_and(|neighbour| send_local(running, neighbour));

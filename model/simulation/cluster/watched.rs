@@ -10,10 +10,12 @@ use rustc_hash::FxBuildHasher;
 use stateright::actor::{Actor, Command as Effect, Id, Out};
 
 use super::endpoint::{Sent, messages_in};
+use super::processor::Processor;
 use super::traced::{Cause, TraceLevel, TracedStep};
 use crate::host::actor::HostedActor;
 use crate::membership::party::Party;
 use crate::model::simulation::mutants::ShellFault;
+use crate::paxos::budget::Budget;
 use crate::paxos::{
     Ballot, Checks, Command, CommandRef, Decree, Instance, Invariants, Message, Node, PAXOS,
     Record, Rulebook, Rules, Setup, State, Storage, Timer, Vote,
@@ -265,6 +267,7 @@ pub struct Watched {
     pub log: StepLog,
     /// True if the actor's state can be copied, so that some steps can be taken twice.
     pub is_copied: bool,
+    pub processor: Processor,
 }
 
 impl Watched {
@@ -276,8 +279,8 @@ impl Watched {
     /// Now and then, takes a step as the model checker does, on a state that is only lent. Returns the next state.
     fn step_as_in_model(&self, state: &State, src: Id, message: &Message) -> Option<State> {
         let number = self.log.with(|recorded| recorded.seen);
-        // A copy takes as long as the log is, so they become ever rarer.
-        if !self.is_copied || !REPEATED_STEPS.contains(&number) {
+        // A copy takes as long as the log is, so they become ever rarer. A step that takes time would stop elsewhere.
+        if !self.is_copied || !REPEATED_STEPS.contains(&number) || !self.processor.is_free() {
             return None;
         }
         let mut lent = Cow::Borrowed(state);
@@ -309,7 +312,7 @@ impl Watched {
                         (message, state.as_leader())
                         && epoch == leader.epoch().number
                     {
-                        step.leads = Some((*ballot, leader.learner().first_unchosen()));
+                        step.leads = Some((*ballot, leader.learner().backlog_end()));
                     }
                     if counts(message) && step.said.last() != Some(message) {
                         step.epoch = epoch;
@@ -372,6 +375,10 @@ impl Actor for Watched {
 }
 
 impl HostedActor for Watched {
+    fn set_budget(&mut self, budget: Arc<dyn Budget>) {
+        self.node.set_budget(Arc::new(self.processor.charge(budget, self.fault)));
+    }
+
     fn election_timeout(&self) -> Option<Duration> {
         self.node.timing().election.as_ref().map(|range| range.start)
     }

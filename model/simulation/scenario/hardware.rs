@@ -7,6 +7,7 @@ use fastrand::Rng;
 use super::Theme;
 use crate::member::run::QUEUE;
 use crate::membership::identity::ClusterId;
+use crate::model::simulation::clients::Load;
 use crate::model::simulation::cluster::links::Noise;
 use crate::model::simulation::cluster::settings::{Machine, Network, SLOW_SYNC, Settings, Timing};
 use crate::model::simulation::random::{magnitude, micros, one_in, one_of, up_to};
@@ -17,6 +18,9 @@ use crate::storage::journal::segment::{SEGMENT, SMALLEST_SEGMENT};
 /// The longest sync of a fast disk and of a slow one, in microseconds.
 const FAST_DISK: u64 = 5_000;
 const SLOW_DISK: u64 = 500_000;
+
+/// The time for which a state machine applies the commands of the usual clients, at most.
+const MAX_APPLYING: Duration = Duration::from_secs(10);
 
 pub(super) fn draw(random: &mut Rng, theme: Theme, changes_members: bool) -> Settings {
     let is_slow = theme == Theme::Storms && one_in(random, 10);
@@ -97,6 +101,27 @@ fn draw_machine(random: &mut Rng, roles: Machine, slowest_sync: u64) -> Machine 
         vote_gap: one_of(random, &[0, 0, 0, 1, 2, 10]),
         ..roles
     }
+}
+
+/// Lets the state machines of some clusters take time: all the same, or each its own.
+pub(super) fn draw_processors(random: &mut Rng, cluster: &mut Settings, load: &mut Load) {
+    if cluster.past > 100 || !one_in(random, 5) {
+        return;
+    }
+    // Now and then one command takes longer than an election timeout.
+    let slowest = if one_in(random, 6) {
+        micros(random, 50_000, 400_000)
+    } else {
+        micros(random, 100, 30_000)
+    };
+    let are_equal = random.bool();
+    for machine in &mut cluster.machines {
+        machine.apply =
+            if are_equal || random.bool() { slowest } else { slowest / random.u32(2..100) };
+    }
+    // A member applies all commands again after a restart without a snapshot, and no run may take long.
+    let max_commands = MAX_APPLYING.div_duration_f64(slowest) as u64 / load.clients as u64;
+    load.pace.commands = load.pace.commands.min(max_commands.max(1));
 }
 
 pub fn draw_network(random: &mut Rng) -> Network {

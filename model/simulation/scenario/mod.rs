@@ -24,6 +24,7 @@ use super::cluster::settings::{SLOW_SYNC, Settings, Timing};
 use super::faults::fault::{Fault, Planned};
 use super::random::one_in;
 use crate::env::buggify::Buggify;
+use crate::host::time_slice::SLICE;
 use crate::paxos::Limits;
 
 #[derive(Clone, Debug)]
@@ -80,6 +81,7 @@ impl Scenario {
         };
         let mut cluster = hardware::draw(random, theme, changes_members);
         let mut load = features::draw(random, theme, &mut cluster, application);
+        hardware::draw_processors(random, &mut cluster, &mut load);
         let (faults, healed_at) = timeline::draw(random, theme, &cluster, &load);
         if theme != Theme::Duel && !one_in(random, 4) {
             load.pace.bursts = timeline::bursts(random, &faults);
@@ -107,6 +109,7 @@ impl Scenario {
         };
         let may_miss_each_other = self.has(|fault| !is_harmless(fault))
             || self.cluster.slowest_sync() >= SLOW_SYNC
+            || self.cluster.slowest_apply() >= SLICE
             || self.cluster.has_spares();
         Expectations {
             queries: self.queries.clone(),
@@ -157,6 +160,7 @@ impl Scenario {
             ("a start from a backup", cluster.begins_with_backup),
             ("snapshots", cluster.limits.snapshot < Limits::default().snapshot),
             ("disks with syncs over 50 ms", cluster.slowest_sync() > SLOW_SYNC),
+            ("state machines that take time", !cluster.slowest_apply().is_zero()),
             ("round trips over 10 ms", cluster.network.delay > Duration::from_millis(5)),
             ("the timing of real machines", cluster.timing == Timing::Tolerant),
             ("keys", cluster.has_keys),

@@ -31,7 +31,7 @@ use super::view::View;
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::paxos::limits::{MOST_READS, WINDOW_BYTES};
 use crate::paxos::log_time::LEASE_TIME;
-use crate::paxos::{CommandRef, Invariants, RequestId, Timer};
+use crate::paxos::{CommandRef, Instance, Invariants, RequestId, Timer};
 use crate::wire::keys::Quota;
 
 /// The lowest limit on a leader's unanswered commands. It applies even if the leader is configured to propose fewer
@@ -62,6 +62,8 @@ pub struct Clients {
     commands: Lane,
     reads: Lane,
     window: Window,
+    /// The instance before which new commands must stay, while followers have a long [backlog](super::backlog).
+    held_back_at: Option<Instance>,
     /// When the current period of the rate limit on new sessions ends. The counts in `opened` are then reset.
     period_ends: Option<Instant>,
     /// How many sessions each client machine has asked to open in the current period.
@@ -140,6 +142,10 @@ impl Clients {
         self.reads.begin_turn();
     }
 
+    pub fn hold_back(&mut self, at: Option<Instance>) {
+        self.held_back_at = at;
+    }
+
     pub fn window_bytes(&self) -> usize {
         self.window.bytes
     }
@@ -155,7 +161,10 @@ impl Clients {
             (view.limit(MAX_READS), WINDOW_BYTES)
         } else {
             let window = view.setup.map_or(0, |setup| setup.limits.window as usize);
-            (window.max(view.limit(MIN_WINDOW)), self.window.bytes)
+            let followers =
+                self.held_back_at.map_or(u64::MAX, |at| at.0.saturating_sub(view.end().0));
+            let followers = usize::try_from(followers).unwrap_or(usize::MAX);
+            (window.max(view.limit(MIN_WINDOW)).min(followers), self.window.bytes)
         };
         let (unanswered, unanswered_bytes) = match view.leader() {
             Some(leader) => leader.unanswered(is_read),

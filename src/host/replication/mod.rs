@@ -103,9 +103,9 @@ impl Replication {
             ((_, Message::Trimmed { .. }), State::Acceptor(acceptor)) => {
                 self.shared.lock().hold_back(message, acceptor);
             }
-            ((_, Message::Chosen { first, decrees, .. }), State::Leader(_)) => {
+            ((_, Message::Chosen { first, decrees, .. }), State::Leader(leader)) => {
                 let page_size = view.setup.map_or(PAGE, |setup| setup.limits.page);
-                if *first <= view.end() && decrees.size() >= page_size {
+                if decrees.size() >= page_size && *first <= leader.learner().backlog_end() {
                     self.last_page_at = Some(view.now);
                 }
             }

@@ -1,4 +1,4 @@
-//! The way from one pump of a member into the other.
+//! The way into a pump, for the other pump of its member, and for its [keep-alive](crate::host::keep_alive).
 //!
 //! Frames between the two roles of a member need no socket. A reader whose own actor has nothing left to do also
 //! **visits** the other actor: it runs one turn for these frames itself, if that actor is free and its turns are quick.
@@ -12,6 +12,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use super::source::Reader;
 use super::{End, Shared, Source, Turn};
 use crate::env::counters::Counters;
 use crate::env::threads::{Fault, Lock, Sleeper, Threads};
@@ -27,6 +28,9 @@ pub(super) trait Inside: Send + Sync {
     /// If the caller may visit, and does, `leaves` is called before the turn. The list then gets the turn's frames for
     /// the caller's own actor.
     fn enter(&self, datagrams: &mut Vec<Datagram>, leaves: Option<&mut dyn FnMut()>);
+
+    /// See [`Door::serve_waiting`].
+    fn serve_waiting(&self, serves: &mut dyn FnMut(&Datagram) -> bool);
 }
 
 /// The way into a pump. It drops and counts all datagrams while the pump does not run.
@@ -68,6 +72,13 @@ impl<T: Threads> Door<T> {
         self.inside.with(|it| *it = Some(inside));
     }
 
+    /// Offers `serves` the datagrams that wait for a long turn. Those for which it returns true count as handled.
+    pub fn serve_waiting(&self, serves: &mut dyn FnMut(&Datagram) -> bool) {
+        if let Some(inside) = self.inside.with(|inside| inside.as_ref()?.upgrade()) {
+            inside.serve_waiting(serves);
+        }
+    }
+
     /// See [`Inside::enter`].
     pub(super) fn enter(&self, datagrams: &mut Vec<Datagram>, leaves: Option<&mut dyn FnMut()>) {
         match self.inside.with(|it| it.as_ref()?.upgrade()) {
@@ -99,6 +110,22 @@ impl<T: Threads, S: Source, U: Turn<Error: Send> + Send + 'static> Inside for Sh
             leaves();
             self.visit(actor, datagrams);
         }
+    }
+
+    fn serve_waiting(&self, serves: &mut dyn FnMut(&Datagram) -> bool) {
+        self.mailbox.with(|mailbox| {
+            // If the only reader runs the turn, the datagrams still wait in the socket. That reader finds them in the
+            // queue afterwards.
+            if mailbox.is_reader_busy && self.stopper.source.has_more() {
+                let mut came = Vec::new();
+                // The reader will meet an error of the source itself.
+                let _ = Reader::new(&*self.stopper.source).receive_all(&mut came);
+                for datagram in came {
+                    self.queue(mailbox, datagram);
+                }
+            }
+            self.counters.handled.add(mailbox.queue.take_if(serves) as u64);
+        });
     }
 }
 

@@ -18,6 +18,8 @@ pub(super) struct Mailbox<U: Turn> {
     pub(super) alarm: Option<Instant>,
     /// True while the only reader runs a turn of the neighbour. The timekeeper then reads, under this lock.
     pub(super) is_reader_away: bool,
+    /// True while the only reader runs a turn of its own actor. Another thread may then read, under this lock.
+    pub(super) is_reader_busy: bool,
     /// True while a thread of the neighbour has the actor.
     pub(super) has_visitor: bool,
     /// How a visitor's turn has failed.
@@ -40,6 +42,7 @@ impl<U: Turn> Mailbox<U> {
             failed: None,
             alarm: None,
             is_reader_away: false,
+            is_reader_busy: false,
             has_visitor: false,
             end: None,
             is_closed: false,

@@ -126,13 +126,21 @@ pub struct Pump<T: Threads, S> {
     readers: usize,
     /// The pump's own door, and that of its neighbour.
     doors: Option<[Door<T>; 2]>,
+    side_door: Option<Door<T>>,
 }
 
 impl<T: Threads, S: Source> Pump<T, S> {
     /// Creates a pump whose queue holds at most `queue` datagrams.
     pub fn new(source: Arc<S>, queue: usize, counters: Arc<Counters>) -> Self {
         let stopped = Arc::new(T::Lock::new(false));
-        Pump { stopper: Stopper { stopped, source }, counters, queue, readers: 2, doors: None }
+        Pump {
+            stopper: Stopper { stopped, source },
+            counters,
+            queue,
+            readers: 2,
+            doors: None,
+            side_door: None,
+        }
     }
 
     /// Lets a single thread read the source. Datagrams that arrive during a turn then wake no thread, but the source
@@ -146,6 +154,11 @@ impl<T: Threads, S: Source> Pump<T, S> {
         Pump { doors, ..self }
     }
 
+    /// Returns a door through which another thread [serves](Door::serve_waiting) datagrams during a long turn.
+    pub fn side_door(&mut self) -> Door<T> {
+        self.side_door.get_or_insert_with(|| Door::new(Arc::clone(&self.counters))).clone()
+    }
+
     /// A handle with which another thread stops the pump.
     pub fn stopper(&self) -> Stopper<T, S> {
         self.stopper.clone()
@@ -157,14 +170,16 @@ impl<T: Threads, S: Source> Pump<T, S> {
     where
         U: Turn<Error: Send> + Send + 'static,
     {
-        let Pump { stopper, counters, queue, readers, doors } = self;
+        let Pump { stopper, counters, queue, readers, doors, side_door } = self;
         let timekeeper = T::Sleeper::current();
         actor.set_waker(waker(timekeeper.clone()));
         let (door, neighbour) = doors.map(|[own, other]| (own, other)).unzip();
         let (mailbox, reads_alone) = (T::Lock::new(Mailbox::new(queue, actor)), readers == 1);
         let own =
             Arc::new(Shared { stopper, counters, mailbox, timekeeper, reads_alone, neighbour });
-        door.into_iter().for_each(|door| door.open(Arc::<Shared<T, S, U>>::downgrade(&own)));
+        for door in door.into_iter().chain(side_door) {
+            door.open(Arc::<Shared<T, S, U>>::downgrade(&own));
+        }
         let readers = (0..readers).map(|_| {
             let shared = Arc::clone(&own);
             T::spawn("synod-reader", move || shared.read())
@@ -207,6 +222,8 @@ struct Lists {
     batch: Vec<Datagram>,
     /// What the last turn has left for the neighbour.
     local: Vec<Datagram>,
+    /// True if no other thread of the pump reads the socket.
+    is_only_reader: bool,
 }
 
 /// Stops the other threads of the pump when the current thread ends, even if it panics.
@@ -225,7 +242,8 @@ impl<T: Threads, S: Source, U: Turn<Error: Send> + Send + 'static> Shared<T, S, 
     /// Reads the socket, and runs the actor's turns for the datagrams.
     fn read(&self) -> Result<(), End<U::Error>> {
         let _guard = StopsOthers(&self.stopper, &self.timekeeper);
-        let (mut reader, mut lists) = (Reader::new(&*self.stopper.source), Lists::default());
+        let mut reader = Reader::new(&*self.stopper.source);
+        let mut lists = Lists { is_only_reader: self.reads_alone, ..Lists::default() };
         while !self.stopper.is_stopped() {
             let mut received = match self.reads_alone {
                 true => reader.receive_all(&mut lists.came),
@@ -335,15 +353,17 @@ impl<T: Threads, S: Source, U: Turn<Error: Send> + Send + 'static> Shared<T, S, 
     /// their list.
     fn take_turns(
         &self,
-        Lists { came, batch, local }: &mut Lists,
+        Lists { came, batch, local, is_only_reader }: &mut Lists,
         now: Option<Instant>,
         read_on: &mut impl FnMut(&U, &mut Vec<Datagram>),
     ) -> Result<(), End<U::Error>> {
+        let is_only_reader = *is_only_reader;
         let mut back = None;
         let next = |back, came: &mut Vec<Datagram>, batch: &mut Vec<Datagram>| {
             self.mailbox.with(|mailbox| {
                 came.drain(..).for_each(|datagram| self.queue(mailbox, datagram));
                 let next = mailbox.next(back, batch, now);
+                mailbox.is_reader_busy |= is_only_reader && next.is_some();
                 if next.is_none() && now.is_none() {
                     self.advance_alarm(mailbox, mailbox.deadline());
                 }
@@ -352,7 +372,11 @@ impl<T: Threads, S: Source, U: Turn<Error: Send> + Send + 'static> Shared<T, S, 
         };
         while let Some(mut actor) = next(back.take(), came, batch) {
             self.deliver(local);
-            if let Err(error) = self.turn(&mut actor, batch) {
+            let turned = self.turn(&mut actor, batch);
+            if is_only_reader && T::FAULT != Some(Fault::TwoReadAtOnce) {
+                self.mailbox.with(|mailbox| mailbox.is_reader_busy = false);
+            }
+            if let Err(error) = turned {
                 self.mailbox.with(|mailbox| mailbox.failed = Some(actor));
                 return Err(End::Turn(error));
             }

@@ -56,6 +56,20 @@ impl Queue {
         has_room
     }
 
+    /// Removes the datagrams for which `takes` returns true, and returns their number.
+    pub(crate) fn take_if(&mut self, takes: &mut dyn FnMut(&Datagram) -> bool) -> usize {
+        let before = self.len();
+        self.first.take_if(|first| takes(first));
+        self.others.retain(|datagram| {
+            let is_taken = takes(datagram);
+            if is_taken {
+                self.shares.release(datagram.from, datagram.bytes.len());
+            }
+            !is_taken
+        });
+        before - self.len()
+    }
+
     /// Moves datagrams from the front of the queue to an empty batch, as many as one turn can handle.
     pub(crate) fn fill(&mut self, batch: &mut Vec<Datagram>) {
         let mut bytes = self.first.as_ref().map_or(0, |first| first.bytes.len());

@@ -358,7 +358,8 @@ impl Leader {
             self.send_to_acceptors(&Message::Heartbeat { ballot, chosen }, step);
         }
         self.announce_trimmed(state, step);
-        let (from, until) = (chosen, state.snapshots.trimmed());
+        let from = state.learner.backlog_end();
+        let until = state.snapshots.trimmed();
         if from < until && self.setup.has(Switch::QuorumChecks) {
             // Its promises came from acceptors that lag too. The others no longer vote for what it proposes.
             step.broadcast(self.others(), &Message::CatchUp { from, until });
@@ -386,10 +387,7 @@ impl Leader {
         state.failed = 0;
         self.restart_election_timer(state, step);
         self.announce_snapshot(state, src, step);
-        let from = state.learner.first_unchosen();
-        if from < chosen {
-            step.send(src, Message::CatchUp { from, until: chosen });
-        }
+        self.catch_up(state, src, chosen, step);
     }
 
     /// Stops proposing or campaigning, and redirects waiting clients to the new primary, if it is

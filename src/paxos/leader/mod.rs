@@ -36,6 +36,7 @@ use self::promise_pages::PromisePages;
 use self::reads::Reads;
 use self::snapshot::KnownSnapshots;
 use super::block::Block;
+use super::budget::Work;
 use super::executor::Executor;
 use super::learner::Learner;
 use super::limits::Limits;
@@ -559,13 +560,33 @@ impl Leader {
     /// Executes newly chosen decrees, starting at instance `before`, and answers the clients that
     /// sent the commands.
     pub(super) fn advance(&self, state: &mut State, before: Instance, step: &mut Step) {
+        self.execute(state, before, step);
+        self.follow_up(state, before, step);
+    }
+
+    /// Goes on with the backlog.
+    pub(super) fn on_apply_timeout(&self, state: &mut State, step: &mut Step) {
+        let before = state.learner.first_unchosen();
+        state.learner.resume();
+        self.advance(state, before, step);
+        self.continue_campaign(state, step);
+    }
+
+    /// Executes the decrees from `before` on, until the budget is spent. The rest becomes the backlog.
+    #[inline]
+    fn execute(&self, state: &mut State, before: Instance, step: &mut Step) {
         let State { stance, learner, executor, snapshots, .. } = state;
+        let mut deferred = None;
         let limits = &self.setup.limits;
         let retention = (step.rules.retention)(limits, stance);
         let log = |i| learner.get(i).and_then(step.rules.command_of);
         'log: for (first, decrees) in learner.blocks(before..learner.first_unchosen()) {
             for (instance, decree) in first.number((step.rules.executed)(&decrees).iter()) {
                 if let Some(command) = (step.rules.command_of)(decree) {
+                    if !step.begins(Work::Apply) {
+                        deferred = Some(instance);
+                        break 'log;
+                    }
                     if executor.execute(instance, command, log, retention, step.rules) {
                         break 'log;
                     }
@@ -576,6 +597,14 @@ impl Leader {
                 snapshots.executed(instance, decree, executor, &self.setup, step);
             }
         }
+        if let Some(from) = deferred {
+            (step.rules.defer)(learner, from);
+        }
+    }
+
+    /// Does all that has waited for the decrees from `before` on, which are now executed.
+    #[inline]
+    fn follow_up(&self, state: &mut State, before: Instance, step: &mut Step) {
         if state.executor.machine().has_applied() > Some(before) {
             step.set(Timer::Flush);
         }
@@ -583,6 +612,9 @@ impl Leader {
             (step.rules.void)(&mut state.learner, state.executor.epoch().begin);
             state.serve_local_reads(step);
             return self.announce_chosen(state, before, step);
+        }
+        if state.learner.has_backlog() {
+            step.set(Timer::Apply);
         }
         state.serve_local_reads(step);
         self.announce_chosen(state, before, step);
@@ -720,14 +752,22 @@ impl Leader {
         step: &mut Step,
     ) {
         let before = state.learner.first_unchosen();
+        let lacked = state.learner.backlog_end();
         let decrees = state.learner.with_room(first, decrees, self.setup.capacities.beyond_bytes);
         state.learner.learn(first, &decrees);
         self.close_proposals(state, span(first, &decrees));
         self.advance(state, before, step);
-        let from = state.learner.first_unchosen();
         self.continue_campaign(state, step);
-        if before < from && from < until {
-            step.send(src, Message::CatchUp { from, until });
+        if lacked < state.learner.backlog_end() {
+            self.catch_up(state, src, until, step);
+        }
+    }
+
+    /// Asks a leader for the decrees before `until` that this one lacks, unless its backlog has no room for them.
+    pub(super) fn catch_up(&self, state: &State, peer: Id, until: Instance, step: &mut Step) {
+        let from = state.learner.backlog_end();
+        if from < until && state.learner.backlog_is_below(self.setup.capacities.beyond_bytes) {
+            step.send(peer, Message::CatchUp { from, until });
         }
     }
 }

@@ -19,6 +19,7 @@ use stateright::actor::Id;
 use super::command_queue::CommandQueue;
 use super::{Leader, Stance, State};
 use crate::paxos::acceptor::{self, Acceptor};
+use crate::paxos::budget::Work;
 use crate::paxos::executor::{Done, Executor};
 use crate::paxos::invariants::{Invariants, holds};
 use crate::paxos::limits::MAX_COMMAND;
@@ -185,7 +186,9 @@ impl Leader {
         };
         let mut weight = 0;
         while let Some(poll) = reads.polls.front_mut().filter(is_ready) {
-            if self.setup.has(Switch::Batching) && weight >= self.setup.capacities.read_weight {
+            let is_heavy =
+                self.setup.has(Switch::Batching) && weight >= self.setup.capacities.read_weight;
+            if is_heavy || !step.begins(Work::Query) {
                 return step.set(Timer::Propose);
             }
             poll.reads -= 1;

@@ -324,7 +324,7 @@ impl Leader {
     /// know the decrees below `until` must ask the other leaders for them.
     pub(crate) fn on_trimmed(&self, state: &mut State, until: Instance, step: &mut Step) {
         state.snapshots.trimmed = until.max(state.snapshots.trimmed);
-        let from = state.learner.first_unchosen();
+        let from = state.learner.backlog_end();
         if from < until && matches!(state.stance, Stance::Candidate(_)) {
             step.broadcast(self.others(), &Message::CatchUp { from, until });
         }

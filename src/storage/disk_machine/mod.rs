@@ -105,6 +105,15 @@ pub trait DiskMachine: Send + 'static {
     /// members, again and again.
     fn apply(&mut self, context: Context, command: &[u8]) -> Result<Vec<u8>, DiskError>;
 
+    /// Ends a batch of commands. A machine may apply a whole batch in one transaction, and commit it here.
+    ///
+    /// The member calls this after some commands, before it sends their replies, and before any other method but
+    /// [`apply`](DiskMachine::apply). A batch lasts about 10 ms at most, plus its last command. An error or a panic stops
+    /// this member. After an error of `apply`, the batch is not finished: the member drops the machine.
+    fn finish_batch(&mut self) -> Result<(), DiskError> {
+        Ok(())
+    }
+
     /// The state as it is now. The member waits for this call, so it must be quick. After an error or a panic, the
     /// member goes on: a look fails, and a snapshot is tried again.
     fn view(&self) -> Result<Self::View, DiskError>;

@@ -5,14 +5,14 @@
 //! **Architecture invariant: after a failure, the machine gets no command.** The host sees the failure before it sends
 //! anything, and stops.
 //!
-//! **Architecture invariant: only `apply` can be such a failure.** All other calls change nothing. What makes them fail
+//! **Architecture invariant: only `apply` and `finish_batch` can be such a failure.** All other calls change nothing. What makes them fail
 //! at one member, such as a client's read, would make them fail at the next, and stop the cluster.
 
 use std::any::Any;
 use std::io::{self, BufWriter, Read, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -31,6 +31,7 @@ const PIECE: Limit = Limit::new(1 << 20, Site::ShortSnapshotParts, 200);
 trait Open: Send {
     fn applied(&self) -> Result<Instance, DiskError>;
     fn apply(&mut self, context: Context, command: &[u8]) -> Result<Vec<u8>, DiskError>;
+    fn finish_batch(&mut self) -> Result<(), DiskError>;
     fn view(&self) -> Result<AnyView, DiskError>;
     fn query(&self, command: &[u8]) -> Result<Option<Vec<u8>>, DiskError>;
     fn bump_revision(&mut self, by: u64) -> Result<Option<u64>, DiskError>;
@@ -45,6 +46,10 @@ impl<M: DiskMachine> Open for M {
 
     fn apply(&mut self, context: Context, command: &[u8]) -> Result<Vec<u8>, DiskError> {
         M::apply(self, context, command)
+    }
+
+    fn finish_batch(&mut self) -> Result<(), DiskError> {
+        M::finish_batch(self)
     }
 
     fn view(&self) -> Result<AnyView, DiskError> {
@@ -84,6 +89,8 @@ struct Kind {
 /// An open machine with its folder.
 struct Generation {
     machine: Mutex<Box<dyn Open>>,
+    /// True if the machine has applied a command since the end of its last batch. It changes only under the lock.
+    is_in_batch: AtomicBool,
     failure: OnceLock<String>,
     /// The number of calls that have failed without stopping the member.
     harmless_failures: AtomicU64,
@@ -187,6 +194,7 @@ impl OnDisk {
         let harmless_failures = AtomicU64::new(0);
         Ok(Arc::new(Generation {
             machine,
+            is_in_batch: AtomicBool::new(false),
             failure: OnceLock::new(),
             harmless_failures,
             bytes,
@@ -214,12 +222,26 @@ impl OnDisk {
         live.as_deref().map_err(String::clone)
     }
 
+    /// Lets the machine store the commands that it has applied. See [`failure`](Self::failure) for the result.
+    pub fn finish_batch(&self) {
+        if matches!(self.live.get(), Some(Ok(live)) if live.is_in_batch.load(Relaxed)) {
+            let _ = self.call(|_| Ok(()));
+        }
+    }
+
+    /// Calls any function but `apply`, after the end of the current batch.
     fn call<T>(
         &self,
         call: impl FnOnce(&mut dyn Open) -> Result<T, DiskError>,
     ) -> Result<T, String> {
         let live = self.live()?;
         let mut machine = live.machine.lock().unwrap_or_else(PoisonError::into_inner);
+        if live.is_in_batch.swap(false, Relaxed)
+            && live.failure.get().is_none()
+            && let Err(words) = guarded(|| machine.finish_batch())
+        {
+            live.failure.get_or_init(|| words);
+        }
         match live.failure.get() {
             None => guarded(|| call(&mut **machine)),
             Some(words) => Err(words.clone()),
@@ -370,13 +392,15 @@ impl Read for Source<'_> {
 
 impl Object for OnDisk {
     fn apply_at(&mut self, context: Context, command: &[u8], reply: &mut Vec<u8>) {
-        match self.call(|machine| machine.apply(context, command)) {
+        let Ok(live) = self.live() else { return };
+        let mut machine = live.machine.lock().unwrap_or_else(PoisonError::into_inner);
+        if live.failure.get().is_some() {
+            return;
+        }
+        live.is_in_batch.store(true, Relaxed);
+        match guarded(|| machine.apply(context, command)) {
             Ok(own) => *reply = own,
-            Err(words) => {
-                if let Ok(live) = self.live() {
-                    live.failure.get_or_init(|| words);
-                }
-            }
+            Err(words) => _ = live.failure.get_or_init(|| words),
         }
     }
 

@@ -11,10 +11,10 @@ use crate::paxos::{
     Message, Record, Refusal, RequestId, Vote,
 };
 use crate::status::{
-    AcceptorStatus, LeaderStatus, Noticed, Page, Report, RoleStatus, SlowDisk, Status,
-    StatusRequest, StoreStatus, Versions,
+    AcceptorStatus, BacklogReport, LeaderStatus, Noticed, Page, Report, RoleStatus, SlowDisk,
+    Status, StatusRequest, StoreStatus, Versions,
 };
-use crate::status::{HealthState, MachineDigest, RoleFinding, Work, topic};
+use crate::status::{BacklogReport, HealthState, MachineDigest, RoleFinding, Work, topic};
 use crate::storage::history_hash::HistoryDigest;
 use crate::storage::journal::JournalStats;
 use crate::storage::journal::identity::JournalId;
@@ -316,6 +316,10 @@ fn finding(random: &mut Rng) -> RoleFinding {
 fn report(random: &mut Rng) -> Report {
     if random.u8(..16) == 0 {
         return Report::Findings(list(random, 3, finding));
+    }
+    if random.u8(..16) == 0 {
+        let backlog = BacklogReport { applied: instance(random), window: number(random) };
+        return if random.bool() { Report::Backlog(backlog) } else { Report::SlowDisk };
     }
     if random.u8(..16) == 0 {
         return Report::MachineDigest(MachineDigest {

@@ -1,0 +1,180 @@
+//! Keeps a primary from running away from followers whose state machines are slower than its own.
+//!
+//! A leader's **backlog** is the commands that it knows to be chosen, and has not applied yet. A new primary serves
+//! only once it has applied its backlog. So if all followers have a long one, a failover is a long outage.
+//!
+//! A follower whose backlog lasts measures how many decrees it applies in [`TARGET`], and reports this **window** to the
+//! primary, like the receive window of TCP. The primary takes new commands only as far as a majority of the leaders has
+//! room in its windows. A follower that reports nothing counts as keeping up, so one that is down holds nothing back.
+//!
+//! This only delays requests, so the protocol knows nothing of it.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use super::outbox::{Outbox, Parcel};
+use super::view::View;
+use crate::membership::party::Party;
+use crate::paxos::{Instance, Invariants, LeaderId, Stance, holds};
+use crate::status::{BacklogReport, HealthState, Report, RoleFinding, topic};
+
+/// The time that a follower should need to apply its backlog.
+const TARGET: Duration = Duration::from_secs(1);
+
+/// A backlog must last this long before the follower measures its window. A shorter one is a burst.
+const MEASUREMENT: Duration = Duration::from_millis(300);
+
+/// The smallest window, in decrees. It lets a follower with very long commands work without a pause.
+const MIN_WINDOW: u64 = 4;
+
+/// A window is forgotten this long after its measurement.
+const WINDOW_AGE: Duration = Duration::from_millis(1500);
+
+/// The interval between the reports of a follower, and the time after which the primary forgets the last one.
+const REPORT_INTERVAL: Duration = Duration::from_millis(50);
+const REPORT_AGE: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Default)]
+pub struct Backlog {
+    /// When the current measurement began, with the end of the applied log then; `None` without a backlog.
+    measurement: Option<(Instant, Instance)>,
+    /// This leader's window, and when it was measured; `None` if it keeps up.
+    window: Option<(u64, Instant)>,
+    reported_at: Option<Instant>,
+    /// What this primary knows of its slow followers.
+    followers: BTreeMap<LeaderId, Follower>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Follower {
+    report: BacklogReport,
+    heard_at: Instant,
+    /// The end of the primary's log at the follower's first report, and how far the follower had applied it.
+    first: (Instance, Instance),
+}
+
+impl Follower {
+    /// Returns the instance up to which this follower has room.
+    ///
+    /// One that is far behind has no room for a long time, which would be an outage too. So it allows one new decree
+    /// for every two that it applies, and its backlog shrinks while the cluster serves.
+    fn limit(&self) -> Instance {
+        let BacklogReport { applied, window } = self.report;
+        let (end, applied_at_first) = self.first;
+        let since = applied.0.saturating_sub(applied_at_first.0);
+        applied.plus(window).max(end.plus(1 + since / 2))
+    }
+}
+
+/// The side of a follower.
+impl Backlog {
+    /// Measures this leader's window, reports it to the primary, and forgets old reports of others.
+    pub(super) fn poll(&mut self, view: View<'_>, out: &mut Outbox) {
+        let Some(leader) = view.leader() else { return };
+        self.measure(leader.learner().has_backlog(), view.end(), view.now);
+        if !self.followers.is_empty() {
+            let is_primary = view.is_primary();
+            self.followers.retain(|leader, follower| {
+                is_primary
+                    && view.now < follower.heard_at + REPORT_AGE
+                    && view.has_role(Party::Leader(*leader))
+            });
+        }
+        let (Some((window, _)), Stance::Follower(Some(primary))) = (self.window, leader.stance())
+        else {
+            return;
+        };
+        let primary = Party::Leader(*primary);
+        if self.reported_at.is_none_or(|at| view.now >= at + REPORT_INTERVAL)
+            && view.has_role(primary)
+            && let Some(primary) = primary.id()
+        {
+            self.reported_at = Some(view.now);
+            let report = BacklogReport { applied: view.end(), window };
+            out.send(primary, Parcel::Report(Report::Backlog(report)));
+        }
+    }
+
+    fn measure(&mut self, has_backlog: bool, applied: Instance, now: Instant) {
+        if let Some((began, from)) = self.measurement
+            && now >= began + MEASUREMENT
+        {
+            let rate = applied.0.saturating_sub(from.0) as f64 / (now - began).as_secs_f64();
+            let window = MIN_WINDOW.max((rate * TARGET.as_secs_f64()) as u64);
+            self.window = Some((window, now));
+            self.measurement = None;
+        }
+        if has_backlog {
+            self.measurement.get_or_insert((now, applied));
+        } else {
+            self.measurement = None;
+        }
+        self.window.take_if(|(_, measured_at)| now >= *measured_at + WINDOW_AGE);
+    }
+
+    /// Returns true if this leader has lately had a lasting backlog.
+    pub(super) fn is_slow(&self) -> bool {
+        self.window.is_some()
+    }
+
+    /// Returns true if this leader needs much more than [`TARGET`] to catch up. Another one should then win an election.
+    pub(super) fn is_far_behind(&self, view: View<'_>) -> bool {
+        let (Some((window, _)), Some(leader)) = (self.window, view.leader()) else { return false };
+        let backlog = leader.learner().backlog_end().0.saturating_sub(view.end().0);
+        backlog.max(view.lag.behind(view.end())) > window.saturating_mul(2)
+    }
+}
+
+/// The side of the primary.
+impl Backlog {
+    pub(super) fn on_report(&mut self, from: Party, report: BacklogReport, view: View<'_>) {
+        let Party::Leader(leader) = from else { return };
+        if !view.is_primary() {
+            return;
+        }
+        let earlier = self.followers.get(&leader);
+        let first = earlier.map_or((view.end(), report.applied), |earlier| earlier.first);
+        self.followers.insert(leader, Follower { report, heard_at: view.now, first });
+    }
+
+    /// Returns the instance before which new commands must stay; `None` if enough followers keep up.
+    pub(super) fn limit(&self, view: View<'_>) -> Option<Instance> {
+        if self.followers.is_empty() {
+            return None;
+        }
+        let mut limits: Vec<Instance> = self.slow_voters(view).map(|(_, limit)| limit).collect();
+        limits.sort_unstable();
+        // As many leaders may lag as a majority can do without. The next one sets the pace.
+        let may_lag = view.membership().electable().count().saturating_sub(1) / 2;
+        limits.get(may_lag).copied()
+    }
+
+    /// Returns the slow followers that could become primary, each with its name and its limit.
+    fn slow_voters<'a>(&'a self, view: View<'a>) -> impl Iterator<Item = (&'a str, Instance)> {
+        view.membership().electable().filter_map(|role| {
+            let Party::Leader(leader) = role.party else { return None };
+            Some((role.member.as_str(), self.followers.get(&leader)?.limit()))
+        })
+    }
+
+    pub(super) fn finding(&self, view: View<'_>) -> Option<RoleFinding> {
+        let taken = view.end().plus(view.leader()?.unanswered(false).0 as u64);
+        if self.limit(view)? > taken {
+            return None;
+        }
+        let names: Vec<&str> = self.slow_voters(view).map(|(name, _)| name).collect();
+        let words = format!(
+            "holds writes back, because {} cannot apply them faster, and a failover would take long. Look at their \
+             processors and disks",
+            names.join(" and ")
+        );
+        Some(RoleFinding::new(topic::WRITES, "held-back", HealthState::Degraded, words))
+    }
+
+    pub(super) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
+        let is_current = |(leader, follower): (&LeaderId, &Follower)| {
+            began < follower.heard_at + REPORT_AGE && view.has_role(Party::Leader(*leader))
+        };
+        holds(self.followers.iter().all(is_current), "a backlog counts that is over")
+    }
+}

@@ -1,0 +1,282 @@
+//! Speaks for a role whose turn is held up, so that its peers can tell slow from dead.
+//!
+//! A leader is held up by a long command of its state machine, and an acceptor by a slow disk. Another thread then calls
+//! [`KeepAlive::repeat`] at a fixed interval, which sends the role's last **signs of life** again:
+//!
+//! | role | sign of life | what would happen without it |
+//! | --- | --- | --- |
+//! | primary, candidate | its heartbeat or its candidacy | The followers would campaign. |
+//! | slow follower | its [backlog](super::backlog) | The primary would let it fall further behind. |
+//! | acceptor | that its [disk is slow](super::disk_latency) | A leader could not tell a slow acceptor from a lost one. |
+//!
+//! That thread also answers `synod status` for a leader, with what the leader last knew.
+//!
+//! **Architecture invariant: the keep-alive sends no message of the protocol that the actor has not sent.** It only
+//! repeats, as any network may.
+//!
+//! A leader's own disk is not covered, because another leader can serve in place of one whose disk hangs.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+use stateright::actor::Id;
+
+use super::outbox::{Outbox, Parcel, To};
+use super::time_slice::SLICE;
+use super::view::View;
+use crate::membership::party::Party;
+use crate::net::udp::Transport;
+use crate::paxos::{Ballot, Invariants, Message, holds};
+use crate::status::{
+    HealthState, Noticed, Report, RoleFinding, Status, StatusRequest, Versions, topic,
+};
+use crate::wire::datagram::Datagram;
+use crate::wire::me::Me;
+use crate::wire::{Framed, Header, Kind, encode_one, open};
+
+/// A leader that is held up for longer than this hangs. Its keep-alive then falls silent, so a primary is replaced.
+pub const MAX_BUSY: Duration = Duration::from_secs(10);
+
+/// Shorter work needs no keep-alive, because the role soon speaks for itself.
+const MIN_BUSY: Duration = SLICE.saturating_mul(2);
+
+/// The interval of a leader whose heartbeats are rarer. It bounds the wait of `synod status`.
+const MAX_LEADER_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The interval of an acceptor. Leaders give it up after several such intervals.
+const ACCEPTOR_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The number of questions that are answered in one interval. A flood of them must not delay the signs of life.
+const MAX_ANSWERS: usize = 64;
+
+#[derive(Debug, Default)]
+pub struct KeepAlive {
+    /// The time of the first work.
+    origin: OnceLock<Instant>,
+    /// When the current work began, in nanoseconds since the origin, plus one; 0 if the role is not held up.
+    busy_since: AtomicU64,
+    is_stopping: AtomicBool,
+    published: Mutex<Published>,
+}
+
+#[derive(Debug, Default)]
+struct Published {
+    /// The last sign of life to each peer, as a frame.
+    signs: BTreeMap<Id, Vec<u8>>,
+    status: Option<LastStatus>,
+}
+
+/// What a leader would have told `synod status` a moment ago.
+#[derive(Debug)]
+pub(super) struct LastStatus {
+    pub(super) me: Me,
+    pub(super) status: Status,
+    pub(super) noticed: Noticed,
+    pub(super) versions: Option<Versions>,
+}
+
+/// The side of the host.
+impl KeepAlive {
+    fn published(&self) -> MutexGuard<'_, Published> {
+        self.published.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes that the role begins work that may hold it up.
+    pub(super) fn begin_work(&self, now: Instant) {
+        let origin = *self.origin.get_or_init(|| now);
+        let nanos = now.saturating_duration_since(origin).as_nanos() as u64;
+        self.busy_since.store(nanos + 1, Relaxed);
+    }
+
+    pub(super) fn end_work(&self) {
+        self.busy_since.store(0, Relaxed);
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Relaxed)
+    }
+
+    pub(super) fn publish_status(&self, status: LastStatus) {
+        self.published().status = Some(status);
+    }
+}
+
+/// The side of the other thread.
+impl KeepAlive {
+    /// Returns the interval at which [`repeat`](Self::repeat) must be called for this role.
+    pub fn interval(party: Party, heartbeat: Option<Duration>) -> Duration {
+        match party {
+            Party::Leader(_) => heartbeat.unwrap_or(Duration::MAX).min(MAX_LEADER_INTERVAL),
+            Party::Acceptor(_) | Party::Client => ACCEPTOR_INTERVAL,
+        }
+    }
+
+    /// Tells the role to begin no more work for its state machine.
+    pub fn stop(&self) {
+        self.is_stopping.store(true, Relaxed);
+    }
+
+    /// Returns for how long the role has been held up; `None` if it is not, or if it is a leader that hangs.
+    pub fn busy_for(&self, party: Party, now: Instant) -> Option<Duration> {
+        let nanos = self.busy_since.load(Relaxed).checked_sub(1)?;
+        let busy_for =
+            now.saturating_duration_since(*self.origin.get()? + Duration::from_nanos(nanos));
+        let hangs = busy_for >= MAX_BUSY && matches!(party, Party::Leader(_));
+        (busy_for >= MIN_BUSY && !hangs).then_some(busy_for)
+    }
+
+    /// Sends the role's last signs of life again.
+    pub fn repeat(&self, transport: &impl Transport) {
+        for (to, frame) in &self.published().signs {
+            // The next interval makes up for a frame that is not sent.
+            let _ = transport.send(*to, frame);
+        }
+    }
+
+    /// Returns a function that answers clients' questions about the status, up to [`MAX_ANSWERS`]. It returns false for a
+    /// datagram that the role must handle itself.
+    pub fn answerer(
+        &self,
+        busy_for: Duration,
+        transport: &impl Transport,
+    ) -> impl FnMut(&Datagram) -> bool {
+        let mut left = MAX_ANSWERS;
+        move |datagram| {
+            let is_answered = left > 0 && self.answer(datagram, busy_for, transport);
+            left -= usize::from(is_answered);
+            is_answered
+        }
+    }
+
+    fn answer(&self, datagram: &Datagram, busy_for: Duration, transport: &impl Transport) -> bool {
+        if Kind::of(&datagram.bytes) != Some(Kind::StatusRequest) {
+            return false;
+        }
+        let published = self.published();
+        let (Some(last), Ok(opened)) = (&published.status, open(&datagram.bytes)) else {
+            return false;
+        };
+        let is_permitted = opened.header.from == Party::Client
+            && last.me.is_meant(&opened.header)
+            && datagram.access.permits(&opened);
+        if !is_permitted {
+            return false;
+        }
+        let Some(reports) = opened.message().ok().and_then(|asked| last.answer(asked, busy_for))
+        else {
+            return false;
+        };
+        let header = last.me.header(Party::Client, 0);
+        for frame in reports.iter().filter_map(|report| encode_one(header, report).ok()) {
+            // The client asks again.
+            let _ = transport.send(transport.id(datagram.from), &frame);
+        }
+        true
+    }
+}
+
+impl LastStatus {
+    fn answer(&self, request: StatusRequest, busy_for: Duration) -> Option<Vec<Report>> {
+        match request {
+            StatusRequest::Status => Some(vec![Report::Status(Box::new(self.status.clone()))]),
+            StatusRequest::Noticed => {
+                let words = format!(
+                    "is alive, and has been busy with its state machine for {:.1} s",
+                    busy_for.as_secs_f64()
+                );
+                let busy = RoleFinding::new(topic::STATE, "busy", HealthState::Healthy, words);
+                let mut noticed = self.noticed.clone();
+                noticed.findings.push(busy);
+                Some(noticed.reports().collect())
+            }
+            StatusRequest::Versions => Some(vec![Report::Versions(self.versions)]),
+            // Only the role has its history. Without an answer, the client would wait for its timeout.
+            StatusRequest::Digest(at) => Some(vec![Report::Digest(at, None)]),
+            _ => None,
+        }
+    }
+}
+
+/// Picks the signs of life from what a role sends, and withdraws them once they are no longer true.
+#[derive(Debug, Default)]
+pub(super) struct Signs {
+    /// What the published signs say; `None` if there are none.
+    claim: Option<Claim>,
+}
+
+/// What a role tells its peers about itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Claim {
+    /// It campaigns or leads under this ballot, in this epoch.
+    Leads(u32, Ballot),
+    /// It is slow, in this epoch.
+    IsSlow(u32),
+}
+
+impl Claim {
+    /// Returns what a role may claim now. `is_slow` is true if it reports a backlog or a slow disk.
+    pub(super) fn of(view: View<'_>, is_slow: bool) -> Option<Claim> {
+        let epoch = view.membership().epoch.number;
+        match view.leader().and_then(|leader| leader.stance().ballot()) {
+            Some(ballot) => Some(Claim::Leads(epoch, ballot)),
+            None => is_slow.then_some(Claim::IsSlow(epoch)),
+        }
+    }
+}
+
+impl Signs {
+    /// Publishes the signs of life in the outbox, which is about to be sent with these headers.
+    #[inline]
+    pub(super) fn update(
+        &mut self,
+        keep_alive: &KeepAlive,
+        claim: Option<Claim>,
+        out: &Outbox,
+        header: impl Fn(Id) -> Header,
+    ) {
+        if self.claim != claim {
+            self.claim = claim;
+            keep_alive.published().signs.clear();
+        }
+        match claim {
+            Some(Claim::Leads(epoch, own)) => {
+                for (to, message) in &out.messages {
+                    if let (of, Message::Heartbeat { ballot, .. } | Message::Candidacy { ballot }) =
+                        message.parts()
+                        && (of, *ballot) == (epoch, own)
+                    {
+                        publish(keep_alive, *to, header(*to), message);
+                    }
+                }
+            }
+            Some(Claim::IsSlow(_)) => {
+                for parcel in &out.parcels {
+                    if let (
+                        To::Id(to),
+                        Parcel::Report(report @ (Report::Backlog(_) | Report::SlowDisk)),
+                    ) = parcel
+                    {
+                        publish(keep_alive, *to, header(*to), report);
+                    }
+                }
+            }
+            None => {}
+        }
+    }
+
+    pub(super) fn invariants(&self, keep_alive: &KeepAlive, view: View<'_>) -> Invariants {
+        holds(keep_alive.busy_since.load(Relaxed) == 0, "a role is busy between two turns")?;
+        let signs = keep_alive.published().signs.len();
+        holds(signs == 0 || self.claim.is_some(), "a sign of life is not withdrawn")?;
+        holds(signs <= view.membership().roles.len(), "there are more signs of life than peers")
+    }
+}
+
+fn publish(keep_alive: &KeepAlive, to: Id, header: Header, sign: &impl Framed) {
+    if let Ok(frame) = encode_one(header, sign) {
+        keep_alive.published().signs.insert(to, frame);
+    }
+}

@@ -1,0 +1,136 @@
+//! Gives the state machine a slice of time in each turn of the host, so that a slow one does not silence its leader.
+//!
+//! Once the slice is over, the leader begins no further command. It goes on in the next turn, after it has handled its
+//! datagrams and timers. A single command cannot be interrupted: the [keep-alive](super::keep_alive) covers that.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::time::{Duration, Instant};
+
+use super::keep_alive::KeepAlive;
+use crate::env::Environment;
+use crate::env::buggify::Site;
+use crate::paxos::budget::{Budget, Work};
+use crate::storage::recording::Interruption;
+
+/// The time for commands in one turn. Reads get as much again, so that neither starves the other.
+pub const SLICE: Duration = Duration::from_millis(10);
+
+/// The [`Budget`] of a real leader. Only the thread that runs the turn uses it. Its fields are atomic because the actor
+/// and the host share it, and move between threads.
+#[derive(Debug)]
+pub struct TimeSlice {
+    environment: Environment,
+    origin: Instant,
+    keep_alive: Arc<KeepAlive>,
+    applies: Account,
+    queries: Account,
+    /// When the first work of this turn began, in nanoseconds since the origin; 0 before that.
+    began: AtomicU64,
+    /// True if the current step has begun any work.
+    is_working: AtomicBool,
+    /// True if the current step was told to stop.
+    is_interrupted: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Account {
+    /// When the slice of this turn ends, in nanoseconds since the origin; 0 before the first work of the turn.
+    ends: AtomicU64,
+    /// How often the current step was allowed to go on.
+    granted: AtomicU32,
+}
+
+impl TimeSlice {
+    pub(super) fn new(environment: &Environment, keep_alive: Arc<KeepAlive>) -> Self {
+        TimeSlice {
+            environment: environment.clone(),
+            origin: environment.now(),
+            keep_alive,
+            applies: Account::default(),
+            queries: Account::default(),
+            began: AtomicU64::new(0),
+            is_working: AtomicBool::new(false),
+            is_interrupted: AtomicBool::new(false),
+        }
+    }
+
+    fn account(&self, work: Work) -> &Account {
+        match work {
+            Work::Apply => &self.applies,
+            Work::Query => &self.queries,
+        }
+    }
+
+    fn nanos(&self, time: Instant) -> u64 {
+        time.saturating_duration_since(self.origin).as_nanos() as u64
+    }
+
+    /// Renews the slices after a turn that has ended at `now`. A member that is told to stop gets no new one after one
+    /// that it has used up, so it ends after the command in hand.
+    pub(super) fn end_turn(&self, now: Instant) {
+        self.began.store(0, Relaxed);
+        for account in [&self.applies, &self.queries] {
+            let ends = account.ends.load(Relaxed);
+            if ends != 0 && (!self.keep_alive.is_stopping() || self.nanos(now) < ends) {
+                account.ends.store(0, Relaxed);
+            }
+        }
+    }
+
+    /// Returns how far the step has got, if it had to stop early.
+    #[inline]
+    pub(super) fn end_step(&self) -> Option<Interruption> {
+        let is_interrupted = self.is_interrupted.load(Relaxed);
+        if !is_interrupted && !self.is_working.load(Relaxed) {
+            return None;
+        }
+        self.keep_alive.end_work();
+        self.is_working.store(false, Relaxed);
+        self.is_interrupted.store(false, Relaxed);
+        let take = |account: &Account| {
+            let granted = account.granted.load(Relaxed);
+            account.granted.store(0, Relaxed);
+            granted
+        };
+        let interruption =
+            Interruption { applies: take(&self.applies), queries: take(&self.queries) };
+        is_interrupted.then_some(interruption)
+    }
+}
+
+impl Budget for TimeSlice {
+    fn is_spent(&self, work: Work) -> bool {
+        let account = self.account(work);
+        if self.environment.happens(Site::ShortSlices, 0.3) {
+            account.ends.store(1, Relaxed);
+        }
+        let ends = account.ends.load(Relaxed);
+        let is_spent = ends != 0 && self.nanos(self.environment.now()) >= ends;
+        if is_spent {
+            self.is_interrupted.store(true, Relaxed);
+        } else {
+            account.granted.store(account.granted.load(Relaxed) + 1, Relaxed);
+        }
+        is_spent
+    }
+
+    fn spend(&self, work: Work) {
+        let account = self.account(work);
+        let has_slice = account.ends.load(Relaxed) != 0;
+        if has_slice && self.is_working.load(Relaxed) {
+            return;
+        }
+        let now = self.environment.now();
+        self.is_working.store(true, Relaxed);
+        if self.began.load(Relaxed) == 0 {
+            self.began.store(self.nanos(now), Relaxed);
+        }
+        // Several short steps hold a turn up as one long step does.
+        self.keep_alive.begin_work(self.origin + Duration::from_nanos(self.began.load(Relaxed)));
+        if !has_slice {
+            account.ends.store(self.nanos(now + SLICE), Relaxed);
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! Tests that a slow state machine silences nobody, and that a primary waits for its followers.
+
+use std::io::{Read, Write};
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use super::script::{MILLI, SECOND, Script, members, scenario};
+use crate::host::keep_alive::MAX_BUSY;
+use crate::model::simulation::Options;
+use crate::model::simulation::clients::client::Pace;
+use crate::model::simulation::cluster::machines::Program;
+use crate::model::simulation::cluster::settings::Settings;
+use crate::model::simulation::mutants::ShellFault;
+use crate::paxos::{AnyStateMachine, Context, Instance};
+use crate::status::Report;
+use crate::storage::disk_machine::{DiskError, DiskMachine};
+
+/// Starts three members with the timing of a file that names none, of which the first is primary. They take these times
+/// for a command.
+fn taking(times: [Duration; 3], fault: Option<ShellFault>) -> Script {
+    let mut settings = members(3);
+    for (machine, time) in settings.machines.iter_mut().zip(times) {
+        machine.apply = time;
+    }
+    let mut options = Options::default();
+    options.0.fault = fault;
+    let mut cluster = Script::of(&scenario(settings), options);
+    set_times(&mut cluster, [Duration::ZERO; 3]);
+    cluster.elect(0);
+    set_times(&mut cluster, times);
+    cluster
+}
+
+fn set_times(cluster: &mut Script, times: [Duration; 3]) {
+    for (member, time) in cluster.members.iter_mut().zip(times) {
+        member.machine.apply = time;
+    }
+}
+
+/// Adds a client that keeps this number of requests open.
+fn add_load(cluster: &mut Script, at_once: usize, pause: Duration) {
+    cluster.add_client(Pace { at_once, pause, ..Pace::PROBE });
+}
+
+/// Returns how many decrees a follower has applied less than the first leader.
+fn lag(cluster: &Script, member: usize) -> u64 {
+    let end = |member| cluster.leader(member).learner().first_unchosen().0;
+    end(0).saturating_sub(end(member))
+}
+
+fn findings(reports: Vec<Report>) -> Vec<String> {
+    let all = reports.into_iter().filter_map(|report| match report {
+        Report::Findings(findings) => Some(findings),
+        _ => None,
+    });
+    all.flatten().map(|finding| finding.name).collect()
+}
+
+#[test]
+fn a_primary_with_a_long_command_is_not_deposed() {
+    let has_stayed = |fault| {
+        let mut cluster = taking([2 * SECOND; 3], fault);
+        let elections = cluster.elections().len();
+        add_load(&mut cluster, 4, MILLI);
+        let is_sound = cluster.try_pass(9 * SECOND).is_ok();
+        is_sound && cluster.done().count() >= 3 && cluster.elections().len() == elections
+    };
+    assert!(has_stayed(None));
+    assert!(!has_stayed(Some(ShellFault::NoKeepAlive)));
+}
+
+/// Without a bound for a step, the first answer would wait for the last command of its batch.
+#[test]
+fn a_primary_with_many_commands_answers_each_as_it_goes() {
+    let longest_pause = |fault| {
+        let mut cluster = taking([10 * MILLI; 3], fault);
+        let elections = cluster.elections().len();
+        add_load(&mut cluster, 300, MILLI / 100);
+        cluster.pass(4 * SECOND);
+        assert_eq!(cluster.elections().len(), elections, "{fault:?}: {:?}", cluster.elections());
+        let mut answers: Vec<Duration> = cluster.done().map(|(_, done)| done).collect();
+        answers.sort_unstable();
+        answers.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap()
+    };
+    assert!(longest_pause(None) < 50 * MILLI);
+    assert!(longest_pause(Some(ShellFault::UnboundedSteps)) > SECOND / 2);
+}
+
+#[test]
+fn a_leader_tells_its_status_in_the_middle_of_a_command() {
+    let mut cluster = taking([2 * SECOND; 3], None);
+    add_load(&mut cluster, 4, MILLI);
+    cluster.pass(SECOND);
+    assert_eq!(findings(cluster.reports(0)), ["busy"]);
+}
+
+#[test]
+fn a_primary_that_hangs_in_a_command_is_replaced_after_ten_seconds() {
+    let mut cluster = taking([3 * MAX_BUSY, Duration::ZERO, Duration::ZERO], None);
+    let elections = cluster.elections().len();
+    add_load(&mut cluster, 1, SECOND);
+    let took = cluster.until(|cluster| cluster.elections().len() > elections);
+    assert!((MAX_BUSY..MAX_BUSY + 3 * SECOND).contains(&took), "{took:?}");
+}
+
+#[test]
+fn a_primary_waits_for_two_slow_followers_and_hurries_on_once_they_are_fast() {
+    let mut cluster = taking([Duration::ZERO, 20 * MILLI, 20 * MILLI], None);
+    add_load(&mut cluster, 8, 2 * MILLI);
+    cluster.pass(SECOND);
+    let burst = lag(&cluster, 1);
+    assert!(burst > 100, "{burst}");
+    assert!(findings(cluster.reports(0)).contains(&"held-back".to_owned()));
+
+    let done = cluster.done().count();
+    cluster.until(|cluster| lag(cluster, 1) < 60);
+    assert!(cluster.done().count() > done, "it serves while they catch up");
+    for _ in 0..50 {
+        cluster.pass(100 * MILLI);
+        assert!((10..=70).contains(&lag(&cluster, 1)), "{}", lag(&cluster, 1));
+    }
+
+    set_times(&mut cluster, [Duration::ZERO; 3]);
+    cluster.pass(2 * SECOND);
+    let done = cluster.done().count();
+    cluster.pass(200 * MILLI);
+    assert!(cluster.done().count() > done + 100);
+}
+
+#[test]
+fn one_slow_follower_holds_nobody_back_and_does_not_become_primary() {
+    for is_orderly in [false, true] {
+        let mut cluster = taking([Duration::ZERO, Duration::ZERO, 100 * MILLI], None);
+        add_load(&mut cluster, 8, 4 * MILLI);
+        cluster.pass(2 * SECOND);
+        assert!(lag(&cluster, 2) > 300, "{}", lag(&cluster, 2));
+        if is_orderly {
+            cluster.stop(0);
+        } else {
+            cluster.kill(0);
+        }
+        assert!(cluster.put() < SECOND);
+        assert_eq!(cluster.primary(), 1);
+    }
+}
+
+/// A machine on disk that only lists the sizes of its batches.
+struct Batches {
+    open: usize,
+    finished: Arc<Mutex<Vec<usize>>>,
+}
+
+impl DiskMachine for Batches {
+    const NAME: &str = "batches";
+    type View = ();
+
+    fn applied(&self) -> Result<Instance, DiskError> {
+        Ok(Instance(0))
+    }
+
+    fn apply(&mut self, _: Context, _: &[u8]) -> Result<Vec<u8>, DiskError> {
+        self.open += 1;
+        Ok(Vec::new())
+    }
+
+    fn finish_batch(&mut self) -> Result<(), DiskError> {
+        self.finished.lock().unwrap().push(std::mem::take(&mut self.open));
+        Ok(())
+    }
+
+    fn view(&self) -> Result<(), DiskError> {
+        Ok(())
+    }
+
+    fn save((): &(), _: &mut dyn Write) -> Result<(), DiskError> {
+        Ok(())
+    }
+
+    fn restore(_: &Path, _: &mut dyn Read) -> Result<(), DiskError> {
+        Ok(())
+    }
+}
+
+#[test]
+fn a_machine_on_disk_finishes_a_batch_of_commands_in_the_turn_that_answers_them() {
+    let finished = Arc::new(Mutex::new(Vec::new()));
+    let list = Arc::clone(&finished);
+    let machine =
+        AnyStateMachine::on_disk(move |_| Ok(Batches { open: 0, finished: Arc::clone(&list) }));
+    let mut cluster = Script::new(Settings { program: Program::Given(machine), ..members(1) });
+    cluster.primary();
+    add_load(&mut cluster, 8, MILLI / 100);
+    for _ in 0..200 {
+        cluster.pass(MILLI / 4);
+        let stored: usize = finished.lock().unwrap().iter().sum();
+        assert_eq!(stored as u64, cluster.leader(0).executor().count());
+    }
+    assert!(finished.lock().unwrap().iter().any(|commands| *commands > 1));
+}
