@@ -120,6 +120,26 @@ fn parcels(out: Outbox) -> Vec<Parcel> {
 }
 
 #[test]
+fn a_leader_that_is_told_to_stop_begins_no_command_after_a_long_one() {
+    let applied = |first_takes: u64, is_stopped: bool| {
+        let mut bench = Bench::primary(Sum::<1>::default());
+        for number in 1..=2 {
+            bench.step(Input::Requests(client(), &[command(number).view()]));
+            bench.step(Input::Timer(Timer::Propose));
+            bench.step(Input::Timer(Timer::Apply));
+            bench.clock.pass(Duration::from_millis(first_takes));
+            bench.core.read_clock();
+            if is_stopped {
+                bench.core.keep_alive.stop();
+            }
+            bench.core.end_turn().unwrap();
+        }
+        bench.core.view().leader().unwrap().executor().count()
+    };
+    assert_eq!([applied(2000, false), applied(1, true), applied(2000, true)], [2, 2, 1]);
+}
+
+#[test]
 fn the_fragments_under_a_former_quota_are_given_up() {
     let mut bench = Bench::follower(Sum::<1>::default());
     let mut inbound = Inbound::default();

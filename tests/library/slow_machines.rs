@@ -3,16 +3,19 @@
 use std::io::{Read, Write};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use super::common::Cluster;
 use super::script::{MILLI, SECOND, Script, members, scenario};
+use crate::client::Client;
+use crate::client::status_client::StatusClient;
 use crate::host::keep_alive::MAX_BUSY;
 use crate::model::simulation::Options;
 use crate::model::simulation::clients::client::Pace;
 use crate::model::simulation::cluster::machines::Program;
 use crate::model::simulation::cluster::settings::Settings;
 use crate::model::simulation::mutants::ShellFault;
-use crate::paxos::{AnyStateMachine, Context, Instance};
+use crate::paxos::{AnyStateMachine, Context, Instance, Outcome, RestoreError, StateMachine};
 use crate::status::Report;
 use crate::storage::disk_machine::{DiskError, DiskMachine};
 
@@ -197,4 +200,48 @@ fn a_machine_on_disk_finishes_a_batch_of_commands_in_the_turn_that_answers_them(
         assert_eq!(stored as u64, cluster.leader(0).executor().count());
     }
     assert!(finished.lock().unwrap().iter().any(|commands| *commands > 1));
+}
+
+/// A [`Blocked`] machine waits for this lock in each command.
+static BLOCK: Mutex<()> = Mutex::new(());
+
+#[derive(Clone, Debug)]
+struct Blocked;
+
+impl StateMachine for Blocked {
+    fn apply(&mut self, _: &[u8]) -> Vec<u8> {
+        drop(BLOCK.lock());
+        Vec::new()
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn restore(_: &[u8]) -> Result<Self, RestoreError> {
+        Ok(Blocked)
+    }
+}
+
+/// The simulator has no threads, so this runs real members.
+#[test]
+fn the_thread_of_the_keep_alive_answers_for_a_leader() {
+    let within = 30 * SECOND;
+    let cluster = Cluster::start("blocked", Blocked);
+    let status = StatusClient::new(&cluster.config).unwrap();
+    let mut client = Client::new(&cluster.config).unwrap();
+    let blocked = BLOCK.lock().unwrap();
+    let asking = std::thread::spawn(move || client.propose(b"wait", within));
+    let began = Instant::now();
+    let is_busy = || {
+        let health = status.check_up(SECOND).unwrap().health(&cluster.config);
+        health.findings.iter().any(|finding| finding.words.contains("busy with its state machine"))
+    };
+    let mut has_answered = false;
+    while !has_answered && began.elapsed() < within {
+        has_answered = is_busy();
+    }
+    drop(blocked);
+    assert!(has_answered);
+    assert!(matches!(asking.join().unwrap(), Ok(Outcome::Done(_))));
 }
