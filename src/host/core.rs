@@ -14,6 +14,7 @@ use super::invariants::Saved;
 use super::keep_alive::KeepAlive;
 use super::lag::Lag;
 use super::outbox::{Effect, Input, Outbox};
+use super::repeated_reads::RepeatedReads;
 use super::stop::Stop;
 use super::time_slice::TimeSlice;
 use super::view::View;
@@ -37,6 +38,7 @@ pub struct Core<A> {
     lag: Lag,
     saved: Saved,
     slice: Arc<TimeSlice>,
+    repeated_reads: RepeatedReads,
     pub keep_alive: Arc<KeepAlive>,
 }
 
@@ -70,6 +72,7 @@ impl<A: HostedActor> Core<A> {
             lag: Lag::default(),
             saved,
             slice,
+            repeated_reads: RepeatedReads::default(),
             keep_alive,
         }
     }
@@ -129,18 +132,26 @@ impl<A: HostedActor> Core<A> {
     }
 
     pub fn step(&mut self, input: Input<'_>, outbox: &mut Outbox) {
-        let Core { actor, state, recorder, .. } = self;
+        let Core { actor, state, recorder, repeated_reads, .. } = self;
         let mut out = Out::new();
         match input {
             Input::Own(command) => {
                 self.step(Input::Requests(self.me.id(), &[command.view()]), outbox);
                 return;
             }
-            // Handle the requests one at a time, because the debug recording lists the effects of each separately.
-            Input::Requests(src, requests) if requests.len() > 1 && recorder.is_on() => {
+            // Handle the requests one at a time if each must be recorded with its effects, or may be dropped.
+            Input::Requests(src, requests)
+                if requests.len() > 1 && (recorder.is_on() || repeated_reads.is_on()) =>
+            {
                 for request in requests.chunks(1) {
                     self.step(Input::Requests(src, request), outbox);
                 }
+                return;
+            }
+            Input::Requests(src, [request]) if repeated_reads.is_copy(src, request.id) => return,
+            Input::Message(src, Message::Request(request))
+                if repeated_reads.is_copy(src, request.id) =>
+            {
                 return;
             }
             Input::Requests(src, requests) => {
@@ -209,7 +220,8 @@ impl<A: HostedActor> Core<A> {
     }
 
     pub fn end_turn(&mut self) -> Result<(), Stop> {
-        self.slice.end_turn(self.now);
+        let is_slow = self.slice.end_turn(self.now) && self.view().is_primary();
+        self.repeated_reads.end_turn(if is_slow { self.state.as_leader() } else { None });
         if let Some(leader) = self.state.as_leader() {
             self.lag.look(leader, self.now);
         }

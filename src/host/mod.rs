@@ -51,6 +51,7 @@ mod outbox;
 pub mod prepared;
 pub mod readers;
 mod receive;
+mod repeated_reads;
 pub mod replication;
 pub mod reporter;
 mod services;

@@ -68,15 +68,19 @@ impl TimeSlice {
     }
 
     /// Renews the slices after a turn that has ended at `now`. A member that is told to stop gets no new one after one
-    /// that it has used up, so it ends after the command in hand.
-    pub(super) fn end_turn(&self, now: Instant) {
+    /// that it has used up, so it ends after the command in hand. Returns true if the turn has used up a slice.
+    pub(super) fn end_turn(&self, now: Instant) -> bool {
+        let mut has_used_up = false;
         self.began.store(0, Relaxed);
         for account in [&self.applies, &self.queries] {
             let ends = account.ends.load(Relaxed);
-            if ends != 0 && (!self.keep_alive.is_stopping() || self.nanos(now) < ends) {
+            let is_used_up = ends != 0 && self.nanos(now) >= ends;
+            if !is_used_up || !self.keep_alive.is_stopping() {
                 account.ends.store(0, Relaxed);
             }
+            has_used_up |= is_used_up;
         }
+        has_used_up
     }
 
     /// Returns how far the step has got, if it had to stop early.

@@ -10,12 +10,16 @@ use super::script::{MILLI, SECOND, Script, members, scenario};
 use crate::client::Client;
 use crate::client::status_client::StatusClient;
 use crate::host::keep_alive::MAX_BUSY;
+use crate::machine::kv::KvCommand;
 use crate::model::simulation::Options;
 use crate::model::simulation::clients::client::Pace;
 use crate::model::simulation::cluster::machines::Program;
 use crate::model::simulation::cluster::settings::Settings;
 use crate::model::simulation::mutants::ShellFault;
-use crate::paxos::{AnyStateMachine, Context, Instance, Outcome, RestoreError, StateMachine};
+use crate::paxos::{
+    AnyStateMachine, Command, Context, Instance, Message, Outcome, RequestId, RestoreError,
+    StateMachine,
+};
 use crate::status::Report;
 use crate::storage::disk_machine::{DiskError, DiskMachine};
 
@@ -88,6 +92,25 @@ fn a_primary_with_many_commands_answers_each_as_it_goes() {
     };
     assert!(longest_pause(None) < 50 * MILLI);
     assert!(longest_pause(Some(ShellFault::UnboundedSteps)) > SECOND / 2);
+}
+
+#[test]
+fn a_slow_primary_answers_a_repeated_read_once() {
+    let mut cluster = taking([2 * SECOND; 3], None);
+    let get = KvCommand::Get { key: b"key".to_vec() }.encode().unwrap();
+    let read = |sequence| {
+        let id = RequestId::of_read(7, sequence);
+        Message::Request(Command { id, acknowledged: 0, payload: get.clone().into() })
+    };
+    for sequence in 0..3 {
+        cluster.send(0, &read(sequence));
+    }
+    for _ in 0..20 {
+        cluster.pass(20 * MILLI);
+        cluster.send(0, &read(2));
+    }
+    cluster.pass(5 * SECOND);
+    assert_eq!(cluster.answers::<Message>().len(), 3);
 }
 
 #[test]

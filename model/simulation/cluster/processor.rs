@@ -11,6 +11,9 @@ use crate::membership::party::Party;
 use crate::model::simulation::mutants::ShellFault;
 use crate::paxos::budget::{Budget, Work};
 
+/// This many reads take as long as one command.
+const READS_PER_COMMAND: u64 = 10;
+
 /// Lets the clock of a leader pass for each command and each read.
 #[derive(Clone, Debug, Default)]
 pub struct Processor {
@@ -52,7 +55,8 @@ impl Budget for Charged {
 
     fn spend(&self, work: Work) {
         self.of_host.spend(work);
-        let nanos = self.processor.nanos.load(Ordering::Relaxed);
+        let of_command = self.processor.nanos.load(Ordering::Relaxed);
+        let nanos = if work == Work::Apply { of_command } else { of_command / READS_PER_COMMAND };
         if nanos > 0 {
             self.processor.clock.pass(Duration::from_nanos(nanos));
         }

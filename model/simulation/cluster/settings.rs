@@ -60,7 +60,7 @@ pub struct Machine {
     pub drift: i64,
     /// The usual duration of a sync.
     pub sync: Duration,
-    /// The processor time of each command and each read of its state machine.
+    /// The processor time of each command of its state machine. A read takes a part of it.
     pub apply: Duration,
     /// True if every write needs free space, as on btrfs.
     pub copies_on_write: bool,

@@ -259,6 +259,13 @@ impl State {
         }
     }
 
+    /// The reads that a primary has taken and not answered, each with its client.
+    pub fn waiting_reads(&self) -> impl Iterator<Item = (Id, RequestId)> {
+        let reads =
+            if let Stance::Primary(primary) = &self.stance { Some(&primary.reads) } else { None };
+        reads.into_iter().flat_map(Reads::waiting)
+    }
+
     pub fn learner(&self) -> &Learner {
         &self.learner
     }

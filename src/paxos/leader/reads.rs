@@ -24,7 +24,7 @@ use crate::paxos::executor::{Done, Executor};
 use crate::paxos::invariants::{Invariants, holds};
 use crate::paxos::limits::MAX_COMMAND;
 use crate::paxos::machine::Answer;
-use crate::paxos::message::{Ballot, CommandRef, Instance, LeaderId, Message, Refusal};
+use crate::paxos::message::{Ballot, CommandRef, Instance, LeaderId, Message, Refusal, RequestId};
 use crate::paxos::node::{Step, Timer};
 use crate::paxos::quorum::{AcceptorId, AcceptorSet};
 use crate::paxos::setup::Switch;
@@ -65,6 +65,10 @@ impl Reads {
         (self.clients.len(), self.bytes)
     }
 
+    pub(crate) fn waiting(&self) -> impl Iterator<Item = (Id, RequestId)> {
+        self.clients.iter().copied().zip(self.queries.iter().map(|query| query.id))
+    }
+
     pub(crate) fn invariants(&self) -> Invariants {
         let polled: usize = self.polls.iter().map(|poll| poll.reads).sum();
         holds(
@@ -86,8 +90,8 @@ impl Reads {
     }
 
     pub(crate) fn redirect(&self, primary: Option<LeaderId>, step: &mut Step) {
-        for (client, query) in self.clients.iter().zip(self.queries.iter()) {
-            step.send(*client, Message::Redirect { id: query.id, primary });
+        for (client, id) in self.waiting() {
+            step.send(client, Message::Redirect { id, primary });
         }
     }
 
@@ -96,6 +100,12 @@ impl Reads {
             *confirmed = confirmed.iter().map(name).collect();
         }
     }
+}
+
+/// True for a local read that wants only the end of the log, and nothing of the state machine.
+#[inline]
+fn asks_only_index(query: CommandRef<'_>) -> bool {
+    query.is_local_read() && query.payload.is_empty()
 }
 
 /// Answers a read from the state before this instance. `reply` is a buffer.
@@ -107,7 +117,7 @@ pub(super) fn answer(
     reply: &mut Vec<u8>,
 ) -> Message {
     let (id, position) = (query.id, executor.count());
-    let answer = match query.is_local_read() && query.payload.is_empty() {
+    let answer = match asks_only_index(query) {
         true => Some(Answer::Reply([].into())),
         false => executor.machine().query(query.payload, reply),
     };
@@ -188,7 +198,9 @@ impl Leader {
         while let Some(poll) = reads.polls.front_mut().filter(is_ready) {
             let is_heavy =
                 self.setup.has(Switch::Batching) && weight >= self.setup.capacities.read_weight;
-            if is_heavy || !step.begins(Work::Query) {
+            let asks_machine =
+                reads.queries.iter().next().is_some_and(|query| !asks_only_index(query));
+            if is_heavy || asks_machine && !step.begins(Work::Query) {
                 return step.set(Timer::Propose);
             }
             poll.reads -= 1;

@@ -1,0 +1,47 @@
+//! Drops the copies of reads that a slow primary is still working on.
+//!
+//! A client sends a read again if the answer is late. The protocol answers each copy, because it remembers nothing of a
+//! read. If reads are slow, the copies would make them slower still, until none is answered in time.
+//!
+//! Looking for copies costs time too. So this is done only after a turn in which the state machine has used up its
+//! [slice](super::time_slice).
+
+use ahash::AHashSet;
+use stateright::actor::Id;
+
+use crate::paxos::{RequestId, leader};
+
+#[derive(Debug, Default)]
+pub(super) struct RepeatedReads {
+    is_on: bool,
+    /// The reads that the primary has had in this turn, each with its client.
+    current: AHashSet<(Id, RequestId)>,
+    /// Those of the turn before. Their answers may still be on the way.
+    previous: AHashSet<(Id, RequestId)>,
+}
+
+impl RepeatedReads {
+    /// Prepares the next turn. `slow_primary` is this leader, if it is primary and has used up its slice.
+    #[inline]
+    pub(super) fn end_turn(&mut self, slow_primary: Option<&leader::State>) {
+        if let Some(primary) = slow_primary {
+            self.is_on = true;
+            self.previous = std::mem::replace(&mut self.current, primary.waiting_reads().collect());
+        } else if self.is_on {
+            *self = RepeatedReads::default();
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_on(&self) -> bool {
+        self.is_on
+    }
+
+    /// Returns true if this request is a read that the primary has already.
+    #[inline]
+    pub(super) fn is_copy(&mut self, client: Id, id: RequestId) -> bool {
+        self.is_on
+            && id.is_read()
+            && (self.previous.contains(&(client, id)) || !self.current.insert((client, id)))
+    }
+}
