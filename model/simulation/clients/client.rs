@@ -231,8 +231,10 @@ impl Client {
     ) -> Result<Option<Time>, Failure> {
         let now = cluster.now();
         // The process ends just before an answer reaches it. A new one would not know how long the old one has waited.
-        let may_end =
-            self.pace.timeout < NEVER && !self.open.is_empty() && self.socket.endpoint.has_news();
+        // If it could end at each fragment, a large answer would cause several new processes, which all ask for it again.
+        let may_end = self.pace.timeout < NEVER
+            && !self.open.is_empty()
+            && self.socket.endpoint.has_whole_frame();
         if may_end && one_in(&mut self.random, self.pace.lifetime) {
             self.socket.endpoint.discard_arrived();
             self.restart(now).map_err(Failure::new)?;

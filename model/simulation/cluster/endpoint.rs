@@ -238,6 +238,12 @@ impl Endpoint {
         !self.boxes().arrived.is_empty()
     }
 
+    /// Returns true if a datagram waits that is no fragment of a larger frame.
+    pub fn has_whole_frame(&self) -> bool {
+        let is_whole = |datagram: &Datagram| Kind::of(&datagram.bytes) != Some(Kind::Fragment);
+        self.boxes().arrived.iter().any(is_whole)
+    }
+
     /// Returns the total time for which sends have waited.
     pub fn waited(&self) -> Duration {
         self.boxes().waited
