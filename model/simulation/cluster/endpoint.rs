@@ -240,7 +240,8 @@ impl Endpoint {
 
     /// Returns true if a datagram waits that is no fragment of a larger frame.
     pub fn has_whole_frame(&self) -> bool {
-        let is_whole = |datagram: &Datagram| Kind::of(&datagram.bytes) != Some(Kind::Fragment);
+        let is_whole =
+            |datagram: &Datagram| Kind::of(untagged(&datagram.bytes)) != Some(Kind::Fragment);
         self.boxes().arrived.iter().any(is_whole)
     }
 
