@@ -14,7 +14,7 @@ use crate::status::{
     AcceptorStatus, BacklogReport, LeaderStatus, Noticed, Page, Report, RoleStatus, SlowDisk,
     Status, StatusRequest, StoreStatus, Versions,
 };
-use crate::status::{BacklogReport, HealthState, MachineDigest, RoleFinding, Work, topic};
+use crate::status::{HealthState, MachineDigest, RoleFinding, Work, topic};
 use crate::storage::history_hash::HistoryDigest;
 use crate::storage::journal::JournalStats;
 use crate::storage::journal::identity::JournalId;
