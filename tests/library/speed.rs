@@ -38,8 +38,9 @@ fn longest(cluster: &Script) -> Duration {
 /// then wait 3 ms three times: until it is read, until the own vote is late, and until the third vote is read.
 #[test]
 fn a_disk_that_stalls_stops_neither_heartbeats_nor_puts() {
-    let stall = |member, options| {
+    let stall = |member, delay, options| {
         let mut cluster = busy(3, options);
+        cluster.pass(delay);
         cluster.slow_down(member, SECOND);
         cluster.pass(10 * MILLI);
         cluster.speed_up(member);
@@ -47,13 +48,16 @@ fn a_disk_that_stalls_stops_neither_heartbeats_nor_puts() {
         cluster.finish();
         cluster
     };
+    // Not every sync is on the reader's thread. The mutant shows when the stall must begin to hit one that is.
+    let held = Options::default().with_fault(ShellFault::HeldInVisit);
+    let primary = busy(3, Options::default()).primary();
+    let mut delays = (0..5).map(|step| step * 2 * MILLI);
+    let delay = delays.find(|delay| has_election(&stall(primary, *delay, held))).unwrap();
     for member in 0..3 {
-        let cluster = stall(member, Options::default());
+        let cluster = stall(member, delay, Options::default());
         assert!(!has_election(&cluster), "{member}: {:?}", cluster.elections());
         assert!(longest(&cluster) < 12 * MILLI, "{member}: {:?}", longest(&cluster));
     }
-    let held = Options::default().with_fault(ShellFault::HeldInVisit);
-    assert!((0..3).any(|member| has_election(&stall(member, held))));
 }
 
 /// Whichever quorum the primary has asked first, no put waits for the resend timer, which takes 20 ms.
