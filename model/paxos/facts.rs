@@ -344,6 +344,18 @@ fn observe_memory<'r>(
     }
 }
 
+/// Observes why a leader has not applied some chosen commands.
+fn observe_unapplied(leader: &Leader, state: &leader::State, facts: &mut Facts) {
+    let me = leader.me;
+    let prefix = executed(state);
+    let late = expired(&prefix, leader.setup.limits.lease).into_iter();
+    facts.extend(late.map(|i| Fact::Late(me, i)));
+    facts.extend(waived(&prefix).into_iter().map(|i| Fact::Waived(me, i)));
+    if state.learner().has_backlog() {
+        facts.insert(Fact::Deferred(me, state.learner().first_unchosen()));
+    }
+}
+
 fn observe_leader(topic: Topic, leader: &Leader, state: &leader::State, facts: &mut Facts) {
     let me = leader.me;
     match topic {
@@ -366,16 +378,7 @@ fn observe_leader(topic: Topic, leader: &Leader, state: &leader::State, facts: &
             let applied = (executor.count() - applied.len() as u64..).zip(applied);
             facts.extend(applied.map(|(position, i)| Fact::Applied(me, position, *i)));
         }
-        Topic::Late => {
-            let prefix = executed(state);
-            let late = expired(&prefix, leader.setup.limits.lease).into_iter();
-            facts.extend(late.map(|i| Fact::Late(me, i)));
-            if state.learner().has_backlog() {
-                facts.insert(Fact::Deferred(me, state.learner().first_unchosen()));
-            }
-            let waived = waived(&prefix).into_iter();
-            facts.extend(waived.map(|i| Fact::Waived(me, i)));
-        }
+        Topic::Late => observe_unapplied(leader, state, facts),
         Topic::Executed => {
             let (log, history) = (executed(state), state.executor().clone());
             if log.len() as u64 == state.learner().first_unchosen().0 {

@@ -80,7 +80,8 @@ impl Past {
             epoch: Default::default(),
         };
         let limits = &config.limits;
-        let retention = Retention { lease: limits.lease, reply_bytes: limits.reply_bytes };
+        // With a lease of one instance, the session would expire after its first command.
+        let retention = Retention { lease: limits.lease.max(2), reply_bytes: limits.reply_bytes };
         let snapshot = Arc::new(empty.followed_by(&log, retention));
 
         let clock = VirtualClock::default();

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::endpoint::Endpoint;
 use super::environment::{Ticker, VirtualClock};
+use super::watched::Watched;
+use crate::host::actor::HostedActor;
 use crate::host::keep_alive::KeepAlive;
 use crate::membership::party::Party;
 use crate::model::simulation::mutants::ShellFault;
@@ -67,9 +69,28 @@ impl Budget for Charged {
 #[derive(Debug)]
 pub(super) struct Speaker {
     pub(super) keep_alive: Arc<KeepAlive>,
-    pub(super) party: Party,
+    party: Party,
     pub(super) interval: Duration,
     pub(super) endpoint: Endpoint,
+}
+
+impl Speaker {
+    pub(super) fn start(
+        keep_alive: &Arc<KeepAlive>,
+        actor: &Watched,
+        endpoint: &Endpoint,
+        clock: &VirtualClock,
+    ) -> Arc<Self> {
+        let party = Party::of(actor.id);
+        let speaker = Arc::new(Speaker {
+            keep_alive: Arc::clone(keep_alive),
+            party,
+            interval: KeepAlive::interval(party, actor.heartbeat_interval()),
+            endpoint: endpoint.clone(),
+        });
+        clock.call(Arc::<Speaker>::downgrade(&speaker));
+        speaker
+    }
 }
 
 impl Ticker for Speaker {
@@ -77,7 +98,7 @@ impl Ticker for Speaker {
         self.interval
     }
 
-    fn tick(&self, now: std::time::Instant) {
+    fn tick(&self, now: Instant) {
         if self.keep_alive.busy_for(self.party, now).is_some() {
             self.keep_alive.repeat(&self.endpoint);
         }

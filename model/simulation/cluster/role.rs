@@ -4,6 +4,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use stateright::actor::Id;
+
 use super::disk::Disk;
 use super::endpoint::{Endpoint, Place};
 use super::environment::{Time, VirtualClock};
@@ -15,8 +17,6 @@ use crate::config::ClusterConfig;
 use crate::env::Environment;
 use crate::env::buggify::Site;
 use crate::host::Host;
-use crate::host::actor::HostedActor;
-use crate::host::keep_alive::KeepAlive;
 use crate::host::prepared::Prepared;
 use crate::host::readers::Desk;
 use crate::host::stop::Stop;
@@ -110,6 +110,22 @@ impl Role {
         self.running.as_ref().is_some_and(|running| running.host.has_told_all())
     }
 
+    /// Wraps the product's actor, with the rules of the cluster's variant.
+    fn watch(&self, actor: &Node, id: Id, launch: &Launch<'_>) -> Watched {
+        let Launch { settings, variant, .. } = launch;
+        let timing = actor.timing().clone();
+        let is_copied = self.kind == RoleKind::Acceptor
+            || settings.program.can_be_copied() && !settings.buggify.has(Site::ShortSlices);
+        Watched {
+            id,
+            node: Node::with_rulebook(actor.role().clone(), Saving::Changes, timing, variant.rules),
+            fault: variant.fault,
+            log: StepLog::new(variant.level, variant.fault),
+            is_copied,
+            processor: Processor::new(&self.clock),
+        }
+    }
+
     /// Starts the host. `protocol` is the newest version that the program speaks.
     pub(super) fn run(
         &mut self,
@@ -145,31 +161,12 @@ impl Role {
             }
         }
 
-        let timing = actor.timing().clone();
-        let node =
-            Node::with_rulebook(actor.role().clone(), Saving::Changes, timing, variant.rules);
-        let log = StepLog::new(variant.level, fault);
-        let is_copied = self.kind == RoleKind::Acceptor
-            || settings.program.can_be_copied() && !settings.buggify.has(Site::ShortSlices);
-        let processor = Processor::new(&self.clock);
-        let actor = Watched {
-            id: me.id(),
-            node,
-            fault,
-            log: log.clone(),
-            is_copied,
-            processor: processor.clone(),
-        };
-        let mut speaker = None;
-        if fault != Some(ShellFault::NoKeepAlive) {
-            let running = speaker.insert(Arc::new(Speaker {
-                keep_alive: Arc::clone(&services.keep_alive),
-                party: me.party(),
-                interval: KeepAlive::interval(me.party(), actor.heartbeat_interval()),
-                endpoint: endpoint.clone(),
-            }));
-            self.clock.call(Arc::<Speaker>::downgrade(running));
-        }
+        let actor = self.watch(&actor, me.id(), launch);
+        let log = actor.log.clone();
+        let processor = actor.processor.clone();
+        let has_speaker = fault != Some(ShellFault::NoKeepAlive);
+        let speaker = has_speaker
+            .then(|| Speaker::start(&services.keep_alive, &actor, &endpoint, &self.clock));
         let journal = SimulatedJournal::new(journal, fault);
         let prepared = Prepared { me, actor, storage, journal, recorder, neighbour, services };
         let host =

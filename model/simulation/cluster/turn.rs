@@ -7,7 +7,7 @@ use stateright::actor::Id;
 use super::agenda::Due;
 use super::disk::Copies;
 use super::endpoint::{Place, Sent};
-use super::environment::Time;
+use super::environment::{Disks, Time};
 use super::exit::Exit;
 use super::machines::ailing_if;
 use super::role::{Receiver, Running};
@@ -38,7 +38,7 @@ pub struct Turn {
     pub number: u64,
     /// The number of datagrams that were waiting.
     pub queued: usize,
-    /// True if the turn had no datagram, and has left something that was already due.
+    /// True if the turn had no datagram, has applied nothing, and has left something that was already due.
     pub has_spun: bool,
     pub before: Summary,
     pub after: Summary,
@@ -147,7 +147,8 @@ impl Cluster {
         let result = ailing_if(member.software.is_ailing, || running.host.turn(&mut batch));
         let ends = now + (role.clock.elapsed() - began) + TURN_TIME + DATAGRAM_TIME * count;
         running.free_at = ends;
-        let has_applied = Summary::of(running.host.state()).chosen > before.chosen;
+        let after = Summary::of(running.host.state());
+        let has_applied = after.chosen > before.chosen;
         running.busy_since = (has_applied && !member.machine.apply.is_zero()).then_some(now);
         let has_more = running.inbox.len() > 0;
         let deadline = running.host.deadline().map(|at| role.clock.until(at));
@@ -160,20 +161,12 @@ impl Cluster {
             by: running.host.me().id(),
             number: running.turns,
             queued,
-            has_spun: count == 0 && deadline.is_some_and(|at| at <= began),
+            has_spun: count == 0 && !has_applied && deadline.is_some_and(|at| at <= began),
             before,
-            after: Summary::of(running.host.state()),
+            after,
             steps: if result.is_ok() { steps } else { Step::cut_off(steps, &sent) },
             traffic: running.log.take_traffic(),
-            invariants: match &result {
-                Err(Stop::Broken(words)) => Err(words),
-                Err(_) => Ok(()),
-                Ok(()) => running
-                    .log
-                    .invariants()
-                    .and(running.inbox.invariants())
-                    .and(member.files.invariants()),
-            },
+            invariants: running.invariants(&result, &member.files),
             copies: role.disk.end_watch(),
             has_failed: result.is_err(),
         };
@@ -235,6 +228,17 @@ impl Cluster {
             && let Some(running) = self.running_at(own)
         {
             running.receiver = Receiver::Leaving;
+        }
+    }
+}
+
+impl Running {
+    /// Checks the role after a turn with this result.
+    fn invariants(&self, result: &Result<(), Stop>, files: &Disks) -> Invariants {
+        match result {
+            Err(Stop::Broken(words)) => Err(words),
+            Err(_) => Ok(()),
+            Ok(()) => self.log.invariants().and(self.inbox.invariants()).and(files.invariants()),
         }
     }
 }

@@ -94,7 +94,7 @@ fn draw_rare_branches(random: &mut Rng, cluster: &Settings, load: &Load) -> Bugg
         let is_heavy = site.needs_light_load() || *site == Site::HastyRetries;
         // With a slow sync for each entry, an acceptor could not keep up with any load.
         let is_too_slow = *site == Site::OneEntryPerBatch && cluster.slowest_sync() > SLOW_SYNC;
-        (is_light || !is_heavy) && !is_too_slow && !(cluster.records && site.is_of_protocol())
+        !(is_heavy && !is_light || is_too_slow || cluster.records && site.is_of_protocol())
     };
     // Few runs have both a feature and a site that matters only with it, unless they are drawn together.
     let on_disk = cluster.program.features().on_disk;
