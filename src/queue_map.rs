@@ -79,6 +79,10 @@ impl<K: Ord, V> QueueMap<K, V> {
         self.0.front().map(|(key, _)| key)
     }
 
+    pub fn last_key(&self) -> Option<&K> {
+        self.0.back().map(|(key, _)| key)
+    }
+
     /// The lowest key that is not below `bound`.
     #[inline]
     pub fn key_from(&self, bound: &K) -> Option<&K> {

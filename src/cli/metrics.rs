@@ -194,6 +194,7 @@ fn of_role(probe: &Probe) -> Option<Vec<Sample>> {
     let dropped = [
         ("queue", counts.dropped),
         ("share", reading.tally.beyond_share),
+        ("overload", reading.tally.refused),
         ("buffer", socket.network().dropped.unwrap_or_default()),
         ("flood", socket.dropped_of_floods()),
         ("unauthenticated", socket.unauthenticated.get()),

@@ -4,13 +4,27 @@
 //! their timers, and reports the outcomes.
 //!
 //! One thread calls [`turn`](Driver::turn) in a loop. The driver sends and receives only while [`turn`](Driver::turn)
-//! runs.
+//! runs. All clients are built on it, so all have the same flow control. A request passes these stages:
+//!
+//! | stage | the request waits there until |
+//! | --- | --- |
+//! | [`backlog`] | the sessions have fewer bytes than the [`window`] |
+//! | [`Session`] | it has a lease and a name |
+//! | [`flow`] | the window has room, and the primary wants it; or, once it is sent, until there is evidence of its loss |
+//! | [`frames`] | the socket has room |
+//!
+//! **Architecture invariant: the driver reads what has arrived before it fires a timer.** An answer makes a retry
+//! needless, and a client that only retried would never learn that.
 //!
 //! **Architecture invariant: only [`Session`] decides what a client concludes from an answer or from silence.** The
 //! driver only measures how long it has waited, so the model checks the logic of `synod put`.
 
+mod backlog;
+mod flow;
+mod frames;
 mod invariants;
 mod retry_timeout;
+mod window;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -19,11 +33,16 @@ use std::time::{Duration, Instant};
 
 use thiserror::Error;
 
+use self::backlog::{Backlog, NewRequest};
+use self::flow::{Flow, Offer, PerKind, REQUEST_OVERHEAD};
+use self::frames::{Envelope, Frames};
 use self::retry_timeout::{RetryTimeout, SHORTEST_RETRY};
 use super::net::{Inbox, Net};
 use crate::config::ClusterConfig;
 use crate::env::buggify::{Limit, Site};
+use crate::env::{LONGEST, earlier};
 use crate::membership::party::Party;
+use crate::paxos::limits::MAX_COMMAND;
 use crate::paxos::{
     Asking, Handle, LeaderId, Message, Outcome, PieceSettings, Refusal, Rejected, RequestId,
     Session, Settled, StoreFull,
@@ -31,7 +50,8 @@ use crate::paxos::{
 use crate::queue_map::QueueMap;
 use crate::table::Table;
 use crate::wire::notice::Notice;
-use crate::wire::{Frame, Kind, Opened, Width, WireError};
+use crate::wire::receipt::Receipt;
+use crate::wire::{Kind, Opened, Width, WireError};
 
 /// The idle time after which a session gives up its lease. A request sent under an expired lease has an unknown
 /// outcome. An idle session gives up its lease before the lease can expire: a lease lasts 30 seconds, unless other
@@ -41,6 +61,12 @@ const IDLE: Limit<Duration> =
 
 /// See [`PieceSettings::at_once`].
 const PIECES_AT_ONCE: Limit = Limit::new(PieceSettings::USUAL.at_once, Site::OnePiece, 1);
+
+/// A failover takes at most about this many election timeouts. Clients back off only after that.
+const FAILOVER_ELECTIONS: u32 = 4;
+
+/// The first handle of a request that has waited in the backlog. Sessions never give such high handles.
+const FIRST_BACKLOG_HANDLE: u64 = 3 << 62;
 
 /// After a retry, frames are [narrow](Width) for this time, because the network may lose datagrams.
 const WARY: Duration = Duration::from_secs(2);
@@ -99,6 +125,8 @@ pub(crate) struct Driver {
     net: Arc<Net>,
     inbox: Inbox,
     retry_timeout: RetryTimeout,
+    /// The time for which a cluster may be silent because it replaces its primary.
+    failover: Duration,
     /// The maximum number of requests of a session that have no outcome yet.
     window: u64,
     sessions: Vec<Driven>,
@@ -109,7 +137,10 @@ pub(crate) struct Driver {
     /// For each session with a running timer, the time at which the driver next checks the session's timers. The driver
     /// may check the timers too early, but never too late.
     alarms: BTreeSet<(Instant, SessionKey)>,
-    frames: OpenFrames,
+    backlogs: PerKind<Backlog>,
+    next_backlog_handle: u64,
+    flow: Flow,
+    frames: Frames,
     /// The time from which frames are wide again.
     wary_until: Option<Instant>,
     ended: VecDeque<EndedRequest>,
@@ -132,20 +163,38 @@ struct Driven {
     is_cut_off: bool,
 }
 
+/// How the driver treats the outputs of one step of a session.
+#[derive(Clone, Copy, Debug)]
+struct Occasion {
+    /// Why the session offers requests in this step.
+    offer: Offer,
+    /// The least time until the next retry.
+    back_off: Duration,
+}
+
+impl Occasion {
+    const USUAL: Occasion = Occasion { offer: Offer::Needed, back_off: Duration::ZERO };
+}
+
 impl Driver {
     pub(crate) fn new(net: Arc<Net>, config: &ClusterConfig) -> Self {
         let least = config.timing.retry.as_ref().map_or(Duration::from_millis(100), |r| r.start);
         let retry_timeout = RetryTimeout::new(least, net.now());
+        let election = config.timing.election.as_ref().map_or(Duration::ZERO, |range| range.end);
         Driver {
             net,
             inbox: Inbox::default(),
             retry_timeout,
+            failover: election.saturating_mul(FAILOVER_ELECTIONS),
             window: config.limits.client_window,
             sessions: Vec::new(),
             numbers: Table::default(),
             resumed: BTreeMap::new(),
             alarms: BTreeSet::new(),
-            frames: OpenFrames::default(),
+            backlogs: PerKind::default(),
+            next_backlog_handle: FIRST_BACKLOG_HANDLE,
+            flow: Flow::default(),
+            frames: Frames::default(),
             wary_until: None,
             ended: VecDeque::new(),
             named: VecDeque::new(),
@@ -194,8 +243,17 @@ impl Driver {
         self.net.now()
     }
 
+    /// Returns when the driver needs a turn even if no datagram arrives.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.alarms.first().map(|(at, _)| *at)
+        earlier(self.next_alarm(), earlier(self.flow.deadline(), self.frames.deadline()))
+    }
+
+    fn next_alarm(&self) -> Option<Instant> {
+        earlier(self.alarms.first().map(|(at, _)| *at), self.backlog_deadline())
+    }
+
+    fn backlog_deadline(&self) -> Option<Instant> {
+        earlier(self.backlogs.commands.deadline(), self.backlogs.reads.deadline())
     }
 
     /// Proposes a command in a session. At the deadline, the session gives up the request.
@@ -216,11 +274,7 @@ impl Driver {
         payload: Arc<[u8]>,
         deadline: Instant,
     ) -> Result<Handle, ClientError> {
-        // An idle session gives up its old lease before it sends the command.
-        if self.sessions.get(key.0).is_some_and(|driven| driven.alarm.is_some_and(|at| at <= now)) {
-            self.run_timers()?;
-        }
-        self.begin(key, now, deadline, |session, asking| session.propose(payload, asking))
+        self.submit(NewRequest { session: key, payload, is_read: false, asked_at: now, deadline })
     }
 
     /// Sends a read, in a session that proposes nothing.
@@ -231,7 +285,43 @@ impl Driver {
         query: Arc<[u8]>,
         deadline: Instant,
     ) -> Result<Handle, ClientError> {
-        self.begin(key, now, deadline, |session, asking| session.read(query, asking))
+        let payload = query;
+        self.submit(NewRequest { session: key, payload, is_read: true, asked_at: now, deadline })
+    }
+
+    /// Gives a new request to its session, or keeps it in the backlog.
+    #[inline]
+    fn submit(&mut self, request: NewRequest) -> Result<Handle, ClientError> {
+        let now = request.asked_at;
+        if self.backlogs.get(request.is_read).is_empty() && self.has_room(request.is_read, now) {
+            return self.admit(request, None, now);
+        }
+        let handle = Handle(self.next_backlog_handle);
+        self.next_backlog_handle += 1;
+        self.backlogs.get_mut(request.is_read).push(handle, request);
+        Ok(handle)
+    }
+
+    /// Returns true if the sessions may get another read, or another command.
+    #[inline]
+    fn has_room(&mut self, is_read: bool, now: Instant) -> bool {
+        self.backlogs.get(is_read).admitted < self.flow.capacity(is_read, now)
+    }
+
+    /// Gives a new request to its session. `alias` is the handle that its caller has got from the backlog.
+    #[inline]
+    fn admit(
+        &mut self,
+        request: NewRequest,
+        alias: Option<Handle>,
+        now: Instant,
+    ) -> Result<Handle, ClientError> {
+        let NewRequest { session: key, payload, is_read, asked_at, deadline } = request;
+        let wait = Wait { alias, asked_at, is_read, ..Wait::new(now, deadline, payload.len()) };
+        self.begin(key, wait, |session, asking| match is_read {
+            true => session.read(payload, asking),
+            false => session.propose(payload, asking),
+        })
     }
 
     /// Sends a request of an earlier client again, under the old name of the request. If this session is already
@@ -242,8 +332,9 @@ impl Driver {
         (id, payload): (RequestId, Arc<[u8]>),
         deadline: Instant,
     ) -> Result<Handle, ClientError> {
-        let now = self.run_timers()?;
-        self.begin(key, now, deadline, |session, asking| session.resume(id, payload, asking))
+        // An earlier copy may have been applied, so the request must never end in the backlog as not applied.
+        let wait = Wait::new(self.now(), deadline, payload.len());
+        self.begin(key, wait, |session, asking| session.resume(id, payload, asking))
     }
 
     /// Starts to reserve a name for a new request, and returns the session that reserves the name. If the session has
@@ -252,25 +343,39 @@ impl Driver {
     /// Each new request acknowledges the client's earlier requests, and the cluster then forgets their answers. So each
     /// reserved name gets its own client, and no later request can acknowledge it.
     pub(crate) fn name(&mut self, deadline: Instant) -> Result<(SessionKey, Handle), ClientError> {
-        let (key, now) = (self.naming_session()?, self.now());
-        Ok((key, self.begin(key, now, deadline, |session, asking| session.name(asking))?))
+        let key = self.naming_session()?;
+        let wait = Wait::new(self.now(), deadline, 0);
+        Ok((key, self.begin(key, wait, |session, asking| session.name(asking))?))
     }
 
-    /// Lets a session begin a request, which is given up at the deadline.
+    /// Lets a session begin a request, which is given up at the deadline. Returns the handle for the caller.
     #[inline]
     fn begin(
         &mut self,
         key: SessionKey,
-        now: Instant,
-        deadline: Instant,
+        wait: Wait,
         request: impl FnOnce(&mut Session, &mut Asking) -> Handle,
     ) -> Result<Handle, ClientError> {
-        let mut handle = Handle(0);
-        self.step(key, now, |session, asking| {
-            handle = request(session, asking);
-            Some((handle, deadline))
-        })?;
-        Ok(handle)
+        let now = wait.admitted_at;
+        let Some(driven) = self.sessions.get_mut(key.0) else { return Ok(Handle(0)) };
+        // The driver may not have run for long. An idle session gives up its old lease before it sends the command.
+        if driven.timers.close.take_if(|at| *at <= now).is_some() {
+            driven.session.close(&mut self.asking);
+        }
+        let was_idle = driven.session.is_idle();
+        if was_idle {
+            self.retry_timeout.expire(now);
+        }
+        let handle = request(&mut driven.session, &mut self.asking);
+        let alias = match driven.timers.wait(handle, wait) {
+            Some(earlier) => earlier.alias,
+            None => {
+                self.backlogs.get_mut(wait.is_read).admitted += wait.bytes;
+                wait.alias
+            }
+        };
+        self.handle_outputs(key, was_idle, Occasion::USUAL, now)?;
+        Ok(alias.unwrap_or(handle))
     }
 
     /// Finds or opens an idle session for a client that has not sent any request.
@@ -299,6 +404,7 @@ impl Driver {
 
     pub(crate) fn give_up(&mut self) -> Result<(), ClientError> {
         let now = self.now();
+        self.expire_backlogs(now + LONGEST, now);
         for key in (0..self.sessions.len()).map(SessionKey) {
             let waited_for = self.sessions.get(key.0).map(|driven| driven.timers.waited_for());
             for handle in waited_for.unwrap_or_default() {
@@ -314,18 +420,25 @@ impl Driver {
     }
 
     /// Sends the queued messages, waits for one datagram until the time `until`, and runs the timers that are due. If a
-    /// request already has its outcome, the driver does not wait for a datagram.
+    /// request already has its outcome, or a timer was due, the driver does not wait for a datagram.
     pub(crate) fn turn(&mut self, until: Instant) -> Result<(), ClientError> {
-        let now = self.run_timers()?;
-        self.flush(now);
-        if !self.ended.is_empty() || !self.named.is_empty() {
+        let now = self.now();
+        let was_due = self.run_timers(now)?;
+        self.transmit(if was_due { self.now() } else { now })?;
+        // The reading before a timer may have used up a wake-up, so the caller must get to look for new work.
+        if was_due || !self.ended.is_empty() || !self.named.is_empty() {
             return Ok(());
         }
         let until = self.deadline().map_or(until, |at| until.min(at));
-        if let Some(datagram) = self.net.receive_once(&mut self.inbox, until)? {
-            self.on_datagram(&datagram.opened())?;
+        self.receive(until)?;
+        self.run_timers(self.now()).map(drop)
+    }
+
+    fn receive(&mut self, until: Instant) -> Result<(), ClientError> {
+        match self.net.receive_once(&mut self.inbox, until)? {
+            Some(datagram) => self.on_datagram(&datagram.opened()),
+            None => Ok(()),
         }
-        self.run_timers().map(drop)
     }
 
     /// Passes the messages of a leader to the right sessions.
@@ -340,32 +453,79 @@ impl Driver {
             return Ok(());
         }
         let now = self.now();
+        self.frames.on_answer(from, now);
         if opened.kind == Kind::Gossip
             && let Ok(gossip) = opened.message()
         {
             self.net.follow(&gossip);
             let leaders = self.net.leaders();
             self.sessions.iter_mut().for_each(|driven| driven.session.set_leaders(leaders));
-            // The next frames need a new header.
-            self.flush(now);
-            self.frames = OpenFrames::default();
+            self.frames.renew_headers(&self.net, now);
         }
-        for message in opened.messages().unwrap_or_default() {
-            let Some(key) = self.session_for(&message) else { continue };
-            let full = match &message {
-                Message::Refused { reason: Refusal::StoreFull(full), .. } => Some(*full),
-                _ => None,
-            };
-            let ended = self.ended.len();
-            self.step(key, now, |session, asking| {
-                session.on_message(from, message, asking);
-                None
-            })?;
-            if full.is_some() {
-                self.ended.iter_mut().skip(ended).for_each(|ended| ended.full = full);
+        if opened.kind == Kind::Receipts {
+            for receipt in opened.messages::<Receipt>().unwrap_or_default() {
+                let wait = self.retry_timeout.limit(receipt.wait());
+                if self.flow.on_receipt(from, receipt, wait, now) {
+                    self.retry_timeout.on_receipt(wait);
+                }
             }
         }
+        for message in opened.messages().unwrap_or_default() {
+            self.on_message(from, message, now)?;
+        }
         Ok(())
+    }
+
+    #[inline]
+    fn on_message(
+        &mut self,
+        from: LeaderId,
+        message: Message,
+        now: Instant,
+    ) -> Result<(), ClientError> {
+        let Some(key) = self.session_for(&message) else { return Ok(()) };
+        let mut refused = None;
+        let mut full = None;
+        match message {
+            Message::Reply { id, .. } | Message::Refused { id, .. }
+                if self.flow.on_probe_answer(from, id, now) =>
+            {
+                self.retry_all(now);
+                return Ok(());
+            }
+            Message::Reply { id, .. } => self.flow.on_reply(from, id, now),
+            Message::Refused { id, reason } => {
+                refused = Some(id);
+                if let Refusal::StoreFull(store) = reason {
+                    full = Some(store);
+                }
+            }
+            Message::Redirect { .. } | Message::NotOpened { .. } => self.flow.on_not_primary(from),
+            _ => {}
+        }
+        let ended = self.ended.len();
+        self.step(key, Occasion::USUAL, now, |session, asking| {
+            session.on_message(from, message, asking);
+        })?;
+        if let Some(id) = refused
+            && !self.session(key).is_some_and(|session| session.awaits(id))
+        {
+            self.flow.forget(id);
+        }
+        if full.is_some() {
+            self.ended.iter_mut().skip(ended).for_each(|ended| ended.full = full);
+        }
+        Ok(())
+    }
+
+    /// Lets the retry timers of all sessions expire now, because a probe has found the primary.
+    fn retry_all(&mut self, now: Instant) {
+        for index in 0..self.sessions.len() {
+            if let Some(driven) = self.sessions.get_mut(index) {
+                driven.timers.hurry(now);
+            }
+            self.arm(SessionKey(index));
+        }
     }
 
     fn session_for(&self, message: &Message) -> Option<SessionKey> {
@@ -384,54 +544,47 @@ impl Driver {
     }
 
     /// Passes an input to a session, and handles the outputs.
+    #[inline]
     fn step(
         &mut self,
         key: SessionKey,
+        occasion: Occasion,
         now: Instant,
-        input: impl FnOnce(&mut Session, &mut Asking<'_>) -> Option<(Handle, Instant)>,
+        input: impl FnOnce(&mut Session, &mut Asking<'_>),
     ) -> Result<(), ClientError> {
         let Some(driven) = self.sessions.get_mut(key.0) else { return Ok(()) };
-        let (was_idle, asking) = (driven.session.is_idle(), &mut self.asking);
-        if let Some((handle, deadline)) = input(&mut driven.session, asking) {
-            driven.timers.wait(handle, now, deadline);
-            if was_idle {
-                self.retry_timeout.expire(now);
-            }
+        let was_idle = driven.session.is_idle();
+        input(&mut driven.session, &mut self.asking);
+        self.handle_outputs(key, was_idle, occasion, now)
+    }
+
+    fn handle_outputs(
+        &mut self,
+        key: SessionKey,
+        was_idle: bool,
+        occasion: Occasion,
+        now: Instant,
+    ) -> Result<(), ClientError> {
+        let is_sent_again = !was_idle && !self.asking.sends.is_empty();
+        if !self.asking.sends.is_empty() {
+            self.offer_sends(key, occasion.offer, now)?;
         }
-        let is_sent_again = !was_idle && !asking.sends.is_empty();
-        let width = if self.wary_until.is_some() { Width::Narrow } else { Width::Wide };
-        let queued = asking.sends.iter().try_for_each(|(leader, message)| {
-            if let Message::Request(command) = message
-                && command.id.client.number != driven.session.number()
-            {
-                self.resumed.insert(command.id, key);
-            }
-            self.frames.push(&self.net, key, *leader, message, width)
-        });
-        asking.sends.clear();
-        queued?;
-        asking.settled.reverse();
-        while let Some(settled) = asking.settled.pop() {
-            let since = driven.timers.end(settled.handle).unwrap_or(now);
-            let took = now.saturating_duration_since(since);
-            if let Outcome::Done(_) = &settled.outcome {
-                self.retry_timeout.observe(took, since, now);
-            }
-            if !self.resumed.is_empty() {
-                settled.id.and_then(|id| self.resumed.remove(&id));
-            }
-            self.ended.push_back(EndedRequest { session: key, settled, took, full: None });
+        self.asking.settled.reverse();
+        while let Some(settled) = self.asking.settled.pop() {
+            self.on_settled(key, settled, now);
         }
-        for (handle, id) in asking.named.iter().copied() {
-            driven.timers.end(handle);
+        let Some(driven) = self.sessions.get_mut(key.0) else { return Ok(()) };
+        for (handle, id) in self.asking.named.drain(..) {
+            if let Some(wait) = driven.timers.end(handle) {
+                self.backlogs.get_mut(wait.is_read).admitted -= wait.bytes;
+            }
             self.named.push_back((key, handle, id));
         }
-        asking.named.clear();
-        if let Some(is_set) = asking.retry.take() {
+        if let Some(is_set) = self.asking.retry.take() {
             let wait = || match driven.is_cut_off {
                 true => self.retry_timeout.if_unreachable(),
                 false if self.net.environment().happens(Site::HastyRetries, 0.25) => SHORTEST_RETRY,
-                false => self.retry_timeout.until_retry(is_sent_again),
+                false => self.retry_timeout.until_retry(is_sent_again).max(occasion.back_off),
             };
             driven.timers.set_retry(is_set.then(|| now + wait()));
         }
@@ -441,6 +594,73 @@ impl Driver {
             self.arm(key);
         }
         Ok(())
+    }
+
+    /// Passes the requests that a session wants to send to flow control, and sends its other messages.
+    fn offer_sends(
+        &mut self,
+        key: SessionKey,
+        offer: Offer,
+        now: Instant,
+    ) -> Result<(), WireError> {
+        let width = self.width();
+        let Some(driven) = self.sessions.get(key.0) else { return Ok(()) };
+        let deadline = driven.timers.last_deadline();
+        for (leader, message) in self.asking.sends.drain(..) {
+            if let Message::Request(command) = &message {
+                if command.id.client.number != driven.session.number() {
+                    self.resumed.insert(command.id, key);
+                }
+                let is_full = self.frames.is_full(leader);
+                if !self.flow.offer((key, leader, command), offer, is_full, now) {
+                    continue;
+                }
+            }
+            let envelope = Envelope { from: key, to: leader, message: &message, deadline };
+            self.frames.push(&self.net, envelope, width, now)?;
+        }
+        Ok(())
+    }
+
+    fn width(&self) -> Width {
+        if self.wary_until.is_some() { Width::Narrow } else { Width::Wide }
+    }
+
+    #[inline]
+    fn on_settled(&mut self, key: SessionKey, mut settled: Settled, now: Instant) {
+        let Some(driven) = self.sessions.get_mut(key.0) else { return };
+        let Some(wait) = driven.timers.end(settled.handle) else { return };
+        let backlog = self.backlogs.get_mut(wait.is_read);
+        backlog.admitted -= wait.bytes;
+        let mut took = now.saturating_duration_since(wait.admitted_at);
+        if wait.deadline <= now && !matches!(settled.outcome, Outcome::Done(_)) {
+            // Its answer would have taken longer. If only answers counted, a backlog whose requests all fail would
+            // never learn that it sends them too late.
+            backlog.observe(wait.admitted_at, 2 * took, now);
+        }
+        if let Outcome::Done(_) = &settled.outcome {
+            self.retry_timeout.observe(took, wait.admitted_at, now);
+            backlog.observe(wait.admitted_at, took, now);
+        } else if wait.bytes > MAX_COMMAND + REQUEST_OVERHEAD {
+            // The session does not name the pieces that it has given up.
+            let is_given_up = |(owner, id): &(SessionKey, RequestId)| {
+                *owner == key && !driven.session.awaits(*id)
+            };
+            let pieces: Vec<_> = self.flow.unanswered().filter(is_given_up).collect();
+            for (_, id) in pieces {
+                self.flow.forget(id);
+            }
+        } else if let Some(id) = settled.id {
+            self.flow.forget(id);
+        }
+        if !self.resumed.is_empty() {
+            settled.id.and_then(|id| self.resumed.remove(&id));
+        }
+        if let Some(alias) = wait.alias {
+            settled.handle = alias;
+            took = now.saturating_duration_since(wait.asked_at);
+        }
+        self.ended.push_back(EndedRequest { session: key, settled, took, full: None });
     }
 
     fn arm(&mut self, key: SessionKey) {
@@ -453,107 +673,172 @@ impl Driver {
         }
     }
 
-    /// Runs all timers that are due. Returns the current time, so that callers need not read the clock again.
-    fn run_timers(&mut self) -> Result<Instant, ClientError> {
-        let now = self.now();
+    /// If a timer is due, handles what has arrived, and then fires the timers that are still due. Returns false if no
+    /// timer was due.
+    #[inline]
+    fn run_timers(&mut self, now: Instant) -> Result<bool, ClientError> {
         self.wary_until.take_if(|until| *until <= now);
+        if self.next_alarm().is_none_or(|at| at > now) || !self.is_timer_due(now) {
+            return Ok(false);
+        }
+        self.net.receive_arrived(&mut self.inbox)?;
+        while !self.inbox.is_empty() {
+            self.receive(now)?;
+        }
+        let now = self.now();
+        self.expire_backlogs(now, now);
         while let Some((at, key)) = self.alarms.first().copied()
             && at <= now
         {
-            self.alarms.pop_first();
             while let Some(driven) = self.sessions.get_mut(key.0)
                 && let Some(due) = driven.timers.take_due(now)
             {
                 self.on_due(key, now, due)?;
             }
-            if let Some(driven) = self.sessions.get_mut(key.0) {
-                driven.alarm.take().map(|alarm| self.alarms.remove(&(alarm, key)));
-            }
-            self.arm(key);
+            self.rearm(key);
         }
-        Ok(now)
+        Ok(true)
+    }
+
+    /// Moves the alarms that have come too early. Returns true if a timer is really due.
+    fn is_timer_due(&mut self, now: Instant) -> bool {
+        while let Some((at, key)) = self.alarms.first().copied()
+            && at <= now
+        {
+            let next = self.sessions.get(key.0).and_then(|driven| driven.timers.next());
+            if next.is_some_and(|next| next <= now) {
+                return true;
+            }
+            self.rearm(key);
+        }
+        self.backlog_deadline().is_some_and(|at| at <= now)
+    }
+
+    /// Sets the alarm of a session to its next timer, even if that is later.
+    fn rearm(&mut self, key: SessionKey) {
+        if let Some(alarm) = self.sessions.get_mut(key.0).and_then(|driven| driven.alarm.take()) {
+            self.alarms.remove(&(alarm, key));
+        }
+        self.arm(key);
+    }
+
+    /// Ends the requests in the backlogs whose deadlines are not after `time`.
+    fn expire_backlogs(&mut self, time: Instant, now: Instant) {
+        for is_read in [false, true] {
+            while let Some((handle, request)) = self.backlogs.get_mut(is_read).pop_expired(time) {
+                let why =
+                    self.session(request.session).map_or(Rejected::NoRoom, Session::why_unsent);
+                self.ended.push_back(EndedRequest {
+                    session: request.session,
+                    settled: Settled { handle, id: None, outcome: Outcome::Rejected(why) },
+                    took: now.saturating_duration_since(request.asked_at),
+                    full: None,
+                });
+            }
+        }
     }
 
     fn on_due(&mut self, key: SessionKey, now: Instant, due: Due) -> Result<(), ClientError> {
-        if due == Due::Retry {
-            self.wary_until = Some(now + WARY);
+        match due {
+            Due::Retry => self.retry(key, now),
+            Due::GiveUp(handle) => self
+                .step(key, Occasion::USUAL, now, |session, asking| session.give_up(handle, asking)),
+            Due::Close => self.step(key, Occasion::USUAL, now, Session::close),
         }
-        self.step(key, now, |session, asking| {
-            match due {
-                Due::Retry => session.on_retry(asking),
-                Due::GiveUp(handle) => session.give_up(handle, asking),
-                Due::Close => session.close(asking),
-            }
-            None
-        })
     }
 
-    /// Sends all queued messages. If a leader cannot be reached, the sessions with messages to this leader retry soon.
-    fn flush(&mut self, now: Instant) {
-        let mut cut_off = Vec::new();
-        let (sessions, retry_timeout) = (&mut self.sessions, &self.retry_timeout);
-        self.frames.flush(&self.net, |key, is_sent| {
-            let Some(driven) = sessions.get_mut(key.0) else { return };
-            match (std::mem::replace(&mut driven.is_cut_off, !is_sent), is_sent) {
-                (_, false) => {
-                    driven.timers.hurry(now + retry_timeout.if_unreachable());
-                    cut_off.push(key);
-                }
-                (true, true) => driven.timers.postpone(now + retry_timeout.until_retry(true)),
-                (false, true) => {}
+    /// Handles the retry timer of a session, by the rules of [`flow`].
+    fn retry(&mut self, key: SessionKey, now: Instant) -> Result<(), ClientError> {
+        let Some(driven) = self.sessions.get_mut(key.0) else { return Ok(()) };
+        let pause = self.retry_timeout.until_retry(false);
+        let primary = self.flow.primary(2 * pause, now);
+        let needs_probe = primary.is_none() && self.flow.needs_probes();
+        let mut occasion = Occasion { offer: Offer::IfLost(pause), back_off: Duration::ZERO };
+        match primary {
+            Some(primary) => driven.session.retry_at(primary, &mut self.asking),
+            None if needs_probe => {
+                driven.session.retry_at(driven.session.leader(), &mut self.asking)
             }
-        });
-        cut_off.into_iter().for_each(|key| self.arm(key));
-    }
-}
-
-/// Messages that wait to be sent, collected in one frame for each leader.
-#[derive(Debug, Default)]
-struct OpenFrames(BTreeMap<LeaderId, Outgoing>);
-
-#[derive(Debug)]
-struct Outgoing {
-    frame: Frame,
-    /// The sessions whose messages are in the frame.
-    from: Vec<SessionKey>,
-    /// False if the operating system refused to send a frame to this leader.
-    is_sent: bool,
-}
-
-impl OpenFrames {
-    /// Adds a message to the leader's frame, and sends the frame if it is full.
-    fn push(
-        &mut self,
-        net: &Net,
-        from: SessionKey,
-        leader: LeaderId,
-        message: &Message,
-        width: Width,
-    ) -> Result<(), WireError> {
-        let to = Party::Leader(leader);
-        let new = || Outgoing {
-            frame: Frame::new(net.header(to), net.bundle(width)),
-            from: Vec::new(),
-            is_sent: true,
-        };
-        let outgoing = self.0.entry(leader).or_insert_with(new);
-        outgoing.from.push(from);
-        outgoing.frame.set_bundle(net.bundle(width));
-        if let Some(full) = outgoing.frame.push(message)? {
-            outgoing.is_sent &= net.send(to, &full);
+            None => {
+                occasion.offer = Offer::Needed;
+                driven.session.on_retry(&mut self.asking);
+            }
+        }
+        let is_overdue = !self.asking.sends.is_empty();
+        if is_overdue && primary.is_none() {
+            occasion.back_off = self.retry_timeout.back_off(self.failover, now);
+            if needs_probe {
+                self.probe(key, occasion.back_off, now)?;
+            }
+        }
+        let repetitions = self.flow.repetitions;
+        self.handle_outputs(key, false, occasion, now)?;
+        if self.flow.repetitions != repetitions {
+            self.wary_until = Some(now + WARY);
         }
         Ok(())
     }
 
-    /// Sends the frames to all leaders. Calls `sent` for each session with a message in these frames. The second
-    /// argument of `sent` is false if the operating system refused to send a frame to the session's leader.
-    fn flush(&mut self, net: &Net, mut sent: impl FnMut(SessionKey, bool)) {
-        for (leader, Outgoing { frame, from, is_sent }) in &mut self.0 {
-            if let Some(bytes) = frame.finish() {
-                *is_sent &= net.send(Party::Leader(*leader), &bytes);
+    /// Asks all leaders who is primary, unless another session has just done so.
+    fn probe(
+        &mut self,
+        key: SessionKey,
+        back_off: Duration,
+        now: Instant,
+    ) -> Result<(), WireError> {
+        let client = self.session(key).map_or(0, Session::number);
+        let interval = self.retry_timeout.until_retry(true).max(back_off);
+        let Some(probe) = self.flow.probe(client, interval, now) else { return Ok(()) };
+        let message = Message::Request(probe);
+        for leader in (0..self.net.leaders() as u16).map(LeaderId) {
+            self.frames.send_probe(&self.net, leader, &message, now)?;
+        }
+        Ok(())
+    }
+
+    /// Sends all that may be sent now.
+    fn transmit(&mut self, now: Instant) -> Result<(), ClientError> {
+        self.frames.resume(&self.net, now);
+        let width = self.width();
+        while let Some((key, to, command)) = self.flow.next(|to| self.frames.is_full(to), now) {
+            let deadline =
+                self.sessions.get(key.0).and_then(|driven| driven.timers.last_deadline());
+            let envelope =
+                Envelope { from: key, to, message: &Message::Request(command), deadline };
+            self.frames.push(&self.net, envelope, width, now)?;
+        }
+        for is_read in [true, false] {
+            while !self.backlogs.get(is_read).is_empty()
+                && self.has_room(is_read, now)
+                && let Some((handle, request)) = self.backlogs.get_mut(is_read).pop(now)
+            {
+                if !self.backlogs.get(is_read).is_timely(&request, now) {
+                    self.flow.on_late_request(&request);
+                }
+                self.admit(request, Some(handle), now)?;
             }
-            from.drain(..).for_each(|session| sent(session, *is_sent));
-            *is_sent = true;
+        }
+        self.flush(now);
+        Ok(())
+    }
+
+    /// Sends the open frames. If a leader cannot be reached, the sessions with messages to this leader retry soon.
+    fn flush(&mut self, now: Instant) {
+        let mut cut_off = Vec::new();
+        let Driver { sessions, retry_timeout, flow, .. } = self;
+        self.frames.flush(&self.net, now, |key, leader, is_refused| {
+            let Some(driven) = sessions.get_mut(key.0) else { return };
+            let was_cut_off = std::mem::replace(&mut driven.is_cut_off, is_refused);
+            if is_refused {
+                flow.on_not_primary(leader);
+                driven.timers.hurry(now + retry_timeout.if_unreachable());
+                cut_off.push(key);
+            } else if was_cut_off {
+                driven.timers.postpone(now + retry_timeout.until_retry(true));
+            }
+        });
+        for key in cut_off {
+            self.arm(key);
         }
     }
 }
@@ -571,16 +856,33 @@ enum Due {
 struct Timers {
     retry: Option<Instant>,
     close: Option<Instant>,
-    /// Invariant: this set contains exactly the deadlines in `waits`, sorted by time.
+    /// Invariant: between two steps, this set contains exactly the deadlines in `waits`, sorted by time.
     deadlines: QueueMap<(Instant, Handle), ()>,
     /// The requests of the session that have no outcome yet.
     waits: QueueMap<Handle, Wait>,
 }
 
+/// A request that a session has.
 #[derive(Clone, Copy, Debug)]
 struct Wait {
-    since: Instant,
+    /// The handle that the caller knows, if the request has waited in the backlog.
+    alias: Option<Handle>,
+    asked_at: Instant,
+    /// When the session has got the request.
+    admitted_at: Instant,
     deadline: Instant,
+    is_read: bool,
+    /// What the request counts in [`Backlog::admitted`].
+    bytes: usize,
+}
+
+impl Wait {
+    /// Describes a command of this length that a session gets now.
+    fn new(now: Instant, deadline: Instant, length: usize) -> Self {
+        // Only some pieces of a large command are under way at a time.
+        let bytes = length.min(PIECES_AT_ONCE.usual * MAX_COMMAND) + REQUEST_OVERHEAD;
+        Wait { alias: None, asked_at: now, admitted_at: now, deadline, is_read: false, bytes }
+    }
 }
 
 impl Timers {
@@ -603,22 +905,30 @@ impl Timers {
         self.close = is_at_rest.then(|| self.close.unwrap_or(now + time));
     }
 
-    /// Records the start and the deadline of a request. If the request is already waiting, because it was submitted
-    /// again, its start stays the same, and the later deadline counts.
-    fn wait(&mut self, handle: Handle, since: Instant, deadline: Instant) {
-        let (since, deadline) = match self.waits.get(&handle).copied() {
-            Some(before) => (self.end(handle).unwrap_or(since), before.deadline.max(deadline)),
-            None => (since, deadline),
-        };
-        self.waits.insert(handle, Wait { since, deadline });
-        self.deadlines.insert((deadline, handle), ());
+    /// Records a request. If it is already waiting, because it was submitted again, only the later deadline counts, and
+    /// the earlier record is returned.
+    #[inline]
+    fn wait(&mut self, handle: Handle, mut wait: Wait) -> Option<Wait> {
+        let earlier = self.end(handle);
+        if let Some(earlier) = earlier {
+            wait = Wait { deadline: earlier.deadline.max(wait.deadline), ..earlier };
+        }
+        self.waits.insert(handle, wait);
+        self.deadlines.insert((wait.deadline, handle), ());
+        earlier
     }
 
-    /// Removes a request from the timers, and returns the time at which the request started.
-    fn end(&mut self, handle: Handle) -> Option<Instant> {
-        let Wait { since, deadline } = self.waits.remove(&handle)?;
-        self.deadlines.remove(&(deadline, handle));
-        Some(since)
+    /// Removes a request from the timers.
+    #[inline]
+    fn end(&mut self, handle: Handle) -> Option<Wait> {
+        let wait = self.waits.remove(&handle)?;
+        self.deadlines.remove(&(wait.deadline, handle));
+        Some(wait)
+    }
+
+    /// Returns the time beyond which no caller of the session waits.
+    fn last_deadline(&self) -> Option<Instant> {
+        self.deadlines.last_key().map(|(deadline, _)| *deadline)
     }
 
     fn waited_for(&self) -> Vec<Handle> {
@@ -643,7 +953,7 @@ impl Timers {
         if let Some((at, handle)) = self.deadlines.first_key().copied()
             && at <= now
         {
-            self.end(handle);
+            self.deadlines.remove(&(at, handle));
             Some(Due::GiveUp(handle))
         } else if self.retry.take_if(is_due).is_some() {
             Some(Due::Retry)
@@ -667,16 +977,15 @@ mod tests {
         timers.postpone(at(9));
         timers.hurry(at(5));
         timers.hurry(at(6));
-        timers.wait(Handle(1), at(0), at(7));
-        timers.wait(Handle(2), at(0), at(4));
-        timers.wait(Handle(2), at(3), at(6));
-        timers.wait(Handle(2), at(3), at(5));
-        timers.wait(Handle(3), at(0), at(1));
-        assert_eq!(timers.end(Handle(3)), Some(at(0)));
-        assert_eq!(timers.end(Handle(3)), None);
+        for (handle, now, deadline) in [(1, 0, 7), (2, 0, 4), (2, 3, 6), (2, 3, 5), (3, 0, 1)] {
+            timers.wait(Handle(handle), Wait::new(at(now), at(deadline), 0));
+        }
+        assert_eq!(timers.end(Handle(3)).map(|wait| wait.deadline), Some(at(1)));
+        assert!(timers.end(Handle(3)).is_none());
         assert_eq!((timers.next(), timers.take_due(at(4))), (Some(at(5)), None));
         let due: Vec<Due> = std::iter::from_fn(|| timers.take_due(at(6))).collect();
         assert_eq!(due, [Due::GiveUp(Handle(2)), Due::Retry]);
+        assert_eq!(timers.end(Handle(2)).map(|wait| wait.admitted_at), Some(at(0)));
         assert_eq!((timers.next(), timers.waited_for()), (Some(at(7)), vec![Handle(1)]));
     }
 

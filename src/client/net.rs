@@ -5,6 +5,7 @@ use std::fmt::Debug;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Wake, Waker};
 use std::time::Instant;
 
 use crate::config::resolver::{keep_placed, place};
@@ -14,24 +15,39 @@ use crate::env::buggify::Site;
 use crate::machine::kv::KvStore;
 use crate::membership::Membership;
 use crate::membership::party::Party;
+use crate::net::local::{ClientEnd, LocalLink};
 use crate::net::pump::{Received, Source};
 use crate::net::udp::{Udp, canonical};
 use crate::net::waiter::Waiter;
 use crate::paxos::Invariants;
 use crate::paxos::limits::MAX_DATAGRAM;
-use crate::wire::datagram::Datagram;
+use crate::system::sockets::is_full;
+use crate::wire::datagram::{BATCH_BYTES, Datagram};
 use crate::wire::fragments::Assembly;
 use crate::wire::gossip::GossipMessage;
-use crate::wire::keys::{Access, Quota};
+use crate::wire::keys::{Access, Keyring, Quota};
 use crate::wire::me::Me;
 use crate::wire::{Header, Kind, OpenedDatagram, Width, WireError};
+
+/// [`Net::receive_arrived`] reads at most this often, and at most [`BATCH_BYTES`], so that a flood cannot stop timers.
+const MAX_READS: usize = 4096;
+
+/// What has become of a frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SendResult {
+    Sent,
+    /// Earlier frames fill the socket's buffer.
+    Full,
+    /// The operating system has no way to the addressee.
+    Refused,
+}
 
 /// Carries frames between a client and the members, over a real socket or a simulated network.
 pub(crate) trait Link: Debug + Send + Sync {
     fn send(&self, to: Party, frame: &[u8]) -> io::Result<()>;
 
     /// Waits for a datagram until the time `until`, and writes the datagram to `buffer`. The call may return early
-    /// without a datagram.
+    /// without a datagram. If the time is over, it still takes a datagram that has arrived.
     fn receive(&self, buffer: &mut [u8], until: Instant) -> io::Result<Received>;
 
     fn address(&self, of: Party) -> Option<SocketAddr>;
@@ -108,7 +124,9 @@ impl Link for Socket {
 /// The client's side of the network.
 #[derive(Debug)]
 pub(crate) struct Net {
-    link: Box<dyn Link>,
+    link: Arc<dyn Link>,
+    /// The way to the leader of the same process, for a client of a member.
+    local: Option<ClientEnd>,
     environment: Environment,
     /// The maximum size of a datagram.
     path: usize,
@@ -117,6 +135,15 @@ pub(crate) struct Net {
     config: ClusterConfig,
     /// The members of the configuration, or those of a later epoch that a leader has told of.
     members: Mutex<Membership>,
+}
+
+/// Ends the wait for a datagram.
+struct WakesLink(Arc<dyn Link>);
+
+impl Wake for WakesLink {
+    fn wake(self: Arc<Self>) {
+        self.0.wake();
+    }
 }
 
 /// Received datagrams, and the parts of incomplete messages.
@@ -136,6 +163,11 @@ impl Default for Inbox {
 }
 
 impl Inbox {
+    /// Returns true if all datagrams that were read have been handled.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.came.is_empty()
+    }
+
     pub(crate) fn invariants(&self) -> Invariants {
         self.assembly.invariants()
     }
@@ -144,19 +176,32 @@ impl Inbox {
 impl Net {
     /// Opens a socket to the members of this cluster. Background threads keep the members' addresses up to date.
     pub(crate) fn new(config: &ClusterConfig) -> io::Result<Self> {
-        Net::open(config, false)
+        Net::open(config, &config.client_keys()?, false)
     }
 
     /// Like [`new`](Self::new), for a client that other threads [`wake`](Self::wake).
     pub(crate) fn wakeable(config: &ClusterConfig) -> io::Result<Self> {
-        Net::open(config, true)
+        Net::open(config, &config.client_keys()?, true)
     }
 
-    fn open(config: &ClusterConfig, is_wakeable: bool) -> io::Result<Self> {
+    /// Like [`wakeable`](Self::wakeable), for a client in the process of a member with these keys.
+    pub(crate) fn of_member(
+        config: &ClusterConfig,
+        keys: &Arc<Keyring>,
+        local_link: Arc<LocalLink>,
+    ) -> io::Result<Self> {
+        Net::open(config, keys, true)?.with_local_link(local_link)
+    }
+
+    /// Sends frames for the leader at the other end of this link in memory.
+    pub(crate) fn with_local_link(self, local_link: Arc<LocalLink>) -> io::Result<Self> {
+        let waker = Waker::from(Arc::new(WakesLink(Arc::clone(&self.link))));
+        Ok(Net { local: Some(ClientEnd::new(local_link, waker)?), ..self })
+    }
+
+    fn open(config: &ClusterConfig, keys: &Arc<Keyring>, is_wakeable: bool) -> io::Result<Self> {
         let only_v4 = config.parties().all(|(_, it)| it.ip().is_some_and(|ip| ip.is_ipv4()));
-        let udp = Arc::new(
-            Udp::bind_anywhere(config.path(), only_v4)?.with_keys(&config.client_keys()?, false),
-        );
+        let udp = Arc::new(Udp::bind_anywhere(config.path(), only_v4)?.with_keys(keys, false));
         let waiter = is_wakeable.then(|| Waiter::new(Arc::clone(&udp))).transpose()?;
         keep_placed(&udp, config);
         Ok(Net::over(Box::new(Socket { udp, waiter }), config, Environment::system()))
@@ -169,7 +214,16 @@ impl Net {
     ) -> Self {
         let members = Mutex::new(config.listed());
         let me = Me::new(Party::Client, Arc::new(config.identity()));
-        Net { link, environment, path: config.path(), me, config: config.clone(), members }
+        let link = link.into();
+        Net {
+            link,
+            local: None,
+            environment,
+            path: config.path(),
+            me,
+            config: config.clone(),
+            members,
+        }
     }
 
     fn members(&self) -> MutexGuard<'_, Membership> {
@@ -280,14 +334,29 @@ impl Net {
     /// Sends a frame to a role of a member. Returns false if the operating system refused to send the frame. A refusal
     /// by the operating system is not an error, since UDP may lose any datagram.
     pub(crate) fn send(&self, to: Party, frame: &[u8]) -> bool {
+        self.try_send(to, frame) == SendResult::Sent
+    }
+
+    /// Like [`send`](Self::send), for a caller that waits if the socket is full.
+    pub(crate) fn try_send(&self, to: Party, frame: &[u8]) -> SendResult {
         if self.environment.happens(Site::RefusedSends, 0.05) {
-            return false;
+            return SendResult::Refused;
         }
-        let sent = self.link.send(to, frame);
-        if let Err(error) = &sent {
-            tracing::debug!(%to, %error, "cannot send");
+        if self.environment.happens(Site::RefusedSends, 0.05) {
+            return SendResult::Full;
         }
-        sent.is_ok()
+        let in_memory = match &self.local {
+            Some(local) => local.send((to, self.members().epoch.number), frame),
+            None => None,
+        };
+        match in_memory.unwrap_or_else(|| self.link.send(to, frame)) {
+            Ok(()) => SendResult::Sent,
+            Err(error) if is_full(&error) => SendResult::Full,
+            Err(error) => {
+                tracing::debug!(%to, %error, "cannot send");
+                SendResult::Refused
+            }
+        }
     }
 
     pub(crate) fn is_at(&self, party: Party, address: SocketAddr) -> bool {
@@ -318,22 +387,51 @@ impl Net {
     /// frame is incomplete or malformed, if the time `until` passes, or if another thread calls [`wake`](Self::wake).
     pub(crate) fn receive_once(
         &self,
-        Inbox { buffer, came, assembly }: &mut Inbox,
+        inbox: &mut Inbox,
         until: Instant,
     ) -> io::Result<Option<OpenedDatagram>> {
-        if came.is_empty() && self.now() < until {
-            let received = self.link.receive(buffer, until)?;
-            came.extend(
-                received.datagrams(buffer).filter_map(|(from, it)| self.link.admit(from, it)),
-            );
+        if inbox.is_empty() {
+            self.read_local(inbox);
         }
-        let Some(datagram) = came.pop_front() else { return Ok(None) };
+        if inbox.is_empty() {
+            self.read(inbox, until)?;
+            self.read_local(inbox);
+        }
+        let Some(datagram) = inbox.came.pop_front() else { return Ok(None) };
         let from = datagram.from;
-        let frame = self.complete(assembly, datagram);
+        let frame = self.complete(&mut inbox.assembly, datagram);
         Ok(frame.unwrap_or_else(|error| {
             tracing::debug!(%from, %error, "malformed datagram");
             None
         }))
+    }
+
+    /// Moves the datagrams that have arrived to the inbox, without waiting. It may use up a [`wake`](Self::wake).
+    pub(crate) fn receive_arrived(&self, inbox: &mut Inbox) -> io::Result<()> {
+        let now = self.now();
+        let mut bytes = 0;
+        for _ in 0..MAX_READS {
+            let Received::Datagrams { length, .. } = self.read(inbox, now)? else { break };
+            bytes += length;
+            if bytes >= BATCH_BYTES {
+                break;
+            }
+        }
+        self.read_local(inbox);
+        Ok(())
+    }
+
+    fn read(&self, inbox: &mut Inbox, until: Instant) -> io::Result<Received> {
+        let received = self.link.receive(&mut inbox.buffer, until)?;
+        let datagrams = received.datagrams(&inbox.buffer);
+        inbox.came.extend(datagrams.filter_map(|(from, bytes)| self.link.admit(from, bytes)));
+        Ok(received)
+    }
+
+    fn read_local(&self, inbox: &mut Inbox) {
+        if let Some(local) = &self.local {
+            local.receive(&mut inbox.came);
+        }
     }
 
     /// Waits until the time `until`, and drops all frames that arrive in the meantime.

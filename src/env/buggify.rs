@@ -69,9 +69,9 @@ sites! {
     NarrowWindow,
     /// The host's window in bytes begins small, and begins again often.
     SmallByteWindow,
-    /// Few requests can wait at the host.
+    /// Few requests can wait at the host, and only briefly.
     ShortQueue,
-    /// A waiting request soon counts as abandoned.
+    /// Clients state no timeouts, like older ones, and a waiting request soon counts as abandoned.
     EarlyAbandonment,
     /// A machine may open few sessions in a period.
     FewOpens,
@@ -131,7 +131,7 @@ sites! {
 
     /// A client retries before an answer can have arrived.
     HastyRetries,
-    /// The system refuses to send a client's frame.
+    /// The system refuses to send a client's frame, or has no room for it.
     RefusedSends,
     /// An idle session gives up its lease at once.
     ShortIdleness,

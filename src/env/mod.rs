@@ -13,6 +13,7 @@ pub mod counters;
 pub mod folder;
 pub mod panics;
 pub mod rate_limit;
+pub mod recent;
 pub mod threads;
 pub mod tree;
 

@@ -240,7 +240,7 @@ impl Inbound {
                 Some(frame) => Content::Assembled(frame),
                 None => return Ok(None),
             },
-            (kind @ (Kind::Report | Kind::Notice | Kind::Transfer), from) => {
+            (kind @ (Kind::Report | Kind::Notice | Kind::Transfer | Kind::Receipts), from) => {
                 out.reject(from, &kind);
                 return Ok(None);
             }

@@ -87,6 +87,7 @@ use crate::env::counters::Counters;
 use crate::env::panics::holding_panics;
 use crate::env::{Environment, earlier};
 use crate::membership::Membership;
+use crate::net::local::LeaderEnd;
 use crate::net::pump::Turn;
 use crate::net::udp::Transport;
 use crate::paxos::{Invariants, State, Timer};
@@ -120,11 +121,15 @@ impl<A: HostedActor, T: Transport, J: Journal> Turn for Host<A, T, J> {
     type Error = Stop;
 
     fn deadline(&self) -> Option<Instant> {
+        if self.outbound.local_clients.has_frames() {
+            return Some(self.core.view().now);
+        }
         let own = earlier(self.outbound.next_timer(), self.latency.next_probe());
         earlier(own, self.services.deadline(self.core.view()))
     }
 
     fn set_waker(&mut self, waker: Waker) {
+        self.outbound.local_clients.set_waker(waker.clone());
         self.services.set_waker(waker);
     }
 
@@ -175,10 +180,11 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     ) -> Result<Self, Stop> {
         let Prepared { me, actor, storage, journal, recorder, neighbour, services } = prepared;
         let keep_alive = Arc::clone(&services.keep_alive);
+        let local_clients = LeaderEnd::new(Arc::clone(&services.local_link));
         let mut services = Services::new(services, actor.heartbeat_interval());
         let core = Core::start(actor, me, &storage, recorder, keep_alive, environment);
         let view = core.view();
-        let mut outbound = Outbound::new(journal, transport, neighbour, view.now);
+        let mut outbound = Outbound::new(journal, transport, neighbour, local_clients, view.now);
         let network = outbound.network(view.now);
         let saved_membership = services.saved_membership(view);
         let mut host = Host {
@@ -219,6 +225,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     }
 
     fn receive_all(&mut self, datagrams: &mut Vec<Datagram>) -> Result<(), Stop> {
+        self.outbound.local_clients.receive(datagrams);
         for datagram in datagrams.drain(..) {
             self.receive(&datagram)?;
             self.step_submitted();
@@ -230,7 +237,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     }
 
     fn propose(&mut self) -> Result<(), Stop> {
-        for (client, (request, quota)) in self.services.release_requests(self.core.view()) {
+        let released = self.services.release_requests(self.core.view(), &mut self.outbox);
+        for (client, (request, quota)) in released {
             self.step_requests(client, &[request.view()], quota.as_deref());
         }
         self.services.submit_own_requests(self.core.view(), &mut self.outbox);

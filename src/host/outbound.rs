@@ -16,6 +16,7 @@ use super::view::View;
 use super::wide_clients::WideClients;
 use crate::env::counters::Counters;
 use crate::membership::party::Party;
+use crate::net::local::LeaderEnd;
 use crate::net::udp::{Network, Transport};
 use crate::paxos::{Invariants, Timer};
 use crate::storage::journal::{Journal, JournalStats};
@@ -34,6 +35,7 @@ pub struct Outbound<T, J> {
     transport: T,
     timers: Timers,
     neighbour: Neighbour,
+    pub(super) local_clients: LeaderEnd,
     last_sync: Option<JournalSync>,
     /// The socket's settings and statistics, as the operating system reported them at `network_read_at`.
     network: Network,
@@ -67,11 +69,18 @@ enum Socket {
 }
 
 impl<T: Transport, J: Journal> Outbound<T, J> {
-    pub(super) fn new(journal: J, transport: T, neighbour: Neighbour, now: Instant) -> Self {
+    pub(super) fn new(
+        journal: J,
+        transport: T,
+        neighbour: Neighbour,
+        local_clients: LeaderEnd,
+        now: Instant,
+    ) -> Self {
         Outbound {
             journal,
             timers: Timers::default(),
             neighbour,
+            local_clients,
             last_sync: None,
             network: transport.network(),
             network_read_at: now,
@@ -106,12 +115,15 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
     }
 
     /// Sends all that is queued: first the Paxos messages whose commands are left out (`references`), then the full
-    /// Paxos messages, then the messages of the services (`parcels`).
+    /// Paxos messages, then the messages of the services (`receipts` and `parcels`).
     pub(super) fn send(&mut self, outbox: &mut Outbox, framing: Framing<'_>, view: View<'_>) {
-        let Outbox { references, messages, parcels, counters, .. } = outbox;
+        let Outbox { references, messages, receipts, parcels, counters, .. } = outbox;
         self.neighbour.publish_identity(view);
+        let seat = (view.me.party(), view.membership().epoch.number);
+        self.local_clients.publish(view.is_admitted.then_some(seat));
         self.send_bundled(references, framing, view, counters);
         self.send_bundled(messages, framing, view, counters);
+        self.send_bundled(receipts, framing, view, counters);
         for (to, parcel) in parcels.drain(..) {
             let to = match to {
                 To::Id(id) => id,
@@ -205,7 +217,10 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         counters: &Counters,
     ) {
         let send = if socket == Socket::Listening { T::ask } else { T::send };
-        match frame.map(|frame| send(&self.transport, to, &frame)) {
+        let deliver = |frame: Vec<u8>| {
+            self.local_clients.send(to, &frame).unwrap_or_else(|| send(&self.transport, to, &frame))
+        };
+        match frame.map(deliver) {
             Ok(Ok(())) => counters.sent.add(1),
             Ok(Err(error)) => {
                 tracing::debug!(%to, %error, "the system refused to send");

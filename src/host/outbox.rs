@@ -21,6 +21,7 @@ use crate::status::{Report, StatusRequest};
 use crate::storage::snapshots::Transfer;
 use crate::wire::gossip::GossipMessage;
 use crate::wire::notice::Notice;
+use crate::wire::receipt::Receipt;
 use crate::wire::reference::Reference;
 
 /// If more messages than these limits are queued, the host sends them before it handles the next datagram. Otherwise
@@ -80,6 +81,8 @@ pub struct Tally {
     /// How often a client's requests were dropped because the client had used up its fair share of the leader's
     /// capacity.
     pub beyond_share: u64,
+    /// How many requests this leader has refused because it had no time for them.
+    pub refused: u64,
 }
 
 #[derive(Debug, Default)]
@@ -94,6 +97,7 @@ pub struct Outbox {
     pub synced: Option<Duration>,
     pub messages: Vec<(Id, Message)>,
     pub references: Vec<(Id, Reference)>,
+    pub receipts: Vec<(Id, Receipt)>,
     /// True if messages that are being delayed for batching must be sent now, together with the queued ones.
     pub is_urgent: bool,
     pub parcels: Vec<(To, Parcel)>,
@@ -159,7 +163,7 @@ impl Outbox {
 
     #[inline]
     pub fn is_full(&self, view: View<'_>) -> bool {
-        self.messages.len() > view.limit(MAX_MESSAGES)
+        self.messages.len() + self.receipts.len() > view.limit(MAX_MESSAGES)
             || self.parcels.len() > view.limit(MAX_PARCELS)
     }
 
@@ -174,6 +178,7 @@ impl Outbox {
     pub fn is_empty(&self) -> bool {
         self.records.is_empty()
             && self.messages.is_empty()
+            && self.receipts.is_empty()
             && self.parcels.is_empty()
             && self.timers.is_empty()
     }

@@ -22,6 +22,7 @@ use crate::env::Environment;
 use crate::env::bell::Bell;
 use crate::env::buggify::Buggify;
 use crate::membership::party::Party;
+use crate::net::local::LocalLink;
 use crate::paxos::{Instance, Storage};
 use crate::storage::recording::Recorder;
 use crate::wire::me::Me;
@@ -48,6 +49,8 @@ pub struct PreparedServices {
     pub replication: Replication,
     /// The services that only a leader has; `None` for an acceptor.
     pub leader: Option<LeaderServices>,
+    /// Connects a leader to the clients in its own process.
+    pub local_link: Arc<LocalLink>,
     /// Wakes the threads that wait for this role to be admitted to the protocol.
     pub bell: Bell,
     /// The health problems that the embedding application has reported. If a member has both a leader and an acceptor,

@@ -5,6 +5,7 @@ use stateright::actor::Id;
 
 use super::Host;
 use super::actor::HostedActor;
+use super::clients::Sender;
 use super::inbound::{Arrival, Content};
 use super::outbox::Input;
 use super::services::Services;
@@ -31,9 +32,10 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         if is_behind {
             self.services.send_membership(datagram.from, view, out);
         }
+        let client = Sender { id: src, quota: datagram.quota.as_ref(), timeout: header.timeout() };
         match content {
             Content::Assembled(frame) => self.receive(&frame)?,
-            Content::Requests(requests) => self.on_frame_of_requests(src, datagram, &requests),
+            Content::Requests(requests) => self.on_frame_of_requests(client, datagram, &requests),
             Content::Messages(messages) => self.on_messages(&header, src, datagram, messages),
             Content::References(references) => {
                 self.on_references(&header, src, datagram, references);
@@ -96,7 +98,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let is_accepted = self.accept_header(header);
         for message in messages {
             if is_accepted {
-                self.on_message(src, datagram, message);
+                self.on_message(header, src, datagram, message);
             } else {
                 self.outbox.reject(header.from, &message);
             }
@@ -120,18 +122,20 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             }
             let view = self.core.view();
             for message in self.services.restore(header.from, reference, view, &mut self.outbox) {
-                self.on_message(src, datagram, message);
+                self.on_message(header, src, datagram, message);
             }
         }
     }
 
-    fn on_message(&mut self, src: Id, datagram: &Datagram, mut message: Message) {
+    fn on_message(&mut self, header: &Header, src: Id, datagram: &Datagram, mut message: Message) {
         let from = Party::of(src);
         let view = self.core.view();
         if from == Party::Client && self.services.serves_clients() {
             match &message {
                 Message::Request(request) if !request.view().is_reserved() => {
-                    self.on_requests(src, datagram, &[request.view()]);
+                    let quota = datagram.quota.as_ref();
+                    let client = Sender { id: src, quota, timeout: header.timeout() };
+                    self.on_requests(client, &[request.view()]);
                     return;
                 }
                 Message::Open { .. } => {
@@ -158,7 +162,13 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
     }
 
-    fn on_frame_of_requests(&mut self, src: Id, datagram: &Datagram, requests: &[CommandRef<'_>]) {
+    fn on_frame_of_requests(
+        &mut self,
+        client: Sender<'_>,
+        datagram: &Datagram,
+        requests: &[CommandRef<'_>],
+    ) {
+        let src = client.id;
         if !self.core.view().is_admitted {
             for request in requests {
                 self.outbox.reject(Party::of(src), &request.id);
@@ -167,19 +177,19 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
         let max_datagram = self.outbound.max_datagram();
         self.wide_clients.on_frame(src, datagram.bytes.len(), requests.len(), max_datagram);
-        self.on_requests(src, datagram, requests);
+        self.on_requests(client, requests);
     }
 
     /// Gives the leader as many of a client's requests as the leader can take now, and queues the rest.
-    fn on_requests(&mut self, src: Id, datagram: &Datagram, requests: &[CommandRef<'_>]) {
+    fn on_requests(&mut self, client: Sender<'_>, requests: &[CommandRef<'_>]) {
         // Reads and writes have separate queues.
         for same_kind in requests.chunk_by(|one, next| one.id.is_read() == next.id.is_read()) {
-            let quota = datagram.quota.as_ref();
-            let intake = self.services.take_in_requests(src, same_kind, quota, self.core.view());
+            let view = self.core.view();
+            let intake = self.services.take_in_requests(client, same_kind, view, &mut self.outbox);
             if intake.has_overflowed {
-                self.inbound.exhaust(src, &mut self.outbox);
+                self.inbound.exhaust(client.id, &mut self.outbox);
             }
-            self.step_requests(src, intake.ready, datagram.quota.as_deref());
+            self.step_requests(client.id, intake.ready, client.quota.map(AsRef::as_ref));
         }
     }
 

@@ -8,7 +8,6 @@
 
 use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
@@ -16,7 +15,7 @@ use stateright::actor::Id;
 
 use super::admission::Admission;
 use super::campaigns::Campaigns;
-use super::clients::{self, WaitingRequest};
+use super::clients::{self, Sender, WaitingRequest};
 use super::divergence::Divergence;
 use super::gossip::Gossip;
 use super::handshake::Handshake;
@@ -151,7 +150,7 @@ impl Services {
     /// Submits the commands that must precede the next client requests in the log, such as the expiry of keys.
     pub(super) fn begin_turn(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = &mut self.leader else { return };
-        leader.clients.begin_turn();
+        leader.clients.begin_turn(view);
         leader.submitter.keep_time(view, out);
         if let Some(divergence) = &leader.divergence {
             divergence.resign(view, out);
@@ -160,9 +159,13 @@ impl Services {
     }
 
     /// Removes and returns the queued client requests that the leader can take now.
-    pub(super) fn release_requests(&mut self, view: View<'_>) -> Vec<(Id, WaitingRequest)> {
+    pub(super) fn release_requests(
+        &mut self,
+        view: View<'_>,
+        out: &mut Outbox,
+    ) -> Vec<(Id, WaitingRequest)> {
         match &mut self.leader {
-            Some(leader) => leader.clients.release(view),
+            Some(leader) => leader.clients.release(view, out),
             None => Vec::new(),
         }
     }
@@ -215,6 +218,7 @@ impl Services {
     pub(super) fn poll_peers(&mut self, view: View<'_>, out: &mut Outbox) {
         let soundness = self.soundness();
         if let Some(leader) = &mut self.leader {
+            leader.clients.end_turn(view);
             leader.digests.poll(soundness, view, out);
             leader.backlog.poll(view, out);
             leader.clients.hold_back(leader.backlog.limit(view));
@@ -402,20 +406,21 @@ impl Services {
         self.leader.as_mut().is_some_and(|leader| leader.clients.may_open(address, view))
     }
 
-    /// Returns those of a client's requests that the leader can take now, and queues the rest. `requests` must be all
-    /// reads or all writes.
+    /// Returns those of a client's requests that the leader can take now, and queues or refuses the rest. `requests`
+    /// must be all reads or all writes.
     pub(super) fn take_in_requests<'a, 'b>(
         &mut self,
-        src: Id,
+        sender: Sender<'_>,
         requests: &'a [CommandRef<'b>],
-        quota: Option<&Arc<Quota>>,
         view: View<'_>,
+        out: &mut Outbox,
     ) -> Intake<'a, 'b> {
         let Some(leader) = &mut self.leader else {
             return Intake { ready: &[], has_overflowed: false };
         };
-        let (ready, waiting) = leader.clients.split(src, requests, view);
-        let are_queued = leader.clients.keep(src, waiting, quota, view);
+        leader.clients.confirm_pending(sender, requests, view, out);
+        let (ready, waiting) = leader.clients.split(sender.id, requests, view);
+        let are_queued = leader.clients.keep(sender, waiting, view, out);
         Intake { ready, has_overflowed: !are_queued }
     }
 

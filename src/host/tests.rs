@@ -6,7 +6,7 @@ use std::time::Duration;
 use stateright::actor::Id;
 
 use super::campaigns::Campaigns;
-use super::clients::Clients;
+use super::clients::{Clients, Sender};
 use super::core::Core;
 use super::divergence::Divergence;
 use super::gossip::Gossip;
@@ -166,13 +166,15 @@ fn clients_wait_for_room_only_as_long_as_they_repeat_their_requests() {
     let requests = Vec::from_iter(commands.iter().map(Command::view));
     let (at_once, later) = clients.split(client(), &requests, bench.core.view());
     assert_eq!((at_once.len(), later.len()), (4096, 904));
-    assert!(clients.keep(client(), later, None, bench.core.view()));
-    assert!(clients.release(bench.core.view()).is_empty(), "the turn has had its share");
+    let older_client = Sender { id: client(), quota: None, timeout: None };
+    let out = &mut Outbox::default();
+    assert!(clients.keep(older_client, later, bench.core.view(), out));
+    assert!(clients.release(bench.core.view(), out).is_empty(), "the turn has had its share");
     bench.pass(2000);
-    clients.keep(client(), &later[903..], None, bench.core.view());
+    clients.keep(older_client, &later[903..], bench.core.view(), out);
     bench.pass(2000);
-    clients.begin_turn();
-    let released = clients.release(bench.core.view());
+    clients.begin_turn(bench.core.view());
+    let released = clients.release(bench.core.view(), out);
     assert!(released.iter().map(|(_, (it, _))| it).eq(&commands[4999..]));
 }
 

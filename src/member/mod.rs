@@ -28,6 +28,9 @@ use self::events::{Announcer, Event, News};
 pub use self::installation::{Installation, PreparedRole};
 use self::reader::Reader;
 use self::run::{Ended, Running, run};
+use crate::client::SharedClient;
+use crate::client::driver::ClientError;
+use crate::client::net::Net;
 use crate::compat::HostError;
 use crate::config::{ClusterConfig, MemberConfig};
 use crate::env::panics::wrap_hook;
@@ -37,6 +40,7 @@ use crate::host::readers::Desk;
 use crate::host::reporter::Reporter;
 use crate::membership::VERSION;
 use crate::membership::party::RoleKind;
+use crate::net::local::LocalLink;
 use crate::net::lossy::{Losses, Lossy};
 use crate::net::pump::End;
 use crate::net::pump::door::Door;
@@ -44,6 +48,7 @@ use crate::paxos::AnyStateMachine;
 use crate::storage::journal::disk::Recovered;
 use crate::storage::recording::{self, Recorder};
 use crate::text::unknown;
+use crate::wire::keys::Keyring;
 use crate::wire::me::Me;
 
 /// A running member of a cluster. Each role of the member has its own socket, journal and threads.
@@ -59,6 +64,10 @@ pub struct Member {
     news: News,
     desk: Option<Arc<Desk>>,
     reporter: Reporter,
+    /// What the member's own [clients](Member::client) need.
+    config: ClusterConfig,
+    keys: Arc<Keyring>,
+    local_link: Arc<LocalLink>,
 }
 
 /// A running role of a member.
@@ -169,18 +178,14 @@ impl Member {
             }
             roles.push((kind, prepared, socket));
         }
-        if !keys.read().is_required {
-            tracing::warn!(
-                event = "keys",
-                "{name} runs without keys: whoever can listen to the network can write. See `synod auth init`"
-            );
-        }
+        warn_if_open(name, &keys);
         Prepared::together(roles.iter_mut().map(|(_, it, _)| &mut it.role).collect());
         let first = roles.first().map(|(_, prepared, _)| &prepared.role.services);
         // The leader comes first, if there is one.
         let desk =
             first.and_then(|services| Some(Arc::clone(&services.leader.as_ref()?.readers.desk)));
         let reporter = first.map(|services| services.reporter.clone()).unwrap_or_default();
+        let local_link = first.map(|services| Arc::clone(&services.local_link)).unwrap_or_default();
         let mut doors = (roles.len() > 1).then(Door::pairs).into_iter().flatten();
         let play = |(kind, prepared, socket)| {
             let PreparedRole { mut role, recovered } = prepared;
@@ -205,6 +210,9 @@ impl Member {
             news,
             desk,
             reporter,
+            config: config.clone(),
+            keys,
+            local_link,
         })
     }
 
@@ -223,6 +231,25 @@ impl Member {
             event => Some(event.ok()),
         };
         async move { bell.until(next).await }
+    }
+
+    /// Creates a client that reaches this member in memory, and the other members through a socket with this member's
+    /// key. So while this member is primary, requests and answers need no datagram.
+    ///
+    /// In all else it is like [`SharedClient::new`]: it finds the primary, a command is applied at most once, and it
+    /// keeps working after this member has stopped. Each call starts a thread, so clone the client to share it.
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # fn write(member: &synod::Member) -> Result<(), synod::ClientError> {
+    /// let client = member.client()?;
+    /// let outcome = client.submit(b"command", Duration::from_secs(5))?.wait();
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn client(&self) -> Result<SharedClient, ClientError> {
+        let net = Net::of_member(&self.config, &self.keys, Arc::clone(&self.local_link))?;
+        SharedClient::over(Arc::new(net), &self.config)
     }
 
     /// Lets the program look at this member's state machine. `V` is the type of the [`StateMachine`](crate::StateMachine)
@@ -320,6 +347,15 @@ impl Member {
         self.wait_for_end(interrupt);
         let ended = self.stop().into_iter().map(|(kind, ended)| FailedRole::new(kind, ended));
         ended.filter(|role| !matches!(role.end, End::Stopped)).collect()
+    }
+}
+
+fn warn_if_open(name: &str, keys: &Keyring) {
+    if !keys.read().is_required {
+        tracing::warn!(
+            event = "keys",
+            "{name} runs without keys: whoever can listen to the network can write. See `synod auth init`"
+        );
     }
 }
 

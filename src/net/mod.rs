@@ -6,9 +6,11 @@
 //! | [`pump`] | moves datagrams from the socket to the host, through a bounded queue |
 //! | [`shares`], `floods` | queues and buffers that no single sender can fill |
 //! | [`waiter`] | a client's wait for a datagram |
+//! | [`local`] | the way from a client to the leader of its own process |
 //! | [`lossy`] | a bad network, for experiments |
 
 mod floods;
+pub mod local;
 pub mod lossy;
 pub mod pump;
 pub mod shares;

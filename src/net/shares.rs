@@ -106,6 +106,21 @@ impl<K: Copy + Eq + Hash, T> FairQueue<K, T> {
         holds(self.ends.len() == self.shares.held.len(), "a sender without items has a start time")
     }
 
+    /// Returns true if this sender has items in the queue.
+    pub fn has_items_of(&self, sender: K) -> bool {
+        self.ends.contains_key(&sender)
+    }
+
+    /// Estimates what would be served before a new item of this size: as much of each sender as this one then has.
+    pub fn ahead_of(&self, sender: K, bytes: usize) -> Amount {
+        let Shares { held, free, room } = &self.shares;
+        let own = held.get(&sender).copied().unwrap_or_default();
+        Amount {
+            items: (room.items - free.items).min(held.len().saturating_mul(own.items + 1)),
+            bytes: (room.bytes - free.bytes).min(held.len().saturating_mul(own.bytes + bytes)),
+        }
+    }
+
     /// Returns false if the sender has used up its share.
     pub fn push(&mut self, sender: K, bytes: usize, item: impl FnOnce() -> T) -> bool {
         let has_room = self.shares.take(sender, bytes);

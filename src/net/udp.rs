@@ -201,9 +201,14 @@ impl Udp {
     }
 
     /// Like [`receive_by`](Self::receive_by), but may give up after half of the time. Most calls then need no system
-    /// call to change the timeout.
+    /// call to change the timeout. If the time is over, it only takes what has arrived.
     pub fn receive_before(&self, buffer: &mut [u8], until: Instant) -> io::Result<Received> {
-        let millis = until.saturating_duration_since(SystemClock.now()).as_millis() as u64;
+        let left = until.saturating_duration_since(SystemClock.now());
+        // Other systems cannot tell whether a datagram has arrived, and wait for a millisecond.
+        if left.is_zero() && cfg!(unix) && !self.has_more() {
+            return Ok(Received::Nothing);
+        }
+        let millis = left.as_millis() as u64;
         self.set_patience(Duration::from_millis(1 << millis.max(1).ilog2()))?;
         self.receive(buffer)
     }

@@ -409,12 +409,18 @@ impl Session {
         self.go_on(idle, asking);
     }
 
-    fn abandon(&mut self, handle: Handle, asking: &mut Asking) {
-        let unsent = match self.lease {
+    /// Returns why a request that is given up now has never been sent.
+    pub fn why_unsent(&self) -> Rejected {
+        match self.lease {
             Lease::Held(_) => Rejected::NoRoom,
+            Lease::Closed if self.waiting.is_empty() => Rejected::NoRoom,
             Lease::Opening { answered: true, .. } => Rejected::NoPrimary,
             Lease::Opening { .. } | Lease::Closed => Rejected::Unreachable,
-        };
+        }
+    }
+
+    fn abandon(&mut self, handle: Handle, asking: &mut Asking) {
+        let unsent = self.why_unsent();
         let place = self.waiting.iter().position(|(waiting, _)| *waiting == handle);
         let sent = self.sent.iter().find(|(_, sent)| sent.handle == handle).map(|(id, _)| *id);
         let client = if let Some(place) = place {
@@ -464,13 +470,26 @@ impl Session {
     /// The retry timer has expired. Requests that have been unanswered since the last retry go to
     /// the next leader.
     pub fn on_retry(&mut self, asking: &mut Asking) {
+        self.retry(None, asking);
+    }
+
+    /// Like [`on_retry`](Self::on_retry), for a caller that knows which leader to ask. Any leader
+    /// may get a copy of any request, so the choice cannot change an outcome.
+    pub fn retry_at(&mut self, leader: LeaderId, asking: &mut Asking) {
+        self.retry(Some(leader), asking);
+    }
+
+    fn retry(&mut self, leader: Option<LeaderId>, asking: &mut Asking) {
         if self.is_idle() {
             return;
         }
         let overdue = |sent: &(&RequestId, &Sent)| sent.1.overdue;
         let again: Vec<RequestId> = self.sent.iter().filter(overdue).map(|(id, _)| *id).collect();
         let open_again = matches!(self.lease, Lease::Opening { overdue: true, .. });
-        self.route.retry(open_again || !again.is_empty());
+        match leader {
+            Some(leader) => self.route.stay_with(leader),
+            None => self.route.retry(open_again || !again.is_empty()),
+        }
         if open_again {
             self.open(asking);
         }
@@ -722,6 +741,11 @@ impl Route {
     /// All requests are answered, so no leader counts as silent any more.
     fn rest(&mut self) {
         (self.redirected, self.silent) = (false, None);
+    }
+
+    fn stay_with(&mut self, leader: LeaderId) {
+        self.rest();
+        self.leader = leader;
     }
 
     fn after(&self, leader: LeaderId) -> LeaderId {

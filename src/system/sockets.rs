@@ -150,6 +150,16 @@ pub fn send_now(socket: &UdpSocket, datagram: &[u8], to: SocketAddr) -> io::Resu
     SockRef::from(socket).send_to_with_flags(datagram, &to.into(), flags).map(drop)
 }
 
+/// True if a send has failed only because earlier datagrams fill the socket's buffer, or the queue of the interface.
+pub fn is_full(error: &io::Error) -> bool {
+    #[cfg(unix)]
+    const NO_BUFFERS: i32 = libc::ENOBUFS;
+    // WSAENOBUFS.
+    #[cfg(windows)]
+    const NO_BUFFERS: i32 = 10055;
+    error.kind() == ErrorKind::WouldBlock || error.raw_os_error() == Some(NO_BUFFERS)
+}
+
 /// True if a datagram is known to wait at a blocking socket.
 pub fn has_datagram(socket: &UdpSocket) -> bool {
     // On macOS and the BSDs, a receive of no bytes succeeds even if the socket is empty.

@@ -4,12 +4,13 @@
 //! 0..4    CRC-32 of all bytes that follow
 //! 4..6    the kind of the contents: "sy" protocol messages, "si" status request, "sr" report,
 //!         "sh" handshake, "sn" notice, "sp" fragment of a larger frame, "st" transfer of a snapshot,
-//!         "sv" references to batches, "sg" gossip message
+//!         "sv" references to batches, "sg" gossip message, "sc" receipts
 //! 6       version of the format
 //! 7..23   digest of the cluster's identity
 //! 23..26  the sender: its role, and its index among the members with that role (u16)
 //! 26..29  the addressee, in the same form
-//! 29..33  the low bits of the sender's incarnation (u32); 0 for a client
+//! 29..33  the low bits of the sender's incarnation (u32); for a client, the milliseconds for which it will
+//!         wait for answers to this frame, or 0 if it does not say
 //! 33..41  the entry count of the sender's journal (u64); for a client, 1 more than the last epoch that it
 //!         knows, or 0 if it cannot follow changes of members
 //! 41..43  the duration of the sender's slowest recent disk sync, in milliseconds (u16)
@@ -33,12 +34,14 @@ pub mod gossip;
 pub mod keys;
 pub mod me;
 pub mod notice;
+pub mod receipt;
 pub mod reference;
 pub mod requests;
 pub mod trial;
 
 use std::marker::PhantomData;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -97,10 +100,11 @@ pub enum Kind {
     Transfer,
     References,
     Gossip,
+    Receipts,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 9] = [
+    pub const ALL: [Kind; 10] = [
         Kind::Protocol,
         Kind::StatusRequest,
         Kind::Report,
@@ -110,6 +114,7 @@ impl Kind {
         Kind::Transfer,
         Kind::References,
         Kind::Gossip,
+        Kind::Receipts,
     ];
 
     /// The kind that a frame claims to have. Nothing is checked.
@@ -128,6 +133,7 @@ impl Kind {
             Kind::Transfer => *b"st",
             Kind::References => *b"sv",
             Kind::Gossip => *b"sg",
+            Kind::Receipts => *b"sc",
         }
     }
 }
@@ -137,7 +143,8 @@ pub struct Header {
     pub cluster: ClusterDigest,
     pub from: Party,
     pub to: Party,
-    /// The low bits of the name of the sender's incarnation; see [`handshake`](crate::host::admission).
+    /// The low bits of the name of the sender's incarnation; see [`handshake`](crate::host::admission). A client has
+    /// no incarnation, and states its [timeout](Header::timeout) here. Older members ignore that.
     pub incarnation: u32,
     /// The entry count of the sender's journal, which is the number of entries ever written to it. Records become
     /// durable before messages are sent, so a journal of this entry count contains all records on which the messages in
@@ -162,9 +169,26 @@ impl Header {
         version: VERSION,
     };
 
+    /// Returns this header of a client, which will wait for answers to the frame for at most `timeout`.
+    pub fn with_timeout(self, timeout: Duration) -> Header {
+        Header { incarnation: millis(timeout), ..self }
+    }
+
+    /// Returns how long a client will wait for answers to its frame; `None` if it does not say.
+    pub fn timeout(&self) -> Option<Duration> {
+        let is_stated = self.from == Party::Client && self.incarnation != 0;
+        is_stated.then(|| Duration::from_millis(self.incarnation.into()))
+    }
+
     fn version(&self) -> u8 {
         if [self.from, self.to].contains(&Party::Client) { CLIENT_VERSION } else { self.version }
     }
+}
+
+/// Returns a duration in whole milliseconds, rounded up to at least one.
+fn millis(duration: Duration) -> u32 {
+    let seconds = u32::try_from(duration.as_secs()).unwrap_or(u32::MAX);
+    seconds.saturating_mul(1000).saturating_add(duration.subsec_nanos().div_ceil(1_000_000)).max(1)
 }
 
 /// The version of frames from or to a client, which need not be upgraded together with the members.
@@ -254,6 +278,10 @@ impl<T: Framed> Frame<T> {
     /// message may be larger.
     pub fn new(header: Header, bundle: usize) -> Self {
         Frame { header, bundle, bytes: Vec::new(), holds: PhantomData }
+    }
+
+    pub fn set_header(&mut self, header: Header) {
+        self.header = header;
     }
 
     pub fn set_bundle(&mut self, bundle: usize) {

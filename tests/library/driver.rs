@@ -1,5 +1,5 @@
 //! Tests of the driver for client sessions, with simulated leaders and virtual time. Messages to leaders arrive at
-//! once.
+//! once, unless a test slows the link down.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -17,12 +17,14 @@ use crate::membership::identity::ClusterId;
 use crate::membership::party::Party;
 use crate::model::simulation::cluster::environment::VirtualClock;
 use crate::net::pump::Received;
+use crate::paxos::limits::MAX_COMMAND;
 use crate::paxos::{
     Answer, ClientId, Command, Done, Instance, LeaderId, Message, Outcome, Refusal, Rejected,
     RequestId, Session, Settled, Unknown,
 };
 use crate::wire::me::Me;
 use crate::wire::notice::Notice;
+use crate::wire::receipt::Receipt;
 use crate::wire::{Framed, encode_one, open};
 
 fn config() -> ClusterConfig {
@@ -32,6 +34,9 @@ fn config() -> ClusterConfig {
 }
 
 type Sent = (Duration, LeaderId, Vec<Message>);
+
+/// The size of the socket's buffer, in bytes.
+const SEND_BUFFER: u32 = 100_000;
 
 #[derive(Debug)]
 struct Leaders {
@@ -45,6 +50,13 @@ struct Leaders {
     sent: Vec<Sent>,
     done: Vec<RequestId>,
     delay: Duration,
+    /// The time that each byte takes on the link to the leaders, and when the link has sent all that it has.
+    time_per_byte: Duration,
+    link_free_at: Duration,
+    /// The number of frames with commands that the link will lose.
+    losses: usize,
+    /// The timeout that the last frame has stated.
+    timeout: Option<Duration>,
     /// Frames that the client has not received yet, each with its time of arrival.
     inbox: VecDeque<(Duration, Vec<u8>)>,
 }
@@ -64,6 +76,10 @@ impl HandMade {
             sent: Vec::new(),
             done: Vec::new(),
             delay: Duration::ZERO,
+            time_per_byte: Duration::ZERO,
+            link_free_at: Duration::ZERO,
+            losses: 0,
+            timeout: None,
             inbox: VecDeque::new(),
         })))
     }
@@ -76,7 +92,7 @@ impl HandMade {
     fn say<T: Framed>(&self, from: Party, message: &T) {
         let header = Me::new(from, Arc::new(config().identity())).header(Party::Client, 0);
         let mut leaders = self.0.lock().unwrap();
-        let arrives = leaders.clock.elapsed() + leaders.delay;
+        let arrives = leaders.clock.elapsed().max(leaders.link_free_at) + leaders.delay;
         leaders.inbox.push_back((arrives, encode_one(header, message).unwrap()));
     }
 
@@ -97,10 +113,13 @@ impl Leaders {
             Message::Open { number } => {
                 Some(Message::Opened(ClientId { lease_start: end, number }))
             }
+            Message::Request(Command { id, .. }) if self.answers && id.is_read() => {
+                Some(Message::Refused { id, reason: Refusal::Forgotten })
+            }
             Message::Request(Command { id, .. }) if self.answers => {
                 let is_late = self.done.contains(&id);
                 self.done.push(id);
-                let done = Done { instance: end, position: end.0, answer: Answer::TooLong(0) };
+                let done = Done { instance: end, position: end.0, answer: Answer::TooLong(1) };
                 let reason = Refusal::Forgotten;
                 Some(if is_late {
                     Message::Refused { id, reason }
@@ -122,7 +141,17 @@ impl Link for HandMade {
             return Err(io::Error::other("cut off"));
         }
         let at = leaders.clock.elapsed();
+        if leaders.link_free_at > at + leaders.time_per_byte * SEND_BUFFER {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        leaders.link_free_at =
+            leaders.link_free_at.max(at) + leaders.time_per_byte * frame.len() as u32;
+        leaders.timeout = open(frame).unwrap().header.timeout();
         leaders.sent.push((at, leader, messages.clone()));
+        if leaders.losses > 0 && messages.iter().any(is_request) {
+            leaders.losses -= 1;
+            return Ok(());
+        }
         let mut answers = Vec::new();
         if leaders.primary == Some(leader) {
             answers.extend(messages.into_iter().filter_map(|message| leaders.answer(message)));
@@ -162,7 +191,11 @@ fn is_open(message: &Message) -> bool {
 }
 
 fn is_request(message: &Message) -> bool {
-    matches!(message, Message::Request(_))
+    matches!(message, Message::Request(command) if !command.id.is_read())
+}
+
+fn is_probe(message: &Message) -> bool {
+    matches!(message, Message::Request(command) if command.id.is_read())
 }
 
 fn driver(leaders: &HandMade, sessions: usize) -> (Driver, Vec<SessionKey>) {
@@ -407,4 +440,147 @@ fn requests_share_several_datagrams_except_for_a_while_after_a_retry() {
     rest(&mut driver, Duration::from_secs(2));
     most_in_a_frame(&mut driver);
     assert_eq!(most_in_a_frame(&mut driver), keys.len());
+}
+
+const MILLI: Duration = Duration::from_millis(1);
+
+/// Proposes this number of commands of this size.
+fn propose_many(
+    driver: &mut Driver,
+    key: SessionKey,
+    (count, bytes): (usize, usize),
+    within: Duration,
+) {
+    let deadline = driver.now() + within;
+    let command: Arc<[u8]> = vec![7; bytes].into();
+    for _ in 0..count {
+        driver.propose(key, Arc::clone(&command), deadline).unwrap();
+    }
+}
+
+fn are_done(ended: &[(SessionKey, Settled)]) -> bool {
+    ended.iter().all(|(_, settled)| matches!(settled.outcome, Outcome::Done(_)))
+}
+
+/// Each command takes longer than the retry timeout, and the socket holds only a few.
+#[test]
+fn a_slow_link_carries_each_command_and_each_piece_once() {
+    for (count, bytes, requests) in [(40, 32_000, 40), (2, 20 * MAX_COMMAND, 40)] {
+        let leaders = HandMade::new();
+        leaders.0.lock().unwrap().time_per_byte = Duration::from_micros(2);
+        let (mut driver, keys) = driver(&leaders, 1);
+        propose_many(&mut driver, keys[0], (count, bytes), LONG);
+        assert!(are_done(&ends(&mut driver, count)));
+        assert_eq!(leaders.sent(is_request).len(), requests);
+        let busy = Duration::from_micros(2) * (count * bytes) as u32;
+        let took = leaders.0.lock().unwrap().clock.elapsed();
+        assert!(took < busy * 21 / 20, "the link was idle: {took:?}");
+    }
+}
+
+#[test]
+fn a_client_that_has_stood_still_reads_its_answers_and_repeats_nothing() {
+    let leaders = HandMade::new();
+    let (mut driver, keys) = driver(&leaders, 1);
+    outcome(&mut driver, keys[0], LONG);
+    leaders.0.lock().unwrap().delay = patience() * 3 / 4;
+    propose_many(&mut driver, keys[0], (3, 1), LONG);
+    rest(&mut driver, patience() / 2 + MILLI);
+    leaders.0.lock().unwrap().clock.pass(2 * LONG);
+    assert!(are_done(&ends(&mut driver, 3)));
+    assert_eq!(leaders.sent(is_request).len(), 1 + 3);
+}
+
+#[test]
+fn only_a_window_is_sent_to_a_silent_primary_and_the_rest_is_certainly_not_applied() {
+    let leaders = HandMade::new();
+    leaders.0.lock().unwrap().answers = false;
+    let (mut driver, keys) = driver(&leaders, 1);
+    propose_many(&mut driver, keys[0], (100, 32_000), LONG);
+    rest(&mut driver, MILLI);
+    assert_eq!(leaders.0.lock().unwrap().timeout, Some(LONG));
+    let ended = ends(&mut driver, 100);
+    let count = |outcome| ended.iter().filter(|(_, settled)| settled.outcome == outcome).count();
+    assert_eq!(count(Outcome::Unknown(Unknown::Silence)), 9);
+    assert_eq!(count(Outcome::Rejected(Rejected::NoRoom)), 91);
+    assert_eq!(leaders.sent(is_request).len(), 9);
+    driver.invariants().unwrap();
+
+    let probes = leaders.sent(is_probe);
+    let of_last = probes.iter().filter(|(_, leader)| *leader == LeaderId(2));
+    let times: Vec<Duration> = of_last.map(|(at, _)| *at).collect();
+    let pauses: Vec<Duration> = times.windows(2).map(|pair| pair[1] - pair[0]).collect();
+    assert_eq!((times[0], pauses[0]), (patience(), patience() / 2));
+    assert_eq!(pauses.last(), Some(&(200 * MILLI)), "the client backs off");
+}
+
+#[test]
+fn a_lost_command_is_repeated_alone_once_a_later_one_or_a_probe_is_answered() {
+    for count in [1, 5] {
+        let leaders = HandMade::new();
+        leaders.0.lock().unwrap().losses = 1;
+        let (mut driver, keys) = driver(&leaders, 1);
+        propose_many(&mut driver, keys[0], (count, 32_000), LONG);
+        assert!(are_done(&ends(&mut driver, count)));
+        let sent = leaders.sent(is_request);
+        assert_eq!((sent.len(), sent.last()), (count + 1, Some(&(patience(), LeaderId(0)))));
+    }
+}
+
+#[test]
+fn a_command_that_is_lost_again_and_again_is_repeated_less_often() {
+    let leaders = HandMade::new();
+    leaders.0.lock().unwrap().losses = 6;
+    let (mut driver, keys) = driver(&leaders, 1);
+    propose_many(&mut driver, keys[0], (1, 32_000), LONG);
+    assert!(are_done(&ends(&mut driver, 1)));
+    let sent = leaders.sent(is_request);
+    let pauses: Vec<Duration> = sent.windows(2).map(|pair| pair[1].0 - pair[0].0).collect();
+    assert!(pauses[0] <= patience() && pauses[5] >= 4 * patience(), "{pauses:?}");
+}
+
+#[test]
+fn a_client_obeys_a_receipt_for_at_most_its_longest_timeout() {
+    let receipts: [fn(RequestId, Duration) -> Receipt; 2] = [Receipt::taken, Receipt::refused];
+    for receipt in receipts {
+        for (wait, obeyed) in [(300 * MILLI, 300 * MILLI), (LONG, 20 * patience())] {
+            let leaders = HandMade::new();
+            leaders.0.lock().unwrap().answers = false;
+            let (mut driver, keys) = driver(&leaders, 1);
+            propose(&mut driver, keys[0], LONG);
+            rest(&mut driver, MILLI);
+            let client = driver.session(keys[0]).and_then(Session::client).unwrap();
+            leaders
+                .say(Party::Leader(LeaderId(0)), &receipt(RequestId { client, sequence: 0 }, wait));
+            let ended = ends(&mut driver, 1).remove(0).1;
+            assert_eq!(ended.outcome, Outcome::Unknown(Unknown::Silence), "a copy may be applied");
+            let (repeated_at, _) = leaders.sent(is_request)[1];
+            assert!((obeyed..obeyed * 5 / 2).contains(&repeated_at), "{repeated_at:?}");
+        }
+    }
+}
+
+/// The link carries 500,000 bytes a second, and gets ten times as much.
+#[test]
+fn a_backlog_sends_the_commands_that_have_enough_time_left() {
+    let time_per_byte = Duration::from_micros(2);
+    for (bytes, within, carried) in
+        [(31_000, 1000 * MILLI, 100), (8 * MAX_COMMAND, 1500 * MILLI, 30)]
+    {
+        let leaders = HandMade::new();
+        leaders.0.lock().unwrap().time_per_byte = time_per_byte;
+        let (mut driver, keys) = driver(&leaders, 1);
+        let mut done = 0;
+        for _ in 0..10 * carried {
+            propose_many(&mut driver, keys[0], (1, bytes), within);
+            let until = driver.now() + time_per_byte * bytes as u32 / 10;
+            while driver.now() < until {
+                driver.turn(until).unwrap();
+                while let Some(ended) = driver.next_ended() {
+                    done += usize::from(matches!(ended.settled.outcome, Outcome::Done(_)));
+                }
+            }
+        }
+        assert!(done >= carried * 8 / 10, "{done} of {carried}");
+    }
 }

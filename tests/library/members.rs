@@ -1,7 +1,8 @@
 //! Tests of members that run inside another program, and of a client that many threads and tasks share.
 
 use std::collections::BTreeMap;
-use std::future::Future;
+use std::future::{Future, poll_fn};
+use std::pin::Pin;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Wake, Waker};
@@ -16,9 +17,12 @@ use crate::client::health::judge;
 use crate::client::status_client::StatusClient;
 use crate::client::{Client, MOST_BYTES, MOST_REQUESTS, Pending, SharedClient};
 use crate::compat::HostError;
+use crate::env::SystemRandom;
 use crate::machine::Ledger;
 use crate::machine::kv::{KvCommand, KvStore};
-use crate::member::Member;
+use crate::member::{Conditions, Member};
+use crate::membership::party::Party;
+use crate::net::lossy::Losses;
 use crate::net::pump::End;
 use crate::paxos::{Answer, AnyStateMachine, Outcome, Rejected, RequestId, State, Unknown};
 
@@ -244,6 +248,41 @@ fn the_requests_of_eight_threads_are_done_once_and_in_order() {
     let all: Vec<String> = (0..250).map(|round| round.to_string()).collect();
     assert_eq!((longest.len(), rounds.len()), (2_000, 8));
     assert!(rounds.values().all(|it| it.iter().copied().eq(all.iter().map(|it| it.as_bytes()))));
+}
+
+/// At first no datagram of a client arrives, so only the primary's own client can be served.
+#[test]
+fn a_member_s_client_reaches_it_without_a_socket_and_the_others_with_one() {
+    let config = three_members("own-client");
+    let folder = Temporary::new("own-client");
+    let losses = Arc::new(Losses::new(Arc::new(SystemRandom)));
+    losses.set(Party::Client, 100);
+    let conditions = Conditions { losses: Some(Arc::clone(&losses)), ..Conditions::default() };
+    let machine = AnyStateMachine::new(Ledger::default());
+    let members = ["n1", "n2", "n3"].map(|name| {
+        Member::create(&config, &folder, name).unwrap();
+        Member::start_with(&config, &folder, name, &machine, &conditions).unwrap()
+    });
+    let clients = members.each_ref().map(|member| member.client().unwrap());
+    let mut pending = clients.each_ref().map(|client| client.submit(b"one", WITHIN).unwrap());
+    let first = run([poll_fn(|context| {
+        let mut polled = pending.iter_mut().map(|pending| Pin::new(pending).poll(context));
+        polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
+    })]);
+    assert!(matches!(first[..], [Outcome::Done(_)]), "{first:?}");
+
+    losses.set(Party::Client, 0);
+    let mut positions = pending.map(|pending| match pending.wait() {
+        Outcome::Done(done) => done.position,
+        other => panic!("{other:?}"),
+    });
+    positions.sort_unstable();
+    assert_eq!(positions, [0, 1, 2]);
+
+    let [stopped, _others @ ..] = members;
+    drop(stopped);
+    let outcome = clients[0].submit(b"two", WITHIN).unwrap().wait();
+    assert!(matches!(&outcome, Outcome::Done(done) if done.position == 3), "{outcome:?}");
 }
 
 /// Wakes this test's executor, and tells it which task to poll.

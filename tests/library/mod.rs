@@ -23,6 +23,7 @@ pub(crate) mod machines;
 mod members;
 mod memory;
 mod model;
+mod overload;
 mod paper;
 mod peers;
 mod primary;

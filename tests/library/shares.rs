@@ -1,21 +1,23 @@
 //! Tests that one client cannot take the whole of a primary: its window, its turns, its sessions or its store.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::peers::{ACCEPTOR, Peers, agreement, datagrams, messages_of};
 use crate::machine::batch::{KvCondition, KvOperation};
 use crate::machine::kv::{KvCommand, KvStore};
 use crate::membership::party::Party;
+use crate::model::simulation::cluster::environment::VirtualClock;
 use crate::net::pump::Turn;
 use crate::paxos::{
-    AnyStateMachine, ClientId, Command, Instance, Limits, Message, Refusal, RequestId, StoreFull,
-    Timing,
+    AnyStateMachine, ClientId, Command, Instance, Limits, Message, Refusal, RequestId,
+    RestoreError, StateMachine, StoreFull, Timing,
 };
 use crate::status::StatusRequest;
 use crate::wire::datagram::Datagram;
 use crate::wire::keys::Quota;
+use crate::wire::receipt::Receipt;
 use crate::wire::{Header, Kind, open};
 
 fn request(client: u128, sequence: u64, payload: &[u8]) -> Message {
@@ -34,15 +36,20 @@ struct Primary {
     answers: Vec<Message>,
     /// The number of status reports so far.
     reports: usize,
+    receipts: Vec<Receipt>,
 }
 
 impl Primary {
     /// Returns the primary, and the header of frames from its clients.
     fn new(limits: Limits) -> (Self, Header) {
+        Primary::with(limits, KvStore::default())
+    }
+
+    fn with(limits: Limits, machine: impl StateMachine) -> (Self, Header) {
         let timing = Timing { propose: Some(Duration::ZERO..Duration::ZERO), ..Timing::NEVER };
-        let peers = Peers::of_primary(limits, AnyStateMachine::new(KvStore::default()), timing);
+        let peers = Peers::of_primary(limits, AnyStateMachine::new(machine), timing);
         let header = peers.header(Party::Client);
-        let mut primary = Primary { peers, answers: Vec::new(), reports: 0 };
+        let mut primary = Primary { peers, answers: Vec::new(), reports: 0, receipts: Vec::new() };
         primary.ask(Vec::new());
         (primary, header)
     }
@@ -54,6 +61,7 @@ impl Primary {
         let mut told = Vec::new();
         for (_, frame) in self.peers.frames() {
             self.reports += usize::from(open(&frame).unwrap().kind == Kind::Report);
+            self.receipts.extend(messages_of::<Receipt>(&frame));
             for message in messages_of(&frame) {
                 match agreement(&message) {
                     Some(answer) => self.answers.push(answer),
@@ -223,4 +231,79 @@ fn expiry_keeps_up_with_writes() {
         most = if round < 15 { 0 } else { most.max(keys) };
     }
     assert!((1..=5 * 16 * 30).contains(&most), "{most} keys");
+}
+
+const MILLI: Duration = Duration::from_millis(1);
+
+/// Takes 10 ms on this clock for each command.
+#[derive(Clone, Default)]
+struct Slow(Arc<OnceLock<VirtualClock>>);
+
+impl StateMachine for Slow {
+    fn apply(&mut self, _: &[u8]) -> Vec<u8> {
+        self.0.get().unwrap().pass(10 * MILLI);
+        Vec::new()
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn restore(_: &[u8]) -> Result<Self, RestoreError> {
+        Ok(Slow::default())
+    }
+}
+
+/// Returns a primary that has measured its slow state machine.
+fn slow_primary() -> (Primary, Header) {
+    let machine = Slow::default();
+    let (mut primary, header) = Primary::with(Limits::default(), machine.clone());
+    machine.0.get_or_init(|| primary.peers.wire.clock.clone());
+    for client in 1000..1004 {
+        primary.ask(datagrams(header, 1, [request(client, 0, &[])]));
+    }
+    (primary, header)
+}
+
+#[test]
+fn a_slow_primary_takes_a_fifth_of_a_second_from_one_client_and_refuses_the_rest_at_once() {
+    let (mut primary, header) = slow_primary();
+    let requests = (0..300).map(|client| request(client, 0, &[]));
+    primary.turn(datagrams(header.with_timeout(60_000 * MILLI), 1, requests));
+    let (in_flight, _) = primary.peers.leader().unanswered(false);
+    assert!((2..=10).contains(&in_flight), "{in_flight}");
+    let (taken, refused): (Vec<Receipt>, Vec<Receipt>) =
+        primary.receipts.iter().partition(|receipt| receipt.is_taken);
+    assert!(taken.last().is_some_and(|last| last.wait() > 200 * MILLI), "{taken:?}");
+    assert_eq!(refused.len(), 300 - in_flight - 21);
+    assert!(refused.iter().all(|receipt| receipt.wait() == 105 * MILLI), "{refused:?}");
+    assert_eq!(primary.ask(Vec::new()).len(), in_flight + 21, "what was taken is finished");
+}
+
+#[test]
+fn a_slow_primary_takes_the_first_request_of_a_client_if_it_can_answer_within_the_timeout() {
+    let answered = |timeout: Option<Duration>| {
+        let (mut primary, header) = slow_primary();
+        let header = timeout.map_or(header, |timeout| header.with_timeout(timeout));
+        let of_client = |client: u8| datagrams(header, client, [request(client.into(), 0, &[])]);
+        let began = primary.peers.wire.clock.elapsed();
+        let answers = primary.ask((1..=200).flat_map(of_client).collect()).len();
+        let took = primary.peers.wire.clock.elapsed() - began;
+        assert!(timeout.is_none_or(|timeout| took <= timeout), "{took:?}");
+        assert_eq!(primary.receipts.is_empty(), timeout.is_none(), "older clients get none");
+        answers
+    };
+    assert!((80..100).contains(&answered(Some(1000 * MILLI))));
+    assert_eq!([answered(Some(3000 * MILLI)), answered(None)], [200, 200]);
+}
+
+#[test]
+fn a_queued_request_is_not_proposed_after_its_client_has_given_up() {
+    let (mut primary, header) = slow_primary();
+    let requests = (0..20).map(|client| request(client, 0, &[]));
+    primary.turn(datagrams(header.with_timeout(1000 * MILLI), 1, requests));
+    let (in_flight, _) = primary.peers.leader().unanswered(false);
+    assert!(in_flight < 20 && primary.receipts.iter().all(|receipt| receipt.is_taken));
+    primary.peers.wire.clock.pass(1000 * MILLI);
+    assert_eq!(primary.ask(Vec::new()).len(), in_flight);
 }

@@ -2,6 +2,8 @@
 //!
 //! Each request must end within its timeout. Some are asked for again, by two tasks at once, and all outcomes must agree.
 //! No command may be sent under a second name, because the leaders would apply both.
+//!
+//! In half of the runs the program is that of a member, and reaches its leader [in memory](crate::net::local).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
@@ -13,9 +15,12 @@ use fastrand::Rng;
 
 use super::blocking::{Call, Progress};
 use super::commands::Commands;
+use crate::client::net::Net;
 use crate::client::{Pending, SharedClient};
+use crate::membership::party::RoleKind;
 use crate::model::lab::chaos::verdict::{Exchange, Told};
 use crate::model::simulation::cluster::Cluster;
+use crate::model::simulation::cluster::endpoint::Place;
 use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::sockets::Socket;
@@ -30,6 +35,8 @@ pub struct Application {
     /// The client's own thread.
     thread: Call<()>,
     pub(super) socket: Socket,
+    /// The leader in the program's process, if there is one.
+    own_leader: Option<Place>,
     commands: Commands,
     random: Rng,
     tasks: Vec<Task>,
@@ -60,19 +67,31 @@ impl Application {
     pub(super) fn new(
         cluster: &mut Cluster,
         commands: Commands,
-        random: Rng,
+        mut random: Rng,
     ) -> Result<Self, Failure> {
         let config = cluster.config.clone();
         let socket = cluster.connect(Holder::Writer);
         socket.endpoint.learn(config.parties());
         let (started, client) = bounded(1);
-        let start = move |net| drop(started.send(SharedClient::over(Arc::new(net), &config)));
+        let leaders = cluster.listed_roles().filter(|role| role.kind == RoleKind::Leader);
+        let places: Vec<Place> = leaders.map(|role| role.place).collect();
+        let own_leader = if random.bool() { random.choice(places) } else { None };
+        let local_link = own_leader.map(|place| Arc::clone(&cluster.role_at(place).local_link));
+        let connect = move |net: Net| {
+            let net = match local_link {
+                Some(local_link) => net.with_local_link(local_link)?,
+                None => net,
+            };
+            SharedClient::over(Arc::new(net), &config)
+        };
+        let start = move |net| drop(started.send(connect(net)));
         let mut thread = Call::new(&socket, &cluster.config, start).map_err(Failure::new)?;
         thread.resume()?;
         Ok(Application {
             client: client.recv().map_err(Failure::new)?.map_err(Failure::new)?,
             thread,
             socket,
+            own_leader,
             commands,
             random,
             tasks: Vec::new(),
@@ -90,8 +109,16 @@ impl Application {
         self.tasks.len()
     }
 
+    /// Lets the program look for answers in memory, after a turn of the role at this place.
+    pub(super) fn after_turn_of(&self, place: Place, cluster: &mut Cluster) {
+        if self.own_leader == Some(place) && !self.tasks.is_empty() {
+            cluster.wake_client(self.socket.place, cluster.now());
+        }
+    }
+
     /// Does everything that is due, and returns the time of the next turn.
-    pub(super) fn take_turn(&mut self, now: Time) -> Result<Option<Time>, Failure> {
+    pub(super) fn take_turn(&mut self, cluster: &mut Cluster) -> Result<Option<Time>, Failure> {
+        let now = cluster.now();
         if self.asks_at.is_some_and(|at| at <= now) {
             for _ in 0..self.random.usize(1..=3) {
                 self.ask(now)?;
@@ -102,6 +129,11 @@ impl Application {
             fail!("the thread of a shared client has ended");
         };
         self.check_names()?;
+        if let Some(leader) = self.own_leader
+            && cluster.role_at(leader).local_link.has_frames()
+        {
+            cluster.wake(leader);
+        }
         let mut has_repeated = false;
         for mut task in std::mem::take(&mut self.tasks) {
             match Pin::new(&mut task.pending).poll(&mut Context::from_waker(Waker::noop())) {

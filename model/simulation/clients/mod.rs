@@ -166,7 +166,7 @@ impl Clients {
         } else if let Some(application) =
             self.application.as_mut().filter(|own| own.socket.place == place)
         {
-            application.take_turn(cluster.now())?
+            application.take_turn(cluster)?
         } else if let Some(readers) = self.readers.as_mut().filter(|own| own.place == place) {
             readers.order(cluster, &checkers.ledger)
         } else if let Some(watcher) = self.watcher.as_mut().filter(|own| own.socket.place == place)
@@ -210,6 +210,9 @@ impl Clients {
         turn: &Turn,
         checkers: &mut Checkers,
     ) -> Result<(), Failure> {
+        if let Some(application) = &self.application {
+            application.after_turn_of(turn.place, cluster);
+        }
         match &mut self.readers {
             Some(readers) => readers.check_views(cluster, turn, &mut checkers.ledger),
             None => Ok(()),

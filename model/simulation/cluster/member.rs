@@ -150,7 +150,17 @@ impl Member {
             }
             let environment = environment(&clock, random.u64(..), disks).under_test(buggify);
             let place = topology.places[&party];
-            roles.push(Role { place, party, kind, clock, environment, disk, running: None });
+            let local_link = Default::default();
+            roles.push(Role {
+                place,
+                party,
+                kind,
+                clock,
+                environment,
+                disk,
+                local_link,
+                running: None,
+            });
         }
         Ok(Member {
             name: name.to_owned(),

@@ -22,6 +22,7 @@ use crate::host::readers::Desk;
 use crate::host::stop::Stop;
 use crate::membership::party::{Party, RoleKind};
 use crate::model::simulation::mutants::ShellFault;
+use crate::net::local::LocalLink;
 use crate::net::pump::Queue;
 use crate::net::pump::door::GLANCE;
 use crate::paxos::{Invariants, Node, Record, Saving, State, leader};
@@ -43,6 +44,8 @@ pub struct Role {
     pub(super) clock: VirtualClock,
     pub(super) environment: Environment,
     pub disk: Disk,
+    /// The way to a leader from clients in its process. They outlast its restarts here.
+    pub local_link: Arc<LocalLink>,
     pub running: Option<Running>,
 }
 
@@ -144,6 +147,7 @@ impl Role {
                 .map_err(Stop::Journal)?;
         }
         me.speaks = protocol;
+        services.local_link = Arc::clone(&self.local_link);
         if options.skips_admission {
             services.admission = None;
         }

@@ -90,11 +90,10 @@ fn draw_rare_branches(random: &mut Rng, cluster: &Settings, load: &Load) -> Bugg
     let share: f64 = one_of(random, &[0.0, 0.1, 0.25, 0.5]);
     let is_light = load.mix.largest_command() < 2_000 && cluster.past <= 100;
     let fits = |site: &Site| {
-        // Each retry of a client sends all its open commands again.
-        let is_heavy = site.needs_light_load() || *site == Site::HastyRetries;
+        let is_too_heavy = !is_light && site.needs_light_load();
         // With a slow sync for each entry, an acceptor could not keep up with any load.
         let is_too_slow = *site == Site::OneEntryPerBatch && cluster.slowest_sync() > SLOW_SYNC;
-        !(is_heavy && !is_light || is_too_slow || cluster.records && site.is_of_protocol())
+        !(is_too_heavy || is_too_slow || cluster.records && site.is_of_protocol())
     };
     // Few runs have both a feature and a site that matters only with it, unless they are drawn together.
     let on_disk = cluster.program.features().on_disk;

@@ -24,6 +24,19 @@ impl Driver {
             let is_awaited = self.session(*key).is_some_and(|session| session.awaits(*id));
             holds(is_awaited, "a resumed request is kept after its outcome")?;
         }
+        for (key, id) in self.flow.unanswered() {
+            let is_awaited = self.session(key).is_some_and(|session| session.awaits(id));
+            holds(is_awaited, "a request fills the window after its outcome")?;
+        }
+        for is_read in [false, true] {
+            let waits = self.sessions.iter().flat_map(|driven| driven.timers.waits.values());
+            let own = waits.filter(|wait| wait.is_read == is_read);
+            let admitted: usize = own.map(|wait| wait.bytes).sum();
+            let backlog = self.backlogs.get(is_read);
+            holds(admitted == backlog.admitted, "the bytes that sessions have are miscounted")?;
+            backlog.invariants()?;
+        }
+        self.flow.invariants()?;
         self.retry_timeout.invariants()?;
         self.inbox.invariants()
     }

@@ -16,6 +16,11 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// A new request does not inherit an estimate that is older than this.
 const MAX_AGE: Duration = Duration::from_secs(10);
 
+/// Once a silence has outlasted a failover, retries are further apart by this fraction of the rest of the silence, up
+/// to [`MAX_BACK_OFF`]. So clients do not flood a cluster that is down, and still notice soon that it is back.
+const BACK_OFF_DIVISOR: u32 = 16;
+const MAX_BACK_OFF: Duration = Duration::from_millis(200);
+
 /// The time after which a client asks another leader. This time grows with the response time, so that clients do not
 /// overload a slow cluster.
 #[derive(Debug)]
@@ -24,6 +29,10 @@ pub(super) struct RetryTimeout {
     least: u64,
     /// The smoothed response time, in which each new measurement has a weight of one eighth, as in RFC 6298.
     answer: u64,
+    /// The response time that the primary has announced in a receipt since its last answer, or 0.
+    announced: u64,
+    /// The time of the first retry since the primary was last heard.
+    silent_since: Option<Instant>,
     /// The time of the last answer.
     answered_at: Instant,
     /// The end of the last stall.
@@ -34,13 +43,22 @@ impl RetryTimeout {
     /// Creates a timeout that is never shorter than `least`.
     pub(super) fn new(least: Duration, now: Instant) -> Self {
         let least = least.as_nanos() as u64;
-        RetryTimeout { least, answer: least / 2, answered_at: now, resumed_at: now }
+        RetryTimeout {
+            least,
+            answer: least / 2,
+            announced: 0,
+            silent_since: None,
+            answered_at: now,
+            resumed_at: now,
+        }
     }
 
     /// Notes that a request has been answered now, after this time.
     #[inline]
     pub(super) fn observe(&mut self, took: Duration, asked_at: Instant, now: Instant) {
         let before = std::mem::replace(&mut self.answered_at, now);
+        self.announced = 0;
+        self.silent_since = None;
         // All requests that have waited through one stall are one measurement.
         if asked_at < self.resumed_at {
             return;
@@ -56,8 +74,28 @@ impl RetryTimeout {
         }
     }
 
+    /// Notes that the primary asks the client to wait.
+    pub(super) fn on_receipt(&mut self, wait: Duration) {
+        self.announced = wait.as_nanos() as u64;
+        self.silent_since = None;
+    }
+
+    /// Limits a wait for which the primary asks to the longest timeout, because the primary may fail at any time.
+    pub(super) fn limit(&self, wait: Duration) -> Duration {
+        wait.min(Duration::from_nanos(self.longest()))
+    }
+
+    /// Notes a retry at which no primary is known. Returns the least time until the next one, given how long a
+    /// failover may take.
+    pub(super) fn back_off(&mut self, failover: Duration, now: Instant) -> Duration {
+        let silence = now.saturating_duration_since(*self.silent_since.get_or_insert(now));
+        MAX_BACK_OFF.min(silence.saturating_sub(failover) / BACK_OFF_DIVISOR)
+    }
+
     /// Forgets an old estimate. Only a new request calls this: a client that is still waiting must not ask more often.
     pub(super) fn expire(&mut self, now: Instant) {
+        self.announced = 0;
+        self.silent_since = None;
         if self.answer > self.least / 2 && now >= self.answered_at + MAX_AGE {
             self.answer = self.least / 2;
         }
@@ -75,8 +113,9 @@ impl RetryTimeout {
     /// the timeout. After the first leader has not answered, the session gives each of the next leaders less time,
     /// because one of them will soon be primary. The session always gives a leader enough time for one response.
     pub(super) fn until_retry(&self, is_sent_again: bool) -> Duration {
-        let wait = self.answer.saturating_mul(2).clamp(self.least, self.longest());
-        let turn = if is_sent_again { self.answer.clamp(wait / 4, wait / 2) } else { wait / 2 };
+        let answer = self.answer.max(self.announced);
+        let wait = answer.saturating_mul(2).clamp(self.least, self.longest());
+        let turn = if is_sent_again { answer.clamp(wait / 4, wait / 2) } else { wait / 2 };
         Duration::from_nanos(turn).max(SHORTEST_RETRY)
     }
 

@@ -4,13 +4,20 @@
 //! the leader has taken and not yet answered. This limit is the **window**. Further requests wait in a queue that
 //! treats all clients alike. To the protocol, the queue looks like a network that delays and loses messages.
 //!
+//! A client says how long it will wait. The primary refuses at once a command that it does not expect to answer by then,
+//! and says in a [`Receipt`] when to come back. It never proposes a queued request whose client has given up.
+//!
 //! | module | contents |
 //! | --- | --- |
 //! | this file | which requests pass and which wait; the rate limit on new sessions |
 //! | [`waiting`] | the fair queue |
 //! | [`window`] | the size of the window for commands, in bytes |
+//! | [`apply_rate`] | the size of the window for commands that are slow to apply |
+//! | [`forecast`] | when a command will be answered |
 //! | [`quota`] | the limits on what a client may write to the key-value store |
 
+mod apply_rate;
+mod forecast;
 mod quota;
 mod waiting;
 mod window;
@@ -22,6 +29,8 @@ use std::time::{Duration, Instant};
 use ahash::{AHashMap, AHashSet};
 use stateright::actor::Id;
 
+use self::apply_rate::ApplyRate;
+use self::forecast::Forecast;
 pub use self::quota::within_quota;
 use self::waiting::Waiting;
 pub use self::waiting::WaitingRequest;
@@ -29,10 +38,12 @@ use self::window::Window;
 use super::outbox::{Outbox, TimerOrder};
 use super::view::View;
 use crate::env::buggify::{Buggify, Limit, Site};
+use crate::net::shares::Amount;
 use crate::paxos::limits::{MOST_READS, WINDOW_BYTES};
 use crate::paxos::log_time::LEASE_TIME;
 use crate::paxos::{CommandRef, Instance, Invariants, RequestId, Timer};
 use crate::wire::keys::Quota;
+use crate::wire::receipt::Receipt;
 
 /// The lowest limit on a leader's unanswered commands. It applies even if the leader is configured to propose fewer
 /// commands at a time. The leader then queues or refuses the excess itself.
@@ -40,6 +51,17 @@ const MIN_WINDOW: Limit = Limit::new(1024, Site::NarrowWindow, 1);
 
 /// Once a leader has this many unanswered reads, further reads are queued before they reach the leader.
 const MAX_READS: Limit = Limit::new(MOST_READS, Site::NarrowWindow, 2);
+
+/// A client that has commands in the queue may add more only while these would wait there for less than this time, or
+/// for less than a round trip. The rest should wait at the client, which can still tell its callers that they were not
+/// applied. The first command of a client may wait for its whole timeout, so that many clients are served in order.
+const MAX_QUEUE_TIME: Limit<Duration> =
+    Limit::new(Duration::from_millis(200), Site::ShortQueue, Duration::ZERO);
+
+/// A client gets a receipt for a command that is taken only if the answer will take this long. It would not repeat the
+/// command sooner.
+const MIN_RECEIPT_WAIT: Limit<Duration> =
+    Limit::new(Duration::from_millis(20), Site::NarrowWindow, Duration::ZERO);
 
 /// The acceptors count as busy while this many proposed batches of commands are unacknowledged. Two are enough: an
 /// acceptor saves one batch while the next is on its way.
@@ -62,12 +84,22 @@ pub struct Clients {
     commands: Lane,
     reads: Lane,
     window: Window,
+    apply_rate: ApplyRate,
     /// The instance before which new commands must stay, while followers have a long [backlog](super::backlog).
     held_back_at: Option<Instance>,
     /// When the current period of the rate limit on new sessions ends. The counts in `opened` are then reset.
     period_ends: Option<Instant>,
     /// How many sessions each client machine has asked to open in the current period.
     opened: AHashMap<IpAddr, u64>,
+}
+
+/// The client that has sent a frame of requests.
+#[derive(Clone, Copy, Debug)]
+pub struct Sender<'a> {
+    pub id: Id,
+    pub quota: Option<&'a Arc<Quota>>,
+    /// How long the client will wait for the answers; `None` for an older client, which does not understand receipts.
+    pub timeout: Option<Duration>,
 }
 
 /// The queue and the counts for one kind of request: either commands or reads.
@@ -137,9 +169,14 @@ impl Clients {
         self.window.invariants()
     }
 
-    pub fn begin_turn(&mut self) {
+    pub fn begin_turn(&mut self, view: View<'_>) {
         self.commands.begin_turn();
         self.reads.begin_turn();
+        self.apply_rate.begin_turn(view.now, view.end());
+    }
+
+    pub fn end_turn(&mut self, view: View<'_>) {
+        self.apply_rate.end_turn(view.now, view.end(), self.window.round_trip.get());
     }
 
     pub fn hold_back(&mut self, at: Option<Instance>) {
@@ -170,9 +207,27 @@ impl Clients {
             Some(leader) => leader.unanswered(is_read),
             None => (0, 0),
         };
-        Room {
-            requests: max_requests.saturating_sub(unanswered.max(passed)),
-            bytes: max_bytes.saturating_sub(unanswered_bytes),
+        let mut requests = max_requests.saturating_sub(unanswered.max(passed));
+        // A follower only redirects, however slow its state machine is.
+        if !is_read && view.is_primary() {
+            requests = requests.min(self.apply_rate.max_commands.saturating_sub(unanswered));
+        }
+        Room { requests, bytes: max_bytes.saturating_sub(unanswered_bytes) }
+    }
+
+    /// Predicts when the primary will answer a command that has `ahead` before it in the queue.
+    fn forecast(&self, ahead: Amount, view: View<'_>) -> Forecast {
+        let unanswered = view.leader().map_or(0, |leader| leader.unanswered(false).0);
+        let round_trip = self.window.round_trip.get();
+        // Each round trip serves one window, of bytes or of commands.
+        let max_commands = view.setup.map_or(1, |setup| setup.limits.window.max(1));
+        let windows = f64::max(
+            ahead.bytes as f64 / self.window.bytes as f64,
+            ahead.items as f64 / max_commands as f64,
+        );
+        Forecast {
+            queued: round_trip.mul_f64(windows).max(self.apply_rate.time_for(ahead.items)),
+            in_flight: round_trip.max(self.apply_rate.time_for(unanswered + 1)),
         }
     }
 
@@ -197,35 +252,108 @@ impl Clients {
         requests.split_at(fitting)
     }
 
-    /// Queues a client's requests, except those that the leader is already working on. If the client
-    /// has used up its share of the queue, drops the remaining requests and returns false.
+    /// Tells a client which of its commands a slow primary is already working on, so that it stops repeating them.
+    #[inline]
+    pub fn confirm_pending(
+        &self,
+        sender: Sender<'_>,
+        requests: &[CommandRef<'_>],
+        view: View<'_>,
+        out: &mut Outbox,
+    ) {
+        let Some(leader) = view.leader() else { return };
+        let unanswered = leader.unanswered(false).0;
+        if sender.timeout.is_none() || unanswered == 0 {
+            return;
+        }
+        let wait = self.window.round_trip.get().max(self.apply_rate.time_for(unanswered));
+        if wait < view.limit(MIN_RECEIPT_WAIT) {
+            return;
+        }
+        for request in requests.iter().filter(|request| leader.is_pending(request.id)) {
+            out.receipts.push((sender.id, Receipt::taken(request.id, wait)));
+        }
+    }
+
+    /// Queues or refuses a client's requests, except those that the leader is already working on. Returns false if the
+    /// client has used up its share of the queue.
     pub fn keep(
         &mut self,
-        src: Id,
+        sender: Sender<'_>,
         requests: &[CommandRef<'_>],
-        quota: Option<&Arc<Quota>>,
         view: View<'_>,
+        out: &mut Outbox,
     ) -> bool {
-        for request in requests {
+        // A follower empties its queue in the same turn, and must not ask a client to stay.
+        let timeout = if view.is_primary() { sender.timeout } else { None };
+        let mut has_share = true;
+        for &request in requests {
             if view.leader().is_some_and(|leader| leader.is_pending(request.id)) {
                 continue;
             }
-            let lane = self.lane(request.id.is_read());
-            if !lane.waiting.push(src, *request, quota, view.now) {
-                return false;
+            let is_read = request.id.is_read();
+            let mut forecast = Forecast::default();
+            let mut is_in_time = true;
+            if let Some(timeout) = timeout
+                && !is_read
+            {
+                forecast = self.forecast(self.commands.waiting.ahead_of(sender.id, request), view);
+                is_in_time = self.may_wait(sender.id, request.id, forecast, timeout, view);
+            }
+            if is_in_time && has_share {
+                has_share = self.lane(is_read).waiting.push(sender, request, view.now);
+            }
+            if timeout.is_none() {
+                continue;
+            }
+            if !is_in_time || !has_share {
+                refuse(sender.id, request.id, forecast, out);
+            } else if forecast.total() >= view.limit(MIN_RECEIPT_WAIT) {
+                out.receipts.push((sender.id, Receipt::taken(request.id, forecast.total())));
             }
         }
-        true
+        has_share
+    }
+
+    /// Returns true if a command with this forecast may wait in the queue.
+    fn may_wait(
+        &self,
+        src: Id,
+        id: RequestId,
+        forecast: Forecast,
+        timeout: Duration,
+        view: View<'_>,
+    ) -> bool {
+        let waiting = &self.commands.waiting;
+        // An empty queue takes any command, so that a wrong forecast cannot stop the service that would correct it.
+        if waiting.is_empty() || waiting.contains(src, id) {
+            return true;
+        }
+        let max_queue_time = view.limit(MAX_QUEUE_TIME).max(forecast.in_flight);
+        let has_enough = waiting.has_requests_of(src) && forecast.queued > max_queue_time;
+        !has_enough && forecast.is_within(timeout)
     }
 
     /// Removes and returns as many queued requests as the leader can take now.
-    pub fn release(&mut self, view: View<'_>) -> Vec<(Id, WaitingRequest)> {
+    pub fn release(&mut self, view: View<'_>, out: &mut Outbox) -> Vec<(Id, WaitingRequest)> {
         let mut released = Vec::new();
         for (is_read, passed) in [(false, self.commands.passed), (true, self.reads.passed)] {
+            if self.lane(is_read).waiting.is_empty() {
+                continue;
+            }
             let mut room = self.room(is_read, passed, view);
+            let forecast = self.forecast(Amount::default(), view);
+            let waiting = &mut self.lane(is_read).waiting;
             while room.is_left()
-                && let Some((src, (request, quota))) = self.lane(is_read).waiting.pop(view.now)
+                && let Some((src, (request, quota), deadline)) = waiting.pop(view.now)
             {
+                // The queue was slower than expected. A command whose answer would come too late gives way to the next.
+                let time_left = deadline.at.saturating_duration_since(view.now);
+                let is_late = deadline.is_stated && !is_read && !forecast.is_within(time_left);
+                if is_late && view.is_primary() && !waiting.is_empty() {
+                    refuse(src, request.id, forecast, out);
+                    continue;
+                }
                 room.take(&request.payload);
                 released.push((src, (request, quota)));
             }
@@ -283,4 +411,9 @@ impl Clients {
         let periods_per_lease = LEASE_TIME / PERIOD_MILLIS;
         *opened <= view.limit(MIN_OPENS_PER_PERIOD).max(table_size / 2 / periods_per_lease)
     }
+}
+
+fn refuse(client: Id, id: RequestId, forecast: Forecast, out: &mut Outbox) {
+    out.receipts.push((client, Receipt::refused(id, forecast.pause())));
+    out.tally.refused += 1;
 }

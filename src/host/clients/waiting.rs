@@ -1,7 +1,7 @@
 //! Queues the client requests that a leader cannot take yet, because too many are in flight.
 //!
 //! The queue serves all clients at the same rate in bytes, however much each client sends. It keeps a resent request
-//! only once, and drops a request that its client has stopped resending.
+//! only once, and drops a request whose client has given up.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use ahash::AHashMap;
 use stateright::actor::Id;
 
+use super::Sender;
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::net::shares::{Amount, FairQueue};
 use crate::paxos::limits::PENDING_BYTES;
@@ -25,8 +26,7 @@ const MAX_BYTES: usize = 2 * PENDING_BYTES;
 /// costs the leader some work.
 const REQUEST_OVERHEAD: usize = 256;
 
-/// A queued request is dropped if its client has not resent it for this long. The client has then
-/// probably given up.
+/// A client that states no timeout has probably given up a request if it has not resent it for this long.
 const ABANDON_TIMEOUT: Limit<Duration> =
     Limit::new(Duration::from_secs(3), Site::EarlyAbandonment, Duration::from_millis(20));
 
@@ -36,10 +36,17 @@ pub type WaitingRequest = (Command, Option<Arc<Quota>>);
 #[derive(Debug)]
 pub(super) struct Waiting {
     queue: FairQueue<Id, WaitingRequest>,
-    /// When the latest copy of each queued request arrived. A resent request only updates this time,
-    /// and is not queued again.
-    arrived: AHashMap<(Id, RequestId), Instant>,
+    /// When the client of each queued request gives up. A resent request only updates this, and is not queued again.
+    deadlines: AHashMap<(Id, RequestId), Deadline>,
     abandon_timeout: Duration,
+}
+
+/// The time at which a client stops waiting for an answer.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Deadline {
+    pub(super) at: Instant,
+    /// False if the time is only a guess, because the client has stated no timeout.
+    pub(super) is_stated: bool,
 }
 
 impl Default for Waiting {
@@ -52,47 +59,63 @@ impl Waiting {
     pub(super) fn new(buggify: Buggify) -> Self {
         Waiting {
             queue: FairQueue::new(Amount { items: buggify.limit(MAX_REQUESTS), bytes: MAX_BYTES }),
-            arrived: AHashMap::new(),
+            deadlines: AHashMap::new(),
             abandon_timeout: buggify.limit(ABANDON_TIMEOUT),
         }
     }
 
     pub(super) fn invariants(&self) -> Invariants {
-        let are_equal = self.arrived.len() == self.queue.len();
+        let are_equal = self.deadlines.len() == self.queue.len();
         holds(are_equal, "a request waits twice, or is remembered after it has left the queue")?;
         self.queue.invariants()
     }
 
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.arrived.is_empty()
+        self.deadlines.is_empty()
+    }
+
+    pub(super) fn contains(&self, src: Id, id: RequestId) -> bool {
+        self.deadlines.contains_key(&(src, id))
+    }
+
+    pub(super) fn has_requests_of(&self, src: Id) -> bool {
+        self.queue.has_items_of(src)
+    }
+
+    /// Estimates how much would be served before this request.
+    pub(super) fn ahead_of(&self, src: Id, request: CommandRef<'_>) -> Amount {
+        let ahead = self.queue.ahead_of(src, REQUEST_OVERHEAD + request.payload.len());
+        let bytes = ahead.bytes.saturating_sub(ahead.items * REQUEST_OVERHEAD);
+        Amount { items: ahead.items, bytes }
     }
 
     /// Queues a request, unless it is already queued. Returns false if the request was dropped
-    /// because the client `src` has used up its share of the queue.
+    /// because its client has used up its share of the queue.
     pub(super) fn push(
         &mut self,
-        src: Id,
+        sender: Sender<'_>,
         request: CommandRef<'_>,
-        quota: Option<&Arc<Quota>>,
         now: Instant,
     ) -> bool {
-        let key = (src, request.id);
         let bytes = REQUEST_OVERHEAD + request.payload.len();
-        let to_owned = || (request.to_command(), quota.cloned());
-        let is_queued = self.arrived.contains_key(&key) || self.queue.push(src, bytes, to_owned);
-        if is_queued {
-            self.arrived.insert(key, now);
+        let to_owned = || (request.to_command(), sender.quota.cloned());
+        if !self.contains(sender.id, request.id) && !self.queue.push(sender.id, bytes, to_owned) {
+            return false;
         }
-        is_queued
+        let at = now + sender.timeout.unwrap_or(self.abandon_timeout);
+        let deadline = Deadline { at, is_stated: sender.timeout.is_some() };
+        self.deadlines.insert((sender.id, request.id), deadline);
+        true
     }
 
-    /// Removes and returns the next request. Discards any request ahead of it whose client has stopped resending.
-    pub(super) fn pop(&mut self, now: Instant) -> Option<(Id, WaitingRequest)> {
+    /// Removes and returns the next request. Discards any request ahead of it whose client has given up.
+    pub(super) fn pop(&mut self, now: Instant) -> Option<(Id, WaitingRequest, Deadline)> {
         while let Some((src, (request, quota))) = self.queue.pop() {
-            let arrived = self.arrived.remove(&(src, request.id));
-            if arrived.is_some_and(|at| now < at + self.abandon_timeout) {
-                return Some((src, (request, quota)));
+            if let Some(deadline) = self.deadlines.remove(&(src, request.id))
+                && now < deadline.at
+            {
+                return Some((src, (request, quota), deadline));
             }
         }
         None

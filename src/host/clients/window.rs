@@ -8,6 +8,7 @@
 use std::time::{Duration, Instant};
 
 use crate::env::buggify::{Buggify, Limit, Site};
+use crate::env::recent::Recent;
 use crate::paxos::limits::WINDOW_BYTES;
 use crate::paxos::{Instance, Invariants, holds};
 
@@ -27,9 +28,16 @@ const MAX_SAMPLES: Limit<u32> = Limit::new(256, Site::SmallByteWindow, 8);
 const SLOW_SAMPLES: u32 = 16;
 const SLOW_SAMPLES_TIME: Duration = Duration::from_secs(10);
 
+/// A round trip is forgotten if the primary has had no commands in flight for this long.
+const MAX_AGE: Duration = Duration::from_secs(1);
+
 #[derive(Debug)]
 pub(super) struct Window {
     pub(super) bytes: usize,
+    /// The time from the proposal of a command to its answer, under the current load.
+    pub(super) round_trip: Recent,
+    /// The last time at which commands were in flight, or were answered.
+    busy_at: Option<Instant>,
     sample: Option<Sample>,
     /// The log position after the last command that was in flight at the previous call of `update`.
     end: Instance,
@@ -62,6 +70,8 @@ impl Window {
     pub(super) fn new(buggify: Buggify) -> Self {
         Window {
             bytes: buggify.limit(MIN_BYTES),
+            round_trip: Recent::default(),
+            busy_at: None,
             sample: None,
             end: Instance(0),
             shortest: Duration::MAX,
@@ -85,14 +95,19 @@ impl Window {
     pub(super) fn update(&mut self, now: Instant, chosen: Instance, commands: usize, bytes: usize) {
         if let Some(sample) = self.sample.take_if(|sample| sample.end <= chosen) {
             self.resize(&sample, now);
+            self.busy_at = Some(now);
         }
         let end = chosen.plus(commands as u64);
         let has_new_command = self.end < end;
         self.end = end;
         if commands == 0 {
             self.sample = None;
+            if self.busy_at.take_if(|at| now >= *at + MAX_AGE).is_some() {
+                self.round_trip = Recent::default();
+            }
             return;
         }
+        self.busy_at = Some(now);
         // Start timing a round trip only with a new command, because an older one is already part of the way. Do not
         // start while the bytes in flight far exceed their limit (`self.bytes`), as they do after the limit has shrunk.
         // Such a measurement would mostly show time spent in queues.
@@ -105,6 +120,7 @@ impl Window {
     /// resets the limit to its minimum.
     fn resize(&mut self, sample: &Sample, now: Instant) {
         let took = now.saturating_duration_since(sample.began).max(Duration::from_micros(1));
+        self.round_trip.add(took);
         self.sample_count += 1;
         self.sampled_time += took;
         self.shortest = self.shortest.min(took);
@@ -115,7 +131,8 @@ impl Window {
 
         let is_slow = self.sample_count >= SLOW_SAMPLES && self.sampled_time >= SLOW_SAMPLES_TIME;
         if self.sample_count >= self.buggify.limit(MAX_SAMPLES) || is_slow {
-            *self = Window { end: self.end, ..Window::new(self.buggify) };
+            *self =
+                Window { end: self.end, round_trip: self.round_trip, ..Window::new(self.buggify) };
         }
     }
 }

@@ -1,0 +1,125 @@
+//! Tests that clients and a primary slow down under overload, and recover once it is over.
+
+use std::time::Duration;
+
+use super::script::{MILLI, SECOND, Script, members};
+use crate::env::buggify::{Buggify, Site};
+use crate::machine::kv::KvCommand;
+use crate::model::lab::chaos::verdict::Told;
+use crate::model::simulation::clients::client::Pace;
+use crate::model::simulation::cluster::settings::Settings;
+
+/// Lets a new client send this number of puts of 30,000 bytes at once.
+fn send_large_puts(cluster: &mut Script, count: usize) {
+    let client = cluster.add_client(Pace::default());
+    let put = KvCommand::Put { key: b"key".to_vec(), value: vec![7; 30_000] }.encode().unwrap();
+    cluster.world.clients.own[client].given.extend(vec![put; count]);
+}
+
+/// Returns the number of datagrams that arrive until this number of requests is done.
+fn datagrams_until_done(cluster: &mut Script, count: usize) -> u64 {
+    let before = cluster.statistics.datagrams;
+    cluster.until(|cluster| cluster.done().count() == count);
+    cluster.statistics.datagrams - before
+}
+
+#[test]
+fn a_retry_timer_that_expires_early_repeats_no_large_put() {
+    let datagrams = |buggify| {
+        let mut settings = Settings { buggify, ..members(3) };
+        settings.network.delay = 5 * MILLI;
+        let mut cluster = Script::new(settings);
+        cluster.elect(0);
+        send_large_puts(&mut cluster, 20);
+        datagrams_until_done(&mut cluster, 20)
+    };
+    let usual = datagrams(Buggify::NONE);
+    let hasty = datagrams(Buggify::of([Site::HastyRetries]));
+    assert!(hasty < usual * 5 / 4, "{hasty} datagrams instead of {usual}");
+}
+
+#[test]
+fn large_puts_follow_a_failover_at_once_and_do_not_go_round_the_leaders() {
+    let mut cluster = Script::new(members(3));
+    cluster.elect(0);
+    send_large_puts(&mut cluster, 8);
+    let usual = datagrams_until_done(&mut cluster, 8);
+
+    let client = cluster.world.clients.own.last_mut().unwrap();
+    client.given.extend(client.exchanges.iter().map(|exchange| exchange.command.clone()));
+    let place = client.socket.place;
+    let now = cluster.now();
+    cluster.kill(0);
+    cluster.wake_client(place, now);
+    let with_failover = datagrams_until_done(&mut cluster, 16);
+    let (elected_at, _) = *cluster.elections().last().unwrap();
+    assert!(elected_at > now && cluster.now() < elected_at + 40 * MILLI, "{:?}", cluster.now());
+    assert!(with_failover < 2 * usual, "{with_failover} datagrams instead of {usual}");
+}
+
+/// A cluster that does 20 commands a second, because each needs a sync of 50 ms.
+fn slow_cluster() -> Script {
+    let mut settings = Settings { buggify: Buggify::of([Site::NarrowWindow]), ..members(1) };
+    settings.limits.window = 2;
+    settings.machines[0].sync = 50 * MILLI;
+    let mut cluster = Script::new(settings);
+    cluster.put();
+    cluster
+}
+
+/// Lets each of these clients send puts at this mean interval, with a timeout of one second, until all have an outcome.
+/// Returns how many are asked for, and how many are done, from the second to the fifth second.
+fn asked_and_done(cluster: &mut Script, clients: usize, interval: Duration) -> (usize, usize) {
+    let commands = (5 * SECOND).div_duration_f64(interval) as u64;
+    let total = cluster.world.clients.exchanges().count() + clients * commands as usize;
+    for _ in 0..clients {
+        cluster.add_client(Pace {
+            at_once: usize::MAX,
+            commands,
+            pause: 2 * interval,
+            timeout: SECOND,
+            named: u32::MAX,
+            ..Pace::PROBE
+        });
+    }
+    let period = cluster.now() + SECOND..cluster.now() + 5 * SECOND;
+    cluster.pass(5 * SECOND);
+    cluster.until(|cluster| cluster.world.clients.exchanges().count() == total);
+
+    let is_in_period = |nanos| period.contains(&Duration::from_nanos(nanos));
+    let exchanges = || cluster.world.clients.exchanges();
+    let asked = exchanges().filter(|exchange| is_in_period(exchange.asked));
+    let writes = exchanges().filter(|exchange| exchange.id.is_some_and(|id| !id.is_read()));
+    let done =
+        writes.filter(|write| matches!(write.told, Told::Done(_)) && is_in_period(write.answered));
+    (asked.count(), done.count())
+}
+
+#[test]
+fn at_ten_times_its_rate_a_cluster_answers_in_time_and_is_quick_again_afterwards() {
+    let capacity = 4 * 20;
+    for (clients, interval) in [(1, 3 * MILLI), (25, 75 * MILLI)] {
+        let mut cluster = slow_cluster();
+        let usual = cluster.put();
+        let (asked, done) = asked_and_done(&mut cluster, clients, interval);
+        assert!(asked >= 10 * capacity, "only {asked} were asked for");
+        assert!(done >= capacity * 8 / 10, "{done} are done for {clients} clients");
+        cluster.pass(SECOND);
+        let took = cluster.put();
+        assert!(took < usual + 10 * MILLI, "{took:?} instead of {usual:?}");
+    }
+}
+
+#[test]
+fn clients_with_long_timeouts_are_served_in_order_and_repeat_little() {
+    let mut cluster = slow_cluster();
+    let before = cluster.statistics.datagrams;
+    for _ in 0..25 {
+        cluster.add_client(Pace { pause: MILLI, named: u32::MAX, ..Pace::PROBE });
+    }
+    cluster.pass(3 * SECOND);
+    let longest = cluster.done().map(|(asked, done)| done - asked).max().unwrap();
+    assert!((SECOND..2 * SECOND).contains(&longest), "{longest:?}");
+    let datagrams = cluster.statistics.datagrams - before;
+    assert!(datagrams < 25 * cluster.done().count() as u64, "{datagrams}");
+}
