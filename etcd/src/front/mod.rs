@@ -6,6 +6,7 @@
 
 mod cluster;
 mod compactor;
+pub mod deadline;
 mod election;
 mod findings;
 mod hub;
@@ -84,7 +85,7 @@ impl Front {
         config: &ClusterConfig,
         limits: Limits,
     ) -> Result<Self, crate::Error> {
-        let client = SharedClient::new(config)?;
+        let client = member.client()?;
         client.gather();
         Ok(Front {
             limits,
@@ -143,8 +144,9 @@ impl Front {
         let length = command.encoded_len();
         require(length <= self.limits.max_request_bytes as usize + COMMAND_OVERHEAD, TOO_LARGE)?;
         let admission = self.proposing.acquire_many(length.max(MIN_COMMAND_BYTES) as u32);
-        let _permit = timeout(REQUEST_TIMEOUT, admission).await.map_err(|_| TOO_MANY_REQUESTS)?;
-        let proposed = propose(&self.client, &command, REQUEST_TIMEOUT).await;
+        let admitted = timeout(deadline::time_for_admission(), admission).await;
+        let _permit = admitted.map_err(|_| TOO_MANY_REQUESTS)?;
+        let proposed = propose(&self.client, &command, deadline::time_for_cluster()).await;
         if proposed.as_ref().is_err_and(|why| *why == NO_SPACE) && self.has_no_alarm().await {
             // The primary has refused the command for its own memory, so the store has not seen it. Clients expect the
             // alarm with this error all the same.

@@ -14,7 +14,7 @@ use super::responses::{Outgoing, Responses};
 use super::{Connection, Server, probes, timeout};
 use crate::api::framing::{Decoder, Format};
 use crate::api::*;
-use crate::front::{Front, MAX_RENEWALS, Observer, WatchStream};
+use crate::front::{Front, MAX_RENEWALS, Observer, WatchStream, deadline};
 
 /// As at etcd, a message may exceed `--max-request-bytes` by this much before it is refused unread.
 const GRPC_OVERHEAD: usize = 512 << 10;
@@ -167,11 +167,14 @@ async fn supervise(
     require(!needs_leader || *has_quorum.borrow(), NO_LEADER)?;
     // Clients take "no leader" to mean that a write has had no effect, so it must not end a write that is under way.
     let ends_without_quorum = needs_leader && route.is_stream();
+    // A `Lock` or `Campaign` must finish its writes even without its client, so that it can withdraw them.
+    let write_timeout = if route.may_last() { None } else { timeout };
+    let call = serve(&server.front, route, requests, responses);
     tokio::select! {
         _ = has_quorum.wait_for(|has_quorum| !has_quorum), if ends_without_quorum => Err(NO_LEADER),
         () = server.stopping(), if route.may_last() => Err(STOPPED),
         () = sleep(timeout.unwrap_or_default()), if timeout.is_some() => Err(DEADLINE_EXCEEDED),
-        ended = serve(&server.front, route, requests, responses) => ended,
+        ended = deadline::with_timeout(write_timeout, call) => ended,
     }
 }
 

@@ -1,0 +1,40 @@
+//! The time for which the client of the current call still waits. Writes that it has given up must not crowd out others.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::REQUEST_TIMEOUT;
+
+/// A write may outlast its call by this time, so that the call ends with `DeadlineExceeded`, as at etcd.
+const GRACE: Duration = Duration::from_millis(20);
+
+tokio::task_local! {
+    static DEADLINE: Option<Instant>;
+}
+
+/// Runs a call whose client waits for `timeout`, if it has said so.
+pub fn with_timeout<F: Future>(
+    timeout: Option<Duration>,
+    call: F,
+) -> impl Future<Output = F::Output> {
+    // A longer timeout cannot shorten a write, and might overflow the clock.
+    let timeout = timeout.filter(|timeout| *timeout < 2 * REQUEST_TIMEOUT);
+    DEADLINE.scope(timeout.map(|timeout| Instant::now() + timeout), call)
+}
+
+fn time_left() -> Option<Duration> {
+    let deadline = DEADLINE.try_with(|deadline| *deadline).ok()??;
+    Some(deadline.saturating_duration_since(Instant::now()))
+}
+
+/// Returns how long a write may wait to be admitted. If it could wait until its deadline, every write in a long queue
+/// would be admitted too late.
+pub(super) fn time_for_admission() -> Duration {
+    time_left().map_or(REQUEST_TIMEOUT, |left| REQUEST_TIMEOUT.min(left * 2 / 3))
+}
+
+/// Returns how long a write may wait for the cluster.
+pub(super) fn time_for_cluster() -> Duration {
+    time_left().map_or(REQUEST_TIMEOUT, |left| REQUEST_TIMEOUT.min(left + GRACE))
+}
