@@ -1,12 +1,16 @@
 //! Puts load on a running cluster: many clients put values, and the latencies are measured.
 
 #[cfg(feature = "operator")]
+mod open_loop;
+#[cfg(feature = "operator")]
 mod run;
 
 use std::time::Duration;
 
 use thiserror::Error;
 
+#[cfg(feature = "operator")]
+pub use self::open_loop::run_open_loop;
 #[cfg(feature = "operator")]
 pub use self::run::*;
 use crate::client::driver::ClientError;

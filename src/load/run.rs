@@ -16,7 +16,7 @@ use crate::codec::fields::Writer;
 use crate::config::ClusterConfig;
 use crate::machine::batch::{ALWAYS_FOR_EVER, MARK, SET};
 use crate::machine::kv::{GET, MAX_ENTRY, TooLong};
-use crate::paxos::limits::MAX_COMMAND;
+use crate::paxos::limits::{MAX_COMMAND, MAX_JOINED};
 use crate::paxos::{Outcome, Rejected, RequestId, StoreFull, Unknown};
 use crate::wire::keys::Access;
 
@@ -25,6 +25,9 @@ const PREFIX: &str = "synod-load/";
 
 /// The maximum size of a value in bytes, which leaves room for the key in the same command.
 pub const LONGEST: usize = MAX_ENTRY - PREFIX.len() - 8;
+
+/// Like [`LONGEST`], for a state machine that takes large commands.
+pub const MAX_LARGE_VALUE: usize = MAX_JOINED - (MAX_COMMAND - LONGEST);
 
 /// The default number of keys.
 pub const KEYS: u64 = 10_000;
@@ -120,14 +123,19 @@ impl Load {
         generators.collect()
     }
 
-    /// The argument `command` is a buffer.
-    fn command(&self, number: u64, command: &mut Vec<u8>) -> Option<Arc<[u8]>> {
+    /// Encodes the request with this number, which may have `max_length` bytes. The argument `command` is a buffer.
+    pub(super) fn command(
+        &self,
+        number: u64,
+        max_length: usize,
+        command: &mut Vec<u8>,
+    ) -> Result<Arc<[u8]>, TooLong> {
         command.clear();
         match self.reads {
             true => write_key(GET, number, self.keys, command),
-            false => write_put(number, self.keys, self.value, command).ok()?,
+            false => write_put(number, self.keys, self.value, max_length, command)?,
         }
-        Some(command[..].into())
+        Ok(command[..].into())
     }
 }
 
@@ -149,12 +157,18 @@ fn write_key(variant: u8, number: u64, keys: u64, out: &mut Vec<u8>) {
 
 /// Encodes the put with this number into an empty buffer, with a value of `size` bytes. It does not ask for the old value.
 #[inline]
-fn write_put(number: u64, keys: u64, size: usize, out: &mut Vec<u8>) -> Result<(), TooLong> {
+fn write_put(
+    number: u64,
+    keys: u64,
+    size: usize,
+    max_length: usize,
+    out: &mut Vec<u8>,
+) -> Result<(), TooLong> {
     out.extend_from_slice(MARK);
     write_key(SET, number, keys, out);
     let end = Writer(out).u64(size as u64).0.len().saturating_add(size);
     let length = end.saturating_add(ALWAYS_FOR_EVER.len());
-    if length > MAX_COMMAND {
+    if length > max_length {
         return Err(TooLong(length));
     }
     while out.len() < end {
@@ -172,10 +186,10 @@ pub fn puts(
     size: usize,
 ) -> Result<impl Iterator<Item = Arc<[u8]>>, TooLong> {
     let mut put = Vec::new();
-    write_put(0, keys, size, &mut put)?;
+    write_put(0, keys, size, MAX_COMMAND, &mut put)?;
     Ok(numbers.map_while(move |number| {
         put.clear();
-        write_put(number, keys, size, &mut put).ok().map(|()| put[..].into())
+        write_put(number, keys, size, MAX_COMMAND, &mut put).ok().map(|()| put[..].into())
     }))
 }
 
@@ -185,7 +199,7 @@ pub fn run(
     config: &ClusterConfig,
     told: impl Fn(&SettledPut) + Sync,
 ) -> Result<LoadReport, LoadError> {
-    write_put(0, load.keys, load.value, &mut Vec::new())?;
+    write_put(0, load.keys, load.value, MAX_COMMAND, &mut Vec::new())?;
     let generators = load.generators(config)?;
     let sockets = generators.len();
     let start = Instant::now();
@@ -199,7 +213,7 @@ pub fn run(
         });
         // The encoding cannot fail: the size was checked above.
         let mut buffer = Vec::new();
-        let puts = numbers.map_while(|number| load.command(number, &mut buffer));
+        let puts = numbers.map_while(|number| load.command(number, MAX_COMMAND, &mut buffer).ok());
         load_generator.run(puts, load.patience, |settled| {
             told(&settled);
             let Ok(mut seen) = seen.lock() else { return };
@@ -287,7 +301,7 @@ pub struct Outcomes {
 }
 
 impl Outcomes {
-    fn count(&mut self, outcome: &Outcome) {
+    pub(super) fn count(&mut self, outcome: &Outcome) {
         match outcome {
             Outcome::Done(_) => self.done += 1,
             Outcome::Rejected(_) => self.rejected += 1,

@@ -229,6 +229,9 @@ fn load_comes_from_one_socket_or_many() {
         assert!(latency["p50"].as_u64() <= latency["p90"].as_u64(), "{latency}");
         assert!(latency["p99"].as_u64() <= latency["max"].as_u64(), "{latency}");
     }
+    let open_loop = ["load", "--open-loop", "--rate", "5000", "--commands", "50", "--json"];
+    let report: Value = serde_json::from_str(&cluster.done(&open_loop)).unwrap();
+    assert!(report["done"] == 50 && report["seconds"].as_f64() > Some(0.009), "{report}");
     assert_eq!(cluster.done(&["keys", "synod-load/", "--limit", "1"]), "synod-load/00000000\n");
     drop(members);
     let output = cluster.synod(&[&["load"][..], &CONFIG, &["--timeout", "0.3"]].concat());
