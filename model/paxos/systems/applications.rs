@@ -243,7 +243,15 @@ pub(super) static APPLICATIONS: [System; 13] = [
             ..ONE
         },
         also: &[FRESH, SEES, OWN_READS, "every request is answered"],
-        left_out: ONE_LEADER,
+        left_out: &[
+            NONE_REJECTED,
+            NONE_UNKNOWN,
+            ALONE,
+            NONE_BIND,
+            NONE_FINAL,
+            NONE_TRUE,
+            NONE_OVER,
+        ],
         states: 600,
         ..SYSTEM
     },

@@ -143,6 +143,7 @@ mutants! {
     half_a_command: "half-a-command" in 7;
     disk_ahead_applies_again: "disk-ahead-applies-again" in 8;
     disk_behind_goes_on: "disk-behind-goes-on" in 14;
+    backlog_skipped: "backlog-skipped" in 4;
     follower_reads_ahead: "follower-reads-ahead" in 19;
     pieces_left_out: "pieces-left-out" in 19;
 }
