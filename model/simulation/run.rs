@@ -12,6 +12,7 @@ use super::cluster::environment::{Disks, Time, VirtualClock, environment};
 use super::cluster::role::RECORDINGS;
 use super::cluster::traced::TraceLevel;
 use super::cluster::turn::Turn;
+use super::cluster::watched::Step;
 use super::cluster::{Cluster, Event, Variant};
 use super::failure::{Failure, fail};
 use super::faults::Faults;
@@ -107,10 +108,8 @@ impl World {
     fn handle_turn(&mut self, turn: &mut Turn) -> Result<(), Failure> {
         let World { cluster, faults, clients, checkers, tracer, .. } = self;
         let member = &cluster.members[cluster.member_at(turn.place)];
-        for step in &turn.steps {
-            tracer.step(cluster.now(), || member.name.clone(), step);
-        }
-        checkers.check_turn(cluster, turn)?;
+        let trace = |step: &Step| tracer.step(cluster.now(), || member.name.clone(), step);
+        checkers.check_turn(cluster, turn, trace)?;
         if turn.has_failed {
             return Ok(());
         }

@@ -48,6 +48,7 @@ use self::steps::{Cases, StepChecker};
 use self::turns::TurnChecker;
 use super::cluster::Cluster;
 use super::cluster::turn::Turn;
+use super::cluster::watched::Step;
 use super::failure::Failure;
 
 /// What the checkers must know about a run, beside its cluster.
@@ -103,12 +104,20 @@ impl Checkers {
         })
     }
 
-    pub fn check_turn(&mut self, cluster: &Cluster, turn: &mut Turn) -> Result<(), Failure> {
-        self.quota.check(cluster, turn)?;
+    /// Gives each step to `trace` before it is checked, so that a trace ends with the step that fails.
+    pub fn check_turn(
+        &mut self,
+        cluster: &Cluster,
+        turn: &mut Turn,
+        mut trace: impl FnMut(&Step),
+    ) -> Result<(), Failure> {
+        let quota = self.quota.check(cluster, turn);
         for step in turn.steps.drain(..) {
+            trace(&step);
             self.ledger.learn(&step.learned, cluster.now())?;
             self.steps.check(step)?;
         }
+        quota?;
         self.messages.check_turn(cluster, turn)?;
         self.turns.check(cluster, turn)?;
         self.elections.check(cluster, turn)?;
