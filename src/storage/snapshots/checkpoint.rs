@@ -49,8 +49,15 @@ impl StateMachine for Applied {
 
 impl SnapshotDir {
     /// Adds a checkpoint to a snapshot that is durable, if its state machine is on disk.
-    pub(super) fn put_checkpoint(&self, Stored { snapshot, chain }: &Stored) {
-        let Some(applied) = snapshot.machine.has_applied() else { return };
+    pub(super) fn put_checkpoint(&self, stored: &Stored) {
+        let Some(applied) = stored.snapshot.machine.has_applied() else { return };
+        self.write_checkpoint(stored, applied);
+        // Also if the new one is missing, because a power failure can bring back a deleted file.
+        let mut folder = self.folder();
+        self.checkpoints().iter().skip(KEPT).for_each(|old| _ = folder.remove(&name(*old)));
+    }
+
+    fn write_checkpoint(&self, Stored { snapshot, chain }: &Stored, applied: Instance) {
         if self.environment().happens(Site::LostCheckpoints, 0.5) {
             return;
         }
@@ -61,10 +68,8 @@ impl SnapshotDir {
             snapshot: Arc::new(Snapshot { machine, ..Snapshot::clone(snapshot) }),
             chain: chain.clone(),
         };
-        let written = self.write(&checkpoint, Form::Checkpoint, None);
-        if written.and_then(|()| folder.rename(&Form::Checkpoint.name(until), &name(until))).is_ok()
-        {
-            self.checkpoints().iter().skip(KEPT).for_each(|old| _ = folder.remove(&name(*old)));
+        if self.write(&checkpoint, Form::Checkpoint, None).is_ok() {
+            let _ = folder.rename(&Form::Checkpoint.name(until), &name(until));
         }
     }
 
