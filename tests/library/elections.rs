@@ -208,8 +208,8 @@ fn a_fast_disk_that_is_gone_does_not_set_the_pace() {
 }
 
 /// The network loses every tenth datagram, and a new leader must first learn a long log. Only a quarter of the pages
-/// arrive whole, so the time depends on luck, and a single run would
-/// pass or fail by its seed alone. So the limit is one for the median of seven runs, and none may take twice as long.
+/// arrive whole, so the time depends on luck, and a single run would pass or fail by its seed alone. So the limit is
+/// one for the median of seven runs, and none may take twice as long.
 #[test]
 fn a_leader_becomes_primary_though_pages_are_lost() {
     for one_way in [0.25, 50.0] {

@@ -163,12 +163,8 @@ impl Script {
     /// Waits for a primary that knows the whole log, and returns its member.
     #[track_caller]
     pub(super) fn primary(&mut self) -> usize {
-        let find = |script: &Script| {
-            let mut members = script.members.iter();
-            members.position(|member| member.leader().is_some_and(|leader| leader.is_current()))
-        };
-        self.until(|script| find(script).is_some());
-        find(self).unwrap()
+        self.until(|script| script.current_primary().is_some());
+        self.current_primary().unwrap()
     }
 
     #[track_caller]

@@ -1,8 +1,8 @@
 //! Systems with a member's settings, for what applications need.
 
 use super::members::{
-    ANSWERED, CHOSEN, CLOSE, DECIDES, LISTENER, ONE, OWN_READS, READER, TRIMS, WRITER_AND_READER,
-    crash_of, founded, ticking, with,
+    ANSWERED, CHOSEN, CLOSE, DECIDES, LISTENER, ONE, ONE_ANSWERS_ALL, OWN_READS, READER, TRIMS,
+    WRITER_AND_READER, crash_of, founded, ticking, with,
 };
 use super::reads::{FRESH, SEES};
 use super::{
@@ -243,15 +243,7 @@ pub(super) static APPLICATIONS: [System; 13] = [
             ..ONE
         },
         also: &[FRESH, SEES, OWN_READS, "every request is answered"],
-        left_out: &[
-            NONE_REJECTED,
-            NONE_UNKNOWN,
-            ALONE,
-            NONE_BIND,
-            NONE_FINAL,
-            NONE_TRUE,
-            NONE_OVER,
-        ],
+        left_out: ONE_ANSWERS_ALL,
         states: 600,
         ..SYSTEM
     },

@@ -20,6 +20,9 @@ pub(super) const OWN_READS: &str = "a client reads what it was told";
 
 const ALL_ANSWERED: &[LeftOut] = &[NONE_REJECTED, NONE_UNKNOWN];
 
+pub(super) const ONE_ANSWERS_ALL: &[LeftOut] =
+    &[NONE_REJECTED, NONE_UNKNOWN, ALONE, NONE_BIND, NONE_FINAL, NONE_TRUE, NONE_OVER];
+
 const fn of_commands(property: &'static str) -> LeftOut {
     LeftOut { property, why: "the lease of each command ends before it is chosen" }
 }
@@ -109,15 +112,7 @@ pub(super) static MEMBERS: [System; 13] = [
             ..ONE
         },
         also: &[ANSWERED],
-        left_out: &[
-            NONE_REJECTED,
-            NONE_UNKNOWN,
-            ALONE,
-            NONE_BIND,
-            NONE_FINAL,
-            NONE_TRUE,
-            NONE_OVER,
-        ],
+        left_out: ONE_ANSWERS_ALL,
         states: 350_364,
         ..SYSTEM
     },

@@ -63,7 +63,7 @@ pub fn unknown_change(cluster: &Cluster, closed_epochs: u32) -> Option<String> {
 /// Returns the first instance whose decree the primary can still give to an acceptor. After a restart, it has none from
 /// before its snapshot. Leaders that have skipped this snapshot keep the trim point lower, until the next one is due.
 pub(super) fn first_at_primary(cluster: &Cluster) -> Instance {
-    let primary = cluster.leaders().find(|leader| leader.is_current());
+    let primary = cluster.current_primary().and_then(|member| cluster.members[member].leader());
     primary.map(|primary| primary.learner().trimmed()).unwrap_or_default()
 }
 
@@ -93,8 +93,7 @@ fn undone_chore(cluster: &Cluster) -> Option<&'static str> {
 
 /// Finds a primary whose state machine wants to hear of its election, and has not.
 fn untold_election(cluster: &Cluster, ledger: &Ledger) -> Option<String> {
-    let member =
-        cluster.listed().find(|member| member.leader().is_some_and(|it| it.is_current()))?;
+    let member = &cluster.members[cluster.current_primary()?];
     let primary = member.leader()?;
     let payload = primary.executor().machine().elected(&member.name)?;
     let expected = Command::elected(&payload, primary.stance().ballot()?, Instance(0)).id;

@@ -50,8 +50,7 @@ struct Outage {
 impl Outage {
     fn of(cluster: &Cluster) -> Option<Self> {
         let Cluster { members, links, .. } = cluster;
-        let primary =
-            members.iter().position(|member| member.leader().is_some_and(|it| it.is_current()))?;
+        let primary = cluster.current_primary()?;
         let mut lost = Vec::new();
         for (number, member) in members.iter().enumerate() {
             let is_cut_off = links.is_cut((primary, number)) || links.is_cut((number, primary));

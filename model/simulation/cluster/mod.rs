@@ -272,6 +272,14 @@ impl Cluster {
         self.listed().filter_map(Member::leader)
     }
 
+    /// Returns a listed member whose leader is primary, and knows all that was chosen before its election.
+    pub fn current_primary(&self) -> Option<usize> {
+        self.members.iter().position(|member| {
+            member.standing == Standing::Listed
+                && member.leader().is_some_and(leader::State::is_current)
+        })
+    }
+
     pub fn all_are_admitted(&self) -> bool {
         self.listed_roles().all(Role::is_admitted)
     }
