@@ -155,10 +155,15 @@ impl Cluster {
         let calls_neighbour = neighbour.is_some_and(|neighbour| send_local(running, neighbour));
 
         let sent = running.endpoint.take_sent();
-        let steps = running.log.take_steps();
+        let by = running.host.me().id();
+        let mut steps = running.log.take_steps();
+        // A member that joins may get another place than the one with which it has started.
+        for step in &mut steps {
+            step.by = by;
+        }
         let turn = Turn {
             place,
-            by: running.host.me().id(),
+            by,
             number: running.turns,
             queued,
             has_spun: count == 0 && !has_applied && deadline.is_some_and(|at| at <= began),
