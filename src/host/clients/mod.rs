@@ -38,6 +38,7 @@ use self::window::Window;
 use super::outbox::{Outbox, TimerOrder};
 use super::view::View;
 use crate::env::buggify::{Buggify, Limit, Site};
+use crate::membership::party::Party;
 use crate::net::shares::Amount;
 use crate::paxos::limits::{MOST_READS, WINDOW_BYTES};
 use crate::paxos::log_time::LEASE_TIME;
@@ -211,6 +212,10 @@ impl Clients {
         // A follower only redirects, however slow its state machine is.
         if !is_read && view.is_primary() {
             requests = requests.min(self.apply_rate.max_commands.saturating_sub(unanswered));
+        }
+        // The reads of members do not wait here, and must not keep those of clients out for ever.
+        if is_read && requests == 0 && passed == 0 && !has_read_of_client(view) {
+            requests = 1;
         }
         Room { requests, bytes: max_bytes.saturating_sub(unanswered_bytes) }
     }
@@ -411,6 +416,11 @@ impl Clients {
         let periods_per_lease = LEASE_TIME / PERIOD_MILLIS;
         *opened <= view.limit(MIN_OPENS_PER_PERIOD).max(table_size / 2 / periods_per_lease)
     }
+}
+
+fn has_read_of_client(view: View<'_>) -> bool {
+    let mut reads = view.leader().into_iter().flat_map(|leader| leader.waiting_reads());
+    reads.any(|(src, _)| Party::of(src) == Party::Client)
 }
 
 fn refuse(client: Id, id: RequestId, forecast: Forecast, out: &mut Outbox) {
