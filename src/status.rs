@@ -104,6 +104,12 @@ impl Versions {
     }
 }
 
+impl StatusRequest {
+    /// A client sends this beside each probe for the primary. Only members that are too old for probes answer it. No
+    /// log is ever so long.
+    pub(crate) const OF_PROBE: StatusRequest = StatusRequest::Digest(Instance(u64::MAX));
+}
+
 impl Framed for StatusRequest {
     const KIND: Kind = Kind::StatusRequest;
 }

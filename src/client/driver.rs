@@ -462,6 +462,9 @@ impl Driver {
             self.sessions.iter_mut().for_each(|driven| driven.session.set_leaders(leaders));
             self.frames.renew_headers(&self.net, now);
         }
+        if opened.kind == Kind::Report {
+            self.flow.on_older_leader();
+        }
         if opened.kind == Kind::Receipts {
             for receipt in opened.messages::<Receipt>().unwrap_or_default() {
                 let wait = self.retry_timeout.limit(receipt.wait());

@@ -193,6 +193,7 @@ impl LastStatus {
                 Some(noticed.reports().collect())
             }
             StatusRequest::Versions => Some(vec![Report::Versions(self.versions)]),
+            StatusRequest::OF_PROBE => Some(Vec::new()),
             // Only the role has its history. Without an answer, the client would wait for its timeout.
             StatusRequest::Digest(at) => Some(vec![Report::Digest(at, None)]),
             _ => None,

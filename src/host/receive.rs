@@ -203,13 +203,18 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     ) {
         let Some(first) = requests.first() else { return };
         let are_reads = first.id.is_read();
-        // Clients must not send local reads, which a follower answers from its own replica. A follower has capacity
-        // only for the local reads of its own member.
-        if are_reads && requests.iter().any(CommandRef::is_local_read) {
-            self.outbox.reject(Party::Client, &first.id);
-            return;
-        }
         let view = self.core.view();
+        // A follower answers local reads from its own replica, and has capacity only for those of its own member. The
+        // one that a client may send is its probe for the primary, which nobody else must answer.
+        if are_reads && requests.iter().any(CommandRef::is_local_read) {
+            if !matches!(requests, [probe] if probe.asks_only_index()) {
+                self.outbox.reject(Party::Client, &first.id);
+                return;
+            }
+            if !view.is_primary() {
+                return;
+            }
+        }
         let allowed = Services::apply_quota(src, requests, quota, view, &mut self.outbox);
         if allowed.is_empty() {
             return;

@@ -23,6 +23,7 @@ pub(super) type Published = ((Discriminant<Stance>, Ballot), Instant);
 impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     pub(super) fn on_status_request(&mut self, from: Id, request: StatusRequest) {
         match request {
+            StatusRequest::OF_PROBE => {}
             StatusRequest::Status => {
                 let status = self.status();
                 self.outbox.send(from, Parcel::Report(Report::Status(Box::new(status))));

@@ -292,6 +292,12 @@ impl CommandRef<'_> {
         self.id.is_read() && self.acknowledged == LOCAL
     }
 
+    /// True for a local read that wants only the end of the log, and nothing of the state machine.
+    #[inline]
+    pub fn asks_only_index(&self) -> bool {
+        self.is_local_read() && self.payload.is_empty()
+    }
+
     /// False for ticks and Closes, which only the executor reads.
     pub fn is_for_machine(&self) -> bool {
         !matches!(self.id.client.number, CLOSER | CLOCK)

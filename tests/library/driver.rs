@@ -22,10 +22,11 @@ use crate::paxos::{
     Answer, ClientId, Command, Done, Instance, LeaderId, Message, Outcome, Refusal, Rejected,
     RequestId, Session, Settled, Unknown,
 };
+use crate::status::Report;
 use crate::wire::me::Me;
 use crate::wire::notice::Notice;
 use crate::wire::receipt::Receipt;
-use crate::wire::{Framed, encode_one, open};
+use crate::wire::{Framed, Kind, encode_one, open};
 
 fn config() -> ClusterConfig {
     let config = ClusterConfig::sample("hand-made", 3, 7101).unwrap().parse().unwrap();
@@ -45,6 +46,8 @@ struct Leaders {
     primary: Option<LeaderId>,
     /// False if the primary receives requests, but does not answer them.
     answers: bool,
+    /// True if the leaders are of 0.1.3: they drop probes, and answer each question about their status.
+    are_older: bool,
     without_address: BTreeSet<LeaderId>,
     cut_off: BTreeSet<LeaderId>,
     sent: Vec<Sent>,
@@ -71,6 +74,7 @@ impl HandMade {
             clock: VirtualClock::default(),
             primary: Some(LeaderId(0)),
             answers: true,
+            are_older: false,
             without_address: BTreeSet::new(),
             cut_off: BTreeSet::new(),
             sent: Vec::new(),
@@ -113,6 +117,7 @@ impl Leaders {
             Message::Open { number } => {
                 Some(Message::Opened(ClientId { lease_start: end, number }))
             }
+            Message::Request(probe) if self.are_older && probe.view().is_local_read() => None,
             Message::Request(Command { id, .. }) if self.answers && id.is_read() => {
                 Some(Message::Refused { id, reason: Refusal::Forgotten })
             }
@@ -135,7 +140,14 @@ impl Leaders {
 impl Link for HandMade {
     fn send(&self, to: Party, frame: &[u8]) -> io::Result<()> {
         let Party::Leader(leader) = to else { panic!("{to} is no leader") };
-        let messages: Vec<Message> = open(frame).unwrap().messages().unwrap();
+        let opened = open(frame).unwrap();
+        if opened.kind == Kind::StatusRequest {
+            if self.0.lock().unwrap().are_older {
+                self.say(to, &Report::Digest(Instance(u64::MAX), None));
+            }
+            return Ok(());
+        }
+        let messages: Vec<Message> = opened.messages().unwrap();
         let mut leaders = self.0.lock().unwrap();
         if leaders.cut_off.contains(&leader) {
             return Err(io::Error::other("cut off"));
@@ -146,7 +158,7 @@ impl Link for HandMade {
         }
         leaders.link_free_at =
             leaders.link_free_at.max(at) + leaders.time_per_byte * frame.len() as u32;
-        leaders.timeout = open(frame).unwrap().header.timeout();
+        leaders.timeout = opened.header.timeout();
         leaders.sent.push((at, leader, messages.clone()));
         if leaders.losses > 0 && messages.iter().any(is_request) {
             leaders.losses -= 1;
@@ -525,6 +537,18 @@ fn a_lost_command_is_repeated_alone_once_a_later_one_or_a_probe_is_answered() {
         let sent = leaders.sent(is_request);
         assert_eq!((sent.len(), sent.last()), (count + 1, Some(&(patience(), LeaderId(0)))));
     }
+}
+
+#[test]
+fn a_lost_command_is_repeated_for_leaders_that_know_no_probes() {
+    let leaders = HandMade::new();
+    leaders.0.lock().unwrap().losses = 1;
+    leaders.0.lock().unwrap().are_older = true;
+    let (mut driver, keys) = driver(&leaders, 1);
+    propose_many(&mut driver, keys[0], (1, 32_000), LONG);
+    assert!(are_done(&ends(&mut driver, 1)));
+    let (last_sent_at, _) = *leaders.sent(is_request).last().unwrap();
+    assert!(last_sent_at <= 3 * patience(), "{last_sent_at:?}");
 }
 
 #[test]

@@ -1,13 +1,15 @@
 //! Tests that clients and a primary slow down under overload, and recover once it is over.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use super::script::{MILLI, SECOND, Script, members};
+use super::script::{MILLI, NO_SNAPSHOTS, SECOND, Script, members, three_with};
 use crate::env::buggify::{Buggify, Site};
 use crate::machine::kv::KvCommand;
 use crate::model::lab::chaos::verdict::Told;
 use crate::model::simulation::clients::client::Pace;
 use crate::model::simulation::cluster::settings::Settings;
+use crate::paxos::{RestoreError, StateMachine};
 
 /// Lets a new client send this number of puts of 30,000 bytes at once.
 fn send_large_puts(cluster: &mut Script, count: usize) {
@@ -55,6 +57,47 @@ fn large_puts_follow_a_failover_at_once_and_do_not_go_round_the_leaders() {
     let (elected_at, _) = *cluster.elections().last().unwrap();
     assert!(elected_at > now && cluster.now() < elected_at + 40 * MILLI, "{:?}", cluster.now());
     assert!(with_failover < 2 * usual, "{with_failover} datagrams instead of {usual}");
+}
+
+/// Takes any command, and counts its queries.
+#[derive(Clone, Debug, Default)]
+struct NeverRead;
+
+static QUERIES: AtomicUsize = AtomicUsize::new(0);
+
+impl StateMachine for NeverRead {
+    fn apply(&mut self, _: &[u8]) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn query(&self, _: &[u8]) -> Option<Vec<u8>> {
+        QUERIES.fetch_add(1, Ordering::Relaxed);
+        None
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn restore(_: &[u8]) -> Result<Self, RestoreError> {
+        Ok(NeverRead)
+    }
+}
+
+#[test]
+fn a_client_that_looks_for_the_primary_asks_no_state_machine() {
+    let mut cluster = Script::new(three_with(3, NO_SNAPSHOTS, NeverRead));
+    cluster.elect(0);
+    send_large_puts(&mut cluster, 1);
+    datagrams_until_done(&mut cluster, 1);
+    let client = cluster.world.clients.own.last_mut().unwrap();
+    client.given.push_back(client.exchanges[0].command.clone());
+    let place = client.socket.place;
+    let now = cluster.now();
+    cluster.kill(0);
+    cluster.wake_client(place, now);
+    datagrams_until_done(&mut cluster, 2);
+    assert_eq!(QUERIES.load(Ordering::Relaxed), 0);
 }
 
 /// A cluster that does 20 commands a second, because each needs a sync of 50 ms.

@@ -6,13 +6,16 @@
 //! 1. Requests wait in order while the [window](super::window) is full, or the primary has asked for a pause.
 //! 2. A request is repeated only on evidence of its loss: the primary has answered something that was sent later, or
 //!    another leader is primary now. Each further repetition waits longer.
-//! 3. If nobody answers, the client looks for the primary with a **probe**: an empty read to all leaders. Only a primary
-//!    answers a read, and only after all that it has proposed before. So the answer is the evidence for rule 2. A client
-//!    with just a few small requests sends these instead, which costs no more and saves a round trip.
+//! 3. If nobody answers, the client looks for the primary with a **probe**: it asks all leaders for the end of the log,
+//!    which concerns no state machine. Only a primary answers, and only after all that it has proposed before. So the
+//!    answer is the evidence for rule 2. A client with just a few small requests sends these instead, which costs no
+//!    more and saves a round trip.
+//!
+//! Members of 0.1.3 drop probes. So each probe has a **companion**: a question about the status that only they answer.
+//! After such an answer, the client repeats its requests without evidence until one is done.
 
 use std::collections::BTreeMap;
 use std::collections::hash_map::Entry;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ahash::AHashMap;
@@ -139,6 +142,8 @@ pub(super) struct Flow {
     /// The leader that has last acted as primary, and when.
     primary: Option<(LeaderId, Instant)>,
     probed_at: Option<Instant>,
+    /// True if a leader that knows no probes has been heard since the last reply.
+    has_older_leader: bool,
     /// How often a request that was under way has been queued again.
     pub(super) repetitions: u64,
 }
@@ -265,6 +270,7 @@ impl Flow {
     pub(super) fn on_reply(&mut self, from: LeaderId, id: RequestId, now: Instant) {
         let Some(mut flight) = self.flights.remove(&id) else { return };
         let lane = self.lanes.get_mut(id.is_read());
+        self.has_older_leader = false;
         self.bytes -= flight.bytes();
         lane.window.on_answer(flight.bytes(), now);
         lane.remove(&mut flight);
@@ -316,7 +322,12 @@ impl Flow {
 impl Flow {
     /// Returns true if the unanswered requests are too large to be repeated without evidence.
     pub(super) fn needs_probes(&self) -> bool {
-        self.bytes > MAX_BLIND_BYTES
+        self.bytes > MAX_BLIND_BYTES && !self.has_older_leader
+    }
+
+    /// Notes that a leader has answered the companion of a probe.
+    pub(super) fn on_older_leader(&mut self) {
+        self.has_older_leader = true;
     }
 
     /// Returns a probe in the name of the client with this number, unless one was sent within `interval`.
@@ -332,7 +343,7 @@ impl Flow {
         self.probed_at = Some(now);
         self.last_number += 1;
         let id = RequestId::of_read(client, FIRST_PROBE + self.last_number);
-        Some(Command { id, acknowledged: 0, payload: Arc::default() })
+        Some(Command::local_read(id, &[]))
     }
 
     /// Handles a reply or a refusal. Returns true if it answers a probe, and is news.

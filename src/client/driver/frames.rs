@@ -11,6 +11,7 @@ use crate::client::net::{Net, SendResult};
 use crate::env::buggify::Site;
 use crate::membership::party::Party;
 use crate::paxos::{LeaderId, Message};
+use crate::status::StatusRequest;
 use crate::wire::{Frame, Header, Width, WireError, encode_one};
 
 /// A full socket is tried again after this time, which doubles while it stays full. An answer ends the wait early.
@@ -145,7 +146,7 @@ impl Frames {
         Ok(())
     }
 
-    /// Sends a probe. No session is told if it cannot be sent, because the others may arrive.
+    /// Sends a probe and its companion. No session is told if they cannot be sent, because the others may arrive.
     pub(super) fn send_probe(
         &mut self,
         net: &Net,
@@ -157,6 +158,8 @@ impl Frames {
         // The probe gets a frame of its own, behind the open one, so that a wide frame cannot take it down.
         outgoing.finish(net, now);
         outgoing.send(encode_one(outgoing.header, probe)?, net, now);
+        let companion = encode_one(outgoing.header, &StatusRequest::OF_PROBE)?;
+        outgoing.send(companion, net, now);
         Ok(())
     }
 

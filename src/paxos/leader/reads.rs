@@ -102,12 +102,6 @@ impl Reads {
     }
 }
 
-/// True for a local read that wants only the end of the log, and nothing of the state machine.
-#[inline]
-fn asks_only_index(query: CommandRef<'_>) -> bool {
-    query.is_local_read() && query.payload.is_empty()
-}
-
 /// Answers a read from the state before this instance. `reply` is a buffer.
 #[inline]
 pub(super) fn answer(
@@ -117,7 +111,7 @@ pub(super) fn answer(
     reply: &mut Vec<u8>,
 ) -> Message {
     let (id, position) = (query.id, executor.count());
-    let answer = match asks_only_index(query) {
+    let answer = match query.asks_only_index() {
         true => Some(Answer::Reply([].into())),
         false => executor.machine().query(query.payload, reply),
     };
@@ -199,7 +193,7 @@ impl Leader {
             let is_heavy =
                 self.setup.has(Switch::Batching) && weight >= self.setup.capacities.read_weight;
             let asks_machine =
-                reads.queries.iter().next().is_some_and(|query| !asks_only_index(query));
+                reads.queries.iter().next().is_some_and(|query| !query.asks_only_index());
             if is_heavy || asks_machine && !step.begins(Work::Query) {
                 return step.set(Timer::Propose);
             }
