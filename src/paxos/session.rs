@@ -648,6 +648,9 @@ impl Session {
         if !self.large.is_empty() {
             self.send_pieces(asking);
         }
+        if !self.waiting.is_empty() {
+            self.send_waiting(asking);
+        }
         match self.lease {
             Lease::Closed if !self.waiting.is_empty() => {
                 let asked = self.route.leader();
@@ -655,7 +658,6 @@ impl Session {
                 self.open(asking);
             }
             Lease::Opening { .. } if self.waiting.is_empty() => self.lease = Lease::Closed,
-            Lease::Held(_) if !self.waiting.is_empty() => self.send_waiting(asking),
             Lease::Held(_) | Lease::Closed | Lease::Opening { .. } => {}
         }
         if self.is_idle() {
@@ -666,7 +668,7 @@ impl Session {
         }
     }
 
-    /// Gives names to the waiting requests that fit into the window, and sends them.
+    /// Gives names to the waiting requests that fit into the window, and sends them, if there is a lease.
     fn send_waiting(&mut self, asking: &mut Asking) {
         let Some(client) = self.client() else { return };
         while let Some((handle, _)) = self.waiting.front() {
@@ -683,7 +685,18 @@ impl Session {
             };
             let acknowledged = (asking.rules.acknowledges)(oldest.sequence, id.sequence);
             self.send_new(id, handle, acknowledged, payload, asking);
+            if self.has_skipped && self.has_gap_after(handle) {
+                self.leave(client);
+                return;
+            }
         }
+    }
+
+    /// Returns true if so many requests after this one were given up that leaders would refuse the next one as too far
+    /// ahead, under the same lease.
+    fn has_gap_after(&self, handle: Handle) -> bool {
+        let next = self.waiting.front().map_or(self.next, |(next, _)| next.0);
+        next.saturating_sub(handle.0) > self.window
     }
 
     #[inline]

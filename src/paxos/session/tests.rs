@@ -368,6 +368,19 @@ fn a_client_goes_on_however_often_it_was_refused() {
 }
 
 #[test]
+fn a_client_goes_on_after_giving_up_many_requests_between_two_that_wait() {
+    let mut world = World::new();
+    for _ in 0..9 {
+        world.happen(Event::Propose);
+    }
+    for _ in 0..7 {
+        world.happen(Event::GiveUp(1));
+    }
+    world.be_kind(10);
+    assert_eq!((world.applied.len(), world.rejected.len()), (2, 7));
+}
+
+#[test]
 fn what_is_given_up_is_rejected_only_if_it_was_never_sent() {
     let given_up = |session: &mut Session, handle| {
         let mut asking = Asking::default();
