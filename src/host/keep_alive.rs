@@ -218,7 +218,8 @@ pub(super) enum Claim {
 }
 
 impl Claim {
-    /// Returns what a role may claim now. `is_slow` is true if it reports a backlog or a slow disk.
+    /// Returns what the keep-alive may tell peers about this role: that it leads or campaigns, or else that it is slow.
+    /// `is_slow` is true if the role reports a backlog or a slow disk.
     pub(super) fn of(view: View<'_>, is_slow: bool) -> Option<Claim> {
         let epoch = view.membership().epoch.number;
         match view.leader().and_then(|leader| leader.stance().ballot()) {
@@ -229,7 +230,8 @@ impl Claim {
 }
 
 impl Signs {
-    /// Publishes the signs of life in the outbox, which is about to be sent with these headers.
+    /// Copies the signs of life from the outbox to the keep-alive, so that it can repeat them. `header` returns the
+    /// header of a frame for each peer.
     #[inline]
     pub(super) fn update(
         &mut self,

@@ -328,7 +328,7 @@ impl Services {
     }
 
     pub(super) fn on_report(&mut self, from: Party, report: Report, view: View<'_>) {
-        // Ignore senders outside the membership. The last report of each sender is kept, so theirs would pile up.
+        // Ignore senders outside the membership. One report is kept for each sender, so their number needs a bound.
         if !view.has_role(from) {
             return;
         }

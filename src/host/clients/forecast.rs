@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// A command is taken only if it is expected this long before its client gives up, because forecasts are not exact. A
-/// forecast that is shorter than this margin counts twice instead.
+/// Forecasts are not exact, so a command is taken only if its answer is expected some margin before the client gives up.
+/// The margin is the predicted time in flight, but at most this long.
 const MAX_MARGIN: Duration = Duration::from_millis(100);
 
 /// The time until a command that arrives now is answered.
