@@ -4,11 +4,15 @@
 //! as long as it takes: if its connection were closed, it would ask again, and the work so far would be lost. Only a
 //! client that takes nothing is closed, and only while other responses wait for the memory.
 
+use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::io::AsyncWrite;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::sleep;
 
@@ -17,7 +21,7 @@ use crate::front::workers::Lane;
 
 /// The time between two checks of a client's progress.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// A connection is closed after this many checks in a row at which it has taken no piece of any response.
+/// A connection is closed after this many checks in a row at which it has taken nothing at all.
 ///
 /// Checks are counted in place of time. While the member is busy or paused, it neither sends nor checks, so its own delay
 /// is never blamed on a client.
@@ -33,10 +37,62 @@ pub type Encoding = Box<dyn Iterator<Item = Vec<u8>> + Send>;
 /// A connection, as the reader of large responses.
 #[derive(Debug, Default)]
 pub struct Recipient {
-    /// The number of pieces that it has taken, of all its responses.
+    /// Grows with each piece that it has taken, and with each write to its socket.
     taken: AtomicU64,
     /// Tells the connection's task to close it.
     pub must_close: Notify,
+}
+
+/// The socket of a connection, whose writes count as progress. Pieces alone would not do: HTTP/2 interleaves the frames
+/// of all responses, so megabytes may cross a slow link before any piece is whole.
+pub struct MeteredSocket<W> {
+    socket: W,
+    recipient: Arc<Recipient>,
+}
+
+impl<W> MeteredSocket<W> {
+    pub fn new(socket: W, recipient: Arc<Recipient>) -> Self {
+        MeteredSocket { socket, recipient }
+    }
+
+    fn count(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if matches!(written, Poll::Ready(Ok(1..))) {
+            self.recipient.taken.fetch_add(1, Relaxed);
+        }
+        written
+    }
+}
+
+impl<W: AsyncWrite + Unpin> AsyncWrite for MeteredSocket<W> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.socket).poll_write(context, bytes);
+        self.count(written)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.socket).poll_write_vectored(context, slices);
+        self.count(written)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(context)
+    }
 }
 
 /// Counts the pieces of one response.

@@ -28,7 +28,7 @@ use tokio::time::{self, sleep};
 
 use self::authority::Lenient;
 use self::connections::{Slot, Slots};
-use self::delivery::Recipient;
+use self::delivery::{MeteredSocket, Recipient};
 use crate::front::Front;
 use crate::tls::{self, Acceptor};
 
@@ -293,11 +293,12 @@ impl Server {
     ) {
         let (input, output) = tokio::io::split(socket);
         let Some(Ok(input)) = self.before_first_request(Lenient::new(input)).await else { return };
-        let socket = tokio::io::join(input, output);
         let connection = Arc::new(Connection {
             calls: CallLimits::new(self.max_calls() - self.max_calls() / 4),
             recipient: Arc::default(),
         });
+        let output = MeteredSocket::new(output, Arc::clone(&connection.recipient));
+        let socket = tokio::io::join(input, output);
         let service = service_fn(|request| {
             slot.mark_proven();
             let answer = routes::answer(Arc::clone(&self), request, Arc::clone(&connection));

@@ -20,6 +20,9 @@ struct Plan<'a> {
     ops: Vec<Op<'a>>,
 }
 
+/// More keys than a short job may examine, and far fewer than a long one.
+const MAX_COUNTED_HIDDEN_KEYS: usize = 100_000;
+
 impl Store {
     /// Answers a transaction that writes nothing.
     pub fn read(&self, txn: &TxnRequest, budget: &mut Budget) -> Result<TxnResponse> {
@@ -32,9 +35,12 @@ impl Store {
     /// [settled](super::deletion). Members differ in these, so no command of the log may call this.
     pub fn spend_on_hidden_keys(&self, txn: &TxnRequest, budget: &mut Budget) -> Result<()> {
         if self.keys.unsettled() > 0 {
+            let mut hidden = 0;
             for span in scanned_spans(txn) {
-                budget.spend_keys(self.keys.unsettled_in(&span))?;
+                hidden += self.keys.unsettled_in(&span);
             }
+            // The count only chooses a thread for the job. Keys that no client sees must not make a read fail.
+            budget.spend_keys(hidden.min(MAX_COUNTED_HIDDEN_KEYS))?;
         }
         Ok(())
     }

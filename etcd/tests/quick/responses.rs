@@ -11,9 +11,10 @@ use bytes::Bytes;
 use synod_etcd::api::*;
 use synod_etcd::front::response_memory::{Reservation, ResponseMemory};
 use synod_etcd::front::workers::{Lane, Workers};
-use synod_etcd::http::delivery::{Recipient, deliver};
+use synod_etcd::http::delivery::{MeteredSocket, Recipient, deliver};
 use synod_etcd::store::Store;
 use synod_etcd::store::budget::Budget;
+use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 use tokio::time::{advance, sleep, timeout};
 
@@ -119,6 +120,22 @@ async fn a_slow_reader_gets_all_while_others_wait() {
     }
     waiter.await.unwrap();
     assert!(!is_closed(&recipient));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_that_takes_bytes_but_no_whole_piece_is_not_closed() {
+    let memory = Arc::new(ResponseMemory::new(4 * MIB));
+    let recipient = Arc::default();
+    let _body = send(&memory, &recipient);
+    let _waiter = wait_for_memory(&memory);
+    let mut socket = MeteredSocket::new(Vec::new(), Arc::clone(&recipient));
+    for _ in 0..10 {
+        sleep(4 * SECOND).await;
+        socket.write_all(b"a frame").await.unwrap();
+    }
+    assert!(!is_closed(&recipient));
+    sleep(6 * SECOND).await;
+    assert!(is_closed(&recipient));
 }
 
 #[tokio::test(start_paused = true)]
