@@ -207,6 +207,43 @@ fn a_snapshot_stays_while_others_fetch_it() {
 }
 
 #[test]
+fn a_fetch_that_has_ended_does_not_cost_another_one_its_file() {
+    let (from, to) = (machine(), machine());
+    let mut giver = Snapshotter::new(from.shelf.clone());
+    put(&from.shelf, &stored(5, 100));
+    let ask = Transfer::Ask { until: Instance(5), at: 0, pieces: 1 };
+    giver.hear(a_leader(), ask, Instance(3)).unwrap();
+    from.clock.pass(Duration::from_secs(1));
+
+    let wanted = stored(10, 500_000);
+    put(&from.shelf, &wanted);
+    let mut taker = Snapshotter::new(to.shelf);
+    taker.hear(Id::from(0), giver.offer(Instance(10)).unwrap(), Instance(3)).unwrap();
+    let mut until = 20..;
+    let fetched =
+        fetch(&mut giver, &mut taker, || put(&from.shelf, &stored(until.next().unwrap(), 100)));
+    assert_eq!(fetched.snapshot, wanted.snapshot);
+}
+
+#[test]
+fn a_leader_that_is_told_that_its_file_is_gone_takes_the_next_offer_at_once() {
+    let (from, to) = (machine(), machine());
+    let mut giver = Snapshotter::new(from.shelf.clone());
+    let mut taker = Snapshotter::new(to.shelf);
+    put(&from.shelf, &stored(10, 100));
+    taker.hear(Id::from(0), giver.offer(Instance(10)).unwrap(), Instance(3)).unwrap();
+    for until in [20, 30] {
+        put(&from.shelf, &stored(until, 100));
+    }
+    let (_, question) = taker.next_question(Instance(3)).unwrap().unwrap();
+    let answers = giver.hear(a_leader(), question, Instance(3)).unwrap();
+    for answer in answers.into_iter().chain(giver.offer(Instance(30))) {
+        taker.hear(Id::from(0), answer, Instance(3)).unwrap();
+    }
+    assert_eq!(fetch(&mut giver, &mut taker, || ()).snapshot.until, Instance(30));
+}
+
+#[test]
 fn a_fetch_that_is_given_up_leaves_no_file() {
     let Machine { clock, disk, shelf, .. } = machine();
     let mut taker = Snapshotter::new(shelf);

@@ -11,6 +11,7 @@ use super::progress::{Progress, Task, TaskProgress, Trouble};
 use super::snapshot_dir::{Form, SnapshotDir, SnapshotError, Stored};
 use super::transfer::{Fetch, LONGEST_WAIT, Transfer};
 use crate::env::buggify::{Buggify, Limit, Site};
+use crate::membership::party::Party;
 use crate::paxos::{Instance, RestoreError};
 
 /// The pause after a restore has failed. It doubles with each further failure, up to [`MAX_RESTORE_PAUSE`].
@@ -88,7 +89,10 @@ impl Snapshotter {
         known: Instance,
     ) -> io::Result<Vec<Transfer>> {
         if let Transfer::Ask { until, at, pieces } = transfer {
-            return Ok(self.pieces(from, until, at, pieces));
+            let pieces = self.pieces(from, until, at, pieces);
+            // Otherwise the other leader would ask for seconds, before it takes the offer of a later snapshot.
+            let is_gone = pieces.is_empty() && Party::of(from) != Party::Client;
+            return Ok(if is_gone { vec![Transfer::Behind(until)] } else { pieces });
         }
         let Some(dir) = &self.dir else { return Ok(Vec::new()) };
         let now = dir.environment().now();
@@ -97,6 +101,9 @@ impl Snapshotter {
                 if fetch.until() == until =>
             {
                 self.setbacks.on_write(fetch.add(at, &bytes, now))?;
+            }
+            (Transfer::Behind(until), Some(Incoming::Fetch(fetch))) if fetch.until() == until => {
+                fetch.on_gone(from);
             }
             (Transfer::Offer { until, bytes }, Some(Incoming::Fetch(fetch)))
                 if (until, bytes) == (fetch.until(), fetch.bytes()) =>

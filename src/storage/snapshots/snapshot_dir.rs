@@ -62,7 +62,7 @@ const SNAPSHOTS_KEPT: usize = 2;
 /// pause between two requests.
 pub(super) const FETCHED_FOR: Duration = LONGEST_WAIT.saturating_mul(2);
 
-/// A client that makes progress asks for pieces more often than this.
+/// A fetch that makes progress asks for pieces more often than this.
 const IDLE: Duration = Duration::from_secs(1);
 
 /// The kinds of files that contain a snapshot. A starting member loads the last [`Complete`](Form::Complete) file, and
@@ -435,9 +435,12 @@ impl SnapshotDir {
         let mut durable = Self::ends(&*folder)?;
         folder.sync()?;
         let mut old = durable.split_off(kept.min(durable.len()));
-        // If several old snapshots are being fetched, the oldest one stays, because it was requested first.
+        // If several old snapshots are being fetched, the oldest one stays, because it was requested first. But a fetch
+        // that has paused may have ended, and gives way to one that moves.
+        let is_moving = |old: &Instance| !self.is_idle(Form::Complete, *old);
         let is_fetched = |old: &Instance| self.is_requested(Form::Complete, *old);
-        if let Some(fetched) = old.iter().rposition(is_fetched) {
+        if let Some(fetched) = old.iter().rposition(is_moving).or(old.iter().rposition(is_fetched))
+        {
             durable.push(old.remove(fetched));
         }
         // Another thread may have deleted some of them. If a file cannot be deleted, the next snapshot tries again.

@@ -62,8 +62,8 @@ pub enum Transfer {
         #[serde(with = "serde_bytes")]
         bytes: Vec<u8>,
     },
-    /// The leader lacks a part of the history that the client wants. The field is the first instance whose chosen
-    /// decree the leader does not know.
+    /// To a client: the leader lacks a part of the history that it wants, from this instance on. To a leader: the
+    /// snapshot with this end is gone. Leaders before 0.1.4 ignore that.
     Behind(Instance),
     /// To a client: the leader cannot make the snapshot, for this reason. To a leader: the file that it has sent is
     /// damaged. Leaders before 0.1.4 ignore that.
@@ -95,6 +95,8 @@ pub struct Fetch {
     wait: Duration,
     /// The time of the next request, if no answer arrives before.
     due: Instant,
+    /// True if the sender has said that it no longer has the file.
+    is_gone: bool,
 }
 
 impl Fetch {
@@ -112,6 +114,7 @@ impl Fetch {
             piece_size: PIECE,
             wait: FIRST_WAIT,
             due: now,
+            is_gone: false,
         }
     }
 
@@ -144,9 +147,14 @@ impl Fetch {
         }
     }
 
-    /// True if several requests in a row got no answer.
+    /// Notes that a leader no longer has the file.
+    pub fn on_gone(&mut self, from: Id) {
+        self.is_gone |= from == self.from;
+    }
+
+    /// True if the file is gone, or if several requests in a row got no answer.
     pub fn is_stuck(&self) -> bool {
-        self.wait >= LONGEST_WAIT
+        !self.is_whole() && self.is_gone || self.wait >= LONGEST_WAIT
     }
 
     pub fn is_whole(&self) -> bool {
@@ -180,6 +188,7 @@ impl Fetch {
         }
         let offset = usize::try_from(at).map_err(io::Error::other)?;
         self.file.write_at(offset, bytes)?;
+        self.is_gone = false;
         self.beyond.insert(at);
         while self.beyond.remove(&self.at) {
             self.at += self.piece_size;
