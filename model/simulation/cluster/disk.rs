@@ -37,6 +37,8 @@ struct State {
     /// The number of system calls that will still succeed before all later calls fail; `None` if there is no such
     /// limit.
     works: Option<usize>,
+    /// True once a call has failed for that reason. A process survives that if the call was for a snapshot.
+    has_refused: bool,
     /// The number of system calls so far, including failed calls.
     calls: usize,
     sync_takes: Option<(VirtualClock, Duration)>,
@@ -112,7 +114,10 @@ impl State {
     fn call(&mut self) -> io::Result<()> {
         self.calls += 1;
         match &mut self.works {
-            Some(0) => Err(io::ErrorKind::StorageFull.into()),
+            Some(0) => {
+                self.has_refused = true;
+                Err(io::ErrorKind::StorageFull.into())
+            }
             Some(left) => {
                 *left -= 1;
                 Ok(())
@@ -194,6 +199,7 @@ impl State {
         self.files.iter_mut().for_each(|file| file.lose_power(&mut keeps));
         self.names.clone_from(&self.durable_names);
         (self.works, self.sync_fails) = (None, false);
+        self.has_refused = false;
     }
 }
 
@@ -287,6 +293,7 @@ impl Disk {
     pub fn works(&self, calls: Option<usize>) {
         let mut state = locked(&self.state);
         (state.works, state.sync_fails) = (calls, false);
+        state.has_refused = false;
     }
 
     /// True if the limit that [`works`](Disk::works) has set is reached, so that all further calls fail.
@@ -321,7 +328,7 @@ impl Disk {
 
     pub fn has_room(&self) -> bool {
         let state = locked(&self.state);
-        !state.is_full && !state.refuses_snapshots
+        !state.is_full && !state.refuses_snapshots && !state.has_refused
     }
 
     pub fn suffer(&self, fault: Option<ShellFault>) {
