@@ -140,6 +140,19 @@ fn a_leader_that_is_told_to_stop_begins_no_command_after_a_long_one() {
 }
 
 #[test]
+fn the_read_of_a_client_passes_although_those_of_members_fill_the_window() {
+    let mut bench = Bench::primary(Sum::<1>::default());
+    let read = |number| Command::local_read(RequestId::of_read(1, number), &[]);
+    for number in 0..limits::MOST_READS as u64 {
+        bench.step(Input::Own(read(number)));
+    }
+    let reads = [read(5000), read(5001)];
+    let requests = [reads[0].view(), reads[1].view()];
+    let (at_once, later) = Clients::default().split(client(), &requests, bench.core.view());
+    assert_eq!((at_once.len(), later.len()), (1, 1));
+}
+
+#[test]
 fn the_fragments_under_a_former_quota_are_given_up() {
     let mut bench = Bench::follower(Sum::<1>::default());
     let mut inbound = Inbound::default();

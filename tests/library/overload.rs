@@ -70,9 +70,9 @@ impl StateMachine for NeverRead {
         Vec::new()
     }
 
-    fn query(&self, _: &[u8]) -> Option<Vec<u8>> {
+    fn query(&self, _: &[u8], _: &mut Vec<u8>) -> bool {
         QUERIES.fetch_add(1, Ordering::Relaxed);
-        None
+        false
     }
 
     fn snapshot(&self) -> Vec<u8> {
