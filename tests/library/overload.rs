@@ -90,6 +90,8 @@ fn a_client_that_looks_for_the_primary_asks_no_state_machine() {
     cluster.elect(0);
     send_large_puts(&mut cluster, 1);
     datagrams_until_done(&mut cluster, 1);
+    // The tool that has moved the primary has confirmed that by reads.
+    let before = QUERIES.load(Ordering::Relaxed);
     let client = cluster.world.clients.own.last_mut().unwrap();
     client.given.push_back(client.exchanges[0].command.clone());
     let place = client.socket.place;
@@ -97,7 +99,7 @@ fn a_client_that_looks_for_the_primary_asks_no_state_machine() {
     cluster.kill(0);
     cluster.wake_client(place, now);
     datagrams_until_done(&mut cluster, 2);
-    assert_eq!(QUERIES.load(Ordering::Relaxed), 0);
+    assert_eq!(QUERIES.load(Ordering::Relaxed), before);
 }
 
 /// A cluster that does 20 commands a second, because each needs a sync of 50 ms.
