@@ -7,6 +7,7 @@
 //! **Architecture invariant: members and clients take time, randomness and files only from here.**
 //! `tests/program/house.rs` lists the few files that call the operating system directly.
 
+pub mod background;
 pub mod bell;
 pub mod buggify;
 pub mod counters;
@@ -24,8 +25,9 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
-use crossbeam_channel::{Receiver, bounded};
+use crossbeam_channel::bounded;
 
+use self::background::Pending;
 use self::buggify::{Buggify, Site};
 use self::folder::{FileSystem, Folder, SystemFiles};
 use self::tree::Tree;
@@ -53,6 +55,13 @@ pub trait Clock: Debug + Send + Sync {
     /// only for display, and to merge the recordings of several machines.
     fn since_1970(&self) -> Duration {
         SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
+    }
+
+    /// Does the work of another thread in the calling one, and returns the time at which that thread would have
+    /// finished. On a simulated clock, no time passes for the caller.
+    fn run_beside(&self, work: Box<dyn FnOnce() + '_>) -> Instant {
+        work();
+        self.now()
     }
 }
 
@@ -145,25 +154,20 @@ impl Environment {
         Environment { has_threads: true, ..Environment::new(clock, random, Arc::new(SystemFiles)) }
     }
 
-    /// Runs `work` in the background, on a thread with this name. The returned channel delivers the result. In a
-    /// simulation, `work` runs immediately in the calling thread.
+    /// Runs `work` on a thread with this name. A simulation runs it at once, and holds its result back for as long as a
+    /// thread would have taken.
     pub fn in_background<T: Send + 'static>(
         &self,
         name: &str,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> io::Result<Receiver<T>> {
-        let (tell, told) = bounded(1);
+    ) -> io::Result<Pending<T>> {
+        let (tell, result) = bounded(1);
         let work = move || drop(tell.send(work()));
-        match self.has_threads {
-            true => drop(thread::Builder::new().name(name.to_owned()).spawn(work)?),
-            false => work(),
+        if !self.has_threads {
+            return Ok(Pending { result, ready_at: Some(self.clock.run_beside(Box::new(work))) });
         }
-        Ok(told)
-    }
-
-    /// Returns true if the result of [background work](Self::in_background) must be treated as not ready yet.
-    pub fn is_thread_late(&self) -> bool {
-        self.happens(Site::LateThreads, 0.75)
+        thread::Builder::new().name(name.to_owned()).spawn(work)?;
+        Ok(Pending { result, ready_at: None })
     }
 
     /// Pauses a background thread, so that others can use the processors and the disk. The pause is `times` times as

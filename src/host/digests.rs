@@ -18,10 +18,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, TryRecvError};
-
 use super::outbox::{Outbox, Parcel};
 use super::view::{Soundness, View};
+use crate::env::background::{Panicked, Pending};
 use crate::env::buggify::{Limit, Site};
 use crate::membership::names::Names;
 use crate::membership::party::Party;
@@ -43,7 +42,7 @@ struct Job {
     /// The log position at which the state is hashed.
     at: Instance,
     /// Receives the digest, and how long it took to compute.
-    result: Receiver<(Result<Option<u64>, String>, Duration)>,
+    result: Pending<(Result<Option<u64>, String>, Duration)>,
 }
 
 /// Compares hashes of this leader's state with those of its peers, and reports a mismatch. The default value is
@@ -201,15 +200,10 @@ impl Digests {
     /// Collects the digest from the background thread if it is ready, and sends it to the peers.
     fn finish_job(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(job) = &self.job else { return };
-        if view.environment.is_thread_late() {
-            return;
-        }
+        let Some(result) = job.result.poll(view.environment) else { return };
         let at = job.at;
-        let (digest, took) = match job.result.try_recv() {
-            Ok(result) => result,
-            Err(TryRecvError::Empty) => return,
-            Err(TryRecvError::Disconnected) => (Err("it has panicked".to_owned()), Duration::ZERO),
-        };
+        let (digest, took) =
+            result.unwrap_or_else(|Panicked| (Err("it has panicked".to_owned()), Duration::ZERO));
         self.job = None;
         self.pause_until = Some(view.now + took * PAUSE_FACTOR);
         match digest {

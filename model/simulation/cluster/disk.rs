@@ -96,6 +96,8 @@ struct Contents {
 struct Helper {
     filling: Option<Filling>,
     filled: Option<io::Result<Box<dyn Medium>>>,
+    /// The clock of the process, if syncs take time, and the time at which the helper's last call has returned.
+    time: Option<(VirtualClock, Duration)>,
     schedule: Vec<usize>,
     turn: usize,
 }
@@ -427,8 +429,15 @@ impl Disk {
 }
 
 impl Helper {
+    /// Makes the next call. It takes no time of the process.
     fn step(&mut self) {
-        let Some(mut filling) = self.filling.take() else { return };
+        let Some(filling) = self.filling.take() else { return };
+        let Some((clock, from)) = self.time.take() else { return self.fill(filling) };
+        let end = clock.run_thread(from, || self.fill(filling));
+        self.time = Some((clock, end));
+    }
+
+    fn fill(&mut self, mut filling: Filling) {
         match filling.step() {
             Ok(false) => self.filling = Some(filling),
             Ok(true) => self.filled = Some(Ok(filling.into_file())),
@@ -444,7 +453,10 @@ struct Scheduled(Disk);
 
 impl Maker for Scheduled {
     fn begin(&mut self, filling: Filling) -> io::Result<()> {
-        locked(&self.0.helper).filling = Some(filling);
+        let clock = locked(&self.0.state).sync_takes.clone().map(|(clock, _)| clock);
+        let helper = &mut *locked(&self.0.helper);
+        helper.time = clock.map(|clock| (clock.clone(), clock.elapsed()));
+        helper.filling = Some(filling);
         Ok(())
     }
 
@@ -453,6 +465,9 @@ impl Maker for Scheduled {
         let late = helper.filling.is_some();
         while helper.filling.is_some() {
             helper.step();
+        }
+        if let Some((clock, end)) = helper.time.take() {
+            clock.pass_until(end);
         }
         let file = helper.filled.take();
         *locked(&self.0.helper) = helper;
@@ -578,7 +593,8 @@ impl Medium for DiskFile {
         let result =
             if failed { Err(io::Error::other("the disk has failed")) } else { state.call() };
         if let Some((clock, time)) = &state.sync_takes {
-            clock.pass(state.stalls_until.saturating_sub(clock.elapsed()) + *time);
+            clock.pass_until(state.stalls_until);
+            clock.pass(*time);
         }
         let fault = state.fault;
         let file = state.contents(self.file)?;

@@ -30,6 +30,8 @@ pub struct VirtualClock {
     /// How far the wall clock is ahead, in milliseconds.
     ahead: Arc<AtomicI64>,
     ticker: Arc<Mutex<Option<Weak<dyn Ticker>>>>,
+    /// The time of the background thread whose work is being done, if any. It may be ahead of this clock, or behind.
+    beside: Arc<Mutex<Option<Duration>>>,
 }
 
 /// A thread that wakes at a fixed interval while the owner of a clock is held up.
@@ -46,12 +48,18 @@ impl Default for VirtualClock {
             nanos: Arc::default(),
             ahead: Arc::default(),
             ticker: Arc::default(),
+            beside: Arc::default(),
         }
     }
 }
 
 impl VirtualClock {
+    /// Holds up the thread whose work is being done: the clock's owner, or a [background thread](Self::run_thread).
     pub fn pass(&self, time: Duration) {
+        if let Some(of_thread) = &mut *self.beside() {
+            *of_thread += time;
+            return;
+        }
         let end = self.elapsed() + time;
         let ticker = self.ticker().as_ref().and_then(Weak::upgrade);
         if let Some(ticker) = ticker {
@@ -62,6 +70,23 @@ impl VirtualClock {
             }
         }
         self.set(end);
+    }
+
+    /// Like [`pass`](Self::pass), up to a time that may be past already.
+    pub fn pass_until(&self, end: Duration) {
+        let now = self.beside().unwrap_or_else(|| self.elapsed());
+        self.pass(end.saturating_sub(now));
+    }
+
+    /// Does the work of a background thread that has got as far as the time `from`. Returns the time at which it is done.
+    pub fn run_thread(&self, from: Duration, work: impl FnOnce()) -> Duration {
+        let of_caller = self.beside().replace(from);
+        work();
+        std::mem::replace(&mut *self.beside(), of_caller).unwrap_or(from)
+    }
+
+    fn beside(&self) -> MutexGuard<'_, Option<Duration>> {
+        self.beside.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn ticker(&self) -> MutexGuard<'_, Option<Weak<dyn Ticker>>> {
@@ -102,6 +127,10 @@ impl Clock for VirtualClock {
     fn since_1970(&self) -> Duration {
         let began = BEGINNING.saturating_add_signed(self.ahead.load(Ordering::Relaxed));
         Duration::from_millis(began) + self.elapsed()
+    }
+
+    fn run_beside(&self, work: Box<dyn FnOnce() + '_>) -> Instant {
+        self.base + self.run_thread(self.elapsed(), work)
     }
 }
 

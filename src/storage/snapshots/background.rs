@@ -3,17 +3,16 @@
 use std::io;
 use std::sync::Arc;
 
-use crossbeam_channel::{Receiver, TryRecvError};
-
 use super::progress::Progress;
 use super::snapshot_dir::SnapshotDir;
 use crate::env::Environment;
+use crate::env::background::{Panicked, Pending};
 
 /// A background thread that uses the folder of the snapshots. Dropping this value tells the thread to stop, and waits
 /// until it has ended.
 #[derive(Debug)]
 pub(super) struct Background<V, E = io::Error> {
-    result: Receiver<Result<V, E>>,
+    result: Pending<Result<V, E>>,
     pub(super) progress: Arc<Progress>,
     environment: Environment,
 }
@@ -35,22 +34,17 @@ impl<V: Send + 'static, E: From<io::Error> + Send + 'static> Background<V, E> {
 
     /// The result of the thread; `None` if the thread has not ended yet.
     pub(super) fn result(&self) -> Option<Result<V, E>> {
-        if self.environment.is_thread_late() {
-            return None;
-        }
-        match self.result.try_recv() {
-            Ok(result) => Some(result),
-            Err(TryRecvError::Empty) => None,
-            Err(TryRecvError::Disconnected) => {
-                Some(Err(io::Error::other("its thread has panicked").into()))
-            }
-        }
+        let result = self.result.poll(&self.environment)?;
+        Some(
+            result
+                .unwrap_or_else(|Panicked| Err(io::Error::other("its thread has panicked").into())),
+        )
     }
 }
 
 impl<V, E> Drop for Background<V, E> {
     fn drop(&mut self) {
         self.progress.stop();
-        let _ = self.result.recv();
+        self.result.join();
     }
 }
