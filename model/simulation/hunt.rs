@@ -8,6 +8,8 @@ use super::faults::fault::Fault;
 use super::mutants::ShellFault;
 use super::scenario::{Scenario, Theme};
 use super::{Options, Simulator};
+use crate::host::time_slice::SLICE;
+use crate::model::lab::chaos::plan::Mistake;
 use crate::model::paxos::mutants::{Mutant, mutants};
 use crate::model::paxos::systems::system;
 use crate::paxos::Limits;
@@ -70,7 +72,11 @@ fn rules_may_matter(mutant: &Mutant, Scenario { cluster, load, .. }: &Scenario) 
     let changes_members =
         system(mutant.system).is_some_and(|system| system.bounds.epochs.is_some());
     match mutant.system {
-        _ if mutant.name == "forgotten-not-acknowledged" => cluster.limits.lease < 1_000,
+        _ if mutant.name.starts_with("forgotten-") => cluster.limits.lease < 1_000,
+        // A primary proposes beyond a Close that it knows, but has not applied yet.
+        _ if mutant.name == "applies-past-close" => {
+            cluster.has_spares() && cluster.slowest_apply() >= SLICE
+        }
         _ if mutant.name == "pieces-left-out" => load.mix.has_pieces,
         "member-local-read" => cluster.has_readers,
         "member-on-disk" => cluster.program.features().on_disk,
@@ -92,8 +98,7 @@ fn fault_may_matter(fault: ShellFault, scenario: &Scenario) -> bool {
         ShellFault::Unnoticed(mistake) => {
             scenario.has(|fault| matches!(fault, Fault::Mistake(_, made) if *made == mistake))
         }
-        // Only the faults that hide an older copy have a restart without a pause.
-        ShellFault::StartUnmarked => scenario.faults.iter().any(|planned| planned.lasts.is_zero()),
+        ShellFault::StartUnmarked => hides_older_copy(scenario),
         ShellFault::StartedTwice => scenario.has(|fault| matches!(fault, Fault::Twice(_))),
         ShellFault::FailedSyncIgnored => scenario.has(|fault| matches!(fault, Fault::Fail(_))),
         ShellFault::FailedWriteIgnored => scenario.has(|fault| matches!(fault, Fault::Full(_))),
@@ -107,4 +112,12 @@ fn fault_may_matter(fault: ShellFault, scenario: &Scenario) -> bool {
         ShellFault::SilentCandidates => scenario.theme == Theme::FarApart,
         _ => true,
     }
+}
+
+/// Returns true if a member restarts at the time at which an older copy of its disks is made.
+fn hides_older_copy(scenario: &Scenario) -> bool {
+    let faults = || scenario.faults.iter();
+    let mut copies =
+        faults().filter(|it| matches!(it.fault, Fault::Mistake(_, Mistake::OlderCopy)));
+    copies.any(|copy| faults().any(|it| it.at == copy.at && matches!(it.fault, Fault::Kill(..))))
 }
