@@ -3,6 +3,7 @@
 use std::task::Waker;
 
 use super::script::{MILLI, SECOND, Script, members, scenario};
+use crate::env::buggify::{Buggify, Site};
 use crate::host::readers::Wanted;
 use crate::machine::kv::KvCommand;
 use crate::membership::party::RoleKind;
@@ -158,6 +159,39 @@ fn a_primary_replaces_a_damaged_snapshot_that_a_follower_needs() {
         assert_eq!(cluster.primary(), 0);
         cluster.finish();
     }
+}
+
+/// The other leader has only a later snapshot, so the follower must give up its fetch.
+#[test]
+fn a_follower_catches_up_though_the_sender_of_its_snapshot_falls_silent() {
+    let mut settings = members(3);
+    settings.limits.snapshot = 1000;
+    let mut cluster = Script::new(settings);
+    cluster.elect(0);
+    cluster.narrow_link(2, RoleKind::Leader, 1000);
+    while !cluster.members[2].roles[0].disk.has_fetched() {
+        put_bytes(&mut cluster, 2000);
+    }
+    cluster.power_off(0, 0.5);
+    for _ in 0..6 {
+        put_bytes(&mut cluster, 2000);
+    }
+    cluster.narrow.clear();
+    let end = cluster.leader(1).learner().first_unchosen();
+    let took = cluster.until(|cluster| cluster.leader(2).learner().first_unchosen() >= end);
+    assert!((SECOND..4 * SECOND).contains(&took), "it first waits for the sender: {took:?}");
+}
+
+#[test]
+fn a_snapshot_with_many_slow_syncs_holds_up_no_command() {
+    let mut settings = Settings { buggify: Buggify::of([Site::ShortSnapshotParts]), ..members(1) };
+    settings.limits.snapshot = 25_000;
+    settings.machines[0].sync = 50 * MILLI;
+    let mut cluster = Script::new(settings);
+    put_bytes(&mut cluster, 32_000);
+    let is_kept = |cluster: &Script| cluster.leader(0).snapshots().kept_until().0 > 0;
+    assert!(cluster.put() < 120 * MILLI && !is_kept(&cluster));
+    assert!(cluster.until(is_kept) > 200 * MILLI, "the snapshot still waits for its syncs");
 }
 
 /// A follower with a local read catches up by a snapshot that ends with a Close, and no decree follows.

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use crate::model::lab::chaos::plan::Mistake;
 use crate::model::simulation::cluster::Cluster;
+use crate::model::simulation::cluster::endpoint::messages_in;
 use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::links::{Link, Noise};
 use crate::model::simulation::cluster::turn::Turn;
+use crate::storage::snapshots::Transfer;
 use crate::wire::Kind;
 
 /// A fault of a simulated run. Members are numbered as in the file of all machines.
@@ -161,6 +163,8 @@ pub enum Moment {
     Trim,
     /// A role has entered another epoch.
     Epoch,
+    /// A leader has sent a piece of a snapshot to another leader.
+    Piece,
     /// A role has sent a frame of this kind to another member.
     Frame(Kind),
     /// A role has sent a frame of this kind to a client.
@@ -210,6 +214,11 @@ impl Moment {
             Moment::Snapshot => before.kept < after.kept,
             Moment::Trim => before.trimmed < after.trimmed,
             Moment::Epoch => before.epoch < after.epoch,
+            Moment::Piece => {
+                let is_piece = |transfer: &Transfer| matches!(transfer, Transfer::Piece { .. });
+                cluster.is_sending(Kind::Transfer, false)
+                    && messages_in(cluster.sending()).iter().any(is_piece)
+            }
             Moment::Frame(kind) => cluster.is_sending(kind, false),
             Moment::Answer(kind) => cluster.is_sending(kind, true),
         };

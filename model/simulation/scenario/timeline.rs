@@ -84,7 +84,9 @@ pub(super) fn draw(
     }
     timeline.background();
     timeline.restarts();
-    if timeline.random.bool() {
+    if timeline.may_show_stuck_fetch() && timeline.random.bool() {
+        timeline.silent_sender();
+    } else if timeline.random.bool() {
         timeline.storm_that_stays();
     } else if cluster.has_spares() || theme == Theme::Storms && one_in(timeline.random, 4) {
         timeline.laggard_in_quorum();
@@ -427,6 +429,22 @@ impl Timeline<'_> {
         self.add(self.now, absence, fault);
         self.now += absence - micros(self.random, 30_000, 100_000);
         self.add_failure_that_stays(Duration::ZERO, Moment::Leading);
+    }
+
+    /// Returns true if a laggard soon needs a snapshot, two leaders can send one, and somebody waits for the laggard.
+    fn may_show_stuck_fetch(&self) -> bool {
+        let cluster = self.cluster;
+        cluster.limits.snapshot < 3_000 && self.leaders() >= 3 && cluster.has_readers
+    }
+
+    /// A leader misses a part of the log. The one that sends it a snapshot is cut off for good, just then.
+    fn silent_sender(&mut self) {
+        let member = self.random.usize(..self.leaders());
+        let absence = millis(self.random, 1_000, 2_500);
+        self.add(self.now, absence, Fault::Stop(member));
+        self.now += absence;
+        let planned = Planned::new(self.now, REST, Fault::Cut(self.links_of(0, true, true), 100));
+        self.faults.push(Planned { trigger: Some(Moment::Piece), stays: true, ..planned });
     }
 
     /// Adds a failure that waits for its moment, and outlasts the rest after the last fault.
