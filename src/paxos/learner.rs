@@ -121,10 +121,16 @@ impl Learner {
     }
 
     /// The first decrees of a page from another leader, as many as the learner has room for. The
-    /// buffer for out-of-order decrees takes `max_bytes`, and so does the backlog.
-    pub(super) fn with_room(&self, first: Instance, decrees: Block, max_bytes: usize) -> Block {
-        match max_bytes.saturating_sub(self.beyond.size()) {
-            _ if first <= self.backlog_end() && self.backlog_is_below(max_bytes) => decrees,
+    /// buffer for out-of-order decrees takes `max_early` bytes, and the backlog takes `max_backlog`.
+    pub(super) fn with_room(
+        &self,
+        first: Instance,
+        decrees: Block,
+        max_early: usize,
+        max_backlog: usize,
+    ) -> Block {
+        match max_early.saturating_sub(self.beyond.size()) {
+            _ if first <= self.backlog_end() && self.backlog_is_below(max_backlog) => decrees,
             0 => decrees.slice(0..0),
             room => decrees.up_to(room),
         }
@@ -394,7 +400,8 @@ mod tests {
         assert_eq!((learner.first_unchosen(), learner.backlog_end()), (Instance(1), Instance(4)));
 
         let size = Decree::Noop.size();
-        let taken = |max_bytes| learner.with_room(Instance(4), noops(2), max_bytes).len();
+        let taken =
+            |max_bytes| learner.with_room(Instance(4), noops(2), max_bytes, max_bytes).len();
         assert_eq!([3 * size, 4 * size].map(taken), [0, 2]);
         learner.resume();
         assert_eq!((learner.first_unchosen(), learner.has_backlog()), (Instance(4), false));

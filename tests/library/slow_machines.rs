@@ -9,6 +9,7 @@ use super::common::Cluster;
 use super::script::{MILLI, SECOND, Script, members, scenario};
 use crate::client::Client;
 use crate::client::status_client::StatusClient;
+use crate::env::buggify::{Buggify, Site};
 use crate::host::keep_alive::MAX_BUSY;
 use crate::machine::kv::KvCommand;
 use crate::model::simulation::Options;
@@ -169,6 +170,21 @@ fn one_slow_follower_holds_nobody_back_and_does_not_become_primary() {
         assert!(cluster.put() < SECOND);
         assert_eq!(cluster.primary(), 1);
     }
+}
+
+/// If it dropped the pages beyond the limit of its backlog, it would get one page for each repetition of the answer.
+#[test]
+fn a_follower_with_a_full_backlog_takes_all_that_it_has_asked_for() {
+    let buggify = Buggify::of([Site::FewEarlyDecrees, Site::ShortPages, Site::ShortSlices]);
+    let mut cluster = Script::new(Settings { buggify, ..members(3) });
+    cluster.elect(0);
+    let links = cluster.isolate(2);
+    cluster.add_client(Pace { at_once: 8, commands: 600, pause: MILLI, ..Pace::PROBE });
+    cluster.until(|cluster| cluster.done().count() == 600);
+    assert!(lag(&cluster, 2) > 200);
+    cluster.repair(&links);
+    let took = cluster.until(|cluster| lag(cluster, 2) == 0);
+    assert!(took < SECOND / 2, "{took:?}");
 }
 
 /// A machine on disk that only lists the sizes of its batches.

@@ -760,7 +760,11 @@ impl Leader {
     ) {
         let before = state.learner.first_unchosen();
         let lacked = state.learner.backlog_end();
-        let decrees = state.learner.with_room(first, decrees, self.setup.capacities.beyond_bytes);
+        // A leader asks while its backlog is below the limit, and the whole answer must fit. The
+        // peer would not repeat the dropped rest soon.
+        let limit = self.setup.capacities.beyond_bytes;
+        let max_backlog = limit.saturating_add(self.setup.limits.resend);
+        let decrees = state.learner.with_room(first, decrees, limit, max_backlog);
         state.learner.learn(first, &decrees);
         self.close_proposals(state, span(first, &decrees));
         self.advance(state, before, step);
