@@ -30,6 +30,7 @@ pub const TRIMMED: usize = 64 * 1024;
 
 /// A leader that lacks earlier decrees keeps at most this many bytes of later decrees. The last
 /// decree kept may exceed the limit. The leader requests the rest again once it has filled the gap.
+/// A leader also asks for no more decrees while its backlog has this size.
 pub const BEYOND: usize = 8 << 20;
 
 /// The maximum size of all commands that a leader has taken and not yet answered, in bytes.

@@ -70,6 +70,16 @@ fn passing_the_keys_of_a_large_deletion_is_paid_for() {
     }
 }
 
+#[test]
+fn hidden_keys_make_a_read_a_long_job_but_do_not_make_it_fail() {
+    let mut log = with_leased_keys(2500);
+    log.write(delete_all());
+    let lists = TxnRequest { success: vec![get_all().into(); 128], ..default() };
+    assert!(log.store.keys.unsettled() * lists.success.len() > 150_000);
+    let read = |keys| log.store.read(&lists, &mut Budget { bytes: 1 << 20, keys }).map(drop);
+    assert_eq!([50_000, 150_000].map(read), [Err(status::TOO_MANY_KEYS), Ok(())]);
+}
+
 const KEYS: usize = 600;
 
 /// Draws a command that writes, deletes or reads many keys, or a few among them.
