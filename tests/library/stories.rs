@@ -16,6 +16,7 @@ use crate::model::simulation::cluster::member::Member;
 use crate::model::simulation::cluster::role::Role;
 use crate::model::simulation::cluster::settings::{Machine, Settings};
 use crate::model::simulation::mutants::ShellFault;
+use crate::paxos::Limits;
 use crate::storage::snapshots::{RETRY_AFTER, is_snapshot};
 
 /// The number of the spare machine of [`with_spare`].
@@ -192,6 +193,23 @@ fn a_snapshot_with_many_slow_syncs_holds_up_no_command() {
     let is_kept = |cluster: &Script| cluster.leader(0).snapshots().kept_until().0 > 0;
     assert!(cluster.put() < 120 * MILLI && !is_kept(&cluster));
     assert!(cluster.until(is_kept) > 200 * MILLI, "the snapshot still waits for its syncs");
+}
+
+/// The commands of both elections have one session. For one of these logs, that expires just before the second command.
+#[test]
+fn a_state_machine_hears_of_an_election_though_the_session_of_the_last_one_expires() {
+    for puts in 3..12 {
+        let mut settings = members(1);
+        settings.program = Program::Fragile(Features { on_disk: true, ..Features::default() });
+        settings.limits = Limits { window: 4, client_window: 4, lease: 10, ..Limits::default() };
+        let mut cluster = Script::new(settings);
+        for _ in 0..puts {
+            cluster.put();
+        }
+        cluster.restart(0);
+        cluster.pass(SECOND);
+        assert_eq!(cluster.leader(0).executor().count(), puts + 2, "after {puts} puts");
+    }
 }
 
 /// A follower with a local read catches up by a snapshot that ends with a Close, and no decree follows.

@@ -232,7 +232,8 @@ impl Submitter {
     fn ensure_election_command(&mut self, view: View<'_>, out: &mut Outbox) -> bool {
         let Some(leader) = view.leader() else { return false };
         let Some(command) = &mut self.election_command else { return false };
-        if leader.executor().sessions().remembers(command.id.client) {
+        // The command of an earlier election may have opened the same session.
+        if leader.executor().has(command.id) {
             self.election_command = None;
             return false;
         }
