@@ -132,7 +132,8 @@ impl Backlog {
         if !view.is_primary() {
             return;
         }
-        let earlier = self.followers.get(&leader);
+        // After a restart, a follower applies its log again. That counts as progress too.
+        let earlier = self.followers.get(&leader).filter(|it| it.report.applied <= report.applied);
         let first = earlier.map_or((view.end(), report.applied), |earlier| earlier.first);
         self.followers.insert(leader, Follower { report, heard_at: view.now, first });
     }

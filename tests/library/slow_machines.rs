@@ -156,6 +156,25 @@ fn a_primary_waits_for_two_slow_followers_and_hurries_on_once_they_are_fast() {
 }
 
 #[test]
+fn a_primary_serves_while_a_follower_that_has_restarted_applies_its_log_again() {
+    let mut settings = members(2);
+    settings.machines.iter_mut().for_each(|machine| machine.apply = 50 * MILLI);
+    let mut cluster = Script::new(settings);
+    cluster.elect(0);
+    for _ in 0..60 {
+        cluster.put();
+    }
+    cluster.members[1].machine.apply = 100 * MILLI;
+    add_load(&mut cluster, 4, MILLI);
+    cluster.pass(4 * SECOND);
+    assert!(findings(cluster.reports(0)).contains(&"held-back".to_owned()));
+    cluster.restart(1);
+    cluster.pass(SECOND);
+    let took = cluster.put();
+    assert!(took < 2 * SECOND && lag(&cluster, 1) > 20, "{took:?}");
+}
+
+#[test]
 fn one_slow_follower_holds_nobody_back_and_does_not_become_primary() {
     for is_orderly in [false, true] {
         let mut cluster = taking([Duration::ZERO, Duration::ZERO, 100 * MILLI], None);
