@@ -32,6 +32,7 @@
 
 pub mod actor;
 pub mod admission;
+mod announcements;
 pub mod backlog;
 mod campaigns;
 pub mod clients;

@@ -212,6 +212,37 @@ fn a_state_machine_hears_of_an_election_though_the_session_of_the_last_one_expir
     }
 }
 
+/// Only the deaf primary has applied the Close. It announces the next epoch at each of its timeouts.
+#[test]
+fn a_deaf_leader_of_a_later_epoch_puts_off_no_election() {
+    let mut cluster = Script::new(members(5));
+    cluster.elect(0);
+    cluster.begin_change(Plan::Remove(4));
+    let has_closed = |cluster: &Script| cluster.leader(0).epoch().number == 1;
+    while !has_closed(&cluster) {
+        cluster.pass(MILLI / 100);
+    }
+    cluster.kill(4);
+    for member in 1..4 {
+        cluster.narrow_link(member, RoleKind::Leader, 0);
+    }
+    cluster.until(|cluster| cluster.leader(0).is_current());
+    cluster.deafen(0);
+    for member in 1..4 {
+        cluster.kill(member);
+    }
+    cluster.until(|cluster| !cluster.leader(0).is_current());
+    cluster.pass(60 * MILLI);
+    cluster.narrow.clear();
+    for member in 1..4 {
+        cluster.start(member);
+    }
+    cluster.pass(100 * MILLI);
+    assert!((1..4).all(|member| cluster.leader(member).epoch().number == 0));
+    assert!(cluster.put() < 3 * SECOND);
+    assert_ne!(cluster.primary(), 0);
+}
+
 /// A follower with a local read catches up by a snapshot that ends with a Close, and no decree follows.
 #[test]
 fn a_snapshot_answers_a_local_read() {
