@@ -171,6 +171,7 @@ fn a_follower_catches_up_though_the_sender_of_its_snapshot_falls_silent() {
     cluster.elect(0);
     cluster.narrow_link(2, RoleKind::Leader, 1000);
     while !cluster.members[2].roles[0].disk.has_fetched() {
+        assert!(cluster.now() < 60 * SECOND, "the follower never fetches a snapshot");
         put_bytes(&mut cluster, 2000);
     }
     cluster.power_off(0, 0.5);
@@ -218,8 +219,8 @@ fn a_deaf_leader_of_a_later_epoch_puts_off_no_election() {
     let mut cluster = Script::new(members(5));
     cluster.elect(0);
     cluster.begin_change(Plan::Remove(4));
-    let has_closed = |cluster: &Script| cluster.leader(0).epoch().number == 1;
-    while !has_closed(&cluster) {
+    while cluster.leader(0).epoch().number == 0 {
+        assert!(cluster.now() < 10 * SECOND, "the epoch is never closed");
         cluster.pass(MILLI / 100);
     }
     cluster.kill(4);
