@@ -120,17 +120,23 @@ impl Learner {
         self.beyond.len()
     }
 
-    /// The first decrees of a page from another leader, as many as the learner has room for. The
-    /// buffer for out-of-order decrees takes `max_early` bytes, and the backlog takes `max_backlog`.
+    /// The first decrees of a page from another leader, as many as the learner has room for. The buffer for
+    /// out-of-order decrees and the backlog each take `limit` bytes, and `answer` more for what the leader has asked for.
+    /// The peer would not repeat that soon.
     pub(super) fn with_room(
         &self,
         first: Instance,
         decrees: Block,
-        max_early: usize,
-        max_backlog: usize,
+        limit: usize,
+        answer: usize,
     ) -> Block {
+        let with_answer = limit.saturating_add(answer);
+        if first <= self.backlog_end() && self.backlog_is_below(with_answer) {
+            return decrees;
+        }
+        // New decrees may have filled the buffer. The pages of an answer lie below them, and come in any order.
+        let max_early = if first < self.known_until() { with_answer } else { limit };
         match max_early.saturating_sub(self.beyond.size()) {
-            _ if first <= self.backlog_end() && self.backlog_is_below(max_backlog) => decrees,
             0 => decrees.slice(0..0),
             room => decrees.up_to(room),
         }
@@ -390,6 +396,16 @@ mod tests {
     }
 
     #[test]
+    fn a_full_buffer_takes_the_pages_of_an_answer_but_no_newer_ones() {
+        let noops = |count| Block::from_iter(vec![Decree::Noop; count]);
+        let mut learner = Learner::default();
+        learner.learn(Instance(100), &noops(5));
+        let size = Decree::Noop.size();
+        let taken = |first| learner.with_room(Instance(first), noops(4), 5 * size, 3 * size).len();
+        assert_eq!([10, 105].map(taken), [3, 0]);
+    }
+
+    #[test]
     fn a_backlog_waits_until_it_is_resumed_and_has_a_bound_in_bytes() {
         let noops = |count| Block::from_iter(vec![Decree::Noop; count]);
         let mut learner = Learner::default();
@@ -400,8 +416,7 @@ mod tests {
         assert_eq!((learner.first_unchosen(), learner.backlog_end()), (Instance(1), Instance(4)));
 
         let size = Decree::Noop.size();
-        let taken =
-            |max_bytes| learner.with_room(Instance(4), noops(2), max_bytes, max_bytes).len();
+        let taken = |limit| learner.with_room(Instance(4), noops(2), limit, 0).len();
         assert_eq!([3 * size, 4 * size].map(taken), [0, 2]);
         learner.resume();
         assert_eq!((learner.first_unchosen(), learner.has_backlog()), (Instance(4), false));

@@ -28,8 +28,8 @@ pub const PAGE: usize = 16 * 1024;
 /// takes long. Members trim once for each heartbeat, and must keep up with the fastest primary.
 pub const TRIMMED: usize = 64 * 1024;
 
-/// A leader that lacks earlier decrees keeps at most this many bytes of later decrees. The last
-/// decree kept may exceed the limit. The leader requests the rest again once it has filled the gap.
+/// A leader that lacks earlier decrees keeps this many bytes of later decrees, and one answer more
+/// of those that lie below them. It requests the rest again once it has filled the gap.
 /// A leader also asks for no more decrees while its backlog has this size.
 pub const BEYOND: usize = 8 << 20;
 

@@ -24,6 +24,10 @@ use crate::paxos::{
 use crate::status::Report;
 use crate::storage::disk_machine::{DiskError, DiskMachine};
 
+/// With these sites, a few dozen commands fill a backlog.
+const SMALL_BACKLOG: [Site; 4] =
+    [Site::FewEarlyDecrees, Site::ShortPages, Site::ShortResends, Site::ShortSlices];
+
 /// Starts three members with the timing of a file that names none, of which the first is primary. They take these times
 /// for a command.
 fn taking(times: [Duration; 3], fault: Option<ShellFault>) -> Script {
@@ -55,6 +59,16 @@ fn add_load(cluster: &mut Script, at_once: usize, pause: Duration) {
 fn lag(cluster: &Script, member: usize) -> u64 {
     let end = |member| cluster.leader(member).learner().first_unchosen().0;
     end(0).saturating_sub(end(member))
+}
+
+/// Lets the third member miss more than a thousand decrees, and repairs its links.
+fn fall_behind(cluster: &mut Script) {
+    cluster.elect(0);
+    let links = cluster.isolate(2);
+    cluster.add_client(Pace { at_once: 8, commands: 3000, pause: MILLI, ..Pace::PROBE });
+    cluster.until(|cluster| cluster.done().count() == 3000);
+    assert!(lag(cluster, 2) > 1000);
+    cluster.repair(&links);
 }
 
 fn findings(reports: Vec<Report>) -> Vec<String> {
@@ -194,16 +208,23 @@ fn one_slow_follower_holds_nobody_back_and_does_not_become_primary() {
 /// If it dropped the pages beyond the limit of its backlog, it would get one page for each repetition of the answer.
 #[test]
 fn a_follower_with_a_full_backlog_takes_all_that_it_has_asked_for() {
-    let buggify = Buggify::of([Site::FewEarlyDecrees, Site::ShortPages, Site::ShortSlices]);
+    let buggify = Buggify::of(SMALL_BACKLOG);
     let mut cluster = Script::new(Settings { buggify, ..members(3) });
-    cluster.elect(0);
-    let links = cluster.isolate(2);
-    cluster.add_client(Pace { at_once: 8, commands: 600, pause: MILLI, ..Pace::PROBE });
-    cluster.until(|cluster| cluster.done().count() == 600);
-    assert!(lag(&cluster, 2) > 200);
-    cluster.repair(&links);
+    fall_behind(&mut cluster);
     let took = cluster.until(|cluster| lag(cluster, 2) == 0);
     assert!(took < SECOND / 2, "{took:?}");
+}
+
+/// It asks for more as soon as it has room, and does not wait for a heartbeat.
+#[test]
+fn a_follower_with_a_full_backlog_never_runs_dry() {
+    let buggify = Buggify::of(SMALL_BACKLOG);
+    let mut cluster = Script::new(Settings { buggify, ..members(3) });
+    fall_behind(&mut cluster);
+    let behind = lag(&cluster, 2) as u32;
+    cluster.members[2].machine.apply = MILLI / 2;
+    let took = cluster.until(|cluster| lag(cluster, 2) == 0);
+    assert!(took < behind * MILLI / 2 + 100 * MILLI, "{took:?} for {behind} decrees");
 }
 
 /// A machine on disk that only lists the sizes of its batches.

@@ -93,6 +93,8 @@ pub struct State {
     pub(super) executor: Executor,
     pub(super) snapshots: KnownSnapshots,
     pub(super) local_reads: LocalReads,
+    /// The leader that this one asks for decrees once its backlog has room, and the end of these decrees.
+    pub(super) postponed_catch_up: Option<(Id, Instance)>,
     /// Invariant: between two steps, this is the executor's epoch.
     pub(super) seated: Seated<Leader>,
 }
@@ -373,6 +375,7 @@ impl Leader {
             executor: Executor::new(self.machine.clone()),
             snapshots: KnownSnapshots::default(),
             local_reads: LocalReads::default(),
+            postponed_catch_up: None,
             seated: Seated::default(),
         };
         state.recall(storage, step.rules);
@@ -577,6 +580,9 @@ impl Leader {
         state.learner.resume();
         self.advance(state, before, step);
         self.continue_campaign(state, step);
+        if let Some((peer, until)) = state.postponed_catch_up.take() {
+            self.catch_up(state, peer, until, step);
+        }
     }
 
     /// Executes the decrees from `before` on, until the budget is spent. The rest becomes the backlog.
@@ -760,11 +766,9 @@ impl Leader {
     ) {
         let before = state.learner.first_unchosen();
         let lacked = state.learner.backlog_end();
-        // A leader asks while its backlog is below the limit, and the whole answer must fit. The
-        // peer would not repeat the dropped rest soon.
-        let limit = self.setup.capacities.beyond_bytes;
-        let max_backlog = limit.saturating_add(self.setup.limits.resend);
-        let decrees = state.learner.with_room(first, decrees, limit, max_backlog);
+        let Setup { capacities, limits, .. } = &*self.setup;
+        let decrees =
+            state.learner.with_room(first, decrees, capacities.beyond_bytes, limits.resend);
         state.learner.learn(first, &decrees);
         self.close_proposals(state, span(first, &decrees));
         self.advance(state, before, step);
@@ -774,11 +778,16 @@ impl Leader {
         }
     }
 
-    /// Asks a leader for the decrees before `until` that this one lacks, unless its backlog has no room for them.
-    pub(super) fn catch_up(&self, state: &State, peer: Id, until: Instance, step: &mut Step) {
+    /// Asks a leader for the decrees before `until` that this one lacks, as soon as its backlog has room for them.
+    pub(super) fn catch_up(&self, state: &mut State, peer: Id, until: Instance, step: &mut Step) {
         let from = state.learner.backlog_end();
-        if from < until && state.learner.backlog_is_below(self.setup.capacities.beyond_bytes) {
+        if from >= until {
+            return;
+        }
+        if state.learner.backlog_is_below(self.setup.capacities.beyond_bytes) {
             step.send(peer, Message::CatchUp { from, until });
+        } else {
+            state.postponed_catch_up = Some((peer, until));
         }
     }
 }
