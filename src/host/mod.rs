@@ -32,7 +32,6 @@
 
 pub mod actor;
 pub mod admission;
-mod announcements;
 pub mod backlog;
 mod campaigns;
 pub mod clients;

@@ -152,8 +152,6 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         } else if !self.core.admits(src, &message) {
             self.outbox.reject(from, &message);
             return;
-        } else if self.services.is_repeated_announcement(src, &message, view) {
-            return;
         }
 
         let may_ask_to_catch_up = self.services.before_message(src, &mut message, view);

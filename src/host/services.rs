@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 use stateright::actor::Id;
 
 use super::admission::Admission;
-use super::announcements::Announcements;
 use super::campaigns::Campaigns;
 use super::clients::{self, Sender, WaitingRequest};
 use super::divergence::Divergence;
@@ -48,7 +47,6 @@ pub(super) struct Services {
     gossip: Option<Gossip>,
     replication: Replication,
     campaigns: Campaigns,
-    announcements: Announcements,
     leader: Option<LeaderServices>,
     bell: Bell,
     reporter: Reporter,
@@ -71,17 +69,7 @@ impl Services {
             prepared;
         let campaigns = Campaigns::new(heartbeat_interval);
         let incarnation = admission.as_ref().map_or(0, Admission::incarnation);
-        Services {
-            admission,
-            gossip,
-            replication,
-            campaigns,
-            announcements: Announcements::default(),
-            leader,
-            bell,
-            reporter,
-            incarnation,
-        }
+        Services { admission, gossip, replication, campaigns, leader, bell, reporter, incarnation }
     }
 
     /// Sets the waker by which other threads wake the host's event loop when they want to read the state machine.
@@ -391,17 +379,6 @@ impl Services {
         out: &mut Outbox,
     ) -> Vec<Message> {
         self.replication.restore(from, reference, view, out)
-    }
-
-    /// Returns true if a message of another member must be dropped, because it would only put off an election.
-    #[inline]
-    pub(super) fn is_repeated_announcement(
-        &mut self,
-        src: Id,
-        message: &Message,
-        view: View<'_>,
-    ) -> bool {
-        self.announcements.is_repetition(src, message, view)
     }
 
     /// Shows the services a message before the Paxos actor handles it. Returns false if the actor must not react by

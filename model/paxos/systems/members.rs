@@ -219,7 +219,7 @@ pub(super) static MEMBERS: [System; 13] = [
         },
         also: &[DECIDES, ANSWERED],
         left_out: ALL_ANSWERED,
-        states: 14_479_888_340,
+        states: 14_458_816_084,
         ..SYSTEM
     },
     System {
