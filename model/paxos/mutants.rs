@@ -867,7 +867,7 @@ const ON_DISK: Mutant = Mutant {
     ..SOUND
 };
 
-pub static APPLICATIONS: [Mutant; 10] = [
+pub static APPLICATIONS: [Mutant; 11] = [
     Mutant {
         name: "backlog-skipped",
         fault: "a leader skips the commands for which a step has no time",
@@ -882,6 +882,13 @@ pub static APPLICATIONS: [Mutant; 10] = [
         fault: "a follower answers a confirmed read before it has applied the log up to there",
         rules: Rules { may_read: |_, _| true, ..PAXOS },
         system: "member-local-read",
+        ..STALE_READ
+    },
+    Mutant {
+        name: "relay-answers-at-once",
+        fault: "a follower that should relay a read names the end of its own log",
+        rules: Rules { relays_with: |_| Some(Instance(0)), ..PAXOS },
+        system: "member-relayed-read",
         ..STALE_READ
     },
     Mutant {

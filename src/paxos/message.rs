@@ -221,11 +221,19 @@ const ALARM: u128 = u128::MAX - 3;
 /// before 0.1.3 take it for an ordinary read.
 const LOCAL: u64 = 1;
 
+/// With this number, a follower asks another one to relay a local read. Leaders before 0.1.4 take it for an ordinary read.
+const RELAYED: u64 = 2;
+
 impl Command {
     /// A read that the leader which gets it answers from its own state. Without a query, the answer only names the end
     /// of the log.
     pub(crate) fn local_read(id: RequestId, query: &[u8]) -> Self {
         Command { id, acknowledged: LOCAL, payload: query.into() }
+    }
+
+    /// Asks another follower to name the end of the log for a local read.
+    pub(crate) fn relayed_read(id: RequestId) -> Self {
+        Command { id, acknowledged: RELAYED, payload: [].into() }
     }
 
     /// A tick with this time, in milliseconds since 1970. The log ends at `end`.
@@ -289,7 +297,11 @@ impl CommandRef<'_> {
 
     #[inline]
     pub fn is_local_read(&self) -> bool {
-        self.id.is_read() && self.acknowledged == LOCAL
+        self.id.is_read() && matches!(self.acknowledged, LOCAL | RELAYED)
+    }
+
+    pub(crate) fn is_relayed_read(&self) -> bool {
+        self.id.is_read() && self.acknowledged == RELAYED
     }
 
     /// True for a local read that wants only the end of the log, and nothing of the state machine.

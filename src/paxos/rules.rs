@@ -220,6 +220,9 @@ pub struct Rules {
     pub beyond_history: fn(&Executor, &Learner, CommandRef<'_>, &Limits) -> Message,
     /// Whether a follower whose log ends at `end` answers a read for which the primary has named `index` (Ongaro 6.4).
     pub may_read: fn(end: Instance, index: Instance) -> bool,
+    /// The read index with which a relay goes on when it is asked, given the one that it has for this read. Its own log
+    /// may be stale, so only a primary's answer counts.
+    pub relays_with: fn(Option<Instance>) -> Option<Instance>,
     /// Whether a follower whose log ends at `end` reads from its state machine. One on disk may have later commands
     /// after a restart, and an answer names the end of the log that it shows.
     pub is_readable: fn(&AnyStateMachine, end: Instance) -> bool,
@@ -307,6 +310,7 @@ pub const PAXOS: Rules = Rules {
     may_campaign: Members::phase1,
     beyond_history,
     may_read: |end, index| index <= end,
+    relays_with: |index| index,
     is_readable: |machine, end| !machine.is_ahead_of(end),
     stands: Members::is_electable,
     keeps_a_copy: Members::is_electable,

@@ -1,10 +1,11 @@
 //! Rare cases that the simulator has found, each as a script that asserts that its case has happened.
 
+use std::sync::Arc;
 use std::task::Waker;
 
 use super::script::{MILLI, SECOND, Script, members, scenario};
 use crate::env::buggify::{Buggify, Site};
-use crate::host::readers::Wanted;
+use crate::host::readers::{Order, Wanted};
 use crate::machine::kv::KvCommand;
 use crate::membership::party::RoleKind;
 use crate::model::paxos::mutants::mutant;
@@ -32,6 +33,16 @@ fn with_spare() -> Script {
 fn put_bytes(cluster: &mut Script, bytes: usize) {
     let put = KvCommand::Put { key: b"key".to_vec(), value: vec![7; bytes] };
     assert!(cluster.ask(&put.encode().unwrap()).is_some());
+}
+
+/// Lets the program beside a member ask for a view of the current state.
+fn order_view(cluster: &mut Script, member: usize) -> Arc<Order> {
+    let leader = &cluster.members[member].roles[0];
+    let (desk, _) = leader.running.as_ref().unwrap().desk.as_ref().unwrap();
+    let order = desk.order(Wanted::Current);
+    let place = leader.place;
+    cluster.wake(place);
+    order
 }
 
 fn wait_until_all_know_each_other(cluster: &mut Script) {
@@ -244,6 +255,33 @@ fn a_deaf_leader_of_a_later_epoch_puts_off_no_election() {
     assert_ne!(cluster.primary(), 0);
 }
 
+#[test]
+fn a_follower_that_is_cut_off_from_the_primary_reads_through_another() {
+    for (links, change) in [
+        (&[(0, 2)][..], None),
+        (&[(2, 0)], None),
+        (&[(0, 2), (2, 0)], None),
+        (&[(0, 2), (2, 0)], Some(Plan::Remove(1))),
+    ] {
+        let mut cluster = Script::new(members(5));
+        cluster.settings.has_readers = true;
+        cluster.elect(0);
+        wait_until_all_know_each_other(&mut cluster);
+        cluster.links.cut(links, 100);
+        if let Some(change) = change {
+            cluster.change(change);
+        }
+        cluster.kill(1);
+        put_bytes(&mut cluster, 2000);
+        let end = cluster.leader(0).learner().first_unchosen();
+        let order = order_view(&mut cluster, 2);
+        let took = cluster.until(|_| order.poll(Waker::noop()).is_ready());
+        assert!(took < SECOND / 4, "{took:?} without {links:?}");
+        assert!(cluster.leader(2).learner().first_unchosen() >= end);
+        assert_eq!(cluster.primary(), 0);
+    }
+}
+
 /// A follower with a local read catches up by a snapshot that ends with a Close, and no decree follows.
 #[test]
 fn a_snapshot_answers_a_local_read() {
@@ -257,11 +295,7 @@ fn a_snapshot_answers_a_local_read() {
         cluster.narrow_link(2, kind, 1000);
     }
     put_bytes(&mut cluster, 2000);
-    let leader = &cluster.members[2].roles[0];
-    let (desk, _) = leader.running.as_ref().unwrap().desk.as_ref().unwrap();
-    let order = desk.order(Wanted::Current);
-    let place = leader.place;
-    cluster.wake(place);
+    let order = order_view(&mut cluster, 2);
     cluster.change(Plan::Remove(3));
     cluster.pass(2 * SECOND);
     assert!(order.poll(Waker::noop()).is_pending());

@@ -45,7 +45,7 @@ const NO_COMMANDS: &[LeftOut] = no_clients_and![
 const ONE_LEADER: &[LeftOut] =
     &[NONE_REJECTED, NONE_UNKNOWN, ALONE, NONE_FINAL, NONE_TRUE, NONE_OVER];
 
-pub(super) static APPLICATIONS: [System; 13] = [
+pub(super) static APPLICATIONS: [System; 14] = [
     System {
         name: "member-local-read",
         about: "a client reads from the state of a follower",
@@ -57,6 +57,19 @@ pub(super) static APPLICATIONS: [System; 13] = [
         also: &[FRESH, SEES],
         left_out: no_clients_and![NONE_BIND, NONE_FINAL, NONE_TRUE, NONE_OVER],
         states: 1_600,
+        ..SYSTEM
+    },
+    System {
+        name: "member-relayed-read",
+        about: "a client reads from the state of a follower, which asks another follower to relay the read",
+        bounds: Bounds {
+            leaders: &[founder(&[1], 1), follower(&[1], &[]), follower(&[1], &[])],
+            clients: &[LOCAL_READER],
+            ..ONE
+        },
+        also: &[FRESH, SEES],
+        left_out: no_clients_and![NONE_BIND, NONE_FINAL, NONE_TRUE, NONE_OVER],
+        states: 89_312,
         ..SYSTEM
     },
     System {

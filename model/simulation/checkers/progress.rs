@@ -142,7 +142,7 @@ impl ProgressChecker {
             Waiter::Reader(member) if cluster.members[member].standing != Standing::Listed => {
                 return None;
             }
-            Waiter::Reader(member) => return self.readable_since(cluster, member),
+            Waiter::Reader(member) => return self.quorums.since(cluster, member),
             Waiter::Client(_, endpoint) => endpoint,
         };
         let known = cluster.listed_roles().filter(|role| {
@@ -150,17 +150,6 @@ impl ProgressChecker {
                 && role.me().is_some_and(|me| endpoint.knows(me.party(), role.place))
         });
         known.filter_map(|role| self.quorums.since(cluster, cluster.member_at(role.place))).min()
-    }
-
-    /// A follower has its views from the primary alone, and cannot depose one that the others keep.
-    fn readable_since(&mut self, cluster: &Cluster, member: usize) -> Option<Time> {
-        let since = self.quorums.since(cluster, member)?;
-        match cluster.current_primary() {
-            Some(primary) if self.quorums.since(cluster, primary).is_some() => {
-                Some(since.max(self.quorums.linked_since(member, primary)?))
-            }
-            _ => Some(since),
-        }
     }
 
     /// Returns true if the cluster has done work since the last check that counts as service.

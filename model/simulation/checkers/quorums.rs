@@ -113,15 +113,6 @@ impl Quorums {
         self.in_quorum_since[member]
     }
 
-    /// Returns since when the links between two members have been intact; `None` if they are not.
-    pub(super) fn linked_since(&self, one: usize, other: usize) -> Option<Time> {
-        if one == other {
-            Some(Time::ZERO)
-        } else {
-            self.linked_since[one.max(other)][one.min(other)]
-        }
-    }
-
     /// Tries all sets of members.
     fn search(&self, cluster: &Cluster) -> Vec<Option<Time>> {
         let count = cluster.members.len();

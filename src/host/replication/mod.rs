@@ -109,7 +109,7 @@ impl Replication {
                     self.last_page_at = Some(view.now);
                 }
             }
-            ((_, Message::Heartbeat { .. } | Message::Begin(_)), _) => {
+            ((_, Message::Heartbeat { .. } | Message::Begin(_) | Message::Reply { .. }), _) => {
                 return self.last_page_at.is_none_or(|at| view.now >= at + NEXT_PAGE_TIMEOUT);
             }
             _ => {}

@@ -3,33 +3,51 @@
 //! A follower passes a local read on to the primary, without its query. The primary confirms it like any other
 //! [read](super::reads), and names the end of its log. The follower answers once it has applied that much.
 //!
+//! A follower may be cut off from the primary alone. So if its client repeats the read, it asks the other followers to
+//! **relay** it. A relay treats the read as its own, and names the end of what it has applied then. If a relay answers
+//! before the primary does, the follower catches up from that relay. A relay asks only the primary, so no read circles.
+//!
 //! The name of a read does not exist before its client asks. So any answer under this name is late enough, whichever
-//! primary has given it, and even if the follower has restarted since.
+//! leader has given it, and even if the follower has restarted since.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use stateright::actor::Id;
 
 use super::reads::answer;
-use super::{Leader, State};
+use super::{Leader, Stance, State};
 use crate::paxos::message::{Command, CommandRef, Instance, LeaderId, Message, RequestId};
 use crate::paxos::node::Step;
 
-/// The local reads that a follower has not answered yet, oldest first.
+/// The local reads that a follower has not answered yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct LocalReads(VecDeque<LocalRead>);
+pub struct LocalReads {
+    /// The reads of its own clients, oldest first.
+    own: VecDeque<LocalRead>,
+    /// The last read that each other leader has asked it to relay.
+    relayed: BTreeMap<Id, LocalRead>,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct LocalRead {
     client: Id,
     query: Command,
-    /// The end of the log, once a primary has named it.
+    /// The end of the log, once another leader has named it.
     index: Option<Instance>,
+    /// True if relays were asked, and nobody has answered since.
+    awaits_relay: bool,
+}
+
+impl LocalRead {
+    fn new(client: Id, query: CommandRef<'_>) -> Self {
+        LocalRead { client, query: query.to_command(), index: None, awaits_relay: false }
+    }
 }
 
 impl LocalReads {
+    /// The number of the reads of own clients.
     pub(crate) fn count(&self) -> usize {
-        self.0.len()
+        self.own.len()
     }
 }
 
@@ -42,43 +60,101 @@ impl Leader {
         primary: LeaderId,
         step: &mut Step,
     ) {
-        let LocalReads(reads) = &mut state.local_reads;
-        match reads.iter().find(|read| read.query.id == query.id) {
-            Some(LocalRead { index: Some(_), .. }) => return state.serve_local_reads(step),
-            Some(_) => {}
-            None => reads.push_back(LocalRead { client, query: query.to_command(), index: None }),
+        let reads = &mut state.local_reads.own;
+        let Some(read) = reads.iter_mut().find(|read| read.query.id == query.id) else {
+            reads.push_back(LocalRead::new(client, query));
+            if reads.len() > self.setup.capacities.local_reads.min(self.setup.reads) {
+                reads.pop_front();
+            }
+            // Nothing else removes a read that its client has given up, so the new one must not be the one that is lost.
+            debug_assert!(reads.iter().any(|read| read.query.id == query.id));
+            return self.ask_for_index(query.id, primary, step);
+        };
+
+        if read.index.is_none_or(|index| state.learner.backlog_end() < index) {
+            let address = self.setup.members.leader(primary);
+            for relay in self.others().filter(|other| Some(**other) != address) {
+                read.awaits_relay = true;
+                step.send(*relay, Message::Request(Command::relayed_read(query.id)));
+            }
         }
-        if reads.len() > self.setup.capacities.local_reads.min(self.setup.reads) {
-            reads.pop_front();
+        if read.index.is_none() || read.awaits_relay {
+            self.ask_for_index(query.id, primary, step);
         }
-        // Nothing else removes a read that its client has given up, so the new one must not be the one that is lost.
-        debug_assert!(reads.iter().any(|read| read.query.id == query.id));
+        state.serve_local_reads(step);
+    }
+
+    /// Another follower asks this one to relay a read.
+    pub(super) fn on_relayed_read(
+        &self,
+        state: &mut State,
+        peer: Id,
+        query: CommandRef<'_>,
+        primary: LeaderId,
+        step: &mut Step,
+    ) {
+        // If the peer is cut off from the primary, nobody else tells it of a new epoch.
+        if state.epoch().number > 0 {
+            step.send(peer, Message::Begin(state.epoch().clone()));
+        }
+        let relayed = &mut state.local_reads.relayed;
+        relayed.retain(|client, read| match *client == peer {
+            true => read.query.id == query.id,
+            false => self.others().any(|other| other == client),
+        });
+        let read = relayed.entry(peer).or_insert_with(|| LocalRead::new(peer, query));
+        read.index = (step.rules.relays_with)(read.index);
+        match read.index {
+            Some(_) => state.serve_local_reads(step),
+            None => self.ask_for_index(query.id, primary, step),
+        }
+    }
+
+    fn ask_for_index(&self, id: RequestId, primary: LeaderId, step: &mut Step) {
         if let Some(primary) = self.setup.members.leader(primary) {
-            step.send(primary, Message::Request(Command::local_read(query.id, &[])));
+            step.send(primary, Message::Request(Command::local_read(id, &[])));
         }
+    }
+
+    /// A primary has confirmed a read, or a relay has answered it.
+    pub(crate) fn on_read_index(
+        &self,
+        state: &mut State,
+        src: Id,
+        id: RequestId,
+        index: Instance,
+        step: &mut Step,
+    ) {
+        let LocalReads { own, relayed } = &mut state.local_reads;
+        let mut reads = own.iter_mut().chain(relayed.values_mut());
+        let Some(read) = reads.find(|read| read.query.id == id) else { return };
+        let until = *read.index.get_or_insert(index);
+        let is_first_answer = std::mem::take(&mut read.awaits_relay);
+        let sender = self.setup.members.leader_at(src);
+        if is_first_answer && matches!(state.stance, Stance::Follower(it) if it != sender) {
+            self.catch_up(state, src, until, step);
+        }
+        state.serve_local_reads(step);
     }
 }
 
 impl State {
-    /// A primary has confirmed a read.
-    pub(crate) fn on_read_index(&mut self, id: RequestId, index: Instance, step: &mut Step) {
-        if let Some(read) = self.local_reads.0.iter_mut().find(|read| read.query.id == id) {
-            read.index.get_or_insert(index);
-            self.serve_local_reads(step);
-        }
-    }
-
     #[inline]
     pub(super) fn serve_local_reads(&mut self, step: &mut Step) {
-        let State { local_reads: LocalReads(reads), learner, executor, .. } = self;
+        let State { local_reads: LocalReads { own, relayed }, learner, executor, .. } = self;
+        if own.is_empty() && relayed.is_empty() {
+            return;
+        }
         let end = learner.first_unchosen();
-        reads.retain(|LocalRead { client, query, index }| {
+        let mut serve = |LocalRead { client, query, index, .. }: &LocalRead| {
             let is_due = index.is_some_and(|index| (step.rules.may_read)(end, index))
                 && (step.rules.is_readable)(executor.machine(), end);
             if is_due {
                 step.send(*client, answer(query.view(), end, executor, &mut Vec::new()));
             }
-            !is_due
-        });
+            is_due
+        };
+        own.retain(|read| !serve(read));
+        relayed.retain(|_, read| !serve(read));
     }
 }

@@ -131,12 +131,14 @@ impl Leader {
         step: &mut Step,
     ) {
         let (id, bytes) = (query.id, query.payload.len());
+        let is_from_peer = || self.others().any(|other| *other == src);
         let reads = match &mut state.stance {
             // Two followers that take each other for the primary must not pass a read back and forth.
-            &mut Stance::Follower(Some(primary))
-                if query.is_local_read() && self.others().all(|other| *other != src) =>
-            {
+            &mut Stance::Follower(Some(primary)) if query.is_local_read() && !is_from_peer() => {
                 return self.on_local_read(state, src, query, primary, step);
+            }
+            &mut Stance::Follower(Some(primary)) if query.is_relayed_read() => {
+                return self.on_relayed_read(state, src, query, primary, step);
             }
             Stance::Follower(known) => {
                 return step.send(src, Message::Redirect { id, primary: *known });

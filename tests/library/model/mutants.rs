@@ -137,6 +137,7 @@ mutants! {
     lost_vote_stays: "lost-vote-stays" in 5;
     log_ends_before_vote: "log-ends-before-vote" in 5;
     follower_reads_early: "follower-reads-early" in 12;
+    relay_answers_at_once: "relay-answers-at-once" in 10;
     learner_campaigns: "learner-campaigns" in 11;
     learner_keeps_the_log: "learner-keeps-the-log" in 16;
     resigns_early: "resigns-early" in 8;
