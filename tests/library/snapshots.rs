@@ -464,6 +464,17 @@ fn a_piece_that_cannot_be_written_is_requested_again() {
     assert!(fetch.is_whole());
 }
 
+#[test]
+fn lost_pieces_are_soon_requested_again_while_their_sender_offers_the_file() {
+    let began = Instant::now();
+    let mut fetch = Fetch::new(Instance(9), 7, Box::new(FailsOnce(false)), Id::from(0), began);
+    for _ in 0..10 {
+        assert!(fetch.next_question(fetch.due()).is_some());
+        fetch.offered_by(Id::from(0));
+    }
+    assert!(fetch.due() < began + Duration::from_secs(4) && !fetch.is_stuck());
+}
+
 /// A state machine whose snapshots take until the gate is opened, but no longer than `patience`.
 #[derive(Clone)]
 pub(super) struct Gate {

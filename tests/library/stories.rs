@@ -192,7 +192,7 @@ fn a_follower_catches_up_though_the_sender_of_its_snapshot_falls_silent() {
     cluster.narrow.clear();
     let end = cluster.leader(1).learner().first_unchosen();
     let took = cluster.until(|cluster| cluster.leader(2).learner().first_unchosen() >= end);
-    assert!((SECOND..4 * SECOND).contains(&took), "it first waits for the sender: {took:?}");
+    assert!((SECOND / 4..SECOND).contains(&took), "it first waits for the sender: {took:?}");
 }
 
 #[test]

@@ -124,10 +124,11 @@ impl Snapshotter {
                     None if self.setbacks.rests_until > Some(now) => return Ok(Vec::new()),
                     None => {}
                 }
-                self.incoming = None;
+                let is_second_try = matches!(self.incoming.take(), Some(Incoming::Fetch(_)));
                 self.setbacks.until = until;
                 let file = self.setbacks.on_write(dir.begin(until))?;
-                let fetch = Fetch::new(until, bytes, file, from, now).buggified(dir.buggify());
+                let mut fetch = Fetch::new(until, bytes, file, from, now).buggified(dir.buggify());
+                fetch.is_second_try = is_second_try;
                 self.incoming = Some(Incoming::Fetch(fetch));
             }
             // Otherwise this leader would offer the same damaged file until its next snapshot is due.

@@ -23,6 +23,14 @@ pub const MOST: u32 = 64;
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 pub(super) const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
+/// The longest wait for a sender that still offers the file. A piece takes many datagrams, so a few per cent of lost
+/// datagrams lose every other piece.
+const WAIT_AFTER_OFFER: Duration = Duration::from_millis(400);
+
+/// A fetch of which less than so many bytes have come is given up for another offer once it waits this long.
+const LITTLE: u64 = 1 << 20;
+const SHORT_WAIT: Duration = Duration::from_millis(800);
+
 /// A message about a snapshot file, between two leaders, or between a leader and a client that makes a backup.
 ///
 /// The leader that has the file keeps no state about a transfer, because the receiver asks for each piece. If two
@@ -97,6 +105,8 @@ pub struct Fetch {
     due: Instant,
     /// True if the sender has said that it no longer has the file.
     is_gone: bool,
+    /// True if this fetch has taken the place of one that was stuck. On a very slow link, each would be given up early.
+    pub(super) is_second_try: bool,
 }
 
 impl Fetch {
@@ -115,6 +125,7 @@ impl Fetch {
             wait: FIRST_WAIT,
             due: now,
             is_gone: false,
+            is_second_try: false,
         }
     }
 
@@ -145,6 +156,8 @@ impl Fetch {
         if self.wait > FIRST_WAIT {
             self.from = from;
         }
+        let excess = self.wait.saturating_sub(WAIT_AFTER_OFFER);
+        (self.wait, self.due) = (self.wait - excess, self.due - excess);
     }
 
     /// Notes that a leader no longer has the file.
@@ -154,7 +167,9 @@ impl Fetch {
 
     /// True if the file is gone, or if several requests in a row got no answer.
     pub fn is_stuck(&self) -> bool {
-        !self.is_whole() && self.is_gone || self.wait >= LONGEST_WAIT
+        let is_cheap = self.at < LITTLE && !self.is_second_try;
+        let patience = if is_cheap { SHORT_WAIT } else { LONGEST_WAIT };
+        !self.is_whole() && self.is_gone || self.wait >= patience
     }
 
     pub fn is_whole(&self) -> bool {
