@@ -200,7 +200,8 @@ impl World {
                 continue;
             };
             let position = convergence::position(cluster, end) + clients.watched_until().min(end.0);
-            if position > furthest || checkers.progress.is_timing {
+            let is_slowed = cluster.members.iter().any(|member| member.is_slowed(cluster.now()));
+            if position > furthest || checkers.progress.is_timing || is_slowed {
                 furthest = furthest.max(position);
                 advanced_at = cluster.now();
             }

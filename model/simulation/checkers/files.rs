@@ -74,6 +74,10 @@ impl FileChecker {
             return Ok(());
         }
         let role = cluster.role_at(turn.place);
+        if role.disk.has_ended() {
+            // The process was killed in this turn, maybe between two deletions.
+            return Ok(());
+        }
         let names = role.disk.names().map_err(Failure::new)?;
         let full = ends(&names, PREFIX);
         let (Some(&oldest), Some(&newest)) = (full.first(), full.last()) else { return Ok(()) };

@@ -564,7 +564,8 @@ impl Folder for Disk {
 }
 
 impl Medium for DiskFile {
-    /// A failed write may still have written the first part of the data.
+    /// A failed write may still have written the first part of the data. The kernel stops between two pages of the file,
+    /// so that part ends with a sector.
     fn write_at(&mut self, offset: usize, bytes: &[u8]) -> io::Result<()> {
         self.disk.help();
         let state = &mut *locked(&self.disk.state);
@@ -577,7 +578,8 @@ impl Medium for DiskFile {
                 _ => Err(io::ErrorKind::StorageFull.into()),
             };
         }
-        let half = bytes.get(..bytes.len() / 2 / SECTOR * SECTOR).unwrap_or_default();
+        let middle = (offset + bytes.len() / 2) / SECTOR * SECTOR;
+        let half = &bytes[..middle.saturating_sub(offset)];
         let done = if result.is_ok() { bytes } else { half };
         if !done.is_empty() {
             contents.write(offset, done);

@@ -191,8 +191,13 @@ impl Member {
             || self.is_tampered
             || self.has_damaged_snapshot
             || self.software.is_ailing
-            || now < self.slow_until;
+            || self.is_slowed(now);
         self.is_up() && !is_hindered && self.disks().all(Disk::has_room)
+    }
+
+    /// Returns true if a fault slows its disks down, or a sync of such a fault has not returned yet.
+    pub fn is_slowed(&self, now: Time) -> bool {
+        now < self.slow_until
     }
 
     /// Returns the state of the member's leader, if it has one that runs.
