@@ -90,23 +90,22 @@ struct DelayedReply {
 #[derive(Debug, Default)]
 struct PeerReports {
     latest: BTreeMap<Party, Panics>,
-    /// The peers that did not report their panics in time. This leader does not wait for them again until they report.
-    overdue: BTreeSet<Party>,
+    /// The peers that did not report in time, each with the position of the panic. This leader does not wait for them
+    /// again until they report.
+    overdue: BTreeMap<Party, Instance>,
 }
 
 impl PeerReports {
     /// Returns the peers that have yet to report whether the command at `at` has panicked for them. Leaves out peers
     /// whose state has diverged, and peers that have missed an earlier deadline.
     fn awaited(&self, at: Instance, peers: &[Party]) -> Vec<Party> {
-        let mut awaited = Vec::new();
-        for peer in peers {
-            let report = self.latest.get(peer);
-            let has_reported = report.is_some_and(|report| report.differs || report.end > at);
-            if !has_reported && !self.overdue.contains(peer) {
-                awaited.push(*peer);
-            }
-        }
-        awaited
+        let is_awaited =
+            |peer: &Party| !self.has_reported(*peer, at) && !self.overdue.contains_key(peer);
+        peers.iter().copied().filter(is_awaited).collect()
+    }
+
+    fn has_reported(&self, peer: Party, at: Instance) -> bool {
+        self.latest.get(&peer).is_some_and(|report| report.differs || report.end > at)
     }
 
     /// Returns true if the command at `at`, which has panicked on this leader, is known to have panicked on a majority
@@ -408,7 +407,7 @@ impl Divergence {
             let awaited = self.reports.awaited(at, local.peers);
             if awaited.is_empty() || now >= deadline {
                 panic.deadline = None;
-                self.reports.overdue.extend(awaited);
+                self.reports.overdue.extend(awaited.into_iter().map(|peer| (peer, at)));
                 if !panic.is_in_replay && self.reports.has_majority_panicked(at, local) {
                     newly_confirmed.push(at);
                 }
@@ -521,12 +520,15 @@ impl Divergence {
 
     pub(super) fn forget_former_members(&mut self, view: View<'_>) {
         self.reports.latest.retain(|peer, _| view.has_role(*peer));
-        self.reports.overdue.retain(|peer| view.has_role(*peer));
+        self.reports.overdue.retain(|peer, _| view.has_role(*peer));
     }
 
     pub(super) fn invariants(&self, view: View<'_>) -> Invariants {
-        let mut peers = self.reports.latest.keys().chain(&self.reports.overdue);
+        let mut peers = self.reports.latest.keys().chain(self.reports.overdue.keys());
         holds(peers.all(|peer| view.has_role(*peer)), "the panics of a former member are kept")?;
+        let mut overdue = self.reports.overdue.iter();
+        let are_silent = overdue.all(|(peer, at)| !self.reports.has_reported(*peer, *at));
+        holds(are_silent, "a peer that has reported is not waited for")?;
         let are_few = self.confirmed.len() <= MOST_SKIPPED && self.panics.len() <= MOST_SKIPPED;
         holds(are_few, "too many panics are kept")?;
         self.delayed.invariants("too many replies are delayed")?;

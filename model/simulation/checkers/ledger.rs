@@ -14,6 +14,7 @@ use crate::model::simulation::failure::{Failure, fail};
 use crate::paxos::{
     Answer, AnyStateMachine, ClientId, Command, Decree, Instance, Limits, PAXOS, leader,
 };
+use crate::storage::disk_machine::OnDisk;
 
 /// The most that a leader counts for a decree beside its command, in bytes.
 const MAX_OVERHEAD: u64 = 600;
@@ -167,8 +168,12 @@ impl Ledger {
 
     /// Notes the answers that a leader would give to repeated requests.
     pub(super) fn claim_answers(&mut self, leader: &leader::State) {
-        for (_, done) in leader.executor().sessions().answers() {
-            self.recovered_answers.entry(done.instance).or_default().insert(done.answer.clone());
+        let executor = leader.executor();
+        let saved = OnDisk::of(executor.machine()).map(OnDisk::saved_answers).unwrap_or_default();
+        let in_sessions =
+            executor.sessions().answers().map(|(_, done)| (done.instance, done.answer.clone()));
+        for (instance, answer) in in_sessions.chain(saved) {
+            self.recovered_answers.entry(instance).or_default().insert(answer);
         }
     }
 

@@ -49,7 +49,8 @@ use self::turns::TurnChecker;
 use super::cluster::Cluster;
 use super::cluster::turn::Turn;
 use super::cluster::watched::Step;
-use super::failure::Failure;
+use super::failure::{Failure, fail};
+use crate::storage::disk_machine::OnDisk;
 
 /// What the checkers must know about a run, beside its cluster.
 #[derive(Clone, Debug, Default)]
@@ -145,6 +146,13 @@ impl Checkers {
     /// anybody has seen during the run.
     pub fn check_states(&mut self, cluster: &Cluster) -> Result<(), Failure> {
         let end = self.ledger.end();
+        for machine in cluster.leaders().map(|leader| leader.executor().machine()) {
+            if let Some(Ok(own)) = OnDisk::of(machine).map(OnDisk::applied)
+                && machine.has_applied() < Some(own)
+            {
+                fail!("a leader does not know that its machine on disk has the log before {own}");
+            }
+        }
         let log = convergence::first_at_primary(cluster)..end;
         for member in cluster.listed() {
             if let Some(rescued) = self.disks.check_member(cluster, member, log.clone())? {

@@ -57,8 +57,8 @@ pub struct Load {
     pub clients: usize,
     pub pace: Pace,
     pub mix: Mix,
-    /// True if one more client writes all the time, so that the progress checker never lacks a request.
-    pub has_probe: bool,
+    /// The pause of one more client, which writes all the time, so that the progress checker never lacks a request.
+    pub probe_pause: Option<Duration>,
     /// True if a client of another cluster has the addresses of this one.
     pub has_stranger: bool,
     /// The key of a client that tries what its key does not allow.
@@ -106,8 +106,9 @@ impl Clients {
         for _ in 0..load.clients {
             own.push(client(&config, Holder::Writer, pace, mix)?);
         }
-        if load.has_probe {
-            own.push(client(&config, Holder::Writer, &Pace::PROBE, &mix.plain())?);
+        if let Some(pause) = load.probe_pause {
+            let pace = Pace { pause, ..Pace::PROBE };
+            own.push(client(&config, Holder::Writer, &pace, &mix.plain())?);
         }
         let stranger =
             load.has_stranger.then(|| client(&foreign, Holder::Writer, pace, mix)).transpose()?;

@@ -1,7 +1,8 @@
-//! An administrator who tries to remove a sound member while others are down, or cut off from the primary.
+//! An administrator who tries only changes that the tool must refuse, so the members stay as they are.
 //!
-//! The change is not forced, so the tool must refuse it if the cluster would then stop, or would stop at the next
-//! failure although it would not now. Only such changes are tried, so the members stay as they are.
+//! While members are down, or cut off from the primary, it tries to remove a sound one. The change is not forced, so the
+//! tool must refuse it if the cluster would then stop, or would stop at the next failure although it would not now. At
+//! other times it tries a change that makes no sense.
 
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use fastrand::Rng;
 
 use crate::client::census::Census;
 use crate::client::change::{Change, Changing};
+use crate::config::MemberConfig;
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::keys::Holder;
@@ -86,6 +88,21 @@ impl Outage {
         let after = spare(ready.len() - 1, all - 1);
         if after.is_none() || after == Some(0) && before > Some(0) { ready } else { Vec::new() }
     }
+
+    fn senseless_change(&self, cluster: &Cluster, random: &mut Rng) -> Change {
+        let sound = (0..cluster.members.len()).filter(|member| !self.lost.contains(member));
+        let member = random.choice(sound.collect::<Vec<_>>()).unwrap_or_default();
+        let member = &cluster.config.members[member];
+        let nowhere = MemberConfig { leader: None, acceptor: None, ..member.clone() };
+        match random.u8(..6) {
+            0 => Change::remove("nobody"),
+            1 => Change::hand_over("nobody"),
+            2 => Change::add(member),
+            3 => Change::add(&nowhere),
+            4 => Change::add_learner(member),
+            _ => Change::replace(&member.name),
+        }
+    }
 }
 
 impl Reckless {
@@ -110,7 +127,7 @@ impl Reckless {
         while let Some((change, changing)) = &mut self.ongoing {
             let result = changing.turn(&mut |_| {});
             if changing.may_have_begun() {
-                fail!("'{change}' is proposed, although the cluster cannot spare that member");
+                fail!("'{change}' is proposed, although it must be refused");
             }
             if !matches!(result, Ok(None)) {
                 self.ongoing = None;
@@ -124,10 +141,12 @@ impl Reckless {
 
     fn begin(&mut self, cluster: &Cluster) -> Result<(), Failure> {
         let Some(outage) = &self.outage else { return Ok(()) };
-        let Some(member) = self.random.choice(outage.needed(cluster)) else { return Ok(()) };
+        let change = match self.random.choice(outage.needed(cluster)) {
+            Some(member) => Change::remove(&cluster.members[member].name),
+            None => outage.senseless_change(cluster, &mut self.random),
+        };
         let config = &cluster.config;
         let census = Census::new(config, self.socket.net(config)).map_err(Failure::new)?;
-        let change = Change::remove(&cluster.members[member].name);
         self.ongoing = Some((change.clone(), Changing::new(change, census, TIMEOUT)));
         Ok(())
     }

@@ -20,6 +20,9 @@ use crate::paxos::Limits;
 /// The time for which most clients wait for an answer while there are faults.
 pub(super) const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The pause of the probe if snapshots come early. Each long fault then sees a new snapshot.
+pub(super) const BRISK_PAUSE: Duration = Duration::from_millis(40);
+
 /// The clients of a run send about this many bytes at the most, so that no single run takes long.
 const MAX_BYTES: u64 = 1 << 20;
 
@@ -43,6 +46,8 @@ pub(super) fn draw(
         cluster.store_limit = Some(magnitude(random, 100, 10_000));
     }
     let backup_pause = Duration::from_millis(if theme == Theme::Duel { 100 } else { 2_000 });
+    let has_early_snapshots = cluster.limits.snapshot < 3_000;
+    let probe_pause = if has_early_snapshots { BRISK_PAUSE } else { Pace::PROBE.pause };
     let mut load = Load {
         clients: if theme == Theme::Duel {
             random.usize(2..=4)
@@ -51,7 +56,7 @@ pub(super) fn draw(
         },
         pace: draw_pace(random, theme),
         mix: Mix::default(),
-        has_probe: theme != Theme::Duel && random.bool(),
+        probe_pause: (theme != Theme::Duel && random.bool()).then_some(probe_pause),
         has_stranger: one_in(random, 8),
         intruder: None,
         has_forger: one_in(random, 5),

@@ -186,7 +186,7 @@ impl Scenario {
             ("commands in pieces", load.mix.has_pieces),
             ("locks that expire", load.mix.has_locks),
             ("clients that give up soon", load.pace.timeout < features::CLIENT_TIMEOUT),
-            ("a client that writes all the time", load.has_probe),
+            ("a client that writes all the time", load.probe_pause.is_some()),
             ("a client of another cluster", load.has_stranger),
             ("a client that must not write", load.intruder.is_some()),
             ("a client that poses as a member", load.has_forger),

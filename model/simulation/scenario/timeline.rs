@@ -5,6 +5,7 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use super::Theme;
+use super::features::BRISK_PAUSE;
 use super::hardware::draw_noise;
 use crate::member::run::QUEUE;
 use crate::model::lab::chaos::plan::Mistake;
@@ -71,9 +72,9 @@ pub(super) fn draw(
         Timeline { random, cluster, load, members, storm_noise, faults: Vec::new(), now: REST };
     match theme {
         Theme::Clocks => {
-            for _ in 0..timeline.random.usize(1..=2) {
-                timeline.clock_step();
-            }
+            let sign = one_of(timeline.random, &[1, -1]);
+            timeline.clock_step(sign);
+            timeline.clock_step(-sign);
             return (timeline.faults, timeline.now);
         }
         Theme::Duel => timeline.duel(),
@@ -84,12 +85,14 @@ pub(super) fn draw(
     }
     timeline.background();
     timeline.restarts();
-    if timeline.may_show_stuck_fetch() && timeline.random.bool() {
+    if timeline.may_show_stuck_fetch() {
         timeline.silent_sender();
     } else if timeline.random.bool() {
         timeline.storm_that_stays();
     } else if cluster.has_spares() || theme == Theme::Storms && one_in(timeline.random, 4) {
         timeline.laggard_in_quorum();
+    } else if cluster.has_readers && timeline.leaders() >= 3 {
+        timeline.link_that_stays_cut();
     }
     timeline.damage_in_transfer();
     timeline.faults.sort_by_key(|planned| planned.at);
@@ -140,7 +143,10 @@ impl Timeline<'_> {
         for _ in 0..self.random.usize(0..=5) {
             match self.random.u8(..28) {
                 0..5 if self.members >= MIN_MEMBERS => self.mistake(),
-                5 => self.clock_step(),
+                5 => {
+                    let sign = one_of(self.random, &[1, -1]);
+                    self.clock_step(sign);
+                }
                 6..8 => self.stall(),
                 8..13 => self.laggard(),
                 13..17 if !is_always_noisy && self.may_panic() => self.panics(),
@@ -282,16 +288,18 @@ impl Timeline<'_> {
         self.now += OUTAGE_LENGTH;
     }
 
-    fn clock_step(&mut self) {
+    fn clock_step(&mut self, sign: i64) {
         let lasts = millis(self.random, 3_000, 6_000);
-        let by = magnitude(self.random, 200, 100_000_000) as i64 * one_of(self.random, &[1, -1]);
-        let members = if self.random.bool() { vec![self.any_member()] } else { self.all_members() };
+        let by = magnitude(self.random, 200, 100_000_000) as i64 * sign;
+        let members =
+            if one_in(self.random, 4) { vec![self.any_member()] } else { self.all_members() };
         for member in members {
             self.add(self.now, lasts, Fault::Step(member, by));
         }
-        if !one_in(self.random, 4) {
+        if !one_in(self.random, 8) {
             // Then only the disks know how far the cluster's time is from the wall clocks.
-            self.add(self.now + lasts / 2, Duration::ZERO, Fault::Reboot(self.all_members()));
+            let after = millis(self.random, 500, 1_500);
+            self.add(self.now + after, Duration::ZERO, Fault::Reboot(self.all_members()));
         }
         self.now += lasts + REST;
     }
@@ -434,17 +442,32 @@ impl Timeline<'_> {
     /// Returns true if a laggard soon needs a snapshot, two leaders can send one, and somebody waits for the laggard.
     fn may_show_stuck_fetch(&self) -> bool {
         let cluster = self.cluster;
-        cluster.limits.snapshot < 3_000 && self.leaders() >= 3 && cluster.has_readers
+        let makes_snapshots = self.load.probe_pause == Some(BRISK_PAUSE);
+        makes_snapshots && self.leaders() >= 3 && cluster.has_readers
     }
 
-    /// A leader misses a part of the log. The one that sends it a snapshot is cut off for good, just then.
+    /// A leader misses a part of the log, and is not heard any more just when it begins to fetch a snapshot. The others
+    /// make later snapshots. Before it is heard again, the sender is cut off for good.
     fn silent_sender(&mut self) {
-        let member = self.random.usize(..self.leaders());
+        let member = self.random.usize(1..self.leaders());
         let absence = millis(self.random, 1_000, 2_500);
         self.add(self.now, absence, Fault::Stop(member));
         self.now += absence;
+        let offer = Moment::Frame(Kind::Transfer);
+        let moment = one_of(self.random, &[Moment::Piece, offer, offer]);
+        self.add_aimed(self.now, REST, Fault::Cut(self.links_of(member, false, true), 100), moment);
+        self.now += REST * 9 / 10;
         let planned = Planned::new(self.now, REST, Fault::Cut(self.links_of(0, true, true), 100));
-        self.faults.push(Planned { trigger: Some(Moment::Piece), stays: true, ..planned });
+        self.faults.push(Planned { trigger: Some(Moment::Leading), stays: true, ..planned });
+    }
+
+    /// A follower is cut off from the primary alone, for good. Only a relay can serve its readers.
+    fn link_that_stays_cut(&mut self) {
+        let member = self.random.usize(1..self.leaders());
+        let both = [(0, member), (member, 0)];
+        let links = one_of(self.random, &[&both[..], &both[..1], &both[1..]]);
+        let planned = Planned::new(self.now, REST, Fault::Cut(links.to_vec(), 100));
+        self.faults.push(Planned { trigger: Some(Moment::Leading), stays: true, ..planned });
     }
 
     /// Adds a failure that waits for its moment, and outlasts the rest after the last fault.

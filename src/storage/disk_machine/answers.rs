@@ -42,6 +42,10 @@ impl SavedAnswers {
         self.unused.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(super) fn to_vec(&self) -> Vec<(Instance, Answer)> {
+        self.unused().clone().into_iter().collect()
+    }
+
     /// Returns the answer at this instance. The log is executed in order, so all earlier answers are dropped.
     pub(super) fn take(&self, instance: Instance) -> Option<Answer> {
         let mut unused = self.unused();

@@ -309,6 +309,16 @@ impl OnDisk {
         home.answers.save(answers, end)
     }
 
+    /// The answers that the last stop has saved, and that the leader has not used yet.
+    pub fn saved_answers(&self) -> Vec<(Instance, Answer)> {
+        self.home.as_ref().map(|home| home.answers.to_vec()).unwrap_or_default()
+    }
+
+    /// Asks the machine itself for the instance after its last command.
+    pub fn applied(&self) -> Result<Instance, String> {
+        self.call(|machine| machine.applied())
+    }
+
     /// Passes the pieces of the snapshot to `write`.
     pub fn save(&self, write: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
         let view = match &self.view {
