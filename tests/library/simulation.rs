@@ -98,7 +98,11 @@ fn a_trim_point_needs_the_snapshots_of_a_majority() {
 #[test]
 fn a_wrong_answer_is_named_with_its_instance() {
     let rules = &mutant("done-before-chosen").unwrap().rules;
-    let failure = is_found("a wrong answer", &Options::default().with_rules(rules)).failure;
+    let (options, mut simulator) = (Options::default().with_rules(rules), Simulator::default());
+    // In some runs, another checker objects before the answers are compared.
+    let mut failures =
+        (1..200).filter_map(|seed| simulator.run(&Scenario::draw(seed), &options).failure);
+    let failure = failures.find(|failure| failure.what.contains("not true")).unwrap();
     let instance = failure.instance.unwrap();
     assert!(failure.what.contains(&format!("not true: at instance {instance}, ")), "{failure:?}");
 }
