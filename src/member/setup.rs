@@ -98,8 +98,7 @@ fn shrink(setup: &mut Setup, site: Site) {
         Site::FewReads => setup.reads = 4,
         Site::OneReadPerStep => capacities.read_weight = 1,
         Site::OneLocalRead => capacities.local_reads = 1,
-        // The buffer must hold a whole answer to a leader that catches up. `ShortResends` has shortened that already.
-        Site::FewEarlyDecrees => capacities.beyond_bytes = limits.resend,
+        Site::FewEarlyDecrees => capacities.beyond_bytes = 256,
         Site::FewOpenBytes => capacities.open_bytes = 1 << 10,
         // With less than a piece, a large command would never be taken.
         Site::FewPendingBytes => capacities.pending_bytes = 4 * PIECE,

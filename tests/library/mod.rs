@@ -3,6 +3,7 @@
 
 mod actors;
 mod applications;
+mod catch_up;
 mod cluster;
 pub(crate) mod common;
 mod config;

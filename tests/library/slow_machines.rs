@@ -215,6 +215,17 @@ fn a_follower_with_a_full_backlog_takes_all_that_it_has_asked_for() {
     assert!(took < SECOND / 2, "{took:?}");
 }
 
+/// The last page of an answer often overtakes others. A timeout after each such answer would add up to seconds.
+#[test]
+fn a_follower_catches_up_quickly_over_a_link_that_reorders() {
+    let mut settings = Settings { buggify: Buggify::of(SMALL_BACKLOG), ..members(3) };
+    settings.network.jitter = MILLI;
+    let mut cluster = Script::new(settings);
+    fall_behind(&mut cluster);
+    let took = cluster.until(|cluster| lag(cluster, 2) == 0);
+    assert!(took < SECOND / 2, "{took:?}");
+}
+
 /// It asks for more as soon as it has room, and does not wait for a heartbeat.
 #[test]
 fn a_follower_with_a_full_backlog_never_runs_dry() {

@@ -93,8 +93,9 @@ pub struct State {
     pub(super) executor: Executor,
     pub(super) snapshots: KnownSnapshots,
     pub(super) local_reads: LocalReads,
-    /// The leader that this one asks for decrees once its backlog has room, and the end of these decrees.
-    pub(super) postponed_catch_up: Option<(Id, Instance)>,
+    /// The next request to catch up: the peer to ask, and the instances. It is sent once this leader has all earlier
+    /// decrees, and its backlog has room.
+    pub(super) postponed_catch_up: Option<(Id, Range<Instance>)>,
     /// Invariant: between two steps, this is the executor's epoch.
     pub(super) seated: Seated<Leader>,
 }
@@ -580,9 +581,7 @@ impl Leader {
         state.learner.resume();
         self.advance(state, before, step);
         self.continue_campaign(state, step);
-        if let Some((peer, until)) = state.postponed_catch_up.take() {
-            self.catch_up(state, peer, until, step);
-        }
+        self.resume_catch_up(state, step);
     }
 
     /// Executes the decrees from `before` on, until the budget is spent. The rest becomes the backlog.
@@ -752,9 +751,11 @@ impl Leader {
         }
     }
 
-    /// Learns one page of chosen decrees. Asks for the next page only if this page had new decrees,
-    /// so that a repeated page does not start a second series of requests. Ignores decrees for which
-    /// the learner has no room, as if the message had been lost.
+    /// Learns one page of chosen decrees. Ignores decrees for which the learner has no room, as if the message had been
+    /// lost.
+    ///
+    /// The last page of an answer says if more is left. It may overtake other pages, so the next request waits for
+    /// those. A page without new decrees causes no request, because that would start a second series.
     pub(super) fn on_chosen(
         &self,
         state: &mut State,
@@ -765,7 +766,10 @@ impl Leader {
         step: &mut Step,
     ) {
         let before = state.learner.first_unchosen();
-        let lacked = state.learner.backlog_end();
+        let rest = span(first, &decrees).end..until;
+        if !rest.is_empty() && state.learner.backlog_end() < rest.start {
+            state.postponed_catch_up = Some((src, rest));
+        }
         let Setup { capacities, limits, .. } = &*self.setup;
         let decrees =
             state.learner.with_room(first, decrees, capacities.beyond_bytes, limits.resend);
@@ -773,8 +777,15 @@ impl Leader {
         self.close_proposals(state, span(first, &decrees));
         self.advance(state, before, step);
         self.continue_campaign(state, step);
-        if lacked < state.learner.backlog_end() {
-            self.catch_up(state, src, until, step);
+        self.resume_catch_up(state, step);
+    }
+
+    /// Sends the postponed request, if its time has come.
+    fn resume_catch_up(&self, state: &mut State, step: &mut Step) {
+        let State { postponed_catch_up, learner, .. } = state;
+        let due = postponed_catch_up.take_if(|(_, rest)| rest.start <= learner.backlog_end());
+        if let Some((peer, rest)) = due {
+            self.catch_up(state, peer, rest.end, step);
         }
     }
 
@@ -784,10 +795,16 @@ impl Leader {
         if from >= until {
             return;
         }
-        if state.learner.backlog_is_below(self.setup.capacities.beyond_bytes) {
-            step.send(peer, Message::CatchUp { from, until });
-        } else {
-            state.postponed_catch_up = Some((peer, until));
+        match &state.postponed_catch_up {
+            // Pages of the last answer are missing. A request for more than these would start a second series.
+            Some((_, rest)) if from < rest.start => {
+                step.send(peer, Message::CatchUp { from, until: until.min(rest.start) });
+            }
+            _ if state.learner.backlog_is_below(self.setup.capacities.beyond_bytes) => {
+                state.postponed_catch_up = None;
+                step.send(peer, Message::CatchUp { from, until });
+            }
+            _ => state.postponed_catch_up = Some((peer, from..until)),
         }
     }
 }

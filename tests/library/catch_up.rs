@@ -1,0 +1,130 @@
+//! Tests when a leader that has fallen behind asks for decrees, and for which.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::common::{environment, identity_of};
+use super::peers::{ACCEPTOR, Peers};
+use crate::host::prepared::Prepared;
+use crate::host::readers::{Desk, Readers, Wanted};
+use crate::membership::party::Party;
+use crate::model::simulation::cluster::environment::VirtualClock;
+use crate::paxos::{
+    AcceptorSet, Answer, AnyStateMachine, Ballot, Decree, Done, Instance, Leader, LeaderId, Limits,
+    Members, Message, Node, Quorums, Role, Saving, Setup, Start, Timing,
+};
+use crate::storage::journal::MemoryJournal;
+use crate::wire::me::Me;
+
+const PRIMARY: Party = Party::Leader(LeaderId(0));
+const FOLLOWER: Party = Party::Leader(LeaderId(1));
+const RELAY: Party = Party::Leader(LeaderId(2));
+
+/// The end of the primary's log.
+const END: u64 = 100;
+/// After this time without a page, the follower takes the rest of an answer for lost.
+const TIMEOUT: Duration = Duration::from_millis(100);
+
+/// Starts a follower without timers, for which each page is full. It has asked the primary for the whole log.
+/// Also returns the desk at which its program orders views.
+fn laggard() -> (Peers, Arc<Desk>) {
+    let id = |party: Party| party.id().unwrap();
+    let leaders = [PRIMARY, FOLLOWER, RELAY].map(id).to_vec();
+    let members = Members::new(leaders, vec![id(ACCEPTOR)], Quorums::Majority).unwrap();
+    let role = Role::Leader(Leader {
+        me: LeaderId(1),
+        start: Start::Follow,
+        asks: AcceptorSet::all(1),
+        backlog: Vec::new(),
+        machine: AnyStateMachine::default(),
+        setup: Arc::new(Setup::new(members, Limits { page: 1, ..Limits::default() })),
+    });
+    let node = Node::new(role, Saving::Changes, Timing::NEVER);
+    let identity = identity_of(&[("n1", true, true), ("n2", true, false), ("n3", true, false)]);
+    let me = Me::new(FOLLOWER, Arc::new(identity));
+    let environment = environment(&VirtualClock::default(), 1);
+    let mut prepared = Prepared::new(me, node, MemoryJournal::default(), &environment);
+    let readers = Readers::new(7);
+    let desk = Arc::clone(&readers.desk);
+    prepared.services.leader.as_mut().unwrap().readers = readers;
+    let mut peers = Peers::of(prepared);
+    assert_eq!(request(&mut peers, PRIMARY, heartbeat()), Some(0..END));
+    (peers, desk)
+}
+
+fn heartbeat() -> Message {
+    Message::Heartbeat { ballot: Ballot { round: 1, leader: LeaderId(0) }, chosen: Instance(END) }
+}
+
+/// A page with one decree. The last page of an answer names the end of the request, and each other one its own end.
+fn page(instance: u64, until: u64) -> Message {
+    let decrees = [Decree::Noop].into_iter().collect();
+    Message::Chosen { first: Instance(instance), decrees, until: Instance(until) }
+}
+
+/// Delivers a message, and returns the instances for which the follower then asks.
+fn request(peers: &mut Peers, from: Party, message: Message) -> Option<Range<u64>> {
+    peers.hear(from, message);
+    let mut requests = peers.said().into_iter().filter_map(|message| match message {
+        Message::CatchUp { from, until } => Some(from.0..until.0),
+        _ => None,
+    });
+    let first = requests.next();
+    assert_eq!(requests.next(), None);
+    first
+}
+
+#[test]
+fn the_next_request_follows_the_whole_answer_in_any_order() {
+    let answer = [page(0, 1), page(1, 2), page(2, END)];
+    for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+        let (mut peers, _) = laggard();
+        let mut deliver = |index: usize| request(&mut peers, PRIMARY, answer[index].clone());
+        assert_eq!(order.map(&mut deliver), [None, None, Some(3..END)], "{order:?}");
+        assert_eq!(order.map(&mut deliver), [None, None, None], "{order:?} again");
+    }
+}
+
+#[test]
+fn a_lost_page_starts_no_second_series_of_requests() {
+    let (mut peers, _) = laggard();
+    assert_eq!(request(&mut peers, PRIMARY, page(0, 1)), None);
+    assert_eq!(request(&mut peers, PRIMARY, page(2, END)), None);
+    peers.wait(TIMEOUT);
+    assert_eq!(request(&mut peers, PRIMARY, heartbeat()), Some(1..3));
+    assert_eq!(request(&mut peers, PRIMARY, page(1, 2)), Some(3..END));
+    assert_eq!(request(&mut peers, PRIMARY, page(2, 3)), None);
+}
+
+#[test]
+fn a_heartbeat_repeats_no_request_while_pages_arrive() {
+    let (mut peers, _) = laggard();
+    assert_eq!(request(&mut peers, PRIMARY, page(0, 1)), None);
+    assert_eq!(request(&mut peers, PRIMARY, heartbeat()), None);
+    peers.wait(TIMEOUT);
+    assert_eq!(request(&mut peers, PRIMARY, heartbeat()), Some(1..END));
+}
+
+#[test]
+fn the_answer_of_a_relay_repeats_no_request_while_pages_arrive() {
+    // The follower turns to the relay each time that it repeats its read.
+    let relay_answer = |peers: &mut Peers| {
+        peers.wait(TIMEOUT);
+        let id = peers.said().into_iter().find_map(|message| match message {
+            Message::Request(read) if read.view().is_relayed_read() => Some(read.id),
+            _ => None,
+        });
+        let done = Done { instance: Instance(END), position: 0, answer: Answer::Reply([].into()) };
+        Message::Reply { id: id.unwrap(), done }
+    };
+    let (mut peers, desk) = laggard();
+    let _order = desk.order(Wanted::Current);
+    peers.wait(Duration::ZERO);
+
+    let answer = relay_answer(&mut peers);
+    assert_eq!(request(&mut peers, RELAY, page(0, 1)), None);
+    assert_eq!(request(&mut peers, RELAY, answer), None);
+    let answer = relay_answer(&mut peers);
+    assert_eq!(request(&mut peers, RELAY, answer), Some(1..END));
+}
