@@ -1,5 +1,6 @@
 //! Tests of snapshots on disk, and of their transfer between leaders.
 
+use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -473,6 +474,51 @@ fn lost_pieces_are_soon_requested_again_while_their_sender_offers_the_file() {
         fetch.offered_by(Id::from(0));
     }
     assert!(fetch.due() < began + Duration::from_secs(4) && !fetch.is_stuck());
+}
+
+/// A fetch of this number of pieces into a file that takes all writes.
+fn fetch_of(pieces: u64, now: Instant) -> Fetch {
+    Fetch::new(Instance(9), pieces * PIECE, Box::new(FailsOnce(true)), Id::from(0), now)
+}
+
+/// The link takes a second for a piece, and loses nothing. Each needless request delays all later pieces.
+#[test]
+fn offers_do_not_hurry_a_fetch_over_a_slow_link() {
+    let began = Instant::now();
+    let mut fetch = fetch_of(20, began);
+    let mut link = VecDeque::new();
+    for tenths in 1..=2000 {
+        let now = began + tenths * Duration::from_millis(100);
+        if let Some(Transfer::Ask { at, pieces, .. }) = fetch.next_question(now) {
+            link.extend((0..pieces.into()).map(|piece: u64| at + piece * PIECE));
+        }
+        if let Some(at) = (tenths % 10 == 0).then(|| link.pop_front()).flatten() {
+            fetch.add(at, &[0; PIECE as usize], now).unwrap();
+        }
+        fetch.offered_by(Id::from(0));
+    }
+    assert!(fetch.is_whole(), "{} pieces have come", fetch.has_come() / PIECE);
+}
+
+#[test]
+fn only_a_first_fetch_that_has_got_little_gives_way_soon() {
+    let began = Instant::now();
+    let stuck_after = |mut fetch: Fetch, pieces| {
+        for piece in 0..pieces {
+            fetch.next_question(began);
+            fetch.add(piece * PIECE, &[0; PIECE as usize], began).unwrap();
+        }
+        let mut now = began;
+        while !fetch.is_stuck() {
+            now = fetch.due();
+            fetch.next_question(now);
+        }
+        now - began
+    };
+    let soon = Duration::from_secs(1);
+    assert!(stuck_after(fetch_of(100, began), 63) < soon);
+    assert!(stuck_after(fetch_of(100, began), 64) > 3 * soon);
+    assert!(stuck_after(fetch_of(100, began).patient(), 0) > 3 * soon);
 }
 
 /// A state machine whose snapshots take until the gate is opened, but no longer than `patience`.

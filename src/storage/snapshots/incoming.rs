@@ -127,8 +127,8 @@ impl Snapshotter {
                 let is_second_try = matches!(self.incoming.take(), Some(Incoming::Fetch(_)));
                 self.setbacks.until = until;
                 let file = self.setbacks.on_write(dir.begin(until))?;
-                let mut fetch = Fetch::new(until, bytes, file, from, now).buggified(dir.buggify());
-                fetch.is_second_try = is_second_try;
+                let fetch = Fetch::new(until, bytes, file, from, now).buggified(dir.buggify());
+                let fetch = if is_second_try { fetch.patient() } else { fetch };
                 self.incoming = Some(Incoming::Fetch(fetch));
             }
             // Otherwise this leader would offer the same damaged file until its next snapshot is due.

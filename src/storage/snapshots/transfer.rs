@@ -27,9 +27,10 @@ pub(super) const LONGEST_WAIT: Duration = Duration::from_secs(3);
 /// datagrams lose every other piece.
 const WAIT_AFTER_OFFER: Duration = Duration::from_millis(400);
 
-/// A fetch of which less than so many bytes have come is given up for another offer once it waits this long.
-const LITTLE: u64 = 1 << 20;
+/// The wait at which a fetch gives way to another offer, as long as it has got less than [`CHEAP_BYTES`].
 const SHORT_WAIT: Duration = Duration::from_millis(800);
+/// So many bytes are soon fetched again.
+const CHEAP_BYTES: u64 = 1 << 20;
 
 /// A message about a snapshot file, between two leaders, or between a leader and a client that makes a backup.
 ///
@@ -105,8 +106,12 @@ pub struct Fetch {
     due: Instant,
     /// True if the sender has said that it no longer has the file.
     is_gone: bool,
-    /// True if this fetch has taken the place of one that was stuck. On a very slow link, each would be given up early.
-    pub(super) is_second_try: bool,
+    /// The wait at which this fetch gives way to another offer.
+    patience: Duration,
+    /// The time at which the last piece has arrived, new or not.
+    last_piece_at: Instant,
+    /// True if the link has taken longer than [`WAIT_AFTER_OFFER`] for a piece. Then pieces are late rather than lost.
+    is_link_slow: bool,
 }
 
 impl Fetch {
@@ -125,8 +130,15 @@ impl Fetch {
             wait: FIRST_WAIT,
             due: now,
             is_gone: false,
-            is_second_try: false,
+            patience: SHORT_WAIT,
+            last_piece_at: now,
+            is_link_slow: false,
         }
+    }
+
+    /// For a fetch that takes the place of a stuck one. On a very slow link, each would otherwise give way to the next.
+    pub fn patient(self) -> Self {
+        Fetch { patience: LONGEST_WAIT, ..self }
     }
 
     pub fn buggified(self, buggify: Buggify) -> Self {
@@ -156,8 +168,10 @@ impl Fetch {
         if self.wait > FIRST_WAIT {
             self.from = from;
         }
-        let excess = self.wait.saturating_sub(WAIT_AFTER_OFFER);
-        (self.wait, self.due) = (self.wait - excess, self.due - excess);
+        if !self.is_link_slow {
+            let excess = self.wait.saturating_sub(WAIT_AFTER_OFFER);
+            (self.wait, self.due) = (self.wait - excess, self.due - excess);
+        }
     }
 
     /// Notes that a leader no longer has the file.
@@ -167,9 +181,7 @@ impl Fetch {
 
     /// True if the file is gone, or if several requests in a row got no answer.
     pub fn is_stuck(&self) -> bool {
-        let is_cheap = self.at < LITTLE && !self.is_second_try;
-        let patience = if is_cheap { SHORT_WAIT } else { LONGEST_WAIT };
-        !self.is_whole() && self.is_gone || self.wait >= patience
+        !self.is_whole() && self.is_gone || self.wait >= self.patience
     }
 
     pub fn is_whole(&self) -> bool {
@@ -198,6 +210,9 @@ impl Fetch {
     pub fn add(&mut self, at: u64, bytes: &[u8], now: Instant) -> io::Result<()> {
         let expected = self.piece_size.min(self.bytes.saturating_sub(at));
         let is_piece = at.is_multiple_of(self.piece_size) && bytes.len() as u64 == expected;
+        // A second copy that comes long after the first has waited behind it on the link.
+        self.is_link_slow |= at < self.at && now > self.last_piece_at + WAIT_AFTER_OFFER;
+        self.last_piece_at = now;
         if !is_piece || at < self.at || at >= self.asked || self.beyond.contains(&at) {
             return Ok(());
         }
@@ -207,6 +222,9 @@ impl Fetch {
         self.beyond.insert(at);
         while self.beyond.remove(&self.at) {
             self.at += self.piece_size;
+        }
+        if self.at >= CHEAP_BYTES {
+            self.patience = LONGEST_WAIT;
         }
         let wait = if self.is_whole() { Duration::ZERO } else { FIRST_WAIT };
         (self.wait, self.due) = (FIRST_WAIT, now + wait);
