@@ -102,6 +102,7 @@ impl Leader {
             true => read.query.id == query.id,
             false => self.others().any(|other| other == client),
         });
+        debug_assert!(relayed.len() <= self.others().count(), "too many relayed reads wait");
         let read = relayed.entry(peer).or_insert_with(|| LocalRead::new(peer, query));
         read.index = (step.rules.relays_with)(read.index);
         match read.index {
