@@ -21,7 +21,7 @@ use crate::paxos::Limits;
 pub(super) const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pause of the probe if snapshots come early. Each long fault then sees a new snapshot.
-pub(super) const BRISK_PAUSE: Duration = Duration::from_millis(40);
+const BRISK_PAUSE: Duration = Duration::from_millis(40);
 
 /// The clients of a run send about this many bytes at the most, so that no single run takes long.
 const MAX_BYTES: u64 = 1 << 20;
@@ -46,8 +46,7 @@ pub(super) fn draw(
         cluster.store_limit = Some(magnitude(random, 100, 10_000));
     }
     let backup_pause = Duration::from_millis(if theme == Theme::Duel { 100 } else { 2_000 });
-    let has_early_snapshots = cluster.limits.snapshot < 3_000;
-    let probe_pause = if has_early_snapshots { BRISK_PAUSE } else { Pace::PROBE.pause };
+    let probe_pause = if has_early_snapshots(cluster) { BRISK_PAUSE } else { Pace::PROBE.pause };
     let mut load = Load {
         clients: if theme == Theme::Duel {
             random.usize(2..=4)
@@ -180,4 +179,9 @@ fn draw_pace(random: &mut Rng, theme: Theme) -> Pace {
         named,
         bursts: Vec::new(),
     }
+}
+
+/// Returns true if a few seconds of the probe's commands lead to a snapshot.
+pub(super) fn has_early_snapshots(cluster: &Settings) -> bool {
+    cluster.limits.snapshot < 3_000
 }

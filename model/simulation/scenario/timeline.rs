@@ -5,7 +5,7 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use super::Theme;
-use super::features::BRISK_PAUSE;
+use super::features::has_early_snapshots;
 use super::hardware::draw_noise;
 use crate::member::run::QUEUE;
 use crate::model::lab::chaos::plan::Mistake;
@@ -442,7 +442,7 @@ impl Timeline<'_> {
     /// Returns true if a laggard soon needs a snapshot, two leaders can send one, and somebody waits for the laggard.
     fn may_show_stuck_fetch(&self) -> bool {
         let cluster = self.cluster;
-        let makes_snapshots = self.load.probe_pause == Some(BRISK_PAUSE);
+        let makes_snapshots = has_early_snapshots(cluster) && self.load.probe_pause.is_some();
         makes_snapshots && self.leaders() >= 3 && cluster.has_readers
     }
 
