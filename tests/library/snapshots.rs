@@ -473,7 +473,7 @@ fn lost_pieces_are_soon_requested_again_while_their_sender_offers_the_file() {
         assert!(fetch.next_question(fetch.due()).is_some());
         fetch.offered_by(Id::from(0));
     }
-    assert!(fetch.due() < began + Duration::from_secs(4) && !fetch.is_stuck());
+    assert!(fetch.due() < began + Duration::from_secs(4));
 }
 
 /// A fetch of this number of pieces into a file that takes all writes.
@@ -501,24 +501,34 @@ fn offers_do_not_hurry_a_fetch_over_a_slow_link() {
 }
 
 #[test]
-fn only_a_first_fetch_that_has_got_little_gives_way_soon() {
+fn a_fetch_gives_way_soon_unless_it_has_got_much_or_its_link_may_be_slow() {
     let began = Instant::now();
-    let stuck_after = |mut fetch: Fetch, pieces| {
-        for piece in 0..pieces {
-            fetch.next_question(began);
-            fetch.add(piece * PIECE, &[0; PIECE as usize], began).unwrap();
-        }
+    // Returns the milliseconds of silence after these pieces. Late offers of the same file make no difference.
+    let patience = |mut fetch: Fetch, pieces: u64, gap: u64| {
         let mut now = began;
-        while !fetch.is_stuck() {
-            now = fetch.due();
+        for piece in 0..pieces {
             fetch.next_question(now);
+            now += Duration::from_millis(gap);
+            fetch.add(piece * PIECE, &[0; PIECE as usize], now).unwrap();
         }
-        now - began
+        (0..5000).find(|&millis| {
+            let now = now + Duration::from_millis(millis);
+            fetch.next_question(now);
+            fetch.offered_by(Id::from(0));
+            fetch.is_stuck(now)
+        })
     };
-    let soon = Duration::from_secs(1);
-    assert!(stuck_after(fetch_of(100, began), 63) < soon);
-    assert!(stuck_after(fetch_of(100, began), 64) > 3 * soon);
-    assert!(stuck_after(fetch_of(100, began).patient(), 0) > 3 * soon);
+    let first_try = || fetch_of(100, began);
+    assert_eq!(patience(first_try(), 0, 0), Some(700));
+    assert_eq!(patience(first_try(), 63, 1), Some(700));
+    assert_eq!(patience(first_try(), 64, 1), Some(3000));
+    assert_eq!(patience(first_try(), 1, 600), Some(1200));
+    assert_eq!(patience(first_try().second_try(), 0, 0), Some(3000));
+    assert_eq!(patience(first_try().second_try(), 1, 1), Some(700));
+    assert!(
+        !first_try().is_stuck(began + Duration::from_secs(9)),
+        "a paused leader must ask first"
+    );
 }
 
 /// A state machine whose snapshots take until the gate is opened, but no longer than `patience`.

@@ -113,7 +113,7 @@ impl Snapshotter {
             (Transfer::Offer { until, bytes }, incoming) if until > known => {
                 match incoming {
                     // The leaders that had this snapshot may have deleted it.
-                    Some(Incoming::Fetch(fetch)) if fetch.is_stuck() => {
+                    Some(Incoming::Fetch(fetch)) if fetch.is_stuck(now) => {
                         dir.remove(Form::Fetched, fetch.until());
                     }
                     // A later state saves the increments in between, and may not have what the machine refuses.
@@ -128,7 +128,7 @@ impl Snapshotter {
                 self.setbacks.until = until;
                 let file = self.setbacks.on_write(dir.begin(until))?;
                 let fetch = Fetch::new(until, bytes, file, from, now).buggified(dir.buggify());
-                let fetch = if is_second_try { fetch.patient() } else { fetch };
+                let fetch = if is_second_try { fetch.second_try() } else { fetch };
                 self.incoming = Some(Incoming::Fetch(fetch));
             }
             // Otherwise this leader would offer the same damaged file until its next snapshot is due.

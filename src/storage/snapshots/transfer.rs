@@ -27,8 +27,9 @@ pub(super) const LONGEST_WAIT: Duration = Duration::from_secs(3);
 /// datagrams lose every other piece.
 const WAIT_AFTER_OFFER: Duration = Duration::from_millis(400);
 
-/// The wait at which a fetch gives way to another offer, as long as it has got less than [`CHEAP_BYTES`].
-const SHORT_WAIT: Duration = Duration::from_millis(800);
+/// The shortest time without a piece after which a fetch gives way to another offer.
+const MIN_PATIENCE: Duration = Duration::from_millis(700);
+
 /// So many bytes are soon fetched again.
 const CHEAP_BYTES: u64 = 1 << 20;
 
@@ -106,10 +107,12 @@ pub struct Fetch {
     due: Instant,
     /// True if the sender has said that it no longer has the file.
     is_gone: bool,
-    /// The wait at which this fetch gives way to another offer.
-    patience: Duration,
-    /// The time at which the last piece has arrived, new or not.
+    /// True if this fetch has taken the place of one that was stuck.
+    is_second_try: bool,
+    /// The time at which the last piece has arrived, new or not, or else at which the fetch has begun.
     last_piece_at: Instant,
+    /// The longest time that a piece has taken, once one has arrived.
+    longest_gap: Option<Duration>,
     /// True if the link has taken longer than [`WAIT_AFTER_OFFER`] for a piece. Then pieces are late rather than lost.
     is_link_slow: bool,
 }
@@ -130,15 +133,16 @@ impl Fetch {
             wait: FIRST_WAIT,
             due: now,
             is_gone: false,
-            patience: SHORT_WAIT,
+            is_second_try: false,
             last_piece_at: now,
+            longest_gap: None,
             is_link_slow: false,
         }
     }
 
-    /// For a fetch that takes the place of a stuck one. On a very slow link, each would otherwise give way to the next.
-    pub fn patient(self) -> Self {
-        Fetch { patience: LONGEST_WAIT, ..self }
+    /// For a fetch that takes the place of one that was stuck.
+    pub fn second_try(self) -> Self {
+        Fetch { is_second_try: true, ..self }
     }
 
     pub fn buggified(self, buggify: Buggify) -> Self {
@@ -179,9 +183,22 @@ impl Fetch {
         self.is_gone |= from == self.from;
     }
 
-    /// True if the file is gone, or if several requests in a row got no answer.
-    pub fn is_stuck(&self) -> bool {
-        !self.is_whole() && self.is_gone || self.wait >= self.patience
+    /// True if the file is gone, or if several requests in a row got no answer for too long.
+    pub fn is_stuck(&self, now: Instant) -> bool {
+        let is_silent =
+            self.wait >= WAIT_AFTER_OFFER && now >= self.last_piece_at + self.patience();
+        !self.is_whole() && self.is_gone || is_silent
+    }
+
+    /// The time without a piece after which this fetch gives way to another offer.
+    fn patience(&self) -> Duration {
+        match self.longest_gap {
+            _ if self.at >= CHEAP_BYTES => LONGEST_WAIT,
+            Some(gap) => (2 * gap).clamp(MIN_PATIENCE, LONGEST_WAIT),
+            // On a very slow link, each fetch would otherwise give way to the next before its first piece.
+            None if self.is_second_try => LONGEST_WAIT,
+            None => MIN_PATIENCE,
+        }
     }
 
     pub fn is_whole(&self) -> bool {
@@ -210,9 +227,11 @@ impl Fetch {
     pub fn add(&mut self, at: u64, bytes: &[u8], now: Instant) -> io::Result<()> {
         let expected = self.piece_size.min(self.bytes.saturating_sub(at));
         let is_piece = at.is_multiple_of(self.piece_size) && bytes.len() as u64 == expected;
-        // A second copy that comes long after the first has waited behind it on the link.
-        self.is_link_slow |= at < self.at && now > self.last_piece_at + WAIT_AFTER_OFFER;
+        let gap = now.saturating_duration_since(self.last_piece_at);
         self.last_piece_at = now;
+        self.longest_gap = self.longest_gap.max(Some(gap));
+        // A second copy that comes long after the first has waited behind it on the link.
+        self.is_link_slow |= at < self.at && gap > WAIT_AFTER_OFFER;
         if !is_piece || at < self.at || at >= self.asked || self.beyond.contains(&at) {
             return Ok(());
         }
@@ -222,9 +241,6 @@ impl Fetch {
         self.beyond.insert(at);
         while self.beyond.remove(&self.at) {
             self.at += self.piece_size;
-        }
-        if self.at >= CHEAP_BYTES {
-            self.patience = LONGEST_WAIT;
         }
         let wait = if self.is_whole() { Duration::ZERO } else { FIRST_WAIT };
         (self.wait, self.due) = (FIRST_WAIT, now + wait);
