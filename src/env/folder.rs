@@ -335,6 +335,11 @@ impl Filling {
         Filling { written: hole, synced: hole, ..self }
     }
 
+    /// Makes the rest one piece. A journal that waits for this file has no syncs that a large piece could delay.
+    pub fn hurry(&mut self) {
+        self.piece = self.size;
+    }
+
     /// Writes the next piece of zeros, or syncs the piece that was written last. Returns true once the whole file is
     /// durable.
     pub fn step(&mut self) -> io::Result<bool> {
@@ -379,8 +384,8 @@ pub trait Maker: Debug + Send {
     /// Starts to fill a file with zeros. Callers must call [`finish`](Maker::finish) before they start the next file.
     fn begin(&mut self, filling: Filling) -> io::Result<()>;
 
-    /// Returns the file that was started last, and waits for it if necessary. If the file is not ready after the time
-    /// `most`, the result contains an error. Returns `None` if no file was started.
+    /// Returns the file that was started last. If necessary, [hurries](Filling::hurry) it and waits. If the file is not
+    /// ready after the time `most`, the result contains an error. Returns `None` if no file was started.
     fn finish(&mut self, most: Duration) -> Option<Made>;
 }
 
@@ -393,29 +398,37 @@ pub struct Helper(Option<Task>);
 #[derive(Debug)]
 struct Task {
     filled: Receiver<io::Result<Box<dyn Medium>>>,
-    stop: Arc<AtomicBool>,
+    signals: Arc<Signals>,
     /// The handle of the thread; `None` once the thread was joined.
     thread: Option<JoinHandle<()>>,
+}
+
+/// What the background thread is told between two of its system calls.
+#[derive(Debug, Default)]
+struct Signals {
+    hurry: AtomicBool,
+    stop: AtomicBool,
 }
 
 impl Maker for Helper {
     fn begin(&mut self, filling: Filling) -> io::Result<()> {
         let (tell, filled) = bounded(1);
-        let stop = Arc::new(AtomicBool::new(false));
-        let stopped = Arc::clone(&stop);
+        let signals = Arc::new(Signals::default());
+        let for_thread = Arc::clone(&signals);
         let body = move || {
-            if let Some(result) = fill(filling, &stopped) {
+            if let Some(result) = fill(filling, &for_thread) {
                 let _ = tell.send(result);
             }
         };
         let thread = Some(thread::Builder::new().name("synod-segment".to_owned()).spawn(body)?);
-        self.0 = Some(Task { filled, stop, thread });
+        self.0 = Some(Task { filled, signals, thread });
         Ok(())
     }
 
     fn finish(&mut self, most: Duration) -> Option<Made> {
         let task = self.0.as_ref()?;
         let late = task.filled.is_empty();
+        task.signals.hurry.store(true, Ordering::Relaxed);
         let file = match task.filled.recv_timeout(most) {
             Ok(file) => file,
             Err(RecvTimeoutError::Timeout) => {
@@ -435,8 +448,11 @@ impl Maker for Helper {
 }
 
 /// Fills a file with zeros. Returns `None` if the thread was stopped before the file was full.
-fn fill(mut filling: Filling, stopped: &AtomicBool) -> Option<io::Result<Box<dyn Medium>>> {
-    while !stopped.load(Ordering::Relaxed) {
+fn fill(mut filling: Filling, signals: &Signals) -> Option<io::Result<Box<dyn Medium>>> {
+    while !signals.stop.load(Ordering::Relaxed) {
+        if signals.hurry.load(Ordering::Relaxed) {
+            filling.hurry();
+        }
         match filling.step() {
             Ok(false) => {}
             Ok(true) => return Some(Ok(filling.into_file())),
@@ -455,9 +471,43 @@ fn fill(mut filling: Filling, stopped: &AtomicBool) -> Option<io::Result<Box<dyn
 
 impl Drop for Task {
     fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
+        self.signals.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A file whose syncs each take one permit, and fail once none is left.
+    #[derive(Debug)]
+    struct Rationed(Receiver<()>);
+
+    impl Medium for Rationed {
+        fn write_at(&mut self, _: usize, _: &[u8]) -> io::Result<()> {
+            Ok(())
+        }
+
+        fn sync(&mut self) -> io::Result<()> {
+            self.0.recv().map_err(io::Error::other)
+        }
+    }
+
+    #[test]
+    fn a_file_that_is_waited_for_needs_one_more_sync_at_most() {
+        let (permit, permits) = bounded(2);
+        let mut helper = Helper::default();
+        helper.begin(Filling::new(Box::new(Rationed(permits)), 16 * PIECE.usual)).unwrap();
+        let early = helper.finish(Duration::ZERO).unwrap();
+        assert_eq!(early.file.unwrap_err().kind(), io::ErrorKind::TimedOut);
+
+        // The thread may have begun the sync of the first piece.
+        permit.send(()).unwrap();
+        let _ = permit.send(());
+        drop(permit);
+        helper.finish(LONGEST_WAIT).unwrap().file.unwrap();
     }
 }

@@ -463,7 +463,11 @@ impl Maker for Scheduled {
     fn finish(&mut self, _: Duration) -> Option<Made> {
         let mut helper = std::mem::take(&mut *locked(&self.0.helper));
         let late = helper.filling.is_some();
-        while helper.filling.is_some() {
+        while let Some(filling) = &mut helper.filling {
+            // The thread has made its earlier calls before anybody waited.
+            if helper.time.as_ref().is_none_or(|(clock, at)| *at >= clock.elapsed()) {
+                filling.hurry();
+            }
             helper.step();
         }
         if let Some((clock, end)) = helper.time.take() {
