@@ -40,6 +40,7 @@ pub mod digests;
 pub mod disk_latency;
 pub mod divergence;
 pub mod gossip;
+pub mod handover;
 pub mod handshake;
 mod inbound;
 mod invariants;

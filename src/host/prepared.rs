@@ -9,6 +9,7 @@ use super::clients::Clients;
 use super::digests::Digests;
 use super::divergence::Divergence;
 use super::gossip::Gossip;
+use super::handover::Handover;
 use super::keep_alive::KeepAlive;
 use super::neighbour::Neighbour;
 use super::readers::Readers;
@@ -73,6 +74,7 @@ pub struct LeaderServices {
     pub readers: Readers,
     pub digests: Digests,
     pub backlog: Backlog,
+    pub handover: Handover,
 }
 
 impl<A, J> Prepared<A, J> {
@@ -88,6 +90,7 @@ impl<A, J> Prepared<A, J> {
                 readers: Readers::default(),
                 digests: Digests::default(),
                 backlog: Backlog::default(),
+                handover: Handover::default(),
             });
         }
         Prepared {

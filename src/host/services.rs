@@ -207,10 +207,9 @@ impl Services {
     /// deliver the input and then call again.
     pub(super) fn poll_snapshots(&mut self, view: View<'_>, out: &mut Outbox) -> Result<(), Stop> {
         let soundness = self.soundness();
-        match &mut self.leader {
-            Some(leader) => leader.snapshots.poll(soundness, view, out),
-            None => Ok(()),
-        }
+        let Some(leader) = &mut self.leader else { return Ok(()) };
+        leader.handover.poll(|| leader.snapshots.trouble().is_some(), view, out);
+        leader.snapshots.poll(soundness, view, out)
     }
 
     /// Sends the periodic messages that are due: requests for hashes of the peers' state machines, the backlog of a slow

@@ -16,6 +16,7 @@ use crate::host::clients::Clients;
 use crate::host::digests::Digests;
 use crate::host::divergence::Divergence;
 use crate::host::gossip::Gossip;
+use crate::host::handover::Handover;
 use crate::host::neighbour::Neighbour;
 use crate::host::prepared::{LeaderServices, Prepared, PreparedServices};
 use crate::host::readers::Readers;
@@ -231,6 +232,7 @@ impl<'a> Installation<'a> {
         let clock = ClockFile::open(self.environment.look_at_folder(&path));
         let services = LeaderServices {
             backlog: Backlog::default(),
+            handover: Handover::default(),
             clients: Clients::new(self.environment.buggify()),
             submitter: Submitter::new(self.environment, Some(clock)),
             snapshots: Snapshots::new(Snapshotter::new(folder), last),

@@ -5,6 +5,7 @@ use std::task::Waker;
 
 use super::script::{MILLI, SECOND, Script, members, scenario};
 use crate::env::buggify::{Buggify, Site};
+use crate::host::handover::MAX_WAIT;
 use crate::host::readers::{Order, Wanted};
 use crate::machine::kv::KvCommand;
 use crate::membership::party::RoleKind;
@@ -408,4 +409,65 @@ fn a_change_of_members_waits_for_a_snapshot_that_is_tried_again() {
     let healed_at = cluster.now();
     cluster.finish();
     assert!(cluster.now() - healed_at > RETRY_AFTER - SECOND);
+}
+
+/// Starts three members with room for a short log. The first is primary.
+fn with_little_memory() -> Script {
+    let buggify = Buggify::of([Site::LogSlack]);
+    let mut settings = Settings { buggify, store_limit: Some(1000), ..members(3) };
+    settings.limits.snapshot = 1000;
+    let mut cluster = Script::new(settings);
+    cluster.elect(0);
+    cluster
+}
+
+/// Writes until the primary's log has twice the store's limit and the slack. It must then wait for its snapshot.
+fn fill_log(cluster: &mut Script) {
+    while cluster.leader(0).learner().bytes() <= 2 * 1000 + 4096 {
+        put_bytes(cluster, 300);
+    }
+    assert_eq!(cluster.leader(0).snapshots().kept_until().0, 0);
+}
+
+#[test]
+fn a_primary_that_cannot_save_a_snapshot_hands_over_to_a_follower_that_can() {
+    let mut cluster = with_little_memory();
+    let elections = cluster.elections().len();
+    for member in &cluster.members[..2] {
+        member.roles[0].disk.refuse_snapshots(true);
+    }
+    fill_log(&mut cluster);
+    assert!(cluster.put() < SECOND / 2);
+    assert_eq!((cluster.primary(), cluster.elections().len()), (2, elections + 1));
+}
+
+#[test]
+fn a_primary_whose_snapshot_hangs_hands_over_to_a_follower_that_is_up() {
+    let mut cluster = with_little_memory();
+    let let_syncs_take = |cluster: &Script, time| {
+        let leader = &cluster.members[0].roles[0];
+        leader.disk.syncs_take(&leader.clock, time);
+    };
+    // Only the thread that writes the snapshot hangs.
+    let_syncs_take(&cluster, 3600 * SECOND);
+    while cluster.leader(0).snapshots().saving().is_none() {
+        put_bytes(&mut cluster, 300);
+    }
+    let_syncs_take(&cluster, MILLI);
+    fill_log(&mut cluster);
+    cluster.kill(1);
+    let took = cluster.until(|cluster| cluster.current_primary() == Some(2));
+    assert!((MAX_WAIT..MAX_WAIT + SECOND).contains(&took), "{took:?}");
+}
+
+#[test]
+fn no_election_follows_if_no_leader_can_save_a_snapshot() {
+    let mut cluster = with_little_memory();
+    let elections = cluster.elections().len();
+    for member in &cluster.members {
+        member.roles[0].disk.refuse_snapshots(true);
+    }
+    fill_log(&mut cluster);
+    cluster.pass(MAX_WAIT + SECOND);
+    assert_eq!(cluster.elections().len(), elections);
 }

@@ -41,7 +41,7 @@ pub struct Role {
     pub party: Party,
     pub kind: RoleKind,
     /// Each role has a clock of its own, because a sync of one role takes no time of the other.
-    pub(super) clock: VirtualClock,
+    pub clock: VirtualClock,
     pub(super) environment: Environment,
     pub disk: Disk,
     /// The way to a leader from clients in its process. They outlast its restarts here.

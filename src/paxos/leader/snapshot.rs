@@ -129,6 +129,12 @@ impl KnownSnapshots {
         self.kept.as_ref()
     }
 
+    /// The other leaders that are known to have a later durable snapshot than this one, in order.
+    pub fn leaders_ahead(&self) -> impl Iterator<Item = LeaderId> {
+        let ahead = self.others.iter().filter(|(_, until)| **until > self.kept_until());
+        ahead.map(|(leader, _)| *leader)
+    }
+
     /// The snapshot that the runtime must write to disk. Once this snapshot is durable, the runtime
     /// triggers [`Timer::Snapshot`].
     pub fn saving(&self) -> Option<&Arc<Snapshot>> {
