@@ -471,3 +471,19 @@ fn no_election_follows_if_no_leader_can_save_a_snapshot() {
     cluster.pass(MAX_WAIT + SECOND);
     assert_eq!(cluster.elections().len(), elections);
 }
+
+/// The pre-vote needs its answer, and no primary is left to tell it of the epoch.
+#[test]
+fn a_pre_vote_tells_an_acceptor_of_the_epoch_that_it_has_missed() {
+    let mut cluster = with_spare();
+    cluster.elect(0);
+    wait_until_all_know_each_other(&mut cluster);
+    cluster.kill(2);
+    cluster.change(Plan::Add(SPARE));
+    cluster.pass(SECOND);
+    let primary = cluster.primary();
+    cluster.kill(primary);
+    cluster.pass(SECOND);
+    cluster.start(2);
+    assert!(cluster.put() < SECOND);
+}
