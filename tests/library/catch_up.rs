@@ -5,15 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::common::{environment, identity_of};
-use super::peers::{ACCEPTOR, Peers};
+use super::host::{follower_with, setup};
+use super::peers::Peers;
 use crate::host::prepared::Prepared;
 use crate::host::readers::{Desk, Readers, Wanted};
 use crate::membership::party::Party;
 use crate::model::simulation::cluster::environment::VirtualClock;
-use crate::paxos::{
-    AcceptorSet, Answer, AnyStateMachine, Ballot, Decree, Done, Instance, Leader, LeaderId, Limits,
-    Members, Message, Node, Quorums, Role, Saving, Setup, Start, Timing,
-};
+use crate::paxos::{Answer, Ballot, Decree, Done, Instance, LeaderId, Limits, Message, Timing};
 use crate::storage::journal::MemoryJournal;
 use crate::wire::me::Me;
 
@@ -29,18 +27,7 @@ const TIMEOUT: Duration = Duration::from_millis(100);
 /// Starts a follower without timers, for which each page is full. It has asked the primary for the whole log.
 /// Also returns the desk at which its program orders views.
 fn laggard() -> (Peers, Arc<Desk>) {
-    let id = |party: Party| party.id().unwrap();
-    let leaders = [PRIMARY, FOLLOWER, RELAY].map(id).to_vec();
-    let members = Members::new(leaders, vec![id(ACCEPTOR)], Quorums::Majority).unwrap();
-    let role = Role::Leader(Leader {
-        me: LeaderId(1),
-        start: Start::Follow,
-        asks: AcceptorSet::all(1),
-        backlog: Vec::new(),
-        machine: AnyStateMachine::default(),
-        setup: Arc::new(Setup::new(members, Limits { page: 1, ..Limits::default() })),
-    });
-    let node = Node::new(role, Saving::Changes, Timing::NEVER);
+    let node = follower_with(setup(3, Limits { page: 1, ..Limits::default() }), Timing::NEVER);
     let identity = identity_of(&[("n1", true, true), ("n2", true, false), ("n3", true, false)]);
     let me = Me::new(FOLLOWER, Arc::new(identity));
     let environment = environment(&VirtualClock::default(), 1);

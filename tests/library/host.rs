@@ -82,11 +82,16 @@ fn me(party: Party) -> Me {
     Me::new(party, Arc::new(identity_of(&members)))
 }
 
-fn acceptor() -> Node {
+/// The settings of a cluster with this number of leaders, and one acceptor.
+pub(super) fn setup(leaders: u16, limits: Limits) -> Arc<Setup> {
     let id = |party: Party| party.id().unwrap();
-    let leaders = [0, 1].map(|place| id(leader(place)));
-    let members = Members::new(leaders.to_vec(), vec![id(ACCEPTOR)], Quorums::Majority).unwrap();
-    let setup = Arc::new(Setup::new(members, Limits::default()));
+    let leaders = (0..leaders).map(|place| id(leader(place))).collect();
+    let members = Members::new(leaders, vec![id(ACCEPTOR)], Quorums::Majority).unwrap();
+    Arc::new(Setup::new(members, limits))
+}
+
+fn acceptor() -> Node {
+    let setup = setup(2, Limits::default());
     let role = Role::Acceptor(Acceptor { me: AcceptorId(0), setup });
     Node::new(role, Saving::Changes, Timing::NEVER)
 }
@@ -365,12 +370,12 @@ impl Journal for Slow {
     }
 }
 
-/// The second leader, which starts as a follower.
+/// The second of two leaders, which starts as a follower.
 fn follower(timing: Timing) -> Node {
-    let id = |party: Party| party.id().unwrap();
-    let leaders = [0, 1].map(|place| id(leader(place)));
-    let members = Members::new(leaders.to_vec(), vec![id(ACCEPTOR)], Quorums::Majority).unwrap();
-    let setup = Arc::new(Setup::new(members, Limits::default()));
+    follower_with(setup(2, Limits::default()), timing)
+}
+
+pub(super) fn follower_with(setup: Arc<Setup>, timing: Timing) -> Node {
     let role = Role::Leader(Leader {
         me: LeaderId(1),
         start: Start::Follow,
