@@ -470,8 +470,9 @@ fn lost_pieces_are_soon_requested_again_while_their_sender_offers_the_file() {
     let began = Instant::now();
     let mut fetch = Fetch::new(Instance(9), 7, Box::new(FailsOnce(false)), Id::from(0), began);
     for _ in 0..10 {
-        assert!(fetch.next_question(fetch.due()).is_some());
-        fetch.offered_by(Id::from(0));
+        let now = fetch.due();
+        assert!(fetch.next_question(now).is_some());
+        fetch.offered_by(Id::from(0), now);
     }
     assert!(fetch.due() < began + Duration::from_secs(4));
 }
@@ -495,7 +496,7 @@ fn offers_do_not_hurry_a_fetch_over_a_slow_link() {
         if let Some(at) = (tenths % 10 == 0).then(|| link.pop_front()).flatten() {
             fetch.add(at, &[0; PIECE as usize], now).unwrap();
         }
-        fetch.offered_by(Id::from(0));
+        fetch.offered_by(Id::from(0), now);
     }
     assert!(fetch.is_whole(), "{} pieces have come", fetch.has_come() / PIECE);
 }
@@ -514,7 +515,7 @@ fn a_fetch_gives_way_soon_unless_it_has_got_much_or_its_link_may_be_slow() {
         (0..5000).find(|&millis| {
             let now = now + Duration::from_millis(millis);
             fetch.next_question(now);
-            fetch.offered_by(Id::from(0));
+            fetch.offered_by(Id::from(0), now);
             fetch.is_stuck(now)
         })
     };
@@ -529,6 +530,33 @@ fn a_fetch_gives_way_soon_unless_it_has_got_much_or_its_link_may_be_slow() {
         !first_try().is_stuck(began + Duration::from_secs(9)),
         "a paused leader must ask first"
     );
+}
+
+/// Each sender has another file, and offers it all the time. The link loses two of three pieces.
+#[test]
+fn two_senders_on_a_lossy_link_do_not_take_turns_for_ever() {
+    let mut turns = 0;
+    for seed in 0..10 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let began = Instant::now();
+        let mut now = began;
+        let mut fetch = fetch_of(1000, now);
+        while !fetch.is_whole() {
+            assert!(now < began + Duration::from_secs(900), "seed {seed}, after {turns} turns");
+            now += Duration::from_millis(50);
+            if let Some(Transfer::Ask { at, pieces, .. }) = fetch.next_question(now) {
+                for piece in (0..u64::from(pieces)).filter(|_| random.u8(..3) == 0) {
+                    fetch.add(at + piece * PIECE, &[0; PIECE as usize], now).unwrap();
+                }
+            }
+            fetch.offered_by(Id::from(0), now);
+            if fetch.is_stuck(now) {
+                turns += 1;
+                fetch = fetch_of(1000, now).second_try();
+            }
+        }
+    }
+    assert!(turns > 0, "no fetch has given way");
 }
 
 /// A state machine whose snapshots take until the gate is opened, but no longer than `patience`.

@@ -108,7 +108,7 @@ impl Snapshotter {
             (Transfer::Offer { until, bytes }, Some(Incoming::Fetch(fetch)))
                 if (until, bytes) == (fetch.until(), fetch.bytes()) =>
             {
-                fetch.offered_by(from);
+                fetch.offered_by(from, now);
             }
             (Transfer::Offer { until, bytes }, incoming) if until > known => {
                 match incoming {

@@ -109,6 +109,9 @@ pub struct Fetch {
     is_gone: bool,
     /// True if this fetch has taken the place of one that was stuck.
     is_second_try: bool,
+    began_at: Instant,
+    /// The last time at which a leader has offered this file again.
+    offered_at: Option<Instant>,
     /// The time at which the last piece has arrived, new or not, or else at which the fetch has begun.
     last_piece_at: Instant,
     /// The longest time that a piece has taken, once one has arrived.
@@ -134,6 +137,8 @@ impl Fetch {
             due: now,
             is_gone: false,
             is_second_try: false,
+            began_at: now,
+            offered_at: None,
             last_piece_at: now,
             longest_gap: None,
             is_link_slow: false,
@@ -168,7 +173,8 @@ impl Fetch {
 
     /// Remembers that another leader offers the same snapshot file. If the current leader does not answer, the next
     /// requests go to the other leader.
-    pub fn offered_by(&mut self, from: Id) {
+    pub fn offered_by(&mut self, from: Id, now: Instant) {
+        self.offered_at = Some(now);
         if self.wait > FIRST_WAIT {
             self.from = from;
         }
@@ -186,19 +192,25 @@ impl Fetch {
     /// True if the file is gone, or if several requests in a row got no answer for too long.
     pub fn is_stuck(&self, now: Instant) -> bool {
         let is_silent =
-            self.wait >= WAIT_AFTER_OFFER && now >= self.last_piece_at + self.patience();
+            self.wait >= WAIT_AFTER_OFFER && now >= self.last_piece_at + self.patience(now);
         !self.is_whole() && self.is_gone || is_silent
     }
 
     /// The time without a piece after which this fetch gives way to another offer.
-    fn patience(&self) -> Duration {
-        match self.longest_gap {
+    fn patience(&self, now: Instant) -> Duration {
+        let for_piece = match self.longest_gap {
             _ if self.at >= CHEAP_BYTES => LONGEST_WAIT,
             Some(gap) => (2 * gap).clamp(MIN_PATIENCE, LONGEST_WAIT),
             // On a very slow link, each fetch would otherwise give way to the next before its first piece.
             None if self.is_second_try => LONGEST_WAIT,
             None => MIN_PATIENCE,
+        };
+        if self.offered_at.is_none_or(|at| now >= at + for_piece) {
+            return for_piece;
         }
+        // The sender is alive, so the link loses pieces, and may lose those of another file too. If each run of losses
+        // ended a fetch, no large file would ever arrive. So wait for as long as it would take to get this far again.
+        for_piece.max(self.last_piece_at.saturating_duration_since(self.began_at))
     }
 
     pub fn is_whole(&self) -> bool {
