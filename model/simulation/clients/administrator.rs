@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
+use super::Load;
 use super::rival::Rival;
 use crate::client::census::Census;
 use crate::client::change::{Change, ChangeError, Changing};
@@ -88,6 +89,8 @@ pub struct Administrator {
     is_scripted: bool,
     /// The change that comes next, instead of a random one.
     next: Option<Plan>,
+    /// The time before which no change is a random one.
+    draws_from: Time,
     ongoing: Option<(Change, Changing)>,
     /// The plan of the ongoing change.
     plan: Option<Plan>,
@@ -113,19 +116,18 @@ fn roles(member: &MemberConfig) -> (bool, bool) {
 }
 
 impl Administrator {
-    pub(super) fn new(
-        cluster: &mut Cluster,
-        has_learners: bool,
-        random: Rng,
-    ) -> Result<Self, Failure> {
+    pub(super) fn new(cluster: &mut Cluster, load: &Load, random: Rng) -> Result<Self, Failure> {
         let all = cluster.parse(&cluster.settings.file_of_all_machines()).map_err(Failure::new)?;
+        let first_change = load.first_change.clone().unwrap_or_default();
+        let first_spare = cluster.settings.founders().len();
         Ok(Administrator {
             socket: cluster.connect(Holder::Administrator),
             random,
             machines: all.members,
-            has_learners,
+            has_learners: load.has_learners,
             is_scripted: false,
-            next: None,
+            next: load.first_change.is_some().then_some(Plan::Add(first_spare)),
+            draws_from: first_change.end,
             ongoing: None,
             plan: None,
             rival: None,
@@ -135,7 +137,7 @@ impl Administrator {
             is_hasty: false,
             is_repeated: false,
             protocol: VERSION,
-            begins_at: Time::ZERO,
+            begins_at: first_change.start,
             is_concluding: false,
         })
     }
@@ -143,7 +145,10 @@ impl Administrator {
     /// Creates an administrator who makes only the changes that a test [orders](Self::order), and no mistake.
     #[cfg(test)]
     pub fn scripted(cluster: &mut Cluster) -> Result<Self, Failure> {
-        Ok(Administrator { is_scripted: true, ..Self::new(cluster, false, Rng::with_seed(0))? })
+        Ok(Administrator {
+            is_scripted: true,
+            ..Self::new(cluster, &Load::default(), Rng::with_seed(0))?
+        })
     }
 
     /// Begins this change at once.
@@ -197,7 +202,7 @@ impl Administrator {
                 let change = self.prepare(cluster, plan)?;
                 cluster.note(|| format!("the administrator asks for {change}"));
                 // If the tool advises against the change, the next attempt forces it.
-                let is_forced = self.is_scripted || self.random.bool();
+                let is_forced = self.is_scripted || now < self.draws_from || self.random.bool();
                 self.say(
                     if is_forced { change.forced() } else { change },
                     &cluster.current_config,
@@ -279,6 +284,7 @@ impl Administrator {
         let relies = |member: &Member| member.has_damaged_snapshot || member.software.is_ailing;
         may_change(cluster)
             && self.next.is_none()
+            && cluster.now() >= self.draws_from
             && !self.is_scripted
             && !self.is_concluding
             && !cluster.members.iter().any(relies)

@@ -26,6 +26,7 @@ pub mod rival;
 pub mod watcher;
 pub mod workload;
 
+use std::ops::Range;
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -44,6 +45,7 @@ use super::checkers::Checkers;
 use super::checkers::progress::Wait;
 use super::cluster::Cluster;
 use super::cluster::endpoint::Place;
+use super::cluster::environment::Time;
 use super::cluster::keys::Holder;
 use super::cluster::turn::Turn;
 use super::failure::{Failure, fail};
@@ -72,6 +74,8 @@ pub struct Load {
     /// True if the administrator lets new members begin as learners, and tells primaries to hand over. There is an
     /// administrator whenever there are spare machines.
     pub has_learners: bool,
+    /// The administrator adds a member at the start of this time, and makes no other change before its end.
+    pub first_change: Option<Range<Time>>,
     /// True if somebody tries to remove members that the cluster cannot spare.
     pub has_reckless_administrator: bool,
 }
@@ -135,12 +139,17 @@ impl Clients {
                 .backup_pause
                 .map(|pause| BackupClient::new(cluster, pause, random.fork())),
             administrator: has_spares
-                .then(|| Administrator::new(cluster, load.has_learners, random.fork()))
+                .then(|| Administrator::new(cluster, load, random.fork()))
                 .transpose()?,
             operator: load.has_operator.then(|| {
                 let commands =
                     Commands::new(operator_number, Holder::Writer, &mix.plain(), cluster);
-                Operator::new(cluster, commands, random.fork())
+                Operator::new(
+                    cluster,
+                    commands,
+                    load.has_stranger.then_some(foreign),
+                    random.fork(),
+                )
             }),
             reckless: load
                 .has_reckless_administrator

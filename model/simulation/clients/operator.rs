@@ -37,6 +37,8 @@ const LINGERING: [&str; 3] = ["refused", "disk", "clock"];
 #[derive(Clone, Debug)]
 enum Tool {
     Status,
+    /// Asks for the status with the file of another cluster.
+    ForeignStatus,
     Members,
     Log,
     WaitForVersion,
@@ -53,6 +55,7 @@ enum Tool {
 #[derive(Debug)]
 enum Output {
     Status { health: Health, all_answer: bool },
+    ForeignStatus { verdict: HealthState, some_answer: bool },
     Members(Box<MemberList>),
     Log(Instance, Vec<(Decree, bool)>),
     VersionIsActive,
@@ -64,6 +67,8 @@ pub struct Operator {
     /// Each tool has a new socket, so that it gets no answers to another one's questions.
     socket: Socket,
     commands: Commands,
+    /// The file of another cluster with the same addresses, which the operator sometimes takes by mistake.
+    foreign: Option<ClusterConfig>,
     random: Rng,
     call: Option<Call<Option<Output>>>,
     begins_at: Time,
@@ -76,10 +81,16 @@ pub struct Operator {
 }
 
 impl Operator {
-    pub(super) fn new(cluster: &mut Cluster, commands: Commands, random: Rng) -> Self {
+    pub(super) fn new(
+        cluster: &mut Cluster,
+        commands: Commands,
+        foreign: Option<ClusterConfig>,
+        random: Rng,
+    ) -> Self {
         Operator {
             socket: cluster.connect(Holder::Writer),
             commands,
+            foreign,
             random,
             call: None,
             begins_at: Time::ZERO,
@@ -144,17 +155,21 @@ impl Operator {
                 let is_read = self.commands.is_read(&command);
                 Tool::Send { command, is_read, is_named: self.random.bool() }
             }
+            7 | 8 if self.foreign.is_some() => Tool::ForeignStatus,
             _ => Tool::Status,
         };
-        let config = cluster.current_config.clone();
+        let file = match (&tool, &self.foreign) {
+            (Tool::ForeignStatus, Some(foreign)) => foreign.clone(),
+            _ => cluster.current_config.clone(),
+        };
+        let config = file.clone();
         self.socket = cluster.connect(Holder::Writer);
         self.socket.endpoint.learn(config.parties());
         self.closed_epochs = checkers.steps.closed();
         let socket = self.socket.clone();
         let client = self.commands.client;
         let run = move |net| tool.run(net, &config, &socket, client);
-        self.call =
-            Some(Call::new(&self.socket, &cluster.current_config, run).map_err(Failure::new)?);
+        self.call = Some(Call::new(&self.socket, &file, run).map_err(Failure::new)?);
         Ok(())
     }
 
@@ -168,6 +183,11 @@ impl Operator {
         match output {
             Output::Status { health, all_answer } => {
                 self.check_status(&health, all_answer, cluster)?
+            }
+            Output::ForeignStatus { verdict, some_answer } => {
+                if some_answer || verdict == HealthState::Healthy {
+                    fail!("status takes the members for those of another cluster");
+                }
             }
             Output::Members(list) => {
                 if list.confirmed && list.epoch < self.closed_epochs {
@@ -238,6 +258,13 @@ impl Tool {
                 let all_answer =
                     checkup.found.iter().all(|(_, found)| matches!(found, Found::Up(_)));
                 Some(Output::Status { health: checkup.health(config), all_answer })
+            }
+            Tool::ForeignStatus => {
+                let status = status(net);
+                let checkup = status.check_up(TIMEOUT).ok()?;
+                let some_answer = matches!(status.primary(TIMEOUT), Ok(Some(_)))
+                    || checkup.found.iter().any(|(_, found)| matches!(found, Found::Up(_)));
+                Some(Output::ForeignStatus { verdict: checkup.health(config).verdict, some_answer })
             }
             Tool::Members => {
                 MemberList::ask_over(net, config, TIMEOUT).ok().map(Box::new).map(Output::Members)

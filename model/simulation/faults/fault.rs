@@ -105,6 +105,7 @@ impl Fault {
             ),
             Fault::Slow(own, sync) => Fault::Slow(aim(*own), *sync),
             Fault::Full(own) => Fault::Full(aim(*own)),
+            Fault::NoSnapshots(own) => Fault::NoSnapshots(aim(*own)),
             Fault::DamageSnapshot(own) => Fault::DamageSnapshot(aim(*own)),
             Fault::Panics(own) => Fault::Panics(aim(*own)),
             other => other.clone(),

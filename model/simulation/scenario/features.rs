@@ -21,7 +21,7 @@ use crate::paxos::Limits;
 pub(super) const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pause of the probe if snapshots come early. Each long fault then sees a new snapshot.
-const BRISK_PAUSE: Duration = Duration::from_millis(40);
+pub(super) const BRISK_PAUSE: Duration = Duration::from_millis(40);
 
 /// The clients of a run send about this many bytes at the most, so that no single run takes long.
 const MAX_BYTES: u64 = 1 << 20;
@@ -65,6 +65,7 @@ pub(super) fn draw(
         has_watcher: one_in(random, 3),
         has_operator: one_in(random, 3),
         has_learners: cluster.has_spares() && !one_in(random, 3),
+        first_change: None,
         // The tool takes a member that is very slow for one that is down.
         has_reckless_administrator: theme == Theme::Storms
             && !cluster.has_spares()

@@ -3,6 +3,7 @@
 //! A seed has a [`Theme`], which decides where the run spends its time. Features are drawn apart from that, so every seed
 //! may have every feature.
 
+mod coincidence;
 mod features;
 pub mod hardware;
 pub mod shrinking;
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
+use self::coincidence::Coincidence;
 use super::checkers::Expectations;
 use super::clients::Load;
 use super::clients::workload::AnyWorkload;
@@ -82,7 +84,11 @@ impl Scenario {
         let mut cluster = hardware::draw(random, theme, changes_members);
         let mut load = features::draw(random, theme, &mut cluster, application);
         hardware::draw_processors(random, &mut cluster, &mut load);
-        let (faults, healed_at) = timeline::draw(random, theme, &cluster, &load);
+        let coincidence = Coincidence::of(seed, theme, &cluster, &load);
+        if let Some(coincidence) = coincidence {
+            coincidence.prepare(random, &mut cluster, &mut load);
+        }
+        let (faults, healed_at) = timeline::draw(random, theme, coincidence, &cluster, &load);
         if theme != Theme::Duel && !one_in(random, 4) {
             load.pace.bursts = timeline::bursts(random, &faults);
         }

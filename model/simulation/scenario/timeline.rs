@@ -1,10 +1,12 @@
 //! Draws the faults of a run, as one episode after the other.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use fastrand::Rng;
 
 use super::Theme;
+use super::coincidence::Coincidence;
 use super::features::has_early_snapshots;
 use super::hardware::draw_noise;
 use crate::member::run::QUEUE;
@@ -33,6 +35,9 @@ const MISTAKE_LENGTH: Duration = Duration::from_secs(6);
 /// A time that is longer than the usual bound on progress.
 const OUTAGE_LENGTH: Duration = Duration::from_secs(6);
 
+/// The time that belongs to the change of [`Coincidence::MissedEpoch`], and to the outage after it.
+pub(super) const MISSED_CHANGE: Range<Time> = Duration::from_millis(2_100)..Duration::from_secs(12);
+
 struct Timeline<'a> {
     random: &'a mut Rng,
     cluster: &'a Settings,
@@ -50,11 +55,12 @@ struct Timeline<'a> {
 pub(super) fn draw(
     random: &mut Rng,
     theme: Theme,
+    coincidence: Option<Coincidence>,
     cluster: &Settings,
     load: &Load,
 ) -> (Vec<Planned>, Time) {
     let mut noise = draw_noise(random);
-    let mut is_always_noisy = one_in(random, 3);
+    let mut is_always_noisy = one_in(random, 3) && coincidence.is_none();
     match theme {
         // The campaigns of the first election then count as campaigns after the last fault.
         Theme::FarApart if !one_in(random, 4) => return (Vec::new(), Time::ZERO),
@@ -70,6 +76,11 @@ pub(super) fn draw(
     let members = cluster.machines.len();
     let mut timeline =
         Timeline { random, cluster, load, members, storm_noise, faults: Vec::new(), now: REST };
+    match coincidence {
+        Some(Coincidence::MissedEpoch) => timeline.missed_epoch(),
+        Some(Coincidence::LogOutgrowsMemory) => timeline.primary_without_snapshots(),
+        Some(Coincidence::ExpiredElection) | None => {}
+    }
     match theme {
         Theme::Clocks => {
             let sign = one_of(timeline.random, &[1, -1]);
@@ -85,7 +96,10 @@ pub(super) fn draw(
     }
     timeline.background();
     timeline.restarts();
-    if timeline.may_show_stuck_fetch() {
+    if coincidence == Some(Coincidence::ExpiredElection) {
+        // Each candidate then begins at its last snapshot.
+        timeline.add(timeline.now, Duration::ZERO, Fault::Reboot(timeline.all_members()));
+    } else if timeline.may_show_stuck_fetch() {
         timeline.silent_sender();
     } else if timeline.random.bool() {
         timeline.storm_that_stays();
@@ -267,6 +281,23 @@ impl Timeline<'_> {
         let fault = self.failure_of(0);
         self.add_aimed(self.now, lasts, fault, Moment::Leading);
         self.now += lasts + REST / 2;
+    }
+
+    /// A founder is down while a member is added. The primary fails before the founder comes back.
+    fn missed_epoch(&mut self) {
+        let member = self.random.usize(..self.leaders());
+        let fails_at = MISSED_CHANGE.end - OUTAGE_LENGTH;
+        let absence = fails_at - self.now + millis(self.random, 50, 500);
+        self.add(self.now, absence, Fault::Kill(member, 0));
+        self.add_aimed(fails_at, OUTAGE_LENGTH, Fault::Kill(0, 0), Moment::Leading);
+        self.now = MISSED_CHANGE.end + REST;
+    }
+
+    /// The primary's disk has no room for snapshots, for so long that its log grows too long, and an outage would show.
+    fn primary_without_snapshots(&mut self) {
+        let lasts = 3 * OUTAGE_LENGTH;
+        self.add_aimed(self.now, lasts, Fault::NoSnapshots(0), Moment::Leading);
+        self.now += lasts + REST;
     }
 
     /// All disks stall, or are slow. A long rest or a long outage of the primary then shows whether that still counts.
