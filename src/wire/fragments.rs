@@ -49,6 +49,9 @@ pub const MOST_BYTES: usize = 4 << 20;
 /// sync, because the sender may save records between two fragments.
 pub const LONGEST: Duration = Duration::from_secs(2 * SLOWEST.as_secs());
 
+/// The rest of a frame that is younger than this is probably still under way.
+const YOUNG: Duration = Duration::from_millis(100);
+
 /// A frame that is sent in fragments.
 #[derive(Debug)]
 pub struct Cut<'a> {
@@ -118,7 +121,7 @@ impl<'a> Fragment<'a> {
 }
 
 /// Reassembles frames from their fragments. The number, the size and the age of incomplete frames are limited. If a
-/// limit is exceeded, the oldest frame is given up.
+/// limit is exceeded, a frame is given up.
 #[derive(Debug, Default)]
 pub struct Assembly {
     /// The incomplete frames, with the oldest first.
@@ -196,7 +199,7 @@ impl Assembly {
         }
         self.bytes += frame.add(&fragment);
         if frame.next < frame.count {
-            self.keep_within_bounds();
+            self.keep_within_bounds(now);
             return Ok(None);
         }
         let Some(frame) = self.frames.remove(place) else { return Ok(None) };
@@ -245,18 +248,21 @@ impl Assembly {
 
     pub fn give_up_the_old(&mut self, now: Instant) {
         while self.frames.front().is_some_and(|frame| now.duration_since(frame.since) > LONGEST) {
-            self.give_up_the_oldest();
+            self.give_up(0);
         }
     }
 
-    fn keep_within_bounds(&mut self) {
+    fn keep_within_bounds(&mut self, now: Instant) {
         while self.frames.len() > self.buggify.limit(MAX_FRAMES) || self.bytes > MOST_BYTES {
-            self.give_up_the_oldest();
+            // If a link mixes the fragments of too many frames, and the oldest always gave way, none would be completed,
+            // however often they were sent. The newest must stay too, in case the others have lost a fragment.
+            let are_young = self.frames.front().is_some_and(|frame| now < frame.since + YOUNG);
+            self.give_up(if are_young { self.frames.len() / 2 } else { 0 });
         }
     }
 
-    fn give_up_the_oldest(&mut self) {
-        let Some(frame) = self.frames.pop_front() else { return };
+    fn give_up(&mut self, place: usize) {
+        let Some(frame) = self.frames.remove(place) else { return };
         self.bytes -= frame.bytes;
         self.given_up += 1;
     }
@@ -384,6 +390,23 @@ mod tests {
         // A repeated fragment is not counted twice, even if its length has changed.
         add(&mut assembly, 2, &fragment(0, 3, b"short"), now);
         assert_eq!(assembly.bytes, large.len() + 1);
+    }
+
+    #[test]
+    fn some_frames_are_completed_though_the_fragments_of_too_many_are_mixed() {
+        let mut assembly = Assembly::default();
+        let now = Instant::now();
+        let halves = |name| cut(&frame(2000), 1400, name).unwrap();
+        let mut send_all = |half: usize| {
+            let names = 0..2 * MOST as u64;
+            names.filter_map(|name| add(&mut assembly, 1, &halves(name)[half], now)).count()
+        };
+        assert_eq!(send_all(0), 0);
+        assert!(send_all(1) >= MOST / 2);
+
+        // Frames that have lost a fragment keep out no later one.
+        send_all(0);
+        assert!(halves(u64::MAX).iter().any(|half| add(&mut assembly, 1, half, now).is_some()));
     }
 
     /// The number, the size and the age of incomplete frames are limited.
