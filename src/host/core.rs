@@ -79,12 +79,13 @@ impl<A: HostedActor> Core<A> {
 
     #[inline]
     pub fn view(&self) -> View<'_> {
+        let leader = self.state.as_leader().zip(self.actor.leader_setup());
         View {
             now: self.now,
             environment: &self.environment,
             me: &self.me,
             state: &self.state,
-            setup: self.actor.leader_setup(),
+            setup: leader.map(|(state, first)| state.current_setup(first)),
             is_admitted: self.held.is_none(),
             lag: &self.lag,
         }
@@ -132,6 +133,7 @@ impl<A: HostedActor> Core<A> {
     }
 
     pub fn step(&mut self, input: Input<'_>, outbox: &mut Outbox) {
+        let earlier_reads = self.unanswered_reads();
         let Core { actor, state, recorder, repeated_reads, .. } = self;
         let mut out = Out::new();
         match input {
@@ -178,6 +180,12 @@ impl<A: HostedActor> Core<A> {
         recorder.note(out.iter());
         outbox.messages.reserve(out.len());
         outbox.add(out);
+        outbox.answered_reads += earlier_reads.saturating_sub(self.unanswered_reads()) as u64;
+    }
+
+    #[inline]
+    fn unanswered_reads(&self) -> usize {
+        self.state.as_leader().map_or(0, |leader| leader.unanswered(true).0)
     }
 
     /// Fails if the host must stop before it sends the queued messages. That is the case if the state machine has

@@ -106,6 +106,8 @@ pub struct Outbox {
     pub timers: BTreeMap<Timer, TimerOrder>,
     pub counters: Arc<Counters>,
     pub tally: Tally,
+    /// The number of reads that this leader has answered since its start.
+    pub answered_reads: u64,
 }
 
 impl Outbox {

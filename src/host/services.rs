@@ -217,7 +217,7 @@ impl Services {
     pub(super) fn poll_peers(&mut self, view: View<'_>, out: &mut Outbox) {
         let soundness = self.soundness();
         if let Some(leader) = &mut self.leader {
-            leader.clients.end_turn(view);
+            leader.clients.end_turn(view, out);
             leader.digests.poll(soundness, view, out);
             leader.backlog.poll(view, out);
             leader.clients.hold_back(leader.backlog.limit(view));

@@ -22,7 +22,7 @@ pub struct View<'a> {
     /// This role's identity, and the current membership. A service that caches members must watch this for changes.
     pub me: &'a Me,
     pub state: &'a State,
-    /// The settings of a leader; `None` for an acceptor.
+    /// The settings of a leader, with the members of its epoch; `None` for an acceptor.
     pub setup: Option<&'a Setup>,
     /// True once peers have confirmed, after this start, that this role's journal is up to date. Until then the Paxos
     /// actor gets no input.

@@ -411,10 +411,11 @@ fn a_change_of_members_waits_for_a_snapshot_that_is_tried_again() {
     assert!(cluster.now() - healed_at > RETRY_AFTER - SECOND);
 }
 
-/// Starts three members with room for a short log. The first is primary.
+/// Starts three members with room for a short log, beside a machine that is free. The first is primary.
 fn with_little_memory() -> Script {
     let buggify = Buggify::of([Site::LogSlack]);
-    let mut settings = Settings { buggify, store_limit: Some(1000), ..members(3) };
+    let mut settings = Settings { buggify, store_limit: Some(1000), ..members(4) };
+    settings.machines[SPARE].is_spare = true;
     settings.limits.snapshot = 1000;
     let mut cluster = Script::new(settings);
     cluster.elect(0);
@@ -423,10 +424,11 @@ fn with_little_memory() -> Script {
 
 /// Writes until the primary's log has twice the store's limit and the slack. It must then wait for its snapshot.
 fn fill_log(cluster: &mut Script) {
+    let kept = cluster.leader(0).snapshots().kept_until();
     while cluster.leader(0).learner().bytes() <= 2 * 1000 + 4096 {
         put_bytes(cluster, 300);
     }
-    assert_eq!(cluster.leader(0).snapshots().kept_until().0, 0);
+    assert_eq!(cluster.leader(0).snapshots().kept_until(), kept);
 }
 
 #[test]
@@ -439,6 +441,19 @@ fn a_primary_that_cannot_save_a_snapshot_hands_over_to_a_follower_that_can() {
     fill_log(&mut cluster);
     assert!(cluster.put() < SECOND / 2);
     assert_eq!((cluster.primary(), cluster.elections().len()), (2, elections + 1));
+}
+
+#[test]
+fn a_primary_that_cannot_save_a_snapshot_hands_over_to_a_member_that_is_no_founder() {
+    let mut cluster = with_little_memory();
+    cluster.change(Plan::Add(SPARE));
+    cluster.elect(0);
+    cluster.pass(SECOND);
+    for member in &cluster.members[..SPARE] {
+        member.roles[0].disk.refuse_snapshots(true);
+    }
+    fill_log(&mut cluster);
+    assert!(cluster.until(|cluster| cluster.current_primary() == Some(SPARE)) < SECOND / 2);
 }
 
 #[test]

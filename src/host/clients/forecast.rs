@@ -1,12 +1,12 @@
-//! Predicts when a primary will answer a command, and decides whether that is soon enough to take it.
+//! Predicts when a primary will answer a request, and decides whether that is soon enough to take it.
 
 use std::time::Duration;
 
-/// Forecasts are not exact, so a command is taken only if its answer is expected some margin before the client gives up.
-/// The margin is the predicted time in flight, but at most this long.
-const MAX_MARGIN: Duration = Duration::from_millis(100);
+/// Forecasts are not exact, so a request is taken only if its answer is expected some margin before the client gives up.
+/// The margin is the predicted time in flight up to this long, and at least half of that time.
+const USUAL_MARGIN: Duration = Duration::from_millis(100);
 
-/// The time until a command that arrives now is answered.
+/// The time until a request that arrives now is answered.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Forecast {
     /// The time in the queue.
@@ -22,7 +22,8 @@ impl Forecast {
 
     /// Returns true if the answer will probably reach a client that waits for `timeout`.
     pub(super) fn is_within(self, timeout: Duration) -> bool {
-        self.total().saturating_add(self.in_flight.min(MAX_MARGIN)) <= timeout
+        let margin = self.in_flight.min(USUAL_MARGIN).max(self.in_flight / 2);
+        self.total().saturating_add(margin) <= timeout
     }
 
     /// Returns when a refused client should come back. Half of the queue is left by then, so the primary never idles.

@@ -4,21 +4,21 @@
 //! the leader has taken and not yet answered. This limit is the **window**. Further requests wait in a queue that
 //! treats all clients alike. To the protocol, the queue looks like a network that delays and loses messages.
 //!
-//! A client says how long it will wait. The primary refuses at once a command that it does not expect to answer by then,
+//! A client says how long it will wait. The primary refuses at once a request that it does not expect to answer by then,
 //! and says in a [`Receipt`] when to come back. It never proposes a queued request whose client has given up.
 //!
 //! | module | contents |
 //! | --- | --- |
 //! | this file | which requests pass and which wait; the rate limit on new sessions |
 //! | [`waiting`] | the fair queue |
-//! | [`window`] | the size of the window for commands, in bytes |
-//! | [`apply_rate`] | the size of the window for commands that are slow to apply |
-//! | [`forecast`] | when a command will be answered |
+//! | [`window`] | the size of the window in bytes |
+//! | [`service_rate`] | the size of the window if the state machine is slow |
+//! | [`forecast`] | when a request will be answered |
 //! | [`quota`] | the limits on what a client may write to the key-value store |
 
-mod apply_rate;
 mod forecast;
 mod quota;
+mod service_rate;
 mod waiting;
 mod window;
 
@@ -29,9 +29,9 @@ use std::time::{Duration, Instant};
 use ahash::{AHashMap, AHashSet};
 use stateright::actor::Id;
 
-use self::apply_rate::ApplyRate;
 use self::forecast::Forecast;
 pub use self::quota::within_quota;
+use self::service_rate::ServiceRate;
 use self::waiting::Waiting;
 pub use self::waiting::WaitingRequest;
 use self::window::Window;
@@ -40,7 +40,7 @@ use super::view::View;
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::membership::party::Party;
 use crate::net::shares::Amount;
-use crate::paxos::limits::{MOST_READS, WINDOW_BYTES};
+use crate::paxos::limits::MOST_READS;
 use crate::paxos::log_time::LEASE_TIME;
 use crate::paxos::{CommandRef, Instance, Invariants, RequestId, Timer};
 use crate::wire::keys::Quota;
@@ -84,8 +84,10 @@ pub struct Clients {
     /// Commands and reads have separate queues and limits, so that neither waits for the other.
     commands: Lane,
     reads: Lane,
-    window: Window,
-    apply_rate: ApplyRate,
+    /// When the current turn began, and the first instance that was not applied then.
+    turn: Option<(Instant, Instance)>,
+    /// The number of reads that were answered in earlier turns.
+    answered_reads: u64,
     /// The instance before which new commands must stay, while followers have a long [backlog](super::backlog).
     held_back_at: Option<Instance>,
     /// When the current period of the rate limit on new sessions ends. The counts in `opened` are then reset.
@@ -107,6 +109,8 @@ pub struct Sender<'a> {
 #[derive(Debug, Default)]
 struct Lane {
     waiting: Waiting,
+    window: Window,
+    rate: ServiceRate,
     /// The number of requests that bypassed the queue in this iteration of the event loop. This count has a limit,
     /// because duplicates and refused requests cost time but never count as in flight.
     passed: usize,
@@ -116,7 +120,27 @@ struct Lane {
 }
 
 impl Lane {
-    fn begin_turn(&mut self) {
+    fn new(buggify: Buggify) -> Self {
+        Lane { waiting: Waiting::new(buggify), window: Window::new(buggify), ..Lane::default() }
+    }
+
+    fn invariants(&self) -> Invariants {
+        self.waiting.invariants()?;
+        self.window.invariants()
+    }
+
+    /// Counts a turn that has served these requests, in the time `work`.
+    fn end_turn(&mut self, served: u64, work: Duration, now: Instant) {
+        self.rate.add(served, work, self.window.round_trip.get(), now);
+    }
+
+    /// Predicts how long a request is in flight if it is the last of this many.
+    fn time_in_flight(&self, requests: usize) -> Duration {
+        self.window.round_trip.get().max(self.rate.time_for(requests))
+    }
+
+    fn begin_turn(&mut self, now: Instant) {
+        self.rate.expire(now);
         self.passed = 0;
         self.first_requests.clear();
     }
@@ -155,29 +179,34 @@ impl Room {
 
 impl Clients {
     pub fn new(buggify: Buggify) -> Self {
-        let lane = || Lane { waiting: Waiting::new(buggify), ..Lane::default() };
-        Clients {
-            commands: lane(),
-            reads: lane(),
-            window: Window::new(buggify),
-            ..Clients::default()
-        }
+        Clients { commands: Lane::new(buggify), reads: Lane::new(buggify), ..Clients::default() }
     }
 
     pub fn invariants(&self) -> Invariants {
-        self.commands.waiting.invariants()?;
-        self.reads.waiting.invariants()?;
-        self.window.invariants()
+        self.commands.invariants()?;
+        self.reads.invariants()
     }
 
     pub fn begin_turn(&mut self, view: View<'_>) {
-        self.commands.begin_turn();
-        self.reads.begin_turn();
-        self.apply_rate.begin_turn(view.now, view.end());
+        self.commands.begin_turn(view.now);
+        self.reads.begin_turn(view.now);
+        self.turn = Some((view.now, view.end()));
     }
 
-    pub fn end_turn(&mut self, view: View<'_>) {
-        self.apply_rate.end_turn(view.now, view.end(), self.window.round_trip.get());
+    /// Measures how fast the state machine has served in this turn.
+    pub fn end_turn(&mut self, view: View<'_>, out: &Outbox) {
+        let Some((began, applied)) = self.turn.take() else { return };
+        let took = view.now.saturating_duration_since(began);
+        self.commands.end_turn(view.end().0.saturating_sub(applied.0), took, view.now);
+
+        let reads = out.answered_reads - self.answered_reads;
+        self.answered_reads = out.answered_reads;
+        // Reads that keep up must not be held back only because they share their turns with slow commands.
+        let fall_behind = view
+            .leader()
+            .zip(view.setup)
+            .is_some_and(|(leader, setup)| leader.has_ready_reads(setup));
+        self.reads.end_turn(reads, if fall_behind { took } else { Duration::ZERO }, view.now);
     }
 
     pub fn hold_back(&mut self, at: Option<Instance>) {
@@ -185,24 +214,29 @@ impl Clients {
     }
 
     pub fn window_bytes(&self) -> usize {
-        self.window.bytes
+        self.commands.window.bytes
     }
 
-    fn lane(&mut self, is_read: bool) -> &mut Lane {
+    fn lane(&self, is_read: bool) -> &Lane {
+        if is_read { &self.reads } else { &self.commands }
+    }
+
+    fn lane_mut(&mut self, is_read: bool) -> &mut Lane {
         if is_read { &mut self.reads } else { &mut self.commands }
     }
 
     /// Returns how many more reads (if `is_read`) or commands the leader can take now. `passed` is how many requests of
     /// that kind the leader has already been given in this iteration of the event loop.
     fn room(&self, is_read: bool, passed: usize, view: View<'_>) -> Room {
-        let (max_requests, max_bytes) = if is_read {
-            (view.limit(MAX_READS), WINDOW_BYTES)
+        let lane = self.lane(is_read);
+        let max_requests = if is_read {
+            view.limit(MAX_READS)
         } else {
             let window = view.setup.map_or(0, |setup| setup.limits.window as usize);
             let followers =
                 self.held_back_at.map_or(u64::MAX, |at| at.0.saturating_sub(view.end().0));
             let followers = usize::try_from(followers).unwrap_or(usize::MAX);
-            (window.max(view.limit(MIN_WINDOW)).min(followers), self.window.bytes)
+            window.max(view.limit(MIN_WINDOW)).min(followers)
         };
         let (unanswered, unanswered_bytes) = match view.leader() {
             Some(leader) => leader.unanswered(is_read),
@@ -210,29 +244,37 @@ impl Clients {
         };
         let mut requests = max_requests.saturating_sub(unanswered.max(passed));
         // A follower only redirects, however slow its state machine is.
-        if !is_read && view.is_primary() {
-            requests = requests.min(self.apply_rate.max_commands.saturating_sub(unanswered));
+        if view.is_primary() {
+            requests = requests.min(lane.rate.max_requests.saturating_sub(unanswered));
         }
         // The reads of members do not wait here, and must not keep those of clients out for ever.
         if is_read && requests == 0 && passed == 0 && !has_read_of_client(view) {
             requests = 1;
         }
-        Room { requests, bytes: max_bytes.saturating_sub(unanswered_bytes) }
+        Room { requests, bytes: lane.window.bytes.saturating_sub(unanswered_bytes) }
     }
 
-    /// Predicts when the primary will answer a command that has `ahead` before it in the queue.
-    fn forecast(&self, ahead: Amount, view: View<'_>) -> Forecast {
-        let unanswered = view.leader().map_or(0, |leader| leader.unanswered(false).0);
-        let round_trip = self.window.round_trip.get();
-        // Each round trip serves one window, of bytes or of commands.
-        let max_commands = view.setup.map_or(1, |setup| setup.limits.window.max(1));
+    /// Predicts when the primary will answer a request that has `ahead` before it in the queue.
+    fn forecast(&self, is_read: bool, ahead: Amount, view: View<'_>) -> Forecast {
+        let lane = self.lane(is_read);
+        let unanswered = view.leader().map_or(0, |leader| leader.unanswered(is_read).0);
+        // Each round trip serves one window, of bytes or of requests.
+        let max_requests = match view.setup {
+            Some(setup) if !is_read => setup.limits.window.max(1) as usize,
+            _ => view.limit(MAX_READS),
+        };
         let windows = f64::max(
-            ahead.bytes as f64 / self.window.bytes as f64,
-            ahead.items as f64 / max_commands as f64,
+            ahead.bytes as f64 / lane.window.bytes as f64,
+            ahead.items as f64 / max_requests as f64,
         );
         Forecast {
-            queued: round_trip.mul_f64(windows).max(self.apply_rate.time_for(ahead.items)),
-            in_flight: round_trip.max(self.apply_rate.time_for(unanswered + 1)),
+            queued: lane
+                .window
+                .round_trip
+                .get()
+                .mul_f64(windows)
+                .max(lane.rate.time_for(ahead.items)),
+            in_flight: lane.time_in_flight(unanswered + 1),
         }
     }
 
@@ -246,14 +288,14 @@ impl Clients {
     ) -> (&'a [CommandRef<'b>], &'a [CommandRef<'b>]) {
         let first = requests.first().map(|request| request.id).unwrap_or_default();
         let is_read = first.is_read();
-        let lane = self.lane(is_read);
+        let lane = self.lane_mut(is_read);
         if !lane.may_bypass_queue(src, first) {
             return (&[], requests);
         }
         let passed = lane.passed;
         let mut room = self.room(is_read, passed, view);
         let fitting = requests.iter().take_while(|request| room.take(request.payload)).count();
-        self.lane(is_read).passed += fitting;
+        self.lane_mut(is_read).passed += fitting;
         requests.split_at(fitting)
     }
 
@@ -271,7 +313,7 @@ impl Clients {
         if sender.timeout.is_none() || unanswered == 0 {
             return;
         }
-        let wait = self.window.round_trip.get().max(self.apply_rate.time_for(unanswered));
+        let wait = self.commands.time_in_flight(unanswered);
         if wait < view.limit(MIN_RECEIPT_WAIT) {
             return;
         }
@@ -299,14 +341,13 @@ impl Clients {
             let is_read = request.id.is_read();
             let mut forecast = Forecast::default();
             let mut is_in_time = true;
-            if let Some(timeout) = timeout
-                && !is_read
-            {
-                forecast = self.forecast(self.commands.waiting.ahead_of(sender.id, request), view);
+            if let Some(timeout) = timeout {
+                let ahead = self.lane(is_read).waiting.ahead_of(sender.id, request);
+                forecast = self.forecast(is_read, ahead, view);
                 is_in_time = self.may_wait(sender.id, request.id, forecast, timeout, view);
             }
             if is_in_time && has_share {
-                has_share = self.lane(is_read).waiting.push(sender, request, view.now);
+                has_share = self.lane_mut(is_read).waiting.push(sender, request, view.now);
             }
             if timeout.is_none() {
                 continue;
@@ -320,7 +361,7 @@ impl Clients {
         has_share
     }
 
-    /// Returns true if a command with this forecast may wait in the queue.
+    /// Returns true if a request with this forecast may wait in the queue.
     fn may_wait(
         &self,
         src: Id,
@@ -329,8 +370,8 @@ impl Clients {
         timeout: Duration,
         view: View<'_>,
     ) -> bool {
-        let waiting = &self.commands.waiting;
-        // An empty queue takes any command, so that a wrong forecast cannot stop the service that would correct it.
+        let waiting = &self.lane(id.is_read()).waiting;
+        // An empty queue takes any request, so that a wrong forecast cannot stop the service that would correct it.
         if waiting.is_empty() || waiting.contains(src, id) {
             return true;
         }
@@ -347,14 +388,14 @@ impl Clients {
                 continue;
             }
             let mut room = self.room(is_read, passed, view);
-            let forecast = self.forecast(Amount::default(), view);
-            let waiting = &mut self.lane(is_read).waiting;
+            let forecast = self.forecast(is_read, Amount::default(), view);
+            let waiting = &mut self.lane_mut(is_read).waiting;
             while room.is_left()
                 && let Some((src, (request, quota), deadline)) = waiting.pop(view.now)
             {
-                // The queue was slower than expected. A command whose answer would come too late gives way to the next.
+                // The queue was slower than expected. A request whose answer would come too late gives way to the next.
                 let time_left = deadline.at.saturating_duration_since(view.now);
-                let is_late = deadline.is_stated && !is_read && !forecast.is_within(time_left);
+                let is_late = deadline.is_stated && !forecast.is_within(time_left);
                 if is_late && view.is_primary() && !waiting.is_empty() {
                     refuse(src, request.id, forecast, out);
                     continue;
@@ -374,7 +415,9 @@ impl Clients {
     pub fn pace(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = view.leader() else { return };
         let (commands, bytes) = leader.unanswered(false);
-        self.window.update(view.now, view.end(), commands, bytes);
+        self.commands.window.update(view.now, view.end().0, commands, bytes);
+        let (reads, bytes) = leader.unanswered(true);
+        self.reads.window.update(view.now, out.answered_reads, reads, bytes);
         if let Some(timer) = out.timers.get_mut(&Timer::Propose)
             && leader.open_blocks() >= BUSY_BLOCKS
         {

@@ -1,8 +1,8 @@
-//! Estimates the **window**: how many bytes of commands a primary must have in flight to reach its
-//! full throughput. More bytes would only sit in queues, and delay every later command.
+//! Estimates the **window**: how many bytes of requests a primary must have in flight to reach its
+//! full throughput. More bytes would only sit in queues, and delay every later request.
 //!
 //! As in TCP Vegas, the estimate is the measured throughput times a small multiple of the shortest
-//! round trip. A round trip is the time until a new command is chosen. So the window grows on long
+//! round trip. A round trip is the time until a new request is answered. So the window grows on long
 //! links and slow disks, and stays small where the processor is the limit.
 
 use std::time::{Duration, Instant};
@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::env::recent::Recent;
 use crate::paxos::limits::WINDOW_BYTES;
-use crate::paxos::{Instance, Invariants, holds};
+use crate::paxos::{Invariants, holds};
 
-/// The initial and the lowest limit on the bytes of commands in flight.
+/// The initial and the lowest limit on the bytes of requests in flight.
 const MIN_BYTES: Limit = Limit::new(512 << 10, Site::SmallByteWindow, 256);
 
-/// The bytes in flight are limited so that committing a command takes three times the shortest round trip, plus this
+/// The bytes in flight are limited so that answering a request takes three times the shortest round trip, plus this
 /// time.
 const SLACK: Duration = Duration::from_millis(2);
 
@@ -28,20 +28,20 @@ const MAX_SAMPLES: Limit<u32> = Limit::new(256, Site::SmallByteWindow, 8);
 const SLOW_SAMPLES: u32 = 16;
 const SLOW_SAMPLES_TIME: Duration = Duration::from_secs(10);
 
-/// A round trip is forgotten if the primary has had no commands in flight for this long.
+/// A round trip is forgotten if the primary has had no requests in flight for this long.
 const MAX_AGE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct Window {
     pub(super) bytes: usize,
-    /// The time from the proposal of a command to its answer, under the current load.
+    /// The time for which a request is in flight, under the current load.
     pub(super) round_trip: Recent,
-    /// The last time at which commands were in flight, or were answered.
+    /// The last time at which requests were in flight, or were answered.
     busy_at: Option<Instant>,
     sample: Option<Sample>,
-    /// The log position after the last command that was in flight at the previous call of `update`.
-    end: Instance,
-    /// The shortest time to commit a command, since the limit on the bytes in flight was last reset.
+    /// The number of requests that were answered or in flight at the previous call of `update`.
+    end: u64,
+    /// The shortest time to answer a request, since the limit on the bytes in flight was last reset.
     shortest: Duration,
     /// The number of round trips measured since the limit on the bytes in flight was last reset.
     sample_count: u32,
@@ -50,14 +50,14 @@ pub(super) struct Window {
     buggify: Buggify,
 }
 
-/// A running measurement of one round trip. It ends when all commands that were in flight at its start are committed.
+/// A running measurement of one round trip. It ends when all requests that were in flight at its start are answered.
 #[derive(Debug)]
 struct Sample {
     began: Instant,
-    /// The total size of the commands that were in flight when the measurement began.
+    /// The total size of the requests that were in flight when the measurement began.
     bytes: usize,
-    /// The log position after the last command that was in flight when the measurement began.
-    end: Instance,
+    /// The number of requests that were answered or in flight when the measurement began.
+    end: u64,
 }
 
 impl Default for Window {
@@ -73,7 +73,7 @@ impl Window {
             round_trip: Recent::default(),
             busy_at: None,
             sample: None,
-            end: Instance(0),
+            end: 0,
             shortest: Duration::MAX,
             sample_count: 0,
             sampled_time: Duration::ZERO,
@@ -90,17 +90,17 @@ impl Window {
 
     /// Recomputes the limit on the bytes in flight if a measured round trip has ended, and starts to measure the next.
     ///
-    /// `chosen` is the end of the committed log. `commands` and `bytes` are the number and the total size of the
-    /// commands in flight.
-    pub(super) fn update(&mut self, now: Instant, chosen: Instance, commands: usize, bytes: usize) {
-        if let Some(sample) = self.sample.take_if(|sample| sample.end <= chosen) {
+    /// `answered` counts all answered requests. `requests` and `bytes` are the number and the total size of the
+    /// requests in flight.
+    pub(super) fn update(&mut self, now: Instant, answered: u64, requests: usize, bytes: usize) {
+        if let Some(sample) = self.sample.take_if(|sample| sample.end <= answered) {
             self.resize(&sample, now);
             self.busy_at = Some(now);
         }
-        let end = chosen.plus(commands as u64);
-        let has_new_command = self.end < end;
+        let end = answered.saturating_add(requests as u64);
+        let has_new_request = self.end < end;
         self.end = end;
-        if commands == 0 {
+        if requests == 0 {
             self.sample = None;
             if self.busy_at.take_if(|at| now >= *at + MAX_AGE).is_some() {
                 self.round_trip = Recent::default();
@@ -108,10 +108,10 @@ impl Window {
             return;
         }
         self.busy_at = Some(now);
-        // Start timing a round trip only with a new command, because an older one is already part of the way. Do not
+        // Start timing a round trip only with a new request, because an older one is already part of the way. Do not
         // start while the bytes in flight far exceed their limit (`self.bytes`), as they do after the limit has shrunk.
         // Such a measurement would mostly show time spent in queues.
-        if has_new_command && bytes <= 2 * self.bytes {
+        if has_new_request && bytes <= 2 * self.bytes {
             self.sample.get_or_insert(Sample { began: now, bytes, end });
         }
     }
@@ -148,10 +148,10 @@ mod tests {
         let mut window = Window::default();
         let mut now = Instant::now();
         let round = |at| {
-            window.update(now, Instance(at), 1, window.bytes);
+            window.update(now, at, 1, window.bytes);
             now += Duration::from_micros(round_trip(at))
                 .max(Duration::from_secs_f64(window.bytes as f64 / rate));
-            window.update(now, Instance(at + 1), 0, 0);
+            window.update(now, at + 1, 0, 0);
             window.bytes
         };
         (0..4 * u64::from(MAX_SAMPLES.usual)).map(round).collect()
@@ -172,11 +172,11 @@ mod tests {
         let mut window = Window::default();
         let start = Instant::now();
         let updates = [(0, 0, 1), (1, 0, 2), (50, 1, 1), (51, 2, 0), (52, 2, 1), (102, 3, 0)];
-        for (millis, chosen, commands) in updates {
+        for (millis, answered, requests) in updates {
             window.update(
                 start + Duration::from_millis(millis),
-                Instance(chosen),
-                commands,
+                answered,
+                requests,
                 MIN_BYTES.usual,
             );
         }

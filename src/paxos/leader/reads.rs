@@ -27,7 +27,8 @@ use crate::paxos::machine::Answer;
 use crate::paxos::message::{Ballot, CommandRef, Instance, LeaderId, Message, Refusal, RequestId};
 use crate::paxos::node::{Step, Timer};
 use crate::paxos::quorum::{AcceptorId, AcceptorSet};
-use crate::paxos::setup::Switch;
+use crate::paxos::rules::PAXOS;
+use crate::paxos::setup::{Setup, Switch};
 
 /// A read [weighs](crate::paxos::limits::Capacities::read_weight) its reply, and this many times its query, which may
 /// name many keys.
@@ -99,6 +100,17 @@ impl Reads {
         for Poll { confirmed, .. } in &mut self.polls {
             *confirmed = confirmed.iter().map(name).collect();
         }
+    }
+}
+
+impl State {
+    /// Returns true if some reads wait only because the last step had no time for them.
+    pub(crate) fn has_ready_reads(&self, setup: &Setup) -> bool {
+        let Stance::Primary(primary) = &self.stance else { return false };
+        primary.reads.polls.front().is_some_and(|poll| {
+            poll.index <= self.learner.first_unchosen()
+                && (PAXOS.is_confirmed)(&setup.members, poll.confirmed)
+        })
     }
 }
 
