@@ -8,7 +8,7 @@
 //!
 //! | stage | the request waits there until |
 //! | --- | --- |
-//! | [`backlog`] | the sessions have fewer bytes than the [`window`] |
+//! | [`backlog`] | the sessions have fewer bytes than the [`window`], and its own can send another request |
 //! | [`Session`] | it has a lease and a name |
 //! | [`flow`] | the window has room, and the primary wants it; or, once it is sent, until there is evidence of its loss |
 //! | [`frames`] | the socket has room |
@@ -163,6 +163,13 @@ struct Driven {
     is_cut_off: bool,
 }
 
+impl Driven {
+    /// Returns when the caller of this request gives up.
+    fn deadline_of(&self, id: RequestId) -> Option<Instant> {
+        Some(self.timers.waits.get(&self.session.handle_of(id)?)?.deadline)
+    }
+}
+
 /// How the driver treats the outputs of one step of a session.
 #[derive(Clone, Copy, Debug)]
 struct Occasion {
@@ -293,7 +300,10 @@ impl Driver {
     #[inline]
     fn submit(&mut self, request: NewRequest) -> Result<Handle, ClientError> {
         let now = request.asked_at;
-        if self.backlogs.get(request.is_read).is_empty() && self.has_room(request.is_read, now) {
+        if self.backlogs.get(request.is_read).is_empty()
+            && self.has_room(request.is_read, now)
+            && self.session_has_room(request.session, request.is_read)
+        {
             return self.admit(request, None, now);
         }
         let handle = Handle(self.next_backlog_handle);
@@ -306,6 +316,13 @@ impl Driver {
     #[inline]
     fn has_room(&mut self, is_read: bool, now: Instant) -> bool {
         self.backlogs.get(is_read).admitted < self.flow.capacity(is_read, now)
+    }
+
+    /// Returns false if another request would only wait in this session. That sends in order, however little time is left.
+    #[inline]
+    fn session_has_room(&self, key: SessionKey, is_read: bool) -> bool {
+        let open = self.sessions.get(key.0).map_or(0, |driven| driven.timers.waits.len());
+        is_read || (open as u64) < self.window.max(1)
     }
 
     /// Gives a new request to its session. `alias` is the handle that its caller has got from the backlog.
@@ -466,6 +483,7 @@ impl Driver {
             self.flow.on_older_leader();
         }
         if opened.kind == Kind::Receipts {
+            self.frames.on_receipt(now);
             for receipt in opened.messages::<Receipt>().unwrap_or_default() {
                 let wait = self.retry_timeout.limit(receipt.wait());
                 if self.flow.on_receipt(from, receipt, wait, now) {
@@ -608,8 +626,8 @@ impl Driver {
     ) -> Result<(), WireError> {
         let width = self.width();
         let Some(driven) = self.sessions.get(key.0) else { return Ok(()) };
-        let deadline = driven.timers.last_deadline();
         for (leader, message) in self.asking.sends.drain(..) {
+            let mut deadline = driven.timers.last_deadline();
             if let Message::Request(command) = &message {
                 if command.id.client.number != driven.session.number() {
                     self.resumed.insert(command.id, key);
@@ -617,6 +635,9 @@ impl Driver {
                 let is_full = self.frames.is_full(leader);
                 if !self.flow.offer((key, leader, command), offer, is_full, now) {
                     continue;
+                }
+                if self.frames.are_deadlines_exact(now) {
+                    deadline = driven.deadline_of(command.id);
                 }
             }
             let envelope = Envelope { from: key, to: leader, message: &message, deadline };
@@ -805,7 +826,7 @@ impl Driver {
         let width = self.width();
         while let Some((key, to, command)) = self.flow.next(|to| self.frames.is_full(to), now) {
             let deadline =
-                self.sessions.get(key.0).and_then(|driven| driven.timers.last_deadline());
+                self.sessions.get(key.0).and_then(|driven| driven.deadline_of(command.id));
             let envelope =
                 Envelope { from: key, to, message: &Message::Request(command), deadline };
             self.frames.push(&self.net, envelope, width, now)?;
@@ -813,7 +834,9 @@ impl Driver {
         for is_read in [true, false] {
             while !self.backlogs.get(is_read).is_empty()
                 && self.has_room(is_read, now)
-                && let Some((handle, request)) = self.backlogs.get_mut(is_read).pop(now)
+                && let Some((next, session)) = self.backlogs.get_mut(is_read).next(now)
+                && self.session_has_room(session, is_read)
+                && let Some((handle, request)) = self.backlogs.get_mut(is_read).remove(next)
             {
                 if !self.backlogs.get(is_read).is_timely(&request, now) {
                     self.flow.on_late_request(&request);

@@ -291,6 +291,13 @@ impl Session {
         self.sent.get(&id).is_some()
     }
 
+    /// Returns the handle that the caller has got for a request that was sent, or for the command that it is a piece of.
+    pub fn handle_of(&self, id: RequestId) -> Option<Handle> {
+        let own = self.sent.get(&id)?.handle;
+        let large = self.large.iter().find(|large| large.open.contains(&own));
+        Some(large.map_or(own, |large| large.handle))
+    }
+
     /// Returns the handles of the requests and pieces that wait or were sent.
     fn handles(&self) -> impl Iterator<Item = Handle> {
         let waiting = self.waiting.iter().map(|(handle, _)| *handle);

@@ -584,6 +584,25 @@ fn a_client_obeys_a_receipt_for_at_most_its_longest_timeout() {
     }
 }
 
+#[test]
+fn a_busy_primary_is_told_the_timeout_of_each_request() {
+    let leaders = HandMade::new();
+    leaders.0.lock().unwrap().answers = false;
+    let (mut driver, keys) = driver(&leaders, 1);
+    let stated = |driver: &mut Driver| {
+        propose(driver, keys[0], LONG);
+        propose(driver, keys[0], 300 * MILLI);
+        rest(driver, MILLI);
+        leaders.0.lock().unwrap().timeout.unwrap()
+    };
+    assert!(stated(&mut driver) > LONG / 2, "both share a frame");
+    let client = driver.session(keys[0]).and_then(Session::client).unwrap();
+    let receipt = Receipt::taken(RequestId { client, sequence: 0 }, 100 * MILLI);
+    leaders.say(Party::Leader(LeaderId(0)), &receipt);
+    rest(&mut driver, MILLI);
+    assert!((299 * MILLI..=301 * MILLI).contains(&stated(&mut driver)));
+}
+
 /// The link carries 500,000 bytes a second, and gets ten times as much.
 #[test]
 fn a_backlog_sends_the_commands_that_have_enough_time_left() {

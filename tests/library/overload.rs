@@ -6,10 +6,10 @@ use std::time::Duration;
 use super::script::{MILLI, NO_SNAPSHOTS, SECOND, Script, members, three_with};
 use crate::env::buggify::{Buggify, Site};
 use crate::machine::kv::KvCommand;
-use crate::model::lab::chaos::verdict::Told;
+use crate::model::lab::chaos::verdict::{Exchange, Told};
 use crate::model::simulation::clients::client::Pace;
 use crate::model::simulation::cluster::settings::Settings;
-use crate::paxos::{RestoreError, StateMachine};
+use crate::paxos::{Limits, RestoreError, StateMachine};
 
 /// Lets a new client send this number of puts of 30,000 bytes at once.
 fn send_large_puts(cluster: &mut Script, count: usize) {
@@ -104,8 +104,13 @@ fn a_client_that_looks_for_the_primary_asks_no_state_machine() {
 
 /// A cluster that does 20 commands a second, because each needs a sync of 50 ms.
 fn slow_cluster() -> Script {
+    slow_cluster_with(Limits::default().client_window)
+}
+
+fn slow_cluster_with(client_window: u64) -> Script {
     let mut settings = Settings { buggify: Buggify::of([Site::NarrowWindow]), ..members(1) };
     settings.limits.window = 2;
+    settings.limits.client_window = client_window;
     settings.machines[0].sync = 50 * MILLI;
     let mut cluster = Script::new(settings);
     cluster.put();
@@ -167,4 +172,18 @@ fn clients_with_long_timeouts_are_served_in_order_and_repeat_little() {
     assert!((SECOND..2 * SECOND).contains(&longest), "{longest:?}");
     let datagrams = cluster.statistics.datagrams - before;
     assert!(datagrams < 25 * cluster.done().count() as u64, "{datagrams}");
+}
+
+/// The primary never sees the surplus, so it cannot refuse it.
+#[test]
+fn a_client_with_a_short_window_sends_the_commands_that_have_most_of_their_time_left() {
+    let mut cluster = slow_cluster_with(2);
+    let (asked, done) = asked_and_done(&mut cluster, 1, 3 * MILLI);
+    assert!(asked >= 800 && done >= 64, "{done} of {asked} are done");
+    let is_slow_write = |it: &&Exchange| {
+        let is_write = matches!(it.told, Told::Done(_)) && it.id.is_some_and(|id| !id.is_read());
+        is_write && Duration::from_nanos(it.answered - it.asked) > SECOND / 2
+    };
+    let slow = cluster.world.clients.exchanges().filter(is_slow_write).count();
+    assert!(slow < done / 4, "{slow} of {done} are slow");
 }

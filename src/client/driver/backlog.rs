@@ -3,8 +3,8 @@
 //! A request in the backlog has no name yet. If its deadline comes, it is certainly not applied, and its session keeps
 //! its lease. So under overload, callers learn that their commands had no effect, and the cluster never sees them.
 //!
-//! Requests leave in order, except those that have too little time left. If these kept their places, every request of
-//! a long backlog would be sent just before its deadline, and none would be answered in time.
+//! Requests leave in order, except those that have waited long, or have too little time left. If these kept their places,
+//! every request of a long backlog would be sent just before its deadline, and the least delay would make all fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,6 +14,9 @@ use super::SessionKey;
 use crate::env::recent::Recent;
 use crate::paxos::{Handle, Invariants, holds};
 
+/// A request is fresh until it has waited for this part of its timeout.
+const FRESH_PART: u32 = 8;
+
 /// A request that no session has seen.
 #[derive(Debug)]
 pub(super) struct NewRequest {
@@ -22,6 +25,12 @@ pub(super) struct NewRequest {
     pub(super) is_read: bool,
     pub(super) asked_at: Instant,
     pub(super) deadline: Instant,
+}
+
+impl NewRequest {
+    fn is_fresh(&self, now: Instant) -> bool {
+        now <= self.asked_at + self.deadline.saturating_duration_since(self.asked_at) / FRESH_PART
+    }
 }
 
 /// The backlog of either commands or reads.
@@ -34,6 +43,8 @@ pub(super) struct Backlog {
     deadlines: BTreeSet<(Instant, Handle)>,
     /// Requests with lower handles have been passed over, because they had too little time left.
     first_timely: u64,
+    /// The same for requests that were not fresh.
+    first_fresh: u64,
     /// How long a request takes once its session has it.
     response_time: Recent,
     measured_at: Option<Instant>,
@@ -49,14 +60,23 @@ impl Backlog {
         self.requests.insert(handle, request);
     }
 
-    /// Removes the oldest request that has enough time left. If there is none, removes the newest, which has the best
-    /// chance.
-    pub(super) fn pop(&mut self, now: Instant) -> Option<(Handle, NewRequest)> {
-        let mut timely = self.requests.range(Handle(self.first_timely)..);
-        let oldest = timely.find(|(_, request)| self.is_timely(request, now));
-        let (&handle, _) = oldest.or(self.requests.last_key_value())?;
-        self.first_timely = self.first_timely.max(handle.0 + 1);
-        self.remove(handle)
+    /// Chooses the oldest request that has enough time left, and prefers a fresh one. If none has enough time, chooses the
+    /// newest, which has the best chance.
+    pub(super) fn next(&mut self, now: Instant) -> Option<(Handle, SessionKey)> {
+        let (&newest, _) = self.requests.last_key_value()?;
+        let first_from = |first: u64, must_be_fresh: bool| {
+            let found = self.requests.range(Handle(first)..).find(|(_, request)| {
+                self.is_timely(request, now) && (!must_be_fresh || request.is_fresh(now))
+            });
+            found.map_or(newest.0 + 1, |(handle, _)| handle.0).max(first)
+        };
+        let first_fresh = first_from(self.first_fresh, true);
+        self.first_timely = first_from(self.first_timely, false);
+        self.first_fresh = first_fresh;
+        let candidates = [Handle(self.first_fresh), Handle(self.first_timely), newest];
+        candidates
+            .into_iter()
+            .find_map(|handle| Some((handle, self.requests.get(&handle)?.session)))
     }
 
     /// Returns true if a request has enough time left to be answered.
@@ -74,7 +94,7 @@ impl Backlog {
         if deadline <= time { self.remove(handle) } else { None }
     }
 
-    fn remove(&mut self, handle: Handle) -> Option<(Handle, NewRequest)> {
+    pub(super) fn remove(&mut self, handle: Handle) -> Option<(Handle, NewRequest)> {
         let request = self.requests.remove(&handle)?;
         self.deadlines.remove(&(request.deadline, handle));
         Some((handle, request))

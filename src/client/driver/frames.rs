@@ -24,9 +24,19 @@ const MAX_PAUSE: Duration = Duration::from_millis(256);
 /// The maximum number of frames that wait for one leader. Only small messages are added once one frame waits.
 const MAX_UNSENT: usize = 8;
 
+/// The primary counts as busy for this time after a receipt.
+const BUSY_TIME: Duration = Duration::from_secs(2);
+
+/// A frame to a busy primary has only requests whose times left differ from the first one's by at most this part.
+const DEADLINE_PRECISION: u32 = 16;
+
 /// The messages that wait to be sent to each leader.
 #[derive(Debug, Default)]
-pub(super) struct Frames(BTreeMap<LeaderId, Outgoing>);
+pub(super) struct Frames {
+    outgoing: BTreeMap<LeaderId, Outgoing>,
+    /// The last time at which a primary has said that requests must wait.
+    receipt_at: Option<Instant>,
+}
 
 #[derive(Debug)]
 struct Outgoing {
@@ -35,6 +45,8 @@ struct Outgoing {
     frame: Frame,
     /// The latest deadline of the requests in `frame`.
     deadline: Option<Instant>,
+    /// The deadline of the first request since the last call of `finish`, if deadlines must be exact.
+    first_deadline: Option<Instant>,
     /// The sessions that have added messages since the last flush.
     from: Vec<SessionKey>,
     /// True if the operating system has refused a frame since the last flush.
@@ -63,6 +75,7 @@ impl Outgoing {
             header,
             frame: Frame::new(header, 0),
             deadline: None,
+            first_deadline: None,
             from: Vec::new(),
             is_refused: false,
             unsent: VecDeque::new(),
@@ -83,8 +96,16 @@ impl Outgoing {
         });
     }
 
+    /// Returns true if the open frame has requests with about this deadline, or none.
+    fn suits(&self, deadline: Option<Instant>, now: Instant) -> bool {
+        let (Some(first), Some(new)) = (self.first_deadline, deadline) else { return true };
+        let [first, new] = [first, new].map(|at| at.saturating_duration_since(now));
+        first.abs_diff(new) <= first / DEADLINE_PRECISION
+    }
+
     /// Sends the open frame.
     fn finish(&mut self, net: &Net, now: Instant) {
+        self.first_deadline = None;
         if let Some(frame) = self.frame.finish() {
             self.set_deadline(None, net, now);
             self.send(frame, net, now);
@@ -123,6 +144,17 @@ impl Outgoing {
 }
 
 impl Frames {
+    pub(super) fn on_receipt(&mut self, now: Instant) {
+        self.receipt_at = Some(now);
+    }
+
+    /// Returns true while the primary is busy. It would then work for callers that have left, if a frame stated a later
+    /// deadline than theirs. At other times, it is better to have few frames.
+    #[inline]
+    pub(super) fn are_deadlines_exact(&self, now: Instant) -> bool {
+        self.receipt_at.is_some_and(|at| now < at + BUSY_TIME)
+    }
+
     /// Adds a message to its leader's frame, and sends the frame if it is full.
     #[inline]
     pub(super) fn push(
@@ -132,7 +164,14 @@ impl Frames {
         width: Width,
         now: Instant,
     ) -> Result<(), WireError> {
-        let outgoing = self.0.entry(to).or_insert_with(|| Outgoing::new(net, to));
+        let is_exact = self.are_deadlines_exact(now);
+        let outgoing = self.outgoing.entry(to).or_insert_with(|| Outgoing::new(net, to));
+        if is_exact {
+            if !outgoing.suits(deadline, now) {
+                outgoing.finish(net, now);
+            }
+            outgoing.first_deadline = outgoing.first_deadline.or(deadline);
+        }
         outgoing.from.push(from);
         outgoing.frame.set_bundle(net.bundle(width));
         if deadline > outgoing.deadline {
@@ -154,7 +193,7 @@ impl Frames {
         probe: &Message,
         now: Instant,
     ) -> Result<(), WireError> {
-        let outgoing = self.0.entry(to).or_insert_with(|| Outgoing::new(net, to));
+        let outgoing = self.outgoing.entry(to).or_insert_with(|| Outgoing::new(net, to));
         // The probe gets a frame of its own, behind the open one, so that a wide frame cannot take it down.
         outgoing.finish(net, now);
         outgoing.send(encode_one(outgoing.header, probe)?, net, now);
@@ -171,7 +210,7 @@ impl Frames {
         now: Instant,
         mut report: impl FnMut(SessionKey, LeaderId, bool),
     ) {
-        for (leader, outgoing) in &mut self.0 {
+        for (leader, outgoing) in &mut self.outgoing {
             outgoing.finish(net, now);
             let is_refused = std::mem::take(&mut outgoing.is_refused);
             for session in outgoing.from.drain(..) {
@@ -182,7 +221,7 @@ impl Frames {
 
     /// Tries the frames again whose pause is over.
     pub(super) fn resume(&mut self, net: &Net, now: Instant) {
-        for outgoing in self.0.values_mut() {
+        for outgoing in self.outgoing.values_mut() {
             if outgoing.resumes_at.is_some_and(|at| at <= now) {
                 outgoing.send_unsent(net, now);
             }
@@ -191,7 +230,7 @@ impl Frames {
 
     /// Ends the pause for a leader that has answered, because what it has answered has left the socket.
     pub(super) fn on_answer(&mut self, leader: LeaderId, now: Instant) {
-        if let Some(outgoing) = self.0.get_mut(&leader)
+        if let Some(outgoing) = self.outgoing.get_mut(&leader)
             && outgoing.resumes_at.is_some()
         {
             outgoing.resumes_at = Some(now);
@@ -202,17 +241,17 @@ impl Frames {
     /// Returns true if the socket has no room for this leader's frames.
     #[inline]
     pub(super) fn is_full(&self, leader: LeaderId) -> bool {
-        self.0.get(&leader).is_some_and(|outgoing| outgoing.resumes_at.is_some())
+        self.outgoing.get(&leader).is_some_and(|outgoing| outgoing.resumes_at.is_some())
     }
 
     /// Returns when a full socket is tried again.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.0.values().filter_map(|outgoing| outgoing.resumes_at).min()
+        self.outgoing.values().filter_map(|outgoing| outgoing.resumes_at).min()
     }
 
     /// Gives later frames the header of the current members.
     pub(super) fn renew_headers(&mut self, net: &Net, now: Instant) {
-        for outgoing in self.0.values_mut() {
+        for outgoing in self.outgoing.values_mut() {
             outgoing.header = net.header(outgoing.to);
             outgoing.set_deadline(outgoing.deadline, net, now);
         }
