@@ -108,6 +108,9 @@ fn fault_may_matter(fault: ShellFault, scenario: &Scenario) -> bool {
         ShellFault::PanicsUncompared => scenario.has(|fault| matches!(fault, Fault::Panics(_))),
         ShellFault::FailureUntold => scenario.has(|fault| matches!(fault, Fault::NoSnapshots(_))),
         ShellFault::ConstantPatience => scenario.cluster.slowest_sync() > SLOW_SYNC,
+        ShellFault::UnboundedSteps | ShellFault::NoKeepAlive => {
+            scenario.cluster.slowest_apply() >= SLICE
+        }
         // Elsewhere, a campaign ends before another leader campaigns against it.
         ShellFault::SilentCandidates => scenario.theme == Theme::FarApart,
         _ => true,

@@ -51,10 +51,8 @@ pub enum ShellFault {
     /// Leaders do not compare the panics of their state machines.
     PanicsUncompared,
     /// A leader applies all the commands that it knows in one step.
-    #[cfg_attr(not(test), allow(dead_code))]
     UnboundedSteps,
     /// A role sends nothing while its turn is held up.
-    #[cfg_attr(not(test), allow(dead_code))]
     NoKeepAlive,
     /// A leader takes no turn while its reader visits the acceptor.
     #[cfg_attr(not(test), allow(dead_code))]
@@ -211,5 +209,15 @@ pub static SHELL_MUTANTS: &[ShellMutant] = &[
         "panics-uncompared",
         "a leader goes on serving although only its own state machine has panicked",
         ShellFault::PanicsUncompared,
+    ),
+    mutant(
+        "unbounded-steps",
+        "a leader applies all the commands that it knows, before it answers any",
+        ShellFault::UnboundedSteps,
+    ),
+    mutant(
+        "no-keep-alive",
+        "a primary sends no heartbeats during a long command",
+        ShellFault::NoKeepAlive,
     ),
 ];

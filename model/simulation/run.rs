@@ -145,6 +145,7 @@ impl World {
 
         let World { scenario, cluster, clients, checkers, .. } = self;
         let exchanges = clients.permitted_exchanges()?;
+        checkers.waste.check(cluster, &checkers.ledger, &exchanges)?;
         match &scenario.load.mix.own {
             Some(workload) => answers::check(cluster, &checkers.ledger, workload, exchanges)?,
             None => {

@@ -11,6 +11,7 @@
 //! | [`quota`] | a primary takes nothing beyond a quota |
 //! | [`refusals`], [`answers`] | what clients are told is true |
 //! | [`progress`], [`quorums`] | while a quorum is sound, clients are served within one bound |
+//! | [`waste`] | under overload, the work and the bytes for each request that is done stay bounded |
 //! | [`elections`] | nobody campaigns needlessly |
 //! | [`convergence`] | after the last fault, all members come to the same state |
 
@@ -30,7 +31,9 @@ pub mod steps;
 pub mod store;
 pub mod trimming;
 pub mod turns;
+pub mod waste;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use fastrand::Rng;
@@ -46,7 +49,9 @@ use self::refusals::RefusalChecker;
 use self::states::StateChecker;
 use self::steps::{Cases, StepChecker};
 use self::turns::TurnChecker;
+use self::waste::WasteChecker;
 use super::cluster::Cluster;
+use super::cluster::environment::Time;
 use super::cluster::turn::Turn;
 use super::cluster::watched::Step;
 use super::failure::{Failure, fail};
@@ -62,6 +67,8 @@ pub struct Expectations {
     pub has_wrong_time: bool,
     /// The size of the largest command, in bytes.
     pub largest_command: usize,
+    /// The time in which the cluster is overloaded, and has no other trouble.
+    pub steady_surge: Option<Range<Time>>,
 }
 
 #[derive(Debug)]
@@ -78,6 +85,7 @@ pub struct Checkers {
     pub refusals: RefusalChecker,
     pub progress: ProgressChecker,
     pub elections: ElectionChecker,
+    pub waste: WasteChecker,
 }
 
 impl Checkers {
@@ -101,6 +109,7 @@ impl Checkers {
             refusals: RefusalChecker::default(),
             progress: ProgressChecker::new(cluster, expectations.largest_command),
             elections: ElectionChecker::default(),
+            waste: WasteChecker::new(expectations.steady_surge.clone()),
             expectations,
         })
     }
@@ -122,6 +131,7 @@ impl Checkers {
         self.messages.check_turn(cluster, turn)?;
         self.turns.check(cluster, turn)?;
         self.elections.check(cluster, turn)?;
+        self.waste.check_turn(cluster, turn)?;
         self.refusals.observe(cluster, turn);
         if turn.has_failed {
             return Ok(());

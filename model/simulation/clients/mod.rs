@@ -61,6 +61,7 @@ pub struct Load {
     pub mix: Mix,
     /// The pause of one more client, which writes all the time, so that the progress checker never lacks a request.
     pub probe_pause: Option<Duration>,
+    pub surge: Option<Surge>,
     /// True if a client of another cluster has the addresses of this one.
     pub has_stranger: bool,
     /// The key of a client that tries what its key does not allow.
@@ -78,6 +79,16 @@ pub struct Load {
     pub first_change: Option<Range<Time>>,
     /// True if somebody tries to remove members that the cluster cannot spare.
     pub has_reckless_administrator: bool,
+}
+
+/// More clients, which together ask for more than the cluster can do.
+#[derive(Clone, Debug)]
+pub struct Surge {
+    pub clients: usize,
+    pub pace: Pace,
+    pub mix: Mix,
+    /// True if nothing but the load could cause [waste](super::checkers::waste).
+    pub is_checked: bool,
 }
 
 #[derive(Debug)]
@@ -113,6 +124,11 @@ impl Clients {
         if let Some(pause) = load.probe_pause {
             let pace = Pace { pause, ..Pace::PROBE };
             own.push(client(&config, Holder::Writer, &pace, &mix.plain())?);
+        }
+        if let Some(surge) = &load.surge {
+            for _ in 0..surge.clients {
+                own.push(client(&config, Holder::Writer, &surge.pace, &surge.mix)?);
+            }
         }
         let stranger =
             load.has_stranger.then(|| client(&foreign, Holder::Writer, pace, mix)).transpose()?;

@@ -42,6 +42,8 @@ struct State {
     /// The number of system calls so far, including failed calls.
     calls: usize,
     sync_takes: Option<(VirtualClock, Duration)>,
+    /// The time that the reader of a snapshot needs for each KiB.
+    snapshot_takes: Duration,
     /// No sync returns before the clock shows this time.
     stalls_until: Duration,
     is_full: bool,
@@ -307,6 +309,11 @@ impl Disk {
         locked(&self.state).sync_takes = Some((clock.clone(), time));
     }
 
+    /// Lets each KiB of a snapshot take its reader this time, on the clock of [`syncs_take`](Self::syncs_take).
+    pub fn snapshots_take(&self, time: Duration) {
+        locked(&self.state).snapshot_takes = time;
+    }
+
     /// Holds up each sync until the disk's clock shows this time.
     pub fn stall_until(&self, ends: Duration) {
         let mut state = locked(&self.state);
@@ -510,7 +517,13 @@ impl Folder for Disk {
         }
         let all = &state.named(name).and_then(|file| state.contents(file))?.cached;
         let rest = usize::try_from(from).ok().and_then(|from| all.get(from..)).unwrap_or_default();
-        Ok(rest.get(..most).unwrap_or(rest).to_vec())
+        let part = rest.get(..most).unwrap_or(rest).to_vec();
+        if let Some((clock, _)) = &state.sync_takes
+            && name.starts_with(PREFIX)
+        {
+            clock.pass(state.snapshot_takes * part.len() as u32 / 1024);
+        }
+        Ok(part)
     }
 
     fn make(&mut self, name: &str) -> io::Result<Box<dyn Medium>> {

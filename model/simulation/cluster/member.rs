@@ -143,6 +143,7 @@ impl Member {
             let clock = VirtualClock::default();
             let disk = disks.at(&installation.path(kind));
             disk.syncs_take(&clock, machine.sync);
+            disk.snapshots_take(machine.restore);
             disk.suffer(topology.fault);
             disk.helps(&[machine.background_calls]);
             if machine.copies_on_write {

@@ -88,6 +88,9 @@ pub struct Statistics {
     pub datagrams: u64,
     /// A hash of these datagrams and their times of arrival.
     pub digest: u64,
+    /// The bytes that were sent from one member to another, and from clients.
+    pub bytes_between_members: u64,
+    pub bytes_from_clients: u64,
 }
 
 #[derive(Debug)]
@@ -289,7 +292,13 @@ impl Cluster {
         let sender = self.machine_at(from);
         for Sent { at, to, mut bytes } in sent {
             let sent_at = self.now + at.saturating_sub(local);
-            let mut delays = self.links.delays((sender, self.machine_at(to)), bytes.len());
+            let receiver = self.machine_at(to);
+            if sender == CLIENTS {
+                self.statistics.bytes_from_clients += bytes.len() as u64;
+            } else if receiver != CLIENTS && receiver != sender {
+                self.statistics.bytes_between_members += bytes.len() as u64;
+            }
+            let mut delays = self.links.delays((sender, receiver), bytes.len());
             while let Some(delay) = delays.pop() {
                 let mut copy =
                     if delays.is_empty() { std::mem::take(&mut bytes) } else { bytes.clone() };

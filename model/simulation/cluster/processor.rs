@@ -1,5 +1,6 @@
 //! The processor time of a simulated leader's state machine, and the thread that runs a role's keep-alive.
 
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -16,16 +17,45 @@ use crate::paxos::budget::{Budget, Work};
 /// This many reads take as long as one command.
 const READS_PER_COMMAND: u64 = 10;
 
+/// What a state machine has done.
+#[derive(Clone, Copy, Debug)]
+pub struct Usage {
+    pub commands: u64,
+    pub reads: u64,
+}
+
+impl Usage {
+    /// Returns the number of commands that take as long.
+    pub fn in_commands(self) -> f64 {
+        self.commands as f64 + self.reads as f64 / READS_PER_COMMAND as f64
+    }
+}
+
+impl fmt::Display for Usage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} commands and {} reads", self.commands, self.reads)
+    }
+}
+
 /// Lets the clock of a leader pass for each command and each read.
 #[derive(Clone, Debug, Default)]
 pub struct Processor {
     clock: VirtualClock,
     nanos: Arc<AtomicU64>,
+    commands: Arc<AtomicU64>,
+    reads: Arc<AtomicU64>,
 }
 
 impl Processor {
     pub(super) fn new(clock: &VirtualClock) -> Self {
-        Processor { clock: clock.clone(), nanos: Arc::default() }
+        Processor { clock: clock.clone(), ..Processor::default() }
+    }
+
+    pub fn usage(&self) -> Usage {
+        Usage {
+            commands: self.commands.load(Ordering::Relaxed),
+            reads: self.reads.load(Ordering::Relaxed),
+        }
     }
 
     pub(super) fn set_cost(&self, cost: Duration) {
@@ -58,7 +88,11 @@ impl Budget for Charged {
     fn spend(&self, work: Work) {
         self.of_host.spend(work);
         let of_command = self.processor.nanos.load(Ordering::Relaxed);
-        let nanos = if work == Work::Apply { of_command } else { of_command / READS_PER_COMMAND };
+        let (count, nanos) = match work {
+            Work::Apply => (&self.processor.commands, of_command),
+            Work::Query => (&self.processor.reads, of_command / READS_PER_COMMAND),
+        };
+        count.fetch_add(1, Ordering::Relaxed);
         if nanos > 0 {
             self.processor.clock.pass(Duration::from_nanos(nanos));
         }

@@ -55,7 +55,7 @@ pub struct Running {
     pub endpoint: Endpoint,
     pub(super) log: StepLog,
     pub(super) inbox: Queue,
-    pub(super) processor: Processor,
+    pub processor: Processor,
     /// `None` for a mutant without a keep-alive.
     pub(super) speaker: Option<Arc<Speaker>>,
     /// When the last turn began, if the state machine has taken time in it.

@@ -62,6 +62,10 @@ pub struct Machine {
     pub sync: Duration,
     /// The processor time of each command of its state machine. A read takes a part of it.
     pub apply: Duration,
+    /// The processor time for each KiB of a datagram that a role receives, or part of one.
+    pub receive: Duration,
+    /// The processor time for each KiB of a snapshot that its leader reads, to restore it or to send it.
+    pub restore: Duration,
     /// True if every write needs free space, as on btrfs.
     pub copies_on_write: bool,
     /// The number of system calls that the journal's background thread makes before each call of its role.
@@ -110,6 +114,8 @@ impl Machine {
         drift: 0,
         sync: Duration::from_millis(1),
         apply: Duration::ZERO,
+        receive: Duration::ZERO,
+        restore: Duration::ZERO,
         copies_on_write: false,
         background_calls: 1,
         vote_gap: 0,

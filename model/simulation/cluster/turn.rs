@@ -137,12 +137,14 @@ impl Cluster {
             return;
         }
 
-        role.clock.set(began);
         running.processor.set_cost(member.machine.apply);
         let queued = running.inbox.len();
         let mut batch = Vec::new();
         running.inbox.fill(&mut batch);
         let count = batch.len() as u32;
+        let kibibytes: usize =
+            batch.iter().map(|datagram| datagram.bytes.len().div_ceil(1024)).sum();
+        role.clock.set(began + member.machine.receive * kibibytes as u32);
         let before = Summary::of(running.host.state());
         let result = ailing_if(member.software.is_ailing, || running.host.turn(&mut batch));
         let ends = now + (role.clock.elapsed() - began) + TURN_TIME + DATAGRAM_TIME * count;

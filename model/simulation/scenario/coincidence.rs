@@ -3,8 +3,8 @@
 
 use fastrand::Rng;
 
-use super::Theme;
 use super::features::BRISK_PAUSE;
+use super::{Theme, surge};
 use crate::env::buggify::{Buggify, Site};
 use crate::model::simulation::clients::Load;
 use crate::model::simulation::cluster::machines::{Features, Program};
@@ -18,6 +18,10 @@ pub(super) enum Coincidence {
     LogOutgrowsMemory,
     /// A candidate lags by more than a lease, so the command that tells the state machine of its election is refused.
     ExpiredElection,
+    /// A [surge] comes before the first fault, so that nothing else can be the cause of waste.
+    Surge,
+    /// A surge comes while there are faults, and while members change.
+    SurgeWithFaults,
 }
 
 impl Coincidence {
@@ -30,6 +34,7 @@ impl Coincidence {
         let founders = cluster.founders();
         let leaders = founders.iter().filter(|machine| machine.has_leader).count();
         let are_three = founders.len() == 3 && leaders == 3 && cluster.quorums.is_none();
+        let is_near = cluster.network.delay.as_millis() < 5;
         match seed % 18 {
             8 if are_three && cluster.has_spares() => Some(Coincidence::MissedEpoch),
             4 if leaders >= 3 => Some(Coincidence::LogOutgrowsMemory),
@@ -37,6 +42,8 @@ impl Coincidence {
             12 if matches!(cluster.program, Program::Fragile(_)) && !load.mix.has_pieces => {
                 Some(Coincidence::ExpiredElection)
             }
+            16 if is_near => Some(Coincidence::Surge),
+            17 if is_near && seed % 36 == 17 => Some(Coincidence::SurgeWithFaults),
             _ => None,
         }
     }
@@ -45,6 +52,11 @@ impl Coincidence {
     pub(super) fn prepare(self, random: &mut Rng, cluster: &mut Settings, load: &mut Load) {
         load.probe_pause = Some(BRISK_PAUSE);
         match self {
+            Coincidence::Surge => {
+                surge::draw(random, cluster, load);
+                surge::isolate(cluster, load);
+            }
+            Coincidence::SurgeWithFaults => surge::draw(random, cluster, load),
             Coincidence::MissedEpoch => {
                 load.first_change = Some(super::timeline::MISSED_CHANGE);
             }

@@ -66,6 +66,7 @@ pub(super) fn draw(
         has_operator: one_in(random, 3),
         has_learners: cluster.has_spares() && !one_in(random, 3),
         first_change: None,
+        surge: None,
         // The tool takes a member that is very slow for one that is down.
         has_reckless_administrator: theme == Theme::Storms
             && !cluster.has_spares()

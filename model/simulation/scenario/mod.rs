@@ -8,6 +8,7 @@ mod features;
 pub mod hardware;
 pub mod shrinking;
 pub mod steering;
+mod surge;
 pub mod timeline;
 
 use std::collections::BTreeSet;
@@ -117,12 +118,14 @@ impl Scenario {
             || self.cluster.slowest_sync() >= SLOW_SYNC
             || self.cluster.slowest_apply() >= SLICE
             || self.cluster.has_spares();
+        let is_surge_checked = self.load.surge.as_ref().is_some_and(|surge| surge.is_checked);
         Expectations {
             queries: self.queries.clone(),
             has_wrong_time: may_miss_each_other
                 && self.theme != Theme::Clocks
                 && self.has(|fault| matches!(fault, Fault::Step(..))),
             largest_command: self.load.mix.largest_command(),
+            steady_surge: is_surge_checked.then_some(surge::STEADY),
         }
     }
 
@@ -193,6 +196,7 @@ impl Scenario {
             ("locks that expire", load.mix.has_locks),
             ("clients that give up soon", load.pace.timeout < features::CLIENT_TIMEOUT),
             ("a client that writes all the time", load.probe_pause.is_some()),
+            ("ten times the load that can be done", load.surge.is_some()),
             ("a client of another cluster", load.has_stranger),
             ("a client that must not write", load.intruder.is_some()),
             ("a client that poses as a member", load.has_forger),

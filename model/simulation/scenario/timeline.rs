@@ -9,6 +9,7 @@ use super::Theme;
 use super::coincidence::Coincidence;
 use super::features::has_early_snapshots;
 use super::hardware::draw_noise;
+use super::surge::STEADY;
 use crate::member::run::QUEUE;
 use crate::model::lab::chaos::plan::Mistake;
 use crate::model::simulation::clients::Load;
@@ -78,8 +79,9 @@ pub(super) fn draw(
         Timeline { random, cluster, load, members, storm_noise, faults: Vec::new(), now: REST };
     match coincidence {
         Some(Coincidence::MissedEpoch) => timeline.missed_epoch(),
+        Some(Coincidence::SurgeWithFaults) => timeline.storms_until(STEADY.end),
         Some(Coincidence::LogOutgrowsMemory) => timeline.primary_without_snapshots(),
-        Some(Coincidence::ExpiredElection) | None => {}
+        Some(Coincidence::ExpiredElection | Coincidence::Surge) | None => {}
     }
     match theme {
         Theme::Clocks => {
@@ -109,6 +111,9 @@ pub(super) fn draw(
         timeline.link_that_stays_cut();
     }
     timeline.damage_in_transfer();
+    if coincidence == Some(Coincidence::Surge) {
+        timeline.postpone(STEADY.end + REST);
+    }
     timeline.faults.sort_by_key(|planned| planned.at);
     (timeline.faults, timeline.now + REST)
 }
@@ -131,6 +136,21 @@ impl Timeline<'_> {
 
     fn add_aimed(&mut self, at: Time, lasts: Duration, fault: Fault, moment: Moment) {
         self.faults.push(Planned { trigger: Some(moment), ..Planned::new(at, lasts, fault) });
+    }
+
+    /// Lets all faults come later by this time. Those that concern the first start are left out.
+    fn postpone(&mut self, by: Duration) {
+        self.faults.retain(|planned| !planned.at.is_zero());
+        for planned in &mut self.faults {
+            planned.at += by;
+        }
+        self.now += by;
+    }
+
+    fn storms_until(&mut self, end: Time) {
+        while self.now < end {
+            self.storm();
+        }
     }
 
     fn any_member(&mut self) -> usize {
