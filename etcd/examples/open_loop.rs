@@ -1,7 +1,6 @@
 //! Sends puts over gRPC at a fixed rate, whether or not the store keeps up, and prints what `synod load --json` would.
 //! `.ci/overload` runs it against synod-etcd and against etcd.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,11 +12,19 @@ use synod_etcd::options::Url;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+/// With the system's allocator, the load would take much of the time that the store needs.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const CONNECTIONS: usize = 4;
 
 /// A put that is due while this many are open, or this many bytes, is not sent, and counts as not done.
 const MAX_OPEN: usize = 8192;
 const MAX_OPEN_BYTES: usize = 256 << 20;
+
+/// The same if this many bytes wait for one socket. In a longer queue, puts would outlive the timeouts that they
+/// state, which no store can see.
+const MAX_UNSENT_BYTES: usize = 2 << 20;
 
 /// The options are those of `synod load`.
 #[derive(Parser)]
@@ -37,11 +44,20 @@ struct Args {
 
 enum Outcome {
     Done { due_at: Instant, done_at: Instant },
+    Unsent,
     Refused,
     Unknown,
 }
 
-async fn put(client: Arc<Client>, put: PutRequest, due_at: Instant, timeout: Duration) -> Outcome {
+async fn put(mut client: Client, put: PutRequest, due_at: Instant, timeout: Duration) -> Outcome {
+    if client.unsent_calls() * put.value.len() >= MAX_UNSENT_BYTES {
+        return Outcome::Unsent;
+    }
+    // As gRPC's libraries do, state the time that is left.
+    let left = (due_at + timeout).saturating_duration_since(Instant::now());
+    if let Ok(header) = format!("{}m", left.as_millis()).parse() {
+        client.metadata.insert("grpc-timeout", header);
+    }
     let call = client.call::<PutResponse>("etcdserverpb.KV/Put", &put);
     match timeout_at(due_at + timeout, call).await {
         Ok(Ok(_)) => Outcome::Done { due_at, done_at: Instant::now() },
@@ -50,8 +66,8 @@ async fn put(client: Arc<Client>, put: PutRequest, due_at: Instant, timeout: Dur
     }
 }
 
-/// Returns the outcomes of the puts that were sent.
-async fn send_all(args: &Args, clients: &[Arc<Client>], start: Instant) -> Vec<Outcome> {
+/// Returns the outcomes of the puts that were begun.
+async fn send_all(args: &Args, clients: &[Client], start: Instant) -> Vec<Outcome> {
     let timeout = Duration::from_secs_f64(args.timeout);
     let value = Bytes::from(vec![7; args.value]);
     let max_open = MAX_OPEN.min(MAX_OPEN_BYTES / args.value.max(1));
@@ -68,7 +84,7 @@ async fn send_all(args: &Args, clients: &[Arc<Client>], start: Instant) -> Vec<O
         if open.len() < max_open {
             let key = format!("synod-load/{:08}", number % args.keys).into();
             let request = PutRequest { key, value: value.clone(), ..default() };
-            open.spawn(put(Arc::clone(client), request, due_at, timeout));
+            open.spawn(put(client.clone(), request, due_at, timeout));
         }
     }
     outcomes.extend(open.join_all().await);
@@ -80,15 +96,13 @@ async fn main() -> Result<(), Error> {
     let args = Args::parse();
     let mut clients = Vec::new();
     for _ in 0..CONNECTIONS {
-        let mut client = Client::connect(&args.url, None).await?;
-        let timeout = format!("{}m", (args.timeout * 1000.0) as u64);
-        client.metadata.insert("grpc-timeout", timeout.parse()?);
-        clients.push(Arc::new(client));
+        clients.push(Client::connect(&args.url, None).await?);
     }
 
     let start = Instant::now();
     let mut latencies = Vec::new();
     let mut last_done_at = start;
+    let mut refused = 0;
     let mut unknown = 0;
     for outcome in send_all(&args, &clients, start).await {
         match outcome {
@@ -96,7 +110,8 @@ async fn main() -> Result<(), Error> {
                 latencies.push((done_at - due_at).as_micros() as u64);
                 last_done_at = last_done_at.max(done_at);
             }
-            Outcome::Refused => {}
+            Outcome::Unsent => {}
+            Outcome::Refused => refused += 1,
             Outcome::Unknown => unknown += 1,
         }
     }
@@ -104,6 +119,7 @@ async fn main() -> Result<(), Error> {
     let done = latencies.len() as u64;
     let percentile = |percent| latencies.get(latencies.len() * percent / 100).copied().unwrap_or(0);
     let report = serde_json::json!({
+        "sent": done + refused + unknown,
         "done": done,
         "not_done": args.commands - done - unknown,
         "unknown": unknown,

@@ -3,6 +3,8 @@
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -27,6 +29,32 @@ pub struct Client {
     sender: SendRequest<Queue>,
     /// The headers that are sent with each call.
     pub metadata: HeaderMap,
+    unsent_calls: Arc<AtomicUsize>,
+}
+
+/// The bytes of a request, which count as unsent until they are dropped.
+struct Unsent {
+    bytes: Vec<u8>,
+    count: Arc<AtomicUsize>,
+}
+
+impl Unsent {
+    fn new(bytes: Vec<u8>, count: &Arc<AtomicUsize>) -> Self {
+        count.fetch_add(1, Relaxed);
+        Unsent { bytes, count: Arc::clone(count) }
+    }
+}
+
+impl Drop for Unsent {
+    fn drop(&mut self) {
+        self.count.fetch_sub(1, Relaxed);
+    }
+}
+
+impl AsRef<[u8]> for Unsent {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 /// The body of a request: the messages that the caller has sent.
@@ -71,6 +99,9 @@ impl Client {
     pub async fn connect(url: &Url, tls: Option<TlsConnector>) -> Result<Self, Error> {
         let socket = TcpStream::connect((url.bare_host(), url.port)).await?;
         socket.set_nodelay(true)?;
+        // Otherwise megabytes of requests would wait in the kernel, and count as sent.
+        #[cfg(target_os = "linux")]
+        let _ = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(128 << 10);
         let sender = match tls {
             Some(tls) => {
                 let secured = tls.connect(url.bare_host().to_owned().try_into()?, socket).await;
@@ -79,7 +110,17 @@ impl Client {
             }
             None => handshake(socket).await?,
         };
-        Ok(Client { url: url.clone(), sender, metadata: HeaderMap::new() })
+        Ok(Client {
+            url: url.clone(),
+            sender,
+            metadata: HeaderMap::new(),
+            unsent_calls: Arc::default(),
+        })
+    }
+
+    /// Returns the number of calls on this connection whose first request still waits for the socket.
+    pub fn unsent_calls(&self) -> usize {
+        self.unsent_calls.load(Relaxed)
     }
 
     /// Makes a call with one request and one response. `method` is a name such as `etcdserverpb.KV/Range`.
@@ -98,7 +139,8 @@ impl Client {
 
     async fn start(&self, method: &str, first: &impl Message, stays_open: bool) -> Result<Stream> {
         let (sender, queue) = mpsc::unbounded_channel();
-        let _ = sender.send(Format::Grpc.encode(first).into());
+        let first = Unsent::new(Format::Grpc.encode(first), &self.unsent_calls);
+        let _ = sender.send(Bytes::from_owner(first));
         let sender = stays_open.then_some(sender);
         let mut request = Request::post(format!("{}/{method}", self.url))
             .header("content-type", "application/grpc")

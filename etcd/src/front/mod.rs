@@ -4,6 +4,7 @@
 //! which later commands do not change. All calls share one serving thread, and hand long jobs to [`workers`]. The member
 //! never waits for either.
 
+pub mod admission;
 mod cluster;
 mod compactor;
 pub mod deadline;
@@ -26,9 +27,10 @@ use prost::Message as _;
 use synod::{
     Answer, ClusterConfig, Instance, Look, LookError, Outcome, Reader, Rejected, Seen, SharedClient,
 };
-use tokio::sync::{Semaphore, watch as latest};
+use tokio::sync::watch as latest;
 use tokio::time::timeout;
 
+use self::admission::Admission;
 pub use self::compactor::{Retention, Schedule};
 pub use self::election::Observer;
 pub use self::lease::MAX_RENEWALS;
@@ -64,8 +66,7 @@ pub struct Front {
     reader: Reader<Store>,
     reporter: synod::Reporter,
     hub: hub::Hub,
-    /// Has a permit for each byte of commands that may still be proposed.
-    proposing: Semaphore,
+    admission: Admission,
     /// The log position of the last command that this member has proposed. Each view must include it, so that clients
     /// see their own writes.
     last_write: AtomicU64,
@@ -100,7 +101,7 @@ impl Front {
             reader: member.reader(),
             reporter: member.reporter(),
             hub: hub::Hub::default(),
-            proposing: Semaphore::new(synod::MOST_BYTES / 4 * 3),
+            admission: Admission::new(synod::MOST_BYTES / 4 * 3),
             last_write: AtomicU64::new(0),
             is_ready: latest::Sender::new(false),
             has_quorum: latest::Sender::new(true),
@@ -139,13 +140,18 @@ impl Front {
         Command { quota: self.limits.quota(), member: self.member_id, ..default() }
     }
 
+    /// Fails if the member is so overloaded that the current call should not even read its write.
+    pub fn check_load(&self) -> Result<()> {
+        require(!self.admission.is_surplus(deadline::time_for_admission()), TOO_MANY_REQUESTS)
+    }
+
     /// Gets a command applied, and returns its reply with a header for the client.
     async fn propose(&self, command: Command) -> Result<(Header, Reply)> {
         let length = command.encoded_len();
         require(length <= self.limits.max_request_bytes as usize + COMMAND_OVERHEAD, TOO_LARGE)?;
-        let admission = self.proposing.acquire_many(length.max(MIN_COMMAND_BYTES) as u32);
-        let admitted = timeout(deadline::time_for_admission(), admission).await;
-        let _permit = admitted.map_err(|_| TOO_MANY_REQUESTS)?;
+        let bytes = length.max(MIN_COMMAND_BYTES) as u32;
+        let admitted = self.admission.admit(bytes, deadline::time_for_admission()).await;
+        let _permit = admitted.ok_or(TOO_MANY_REQUESTS)?;
         let proposed = propose(&self.client, &command, deadline::time_for_cluster()).await;
         if proposed.as_ref().is_err_and(|why| *why == NO_SPACE) && self.has_no_alarm().await {
             // The primary has refused the command for its own memory, so the store has not seen it. Clients expect the

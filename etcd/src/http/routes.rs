@@ -199,6 +199,10 @@ async fn serve(
     mut requests: Requests,
     mut out: Responses,
 ) -> Result<()> {
+    // A transaction may turn out to be a read, and the other writes are small.
+    if route == Route::Put {
+        front.check_load()?;
+    }
     // Runs a call with one request and one response. Each future is boxed, or each call would take the memory of the
     // largest.
     macro_rules! unary {

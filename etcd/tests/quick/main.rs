@@ -1,5 +1,6 @@
 //! The tests that each change must pass.
 
+mod admission;
 mod certificates;
 #[path = "../common/mod.rs"]
 mod common;
