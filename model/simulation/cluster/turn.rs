@@ -142,9 +142,7 @@ impl Cluster {
         let mut batch = Vec::new();
         running.inbox.fill(&mut batch);
         let count = batch.len() as u32;
-        let kibibytes: usize =
-            batch.iter().map(|datagram| datagram.bytes.len().div_ceil(1024)).sum();
-        role.clock.set(began + member.machine.receive * kibibytes as u32);
+        role.clock.set(began + member.machine.receive * kibibytes(&batch));
         let before = Summary::of(running.host.state());
         let result = ailing_if(member.software.is_ailing, || running.host.turn(&mut batch));
         let ends = now + (role.clock.elapsed() - began) + TURN_TIME + DATAGRAM_TIME * count;
@@ -248,6 +246,11 @@ impl Running {
             Ok(()) => self.log.invariants().and(self.inbox.invariants()).and(files.invariants()),
         }
     }
+}
+
+/// Returns the size of these datagrams, each rounded up to whole KiB.
+fn kibibytes(datagrams: &[Datagram]) -> u32 {
+    datagrams.iter().map(|datagram| datagram.bytes.len().div_ceil(1024) as u32).sum()
 }
 
 /// Sends the frames for the member's other role to its place, whatever address it has. Returns false if there are none.
