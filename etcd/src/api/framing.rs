@@ -8,7 +8,7 @@ use super::pieces::AnyMessage;
 use super::status::{
     EXHAUSTED, INTERNAL, INVALID, TOO_LARGE, TOO_MANY_OPS, UNIMPLEMENTED, require,
 };
-use super::{Message, RequestOp, Result, Status, TxnRequest, check};
+use super::{Message, PutRequest, RequestOp, Result, Status, TxnRequest, check};
 
 /// The most values in a request in JSON. A parsed value takes far more memory than its text.
 const MAX_VALUES: usize = 16 * check::MAX_PARTS;
@@ -64,6 +64,8 @@ pub struct Decoder {
     scan: Scan,
     /// The memory of the message that was last taken.
     taken: usize,
+    /// The size that the buffer has got for a message that is not whole yet.
+    reserved: usize,
 }
 
 /// How far the search for the end of an object in JSON has come.
@@ -99,21 +101,28 @@ impl Scan {
 
 impl Decoder {
     pub fn new(format: Format, limit: usize) -> Self {
-        Decoder { format, limit, buffer: BytesMut::new(), scan: Scan::default(), taken: 0 }
+        Decoder {
+            format,
+            limit,
+            buffer: BytesMut::new(),
+            scan: Scan::default(),
+            taken: 0,
+            reserved: 0,
+        }
     }
 
     /// Returns the memory of the buffer and of the last message, in bytes.
     pub fn memory(&self) -> usize {
-        self.buffer.len() + self.taken
+        self.buffer.len().max(self.reserved) + self.taken
     }
 
     /// Takes the first message out of the buffer, if it is whole.
     pub fn take<M: Message>(&mut self) -> Result<Option<M>> {
         self.taken = 0;
         let message = if self.format == Format::Grpc { self.protobuf() } else { self.json() };
-        if self.buffer.is_empty() {
+        if self.buffer.len() <= self.taken {
             // Free the capacity too, which a quiet stream would keep without being counted for it.
-            self.buffer = BytesMut::new();
+            self.buffer = BytesMut::from(&self.buffer[..]);
         }
         message
     }
@@ -129,15 +138,32 @@ impl Decoder {
             let text = format!("grpc: received message larger than max ({length} vs. {limit})");
             return Err(Status::new(EXHAUSTED, text));
         }
-        let Some(bytes) = rest.get(..length) else { return Ok(None) };
+        let Some(bytes) = rest.get(..length) else {
+            self.make_room(PREFIX_BYTES + length);
+            return Ok(None);
+        };
         let is_txn = TypeId::of::<M>() == TypeId::of::<TxnRequest>();
         let parts = if is_txn { check::encoded_txn(bytes)? } else { 0 };
+        self.reserved = 0;
         self.taken = length + parts * PART_BYTES;
-        let message = M::decode(bytes);
-        self.buffer.advance(PREFIX_BYTES + length);
+        let bytes = self.buffer.split_to(PREFIX_BYTES + length).freeze().split_off(PREFIX_BYTES);
+        // The values of a write share the buffer. Other fields, such as a watcher's key, could keep it for long.
+        let is_write = is_txn || TypeId::of::<M>() == TypeId::of::<PutRequest>();
+        let message = if is_write { M::decode(bytes) } else { M::decode(&*bytes) };
         message.map(Some).map_err(|why| {
             Status::new(INTERNAL, format_args!("grpc: error unmarshalling request: {why}"))
         })
+    }
+
+    /// Gives the buffer the size of the whole message, which saves copies. A quarter must have arrived, so that a mere
+    /// claim costs no memory.
+    fn make_room(&mut self, whole: usize) {
+        if self.buffer.capacity() < whole && self.buffer.len() >= whole / 4 {
+            let mut larger = BytesMut::with_capacity(whole);
+            larger.extend_from_slice(&self.buffer);
+            self.buffer = larger;
+            self.reserved = whole;
+        }
     }
 
     fn json<M: Message>(&mut self) -> Result<Option<M>> {

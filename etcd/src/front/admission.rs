@@ -1,145 +1,206 @@
 //! Limits the bytes of the writes that are being proposed, and decides which of the others is next.
 //!
-//! Writes are admitted in order. But if more arrive than can be done, all would then be admitted just before their
-//! clients give up. So a write that has waited for a part of its time loses its place, and gets only the room that later
-//! ones leave. After a burst, that is soon.
+//! That limit is the **window**. A write that was proposed is applied even if its client leaves, so the window has only
+//! what the cluster does in a part of the clients' time. It grows while writes are quick and others wait.
 //!
-//! Under lasting overload, reading the surplus would take the time that the admitted writes need. So a call can ask
-//! whether its write [is surplus](Admission::is_surplus) before it reads the request.
+//! Writes are admitted in order, as long as all can be done in time. If more arrive, all would be admitted just before
+//! their clients give up. Two rules prevent that:
+//!
+//! - A large write is refused [before it is read](Admission::expect), because reading the surplus would take the time
+//!   that the admitted writes need.
+//! - If the queue still gets too long, with small writes or transactions, the newest goes first.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{self, Semaphore, SemaphorePermit};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
 
-/// A write keeps its place for this part of the time that it may wait.
-const PART_IN_ORDER: u32 = 16;
+use super::write_rate::WriteRate;
 
-/// No write is surplus until this part of the capacity waits in order. Free room would otherwise go to old writes.
-const RESERVE_PART: usize = 32;
+/// A write is refused unread if it would need more than this part of the time that it may wait.
+const PART_IN_QUEUE: f64 = 0.75;
+
+/// A write is slow if the cluster needs more than this part of the time that it might have waited.
+const PART_IN_CLUSTER: f64 = 0.25;
 
 /// A smaller write costs no more to read than to refuse, and its client would only be back sooner.
 const LARGE_WRITE: usize = 8 << 10;
 
-/// The interval at which a write that has lost its place looks for room.
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
+#[derive(Clone)]
+pub struct Admission(Arc<Mutex<State>>);
 
-pub struct Admission {
-    capacity: usize,
-    /// Has a permit for each byte that may still be proposed.
-    room: Semaphore,
-    /// The writes that have lost their places queue for this lock, so that only one of them polls.
-    overtaken: sync::Mutex<()>,
-    queue: Mutex<Queue>,
+/// All sizes are in bytes.
+struct State {
+    window: usize,
+    window_limits: RangeInclusive<usize>,
+    in_flight: usize,
+    /// The writes that wait, by the order of arrival.
+    queue: BTreeMap<u64, Waiter>,
+    queued: usize,
+    next_number: u64,
+    /// The number of [tickets](Ticket).
+    expected: usize,
+    rate: WriteRate,
 }
 
-/// The writes that wait.
-#[derive(Default)]
-struct Queue {
-    writes: usize,
-    /// Their size, in bytes.
-    waiting: usize,
-    /// The size of those that have not lost their places.
-    in_order: usize,
-    /// Since when some write has always been waiting, and what was admitted in that time.
-    since: Option<Instant>,
-    admitted: usize,
-}
-
-/// Counts a write in the [`Queue`], until it is admitted or its call ends.
-struct Place<'a> {
-    admission: &'a Admission,
+struct Waiter {
     bytes: usize,
-    is_in_order: bool,
+    may_wait: Duration,
+    admit: oneshot::Sender<()>,
 }
 
-impl<'a> Place<'a> {
-    fn take(admission: &'a Admission, bytes: usize) -> Self {
-        let mut queue = admission.queue();
-        queue.since.get_or_insert_with(Instant::now);
-        queue.writes += 1;
-        queue.waiting += bytes;
-        queue.in_order += bytes;
-        Place { admission, bytes, is_in_order: true }
-    }
+/// Counts a write that is being read, until it is dropped.
+pub struct Ticket(Admission);
 
-    fn lose(&mut self) {
-        if std::mem::take(&mut self.is_in_order) {
-            self.admission.queue().in_order -= self.bytes;
-        }
-    }
-}
-
-impl Drop for Place<'_> {
+impl Drop for Ticket {
     fn drop(&mut self) {
-        self.lose();
-        let mut queue = self.admission.queue();
-        queue.waiting -= self.bytes;
-        queue.writes -= 1;
-        if queue.writes == 0 {
-            *queue = Queue::default();
-        }
+        self.0.state().expected -= 1;
     }
+}
+
+/// Counts a write until it is dropped: first in the queue, and then in the window.
+pub struct Permit {
+    admission: Admission,
+    number: u64,
+    bytes: usize,
+    slow_from: Instant,
+    is_done: bool,
 }
 
 impl Admission {
-    pub fn new(capacity: usize) -> Self {
-        Admission {
-            capacity,
-            room: Semaphore::new(capacity),
-            overtaken: sync::Mutex::new(()),
-            queue: Mutex::default(),
-        }
+    /// The window begins at the lower limit. A write that is larger than the window is admitted alone.
+    pub fn new(window_limits: RangeInclusive<usize>) -> Self {
+        Admission(Arc::new(Mutex::new(State {
+            window: *window_limits.start(),
+            window_limits,
+            in_flight: 0,
+            queue: BTreeMap::new(),
+            queued: 0,
+            next_number: 0,
+            expected: 0,
+            rate: WriteRate::new(),
+        })))
     }
 
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns true if more large writes wait already than can be admitted `within` this time, and some of them are recent.
-    pub fn is_surplus(&self, within: Duration) -> bool {
-        let queue = self.queue();
-        let Some(since) = queue.since else { return false };
-        let are_small = queue.waiting < queue.writes * LARGE_WRITE;
-        // While nothing is admitted, the cluster may be electing a primary, and then be quick.
-        if are_small || queue.admitted == 0 || queue.in_order < self.capacity / RESERVE_PART {
-            return false;
+    /// Announces a write that is not read yet. Returns `None` if so many large ones are ahead of it that it would
+    /// hardly be admitted `within` this time.
+    pub fn expect(&self, within: Duration) -> Option<Ticket> {
+        let mut state = self.state();
+        let mean_bytes = state.queued.checked_div(state.queue.len()).unwrap_or(0);
+        // The unread writes may be small, or their clients may have stalled.
+        let unread =
+            state.expected.saturating_mul(mean_bytes).min(2 * (state.queued + state.window));
+        let ahead = state.queued + unread;
+        if mean_bytes > LARGE_WRITE && state.rate.needs_more(ahead, within.mul_f64(PART_IN_QUEUE)) {
+            return None;
         }
-        since.elapsed().mul_f64(queue.waiting as f64 / queue.admitted as f64) > within
+        state.expected += 1;
+        Some(Ticket(self.clone()))
+    }
+
+    pub fn has_queue(&self) -> bool {
+        !self.state().queue.is_empty()
     }
 
     /// Waits for room, for at most the time `within`.
-    pub async fn admit(&self, bytes: u32, within: Duration) -> Option<SemaphorePermit<'_>> {
-        match self.room.try_acquire_many(bytes) {
-            Ok(permit) => Some(permit),
-            // Boxed, because few writes need it, and all would carry its state.
-            Err(_) => Box::pin(self.wait(bytes, within)).await,
-        }
-    }
-
-    async fn wait(&self, bytes: u32, within: Duration) -> Option<SemaphorePermit<'_>> {
-        let mut place = Place::take(self, bytes as usize);
-        let in_order = within / PART_IN_ORDER;
-        let permit = match timeout(in_order, self.room.acquire_many(bytes)).await {
-            Ok(permit) => permit.ok()?,
-            Err(_) => {
-                place.lose();
-                timeout(within - in_order, self.leftover(bytes)).await.ok()?
-            }
+    pub async fn admit(&self, bytes: usize, within: Duration) -> Option<Permit> {
+        let slow_from = || Instant::now() + within.mul_f64(PART_IN_CLUSTER);
+        let (number, turn) = self.state().enter(bytes, within);
+        let mut permit = Permit {
+            admission: self.clone(),
+            number,
+            bytes,
+            slow_from: slow_from(),
+            is_done: false,
         };
-        self.queue().admitted += place.bytes;
+        if let Some(turn) = turn {
+            timeout(within, turn).await.ok()?.ok()?;
+            permit.slow_from = slow_from();
+        }
         Some(permit)
     }
+}
 
-    async fn leftover(&self, bytes: u32) -> SemaphorePermit<'_> {
-        let _turn = self.overtaken.lock().await;
-        loop {
-            // The semaphore gives its permits to those who wait in order first.
-            if let Ok(permit) = self.room.try_acquire_many(bytes) {
-                return permit;
+impl Permit {
+    /// Ends a write that the cluster has done. Dropping the permit counts as a failure.
+    pub fn done(mut self) {
+        self.is_done = true;
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut state = self.admission.state();
+        if state.queue.remove(&self.number).is_some() {
+            state.queued -= self.bytes;
+        } else {
+            if !state.queue.is_empty() {
+                state.rate.count(if self.is_done { self.bytes } else { 0 });
             }
-            sleep(POLL_INTERVAL).await;
+            state.adjust_window(self.bytes, self.is_done && Instant::now() < self.slow_from);
+            state.in_flight -= self.bytes;
         }
+        state.fill_window();
+    }
+}
+
+impl State {
+    fn has_room(&self, bytes: usize) -> bool {
+        self.in_flight == 0 || self.in_flight + bytes <= self.window
+    }
+
+    /// Returns the number of a new write, and the signal for its turn if it must wait.
+    fn enter(&mut self, bytes: usize, may_wait: Duration) -> (u64, Option<oneshot::Receiver<()>>) {
+        let number = self.next_number;
+        self.next_number += 1;
+        if self.queue.is_empty() {
+            if self.has_room(bytes) {
+                self.in_flight += bytes;
+                return (number, None);
+            }
+            self.rate.resume();
+        }
+        let (admit, turn) = oneshot::channel();
+        self.queue.insert(number, Waiter { bytes, may_wait, admit });
+        self.queued += bytes;
+        (number, Some(turn))
+    }
+
+    /// Learns from a write that has ended. In one round trip, the window doubles or halves at most.
+    fn adjust_window(&mut self, bytes: usize, was_quick: bool) {
+        // Of a window that is not used, nobody knows whether the cluster can still carry it.
+        let is_unused = self.queue.is_empty() && self.in_flight < self.window / 4;
+        if !was_quick || is_unused {
+            self.window = self.window.saturating_sub(bytes / 2).max(*self.window_limits.start());
+        } else if !self.queue.is_empty() {
+            self.window = (self.window + bytes).min(*self.window_limits.end());
+        }
+    }
+
+    fn fill_window(&mut self) {
+        while let Some(waiter) = self.take_next() {
+            self.queued -= waiter.bytes;
+            self.in_flight += waiter.bytes;
+            // If the call is just ending, its permit gives the room back.
+            let _ = waiter.admit.send(());
+        }
+    }
+
+    /// Takes the write whose turn it is out of the queue, if there is room for it.
+    fn take_next(&mut self) -> Option<Waiter> {
+        let (_, newest) = self.queue.last_key_value()?;
+        let (&number, next) = if self.rate.needs_more(self.queued, newest.may_wait) {
+            self.queue.last_key_value()?
+        } else {
+            self.queue.first_key_value()?
+        };
+        if self.has_room(next.bytes) { self.queue.remove(&number) } else { None }
     }
 }

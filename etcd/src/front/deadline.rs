@@ -31,7 +31,12 @@ fn time_left() -> Option<Duration> {
 /// Returns how long a write may wait to be admitted. If it could wait until its deadline, every write in a long queue
 /// would be admitted too late.
 pub(super) fn time_for_admission() -> Duration {
-    time_left().map_or(REQUEST_TIMEOUT, |left| REQUEST_TIMEOUT.min(left * 2 / 3))
+    part_for_admission(time_left())
+}
+
+/// The same for a call that has this time left.
+pub(super) fn part_for_admission(left: Option<Duration>) -> Duration {
+    left.map_or(REQUEST_TIMEOUT, |left| REQUEST_TIMEOUT.min(left / 3 * 2))
 }
 
 /// Returns how long a write may wait for the cluster.

@@ -13,27 +13,29 @@ mod findings;
 mod hub;
 mod kv;
 mod lease;
+mod proposal;
 pub mod response_memory;
 pub mod span_index;
 mod watch;
 pub mod watchers;
 pub mod workers;
+mod write_rate;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use prost::Message as _;
-use synod::{
-    Answer, ClusterConfig, Instance, Look, LookError, Outcome, Reader, Rejected, Seen, SharedClient,
-};
+use synod::{ClusterConfig, Instance, Look, LookError, Reader, Seen, SharedClient};
 use tokio::sync::watch as latest;
 use tokio::time::timeout;
 
-use self::admission::Admission;
+use self::admission::{Admission, Ticket};
 pub use self::compactor::{Retention, Schedule};
 pub use self::election::Observer;
 pub use self::lease::MAX_RENEWALS;
+use self::proposal::Proposal;
+pub use self::proposal::propose;
 use self::response_memory::ResponseMemory;
 pub use self::watch::WatchStream;
 use self::workers::Workers;
@@ -48,6 +50,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 const MIN_COMMAND_BYTES: usize = synod::MOST_BYTES / synod::MOST_REQUESTS;
 /// The bytes by which a command may exceed `--max-request-bytes`, for the fields around the client's request.
 const COMMAND_OVERHEAD: usize = 64;
+/// The bounds on the bytes of the writes that are being proposed. Both windows together fit into synod's client.
+const MIN_WINDOW: usize = 5 << 19;
+const MAX_WINDOW: usize = synod::MOST_BYTES / 4 * 3;
+const MAX_UPKEEP_WINDOW: usize = synod::MOST_BYTES / 8;
 
 pub type View = Seen<Store>;
 
@@ -66,7 +72,10 @@ pub struct Front {
     reader: Reader<Store>,
     reporter: synod::Reporter,
     hub: hub::Hub,
+    /// Admits the writes of keys.
     admission: Admission,
+    /// Admits all other commands. Leases must not end, nor compactions fail, because too many keys are written.
+    upkeep: Admission,
     /// The log position of the last command that this member has proposed. Each view must include it, so that clients
     /// see their own writes.
     last_write: AtomicU64,
@@ -101,7 +110,8 @@ impl Front {
             reader: member.reader(),
             reporter: member.reporter(),
             hub: hub::Hub::default(),
-            admission: Admission::new(synod::MOST_BYTES / 4 * 3),
+            admission: Admission::new(MIN_WINDOW..=MAX_WINDOW),
+            upkeep: Admission::new(MIN_WINDOW..=MAX_UPKEEP_WINDOW),
             last_write: AtomicU64::new(0),
             is_ready: latest::Sender::new(false),
             has_quorum: latest::Sender::new(true),
@@ -140,19 +150,31 @@ impl Front {
         Command { quota: self.limits.quota(), member: self.member_id, ..default() }
     }
 
-    /// Fails if the member is so overloaded that the current call should not even read its write.
-    pub fn check_load(&self) -> Result<()> {
-        require(!self.admission.is_surplus(deadline::time_for_admission()), TOO_MANY_REQUESTS)
+    /// Announces the write of a call with this timeout. Fails if the member is so overloaded that the call should not
+    /// even read it.
+    pub fn expect_write(&self, timeout: Option<Duration>) -> Result<Ticket> {
+        self.admission.expect(deadline::part_for_admission(timeout)).ok_or_else(|| self.refusal())
+    }
+
+    pub fn has_waiting_writes(&self) -> bool {
+        self.admission.has_queue()
+    }
+
+    /// Returns the error for a write that is not admitted.
+    fn refusal(&self) -> Status {
+        if *self.has_quorum.borrow() { TOO_MANY_REQUESTS } else { NO_LEADER }
     }
 
     /// Gets a command applied, and returns its reply with a header for the client.
     async fn propose(&self, command: Command) -> Result<(Header, Reply)> {
         let length = command.encoded_len();
         require(length <= self.limits.max_request_bytes as usize + COMMAND_OVERHEAD, TOO_LARGE)?;
-        let bytes = length.max(MIN_COMMAND_BYTES) as u32;
-        let admitted = self.admission.admit(bytes, deadline::time_for_admission()).await;
-        let _permit = admitted.ok_or(TOO_MANY_REQUESTS)?;
-        let proposed = propose(&self.client, &command, deadline::time_for_cluster()).await;
+        let bytes = length.max(MIN_COMMAND_BYTES);
+        let admission = if command.txn.is_some() { &self.admission } else { &self.upkeep };
+        let admitted = admission.admit(bytes, deadline::time_for_admission()).await;
+        let permit = admitted.ok_or_else(|| self.refusal())?;
+        let proposal = Proposal::submit(&self.client, &command, deadline::time_for_cluster())?;
+        let proposed = proposal.holding(permit).reply().await;
         if proposed.as_ref().is_err_and(|why| *why == NO_SPACE) && self.has_no_alarm().await {
             // The primary has refused the command for its own memory, so the store has not seen it. Clients expect the
             // alarm with this error all the same.
@@ -202,32 +224,6 @@ impl Front {
 async fn wait_for_view(look: Look<Store>) -> Result<View> {
     let view = timeout(REQUEST_TIMEOUT, look).await.map_err(|_| TIMEOUT)?;
     view.map_err(|why| if why == LookError::Differs { CORRUPT } else { STOPPED })
-}
-
-/// Gets a command into the log. The store's own errors are in the reply.
-pub async fn propose(
-    client: &SharedClient,
-    command: &Command,
-    within: Duration,
-) -> Result<(Instance, Reply)> {
-    let mut pending = client.submit(&command.encode_to_vec(), within).map_err(|why| match why {
-        synod::ClientError::Full { .. } => TOO_MANY_REQUESTS,
-        _ => Status::new(UNAVAILABLE, why),
-    })?;
-    match (&mut pending).await {
-        Outcome::Done(synod::Done { instance, answer: Answer::Reply(bytes), .. }) => {
-            Ok((instance, Reply::decode(&*bytes).map_err(|_| RESPONSE_LOST)?))
-        }
-        Outcome::Done(synod::Done { answer: Answer::Panicked, .. }) => {
-            Err(Status::new(INTERNAL, "synod-etcd: the request has hit a bug, and has no effect"))
-        }
-        Outcome::Done(_) => Err(RESPONSE_LOST),
-        _ if pending.store_full().is_some() => Err(NO_SPACE),
-        Outcome::Rejected(Rejected::TooLarge) => Err(TOO_LARGE),
-        Outcome::Rejected(Rejected::NoRoom) => Err(TOO_MANY_REQUESTS),
-        Outcome::Rejected(_) => Err(NO_LEADER),
-        Outcome::Unknown(_) => Err(TIMEOUT),
-    }
 }
 
 impl Reply {

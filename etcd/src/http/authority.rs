@@ -33,7 +33,7 @@ const CODES: [u32; 30] = [
 /// The codes of `a`, `b`, `j` and `X`, which have 5, 6, 7 and 8 bits.
 const LETTERS: [u8; 4] = [0b00011, 0b100011, 0b1110100, 0b11111100];
 
-/// Wraps the reading half of a socket, and rewrites the authority in what cleared through.
+/// Wraps the reading half of a socket, and rewrites the authority in what passes through.
 pub struct Lenient<T> {
     socket: T,
     /// What is read, but not passed on.
@@ -52,6 +52,10 @@ impl<T: AsyncRead + Unpin> Lenient<T> {
         {}
         let cleared = if held.starts_with(PREFACE) { PREFACE.len() } else { usize::MAX };
         Ok(Lenient { socket, held, cleared })
+    }
+
+    pub fn is_http2(&self) -> bool {
+        self.cleared != usize::MAX
     }
 }
 
@@ -215,12 +219,22 @@ impl<T: AsyncRead + Unpin> AsyncRead for Lenient<T> {
             }
             let before = out.filled().len();
             ready!(Pin::new(&mut *socket).poll_read(context, out))?;
-            let new = &out.filled()[before..];
+            let new = &mut out.filled_mut()[before..];
             if new.is_empty() || *cleared == usize::MAX {
                 return Poll::Ready(Ok(()));
             }
-            held.extend_from_slice(new);
-            out.set_filled(before);
+            // Only the beginning of a frame that needs more bytes is copied, and what follows it.
+            let mut passed = 0;
+            if held.is_empty() {
+                *cleared = rewrite_frames(new, *cleared);
+                passed = new.len().min(*cleared);
+                *cleared -= passed;
+            }
+            held.extend_from_slice(&new[passed..]);
+            out.set_filled(before + passed);
+            if passed > 0 {
+                return Poll::Ready(Ok(()));
+            }
         }
     }
 }

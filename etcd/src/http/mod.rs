@@ -5,20 +5,17 @@
 pub mod authority;
 mod connections;
 pub mod delivery;
+mod http1;
+mod http2;
 pub mod probes;
 mod requests;
 mod responses;
 mod routes;
 pub mod timeout;
 
-use std::convert::Infallible;
-use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto::Builder;
 use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -37,13 +34,6 @@ const MAX_CONNECTIONS: u64 = 8192;
 const RESERVED_FILES: u64 = 512;
 /// The time that a client has for its handshake, and for sending the rest of a request that it has begun.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// An idle connection of HTTP/1 is closed after this time.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
-/// An idle connection of HTTP/2 is pinged at this interval.
-const PING_INTERVAL: Duration = Duration::from_secs(120);
-/// The window of HTTP/2: the bytes that a client may send on a connection before they are read. The crate h2 also derives
-/// from it how many small messages may arrive at once: 32,768.
-const WINDOW: u32 = 16 << 20;
 /// The memory for all requests, in bytes. The first bytes of each do not count.
 const REQUEST_MEMORY: usize = 128 << 20;
 /// At a stop, the time for brief calls to finish and for candidates to withdraw.
@@ -55,7 +45,6 @@ pub const STOP_TIME: Duration = DRAIN_TIMEOUT.saturating_add(CLOSE_TIMEOUT);
 
 pub struct Server {
     front: Arc<Front>,
-    builder: Builder<TokioExecutor>,
     slots: Arc<Slots>,
     calls: CallLimits,
     /// Has a permit for each byte that requests may still take.
@@ -113,6 +102,14 @@ struct Connection {
     /// They are three quarters of the member's, so that one connection cannot keep out all others.
     calls: CallLimits,
     recipient: Arc<Recipient>,
+    /// When a write was last refused unread.
+    refused_at: Mutex<Option<time::Instant>>,
+}
+
+impl Connection {
+    fn refused_at(&self) -> MutexGuard<'_, Option<time::Instant>> {
+        self.refused_at.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// Raises the process's limit of open files as far as is useful and allowed. Returns how many connections fit into it.
@@ -123,28 +120,6 @@ fn raise_file_limit() -> u32 {
     let _ = setrlimit(Resource::Nofile, limit);
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     files.saturating_sub(RESERVED_FILES).clamp(16, MAX_CONNECTIONS) as u32
-}
-
-fn connection_builder(max_calls: u32) -> Builder<TokioExecutor> {
-    let mut builder = Builder::new(TokioExecutor::new());
-    builder
-        .http1()
-        .timer(TokioTimer::new())
-        .header_read_timeout(IDLE_TIMEOUT)
-        .max_buf_size(64 << 10);
-    builder
-        .http2()
-        .timer(TokioTimer::new())
-        .keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(READ_TIMEOUT)
-        // Above our own limits, so that a call beyond them gets an error, and does not wait in its client.
-        .max_concurrent_streams(4 * max_calls)
-        // By default, h2 would close the connection of a client that gives up many calls at once.
-        .max_pending_accept_reset_streams(max_calls as usize)
-        .initial_connection_window_size(WINDOW)
-        .initial_stream_window_size(WINDOW / 16)
-        .max_send_buf_size(16 << 10);
-    builder
 }
 
 fn configure(socket: &TcpStream) {
@@ -162,7 +137,6 @@ impl Server {
         let max_calls = front.limits.max_concurrent_streams;
         Server {
             front,
-            builder: connection_builder(max_calls),
             slots: Slots::new(raise_file_limit()),
             calls: CallLimits::new(max_calls as usize),
             request_memory: Arc::new(Semaphore::new(REQUEST_MEMORY)),
@@ -296,24 +270,22 @@ impl Server {
         let connection = Arc::new(Connection {
             calls: CallLimits::new(self.max_calls() - self.max_calls() / 4),
             recipient: Arc::default(),
+            refused_at: Mutex::default(),
         });
         let output = MeteredSocket::new(output, Arc::clone(&connection.recipient));
+        let is_http2 = input.is_http2();
         let socket = tokio::io::join(input, output);
-        let service = service_fn(|request| {
-            slot.mark_proven();
-            let answer = routes::answer(Arc::clone(&self), request, Arc::clone(&connection));
-            async { Ok::<_, Infallible>(answer.await) }
-        });
-        let mut served = pin!(self.builder.serve_connection(TokioIo::new(socket), service));
+        let served = async {
+            if is_http2 {
+                http2::serve(&self, socket, &connection, slot).await;
+            } else {
+                http1::serve(&self, socket, &connection, slot).await;
+            }
+        };
         tokio::select! {
-            _ = &mut served => {}
+            () = served => {}
             () = connection.recipient.must_close.notified() => {
                 tracing::warn!("a connection is closed, because it does not read responses for which others wait");
-            }
-            () = self.stopping() => {
-                // In HTTP/2 this sends GOAWAY, so that clients make their next calls elsewhere.
-                served.as_mut().graceful_shutdown();
-                let _ = served.await;
             }
         }
     }

@@ -7,6 +7,8 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use h2::RecvStream;
 use hyper::body::{Body, Incoming};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
@@ -14,13 +16,36 @@ use tokio::time::{Instant, timeout_at};
 use super::READ_TIMEOUT;
 use crate::api::framing::Decoder;
 use crate::api::*;
+use crate::front::admission::Ticket;
 
 /// So many bytes of each call do not count, so that large requests cannot keep out small ones.
 const UNCOUNTED_BYTES: usize = 16 << 10;
 
+pub enum RequestBody {
+    Http1(Incoming),
+    Http2(RecvStream),
+}
+
+impl RequestBody {
+    /// Returns the next bytes, or `None` once the client has sent all.
+    async fn next(&mut self) -> Result<Option<Bytes>, crate::Error> {
+        match self {
+            RequestBody::Http1(body) => {
+                let frame = poll_fn(|context| Pin::new(&mut *body).poll_frame(context)).await;
+                Ok(frame.transpose()?.map(|frame| frame.into_data().unwrap_or_default()))
+            }
+            RequestBody::Http2(stream) => {
+                let Some(bytes) = stream.data().await.transpose()? else { return Ok(None) };
+                stream.flow_control().release_capacity(bytes.len())?;
+                Ok(Some(bytes))
+            }
+        }
+    }
+}
+
 pub struct Requests {
     /// `None` once the client has sent all.
-    body: Option<Incoming>,
+    body: Option<RequestBody>,
     decoder: Decoder,
     /// Has a permit for each byte that the requests of all calls may still take.
     memory: Arc<Semaphore>,
@@ -28,11 +53,18 @@ pub struct Requests {
     permit: Option<OwnedSemaphorePermit>,
     /// When the request that is being read must be whole.
     deadline: Option<Instant>,
+    /// Counts a write as expected, until it is read.
+    ticket: Option<Ticket>,
 }
 
 impl Requests {
-    pub fn new(body: Incoming, decoder: Decoder, memory: Arc<Semaphore>) -> Self {
-        Requests { body: Some(body), decoder, memory, permit: None, deadline: None }
+    pub fn new(
+        body: RequestBody,
+        decoder: Decoder,
+        memory: Arc<Semaphore>,
+        ticket: Option<Ticket>,
+    ) -> Self {
+        Requests { body: Some(body), decoder, memory, permit: None, deadline: None, ticket }
     }
 
     /// Reads the request of a call that has only one. An empty body, as JSON allows, is a request without fields.
@@ -49,6 +81,7 @@ impl Requests {
             let has_part = !self.decoder.buffer.is_empty();
             if message.is_some() || self.body.is_none() {
                 self.deadline = None;
+                self.ticket = None;
                 require(message.is_some() || !has_part, CUT_SHORT)?;
                 return Ok(message);
             }
@@ -83,9 +116,8 @@ impl Requests {
 
     async fn read(&mut self) -> Result<()> {
         let Some(body) = &mut self.body else { return Ok(()) };
-        match poll_fn(|context| Pin::new(&mut *body).poll_frame(context)).await {
-            Some(Ok(frame)) => self.decoder.buffer.extend(frame.into_data()),
-            Some(Err(why)) => return Err(Status::new(UNAVAILABLE, why)),
+        match body.next().await.map_err(|why| Status::new(UNAVAILABLE, why))? {
+            Some(bytes) => self.decoder.buffer.extend_from_slice(&bytes),
             None => self.body = None,
         }
         Ok(())

@@ -141,6 +141,11 @@ impl Outgoing {
             .expect("the status and the header are valid")
     }
 
+    pub async fn next_frame(&mut self) -> Option<Frame<Bytes>> {
+        let Ok(frame) = poll_fn(|context| Pin::new(&mut *self).poll_frame(context)).await?;
+        Some(frame)
+    }
+
     /// Polls for the call's next bytes. Returns `None` or an error once the call has ended.
     fn poll_call(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>>> {
         let Some(call) = &mut self.call else { return Poll::Ready(Ok(None)) };

@@ -1,15 +1,15 @@
 //! Finds the call that a request's path names, and runs it.
 
 use std::future::ready;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper::body::Incoming;
 use hyper::{Method, Request, Response};
 use serde_json::json;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
-use super::requests::Requests;
+use super::requests::{RequestBody, Requests};
 use super::responses::{Outgoing, Responses};
 use super::{Connection, Server, probes, timeout};
 use crate::api::framing::{Decoder, Format};
@@ -112,7 +112,7 @@ struct Call {
 /// Answers one HTTP request. It returns with the head of the response, and the call goes on while the body is sent.
 pub async fn answer(
     server: Arc<Server>,
-    request: Request<Incoming>,
+    request: Request<RequestBody>,
     connection: Arc<Connection>,
 ) -> Response<Outgoing> {
     let (head, body) = request.into_parts();
@@ -141,14 +141,24 @@ pub async fn answer(
         Ok(timeout) => timeout,
         Err(why) => return Outgoing::error(format, &why),
     };
+    // A transaction may turn out to be a read, and the other writes are small.
+    let ticket = match (route == Route::Put).then(|| front.expect_write(timeout)).transpose() {
+        Ok(ticket) => ticket,
+        Err(why) => {
+            *connection.refused_at() = Some(Instant::now());
+            return Outgoing::error(format, &why);
+        }
+    };
     let Some(permit) = server.admit(&connection, route.may_last()) else {
         return Outgoing::error(format, &TOO_MANY_REQUESTS);
     };
     let needs_leader =
         header("hasleader") == b"true" || header("grpc-metadata-hasleader") == b"true";
+    // Thousands of calls may wait, and their headers are not needed any more.
+    drop(head);
     let call = Call { route, timeout, needs_leader };
     let decoder = Decoder::new(format, front.limits.max_request_bytes as usize + GRPC_OVERHEAD);
-    let requests = Requests::new(body, decoder, Arc::clone(&server.request_memory));
+    let requests = Requests::new(body, decoder, Arc::clone(&server.request_memory), ticket);
     let recipient = Arc::clone(&connection.recipient);
     let run = |responses| supervise(server, call, requests, responses);
     Outgoing::start(format, &front, recipient, permit, run).await
@@ -199,22 +209,18 @@ async fn serve(
     mut requests: Requests,
     mut out: Responses,
 ) -> Result<()> {
-    // A transaction may turn out to be a read, and the other writes are small.
-    if route == Route::Put {
-        front.check_load()?;
-    }
     // Runs a call with one request and one response. Each future is boxed, or each call would take the memory of the
     // largest.
     macro_rules! unary {
         ($request:pat => $call:expr) => {
             Box::pin(async {
                 let $request = requests.only().await?;
-                requests
-                    .during(async {
-                        let response = $call.await?;
-                        out.send(response).await
-                    })
-                    .await
+                // Pinned here, or the future of `during` would have room for it twice.
+                let work = pin!(async {
+                    let response = $call.await?;
+                    out.send(response).await
+                });
+                requests.during(work).await
             })
             .await
         };

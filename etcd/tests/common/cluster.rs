@@ -272,6 +272,7 @@ calls! {
     members "etcdserverpb.Cluster/MemberList" MemberListRequest => MemberListResponse;
     alarm "etcdserverpb.Maintenance/Alarm" AlarmRequest => AlarmResponse;
     hash "etcdserverpb.Maintenance/HashKV" HashKvRequest => HashKvResponse;
+    move_leader "etcdserverpb.Maintenance/MoveLeader" MoveLeaderRequest => Acknowledgement;
     lock "v3lockpb.Lock/Lock" CampaignRequest => LockResponse;
     unlock "v3lockpb.Lock/Unlock" UnlockRequest => Acknowledgement;
     campaign "v3electionpb.Election/Campaign" CampaignRequest => CampaignResponse;

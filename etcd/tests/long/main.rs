@@ -6,6 +6,7 @@ mod common;
 mod floods;
 mod load;
 mod speed;
+mod surplus;
 mod twins;
 
 fn setting(name: &str, default: u64) -> u64 {

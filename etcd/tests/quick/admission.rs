@@ -1,43 +1,70 @@
 //! Tests which writes are admitted when more arrive than can be done.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use synod_etcd::front::admission::Admission;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 const MILLI: Duration = Duration::from_millis(1);
 const TIMEOUT: Duration = Duration::from_secs(1);
-const BYTES: u32 = 32 << 10;
+const SMALL: usize = 4 << 10;
+const LARGE: usize = 32 << 10;
 
 #[derive(Debug, PartialEq)]
 enum Outcome {
-    Surplus,
+    RefusedUnread,
     TimedOut,
     AdmittedAfter(Duration),
 }
 
-/// Offers writes at this interval. One is admitted at a time, and takes 10 ms.
-async fn offer(admission: &Arc<Admission>, count: usize, interval: Duration) -> Vec<Outcome> {
-    let mut calls = JoinSet::new();
-    for _ in 0..count {
-        let admission = Arc::clone(admission);
-        calls.spawn(async move {
-            let began = Instant::now();
-            if admission.is_surplus(TIMEOUT) {
-                return Outcome::Surplus;
-            }
-            let Some(_permit) = admission.admit(BYTES, TIMEOUT).await else {
-                return Outcome::TimedOut;
-            };
-            let waited = began.elapsed();
-            sleep(10 * MILLI).await;
-            Outcome::AdmittedAfter(waited)
-        });
-        sleep(interval).await;
+#[derive(Clone, Copy)]
+struct Load {
+    count: usize,
+    bytes: usize,
+    interval: Duration,
+    /// The time to read each write, and the time that the cluster needs for it.
+    reading: Duration,
+    in_cluster: Duration,
+}
+
+/// Ten times what is done if one write is admitted at a time.
+const OVERLOAD: Load = Load {
+    count: 5000,
+    bytes: LARGE,
+    interval: MILLI,
+    reading: Duration::ZERO,
+    in_cluster: Duration::from_millis(10),
+};
+
+fn one_at_a_time() -> Admission {
+    Admission::new(1..=1)
+}
+
+async fn write(admission: Admission, load: Load) -> Outcome {
+    let Some(ticket) = admission.expect(TIMEOUT) else { return Outcome::RefusedUnread };
+    sleep(load.reading).await;
+    drop(ticket);
+    let began = Instant::now();
+    let Some(permit) = admission.admit(load.bytes, TIMEOUT).await else {
+        return Outcome::TimedOut;
+    };
+    let waited = began.elapsed();
+    sleep(load.in_cluster).await;
+    permit.done();
+    Outcome::AdmittedAfter(waited)
+}
+
+async fn offer(admission: &Admission, load: Load) -> Vec<Outcome> {
+    let mut calls = Vec::new();
+    for _ in 0..load.count {
+        calls.push(tokio::spawn(write(admission.clone(), load)));
+        sleep(load.interval).await;
     }
-    calls.join_all().await
+    let mut outcomes = Vec::new();
+    for call in calls {
+        outcomes.push(call.await.unwrap());
+    }
+    outcomes
 }
 
 fn admitted_within(outcomes: &[Outcome], time: Duration) -> usize {
@@ -47,18 +74,73 @@ fn admitted_within(outcomes: &[Outcome], time: Duration) -> usize {
         .count()
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_burst_that_can_be_done_in_time_is_admitted_whole() {
-    let outcomes = offer(&Arc::new(Admission::new(BYTES as usize)), 80, MILLI).await;
-    assert_eq!(admitted_within(&outcomes, TIMEOUT), 80);
-    assert!(admitted_within(&outcomes, TIMEOUT / 4) < 40, "most must have lost their places");
+/// Returns how many large writes are admitted without a wait, and keeps their room for ever.
+async fn use_up(admission: &Admission) -> usize {
+    let mut count = 0;
+    while let Some(permit) = admission.admit(LARGE, Duration::ZERO).await {
+        std::mem::forget(permit);
+        count += 1;
+    }
+    count
 }
 
 #[tokio::test(start_paused = true)]
-async fn under_overload_fresh_writes_are_admitted_and_most_others_are_refused_at_once() {
-    let admission = Arc::new(Admission::new(BYTES as usize));
-    let outcomes = offer(&admission, 5000, MILLI).await;
-    assert!(admitted_within(&outcomes, TIMEOUT / 4) >= 450);
-    assert!(outcomes.iter().filter(|it| **it == Outcome::Surplus).count() > 3500);
-    assert_eq!(offer(&admission, 1, MILLI).await, [Outcome::AdmittedAfter(Duration::ZERO)]);
+async fn a_slight_overload_that_ends_in_time_fails_no_write() {
+    let outcomes =
+        offer(&one_at_a_time(), Load { count: 300, interval: 8 * MILLI, ..OVERLOAD }).await;
+    assert_eq!(admitted_within(&outcomes, TIMEOUT), 300);
+    assert!(admitted_within(&outcomes, TIMEOUT / 4) < 150, "a queue must have formed");
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_writes_are_refused_unread_and_those_that_are_read_are_done() {
+    let admission = one_at_a_time();
+    let outcomes = offer(&admission, Load { reading: 50 * MILLI, ..OVERLOAD }).await;
+    assert!(admitted_within(&outcomes, TIMEOUT) >= 500);
+    // At first, the rate is not known.
+    let later = &outcomes[2000..];
+    assert!(later.contains(&Outcome::RefusedUnread) && !later.contains(&Outcome::TimedOut));
+    assert_eq!(write(admission, OVERLOAD).await, Outcome::AdmittedAfter(Duration::ZERO));
+}
+
+#[tokio::test(start_paused = true)]
+async fn of_too_many_small_writes_the_newest_go_first() {
+    let outcomes = offer(&one_at_a_time(), Load { bytes: SMALL, ..OVERLOAD }).await;
+    assert!(admitted_within(&outcomes, 10 * MILLI) >= 450);
+    assert!(outcomes.contains(&Outcome::TimedOut) && !outcomes.contains(&Outcome::RefusedUnread));
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_that_wait_for_an_election_are_all_done_after_it() {
+    let admission = one_at_a_time();
+    offer(&admission, Load { count: 200, interval: Duration::ZERO, in_cluster: MILLI, ..OVERLOAD })
+        .await;
+    let stalled = write(admission.clone(), Load { in_cluster: 900 * MILLI, ..OVERLOAD });
+    let load = Load { count: 200, interval: 10 * MILLI, in_cluster: MILLI, ..OVERLOAD };
+    let (_, outcomes) = tokio::join!(stalled, offer(&admission, load));
+    assert_eq!(admitted_within(&outcomes, TIMEOUT), 200);
+    assert!(admitted_within(&outcomes, TIMEOUT / 2) < 200, "some must have waited");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_window_grows_for_a_distant_cluster_and_shrinks_for_a_slow_or_idle_one() {
+    let distant = Load { count: 1000, in_cluster: 50 * MILLI, ..OVERLOAD };
+    let slow = Load { count: 3000, in_cluster: TIMEOUT / 2, ..distant };
+    let idle = Load { interval: 100 * MILLI, ..distant };
+    for (next, window) in [(distant, 40..=200), (slow, 8..=8), (idle, 8..=8)] {
+        let admission = Admission::new(8 * LARGE..=200 * LARGE);
+        assert_eq!(admitted_within(&offer(&admission, distant).await, TIMEOUT), distant.count);
+        offer(&admission, next).await;
+        let writes = use_up(&admission).await;
+        assert!(window.contains(&writes), "{writes} is not in {window:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn clients_that_stall_before_their_values_keep_out_nobody() {
+    let admission = one_at_a_time();
+    let _stalled: Vec<_> = (0..1000).map(|_| admission.expect(TIMEOUT).unwrap()).collect();
+    let outcomes = offer(&admission, Load { count: 100, interval: 9 * MILLI, ..OVERLOAD }).await;
+    assert_eq!(admitted_within(&outcomes, TIMEOUT), 100);
+    assert!(admitted_within(&outcomes, 20 * MILLI) < 50, "a queue must have formed");
 }
