@@ -119,7 +119,7 @@ impl KeepAlive {
         self.is_stopping.store(true, Relaxed);
     }
 
-    /// Returns for how long the role has been held up; `None` if it is not, or if it is a leader that hangs.
+    /// Returns how long the role has been busy, from [`MIN_BUSY`] on. After [`MAX_BUSY`], a leader is hung, not busy.
     pub fn busy_for(&self, party: Party, now: Instant) -> Option<Duration> {
         let nanos = self.busy_since.load(Relaxed).checked_sub(1)?;
         let busy_for =

@@ -32,7 +32,7 @@ const MAX_PARCELS: Limit = Limit::new(256, Site::SmallOutbox, 1);
 /// An event for the Paxos actor to handle.
 #[derive(Debug)]
 pub enum Input<'a> {
-    /// A message that this sender is [allowed](super::HostedActor::admits) to send, or a fetched snapshot.
+    /// A received message with its sender, who is [allowed](super::HostedActor::admits) to send it; or a fetched snapshot.
     Message(Id, Message),
     /// Requests of a client. They borrow their bytes from the datagram.
     Requests(Id, &'a [CommandRef<'a>]),

@@ -38,7 +38,7 @@ pub struct TimeSlice {
 struct Account {
     /// When the slice of this turn ends, in nanoseconds since the origin; 0 before the first work of the turn.
     ends: AtomicU64,
-    /// How often the current step was allowed to go on.
+    /// How many checks have found time left, since the actor began to handle its current input.
     granted: AtomicU32,
 }
 

@@ -312,8 +312,8 @@ impl Admission {
 
     /// Returns the id of this role's disk if the role has yet to join the cluster.
     fn joining_disk(&self) -> Option<DiskId> {
-        // `was_named` is false also if the role has joined, but crashed before it saved the membership. So check the
-        // journal too: joining has added an entry to it.
+        // `was_named` is false until the role joins, and after a crash between joining and saving the membership.
+        // Joining adds a journal entry, so also check that the journal was empty at this start.
         let has_yet_to_join = !self.was_named && self.own.began == 0;
         has_yet_to_join.then_some(DiskId(self.own.journal.0))
     }
