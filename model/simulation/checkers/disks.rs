@@ -7,6 +7,7 @@ use std::ops::Range;
 use fastrand::Rng;
 use stateright::actor::{Actor, Out};
 
+use super::damage;
 use super::ledger::Claim;
 use crate::config::ClusterConfig;
 use crate::env::Environment;
@@ -120,6 +121,7 @@ impl DiskChecker {
         let home = Home::of(cluster, member);
         for role in &member.roles {
             self.check_power_cut(&home, role)?;
+            damage::check(&role.disk, &mut self.random)?;
         }
         home.rescue(log)
     }

@@ -89,7 +89,7 @@ impl OngoingMistake {
         self.right = member.copy_disks();
         let mut config = Some(cluster.config.clone());
         self.is_made = match self.mistake {
-            None => damage_journal(member, random),
+            None => damage_journal(&member.roles[random.usize(..member.roles.len())].disk, random),
             Some(Mistake::OlderCopy) => {
                 member.restore_disks(&self.older);
                 let mut pairs = self.right.iter().zip(&self.older);
@@ -185,9 +185,8 @@ fn has_named_machine(member: &Member) -> bool {
     })
 }
 
-/// Damages a segment or an identity file of a member. Returns false if it has no such file.
-fn damage_journal(member: &Member, random: &mut Rng) -> bool {
-    let disk = &member.roles[random.usize(..member.roles.len())].disk;
+/// Damages a segment or an identity file on a disk. Returns false if it has no such file.
+pub fn damage_journal(disk: &Disk, random: &mut Rng) -> bool {
     let mut files = disk.files();
     files.retain(|name, _| name.starts_with("journal") || name == "identity");
     let Some((name, contents)) = random.choice(files) else { return false };
