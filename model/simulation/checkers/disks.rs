@@ -7,7 +7,6 @@ use std::ops::Range;
 use fastrand::Rng;
 use stateright::actor::{Actor, Out};
 
-use super::damage;
 use super::ledger::Claim;
 use crate::config::ClusterConfig;
 use crate::env::Environment;
@@ -25,6 +24,7 @@ use crate::model::simulation::cluster::role::Role;
 use crate::model::simulation::cluster::summary::Summary;
 use crate::model::simulation::cluster::turn::Turn;
 use crate::model::simulation::failure::{Failure, fail};
+use crate::model::simulation::faults::mistakes::damage_journal;
 use crate::model::simulation::random::one_of;
 use crate::paxos::{AnyStateMachine, Instance, Snapshot, State};
 use crate::storage::journal::disk::DiskJournal;
@@ -121,9 +121,25 @@ impl DiskChecker {
         let home = Home::of(cluster, member);
         for role in &member.roles {
             self.check_power_cut(&home, role)?;
-            damage::check(&role.disk, &mut self.random)?;
+            self.check_damage(&home, role)?;
         }
         home.rescue(log)
+    }
+
+    /// Damages copies of a role's journal. It must refuse each, or find all its state: a segment may be obsolete.
+    fn check_damage(&mut self, home: &Home<'_>, role: &Role) -> Result<(), Failure> {
+        const COPIES: usize = 3;
+        let Some(running) = &role.running else { return Ok(()) };
+        for _ in 0..COPIES {
+            let copy = role.disk.copy();
+            damage_journal(&copy, &mut self.random);
+            if let Ok(restarted) = home.restart(role, &copy)
+                && difference(running.host.state(), &restarted.state).is_some()
+            {
+                return Err(home.failure(role, "it takes a damaged journal, and has lost state"));
+            }
+        }
+        Ok(())
     }
 
     /// Checks a running role between two turns.

@@ -7,7 +7,6 @@
 //! | [`turns`] | a role keeps its invariants and bounds, and rests when it has nothing to do |
 //! | [`states`] | an actor takes nothing back, and its state machine follows from its log |
 //! | [`disks`], [`files`] | a role that starts from a copy of its disk finds all that it relies on, old files go, and damaged ones are not offered |
-//! | [`damage`] | a damaged journal is refused, or has all its records |
 //! | [`ledger`], [`store`] | each state is the one that the log gives, and the store's replies are those of a plain map |
 //! | [`quota`] | a primary takes nothing beyond a quota |
 //! | [`refusals`], [`answers`] | what clients are told is true |
@@ -18,7 +17,6 @@
 
 pub mod answers;
 pub mod convergence;
-pub mod damage;
 pub mod disks;
 pub mod elections;
 pub mod files;
