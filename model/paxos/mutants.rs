@@ -193,10 +193,7 @@ pub static ORIGINAL: [Mutant; 12] = [
     Mutant {
         name: "no-op-is-a-value",
         fault: "the no-op is the integer 0, which is also a command",
-        rules: Rules {
-            command_of: |decree| decree.filter(|command| *command.payload != *b"0"),
-            ..PAXOS
-        },
+        rules: Rules { is_noop: |payload| payload == b"0", ..PAXOS },
         system: "retry",
         property: "every chosen command is applied",
         strays: Strays::No,

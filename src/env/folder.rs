@@ -317,12 +317,13 @@ pub struct Filling {
     synced: usize,
     /// The number of zeros in one step.
     piece: usize,
+    zeros: Vec<u8>,
 }
 
 impl Filling {
     /// Starts to fill an empty file with `size` zeros.
     pub fn new(file: Box<dyn Medium>, size: usize) -> Self {
-        Filling { file, size, written: 0, synced: 0, piece: PIECE.usual }
+        Filling { file, size, written: 0, synced: 0, piece: PIECE.usual, zeros: Vec::new() }
     }
 
     pub fn buggified(self, buggify: Buggify) -> Self {
@@ -348,7 +349,10 @@ impl Filling {
             self.synced = self.written;
         } else {
             let piece = self.piece.min(self.size - self.written);
-            self.file.write_at(self.written, &vec![0; piece])?;
+            if self.zeros.len() != piece {
+                self.zeros = vec![0; piece];
+            }
+            self.file.write_at(self.written, &self.zeros)?;
             self.written += piece;
         }
         Ok(self.synced == self.size)

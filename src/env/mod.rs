@@ -51,6 +51,11 @@ const LONGEST_REST: Duration = Duration::from_millis(200);
 pub trait Clock: Debug + Send + Sync {
     fn now(&self) -> Instant;
 
+    /// Returns a number that changes at least every 10 ms, if this clock has one that is much cheaper than the time.
+    fn tick(&self) -> Option<u64> {
+        None
+    }
+
     /// The time since 1970, by the machine's wall clock. The wall clock may be wrong, and may jump. Use the wall clock
     /// only for display, and to merge the recordings of several machines.
     fn since_1970(&self) -> Duration {
@@ -80,6 +85,14 @@ pub struct SystemClock;
 impl Clock for SystemClock {
     fn now(&self) -> Instant {
         Instant::now()
+    }
+
+    /// The coarse clock advances with the kernel's timer, 100 to 1,000 times a second. Unlike the exact clock, it does
+    /// not make the processor wait for all earlier instructions.
+    #[cfg(all(target_os = "linux", feature = "operator"))]
+    fn tick(&self) -> Option<u64> {
+        let time = rustix::time::clock_gettime(rustix::time::ClockId::MonotonicCoarse);
+        Some(time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64)
     }
 }
 
@@ -180,6 +193,12 @@ impl Environment {
 
     pub fn now(&self) -> Instant {
         self.clock.now()
+    }
+
+    /// See [`Clock::tick`].
+    #[inline]
+    pub fn tick(&self) -> Option<u64> {
+        self.clock.tick()
     }
 
     pub fn since_1970(&self) -> Duration {

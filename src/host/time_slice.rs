@@ -40,6 +40,8 @@ struct Account {
     ends: AtomicU64,
     /// How many checks have found time left, since the actor began to handle its current input.
     granted: AtomicU32,
+    /// The clock's [tick](Environment::tick) when time was last found to be left.
+    checked_tick: AtomicU64,
 }
 
 impl TimeSlice {
@@ -65,6 +67,40 @@ impl TimeSlice {
 
     fn nanos(&self, time: Instant) -> u64 {
         time.saturating_duration_since(self.origin).as_nanos() as u64
+    }
+
+    /// Returns true if an account's slice has ended. A small command costs little more than reading the time, so that
+    /// is done only once in a tick of the clock, by which a slice may be too long.
+    #[inline]
+    fn is_over(&self, account: &Account) -> bool {
+        let ends = account.ends.load(Relaxed);
+        if ends == 0 {
+            return false;
+        }
+        let tick = self.environment.tick();
+        if tick == Some(account.checked_tick.load(Relaxed)) {
+            return false;
+        }
+        let is_over = self.nanos(self.environment.now()) >= ends;
+        if !is_over && let Some(tick) = tick {
+            account.checked_tick.store(tick, Relaxed);
+        }
+        is_over
+    }
+
+    /// Begins the first work of a step, and the account's slice if it has none yet.
+    #[cold]
+    fn begin_work(&self, account: &Account) {
+        let now = self.environment.now();
+        self.is_working.store(true, Relaxed);
+        if self.began.load(Relaxed) == 0 {
+            self.began.store(self.nanos(now), Relaxed);
+        }
+        // Several short steps hold a turn up as one long step does.
+        self.keep_alive.begin_work(self.origin + Duration::from_nanos(self.began.load(Relaxed)));
+        if account.ends.load(Relaxed) == 0 {
+            account.ends.store(self.nanos(now + SLICE), Relaxed);
+        }
     }
 
     /// Renews the slices after a turn that has ended at `now`. A member that is told to stop gets no new one after one
@@ -110,8 +146,7 @@ impl Budget for TimeSlice {
         if self.environment.happens(Site::ShortSlices, 0.3) {
             account.ends.store(1, Relaxed);
         }
-        let ends = account.ends.load(Relaxed);
-        let is_spent = ends != 0 && self.nanos(self.environment.now()) >= ends;
+        let is_spent = self.is_over(account);
         if is_spent {
             self.is_interrupted.store(true, Relaxed);
         } else {
@@ -122,19 +157,64 @@ impl Budget for TimeSlice {
 
     fn spend(&self, work: Work) {
         let account = self.account(work);
-        let has_slice = account.ends.load(Relaxed) != 0;
-        if has_slice && self.is_working.load(Relaxed) {
-            return;
+        if account.ends.load(Relaxed) == 0 || !self.is_working.load(Relaxed) {
+            self.begin_work(account);
         }
-        let now = self.environment.now();
-        self.is_working.store(true, Relaxed);
-        if self.began.load(Relaxed) == 0 {
-            self.began.store(self.nanos(now), Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::folder::SystemFiles;
+    use crate::env::{Clock, SystemRandom};
+
+    /// Ticks every 4 ms, and counts how often the time is read.
+    #[derive(Debug)]
+    struct TickingClock {
+        origin: Instant,
+        micros: AtomicU64,
+        reads: AtomicU32,
+    }
+
+    impl Clock for TickingClock {
+        fn now(&self) -> Instant {
+            self.reads.fetch_add(1, Relaxed);
+            self.origin + Duration::from_micros(self.micros.load(Relaxed))
         }
-        // Several short steps hold a turn up as one long step does.
-        self.keep_alive.begin_work(self.origin + Duration::from_nanos(self.began.load(Relaxed)));
-        if !has_slice {
-            account.ends.store(self.nanos(now + SLICE), Relaxed);
+
+        fn tick(&self) -> Option<u64> {
+            Some(1 + self.micros.load(Relaxed) / 4000)
         }
+    }
+
+    /// Applies commands that take these microseconds until the slice is over. Returns how many it has applied, and how
+    /// often the time was read.
+    fn apply_for_a_slice(costs: &[u64]) -> (usize, u32) {
+        let origin = Environment::system().now();
+        let clock = Arc::new(TickingClock { origin, micros: 0.into(), reads: 0.into() });
+        let environment =
+            Environment::new(clock.clone(), Arc::new(SystemRandom), Arc::new(SystemFiles));
+        let slice = TimeSlice::new(&environment, Arc::default());
+        let mut applied = 0;
+        while !slice.is_spent(Work::Apply) {
+            slice.spend(Work::Apply);
+            clock.micros.fetch_add(costs[applied], Relaxed);
+            applied += 1;
+        }
+        assert!(slice.is_spent(Work::Apply), "a slice stays over within its tick");
+        (applied, clock.reads.load(Relaxed))
+    }
+
+    #[test]
+    fn quick_commands_seldom_read_the_time_and_stop_at_the_next_tick() {
+        let (applied, reads) = apply_for_a_slice(&[1; 20_000]);
+        assert_eq!(applied, 12_000);
+        assert!(reads < 10, "{reads}");
+    }
+
+    #[test]
+    fn no_command_follows_a_long_one() {
+        assert_eq!(apply_for_a_slice(&[1, 1, 1, 2_000_000, 1]).0, 4);
     }
 }

@@ -11,8 +11,6 @@ const LONG: usize = 256;
 
 #[derive(Clone, Debug)]
 struct Slot {
-    /// The key's [`head`].
-    head: u64,
     /// The offset of the key in the buffer, and its length.
     at: u32,
     key: u32,
@@ -32,6 +30,8 @@ pub struct SortedPage {
     prefix: usize,
     /// The entries, in the order of their keys.
     slots: Vec<Slot>,
+    /// The [`head`] of each slot's key. They stand apart, so that a search reads few lines of the processor's cache.
+    heads: Vec<u64>,
     buffer: Vec<u8>,
     /// The number of bytes in the buffer that belong to no entry any more.
     waste: usize,
@@ -89,9 +89,7 @@ impl SortedPage {
 
     fn index(&mut self, prefix: usize) {
         self.prefix = prefix;
-        for slot in &mut self.slots {
-            slot.head = head(slot.read(&self.buffer).0, prefix);
-        }
+        self.heads = self.entries().map(|(key, _)| head(key, prefix)).collect();
     }
 
     pub fn len(&self) -> usize {
@@ -125,20 +123,22 @@ impl SortedPage {
             return Err(if key < self.common() { 0 } else { self.len() });
         }
         let wanted = head(key, self.prefix);
-        let first = self.slots.partition_point(|slot| slot.head < wanted);
-        match self.slots.get(first).filter(|slot| slot.head == wanted) {
-            None => Err(first),
+        let first = self.heads.partition_point(|head| *head < wanted);
+        if self.heads.get(first) != Some(&wanted) {
+            return Err(first);
+        }
+        match self.slots.get(first) {
             // The prefix and the head are the whole key.
             Some(slot) if slot.key as usize == key.len() && key.len() <= self.prefix + 8 => {
                 Ok(first)
             }
-            Some(_) => self.find_among_equal_heads(key, wanted, first),
+            _ => self.find_among_equal_heads(key, wanted, first),
         }
     }
 
     fn find_among_equal_heads(&self, key: &[u8], head: u64, first: usize) -> Result<usize, usize> {
-        let later = self.slots.get(first..).unwrap_or_default();
-        let (alike, _) = later.split_at(later.iter().take_while(|slot| slot.head == head).count());
+        let count = self.heads.iter().skip(first).take_while(|other| **other == head).count();
+        let alike = self.slots.get(first..first + count).unwrap_or_default();
         let place = alike.binary_search_by_key(&key, |slot| slot.read(&self.buffer).0);
         place.map(|place| first + place).map_err(|place| first + place)
     }
@@ -154,8 +154,7 @@ impl SortedPage {
             length @ ..LONG => (value, Value::Short(length as u32)),
             _ => (&[][..], Value::Long(value.into())),
         };
-        let (head, at) = (head(key, self.prefix), self.buffer.len() as u32);
-        let slot = Slot { head, at, key: key.len() as u32, value };
+        let slot = Slot { at: self.buffer.len() as u32, key: key.len() as u32, value };
         // A buffer that doubles would leave up to half of the store's memory unused.
         if self.buffer.capacity() < self.buffer.len() + slot.size() {
             self.buffer.reserve_exact(slot.size().max(self.buffer.len() / 2));
@@ -163,6 +162,7 @@ impl SortedPage {
         self.buffer.extend_from_slice(key);
         self.buffer.extend_from_slice(short);
         self.slots.insert(place, slot);
+        self.heads.insert(place, head(key, self.prefix));
     }
 
     /// Replaces the value of the key at this index.
@@ -183,6 +183,7 @@ impl SortedPage {
     }
 
     pub fn remove(&mut self, place: usize) {
+        self.heads.remove(place);
         self.waste += self.slots.remove(place).size();
         if self.waste > self.bytes() / 4 || self.len() < self.slots.capacity() / 4 {
             self.compact();

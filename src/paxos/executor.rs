@@ -184,7 +184,7 @@ impl Executor {
     }
 
     /// The reply to a request. Returns `None` if the request was not applied, or if its answer is forgotten.
-    #[inline]
+    #[inline(always)]
     pub fn reply(&self, id: RequestId) -> Option<Message> {
         self.sessions.answer(id).cloned().map(|done| Message::Reply { id, done })
     }

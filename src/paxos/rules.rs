@@ -24,8 +24,8 @@ use super::limits::Limits;
 use super::log_time::LogTime;
 use super::machine::{Answer, AnyStateMachine};
 use super::message::{
-    Ballot, Batch, ClientId, CommandRef, Decree, DecreeRef, Instance, LeaderId, Message, Refusal,
-    RequestId, Vote,
+    Ballot, Batch, ClientId, CommandRef, Decree, Instance, LeaderId, Message, Refusal, RequestId,
+    Vote,
 };
 use super::quorum::{AcceptorId, AcceptorSet, Members};
 use super::session::{AfterRefusal, Outcome, Rejected, Unknown};
@@ -128,8 +128,8 @@ pub struct Rules {
     /// What a leader that steps down tells the client of an unanswered request: only where to ask
     /// again. Another block may be chosen in the instances of the leader's proposal (PMS 3).
     pub abandoned: fn(state: &State, id: RequestId, primary: Option<LeaderId>) -> Message,
-    /// The command of a chosen decree; `None` for the no-op (PMS 3).
-    pub command_of: fn(decree: DecreeRef<'_>) -> Option<CommandRef<'_>>,
+    /// Whether a command with this payload is taken for the no-op. None is: the no-op is a decree of its own (PMS 3).
+    pub is_noop: fn(payload: &[u8]) -> bool,
     /// Whether a chosen command must be applied. A command is applied only the first time that it
     /// is chosen (PMMC, the replica's `perform`).
     pub is_new: fn(was_applied: bool) -> bool,
@@ -272,7 +272,7 @@ pub const PAXOS: Rules = Rules {
     executed: Block::clone,
     defer: Learner::defer,
     abandoned: |_, id, primary| Message::Redirect { id, primary },
-    command_of: |decree| decree,
+    is_noop: |_| false,
     is_new: |was_applied| !was_applied,
     may_open: |client, instance, lease| {
         client.lease_start <= instance && instance < client.lease_start.plus(lease)

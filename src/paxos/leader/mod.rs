@@ -591,10 +591,12 @@ impl Leader {
         let mut deferred = None;
         let limits = &self.setup.limits;
         let retention = (step.rules.retention)(limits, stance);
-        let log = |i| learner.get(i).and_then(step.rules.command_of);
+        let log = |i| learner.get(i).flatten();
         'log: for (first, decrees) in learner.blocks(before..learner.first_unchosen()) {
             for (instance, decree) in first.number((step.rules.executed)(&decrees).iter()) {
-                if let Some(command) = (step.rules.command_of)(decree) {
+                if let Some(command) = decree
+                    && !(step.rules.is_noop)(command.payload)
+                {
                     if !step.begins(Work::Apply) {
                         deferred = Some(instance);
                         break 'log;

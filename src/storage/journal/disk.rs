@@ -55,6 +55,8 @@ pub struct DiskJournal {
     /// nothing more.
     failed: bool,
     syncs: u64,
+    /// The memory in which the last batch was encoded. The next one reuses it.
+    buffer: Vec<u8>,
     buggify: Buggify,
 }
 
@@ -77,6 +79,9 @@ struct Ahead {
 /// After batches of this average size, the next segment is a hole instead of zeros. A sync then also records new blocks
 /// of the file, which costs less than writing so many bytes twice.
 const LARGE_BATCH: Limit = Limit::new(24 << 10, Site::SparseSegments, 0);
+
+/// A larger buffer is freed after its batch.
+const MAX_KEPT_BUFFER: usize = 2 << 20;
 
 /// A segment with more bytes in use than this takes no further batch, even if it has room.
 const MAX_USED: Limit = Limit::new(usize::MAX, Site::ShortSegments, 8 << 10);
@@ -166,6 +171,7 @@ impl DiskJournal {
             next,
             failed,
             syncs,
+            buffer: Vec::new(),
             buggify: Buggify::NONE,
         };
         journal.begin_ahead();
@@ -254,7 +260,9 @@ impl DiskJournal {
             }
         }
         let batch = self.next;
-        let mut bytes = Vec::with_capacity(space);
+        let mut bytes = std::mem::take(&mut self.buffer);
+        bytes.clear();
+        bytes.reserve_exact(space);
         let first = match again.is_empty() {
             true => Vec::new(),
             false => segment::payloads(&again, segment::MOST_PAYLOAD).map_err(io::Error::other)?,
@@ -270,6 +278,9 @@ impl DiskJournal {
         self.open.write(&bytes)?;
         self.syncs += 1;
         self.ahead.written = (self.ahead.written.0 + 1, self.ahead.written.1 + bytes.len());
+        if bytes.capacity() <= MAX_KEPT_BUFFER {
+            self.buffer = bytes;
+        }
         records.iter().for_each(|record| self.standing.add(record));
         self.open.last = self.open.last.max(last_vote(records));
         self.drop_before(oldest)
