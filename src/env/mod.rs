@@ -51,7 +51,7 @@ const LONGEST_REST: Duration = Duration::from_millis(200);
 pub trait Clock: Debug + Send + Sync {
     fn now(&self) -> Instant;
 
-    /// Returns a number that changes at least every 10 ms, if this clock has one that is much cheaper than the time.
+    /// Returns a positive number that changes at least every 10 ms, if the clock has one that is cheaper than the time.
     fn tick(&self) -> Option<u64> {
         None
     }

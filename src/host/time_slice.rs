@@ -40,7 +40,7 @@ struct Account {
     ends: AtomicU64,
     /// How many checks have found time left, since the actor began to handle its current input.
     granted: AtomicU32,
-    /// The clock's [tick](Environment::tick) when time was last found to be left.
+    /// The clock's [tick](Environment::tick) when time was last found to be left; 0 before that.
     checked_tick: AtomicU64,
 }
 
@@ -82,8 +82,8 @@ impl TimeSlice {
             return false;
         }
         let is_over = self.nanos(self.environment.now()) >= ends;
-        if !is_over && let Some(tick) = tick {
-            account.checked_tick.store(tick, Relaxed);
+        if !is_over {
+            account.checked_tick.store(tick.unwrap_or(0), Relaxed);
         }
         is_over
     }
@@ -145,6 +145,7 @@ impl Budget for TimeSlice {
         let account = self.account(work);
         if self.environment.happens(Site::ShortSlices, 0.3) {
             account.ends.store(1, Relaxed);
+            account.checked_tick.store(0, Relaxed);
         }
         let is_spent = self.is_over(account);
         if is_spent {

@@ -124,6 +124,10 @@ impl Clock for VirtualClock {
         self.base + self.elapsed()
     }
 
+    fn tick(&self) -> Option<u64> {
+        Some(self.elapsed().as_nanos() as u64 + 1)
+    }
+
     fn since_1970(&self) -> Duration {
         let began = BEGINNING.saturating_add_signed(self.ahead.load(Ordering::Relaxed));
         Duration::from_millis(began) + self.elapsed()

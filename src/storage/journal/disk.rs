@@ -55,7 +55,7 @@ pub struct DiskJournal {
     /// nothing more.
     failed: bool,
     syncs: u64,
-    /// The memory in which the last batch was encoded. The next one reuses it.
+    /// The memory in which batches are encoded. It is empty between them.
     buffer: Vec<u8>,
     buggify: Buggify,
 }
@@ -80,7 +80,7 @@ struct Ahead {
 /// of the file, which costs less than writing so many bytes twice.
 const LARGE_BATCH: Limit = Limit::new(24 << 10, Site::SparseSegments, 0);
 
-/// A larger buffer is freed after its batch.
+/// The buffer shrinks to this many bytes after a larger batch.
 const MAX_KEPT_BUFFER: usize = 2 << 20;
 
 /// A segment with more bytes in use than this takes no further batch, even if it has room.
@@ -261,7 +261,6 @@ impl DiskJournal {
         }
         let batch = self.next;
         let mut bytes = std::mem::take(&mut self.buffer);
-        bytes.clear();
         bytes.reserve_exact(space);
         let first = match again.is_empty() {
             true => Vec::new(),
@@ -278,9 +277,9 @@ impl DiskJournal {
         self.open.write(&bytes)?;
         self.syncs += 1;
         self.ahead.written = (self.ahead.written.0 + 1, self.ahead.written.1 + bytes.len());
-        if bytes.capacity() <= MAX_KEPT_BUFFER {
-            self.buffer = bytes;
-        }
+        bytes.clear();
+        bytes.shrink_to(MAX_KEPT_BUFFER);
+        self.buffer = bytes;
         records.iter().for_each(|record| self.standing.add(record));
         self.open.last = self.open.last.max(last_vote(records));
         self.drop_before(oldest)
