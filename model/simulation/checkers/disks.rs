@@ -12,7 +12,7 @@ use crate::config::ClusterConfig;
 use crate::env::Environment;
 use crate::env::buggify::{Buggify, Site};
 use crate::member::rescue::{RescueError, Rescued};
-use crate::member::{Installation, PreparedRole, StartError};
+use crate::member::{Installation, MemberError, PreparedRole, StartError};
 use crate::membership::party::RoleKind;
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::disk::{Disk, Watch};
@@ -27,7 +27,8 @@ use crate::model::simulation::failure::{Failure, fail};
 use crate::model::simulation::faults::mistakes::damage_journal;
 use crate::model::simulation::random::one_of;
 use crate::paxos::{AnyStateMachine, Instance, Snapshot, State};
-use crate::storage::journal::disk::DiskJournal;
+use crate::storage::journal::Journal;
+use crate::storage::journal::disk::{DiskJournal, JournalError};
 
 /// Starts roles from copies of their disks: ever more rarely, because copies are expensive.
 #[derive(Debug)]
@@ -126,17 +127,25 @@ impl DiskChecker {
         home.rescue(log)
     }
 
-    /// Damages copies of a role's journal. It must refuse each, or find all its state: a segment may be obsolete.
+    /// Damages copies of a role's journal. It must report the damage, or lose nothing by it. That is possible because a
+    /// segment stays on disk for a while after later ones have made its records obsolete.
     fn check_damage(&mut self, home: &Home<'_>, role: &Role) -> Result<(), Failure> {
         const COPIES: usize = 3;
-        let Some(running) = &role.running else { return Ok(()) };
+        let Some(running) = &role.running else { fail!("{} is down at the end", role.party) };
+        let entries = running.host.outbound.journal.journal.entry_count();
         for _ in 0..COPIES {
             let copy = role.disk.copy();
             damage_journal(&copy, &mut self.random);
-            if let Ok(restarted) = home.restart(role, &copy)
-                && difference(running.host.state(), &restarted.state).is_some()
-            {
-                return Err(home.failure(role, "it takes a damaged journal, and has lost state"));
+            match home.start_in(&home.elsewhere(&[(role.kind, copy)])?, role) {
+                Ok(Restarted { state, journal, .. }) => {
+                    if journal.entry_count() < entries
+                        || difference(running.host.state(), &state).is_some()
+                    {
+                        fail!("{} takes a damaged journal, and has lost state", role.party);
+                    }
+                }
+                Err(error) if reports_damage(&error, entries) => {}
+                Err(error) => fail!("{} mistakes a damaged journal: {error}", role.party),
             }
         }
         Ok(())
@@ -161,6 +170,17 @@ impl DiskChecker {
 /// Returns true if a member may rightly refuse to start with its files.
 fn has_faulty_files(member: &Member) -> bool {
     member.is_tampered || member.has_damaged_snapshot || member.software.is_ailing
+}
+
+/// Returns true if an error gives the right advice about a damaged journal that had so many entries.
+fn reports_damage(error: &StartError, entries: u64) -> bool {
+    let StartError::Member(MemberError::Journal { source, .. }) = error else { return false };
+    match source {
+        JournalError::Damaged { .. } => true,
+        // An empty journal that has lost its identity looks like one whose creation was interrupted.
+        JournalError::HalfMade => entries == 0,
+        _ => false,
+    }
 }
 
 /// Says how the state after a restart differs from the durable part of the running state.
@@ -220,12 +240,14 @@ impl<'a> Home<'a> {
     }
 
     fn restart(&self, role: &Role, copy: &Disk) -> Result<Restarted, Failure> {
-        let environment = self.elsewhere(&[(role.kind, copy.clone())])?;
-        let prepared = Installation::new(self.config, base(), &self.member.name, &environment)
-            .map_err(StartError::from)
-            .and_then(|installed| installed.prepare(role.kind, self.machine, &Default::default()))
-            .map_err(|error| self.failure(role, &format!("it cannot start: {error}")))?;
-        let PreparedRole { role: prepared, recovered } = prepared;
+        self.start_in(&self.elsewhere(&[(role.kind, copy.clone())])?, role)
+            .map_err(|error| self.failure(role, &format!("it cannot start: {error}")))
+    }
+
+    fn start_in(&self, environment: &Environment, role: &Role) -> Result<Restarted, StartError> {
+        let installed = Installation::new(self.config, base(), &self.member.name, environment)?;
+        let PreparedRole { role: prepared, recovered } =
+            installed.prepare(role.kind, self.machine, &Default::default())?;
         let state = prepared.actor.on_start(Default::default(), &prepared.storage, &mut Out::new());
         Ok(Restarted { state, journal: prepared.journal, is_torn: recovered.torn > 0 })
     }
