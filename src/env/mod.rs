@@ -52,7 +52,7 @@ pub trait Clock: Debug + Send + Sync {
     fn now(&self) -> Instant;
 
     /// Returns a positive number that changes at least every 10 ms, if the clock has one that is cheaper than the time.
-    fn tick(&self) -> Option<u64> {
+    fn coarse_time(&self) -> Option<u64> {
         None
     }
 
@@ -90,7 +90,7 @@ impl Clock for SystemClock {
     /// The coarse clock advances with the kernel's timer, 100 to 1,000 times a second. Unlike the exact clock, it does
     /// not make the processor wait for all earlier instructions.
     #[cfg(all(target_os = "linux", feature = "operator"))]
-    fn tick(&self) -> Option<u64> {
+    fn coarse_time(&self) -> Option<u64> {
         let time = rustix::time::clock_gettime(rustix::time::ClockId::MonotonicCoarse);
         Some(time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64)
     }
@@ -195,10 +195,10 @@ impl Environment {
         self.clock.now()
     }
 
-    /// See [`Clock::tick`].
+    /// See [`Clock::coarse_time`].
     #[inline]
-    pub fn tick(&self) -> Option<u64> {
-        self.clock.tick()
+    pub fn coarse_time(&self) -> Option<u64> {
+        self.clock.coarse_time()
     }
 
     pub fn since_1970(&self) -> Duration {
@@ -243,6 +243,16 @@ impl Environment {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[cfg(all(target_os = "linux", feature = "operator"))]
+    fn the_coarse_time_advances_in_steps_of_at_most_10_ms() {
+        let resolution = rustix::time::clock_getres(rustix::time::ClockId::MonotonicCoarse);
+        assert!(resolution.tv_sec == 0 && resolution.tv_nsec <= 10_000_000, "{resolution:?}");
+        let first = SystemClock.coarse_time().unwrap();
+        let advances = (0..1_000_000_000).any(|_| SystemClock.coarse_time() > Some(first));
+        assert!(first > 0 && advances);
+    }
 
     #[test]
     fn unique_numbers_use_all_bits() {

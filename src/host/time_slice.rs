@@ -40,8 +40,8 @@ struct Account {
     ends: AtomicU64,
     /// How many checks have found time left, since the actor began to handle its current input.
     granted: AtomicU32,
-    /// The clock's [tick](Environment::tick) when time was last found to be left; 0 before that.
-    checked_tick: AtomicU64,
+    /// The [coarse time](Environment::coarse_time) of the last check that found time left; 0 before that.
+    checked_at: AtomicU64,
 }
 
 impl TimeSlice {
@@ -70,20 +70,20 @@ impl TimeSlice {
     }
 
     /// Returns true if an account's slice has ended. A small command costs little more than reading the time, so that
-    /// is done only once in a tick of the clock, by which a slice may be too long.
+    /// is done only when the coarse clock has advanced. A slice may overrun by one step of that clock.
     #[inline]
     fn is_over(&self, account: &Account) -> bool {
         let ends = account.ends.load(Relaxed);
         if ends == 0 {
             return false;
         }
-        let tick = self.environment.tick();
-        if tick == Some(account.checked_tick.load(Relaxed)) {
+        let coarse_time = self.environment.coarse_time();
+        if coarse_time == Some(account.checked_at.load(Relaxed)) {
             return false;
         }
         let is_over = self.nanos(self.environment.now()) >= ends;
         if !is_over {
-            account.checked_tick.store(tick.unwrap_or(0), Relaxed);
+            account.checked_at.store(coarse_time.unwrap_or(0), Relaxed);
         }
         is_over
     }
@@ -145,7 +145,7 @@ impl Budget for TimeSlice {
         let account = self.account(work);
         if self.environment.happens(Site::ShortSlices, 0.3) {
             account.ends.store(1, Relaxed);
-            account.checked_tick.store(0, Relaxed);
+            account.checked_at.store(0, Relaxed);
         }
         let is_spent = self.is_over(account);
         if is_spent {
@@ -170,21 +170,21 @@ mod tests {
     use crate::env::folder::SystemFiles;
     use crate::env::{Clock, SystemRandom};
 
-    /// Ticks every 4 ms, and counts how often the time is read.
+    /// Counts how often the exact time is read. Its coarse time advances every 4 ms.
     #[derive(Debug)]
-    struct TickingClock {
+    struct CountingClock {
         origin: Instant,
         micros: AtomicU64,
         reads: AtomicU32,
     }
 
-    impl Clock for TickingClock {
+    impl Clock for CountingClock {
         fn now(&self) -> Instant {
             self.reads.fetch_add(1, Relaxed);
             self.origin + Duration::from_micros(self.micros.load(Relaxed))
         }
 
-        fn tick(&self) -> Option<u64> {
+        fn coarse_time(&self) -> Option<u64> {
             Some(1 + self.micros.load(Relaxed) / 4000)
         }
     }
@@ -193,7 +193,7 @@ mod tests {
     /// often the time was read.
     fn apply_for_a_slice(costs: &[u64]) -> (usize, u32) {
         let origin = Environment::system().now();
-        let clock = Arc::new(TickingClock { origin, micros: 0.into(), reads: 0.into() });
+        let clock = Arc::new(CountingClock { origin, micros: 0.into(), reads: 0.into() });
         let environment =
             Environment::new(clock.clone(), Arc::new(SystemRandom), Arc::new(SystemFiles));
         let slice = TimeSlice::new(&environment, Arc::default());
@@ -203,12 +203,12 @@ mod tests {
             clock.micros.fetch_add(costs[applied], Relaxed);
             applied += 1;
         }
-        assert!(slice.is_spent(Work::Apply), "a slice stays over within its tick");
+        assert!(slice.is_spent(Work::Apply), "a slice stays over at the same coarse time");
         (applied, clock.reads.load(Relaxed))
     }
 
     #[test]
-    fn quick_commands_seldom_read_the_time_and_stop_at_the_next_tick() {
+    fn quick_commands_seldom_read_the_time_and_stop_at_the_next_coarse_step() {
         let (applied, reads) = apply_for_a_slice(&[1; 20_000]);
         assert_eq!(applied, 12_000);
         assert!(reads < 10, "{reads}");

@@ -119,13 +119,16 @@ impl VirtualClock {
 /// When each run begins, in milliseconds since 1970.
 const BEGINNING: u64 = 1_800_000_000_000;
 
+/// The worst resolution that a coarse clock may have, so that time slices overrun as far as real ones can.
+const COARSE_RESOLUTION: Duration = Duration::from_millis(10);
+
 impl Clock for VirtualClock {
     fn now(&self) -> Instant {
         self.base + self.elapsed()
     }
 
-    fn tick(&self) -> Option<u64> {
-        Some(self.elapsed().as_nanos() as u64 + 1)
+    fn coarse_time(&self) -> Option<u64> {
+        Some((self.elapsed().as_nanos() / COARSE_RESOLUTION.as_nanos()) as u64 + 1)
     }
 
     fn since_1970(&self) -> Duration {
