@@ -52,10 +52,6 @@ impl<K: Ord, V> QueueMap<K, V> {
     /// Returns the previous value of the key, if any.
     #[inline]
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
-        if self.0.is_empty() {
-            // This rewinds the ring. A map with one entry at a time then stays in one place of the processor's cache.
-            self.0.clear();
-        }
         match self.place(&key) {
             Ok(place) => return Some(std::mem::replace(&mut self.0.get_mut(place)?.1, value)),
             Err(place) if place == self.0.len() => self.0.push_back((key, value)),
