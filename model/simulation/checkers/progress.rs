@@ -2,8 +2,9 @@
 //! [`CONSTANT`] and [`ELECTION_TIMEOUTS`] election timeouts for an answer, or for a [true refusal](super::refusals).
 //!
 //! The bound has no term for faults that are over. Work counts as service in a few cases, where it is the only way to
-//! serve: while no leader with a ballot knows the whole log yet, and while more commands wait than the window holds,
-//! or than the slowest state machine applies in a second. A reader is also served while its member applies a backlog.
+//! serve: while no running leader with a ballot knows the whole log yet, and while more commands wait than the window
+//! holds, or than the slowest state machine applies in a second. A reader is also served while its member applies a
+//! backlog.
 
 use std::time::Duration;
 
@@ -160,7 +161,11 @@ impl ProgressChecker {
         let has_chosen = std::mem::replace(&mut self.log_end, ledger.end()) < ledger.end();
 
         let end = ledger.end().max(cluster.past.end());
-        let mut with_ballot = leaders().filter(|leader| leader.stance().ballot().is_some());
+        // A paused primary cannot step down, and is of no more use to the others than a dead one.
+        let running = cluster.members.iter().filter(|member| !member.is_paused());
+        let mut with_ballot = running
+            .filter_map(|member| member.leader())
+            .filter(|leader| leader.stance().ballot().is_some());
         let is_catching_up = with_ballot.all(|leader| leader.learner().first_unchosen() < end);
         let queued =
             leaders().map(|leader| leader.unanswered(false).0).fold(open_writes, usize::max);

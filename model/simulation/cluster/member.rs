@@ -186,6 +186,10 @@ impl Member {
         self.roles.iter().all(|role| role.running.is_some())
     }
 
+    pub fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+
     /// Returns true if the member runs, and no fault hinders it. A fault that only waits to end the process does not.
     pub fn is_sound(&self, now: Time) -> bool {
         let is_hindered = self.is_paused
