@@ -6,7 +6,7 @@
 //! reassembles the original frame. The body of a fragment has this format:
 //!
 //! ```text
-//! 0..8    the name of the frame (u64): a number that the sender uses only once
+//! 0..8    the name of the frame (u64): a number that the sender uses for no frame with other bytes
 //! 8       the number of the fragment, from 0
 //! 9       the number of fragments of the frame, at least 2
 //! 10..    bytes of the frame
@@ -14,6 +14,9 @@
 //!
 //! If one fragment is lost, the whole frame is lost, just like a lost datagram. The protocol sends its messages again
 //! if necessary. A reassembled frame must pass the same checks as any other frame.
+//!
+//! Pieces of snapshots are the exception. They are large and seldom repeated, so on a lossy link a whole copy may take
+//! seconds to get through. They are named by their contents, and each copy fills the gaps of those before it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -61,11 +64,14 @@ pub struct Cut<'a> {
 }
 
 impl<'a> Cut<'a> {
-    /// Each fragment has at most `path` bytes. The argument `name` must differ from the names of earlier frames.
+    /// Each fragment has at most `path` bytes. The argument `name` must differ from the names of earlier frames. A piece
+    /// of a snapshot does not use it.
     pub fn new(frame: &'a [u8], path: usize, name: u64) -> Result<Self, WireError> {
         let pieces = frame.chunks(path.max(LEAST_PATH - OVERHEAD) - PREFIX);
         let count = u8::try_from(pieces.len()).map_err(|_| WireError::TooLarge(frame.len()))?;
         let header: &[u8; HEADER] = frame.first_chunk().ok_or(WireError::Short(frame.len()))?;
+        let name =
+            if header[4..6] == Kind::Transfer.name() { name_by_contents(frame) } else { name };
         let mut prefix = [0; PREFIX];
         prefix[..HEADER].copy_from_slice(header);
         prefix[4..6].copy_from_slice(&Kind::Fragment.name());
@@ -87,6 +93,13 @@ impl<'a> Cut<'a> {
         write_checksum(out.split_at_mut(start).1);
         self.prefix[PREFIX - 2] += 1;
     }
+}
+
+/// The frame's checksum would not do: a client can write values for which the checksums of two frames are equal.
+fn name_by_contents(frame: &[u8]) -> u64 {
+    let mut name = [0; 8];
+    blake3::Hasher::new().update(frame).finalize_xof().fill(&mut name);
+    u64::from_le_bytes(name)
 }
 
 /// All fragments of a frame.

@@ -13,6 +13,7 @@ use crate::model::paxos::mutants::mutant;
 use crate::model::simulation::Options;
 use crate::model::simulation::clients::administrator::Plan;
 use crate::model::simulation::cluster::disk::Disk;
+use crate::model::simulation::cluster::links::Noise;
 use crate::model::simulation::cluster::machines::{Features, Program};
 use crate::model::simulation::cluster::member::Member;
 use crate::model::simulation::cluster::role::Role;
@@ -194,6 +195,28 @@ fn a_follower_catches_up_though_the_sender_of_its_snapshot_falls_silent() {
     let end = cluster.leader(1).learner().first_unchosen();
     let took = cluster.until(|cluster| cluster.leader(2).learner().first_unchosen() >= end);
     assert!((SECOND / 4..SECOND).contains(&took), "it first waits for the sender: {took:?}");
+}
+
+/// A piece takes nearly forty datagrams, so only one copy in five arrives whole.
+#[test]
+fn a_follower_soon_fetches_a_snapshot_over_a_lossy_link_with_small_datagrams() {
+    let mut settings = members(3);
+    settings.limits.snapshot = 1000;
+    settings.network.mtu = 512;
+    let mut cluster = Script::new(settings);
+    cluster.elect(0);
+    cluster.kill(2);
+    for key in 0..6 {
+        let put = KvCommand::Put { key: vec![key], value: vec![7; 32_000] };
+        assert!(cluster.ask(&put.encode().unwrap()).is_some());
+    }
+    cluster.pass(SECOND);
+    cluster.links.noise = Noise { lost: 40, ..Noise::default() };
+    cluster.start(2);
+    cluster.until(|cluster| cluster.members[2].roles[0].disk.has_fetched());
+    let end = cluster.leader(0).snapshots().kept_until();
+    let took = cluster.until(|cluster| cluster.leader(2).learner().first_unchosen() >= end);
+    assert!((100 * MILLI..3 * SECOND).contains(&took), "pieces are lost and repeated: {took:?}");
 }
 
 #[test]
