@@ -337,3 +337,18 @@ impl<'a> Home<'a> {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An operator who is told that a journal is missing would create a new one, and lose its votes.
+    #[test]
+    fn a_damaged_journal_must_not_be_reported_as_missing_or_as_unfinished() {
+        let report =
+            |source| StartError::Member(MemberError::Journal { path: Default::default(), source });
+        assert!(!reports_damage(&report(JournalError::Missing), 0));
+        assert!(!reports_damage(&report(JournalError::HalfMade), 1));
+        assert!(reports_damage(&report(JournalError::HalfMade), 0));
+    }
+}
