@@ -236,8 +236,8 @@ impl Link for ClientLink {
         Ok(Received::one(bytes.len(), from))
     }
 
-    fn admit(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
-        self.1.admit(from, bytes)
+    fn admit(&self, received: Received, buffer: &[u8], frames: &mut Vec<Datagram>) {
+        self.1.admit(received, buffer, frames);
     }
 
     fn address(&self, of: Party) -> Option<SocketAddr> {

@@ -54,6 +54,11 @@ pub enum ShellFault {
     UnboundedSteps,
     /// A role sends nothing while its turn is held up.
     NoKeepAlive,
+    /// The transport never says that it is done with a frame, so the host drops all its repetitions.
+    TicketKept,
+    /// The host takes QUIC for plain datagrams, and repeats what is under way.
+    #[cfg_attr(not(test), allow(dead_code))]
+    RepeatsUnderway,
     /// A leader takes no turn while its reader visits the acceptor.
     #[cfg_attr(not(test), allow(dead_code))]
     HeldInVisit,
@@ -219,5 +224,10 @@ pub static SHELL_MUTANTS: &[ShellMutant] = &[
         "no-keep-alive",
         "a primary sends no heartbeats during a long command",
         ShellFault::NoKeepAlive,
+    ),
+    mutant(
+        "ticket-kept",
+        "what QUIC has lost counts as under way for ever, and is never repeated",
+        ShellFault::TicketKept,
     ),
 ];

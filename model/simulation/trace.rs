@@ -370,7 +370,7 @@ mod tests {
         };
         let step = Step { traced: Some(told), ..Step::default() };
         let bytes = encode_one(Header::NOBODYS, &sent).unwrap();
-        let left = Step::cut_off(vec![step], &[Sent { at: Duration::ZERO, to: 0, bytes }]);
+        let left = Step::cut_off(vec![step], &[Sent::plain(Duration::ZERO, 0, bytes)]);
         let told = left.into_iter().find_map(|step| step.traced).unwrap();
         assert_eq!((told.saved, told.sent, told.after), (vec![], vec![(to, sent)], None));
     }

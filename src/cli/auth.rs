@@ -46,6 +46,8 @@ enum Action {
         #[command(flatten)]
         overlap: Overlap,
         #[command(flatten)]
+        encryption: Encryption,
+        #[command(flatten)]
         file: ConfigFile,
     },
     /// Add a key.
@@ -68,6 +70,8 @@ enum Action {
         #[arg(long, value_name = "BYTES", requires = "prefix")]
         quota: Option<NonZeroU64>,
         #[command(flatten)]
+        encryption: Encryption,
+        #[command(flatten)]
         file: ConfigFile,
     },
     /// Remove a key. It stops working wherever the new file arrives.
@@ -85,6 +89,8 @@ enum Action {
         name: Option<String>,
         #[command(flatten)]
         overlap: Overlap,
+        #[command(flatten)]
+        encryption: Encryption,
         #[command(flatten)]
         file: ConfigFile,
     },
@@ -110,6 +116,14 @@ struct Overlap {
     overlap: Duration,
 }
 
+#[derive(Debug, Parser)]
+struct Encryption {
+    /// Let the holders of the new keys encrypt all their traffic, with QUIC. They and all members need synod 0.1.4.
+    /// The successor of an encrypted key is always encrypted.
+    #[arg(long)]
+    encrypted: bool,
+}
+
 pub(super) fn run(Args { action }: &Args) -> Exit {
     use Action::{Add, Export, Init, List, Remove, Rotate};
     let (List { file, .. }
@@ -121,6 +135,7 @@ pub(super) fn run(Args { action }: &Args) -> Exit {
     let path = file.read().map_err(fail_by(Verdict::BadUse))?.find_key_file(file.folder());
     let (mut keys, now) =
         (read(&path, action).map_err(fail_by(Verdict::BadUse))?, SystemTime::now());
+    let earlier = keys.clone();
     let drawn = match action {
         List { json, .. } => return Ok(list(&keys, *json, now)),
         Export { name, to, .. } => return export(keys, name, to),
@@ -145,6 +160,11 @@ pub(super) fn run(Args { action }: &Args) -> Exit {
         Rotate { name, overlap, .. } => keys.rotate(name.as_deref(), now, overlap.overlap),
     };
     drawn.map_err(fail_by(Verdict::NotDone))?;
+    if let Init { encryption, .. } | Add { encryption, .. } | Rotate { encryption, .. } = action
+        && encryption.encrypted
+    {
+        keys.encrypt_new_keys(&earlier);
+    }
     if !keys.at(now).valid.iter().any(|key| key.access == Access::Member) {
         return Err(fail(
             "the file would have no valid key for members; nothing was changed",
@@ -218,7 +238,7 @@ fn export(mut keys: KeyFile, name: &str, to: &Path) -> Exit {
 fn list(keys: &KeyFile, as_json: bool, now: SystemTime) -> Verdict {
     let time = |time: Option<SystemTime>| time.map(|time| format_rfc3339_seconds(time).to_string());
     let (mut lines, mut objects) = (
-        table(["name", "role", "id", "state", "from", "until", "prefix", "quota"], &[7]),
+        table(["name", "role", "id", "state", "from", "until", "prefix", "quota", "traffic"], &[7]),
         Vec::new(),
     );
     for entry @ KeyEntry { name, key, from, until, quota } in &keys.entries {
@@ -235,7 +255,7 @@ fn list(keys: &KeyFile, as_json: bool, now: SystemTime) -> Verdict {
         );
         objects.push(json!({
             "name": name, "role": role, "id": id, "state": state, "from": from, "until": until,
-            "prefix": prefix, "quota": quota,
+            "prefix": prefix, "quota": quota, "encrypted": key.is_encrypted,
         }));
         lines.add_row([
             name.clone(),
@@ -246,6 +266,7 @@ fn list(keys: &KeyFile, as_json: bool, now: SystemTime) -> Verdict {
             until.unwrap_or_default(),
             prefix.map(|it| it.escape_debug().to_string()).unwrap_or_default(),
             quota.map(grouped).unwrap_or_default(),
+            if key.is_encrypted { "encrypted" } else { "readable" }.to_owned(),
         ]);
     }
     let optional_until = time(keys.optional_until.filter(|until| now < *until));

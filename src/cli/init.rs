@@ -73,6 +73,9 @@ pub(super) struct Layout {
     /// Create no keys. Whoever can listen to the network can then write to the cluster.
     #[arg(long)]
     no_keys: bool,
+    /// Encrypt all traffic, with QUIC. Clients before synod 0.1.4 cannot use such a cluster.
+    #[arg(long, conflicts_with = "no_keys")]
+    encrypted: bool,
     #[arg(skip)]
     has_tolerant_timing: bool,
 }
@@ -153,7 +156,7 @@ pub(super) fn found(
         warn(format_args!("the journals take {} MiB of disk to begin with", grouped(mebibytes)));
     }
     let state = state.map(|(path, _)| path);
-    if let Err(error) = fill(&folder, &text, !args.no_keys, state, &config, here) {
+    if let Err(error) = fill(&folder, &text, args, state, &config, here) {
         // This command has just created the folder, so the folder contains only incomplete files.
         let left = match fs::remove_dir_all(&folder) {
             Ok(()) => "nothing is left of it".to_owned(),
@@ -215,7 +218,7 @@ fn create_private(path: &Path) -> io::Result<File> {
 fn fill(
     folder: &Path,
     text: &str,
-    has_keys: bool,
+    layout: &Layout,
     state: Option<&Path>,
     config: &ClusterConfig,
     here: &[MemberConfig],
@@ -224,9 +227,12 @@ fn fill(
         |path: &Path, error: io::Error| format!("cannot write {}: {error}", path.display());
     let (file, begins) = (folder.join("cluster.toml"), folder.join(BEGINS));
     let (keys, mut text) = (folder.join(KEY_FILE), text.to_owned());
-    if has_keys {
-        let written =
-            KeyFile::draw(None).and_then(|new| new.write(&keys)).and_then(|()| keys.canonicalize());
+    if !layout.no_keys {
+        let mut new = KeyFile::draw(None).map_err(|error| cannot(&keys, error))?;
+        if layout.encrypted {
+            new.encrypt_new_keys(&KeyFile::default());
+        }
+        let written = new.write(&keys).and_then(|()| keys.canonicalize());
         text = with_key_file(&text, &written.map_err(|error| cannot(&keys, error))?);
     }
     let written = create_private(&file).and_then(|mut file| file.write_all(text.as_bytes()));

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 use std::sync::OnceLock;
 use std::time::SystemTime;
 
-use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::filter::{LevelFilter, Targets, filter_fn};
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
@@ -38,7 +38,10 @@ pub(super) fn start(wanted: &str, format: Format) -> Result<(), String> {
         Format::Json => lines.json().flatten_event(true).boxed(),
     };
     let (filter, current) = reload::Layer::new(first.clone());
-    tracing_subscriber::registry().with(filter).with(lines).init();
+    // Anybody on the network can make quinn warn, at any rate. So it logs only if it is named.
+    let shows_quinn = wanted.contains("quinn");
+    let quiet = filter_fn(move |line| shows_quinn || !line.target().starts_with("quinn_proto"));
+    tracing_subscriber::registry().with(filter).with(quiet).with(lines).init();
     LOG.get_or_init(|| (format, first, current));
     Ok(())
 }

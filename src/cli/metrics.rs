@@ -199,6 +199,7 @@ fn of_role(probe: &Probe) -> Option<Vec<Sample>> {
         ("flood", socket.dropped_of_floods()),
         ("unauthenticated", socket.unauthenticated.get()),
         ("replayed", socket.replayed.get()),
+        ("unconnected", socket.unconnected.get()),
         ("malformed", counts.malformed),
         ("foreign", counts.foreign),
         ("incomplete", counts.incomplete),

@@ -88,7 +88,7 @@ pub(super) struct Args {
     #[cfg(feature = "lab")]
     #[arg(long)]
     faults: bool,
-    /// For experiments: also speak a made-up next version of the protocol. Once all members do, they need this option
+    /// For experiments: also speak the next version of the protocol, which is not final. Once all members do, they need this option
     /// for ever.
     #[cfg(feature = "lab")]
     #[arg(long, hide = true)]

@@ -93,6 +93,7 @@ impl Backup<'_> {
         let lock = file.try_clone().map_err(failed)?;
         let time = (self.within(), net.now());
         let download = Download::new((&leader.member, *below), (path, Box::new(file)), time);
+        let download = download.over(&net);
         let fetched = fetch(download, &net, &mut inbox, leader, &mut progress);
         let saved = fetched.and_then(|()| {
             let_read(&lock);
@@ -207,6 +208,7 @@ pub(crate) struct Download {
     gives_up_at: Instant,
     /// The first instance that the leader does not know; `None` if the leader knows enough.
     behind: Option<Instance>,
+    is_by_quic: bool,
     buggify: Buggify,
 }
 
@@ -226,8 +228,14 @@ impl Download {
             within,
             gives_up_at: now + within,
             behind: None,
+            is_by_quic: false,
             buggify: Buggify::NONE,
         }
+    }
+
+    /// Returns the same download for a client with this network.
+    pub(crate) fn over(self, net: &Net) -> Self {
+        Download { is_by_quic: net.uses_quic(), ..self }
     }
 
     pub(crate) fn buggified(self, buggify: Buggify) -> Self {
@@ -255,6 +263,9 @@ impl Download {
             )));
         }
         if let Some(fetch) = &mut self.fetch {
+            if self.is_by_quic {
+                fetch.on_quic();
+            }
             return Ok(fetch.next_question(now));
         }
         if now < self.asks_at {

@@ -775,6 +775,11 @@ impl Driver {
     fn retry(&mut self, key: SessionKey, now: Instant) -> Result<(), ClientError> {
         let Some(driven) = self.sessions.get_mut(key.0) else { return Ok(()) };
         let pause = self.retry_timeout.until_retry(false);
+        // That leader is busy with other handshakes. Dialling the next would only add to them.
+        if self.net.is_queued_at(Party::Leader(driven.session.leader())) {
+            driven.timers.set_retry(Some(now + pause));
+            return Ok(());
+        }
         let primary = self.flow.primary(2 * pause, now);
         let needs_probe = primary.is_none() && self.flow.needs_probes();
         let mut occasion = Occasion { offer: Offer::IfLost(pause), back_off: Duration::ZERO };

@@ -53,8 +53,17 @@ pub(crate) trait Link: Debug + Send + Sync {
     fn address(&self, of: Party) -> Option<SocketAddr>;
 
     /// See [`Source::admit`].
-    fn admit(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
-        Some(Datagram::new(from, bytes.to_vec()))
+    fn admit(&self, received: Received, buffer: &[u8], frames: &mut Vec<Datagram>) {
+        received.admit_all(buffer, frames);
+    }
+
+    fn uses_quic(&self) -> bool {
+        false
+    }
+
+    /// Returns true if a member is known to be alive, and has not had time for this client's handshake yet.
+    fn is_queued_at(&self, _member: Party) -> bool {
+        false
     }
 
     /// What the client's key allows, and its quota. A client without a key may try everything.
@@ -88,6 +97,7 @@ impl Link for Socket {
     }
 
     fn receive(&self, buffer: &mut [u8], until: Instant) -> io::Result<Received> {
+        let until = self.udp.run_timers().map_or(until, |deadline| until.min(deadline));
         match &self.waiter {
             Some(waiter) => waiter.receive_before(buffer, until),
             None => self.udp.receive_before(buffer, until),
@@ -98,8 +108,16 @@ impl Link for Socket {
         self.udp.addresses().address(of.id()?)
     }
 
-    fn admit(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
-        self.udp.admit(from, bytes)
+    fn admit(&self, received: Received, buffer: &[u8], frames: &mut Vec<Datagram>) {
+        self.udp.admit(received, buffer, frames);
+    }
+
+    fn uses_quic(&self) -> bool {
+        self.udp.keyring().read().must_encrypt()
+    }
+
+    fn is_queued_at(&self, member: Party) -> bool {
+        member.id().is_some_and(|id| self.udp.is_queued_at(id))
     }
 
     fn rights(&self) -> (Access, Option<Arc<Quota>>) {
@@ -150,6 +168,8 @@ impl Wake for WakesLink {
 #[derive(Debug)]
 pub(crate) struct Inbox {
     buffer: Vec<u8>,
+    /// Empty between two reads. It only saves an allocation.
+    admitted: Vec<Datagram>,
     /// Datagrams that have arrived but are not handled yet.
     came: VecDeque<Datagram>,
     assembly: Assembly,
@@ -158,7 +178,7 @@ pub(crate) struct Inbox {
 impl Default for Inbox {
     fn default() -> Self {
         let (buffer, came) = (vec![0; MAX_DATAGRAM + 1], VecDeque::new());
-        Inbox { buffer, came, assembly: Assembly::default() }
+        Inbox { buffer, admitted: Vec::new(), came, assembly: Assembly::default() }
     }
 }
 
@@ -201,7 +221,7 @@ impl Net {
 
     fn open(config: &ClusterConfig, keys: &Arc<Keyring>, is_wakeable: bool) -> io::Result<Self> {
         let only_v4 = config.parties().all(|(_, it)| it.ip().is_some_and(|ip| ip.is_ipv4()));
-        let udp = Arc::new(Udp::bind_anywhere(config.path(), only_v4)?.with_keys(keys, false));
+        let udp = Arc::new(Udp::bind_anywhere(config.path(), only_v4)?.with_keys(keys, None));
         let waiter = is_wakeable.then(|| Waiter::new(Arc::clone(&udp))).transpose()?;
         keep_placed(&udp, config);
         Ok(Net::over(Box::new(Socket { udp, waiter }), config, Environment::system()))
@@ -301,6 +321,15 @@ impl Net {
     /// Whether a member has said that it does not accept this client's key, or its lack of one.
     pub(crate) fn is_refused(&self) -> bool {
         self.link.is_refused()
+    }
+
+    pub(crate) fn uses_quic(&self) -> bool {
+        self.link.uses_quic()
+    }
+
+    /// See [`Link::is_queued_at`].
+    pub(crate) fn is_queued_at(&self, member: Party) -> bool {
+        self.link.is_queued_at(member)
     }
 
     pub(crate) fn wake(&self) {
@@ -423,8 +452,8 @@ impl Net {
 
     fn read(&self, inbox: &mut Inbox, until: Instant) -> io::Result<Received> {
         let received = self.link.receive(&mut inbox.buffer, until)?;
-        let datagrams = received.datagrams(&inbox.buffer);
-        inbox.came.extend(datagrams.filter_map(|(from, bytes)| self.link.admit(from, bytes)));
+        self.link.admit(received, &inbox.buffer, &mut inbox.admitted);
+        inbox.came.extend(inbox.admitted.drain(..));
         Ok(received)
     }
 

@@ -79,6 +79,8 @@ struct WrittenKey {
     until: Option<Spanned<Datetime>>,
     prefix: Option<String>,
     quota: Option<NonZeroU64>,
+    #[serde(default)]
+    encrypted: bool,
 }
 
 /// `None` unless the time is complete, and in the years 1970 to 9998.
@@ -133,6 +135,7 @@ impl KeyFile {
                 KeyEntry {
                     until: old.until.filter(|_| name.is_none()),
                     quota: old.quota.clone(),
+                    key: Key { is_encrypted: old.key.is_encrypted, ..new.key },
                     ..new
                 },
             );
@@ -145,6 +148,15 @@ impl KeyFile {
         }
         self.entries.retain(|entry| entry.is_valid(now));
         Ok(())
+    }
+
+    /// Marks the keys that `earlier` lacks as encrypted. Marking a key in use would cut off all who have its old entry.
+    pub fn encrypt_new_keys(&mut self, earlier: &KeyFile) {
+        for entry in &mut self.entries {
+            if earlier.entries.iter().all(|old| old.key.id != entry.key.id) {
+                entry.key.is_encrypted = true;
+            }
+        }
     }
 
     fn has_successor(&self, old: &KeyEntry, end: SystemTime) -> bool {
@@ -175,8 +187,15 @@ impl KeyFile {
         let own = self.own(now, is_required);
         let expired = self.entries.iter().max_by_key(|it| it.until);
         let expired = expired.filter(|_| valid.clone().next().is_none());
+        let is_lost = |entry: &KeyEntry| {
+            !entry.is_valid(now) && own.is_none_or(|own| own.key.access < entry.key.access)
+        };
         Keys {
             own: own.map(|own| own.key),
+            has_lost_encrypted_key: self
+                .entries
+                .iter()
+                .any(|it| it.key.is_encrypted && is_lost(it)),
             own_name: own.or(expired).map(|it| it.name.clone()),
             expires: valid
                 .clone()
@@ -209,7 +228,8 @@ impl KeyFile {
             );
         }
         let mut entries: Vec<KeyEntry> = Vec::new();
-        for WrittenKey { name, role, secret, from, until, prefix, quota } in written.key {
+        for WrittenKey { name, role, secret, from, until, prefix, quota, encrypted } in written.key
+        {
             check_name(name.get_ref(), "a key").or_else(|what| file.error(name.span(), what))?;
             let Ok(key) =
                 blake3::Hash::from_hex(secret.get_ref()).map(|it| Key::new(it.into(), role))
@@ -223,7 +243,7 @@ impl KeyFile {
                 Quota::new(role, prefix, quota).or_else(|what| file.error(name.span(), what))?;
             entries.push(KeyEntry {
                 name: name.into_inner(),
-                key,
+                key: Key { is_encrypted: encrypted, ..key },
                 from: time(from)?,
                 until: time(until)?,
                 quota,
@@ -245,6 +265,9 @@ impl KeyFile {
             text += &format!(
                 "\n[[key]]\nname = \"{name}\"\nrole = \"{role}\"\nsecret = \"{secret}\"\n"
             );
+            if key.is_encrypted {
+                text += "encrypted = true\n";
+            }
             text += &(time("from", *from) + &time("until", *until));
             if let Some(Quota { prefix, bytes }) = quota {
                 text += &format!("prefix = {}\n", super::sample::quoted(prefix));
@@ -400,5 +423,24 @@ mod tests {
             );
         }
         assert_eq!(instant(&"1970-01-01T02:00:07+02:00".parse().unwrap()), Some(at(7)));
+    }
+
+    #[test]
+    fn nothing_becomes_readable_when_an_encrypted_key_is_rotated_or_expires() {
+        let mut file = KeyFile::draw(None).unwrap();
+        file.entries[0].key.is_encrypted = true;
+        file.rotate(None, at(0), Duration::from_secs(1)).unwrap();
+        assert!(file.at(at(5)).own.unwrap().is_encrypted);
+        for entry in file.entries.iter_mut().filter(|entry| entry.key.is_encrypted) {
+            entry.until = Some(at(9));
+        }
+        let keys = file.at(at(9));
+        assert!(keys.must_encrypt() && keys.own.unwrap().access == Access::Writer);
+
+        file.entries.retain(|entry| entry.key.is_encrypted);
+        let keyring = Arc::new(crate::wire::keys::Keyring::default());
+        keyring.set(file.at(at(9)));
+        let member = crate::wire::authenticator::Authenticator::new(keyring, 1, true);
+        assert!(member.key_for(Some(([127, 0, 0, 1], 9).into())).is_err());
     }
 }

@@ -174,7 +174,7 @@ impl Name {
     /// first answer comes; `None` if no answer comes in time.
     fn first_answer(&self, addresses: &[IpAddr]) -> io::Result<Option<IpAddr>> {
         let (socket, mut buffer) = (
-            Udp::bind_anywhere(PATH, false)?.with_keys(&self.keys, false),
+            Udp::bind_anywhere(PATH, false)?.with_keys(&self.keys, None),
             vec![0; MAX_DATAGRAM + 1],
         );
         for (patience, ip) in

@@ -64,6 +64,7 @@ pub mod submitter;
 pub mod telemetry;
 pub mod time_slice;
 mod timers;
+mod underway;
 mod view;
 mod wide_clients;
 
@@ -83,6 +84,7 @@ use self::services::Services;
 use self::silence::Silence;
 use self::stop::Stop;
 use self::telemetry::Telemetry;
+use self::underway::Underway;
 use self::wide_clients::WideClients;
 use crate::env::counters::Counters;
 use crate::env::panics::holding_panics;
@@ -114,6 +116,7 @@ pub struct Host<A, T, J> {
     signs: Signs,
     published: Option<status::Published>,
     silence: Silence,
+    underway: Underway,
     wide_clients: WideClients,
     pub telemetry: Telemetry,
 }
@@ -197,6 +200,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             signs: Signs::default(),
             published: None,
             silence: Silence::new(view.membership()),
+            underway: Underway::default(),
             wide_clients: WideClients::new(view),
             telemetry: Telemetry::new(core.actor.election_timeout(), network, view),
             core,
@@ -329,17 +333,22 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         self.services.filter_messages(view, &mut self.outbox);
         self.silence.on_sending(&self.outbox.messages, view);
         self.telemetry.on_sending(&self.outbox.messages, view);
-        self.services.route_messages(view, &mut self.outbox);
+        self.underway.update(|to| self.outbound.round_trip(to), view);
+        self.services.route_messages(&self.underway, view, &mut self.outbox);
 
         let sync_time = self.save()?;
         self.core.read_clock();
         self.core.on_saved(self.services.has_diverged());
 
         let view = self.core.view();
+        self.underway.drop_repeated_entries(&mut self.outbox, view.now);
+        let round_trip = |to| self.outbound.round_trip(to);
+        self.underway.drop_repeated_pieces(&mut self.outbox, round_trip, view.now);
         let framing = Framing {
             incarnation: self.services.incarnation(),
             sync_millis: self.latency.for_header(),
             wide_clients: &self.wide_clients,
+            underway: &self.underway,
         };
         if self.latency.announce(view, &mut self.outbox) {
             self.core.keep_alive.begin_work(view.now);
@@ -348,8 +357,10 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let header = |to| self.outbound.header(to, framing, view);
         self.signs.update(&self.core.keep_alive, claim, &self.outbox, header);
         self.outbound.send(&mut self.outbox, framing, view);
+        self.underway.on_sent();
         self.latency.update(view);
-        self.outbound.set_timers(&mut self.outbox, &self.latency, view);
+        let network = self.underway.network_delay(view);
+        self.outbound.set_timers(&mut self.outbox, &self.latency, network, view);
         if let Some(sync_time) = sync_time {
             self.telemetry.on_sync(sync_time, &self.latency, view);
         }
@@ -375,6 +386,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     fn adopt(&mut self, membership: Option<Membership>) -> Result<(), Stop> {
         let Some(membership) = membership else { return Ok(()) };
         if let Some(me) = self.services.adopt(membership, self.core.view())? {
+            self.outbound.set_version(me.membership().version);
             self.core.me = me;
             self.services.forget_former_members(self.core.view());
         }
@@ -395,6 +407,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         self.latency.invariants(began, view)?;
         self.signs.invariants(&self.core.keep_alive, view)?;
         self.silence.invariants(view.membership())?;
+        self.underway.invariants()?;
         self.wide_clients.invariants()?;
         self.telemetry.invariants(&self.silence, view)
     }

@@ -12,11 +12,13 @@ use super::neighbour::Neighbour;
 use super::outbox::{Outbox, Parcel, To};
 use super::stop::Stop;
 use super::timers::Timers;
+use super::underway::{NetworkDelay, Underway};
 use super::view::View;
 use super::wide_clients::WideClients;
 use crate::env::counters::Counters;
 use crate::membership::party::Party;
 use crate::net::local::LeaderEnd;
+use crate::net::quic::{MAX_PACKET, Ticket};
 use crate::net::udp::{Network, Transport};
 use crate::paxos::{Invariants, Timer};
 use crate::storage::journal::{Journal, JournalStats};
@@ -58,14 +60,15 @@ pub(super) struct Framing<'a> {
     /// The latency of this member's disk, in milliseconds.
     pub(super) sync_millis: u16,
     pub(super) wide_clients: &'a WideClients,
+    pub(super) underway: &'a Underway,
 }
 
 /// The socket from which a message is sent.
-#[derive(Clone, Copy, PartialEq, Eq)]
 enum Socket {
     /// The socket on which this role listens. Use it if the receiver will answer to the datagram's source address.
     Listening,
-    Any,
+    /// Any socket. The transport keeps the ticket, if there is one, while the message is on its way.
+    Any(Option<Ticket>),
 }
 
 impl<T: Transport, J: Journal> Outbound<T, J> {
@@ -132,19 +135,20 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
             let addressed = self.header(to, framing, view);
             // Gossip names no receiver in its header, because the sender may not know the receiver's id.
             let unaddressed = view.me.header(Party::Client, 0);
+            let any = Socket::Any(framing.underway.ticket(to));
             let (frame, socket) = match &parcel {
-                Parcel::StatusRequest(request) => (encode_one(addressed, request), Socket::Any),
-                Parcel::Report(report) => (encode_one(addressed, report), Socket::Any),
-                Parcel::Transfer(transfer) => (encode_one(addressed, transfer), Socket::Any),
+                Parcel::StatusRequest(request) => (encode_one(addressed, request), any),
+                Parcel::Report(report) => (encode_one(addressed, report), any),
+                Parcel::Transfer(transfer) => (encode_one(addressed, transfer), any),
                 Parcel::Handshake(handshake) => {
                     (encode_one(addressed, handshake), Socket::Listening)
                 }
                 Parcel::Gossip(gossip) => (encode_one(unaddressed, gossip), Socket::Listening),
-                Parcel::Probe(gossip) => (encode_one(unaddressed, gossip), Socket::Any),
+                Parcel::Probe(gossip) => (encode_one(unaddressed, gossip), any),
                 // A notice (an error reply) goes to senders outside the cluster. Leave the cluster's id out of its
                 // header, or they could use the id to forge messages of members.
                 Parcel::Notice(to, notice) => {
-                    (encode_one(Header { to: *to, ..Header::NOBODYS }, notice), Socket::Any)
+                    (encode_one(Header { to: *to, ..Header::NOBODYS }, notice), any)
                 }
             };
             self.transmit(to, frame, socket, counters);
@@ -165,15 +169,20 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         messages.sort_by_key(|(to, _)| *to);
         for bundle in messages.chunk_by(|one, next| one.0 == next.0) {
             let Some(&(to, _)) = bundle.first() else { continue };
-            let max_bytes = framing.wide_clients.width(to).bytes(self.max_datagram());
+            let mut datagram = self.max_datagram();
+            if framing.underway.is_by_quic(to) {
+                // A heartbeat must not share a frame that needs a stream.
+                datagram = datagram.min(MAX_PACKET);
+            }
+            let max_bytes = framing.wide_clients.width(to).bytes(datagram);
             let mut frame = Frame::new(self.header(to, framing, view), max_bytes);
             for (_, message) in bundle {
                 if let Some(full) = frame.push(message).transpose() {
-                    self.send_frame(to, full, view, counters);
+                    self.send_frame(to, full, framing, view, counters);
                 }
             }
             if let Some(last) = frame.finish() {
-                self.send_frame(to, Ok(last), view, counters);
+                self.send_frame(to, Ok(last), framing, view, counters);
             }
         }
         messages.clear();
@@ -184,6 +193,7 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         &mut self,
         to: Id,
         frame: Result<Vec<u8>, WireError>,
+        framing: Framing<'_>,
         view: View<'_>,
         counters: &Counters,
     ) {
@@ -197,7 +207,7 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
             _ if view.me.party() == Party::Client => {
                 self.transmit(to, frame, Socket::Listening, counters);
             }
-            _ => self.transmit(to, frame, Socket::Any, counters),
+            _ => self.transmit(to, frame, Socket::Any(framing.underway.ticket(to)), counters),
         }
     }
 
@@ -216,9 +226,12 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         socket: Socket,
         counters: &Counters,
     ) {
-        let send = if socket == Socket::Listening { T::ask } else { T::send };
         let deliver = |frame: Vec<u8>| {
-            self.local_clients.send(to, &frame).unwrap_or_else(|| send(&self.transport, to, &frame))
+            self.local_clients.send(to, &frame).unwrap_or_else(|| match socket {
+                Socket::Listening => self.transport.ask(to, &frame),
+                Socket::Any(None) => self.transport.send(to, &frame),
+                Socket::Any(Some(ticket)) => self.transport.send_with_ticket(to, &frame, ticket),
+            })
         };
         match frame.map(deliver) {
             Ok(Ok(())) => counters.sent.add(1),
@@ -242,9 +255,10 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         &mut self,
         outbox: &mut Outbox,
         latency: &DiskLatency,
+        network: NetworkDelay,
         view: View<'_>,
     ) {
-        self.timers.update(&mut outbox.timers, latency, view);
+        self.timers.update(&mut outbox.timers, latency, network, view);
     }
 
     /// Removes and returns the timers that had expired by `time`.
@@ -258,6 +272,15 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
 
     pub(super) fn id(&self, address: SocketAddr) -> Id {
         self.transport.id(address)
+    }
+
+    /// See [`Transport::round_trip`].
+    pub(super) fn round_trip(&self, to: Id) -> Option<Duration> {
+        self.transport.round_trip(to)
+    }
+
+    pub(super) fn set_version(&self, version: u8) {
+        self.transport.set_version(version);
     }
 
     /// Returns the size of the largest datagram that the role sends.

@@ -25,6 +25,7 @@ use super::replication::Replication;
 use super::reporter::Reporter;
 use super::silence::Silence;
 use super::stop::Stop;
+use super::underway::Underway;
 use super::view::{Soundness, View};
 use crate::env::bell::Bell;
 use crate::env::earlier;
@@ -481,12 +482,13 @@ impl Services {
     }
 
     /// Decides when and in which form the queued messages are sent. Also adjusts the election timeout.
-    pub(super) fn route_messages(&mut self, view: View<'_>, out: &mut Outbox) {
+    pub(super) fn route_messages(&mut self, underway: &Underway, view: View<'_>, out: &mut Outbox) {
         let is_far_behind =
             || self.leader.as_ref().is_some_and(|leader| leader.backlog.is_far_behind(view));
         self.campaigns.pace(is_far_behind, view, out);
-        self.replication.route(view, out);
+        self.replication.route(underway, view, out);
         if let Some(leader) = &mut self.leader {
+            leader.snapshots.pace_fetch(underway);
             leader.snapshots.route(view, out);
         }
     }

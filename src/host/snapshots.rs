@@ -25,6 +25,7 @@ use stateright::actor::Id;
 
 use super::outbox::{Input, Outbox, Parcel};
 use super::stop::Stop;
+use super::underway::Underway;
 use super::view::{Soundness, View};
 use crate::env::buggify::Site;
 use crate::env::rate_limit::RateLimit;
@@ -262,6 +263,15 @@ impl Snapshots {
     fn warn_of_retry(&mut self, error: &impl Display, view: View<'_>) {
         if self.warnings.allows(view.now) {
             tracing::warn!("{}: a snapshot is tried again later: {error}", view.me.name());
+        }
+    }
+
+    /// Lets a fetch read ahead if its pieces come by QUIC.
+    pub fn pace_fetch(&mut self, underway: &Underway) {
+        if let Some(fetch) = self.snapshotter.fetch_mut()
+            && underway.is_by_quic(fetch.from())
+        {
+            fetch.on_quic();
         }
     }
 

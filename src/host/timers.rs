@@ -1,4 +1,4 @@
-//! Keeps the running timers of a leader or an acceptor, and extends them while disks are slow.
+//! Keeps the running timers of a leader or an acceptor, and extends them while disks or the network are slow.
 //!
 //! Some timeouts, such as the election timeout, must outlast a disk sync. They are extended according to the [disk
 //! latency](super::disk_latency). Each update computes the extension again from the current latency. So a timer that
@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::disk_latency::DiskLatency;
 use super::outbox::TimerOrder;
+use super::underway::NetworkDelay;
 use super::view::View;
 use crate::paxos::{Invariants, Timer, holds};
 
@@ -17,6 +18,8 @@ pub(super) struct Timers {
     running: BTreeMap<Timer, Running>,
     /// Invariant: this is the earliest time at which a running timer expires.
     deadline: Option<Instant>,
+    /// The network's part of the current extensions.
+    network: NetworkDelay,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -35,8 +38,10 @@ impl Timers {
         &mut self,
         orders: &mut BTreeMap<Timer, TimerOrder>,
         latency: &DiskLatency,
+        network: NetworkDelay,
         view: View<'_>,
     ) {
+        self.network = network;
         let exact = |after: Duration| Running { unextended: None, ends: view.now + after };
         while let Some((timer, order)) = orders.pop_first() {
             match order {
@@ -59,7 +64,9 @@ impl Timers {
         let awaits_acceptors = view.leader().is_some_and(|leader| leader.awaits_acceptors());
         for (timer, running) in &mut self.running {
             if let Some(unextended) = running.unextended {
-                running.ends = unextended + latency.extension(*timer, awaits_acceptors);
+                running.ends = unextended
+                    + latency.extension(*timer, awaits_acceptors)
+                    + network.extension(*timer, awaits_acceptors);
             }
         }
         self.deadline = self.ends().min();
@@ -87,7 +94,8 @@ impl Timers {
     pub(super) fn invariants(&self, latency: &DiskLatency, view: View<'_>) -> Invariants {
         let awaits_acceptors = view.leader().is_some_and(|leader| leader.awaits_acceptors());
         for (timer, running) in &self.running {
-            let extension = latency.extension(*timer, awaits_acceptors);
+            let extension = latency.extension(*timer, awaits_acceptors)
+                + self.network.extension(*timer, awaits_acceptors);
             let is_current = running.unextended.is_none_or(|end| end + extension == running.ends);
             holds(is_current, "a timer is extended by a latency that is over")?;
         }

@@ -166,11 +166,12 @@ impl Member {
         // All sockets are open before any role starts, so that the roles receive each other's handshakes.
         for (kind, address) in installation.roles() {
             let mut prepared = installation.prepare(kind, machine, &conditions.without)?;
-            let socket =
-                Arc::new(config.bind(installation.member, kind, address)?.with_keys(&keys, true));
+            let role_name = format!("{name}/{}", kind.name());
+            let socket = config.bind(installation.member, kind, address)?;
+            let socket = Arc::new(socket.with_keys(&keys, Some(role_name.clone())));
             (prepared.role.me.speaks, prepared.role.services.bell) = (speaks, news.bell.clone());
             if let Some(gossip) = &mut prepared.role.services.gossip {
-                let role = (format!("{name}/{}", kind.name()), installation.path(kind));
+                let role = (role_name, installation.path(kind));
                 let memory = config.memory_allows(installation.member);
                 let announcer = Announcer::new(config, role, memory, &socket, &news);
                 events.get_or_insert_with(|| announcer.events.clone());

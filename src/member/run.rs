@@ -25,11 +25,11 @@ use crate::host::telemetry::meter::LastReading;
 use crate::membership::party::Party;
 use crate::net::pump::door::Door;
 use crate::net::pump::{End, Pump, Source, Turn};
+use crate::net::udp::timer::QuicTimer;
 use crate::net::udp::{Network, Udp};
 use crate::paxos::State;
 use crate::paxos::limits::MAX_DATAGRAM;
 use crate::storage::journal::Journal;
-use crate::wire::datagram::Datagram;
 
 /// The maximum number of datagrams that wait between the socket and the actor.
 pub const QUEUE: usize = 4 * 1024;
@@ -109,9 +109,10 @@ pub fn run<A: HostedActor, S: Source>(
         clock: clock.clone(),
     };
     let speaker = speaker.start(interval)?;
+    let quic_timer = QuicTimer::start(Arc::clone(&ear))?;
     let body = move || {
         let _alive = (alive, RingsAtEnd(bell));
-        let _speaker = speaker;
+        let _threads = (speaker, quic_timer);
         live(pump, start, |host| redirect_clients(host, &ear, &clock))
     };
     let thread = Some(thread::Builder::new().name(name).spawn(body)?);
@@ -206,8 +207,8 @@ fn redirect_clients<A: HostedActor, J: Journal>(
     while clock.now() < until
         && let Ok(received) = socket.receive_by(&mut buffer, until)
     {
-        let mut batch: Vec<Datagram> =
-            received.datagrams(&buffer).filter_map(|(from, it)| socket.admit(from, it)).collect();
+        let mut batch = Vec::new();
+        socket.admit(received, &buffer, &mut batch);
         if !batch.is_empty() && host.turn(&mut batch).is_err() {
             return;
         }

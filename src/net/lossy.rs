@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::pump::{Received, Source};
@@ -58,10 +57,13 @@ impl<S: Source> Source for Lossy<S> {
         self.source.receive(buffer)
     }
 
-    fn admit(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
-        let is_lost =
-            |it: &Datagram| open(&it.bytes).is_ok_and(|it| self.losses.loses(it.header.from));
-        self.source.admit(from, bytes).filter(|it| !is_lost(it))
+    fn admit(&self, received: Received, buffer: &[u8], frames: &mut Vec<Datagram>) {
+        let earlier = frames.len();
+        self.source.admit(received, buffer, frames);
+        let is_lost = |frame: &mut Datagram| {
+            open(&frame.bytes).is_ok_and(|opened| self.losses.loses(opened.header.from))
+        };
+        frames.extract_if(earlier.., is_lost).for_each(drop);
     }
 
     fn has_more(&self) -> bool {
@@ -106,13 +108,12 @@ mod tests {
         let lossy = Lossy::new(Arc::new(Alternating(Mutex::new(TWO))), Arc::clone(&losses));
         let heard = |from: Party| {
             let mut buffer = [0; 200];
-            let came = (0..2000).filter_map(|_| {
+            let mut came = Vec::new();
+            for _ in 0..2000 {
                 let received = lossy.receive(&mut buffer).unwrap();
-                let datagram =
-                    received.datagrams(&buffer).find_map(|(from, it)| lossy.admit(from, it))?;
-                Some(open(&datagram.bytes).unwrap().header.from)
-            });
-            came.filter(|sender| *sender == from).count()
+                lossy.admit(received, &buffer, &mut came);
+            }
+            came.iter().filter(|it| open(&it.bytes).unwrap().header.from == from).count()
         };
         assert_eq!((heard(ONE), heard(TWO)), (1000, 1000));
         losses.set(ONE, 100);

@@ -1,5 +1,8 @@
 //! UDP sockets, the maximum size of their datagrams, and the addresses that belong to actor ids.
 
+mod connections;
+pub mod timer;
+
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6, UdpSocket};
@@ -12,8 +15,10 @@ use serde::{Deserialize, Serialize};
 use socket2::{Domain, Socket, Type};
 use stateright::actor::Id;
 
+use self::timer::Alarm;
 use super::floods::Floods;
 use super::pump::{Received, Source};
+use super::quic::{self, Quic, Ticket};
 use crate::env::counters::Counter;
 use crate::env::rate_limit::RateLimit;
 use crate::env::{Clock, Random, SystemClock, SystemRandom};
@@ -37,13 +42,14 @@ pub(crate) const TIMEOUT: Duration = Duration::from_millis(250);
 /// While some address [floods](super::floods) the socket, a waiting thread looks for its datagrams at this interval.
 const LANE_TIMEOUT: Duration = Duration::from_millis(1);
 
-/// A UDP socket, which sends a frame in [fragments](crate::wire::fragments) if the network path needs that.
+/// A UDP socket. It sends a frame by [QUIC](quic), or as a plain datagram, which it cuts into
+/// [fragments](crate::wire::fragments) if the network path needs that.
 ///
 /// **Architecture invariant: no send waits.** If the operating system has no room for a datagram, the send fails. For
 /// some seconds, the operating system keeps datagrams to a machine that is off, and counts them against the socket that
 /// has sent them. So a member sends to each other member through a socket of its own. If a machine is off, only the
 /// datagrams to that machine are lost. The sending sockets have ports of their own, so nothing may depend on the source
-/// port of a member's datagram.
+/// port of a member's datagram. QUIC needs no such sockets: it soon stops sending to a peer that acknowledges nothing.
 #[derive(Debug)]
 pub struct Udp {
     socket: UdpSocket,
@@ -63,12 +69,16 @@ pub struct Udp {
     /// The socket's read timeout.
     patience: Mutex<Duration>,
     authenticator: Authenticator,
+    quic: Quic,
+    alarm: Alarm,
     floods: Floods,
     /// The limits for refusals that the socket sends, and for warnings about keys.
     limits: Mutex<(RateLimit, RateLimit)>,
     /// The numbers of datagrams that the authenticator has dropped.
     pub unauthenticated: Counter,
     pub replayed: Counter,
+    /// The number of QUIC's packets that had no connection, or no room for their handshake.
+    pub unconnected: Counter,
 }
 
 /// A socket that only sends, to one member.
@@ -141,6 +151,13 @@ impl Udp {
             RateLimit::new(1, Duration::from_secs(10)),
         );
         let (outgoing, has_warned) = (Mutex::default(), AtomicBool::new(false));
+        let quic = Quic::new(quic::Settings {
+            keyring: Arc::default(),
+            role: None,
+            path,
+            batch: offload.together(),
+            seed: SystemRandom.unique()?,
+        });
         Ok(Udp {
             socket,
             offload,
@@ -153,10 +170,13 @@ impl Udp {
             has_warned,
             patience: Mutex::new(TIMEOUT),
             authenticator: Authenticator::new(Arc::default(), SystemRandom.unique()? as u64, false),
+            quic,
+            alarm: Alarm::default(),
             floods: Floods::new(buffer),
             limits: Mutex::new(limits),
             unauthenticated: Counter::default(),
             replayed: Counter::default(),
+            unconnected: Counter::default(),
         })
     }
 
@@ -168,9 +188,12 @@ impl Udp {
         Udp::bind_to_path((ip, 0).into(), path)
     }
 
-    pub fn with_keys(mut self, keyring: &Arc<Keyring>, is_member: bool) -> Self {
-        (self.authenticator.keyring, self.authenticator.is_member) =
-            (Arc::clone(keyring), is_member);
+    /// Gives the socket its keys. `role` is the name of the member's role that listens here; `None` for a client.
+    pub fn with_keys(mut self, keyring: &Arc<Keyring>, role: Option<String>) -> Self {
+        self.authenticator.keyring = Arc::clone(keyring);
+        self.authenticator.is_member = role.is_some();
+        let keyring = Arc::clone(keyring);
+        self.quic = Quic::new(quic::Settings { keyring, role, ..self.quic.settings().clone() });
         self
     }
 
@@ -254,6 +277,19 @@ pub trait Transport: Send + 'static {
         self.send(to, frame)
     }
 
+    /// Like [`send`](Self::send), and keeps the ticket for as long as the frame is on its way.
+    fn send_with_ticket(&self, to: Id, frame: &[u8], _ticket: Ticket) -> io::Result<()> {
+        self.send(to, frame)
+    }
+
+    /// Returns the round trip to a peer that is reached by QUIC; `None` if it gets plain datagrams.
+    fn round_trip(&self, _to: Id) -> Option<Duration> {
+        None
+    }
+
+    /// Tells the transport which version of the protocol the cluster speaks.
+    fn set_version(&self, _version: u8) {}
+
     fn network(&self) -> Network {
         Network::default()
     }
@@ -265,16 +301,19 @@ impl Transport for Arc<Udp> {
     }
 
     fn send(&self, to: Id, frame: &[u8]) -> io::Result<()> {
-        match Party::of(to) {
-            Party::Client => Udp::send(self, to, frame),
-            member => {
-                // Any frame can name a member. Only one with an address may cost a socket.
-                let destination = self.destination(to)?;
-                let key = self.authenticator.key_for(None);
-                let Outgoing { socket, offload } = &*self.outgoing(member)?;
-                self.send_through(socket, offload, key, destination, frame)
-            }
-        }
+        self.send_from(Port::Any, to, frame, None)
+    }
+
+    fn send_with_ticket(&self, to: Id, frame: &[u8], ticket: Ticket) -> io::Result<()> {
+        self.send_from(Port::Any, to, frame, Some(ticket))
+    }
+
+    fn round_trip(&self, to: Id) -> Option<Duration> {
+        self.quic.round_trip(self.quic.addressee(Party::of(to), self.destination(to).ok()?))
+    }
+
+    fn set_version(&self, version: u8) {
+        self.quic.set_version(version);
     }
 
     fn ask(&self, to: Id, frame: &[u8]) -> io::Result<()> {
@@ -286,13 +325,62 @@ impl Transport for Arc<Udp> {
     }
 }
 
+/// The port from which a plain datagram to a member is sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Port {
+    Listening,
+    Any,
+}
+
 impl Udp {
-    /// Sends a frame from the address of this socket, in several fragments if it is larger than the network path
-    /// allows.
+    /// Sends a frame from the address of this socket.
     pub fn send(&self, to: Id, frame: &[u8]) -> io::Result<()> {
-        let (is_answer, to) = (Party::of(to) == Party::Client, self.destination(to)?);
-        let key = self.authenticator.key_for(is_answer.then(|| canonical(to)));
-        self.send_through(&self.socket, &self.offload, key, to, frame)
+        self.send_from(Port::Listening, to, frame, None)
+    }
+
+    fn send_from(
+        &self,
+        port: Port,
+        to: Id,
+        frame: &[u8],
+        ticket: Option<Ticket>,
+    ) -> io::Result<()> {
+        // Any frame can name a member. Only one with an address may cost a socket or a connection.
+        let address = self.destination(to)?;
+        let party = Party::of(to);
+        let addressee = self.quic.addressee(party, address);
+        if self.quic.carries(addressee) {
+            return self.with_connections(|connections, now, output| {
+                connections.send(addressee, frame, ticket, now, output)
+            })?;
+        }
+        let asker = if party == Party::Client { Some(canonical(address)) } else { None };
+        let key = self.authenticator.key_for(asker)?;
+        if port == Port::Listening || party == Party::Client {
+            return self.send_through(&self.socket, &self.offload, key, address, frame);
+        }
+        let Outgoing { socket, offload } = &*self.outgoing(party)?;
+        self.send_through(socket, offload, key, address, frame)
+    }
+
+    /// Returns the frame of a plain datagram, if it is let in.
+    fn admit_plain(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
+        let opened = self.authenticator.open(canonical(from), bytes);
+        let is_of_member = |it: &Datagram| {
+            it.access == Access::Member && sender(&it.bytes).is_some_and(|it| it != Party::Client)
+        };
+        if self.authenticator.is_member && !opened.as_ref().is_ok_and(is_of_member) {
+            self.floods.count(from, bytes.len(), || self.has_more());
+        }
+        match opened {
+            _ if bytes == REFUSAL => self.on_unauthenticated(from, true),
+            // Somebody dials a member that has no keys.
+            Ok(_) if quic::is_initial(bytes) => self.on_unauthenticated(from, false),
+            Ok(opened) => return Some(Datagram { from, ..opened }),
+            Err(Denied::Unauthenticated) => self.on_unauthenticated(from, false),
+            Err(Denied::Replayed) => self.replayed.add(1),
+        }
+        None
     }
 
     /// Sends a datagram. Threads wait for datagrams at this socket, so the socket is blocking, but this call never
@@ -442,21 +530,18 @@ impl Source for Udp {
         }
     }
 
-    fn admit(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
-        let opened = self.authenticator.open(canonical(from), bytes);
-        let is_of_member = |it: &Datagram| {
-            it.access == Access::Member && sender(&it.bytes).is_some_and(|it| it != Party::Client)
-        };
-        if self.authenticator.is_member && !opened.as_ref().is_ok_and(is_of_member) {
-            self.floods.count(from, bytes.len(), || self.has_more());
+    fn admit(&self, received: Received, buffer: &[u8], frames: &mut Vec<Datagram>) {
+        let mut has_packets = false;
+        for (from, bytes) in received.datagrams(buffer) {
+            if self.quic.takes(bytes) {
+                has_packets = true;
+            } else {
+                frames.extend(self.admit_plain(from, bytes));
+            }
         }
-        match opened {
-            _ if bytes == REFUSAL => self.on_unauthenticated(from, true),
-            Ok(opened) => return Some(Datagram { from, ..opened }),
-            Err(Denied::Unauthenticated) => self.on_unauthenticated(from, false),
-            Err(Denied::Replayed) => self.replayed.add(1),
+        if has_packets {
+            self.admit_packets(received, buffer, frames);
         }
-        None
     }
 
     fn has_more(&self) -> bool {
@@ -739,12 +824,8 @@ mod tests {
             let expected = crate::wire::fragments::cut(&frame, 1400, 0).unwrap();
             let mut came = Vec::new();
             while came.len() < expected.len() {
-                came.extend(
-                    two.receive(&mut buffer)
-                        .unwrap()
-                        .datagrams(&buffer)
-                        .filter_map(|(from, it)| two.admit(from, it)),
-                );
+                let received = two.receive(&mut buffer).unwrap();
+                two.admit(received, &buffer, &mut came);
             }
             let lengths = |parts: &[Vec<u8>]| parts.iter().map(Vec::len).collect::<Vec<_>>();
             let came: Vec<Vec<u8>> = came.into_iter().map(|datagram| datagram.bytes).collect();
@@ -824,7 +905,7 @@ mod tests {
             burst();
             while member.has_more() {
                 let received = member.receive(&mut buffer).unwrap();
-                received.datagrams(&buffer).for_each(|(from, it)| drop(member.admit(from, it)));
+                member.admit(received, &buffer, &mut Vec::new());
             }
             burst();
             assert!(!member.has_more(), "the flood stays out of the member's socket");

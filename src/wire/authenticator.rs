@@ -83,16 +83,32 @@ impl Authenticator {
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The key for a datagram to a member, or for an answer to this address; `None` for no tag.
-    pub fn key_for(&self, asker: Option<SocketAddr>) -> Option<Key> {
+    /// Returns the key for a datagram to a member, or for an answer to this address; `None` for no tag. Fails if the frame
+    /// must not be sent as a plain datagram.
+    ///
+    /// **Architecture invariant: an answer is readable only if a readable question has come from its address,** and no
+    /// connection since. So an answer is lost if its connection is gone.
+    pub fn key_for(&self, asker: Option<SocketAddr>) -> io::Result<Option<Key>> {
         let keys = self.keyring.read();
-        match asker
-            .filter(|_| !keys.valid.is_empty())
-            .and_then(|at| self.memory().keys.get(&at).copied())
+        let mut key = keys.own;
+        if let Some(asker) = asker
+            && !keys.valid.is_empty()
         {
-            Some(used) => keys.find(used?).or(keys.own),
-            None => keys.own,
+            match self.memory().keys.get(&asker) {
+                Some(used) => key = used.and_then(|id| keys.find(id).or(keys.own)),
+                None if self.is_member => return Err(io::ErrorKind::NotConnected.into()),
+                None => {}
+            }
         }
+        if key.map_or(keys.has_lost_encrypted_key, |key| key.is_encrypted) {
+            return Err(io::ErrorKind::NotConnected.into());
+        }
+        Ok(key)
+    }
+
+    /// Forgets that plain datagrams have come from this address.
+    pub fn forget(&self, asker: SocketAddr) {
+        self.memory().keys.remove(&asker);
     }
 
     pub fn seal<'f>(&self, key: Option<Key>, frame: &'f [u8]) -> Cow<'f, [u8]> {
@@ -146,8 +162,8 @@ impl Authenticator {
             return Ok(Datagram::new(from, datagram.to_vec()));
         };
         let least = keys.own.filter(|_| !self.is_member).map(|own| own.access);
-        let key =
-            keys.find(id).filter(|key| Some(key.access) >= least).ok_or(Denied::Unauthenticated)?;
+        let is_usable = |key: &Key| Some(key.access) >= least && !key.is_encrypted;
+        let key = keys.find(id).filter(is_usable).ok_or(Denied::Unauthenticated)?;
         if self.memory().windows(key.access).get(&(id, name)).is_some_and(|seen| seen.has(number)) {
             return Err(Denied::Replayed);
         }
@@ -261,6 +277,11 @@ impl<K: Copy + Eq + Hash, V: Default> Recent<K, V> {
         self.young.get(key).or_else(|| self.old.get(key))
     }
 
+    fn remove(&mut self, key: &K) {
+        self.young.remove(key);
+        self.old.remove(key);
+    }
+
     fn touch(&mut self, key: K) -> &mut V {
         if self.young.len() >= RECENT {
             self.old = std::mem::take(&mut self.young);
@@ -300,7 +321,7 @@ mod tests {
             authenticator(&[Access::Member, Access::Reader], true),
             authenticator(&[Access::Reader], false),
         );
-        let sealed = reader.seal(reader.key_for(None), b"frame");
+        let sealed = reader.seal(reader.key_for(None).unwrap(), b"frame");
         for bit in 0..8 * sealed.len() {
             let mut changed = sealed.to_vec();
             changed[bit / 8] ^= 1 << (bit % 8);
@@ -310,9 +331,32 @@ mod tests {
         let opened = Datagram { access: Access::Reader, ..Datagram::new(at(1), b"frame".to_vec()) };
         assert_eq!(member.open(at(1), &sealed), Ok(opened));
         assert_eq!(member.open(at(2), &sealed), Err(Denied::Replayed));
-        assert!(reader.open(at(3), &member.seal(member.key_for(Some(at(1))), b"answer")).is_ok());
+        assert!(
+            reader
+                .open(at(3), &member.seal(member.key_for(Some(at(1))).unwrap(), b"answer"))
+                .is_ok()
+        );
         let writer = authenticator(&[Access::Writer, Access::Reader], false);
         assert_eq!(writer.open(at(1), &sealed), Err(Denied::Unauthenticated));
+    }
+
+    #[test]
+    fn only_who_has_asked_readably_is_answered_readably_and_no_encrypted_key_makes_a_tag() {
+        let member = authenticator(&[Access::Member, Access::Reader], true);
+        let reader = authenticator(&[Access::Reader], false);
+        let ask = || member.open(at(1), &reader.seal(reader.keyring.read().own, b"question"));
+        assert!(member.key_for(Some(at(1))).is_err());
+        ask().unwrap();
+        assert!(member.key_for(Some(at(1))).is_ok());
+        member.forget(at(1));
+        assert!(member.key_for(Some(at(1))).is_err());
+
+        ask().unwrap();
+        let mut keys = member.keyring.read().clone();
+        keys.valid[1].is_encrypted = true;
+        member.keyring.set(keys);
+        assert!(member.key_for(Some(at(1))).is_err());
+        assert_eq!(ask(), Err(Denied::Unauthenticated));
     }
 
     #[test]

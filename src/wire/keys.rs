@@ -97,12 +97,14 @@ pub struct Key {
     pub id: KeyId,
     pub access: Access,
     pub secret: [u8; 32],
+    /// True if the key may be used only with QUIC, and never to tag a plain datagram.
+    pub is_encrypted: bool,
 }
 
 impl Key {
     pub fn new(secret: [u8; 32], access: Access) -> Self {
         let [a, b, c, d, ..] = *blake3::keyed_hash(&secret, b"id").as_bytes();
-        Key { id: [a, b, c, d], access, secret }
+        Key { id: [a, b, c, d], access, secret, is_encrypted: false }
     }
 
     pub fn tag(&self, bytes: &[u8]) -> blake3::Hash {
@@ -128,6 +130,8 @@ pub struct Keys {
     pub own_name: Option<String>,
     /// True if datagrams without a tag are dropped.
     pub is_required: bool,
+    /// True if the own key was encrypted, and has expired without a successor.
+    pub has_lost_encrypted_key: bool,
     /// When the first key expires that has no successor.
     pub expires: Option<SystemTime>,
 }
@@ -137,6 +141,11 @@ impl Keys {
         self.valid.iter().find(|key| key.id == id).copied()
     }
 
+    /// Returns true if this process must send nothing readable to members.
+    pub fn must_encrypt(&self) -> bool {
+        self.has_lost_encrypted_key || self.own.is_some_and(|own| own.is_encrypted)
+    }
+
     pub fn own_in_words(&self) -> Option<String> {
         Some(format!("the key {} ({:?})", self.own_name.as_ref()?, self.own?))
     }
@@ -144,6 +153,10 @@ impl Keys {
     /// Says why a member drops the datagrams of this process, and what to do.
     pub fn refused_by(&self, member: SocketAddr) -> String {
         match (self.own_in_words(), &self.own_name) {
+            (Some(key), _) if self.own.is_some_and(|own| own.is_encrypted) => format!(
+                "{member} does not accept {key}: it was removed or replaced there, has expired, or is of another \
+                 cluster. Compare `synod auth list` on both machines. An encrypted key also needs synod 0.1.4 there"
+            ),
             (Some(key), _) => format!(
                 "{member} does not accept {key}: it was removed or replaced there, has expired, or is of another \
                  cluster. Compare `synod auth list` on both machines"

@@ -11,6 +11,7 @@ mod custom;
 mod cuts;
 mod driver;
 mod elections;
+mod encrypted;
 mod engine;
 mod explorer;
 pub(crate) mod fuzz;

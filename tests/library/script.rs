@@ -313,7 +313,7 @@ impl Script {
             let received = endpoint.receive(&mut bytes, clock.now()).unwrap();
             let Received::Datagrams { length, .. } = received else { break };
             bytes.truncate(length);
-            datagrams.push(Sent { at: self.now(), to: *place, bytes });
+            datagrams.push(Sent::plain(self.now(), *place, bytes));
         }
         messages_in(&datagrams)
     }

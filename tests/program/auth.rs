@@ -125,3 +125,34 @@ fn a_running_cluster_gets_keys_and_changes_them_and_no_request_fails() {
     fs::remove_file(&path).unwrap();
     assert!(cluster.cannot_start(&["n1", CONFIG[0], CONFIG[1]], 2).contains("has had keys"));
 }
+
+#[test]
+#[ignore = "long: .ci/run runs it"]
+fn a_running_cluster_begins_to_encrypt_and_then_refuses_readable_datagrams() {
+    let (cluster, log) = (Cluster::new("encrypted"), Log::new());
+    let mut members = cluster.start(&log);
+    let load = Load::on(&cluster);
+    auth(&cluster, &["export", "writer", "old"]);
+    auth(&cluster, &["rotate", "--overlap", "2s", "--encrypted"]);
+    wait_until("the old key ends", || refusal(&cluster, "old", &["get", "k"]));
+    assert_eq!(members.remove(0).terminate(), Some(0));
+    members.push(Member::spawn("n1", cluster.node("n1"), &log));
+    load.was_applied_once(&cluster);
+
+    let value = "v".repeat(30_000);
+    cluster.done(&["put", "k", &value]);
+    assert_eq!(cluster.done(&["get", "k"]), value);
+    cluster.done(&["snapshot", "save", "saved"]);
+
+    auth(&cluster, &["export", "writer", "new"]);
+    let path = cluster.folder.join("new");
+    let text = fs::read_to_string(&path).unwrap();
+    fs::write(&path, text.replace("encrypted = true", "")).unwrap();
+    assert!(refusal(&cluster, "new", &["get", "k"]).is_some());
+    fs::write(&path, text).unwrap();
+    cluster.done(&["get", "k", "--key-file", "new"]);
+    auth(&cluster, &["remove", "writer"]);
+    let is_told = |words: &String| words.contains("does not accept the key writer");
+    let get = || refusal(&cluster, "new", &["get", "k", "--log", "off"]);
+    wait_until("the key is refused", || get().filter(is_told));
+}

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::model::simulation::cluster::Cluster;
-use crate::model::simulation::cluster::endpoint::Place;
+use crate::model::simulation::cluster::endpoint::{Carriage, Place, Sent};
 use crate::model::simulation::cluster::turn::Turn;
 use crate::model::simulation::failure::{Failure, fail};
 
@@ -48,6 +48,10 @@ impl TurnChecker {
             && !running.endpoint.waited().is_zero()
         {
             fail!("a turn has waited {:?} to send", running.endpoint.waited());
+        }
+        let is_readable = |sent: &Sent| matches!(sent.by, Carriage::Plain);
+        if cluster.settings.encrypted_from == Some(0) && cluster.sending().iter().any(is_readable) {
+            fail!("{} sends a readable datagram, although all keys are encrypted", role.party);
         }
         self.peak_in_flight = self.peak_in_flight.max(cluster.in_flight());
         let max = if self.has_fragments { MAX_FRAGMENTS_IN_FLIGHT } else { MAX_IN_FLIGHT };

@@ -195,6 +195,7 @@ impl BackupClient {
         let file = (Path::new(NAME), disk.make(NAME)?);
         let download =
             Download::new(("the leader", below), file, (TIMEOUT, self.socket.clock.now()))
+                .over(&self.net)
                 .buggified(self.socket.environment.buggify());
         self.current = Some(Current { leader, download, disk, known, waits_since: None });
         Ok(())

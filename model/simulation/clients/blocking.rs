@@ -130,8 +130,12 @@ impl Link for BlockingLink {
         self.socket.endpoint.address(of)
     }
 
-    fn admit(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
-        self.socket.endpoint.admit(from, bytes)
+    fn admit(&self, received: Received, buffer: &[u8], frames: &mut Vec<Datagram>) {
+        self.socket.endpoint.admit(received, buffer, frames);
+    }
+
+    fn is_queued_at(&self, member: Party) -> bool {
+        self.socket.endpoint.is_queued_at(member)
     }
 
     fn place(&self, me: &Me, book: &[(Party, Address)]) {

@@ -2,13 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use super::endpoint::Place;
+use super::endpoint::{Endpoint, Place, Sent};
 use super::environment::Time;
 use crate::wire::datagram::Datagram;
 
 #[derive(Debug)]
 pub(super) enum Due {
     Arrival(Place, Datagram),
+    /// A frame arrives from the other role of the same member. It needs no key.
+    LocalFrame(Place, Datagram),
+    /// The endpoint at this place gives a frame to its connections.
+    QuicFrame(Place, Endpoint, Box<Sent>),
+    /// The timers of the connections at this place run, unless they have been moved to another time.
+    QuicTimer(Place),
+    /// The socket of a role that was shut down closes.
+    Close(Place, Endpoint),
     /// A role or a client takes its turn, unless that turn has been moved to another time.
     Turn(Place),
     /// The member with this number starts, unless something keeps it down.

@@ -1,6 +1,7 @@
 //! The sockets of the simulated network. An endpoint seals and splits frames as a real socket does, and keeps the
-//! datagrams until the cluster carries them.
+//! datagrams until the cluster carries them. A frame that goes by [QUIC](super::quic) is kept whole.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -12,6 +13,7 @@ use stateright::actor::Id;
 
 use super::environment::VirtualClock;
 use super::keys::{Holder, KeyFile, tenant_quota};
+use super::quic::QuicState;
 use crate::client::net::Link;
 use crate::config::{Address, ClusterConfig};
 use crate::host::gossip::Observer;
@@ -19,9 +21,10 @@ use crate::membership::Membership;
 use crate::membership::party::Party;
 use crate::model::simulation::mutants::ShellFault;
 use crate::net::pump::Received;
+use crate::net::quic::{self, Addressee, Quic, Ticket};
 use crate::net::udp::{self, Transport};
-use crate::paxos::Instance;
 use crate::paxos::limits::MAX_DATAGRAM;
+use crate::paxos::{Instance, Invariants};
 use crate::storage::snapshots::Transfer;
 use crate::wire::authenticator::{Authenticator, room, untagged};
 use crate::wire::datagram::Datagram;
@@ -60,6 +63,31 @@ pub struct Sent {
     pub at: Duration,
     pub to: Place,
     pub bytes: Vec<u8>,
+    pub by: Carriage,
+}
+
+impl Sent {
+    pub fn plain(at: Duration, to: Place, bytes: Vec<u8>) -> Self {
+        Sent { at, to, bytes, by: Carriage::Plain }
+    }
+}
+
+#[derive(Debug)]
+pub enum Carriage {
+    /// The bytes are a datagram.
+    Plain,
+    /// The bytes are a frame for the sender's connections.
+    Quic(Addressee, Option<Ticket>),
+    /// The bytes are a frame for the other role of the same member.
+    Memory,
+}
+
+/// What has reached a client.
+#[derive(Debug)]
+pub(super) enum Arrival {
+    /// Its tag is not checked yet.
+    Plain(Datagram),
+    Frame(Datagram),
 }
 
 /// What all endpoints of a cluster share.
@@ -73,7 +101,9 @@ pub struct Topology {
     /// The places of roles on machines that are off.
     off: Arc<Mutex<BTreeSet<Place>>>,
     pub(super) fault: Option<ShellFault>,
-    has_keys: bool,
+    pub(super) has_keys: bool,
+    /// See [`Settings::encrypted_from`](super::settings::Settings::encrypted_from).
+    pub(super) encrypted_from: Option<u8>,
     quota: Arc<Quota>,
     /// The number of times that half of the key files have changed.
     pub(super) key_steps: u8,
@@ -96,6 +126,7 @@ impl Topology {
             off: Arc::default(),
             fault,
             has_keys,
+            encrypted_from: None,
             quota: Arc::new(tenant_quota(quota)),
             key_steps: 0,
             opened: Arc::default(),
@@ -141,6 +172,10 @@ struct Inner {
     number: u64,
     keyring: Arc<Keyring>,
     authenticator: Authenticator,
+    quic: Quic,
+    quic_state: Mutex<QuicState>,
+    /// The beginning of the run, as the connections see it.
+    origin: Instant,
     boxes: Mutex<Boxes>,
 }
 
@@ -152,7 +187,11 @@ struct Boxes {
     /// The number of the last frame that was split into several datagrams.
     last_split: u64,
     /// Datagrams that have arrived at a client's endpoint, but that the client has not received yet.
-    arrived: VecDeque<Datagram>,
+    arrived: VecDeque<Arrival>,
+    /// True if the last of them that the client has received is an [`Arrival::Frame`].
+    has_received_frame: bool,
+    /// The tickets that a mutant never gives back.
+    kept_tickets: Vec<Ticket>,
     /// The datagrams to machines that are off: each with its destination, and with the time at which the operating
     /// system drops it.
     kept: VecDeque<(Duration, Place)>,
@@ -162,6 +201,20 @@ struct Boxes {
 
 impl Endpoint {
     pub fn new(clock: &VirtualClock, topology: &Topology, holder: Holder) -> Self {
+        Endpoint::create(clock, topology, holder, None)
+    }
+
+    /// Creates the endpoint of the role with this name, which accepts connections.
+    pub fn of_role(clock: &VirtualClock, topology: &Topology, role: String) -> Self {
+        Endpoint::create(clock, topology, Holder::Member, Some(role))
+    }
+
+    fn create(
+        clock: &VirtualClock,
+        topology: &Topology,
+        holder: Holder,
+        role: Option<String>,
+    ) -> Self {
         let number = topology.opened.fetch_add(1, Ordering::Relaxed);
         let keyring = Arc::new(Keyring::default());
         let boxes = Boxes {
@@ -180,6 +233,15 @@ impl Endpoint {
                 number,
                 holder == Holder::Member,
             ),
+            quic: Quic::new(quic::Settings {
+                keyring: Arc::clone(&keyring),
+                role,
+                path: topology.datagram,
+                batch: 8,
+                seed: number.into(),
+            }),
+            quic_state: Mutex::default(),
+            origin: Instant::now(),
             keyring,
             boxes: Mutex::new(boxes),
         }));
@@ -192,12 +254,33 @@ impl Endpoint {
         let Inner { topology, holder, number, keyring, .. } = &*self.0;
         if topology.has_keys {
             let file = KeyFile((steps + (number % 2) as u8) / 2);
-            keyring.set(holder.keys(file, &topology.quota));
+            keyring.set(holder.keys(file, &topology.quota, topology.encrypted_from));
         }
     }
 
     fn boxes(&self) -> MutexGuard<'_, Boxes> {
         self.0.boxes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn quic(&self) -> &Quic {
+        &self.0.quic
+    }
+
+    pub(super) fn quic_state(&self) -> MutexGuard<'_, QuicState> {
+        self.0.quic_state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Converts a time of the run for the connections.
+    pub(super) fn instant(&self, time: Duration) -> Instant {
+        self.0.origin + time
+    }
+
+    pub(super) fn on_connected(&self, peer: SocketAddr) {
+        self.0.authenticator.forget(peer);
+    }
+
+    pub(super) fn invariants(&self) -> Invariants {
+        self.0.quic.if_started(|connections| connections.invariants()).unwrap_or(Ok(()))
     }
 
     /// Takes all datagrams that this party has sent since the last call.
@@ -210,8 +293,8 @@ impl Endpoint {
         messages_in(&self.boxes().sent)
     }
 
-    pub fn bring(&self, datagram: Datagram) {
-        self.boxes().arrived.push_back(datagram);
+    pub(super) fn bring(&self, arrival: Arrival) {
+        self.boxes().arrived.push_back(arrival);
     }
 
     /// Drops the datagrams that the client has not received yet.
@@ -219,10 +302,9 @@ impl Endpoint {
         self.boxes().arrived.clear();
     }
 
-    /// Lets a frame arrive that is sealed with this party's own key.
+    /// Lets a frame arrive that needs no key.
     pub fn bring_frame(&self, from: Place, frame: &[u8]) {
-        let sealed = self.0.authenticator.seal(self.0.authenticator.key_for(None), frame);
-        self.bring(Datagram::new(address(from).into(), sealed.into_owned()));
+        self.bring(Arrival::Frame(Datagram::new(address(from).into(), frame.to_vec())));
     }
 
     /// Returns a datagram without its tag, unless it is forged or replayed.
@@ -240,8 +322,10 @@ impl Endpoint {
 
     /// Returns true if a datagram waits that is no fragment of a larger frame.
     pub fn has_whole_frame(&self) -> bool {
-        let is_whole =
-            |datagram: &Datagram| Kind::of(untagged(&datagram.bytes)) != Some(Kind::Fragment);
+        let is_whole = |arrival: &Arrival| match arrival {
+            Arrival::Plain(datagram) => Kind::of(untagged(&datagram.bytes)) != Some(Kind::Fragment),
+            Arrival::Frame(_) => true,
+        };
         self.boxes().arrived.iter().any(is_whole)
     }
 
@@ -272,38 +356,84 @@ impl Endpoint {
 
     /// `asker` is the address of the addressee if the frame is an answer, which gets the key of its question.
     pub fn send_to(&self, to: Place, asker: Option<SocketAddr>, frame: &[u8]) -> io::Result<()> {
-        let Inner { clock, topology, authenticator, .. } = &*self.0;
-        let mut boxes = self.boxes();
-        self.make_room(&mut boxes, to)?;
-        let at = clock.elapsed();
-        let key = authenticator.key_for(asker);
-        if frame.len() <= room(key, topology.datagram) {
-            boxes.sent.push(Sent { at, to, bytes: authenticator.seal(key, frame).into_owned() });
-            return Ok(());
-        }
-        boxes.last_split += 1;
-        let parts = authenticator.seal_parts(key, frame, topology.datagram, boxes.last_split)?;
-        boxes.sent.extend(parts.chunks(topology.datagram).map(|it| Sent {
-            at,
-            to,
-            bytes: it.to_vec(),
-        }));
-        Ok(())
+        self.send_with(to, asker, frame, None)
     }
 
-    /// Like [`send_to`](Self::send_to), with the faults that change a member's frames.
-    pub(super) fn send_of_member(
+    fn send_with(
         &self,
         to: Place,
         asker: Option<SocketAddr>,
         frame: &[u8],
+        ticket: Option<Ticket>,
     ) -> io::Result<()> {
+        let addressee = match asker {
+            Some(_) => Addressee::Asker(address(to).into()),
+            None => Addressee::Member(address(to).into()),
+        };
+        if !self.0.quic.carries(addressee) {
+            return self.send_plain(to, asker, frame);
+        }
+        let mut boxes = self.boxes();
+        if self.0.topology.fault == Some(ShellFault::TicketKept) {
+            boxes.kept_tickets.extend(ticket.clone());
+        }
+        let by = Carriage::Quic(addressee, ticket);
+        boxes.sent.push(Sent { at: self.0.clock.elapsed(), to, bytes: frame.to_vec(), by });
+        Ok(())
+    }
+
+    fn send_plain(&self, to: Place, asker: Option<SocketAddr>, frame: &[u8]) -> io::Result<()> {
+        let Inner { clock, topology, authenticator, .. } = &*self.0;
+        let mut boxes = self.boxes();
+        self.make_room(&mut boxes, to)?;
+        let at = clock.elapsed();
+        let key = authenticator.key_for(asker)?;
+        if frame.len() <= room(key, topology.datagram) {
+            boxes.sent.push(Sent::plain(at, to, authenticator.seal(key, frame).into_owned()));
+            return Ok(());
+        }
+        boxes.last_split += 1;
+        let parts = authenticator.seal_parts(key, frame, topology.datagram, boxes.last_split)?;
+        boxes
+            .sent
+            .extend(parts.chunks(topology.datagram).map(|it| Sent::plain(at, to, it.to_vec())));
+        Ok(())
+    }
+
+    /// Returns a member's frame as a mutant sends it.
+    fn with_faults<'f>(&self, frame: &'f [u8]) -> Cow<'f, [u8]> {
         let changed = match self.0.topology.fault {
             Some(ShellFault::ConstantPatience) => Some(without_sync(frame)),
             Some(ShellFault::VotesForUnseen) => with_votes_from_the_start(frame),
             _ => None,
         };
-        self.send_to(to, asker, changed.as_deref().unwrap_or(frame))
+        changed.map_or(frame.into(), Cow::Owned)
+    }
+
+    /// Sends a frame to the other role of the same member. It is a datagram on loopback, unless that could be refused.
+    pub(super) fn send_to_neighbour(&self, to: Place, frame: &[u8]) -> io::Result<()> {
+        let frame = self.with_faults(frame);
+        if self.0.topology.encrypted_from.is_none() {
+            return self.send_plain(to, None, &frame);
+        }
+        let at = self.0.clock.elapsed();
+        self.boxes().sent.push(Sent { at, to, bytes: frame.into_owned(), by: Carriage::Memory });
+        Ok(())
+    }
+
+    fn send_of_member(&self, to: Id, frame: &[u8], ticket: Option<Ticket>) -> io::Result<()> {
+        if self.0.topology.fault == Some(ShellFault::FailureUntold) && is_failure(frame) {
+            return Ok(());
+        }
+        let asker = (Party::of(to) == Party::Client).then(|| SocketAddrV4::from(to).into());
+        let place = match asker {
+            Some(asker) => {
+                place_of(asker)
+                    + usize::from(self.0.topology.fault == Some(ShellFault::WrongClient))
+            }
+            None => self.place(Party::of(to))?,
+        };
+        self.send_with(place, asker, &self.with_faults(frame), ticket)
     }
 
     fn place(&self, of: Party) -> io::Result<Place> {
@@ -349,18 +479,26 @@ impl Transport for Endpoint {
     }
 
     fn send(&self, to: Id, frame: &[u8]) -> io::Result<()> {
-        if self.0.topology.fault == Some(ShellFault::FailureUntold) && is_failure(frame) {
-            return Ok(());
+        self.send_of_member(to, frame, None)
+    }
+
+    fn send_with_ticket(&self, to: Id, frame: &[u8], ticket: Ticket) -> io::Result<()> {
+        self.send_of_member(to, frame, Some(ticket))
+    }
+
+    fn round_trip(&self, to: Id) -> Option<Duration> {
+        if self.0.topology.fault == Some(ShellFault::RepeatsUnderway) {
+            return None;
         }
-        let asker = (Party::of(to) == Party::Client).then(|| SocketAddrV4::from(to).into());
-        let place = match asker {
-            Some(asker) => {
-                place_of(asker)
-                    + usize::from(self.0.topology.fault == Some(ShellFault::WrongClient))
-            }
-            None => self.place(Party::of(to))?,
+        let at = match Party::of(to) {
+            Party::Client => SocketAddrV4::from(to),
+            member => address(self.place(member).ok()?),
         };
-        self.send_of_member(place, asker, frame)
+        self.0.quic.round_trip(self.0.quic.addressee(Party::of(to), at.into()))
+    }
+
+    fn set_version(&self, version: u8) {
+        self.0.quic.set_version(version);
     }
 
     fn network(&self) -> udp::Network {
@@ -381,8 +519,22 @@ impl Link for Endpoint {
         self.send_to(self.place(to)?, None, frame)
     }
 
-    fn admit(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
-        self.open(Datagram::new(from, bytes.to_vec()))
+    fn admit(&self, received: Received, buffer: &[u8], frames: &mut Vec<Datagram>) {
+        let is_frame = self.boxes().has_received_frame;
+        for (from, bytes) in received.datagrams(buffer) {
+            let datagram = Datagram::new(from, bytes.to_vec());
+            frames.extend(if is_frame { Some(datagram) } else { self.open(datagram) });
+        }
+    }
+
+    fn uses_quic(&self) -> bool {
+        self.0.keyring.read().must_encrypt()
+    }
+
+    fn is_queued_at(&self, member: Party) -> bool {
+        let Ok(place) = self.place(member) else { return false };
+        let now = self.instant(self.0.clock.elapsed());
+        self.0.quic.if_started(|it| it.is_queued_at(address(place).into(), now)) == Some(true)
     }
 
     /// An intruder ignores what its key allows.
@@ -393,9 +545,11 @@ impl Link for Endpoint {
 
     /// Returns without waiting, because only the simulator advances the time.
     fn receive(&self, buffer: &mut [u8], _: Instant) -> io::Result<Received> {
-        let Some(Datagram { from, bytes, .. }) = self.boxes().arrived.pop_front() else {
-            return Ok(Received::Nothing);
-        };
+        let mut boxes = self.boxes();
+        let Some(arrival) = boxes.arrived.pop_front() else { return Ok(Received::Nothing) };
+        boxes.has_received_frame = matches!(arrival, Arrival::Frame(_));
+        let (Arrival::Plain(Datagram { from, bytes, .. })
+        | Arrival::Frame(Datagram { from, bytes, .. })) = arrival;
         let room = buffer.get_mut(..bytes.len()).ok_or(io::ErrorKind::InvalidData)?;
         room.copy_from_slice(&bytes);
         Ok(Received::one(bytes.len(), from))

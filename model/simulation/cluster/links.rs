@@ -1,10 +1,12 @@
-//! The links between machines, which delay, lose, repeat and corrupt datagrams.
+//! The links between machines, which queue, delay, lose, repeat and corrupt datagrams.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fastrand::Rng;
 use smallvec::SmallVec;
 
+use super::environment::Time;
 use super::settings::Network;
 use crate::model::simulation::random::{micros, up_to};
 use crate::paxos::limits::MAX_DATAGRAM;
@@ -18,7 +20,10 @@ pub const CLIENTS: usize = usize::MAX;
 /// The maximum delay of a late datagram, which is longer than an election.
 pub const MAX_DELAY: Duration = Duration::from_secs(2);
 
-const LOOPBACK_DELAY: Duration = Duration::from_micros(10);
+pub(super) const LOOPBACK_DELAY: Duration = Duration::from_micros(10);
+
+/// The bytes of the headers of Ethernet, IPv4 and UDP.
+const HEADERS: usize = 42;
 
 /// What goes wrong on all links. Each field is a number of datagrams in 1,000.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,11 +43,19 @@ pub struct Links {
     pub noise: Noise,
     /// The percentage of datagrams that each faulty link loses. A link may be listed several times.
     cuts: Vec<(Link, u32)>,
+    /// The time at which the uplink of each machine has sent all that is in its queue.
+    free_at: BTreeMap<usize, Time>,
 }
 
 impl Links {
     pub fn new(network: Network, random: Rng) -> Self {
-        Links { random, network, noise: Noise::default(), cuts: Vec::new() }
+        Links {
+            random,
+            network,
+            noise: Noise::default(),
+            cuts: Vec::new(),
+            free_at: BTreeMap::new(),
+        }
     }
 
     /// Lets these links lose this percentage of their datagrams.
@@ -70,11 +83,24 @@ impl Links {
         self.cuts.contains(&(link, 100))
     }
 
-    /// Flips a bit of a datagram, as often as the noise says.
-    pub(super) fn corrupt(&mut self, bytes: &mut [u8]) {
-        if self.happens(self.noise.corrupted) && !bytes.is_empty() {
+    /// Flips a bit of a datagram, as often as the noise says. Returns true if it has.
+    pub(super) fn corrupt(&mut self, bytes: &mut [u8]) -> bool {
+        let is_corrupted = self.happens(self.noise.corrupted) && !bytes.is_empty();
+        if is_corrupted {
             bytes[self.random.usize(..bytes.len())] ^= 1 << self.random.u8(..8);
         }
+        is_corrupted
+    }
+
+    /// Puts a datagram into the queue of its sender's uplink. Returns when it leaves; `None` if the queue is full.
+    pub fn enqueue(&mut self, (from, to): Link, bytes: usize, now: Time) -> Option<Time> {
+        let Some(uplink) = self.network.uplink.filter(|_| from != to) else { return Some(now) };
+        let free_at = self.free_at.entry(from).or_default();
+        if *free_at > now + uplink.queue {
+            return None;
+        }
+        *free_at = now.max(*free_at) + uplink.time_for(bytes + HEADERS);
+        Some(*free_at)
     }
 
     /// Returns the delay of each copy of a datagram that arrives: none if it is lost, and two if it is repeated.

@@ -18,6 +18,7 @@ pub mod machines;
 pub mod member;
 pub mod past;
 pub mod processor;
+mod quic;
 pub mod role;
 pub mod settings;
 pub mod sockets;
@@ -38,10 +39,10 @@ use stateright::actor::Id;
 
 use self::agenda::{Agenda, Due};
 use self::disk::Disk;
-use self::endpoint::{Place, Sent, Topology, address};
+use self::endpoint::{Arrival, Carriage, Endpoint, Place, Sent, Topology, address};
 use self::environment::{Disks, Time};
 use self::exit::Exit;
-use self::links::{CLIENTS, Links};
+use self::links::{CLIENTS, LOOPBACK_DELAY, Links};
 use self::member::{Member, Standing, base};
 use self::past::Past;
 use self::role::{RECORDINGS, Role};
@@ -55,7 +56,9 @@ use super::mutants::ShellFault;
 use crate::config::{BEGINS, ClusterConfig, ConfigError};
 use crate::env::folder::Folder;
 use crate::model::lab::chaos::plan::File;
+use crate::net::quic::{has_long_header, is_packet};
 use crate::paxos::{AnyStateMachine, leader};
+use crate::wire::authenticator::untagged;
 use crate::wire::datagram::Datagram;
 
 /// The code that the cluster runs: the product or a mutant, and how much it tells about its steps.
@@ -91,6 +94,8 @@ pub struct Statistics {
     /// The bytes that were sent from one member to another, and from clients.
     pub bytes_between_members: u64,
     pub bytes_from_clients: u64,
+    /// The number of QUIC's packets that were sent.
+    pub packets: u64,
 }
 
 #[derive(Debug)]
@@ -135,7 +140,8 @@ impl Cluster {
             config.quorums = quorums;
         }
         let all = parse(&settings.file_of_all_machines(), &past).map_err(Failure::new)?;
-        let topology = Topology::new(&all, settings.has_keys, settings.quota, variant.fault);
+        let mut topology = Topology::new(&all, settings.has_keys, settings.quota, variant.fault);
+        topology.encrypted_from = settings.encrypted_from;
         let recordings = Disk::default();
 
         // The other leaders must fetch the state of the backup.
@@ -212,6 +218,10 @@ impl Cluster {
             self.now = at;
             match due {
                 Due::Arrival(place, datagram) => self.deliver(place, datagram),
+                Due::LocalFrame(place, frame) => self.deliver_frame(place, frame),
+                Due::QuicFrame(place, endpoint, sent) => self.send_by_quic(place, &endpoint, *sent),
+                Due::QuicTimer(place) => self.run_quic_timers(place),
+                Due::Close(place, endpoint) => self.close_connections(place, &endpoint),
                 Due::Turn(place) if self.is_role(place) => self.take_turn(place),
                 Due::Turn(place) => self.begin_client_turn(place),
                 Due::Start(member) => self.start_unless_kept_down(member),
@@ -287,25 +297,45 @@ impl Cluster {
         self.listed_roles().all(Role::is_admitted)
     }
 
-    /// Sends datagrams from this place. `local` is what the sender's clock shows now.
-    fn carry(&mut self, from: Place, local: Duration, sent: Vec<Sent>) {
-        let sender = self.machine_at(from);
-        for Sent { at, to, mut bytes } in sent {
-            let sent_at = self.now + at.saturating_sub(local);
-            let receiver = self.machine_at(to);
-            if sender == CLIENTS {
-                self.statistics.bytes_from_clients += bytes.len() as u64;
-            } else if receiver != CLIENTS && receiver != sender {
+    /// Sends what the endpoint at this place has sent in a turn. `local` is what the sender's clock shows now.
+    fn carry(&mut self, from: Place, endpoint: &Endpoint, local: Duration, all: Vec<Sent>) {
+        for sent in all {
+            let at = self.now + sent.at.saturating_sub(local);
+            match sent.by {
+                Carriage::Plain => self.transmit(from, sent.to, sent.bytes, at),
+                Carriage::Memory => {
+                    let frame = Datagram::new(address(from).into(), sent.bytes);
+                    self.agenda.add(at + LOOPBACK_DELAY, Due::LocalFrame(sent.to, frame));
+                }
+                Carriage::Quic(..) => {
+                    self.agenda.add(at, Due::QuicFrame(from, endpoint.clone(), Box::new(sent)));
+                }
+            }
+        }
+    }
+
+    /// Puts a datagram on its link.
+    fn transmit(&mut self, from: Place, to: Place, mut bytes: Vec<u8>, sent_at: Time) {
+        let link = (self.machine_at(from), self.machine_at(to));
+        match link {
+            (CLIENTS, _) => self.statistics.bytes_from_clients += bytes.len() as u64,
+            (sender, receiver) if receiver != CLIENTS && receiver != sender => {
                 self.statistics.bytes_between_members += bytes.len() as u64;
             }
-            let mut delays = self.links.delays((sender, receiver), bytes.len());
-            while let Some(delay) = delays.pop() {
-                let mut copy =
-                    if delays.is_empty() { std::mem::take(&mut bytes) } else { bytes.clone() };
-                self.links.corrupt(&mut copy);
-                let datagram = Datagram::new(address(from).into(), copy);
-                self.agenda.add(sent_at + delay, Due::Arrival(to, datagram));
+            _ => {}
+        }
+        let Some(leaves_at) = self.links.enqueue(link, bytes.len(), sent_at) else { return };
+        let is_handshake = is_packet(&bytes) && has_long_header(&bytes);
+        let mut delays = self.links.delays(link, bytes.len());
+        while let Some(delay) = delays.pop() {
+            let mut copy =
+                if delays.is_empty() { std::mem::take(&mut bytes) } else { bytes.clone() };
+            // How far a damaged handshake gets depends on its bytes, which no seed fixes.
+            if self.links.corrupt(&mut copy) && is_handshake {
+                continue;
             }
+            let datagram = Datagram::new(address(from).into(), copy);
+            self.agenda.add(leaves_at + delay, Due::Arrival(to, datagram));
         }
     }
 
@@ -318,15 +348,32 @@ impl Cluster {
         if self.narrow.get(&place).is_some_and(|max| datagram.bytes.len() > *max) {
             return;
         }
-        // A frame begins with its checksum, and a sealed one ends with its tag.
-        let ends = (datagram.bytes.first_chunk::<4>(), datagram.bytes.last_chunk::<4>());
         let Statistics { digest, datagrams, .. } = &mut self.statistics;
-        *digest = FxBuildHasher.hash_one((*digest, self.now, place as u64, ends));
-        *datagrams += 1;
-        if self.is_role(place) {
-            self.deliver_to_role(place, datagram);
+        let bytes = &datagram.bytes;
+        // A frame begins with its checksum, and a sealed one ends with its tag. No seed fixes the bytes of a packet.
+        *digest = if self.topology.has_keys && untagged(bytes).len() == bytes.len() {
+            FxBuildHasher.hash_one((*digest, self.now, place as u64, bytes.len() as u64))
         } else {
-            self.deliver_to_client(place, datagram);
+            let ends = (bytes.first_chunk::<4>(), bytes.last_chunk::<4>());
+            FxBuildHasher.hash_one((*digest, self.now, place as u64, ends))
+        };
+        *datagrams += 1;
+        let Some(datagram) = self.deliver_if_packet(place, datagram) else { return };
+        if !self.is_role(place) {
+            self.deliver_to_client(place, Arrival::Plain(datagram));
+        } else if let Some(running) = &self.role_at(place).running
+            && let Some(frame) = running.endpoint.open(datagram)
+        {
+            self.deliver_to_role(place, frame);
+        }
+    }
+
+    /// Delivers a frame whose sender's key has been checked.
+    fn deliver_frame(&mut self, place: Place, frame: Datagram) {
+        if self.is_role(place) {
+            self.deliver_to_role(place, frame);
+        } else {
+            self.deliver_to_client(place, Arrival::Frame(frame));
         }
     }
 }

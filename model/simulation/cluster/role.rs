@@ -9,7 +9,6 @@ use stateright::actor::Id;
 use super::disk::Disk;
 use super::endpoint::{Endpoint, Place};
 use super::environment::{Time, VirtualClock};
-use super::keys::Holder;
 use super::member::Launch;
 use super::processor::{Processor, Speaker};
 use super::watched::{StepLog, Watched};
@@ -141,7 +140,7 @@ impl Role {
         let Prepared { mut me, actor, storage, journal, mut recorder, neighbour, mut services } =
             prepared;
         let fault = variant.fault;
-        let endpoint = Endpoint::new(&self.clock, launch.topology, Holder::Member);
+        let endpoint = Endpoint::of_role(&self.clock, launch.topology, me.name());
         if settings.records {
             recorder = Recorder::begin(&self.environment, Path::new(RECORDINGS), &me, MOST)
                 .map_err(Stop::Journal)?;

@@ -32,6 +32,8 @@ pub struct Settings {
     pub network: Network,
     pub program: Program,
     pub has_keys: bool,
+    /// The first generation of keys that is encrypted. With 0, all traffic is; with 1, all after the first rotation.
+    pub encrypted_from: Option<u8>,
     /// The bytes that the [tenant](super::keys::Holder::Tenant) may store.
     pub quota: u64,
     /// True if the members record their steps.
@@ -97,6 +99,22 @@ pub struct Network {
     pub jitter: Duration,
     /// The size of the largest datagram that the network carries, in bytes. The configuration names it.
     pub mtu: usize,
+    /// `None` if machines can send any amount at once.
+    pub uplink: Option<Uplink>,
+}
+
+/// The way from each machine to all others. The clients share one machine.
+#[derive(Clone, Copy, Debug)]
+pub struct Uplink {
+    pub megabits_per_second: u32,
+    /// A datagram is dropped if it would have to wait for longer than this.
+    pub queue: Duration,
+}
+
+impl Uplink {
+    pub fn time_for(self, bytes: usize) -> Duration {
+        Duration::from_nanos(8_000 * bytes as u64 / u64::from(self.megabits_per_second))
+    }
 }
 
 impl Network {
@@ -151,9 +169,10 @@ impl Settings {
             timing: Timing::Default,
             limits: Limits::default(),
             store_limit: None,
-            network: Network { delay, jitter: Duration::ZERO, mtu: 1232 },
+            network: Network { delay, jitter: Duration::ZERO, mtu: 1232, uplink: None },
             program: Program::Store,
             has_keys: false,
+            encrypted_from: None,
             quota: u64::MAX,
             records: false,
             buggify: Buggify::NONE,

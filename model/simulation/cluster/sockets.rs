@@ -1,7 +1,7 @@
 //! The sockets of clients. The cluster carries their datagrams, and tells its owner when it is a client's turn.
 
 use super::agenda::Due;
-use super::endpoint::{Endpoint, Place};
+use super::endpoint::{Arrival, Endpoint, Place};
 use super::environment::{Disks, Time, VirtualClock, environment};
 use super::keys::Holder;
 use super::{Cluster, Event};
@@ -9,7 +9,6 @@ use crate::client::net::Net;
 use crate::config::ClusterConfig;
 use crate::env::Environment;
 use crate::model::simulation::mutants::ShellFault;
-use crate::wire::datagram::Datagram;
 
 /// A client's socket, with the clock of its machine.
 #[derive(Clone, Debug)]
@@ -62,10 +61,10 @@ impl Cluster {
         }
     }
 
-    pub(super) fn deliver_to_client(&mut self, place: Place, datagram: Datagram) {
+    pub(super) fn deliver_to_client(&mut self, place: Place, arrival: Arrival) {
         // A mutant sends answers to places at which there is nobody.
         if let Some(slot) = self.clients.get(place - self.roles.len()) {
-            slot.socket.endpoint.bring(datagram);
+            slot.socket.endpoint.bring(arrival);
             self.wake_client(place, self.now);
         }
     }
@@ -80,8 +79,8 @@ impl Cluster {
 
     /// Sends what a client has sent in its turn. Its next turn is at `next`, or when a datagram arrives.
     pub fn end_client_turn(&mut self, place: Place, next: Option<Time>) {
-        let sent = self.clients[place - self.roles.len()].socket.endpoint.take_sent();
-        self.carry(place, self.now, sent);
+        let endpoint = self.clients[place - self.roles.len()].socket.endpoint.clone();
+        self.carry(place, &endpoint, self.now, endpoint.take_sent());
         if let Some(next) = next {
             // Time must pass, or a client that is due again would stop the run.
             self.wake_client(place, next.max(self.now + Time::from_nanos(1)));

@@ -6,7 +6,7 @@ use stateright::actor::Id;
 
 use super::agenda::Due;
 use super::disk::Copies;
-use super::endpoint::{Place, Sent};
+use super::endpoint::{Endpoint, Place, Sent};
 use super::environment::{Disks, Time};
 use super::exit::Exit;
 use super::machines::ailing_if;
@@ -58,6 +58,7 @@ pub(super) struct Unfinished {
     place: Place,
     /// What the role's clock showed when the turn began.
     began: Duration,
+    endpoint: Endpoint,
     sent: Vec<Sent>,
     exit: Option<Exit>,
 }
@@ -70,7 +71,6 @@ impl Cluster {
     pub(super) fn deliver_to_role(&mut self, place: Place, datagram: Datagram) {
         let now = self.now;
         let Some(running) = self.running_at(place) else { return };
-        let Some(datagram) = running.endpoint.open(datagram) else { return };
         if running.busy_since.is_some()
             && now < running.free_at
             && self.answer_for(place, &datagram)
@@ -102,8 +102,8 @@ impl Cluster {
         role.clock.set(local);
         let is_answered = speaker.keep_alive.answerer(busy_for, &speaker.endpoint)(datagram);
         role.clock.set(end);
-        let sent = speaker.endpoint.take_sent();
-        self.carry(place, local, sent);
+        let endpoint = speaker.endpoint.clone();
+        self.carry(place, &endpoint, local, endpoint.take_sent());
         is_answered
     }
 
@@ -154,7 +154,8 @@ impl Cluster {
         let deadline = running.host.deadline().map(|at| role.clock.until(at));
         let calls_neighbour = neighbour.is_some_and(|neighbour| send_local(running, neighbour));
 
-        let sent = running.endpoint.take_sent();
+        let endpoint = running.endpoint.clone();
+        let sent = endpoint.take_sent();
         let by = running.host.me().id();
         let mut steps = running.log.take_steps();
         // A member that joins may get another place than the one with which it has started.
@@ -189,7 +190,7 @@ impl Cluster {
         }
         self.events.push_back(Event::Turn(Box::new(turn)));
         self.unfinished =
-            Some(Unfinished { place, began, sent, exit: result.err().map(Exit::from) });
+            Some(Unfinished { place, began, endpoint, sent, exit: result.err().map(Exit::from) });
     }
 
     /// Returns the datagrams of the turn that the cluster's owner is seeing.
@@ -205,8 +206,9 @@ impl Cluster {
         })
     }
 
-    pub(super) fn finish_turn(&mut self, Unfinished { place, began, sent, exit }: Unfinished) {
-        self.carry(place, began, sent);
+    pub(super) fn finish_turn(&mut self, turn: Unfinished) {
+        let Unfinished { place, began, endpoint, sent, exit } = turn;
+        self.carry(place, &endpoint, began, sent);
         if let Some(exit) = exit {
             self.on_exit(self.member_at(place), exit);
         }
@@ -243,7 +245,12 @@ impl Running {
         match result {
             Err(Stop::Broken(words)) => Err(words),
             Err(_) => Ok(()),
-            Ok(()) => self.log.invariants().and(self.inbox.invariants()).and(files.invariants()),
+            Ok(()) => {
+                self.log.invariants()?;
+                self.inbox.invariants()?;
+                self.endpoint.invariants()?;
+                files.invariants()
+            }
         }
     }
 }
@@ -258,7 +265,7 @@ fn send_local(running: &mut Running, neighbour: Place) -> bool {
     let mut frames = Vec::new();
     running.host.take_local(&mut frames);
     for frame in &frames {
-        let _ = running.endpoint.send_of_member(neighbour, None, &frame.bytes);
+        let _ = running.endpoint.send_to_neighbour(neighbour, &frame.bytes);
     }
     !frames.is_empty()
 }

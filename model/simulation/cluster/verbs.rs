@@ -68,7 +68,8 @@ impl Cluster {
             running.host.into_state();
             let place = role.place;
             self.events.push_back(Event::Stop(by, running.log.take_traffic()));
-            self.carry(place, local, running.endpoint.take_sent());
+            self.carry(place, &running.endpoint, local, running.endpoint.take_sent());
+            self.agenda.add(self.now, Due::Close(place, running.endpoint));
         }
         self.kill(member);
     }
@@ -79,6 +80,9 @@ impl Cluster {
 
     pub fn resume(&mut self, member: usize) {
         self.members[member].is_paused = false;
+        for index in 0..self.members[member].roles.len() {
+            self.resume_connections(self.members[member].roles[index].place);
+        }
         self.wake_member(member);
     }
 

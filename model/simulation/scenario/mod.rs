@@ -4,6 +4,7 @@
 //! may have every feature.
 
 mod coincidence;
+mod encryption;
 mod features;
 pub mod hardware;
 pub mod shrinking;
@@ -101,6 +102,7 @@ impl Scenario {
             planned.fault.is_mistake() || matches!(planned.fault, Fault::DamageSnapshot(_))
         };
         cluster.records &= cluster.past == 0 && !faults.iter().any(changes_files);
+        encryption::draw(random, &mut cluster, &faults);
         let queries = application.map(|application| Arc::clone(&application.queries));
         Scenario { seed, theme, cluster, load, faults, healed_at, queries }
     }
@@ -173,6 +175,8 @@ impl Scenario {
             ("round trips over 10 ms", cluster.network.delay > Duration::from_millis(5)),
             ("the timing of real machines", cluster.timing == Timing::Tolerant),
             ("keys", cluster.has_keys),
+            ("encrypted keys", cluster.encrypted_from.is_some()),
+            ("links with a rate", cluster.network.uplink.is_some()),
             ("a quota that gets full", cluster.quota < u64::MAX),
             ("a store that gets full", cluster.store_limit.is_some()),
             ("a state machine that reads the time", features.reads_time),

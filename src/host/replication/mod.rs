@@ -28,11 +28,12 @@ use self::references::{References, Route};
 use self::shared::Shared;
 use self::thrift::{Answered, Thrift};
 use super::outbox::Outbox;
+use super::underway::Underway;
 use super::view::View;
 use crate::env::buggify::Buggify;
 use crate::membership::party::Party;
 use crate::paxos::limits::PAGE;
-use crate::paxos::{Invariants, Message, State, holds};
+use crate::paxos::{Batch, Invariants, Message, State, holds};
 use crate::wire::me::Me;
 use crate::wire::reference::Reference;
 
@@ -155,7 +156,7 @@ impl Replication {
     ///
     /// Also drops duplicate requests for missing entries (`CatchUp`). While a member waits for a slow disk, heartbeats
     /// queue up, and each causes the same request. Each answer would give the disk more to save.
-    pub fn route(&mut self, view: View<'_>, out: &mut Outbox) {
+    pub fn route(&mut self, underway: &Underway, view: View<'_>, out: &mut Outbox) {
         self.follow_epoch(view, out);
         if let Some(leader) = view.leader() {
             self.shared.lock().on_kept(leader.snapshots().kept_until());
@@ -172,6 +173,12 @@ impl Replication {
             match message.parts().1 {
                 Message::CatchUp { from, .. } => return catch_ups.insert((*to, *from)),
                 Message::Heartbeat { .. } | Message::Handover { .. } => is_urgent = true,
+                // The follower has asked for entries whose announcement only waits for its acceptor's vote.
+                Message::Chosen { first, .. }
+                    if underway.is_by_quic(*to) && self.references.is_waiting(*to, *first) =>
+                {
+                    return false;
+                }
                 _ => {}
             }
             let route = self.references.route(*to, message, &self.shared);
@@ -194,14 +201,18 @@ impl Replication {
         if !self.watched.is_empty() {
             self.watched.retain(|_, until| view.now < *until);
         }
-        self.announce(is_urgent, out);
+        let epoch = self.references.epoch();
+        let is_coming = |acceptor, batch: &Batch| {
+            view.is_primary() && underway.is_vote_near(acceptor, epoch, batch, view.now)
+        };
+        self.announce(is_urgent, is_coming, out);
     }
 
     /// Resets this service if the membership has changed, which begins a new epoch. First sends all messages that were
     /// delayed in the old epoch, because the reset would lose them.
     fn follow_epoch(&mut self, view: View<'_>, out: &mut Outbox) {
         if self.references.epoch() != view.membership().epoch.number {
-            self.announce(true, out);
+            self.announce(true, |_, _| false, out);
             self.thrift.flush_if_due(false, view.now, &mut out.messages);
             self.references = References::new(view.me, view.environment.buggify());
             self.thrift = Thrift::new(view.me, view.environment.buggify());
@@ -209,9 +220,15 @@ impl Replication {
     }
 
     /// Puts the delayed commit notifications (`Chosen`) that are due into the outbox. If `is_urgent` is true, all of
-    /// them are due.
-    fn announce(&mut self, is_urgent: bool, out: &mut Outbox) {
-        let due = self.references.due(|follower| is_urgent || self.watched.contains_key(&follower));
+    /// them are due, except for those whose entries are still coming to the acceptor of the follower's member.
+    fn announce(
+        &mut self,
+        is_urgent: bool,
+        is_coming: impl Fn(Id, &Batch) -> bool,
+        out: &mut Outbox,
+    ) {
+        let is_urgent = |follower| is_urgent || self.watched.contains_key(&follower);
+        let due = self.references.due(is_urgent, is_coming);
         let mut whole = Vec::new();
         for (to, message, reference) in due {
             match reference {

@@ -291,12 +291,23 @@ impl References {
         Route::Later
     }
 
+    /// Returns true if the commit notification (`Chosen`) for this log position is being delayed.
+    pub fn is_waiting(&self, to: Id, at: Instance) -> bool {
+        let Some(follower) = self.followers.iter().find(|it| it.id == to) else { return false };
+        follower.waiting.front().is_some_and(|oldest| (oldest.first..follower.end).contains(&at))
+    }
+
     /// Removes and returns the delayed commit notifications (`Chosen`) that must be sent now. A follower for which
-    /// `is_urgent` is true gets all of its notifications.
+    /// `is_urgent` is true gets all of its notifications, up to the first batch that `is_coming` to its acceptor:
+    /// sending that in full would take the link a second time.
     ///
     /// Each item has the follower, the full message, and maybe a short form to send instead. The short form has only
     /// the positions of the log entries. It is present if the follower's member already has the entries.
-    pub fn due(&mut self, is_urgent: impl Fn(Id) -> bool) -> Vec<(Id, Message, Option<Reference>)> {
+    pub fn due(
+        &mut self,
+        is_urgent: impl Fn(Id) -> bool,
+        is_coming: impl Fn(Id, &Batch) -> bool,
+    ) -> Vec<(Id, Message, Option<Reference>)> {
         let mut due = Vec::new();
         for follower in &mut self.followers {
             let sends_all = !follower.waiting.is_empty() && is_urgent(follower.id);
@@ -305,7 +316,7 @@ impl References {
             }
             let mut voted = Vec::new();
             let mut not_voted = Vec::new();
-            while let Some(batch) = follower.pop_due(sends_all) {
+            while let Some(batch) = follower.pop_due(self.epoch, sends_all, &is_coming) {
                 if has_voted(&follower.votes, &Reference::of(self.epoch, &batch)) {
                     voted.push(batch);
                 } else {
@@ -326,15 +337,24 @@ impl References {
 
 impl Follower {
     /// Removes the oldest batch that is queued for this follower, unless the acceptor in the follower's member may
-    /// still acknowledge that batch. Does not wait for the acceptor if `sends_all` is true, or if the queue is over its
-    /// limit.
-    fn pop_due(&mut self, sends_all: bool) -> Option<Batch> {
-        let must_send = sends_all || self.waiting.is_overfull();
+    /// still acknowledge that batch. Does not wait for the acceptor if the queue is over its limit. If `sends_all` is
+    /// true, waits only for a batch that is still coming to the acceptor.
+    fn pop_due(
+        &mut self,
+        epoch: u32,
+        sends_all: bool,
+        is_coming: impl Fn(Id, &Batch) -> bool,
+    ) -> Option<Batch> {
+        let is_overfull = self.waiting.is_overfull();
         let last_vote = self.votes.back().map(|last| (last.ballot, last.instances.end));
-        let may_still_vote = |batch: &Batch| {
-            self.acceptor.is_some() && last_vote < Some((batch.ballot, batch.end()))
+        let is_worth_waiting = |batch: &Batch| {
+            let Some(acceptor) = self.acceptor.and_then(Party::id) else { return false };
+            let is_next_to_vote = !sends_all && last_vote < Some((batch.ballot, batch.end()));
+            is_next_to_vote
+                || !has_voted(&self.votes, &Reference::of(epoch, batch))
+                    && is_coming(acceptor, batch)
         };
-        self.waiting.pop_if(|batch| must_send || !may_still_vote(batch))
+        self.waiting.pop_if(|batch| is_overfull || !is_worth_waiting(batch))
     }
 }
 
@@ -434,14 +454,14 @@ mod tests {
         for at in 0..1_000 {
             propose(&mut primary, &batch(1, at..at + 1));
             announce(&mut primary, batch(1, at..at + 1));
-            announced.extend(primary.0.due(|_| false));
+            announced.extend(primary.0.due(|_| false, |_, _| false));
             if at < 20 && at != 3 {
                 primary.0.on_votes(ACCEPTORS[1], &Reference::of(0, &batch(1, at..at + 1)));
             }
         }
         assert_eq!(primary.0.invariants(true), Ok(()));
         assert_eq!(primary.1.lock().proposals.invariants(), Ok(()));
-        announced.extend(primary.0.due(|_| true));
+        announced.extend(primary.0.due(|_| true, |_, _| false));
         let mut are_references = BTreeMap::new();
         for (_, message, reference) in announced {
             let Message::Chosen { first, .. } = message else { unreachable!() };

@@ -40,6 +40,12 @@ impl Received {
 
         bytes.chunks(each.max(1)).filter_map(move |bytes| Some((from?, bytes)))
     }
+
+    /// Appends all datagrams as they are, as in a cluster without keys.
+    pub fn admit_all(self, buffer: &[u8], frames: &mut Vec<Datagram>) {
+        let datagrams = self.datagrams(buffer);
+        frames.extend(datagrams.map(|(from, bytes)| Datagram::new(from, bytes.to_vec())));
+    }
 }
 
 /// A source of datagrams, which several threads may read at the same time.
@@ -48,9 +54,10 @@ pub trait Source: Send + Sync + 'static {
     /// together, the buffer gets all of them. After an error, the source cannot be used any more.
     fn receive(&self, buffer: &mut [u8]) -> io::Result<Received>;
 
-    /// Decides whether a received datagram is let in.
-    fn admit(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
-        Some(Datagram::new(from, bytes.to_vec()))
+    /// Decides which received datagrams are let in, and appends their frames. A packet of QUIC may complete several
+    /// frames, or none.
+    fn admit(&self, received: Received, buffer: &[u8], frames: &mut Vec<Datagram>) {
+        received.admit_all(buffer, frames);
     }
 
     /// True if the next call of [`receive`](Source::receive) is known to return at once, provided that no other thread
@@ -86,8 +93,7 @@ impl<'a, S: Source> Reader<'a, S> {
     pub(super) fn receive(&mut self, came: &mut Vec<Datagram>) -> io::Result<Option<usize>> {
         let received = self.source.receive(&mut self.buffer)?;
         let Received::Datagrams { length, .. } = received else { return Ok(None) };
-        let all = received.datagrams(&self.buffer);
-        came.extend(all.filter_map(|(from, it)| self.source.admit(from, it)));
+        self.source.admit(received, &self.buffer, came);
         Ok(Some(length))
     }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 
+use super::read_ahead::{MAX_PIECES, ReadAhead};
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::env::folder::Medium;
 use crate::paxos::{Instance, Invariants, holds};
@@ -118,6 +119,8 @@ pub struct Fetch {
     longest_gap: Option<Duration>,
     /// True if the link has taken longer than [`WAIT_AFTER_OFFER`] for a piece. Then pieces are late rather than lost.
     is_link_slow: bool,
+    /// Present if the pieces come by QUIC. Further ones are then requested before the last have arrived.
+    read_ahead: Option<ReadAhead>,
 }
 
 impl Fetch {
@@ -142,12 +145,18 @@ impl Fetch {
             last_piece_at: now,
             longest_gap: None,
             is_link_slow: false,
+            read_ahead: None,
         }
     }
 
     /// For a fetch that takes the place of one that was stuck.
     pub fn second_try(self) -> Self {
         Fetch { is_second_try: true, ..self }
+    }
+
+    /// Tells the fetch that its pieces come by QUIC from now on.
+    pub fn on_quic(&mut self) {
+        self.read_ahead.get_or_insert_default();
     }
 
     pub fn buggified(self, buggify: Buggify) -> Self {
@@ -158,7 +167,8 @@ impl Fetch {
         holds((1..=MOST).contains(&self.pieces), "no pieces of a file are asked for, or too many")?;
         let waits = FIRST_WAIT..=LONGEST_WAIT;
         holds(waits.contains(&self.wait), "the wait for the pieces of a file is out of range")?;
-        let ahead = self.at + 1..self.at + u64::from(MOST) * self.piece_size;
+        let max_pieces = if self.read_ahead.is_some() { MAX_PIECES as u64 } else { MOST.into() };
+        let ahead = self.at + 1..self.at + max_pieces * self.piece_size;
         let are_ahead = self.beyond.iter().all(|offset| ahead.contains(offset));
         holds(are_ahead, "a piece of a file is noted that was not asked for, or is not early")
     }
@@ -250,6 +260,9 @@ impl Fetch {
         let offset = usize::try_from(at).map_err(io::Error::other)?;
         self.file.write_at(offset, bytes)?;
         self.is_gone = false;
+        if let Some(read_ahead) = &mut self.read_ahead {
+            read_ahead.on_piece(now);
+        }
         self.beyond.insert(at);
         while self.beyond.remove(&self.at) {
             self.at += self.piece_size;
@@ -262,6 +275,10 @@ impl Fetch {
     /// The next request, if all pieces of the last request have arrived, or if the time to wait for them is over. Each
     /// request asks for more pieces than the previous request, as long as no piece is lost.
     pub fn next_question(&mut self, now: Instant) -> Option<Transfer> {
+        if let Some(read_ahead) = &mut self.read_ahead {
+            let window = read_ahead.pieces(now);
+            return self.next_question_by_quic(window, now);
+        }
         let has_come = self.at >= self.asked;
         if self.is_whole() || !has_come && now < self.due {
             return None;
@@ -275,5 +292,26 @@ impl Fetch {
         self.due = now + self.wait;
         self.asked = self.at + u64::from(self.pieces) * self.piece_size;
         Some(Transfer::Ask { until: self.until, at: self.at, pieces: self.pieces })
+    }
+
+    /// Asks for the first gap again if nothing has come for too long, or else for more if a quarter of the window is free.
+    fn next_question_by_quic(&mut self, window: u64, now: Instant) -> Option<Transfer> {
+        let is_waiting = self.at < self.asked;
+        let (from, until) = if self.is_whole() {
+            return None;
+        } else if is_waiting && now >= self.due {
+            self.wait = (self.wait * 2).min(LONGEST_WAIT);
+            (self.at, self.beyond.first().copied().unwrap_or(self.asked))
+        } else {
+            let window_end = self.at + window * self.piece_size;
+            if self.asked >= self.bytes || window_end < self.asked + window / 4 * self.piece_size {
+                return None;
+            }
+            (self.asked, window_end)
+        };
+        self.pieces = ((until - from) / self.piece_size).min(MOST.into()) as u32;
+        self.asked = self.asked.max(from + u64::from(self.pieces) * self.piece_size);
+        self.due = now + self.wait;
+        Some(Transfer::Ask { until: self.until, at: from, pieces: self.pieces })
     }
 }

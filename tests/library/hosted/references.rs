@@ -179,7 +179,7 @@ impl Actor for Hosted {
                 host.actor = actor.into_owned();
             });
         }
-        for (to, message, reference) in state.to_mut().references.due(|_| true) {
+        for (to, message, reference) in state.to_mut().references.due(|_| true, |_, _| false) {
             let packet = match reference {
                 Some(reference) => Packet::Reference(reference, message),
                 None => Packet::Whole(message),

@@ -1,0 +1,29 @@
+//! Draws whether the keys of a cluster are encrypted, and how fast its links are.
+
+use std::time::Duration;
+
+use fastrand::Rng;
+
+use crate::model::simulation::cluster::settings::{Settings, Uplink};
+use crate::model::simulation::faults::fault::{Fault, Planned};
+use crate::model::simulation::random::{magnitude, one_of};
+use crate::net::quic::MIN_PACKET;
+
+pub(super) fn draw(random: &mut Rng, cluster: &mut Settings, faults: &[Planned]) {
+    if !cluster.has_keys || cluster.network.mtu < MIN_PACKET || random.bool() {
+        return;
+    }
+    let rotates = faults.iter().any(|planned| matches!(planned.fault, Fault::RotateKeys));
+    if rotates && random.bool() {
+        cluster.encrypted_from = Some(1);
+        return;
+    }
+    cluster.encrypted_from = Some(0);
+    // Plain datagrams have no congestion control, so only these runs can have a link that is full.
+    if random.bool() {
+        cluster.network.uplink = Some(Uplink {
+            megabits_per_second: magnitude(random, 10, 1000) as u32,
+            queue: Duration::from_millis(one_of(random, &[5, 20, 50])),
+        });
+    }
+}

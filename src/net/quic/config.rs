@@ -1,0 +1,136 @@
+//! The settings of QUIC's endpoint and connections.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quinn_proto::{
+    AckFrequencyConfig, Endpoint, EndpointConfig, ServerConfig, TransportConfig, VarInt,
+};
+
+use super::crypto::Identities;
+use super::ids::{ConnectionIds, ResetKey};
+use crate::paxos::limits::MAX_DATAGRAM;
+use crate::wire::keys::Keyring;
+
+/// QUIC needs datagrams of at least this many bytes (RFC 9000, section 14).
+pub const MIN_PACKET: usize = 1200;
+
+/// Packets are never larger, even on loopback: the congestion window begins with ten of this size.
+pub const MAX_PACKET: usize = 1452;
+
+/// The bytes of a packet beside the frame in its datagram: a header, a tag, and the datagram's type and length.
+const PACKET_OVERHEAD: usize = 38;
+
+/// A connection ends after this time without a packet.
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The round trip that is assumed until one is measured. With quinn's 333 ms, a lost handshake would cost a second.
+pub(super) const INITIAL_ROUND_TRIP: Duration = Duration::from_millis(10);
+
+/// The bytes that a connection may have under way in each direction, at first and once it is widened.
+pub(super) const NARROW_WINDOW: u32 = 64 << 10;
+pub(super) const WIDE_WINDOW: u32 = 8 << 20;
+
+/// The streams that a peer may have open, at first and once its connection is widened.
+const NARROW_STREAMS: u32 = 16;
+pub(super) const WIDE_STREAMS: u32 = 1024;
+
+/// The bytes of datagrams that quinn holds for sending. They have no age there, so the others wait in our own queue.
+const DATAGRAM_BUFFER: usize = 32 << 10;
+
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub keyring: Arc<Keyring>,
+    /// The name of the role that accepts connections, such as "n1/leader". `None` for a client, which only dials.
+    pub role: Option<String>,
+    /// The size of the largest datagram that the network carries, in bytes.
+    pub path: usize,
+    /// The number of packets that one system call can send.
+    pub batch: usize,
+    /// The source of all random numbers, except for those of TLS. No other socket may have the same.
+    pub seed: u128,
+}
+
+impl Settings {
+    pub(super) fn packet_size(&self) -> usize {
+        self.path.clamp(MIN_PACKET, MAX_PACKET)
+    }
+
+    /// Returns the size of the largest frame that needs no stream.
+    pub(super) fn max_small_frame(&self) -> usize {
+        self.packet_size() - PACKET_OVERHEAD
+    }
+
+    pub(super) fn max_batch(&self) -> usize {
+        self.batch.clamp(1, MAX_DATAGRAM / self.packet_size())
+    }
+
+    fn derive(&self, context: &str) -> [u8; 32] {
+        blake3::derive_key(context, &self.seed.to_le_bytes())
+    }
+
+    /// Roles must not share this key. Anybody could otherwise get a reset for a connection of one role from another role
+    /// (RFC 9000, section 21.11).
+    fn reset_key(&self) -> ResetKey {
+        ResetKey(match (&self.role, self.keyring.read().own) {
+            (Some(role), Some(key)) => {
+                let material = [&key.secret, role.as_bytes()].concat();
+                blake3::derive_key("synod 8 stateless reset", &material)
+            }
+            _ => self.derive("synod 8 random reset key"),
+        })
+    }
+
+    pub(super) fn connection_ids(&self, purpose: &str) -> ConnectionIds {
+        ConnectionIds::new(&self.derive("synod 8 connection ids"), purpose, self.reset_key())
+    }
+
+    pub(super) fn transport(&self) -> Arc<TransportConfig> {
+        let mut config = TransportConfig::default();
+        config
+            .initial_mtu(self.packet_size() as u16)
+            .min_mtu(self.packet_size() as u16)
+            .mtu_discovery_config(None)
+            .initial_rtt(INITIAL_ROUND_TRIP)
+            .max_idle_timeout(Some(VarInt::from_u32(IDLE_TIMEOUT.as_millis() as u32).into()))
+            .max_concurrent_bidi_streams(0_u32.into())
+            .max_concurrent_uni_streams(NARROW_STREAMS.into())
+            .stream_receive_window((MAX_DATAGRAM as u32).into())
+            .receive_window(NARROW_WINDOW.into())
+            .send_window(NARROW_WINDOW.into())
+            .datagram_send_buffer_size(DATAGRAM_BUFFER)
+            // If streams took turns, all frames would arrive as late as the last one.
+            .send_fairness(false)
+            // The defaults take reordering for loss, and then shrink the congestion window.
+            .packet_threshold(u32::MAX)
+            .time_threshold(1.5);
+        if self.role.is_none() {
+            // Each answer must acknowledge its request. A client would read a later acknowledgement only after its pause,
+            // and take that for the round trip.
+            let mut acknowledgements = AckFrequencyConfig::default();
+            acknowledgements.ack_eliciting_threshold(0_u32.into());
+            config.ack_frequency_config(Some(acknowledgements));
+        }
+        Arc::new(config)
+    }
+
+    pub(super) fn endpoint(&self, identities: &Arc<Identities>) -> io::Result<Endpoint> {
+        let ids = self.connection_ids("own");
+        let mut config = EndpointConfig::new(Arc::new(self.reset_key()));
+        config
+            .cid_generator(move || Box::new(ids.clone()))
+            .supported_versions(vec![1])
+            // After a restart, all clients need a reset at once.
+            .min_reset_interval(Duration::ZERO)
+            .rng_seed(Some(self.derive("synod 8 endpoint")));
+        let mut server = None;
+        if self.role.is_some() {
+            let mut config = ServerConfig::with_crypto(Arc::new(identities.server_config()?));
+            // While a handshake waits for its turn, further packets only repeat the first.
+            config.transport_config(self.transport()).migration(false).incoming_buffer_size(0);
+            server = Some(Arc::new(config));
+        }
+        Ok(Endpoint::new(Arc::new(config), server, false, None))
+    }
+}

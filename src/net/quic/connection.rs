@@ -1,0 +1,291 @@
+//! One QUIC connection: the key of its peer, its limits, and whether the peer still acknowledges anything.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use quinn_proto::{ConnectionError, ConnectionId, Dir, Event, TransportErrorCode, VarInt};
+
+use super::Output;
+use super::config::{IDLE_TIMEOUT, INITIAL_ROUND_TRIP, NARROW_WINDOW, WIDE_STREAMS, WIDE_WINDOW};
+use super::crypto::Identities;
+use super::queue::SendQueue;
+use super::streams::Streams;
+use crate::env::earlier;
+use crate::paxos::Invariants;
+use crate::wire::keys::Key;
+
+/// A handshake that takes longer is given up.
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The time between two attempts to dial a peer that refuses, or does not answer at all.
+pub(super) const DIAL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// After this time without a frame, the peer may be about to end the connection as idle.
+const STALE_AFTER: Duration = IDLE_TIMEOUT.saturating_sub(Duration::from_secs(2));
+
+/// How long the acknowledgement of a single packet waits for an answer that can carry it.
+const ACK_DELAY: Duration = Duration::from_millis(10);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    Handshake,
+    Established,
+    /// The handshake has failed. The connection stays for a moment, so that it is not dialled again at once.
+    Failed,
+    Closed,
+}
+
+/// What the events of a connection mean for its owner.
+#[derive(Debug, Default)]
+pub(super) struct News {
+    pub(super) is_established: bool,
+    /// True if the handshake has shown that the two sides have no key in common.
+    pub(super) is_refused: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Connection {
+    pub(super) quic: quinn_proto::Connection,
+    pub(super) phase: Phase,
+    /// The key that the peer has proved. On the dialling side, it is known from the start.
+    pub(super) key: Option<Key>,
+    /// The first connection id that the dialling side has chosen. Both sides know it, so it can break a tie.
+    pub(super) rank: ConnectionId,
+    pub(super) began: Instant,
+    /// When the owner will next call [`on_alarm`](Self::on_alarm).
+    pub(super) alarm: Option<Instant>,
+    streams: Streams,
+    /// Present once the connection has large windows. It is a share of the owner's limit on such connections.
+    wide: Option<Arc<()>>,
+    /// When the last frame was sent or received.
+    used_at: Instant,
+    /// The time since which something has waited for an acknowledgement, and none has come.
+    unacknowledged_since: Option<Instant>,
+    acknowledgements: u64,
+    shortest_round_trip: Duration,
+    /// The number of packets that have arrived since the last transmission.
+    pub(super) new_packets: usize,
+}
+
+impl Connection {
+    pub(super) fn new(
+        quic: quinn_proto::Connection,
+        key: Option<Key>,
+        rank: ConnectionId,
+        now: Instant,
+    ) -> Box<Self> {
+        Box::new(Connection {
+            quic,
+            phase: Phase::Handshake,
+            key,
+            rank,
+            began: now,
+            alarm: None,
+            streams: Streams::default(),
+            wide: None,
+            used_at: now,
+            unacknowledged_since: None,
+            acknowledgements: 0,
+            shortest_round_trip: Duration::MAX,
+            new_packets: 0,
+        })
+    }
+
+    pub(super) fn peer(&self) -> SocketAddr {
+        self.quic.remote_address()
+    }
+
+    pub(super) fn is_dialled(&self) -> bool {
+        self.quic.side().is_client()
+    }
+
+    pub(super) fn has_heard_peer(&self) -> bool {
+        self.quic.stats().udp_rx.datagrams > 0
+    }
+
+    pub(super) fn is_sending(&self) -> bool {
+        self.streams.is_sending()
+    }
+
+    /// Returns true if the peer has acknowledged nothing for this time and some round trips, although it should have.
+    pub(super) fn is_silent(&self, timeout: Duration, now: Instant) -> bool {
+        self.unacknowledged_since.is_some_and(|since| now >= since + timeout + 4 * self.quic.rtt())
+    }
+
+    pub(super) fn is_stale(&self, now: Instant) -> bool {
+        now >= self.used_at + STALE_AFTER && !self.is_sending()
+    }
+
+    /// Returns true if the owner can forget this connection.
+    pub(super) fn is_over(&self, now: Instant) -> bool {
+        match self.phase {
+            Phase::Failed => now >= self.began + DIAL_INTERVAL,
+            _ => self.quic.is_drained(),
+        }
+    }
+
+    pub(super) fn wants_to_be_wide(&self) -> bool {
+        self.wide.is_none() && self.streams.are_used
+    }
+
+    /// Lets the connection have enough bytes under way to fill a fast link with a long round trip.
+    pub(super) fn widen(&mut self, share: Arc<()>) {
+        self.wide = Some(share);
+        self.quic.set_receive_window(WIDE_WINDOW.into());
+        self.quic.set_send_window(WIDE_WINDOW.into());
+        self.quic.set_max_concurrent_streams(Dir::Uni, WIDE_STREAMS.into());
+    }
+
+    fn max_incomplete_bytes(&self) -> usize {
+        2 * if self.wide.is_some() { WIDE_WINDOW } else { NARROW_WINDOW } as usize
+    }
+
+    /// Handles the events that packets and timers have caused, and appends the frames that have arrived.
+    pub(super) fn poll(
+        &mut self,
+        identities: &Identities,
+        now: Instant,
+        frames: &mut Vec<Vec<u8>>,
+    ) -> News {
+        // A datagram may overtake a stream, but a stream must not overtake a datagram.
+        while let Some(frame) = self.quic.datagrams().recv() {
+            frames.push(frame.into());
+        }
+        let mut news = News::default();
+        // The events of one packet are not in the order of their streams.
+        let mut of_streams = BTreeMap::new();
+        while let Some(event) = self.quic.poll() {
+            match event {
+                Event::Connected => {
+                    if self.key.is_none() {
+                        self.key = identities.key_of_client(self.quic.crypto_session());
+                    }
+                    // Packets to a peer that had not started yet say nothing about the path. After their loss, the
+                    // congestion window would take seconds to grow.
+                    if self.quic.stats().path.congestion_events > 0 {
+                        self.quic.path_changed(now);
+                    }
+                    self.phase = Phase::Established;
+                    news.is_established = true;
+                }
+                Event::ConnectionLost { reason } => {
+                    tracing::debug!(peer = %self.peer(), %reason, "a connection has ended");
+                    news.is_refused = is_tls_alert(&reason);
+                    self.on_end();
+                }
+                Event::Stream(event) => {
+                    let max_bytes = self.max_incomplete_bytes();
+                    self.streams.on_event(&mut self.quic, event, max_bytes, &mut of_streams);
+                }
+                Event::HandshakeDataReady | Event::DatagramReceived | Event::DatagramsUnblocked => {
+                }
+            }
+        }
+        frames.extend(of_streams.into_values());
+        if !frames.is_empty() {
+            self.used_at = now;
+        }
+        self.count_acknowledgements(now);
+        news
+    }
+
+    fn count_acknowledgements(&mut self, now: Instant) {
+        let count = self.quic.stats().frame_rx.acks;
+        if std::mem::replace(&mut self.acknowledgements, count) != count {
+            self.unacknowledged_since = if self.is_sending() { Some(now) } else { None };
+            self.shortest_round_trip = self.shortest_round_trip.min(self.quic.min_rtt());
+        }
+    }
+
+    /// Forgets the estimate of the round trip if it has grown although nothing is queued. A client acknowledges an answer
+    /// only with its next request. QUIC takes that pause for a slow path, and would pace the next answers accordingly.
+    pub(super) fn forget_pauses(&mut self, now: Instant) {
+        let usual = self.shortest_round_trip.saturating_add(INITIAL_ROUND_TRIP).saturating_mul(2);
+        if !self.is_sending() && self.quic.rtt() > usual {
+            self.quic.path_changed(now);
+        }
+    }
+
+    fn on_end(&mut self) {
+        self.phase = if self.phase == Phase::Handshake { Phase::Failed } else { Phase::Closed };
+        // The senders of the frames must learn now that these are lost.
+        self.streams = Streams::default();
+    }
+
+    pub(super) fn close(&mut self, reason: &'static str, now: Instant) {
+        if !self.quic.is_closed() {
+            self.quic.close(now, VarInt::from_u32(0), Bytes::from_static(reason.as_bytes()));
+            self.on_end();
+        }
+    }
+
+    /// Takes the waiting frames for which there is room.
+    pub(super) fn feed(&mut self, queue: &mut SendQueue, now: Instant) {
+        if self.streams.feed(&mut self.quic, queue) {
+            self.used_at = now;
+            self.unacknowledged_since.get_or_insert(now);
+        }
+    }
+
+    /// Sends what congestion control allows, at most `batch` packets at a time.
+    pub(super) fn transmit(
+        &mut self,
+        batch: usize,
+        buffer: &mut Vec<u8>,
+        now: Instant,
+        output: &mut dyn Output,
+    ) {
+        self.new_packets = 0;
+        buffer.clear();
+        while let Some(transmit) = self.quic.poll_transmit(now, batch, buffer) {
+            let each = transmit.segment_size.unwrap_or(transmit.size);
+            output.transmit(transmit.destination, buffer, each);
+            buffer.clear();
+            // quinn would repeat a close for ever if a peer's long token leaves no room for all its packets.
+            if self.quic.is_closed() {
+                break;
+            }
+        }
+    }
+
+    /// Returns true if nothing is lost by waiting for [`ACK_DELAY`], after a packet has completed a frame. The answer to
+    /// the frame then carries the acknowledgement, which saves a packet.
+    pub(super) fn may_delay_acknowledgement(&self) -> bool {
+        self.new_packets == 1 && !self.is_sending() && !self.streams.is_receiving()
+    }
+
+    pub(super) fn deadline(&mut self, now: Instant) -> Option<Instant> {
+        let own = match self.phase {
+            Phase::Handshake => Some(self.began + HANDSHAKE_TIMEOUT),
+            Phase::Failed => Some(self.began + DIAL_INTERVAL),
+            _ if self.new_packets > 0 => Some(now + ACK_DELAY),
+            _ => None,
+        };
+        earlier(own, self.quic.poll_timeout())
+    }
+
+    pub(super) fn on_alarm(&mut self, now: Instant) {
+        self.alarm = None;
+        self.quic.handle_timeout(now);
+        if self.phase == Phase::Handshake && now >= self.began + HANDSHAKE_TIMEOUT {
+            self.close("the handshake takes too long", now);
+        }
+    }
+
+    pub(super) fn invariants(&self) -> Invariants {
+        self.streams.invariants(self.max_incomplete_bytes())
+    }
+}
+
+/// Returns true if either side has ended the connection with an alert of TLS (RFC 9001, section 4.8).
+fn is_tls_alert(reason: &ConnectionError) -> bool {
+    let is_alert = |code: TransportErrorCode| (0x100..0x200).contains(&u64::from(code));
+    match reason {
+        ConnectionError::TransportError(error) => is_alert(error.code),
+        ConnectionError::ConnectionClosed(close) => is_alert(close.error_code),
+        _ => false,
+    }
+}

@@ -1,0 +1,187 @@
+//! Tests of clusters whose frames go by QUIC: on slow and on distant links, and while they begin to encrypt.
+
+use std::time::Duration;
+
+use super::script::{MILLI, SECOND, Script, members, scenario};
+use crate::machine::kv::KvCommand;
+use crate::model::simulation::Options;
+use crate::model::simulation::clients::client::Pace;
+use crate::model::simulation::cluster::settings::{Settings, Uplink};
+use crate::model::simulation::failure::Failure;
+use crate::model::simulation::mutants::ShellFault;
+use crate::net::quic::FIRST_VERSION;
+
+const VALUE: usize = 32_000;
+
+fn encrypted() -> Settings {
+    Settings { has_keys: true, encrypted_from: Some(0), ..members(3) }
+}
+
+fn with_uplink(megabits_per_second: u32, queue: Duration) -> Settings {
+    let mut settings = encrypted();
+    settings.network.uplink = Some(Uplink { megabits_per_second, queue });
+    settings
+}
+
+/// Lets a new client send this number of large puts at once.
+fn send_large_puts(cluster: &mut Script, count: usize) {
+    let client = cluster.add_client(Pace::default());
+    // The answer to a put would have the old value of its key.
+    let put = |key: usize| KvCommand::Put { key: key.to_string().into(), value: vec![7; VALUE] };
+    let puts = (0..count).map(|key| put(key).encode().unwrap());
+    cluster.world.clients.own[client].given.extend(puts);
+}
+
+/// What it has taken to bring large puts to both followers.
+#[derive(Debug)]
+struct Cost {
+    /// The bytes between members, as a multiple of two copies of each value.
+    bytes: f64,
+    /// The part of the primary's uplink that these two copies have taken.
+    use_of_link: f64,
+    elections: usize,
+}
+
+fn cost_of_large_puts(settings: Settings, options: Options) -> Result<Cost, Failure> {
+    const COUNT: usize = 128;
+    let uplink = settings.network.uplink.unwrap();
+    let mut cluster = Script::of(&scenario(settings), options);
+    cluster.elect(0);
+    let elections = cluster.elections().len();
+    let (began, before) = (cluster.now(), cluster.statistics.bytes_between_members);
+    send_large_puts(&mut cluster, COUNT);
+    let are_level = |cluster: &Script| {
+        let end = |member| cluster.leader(member).learner().first_unchosen();
+        end(1) == end(0) && end(2) == end(0)
+    };
+    while cluster.done().count() < COUNT || !are_level(&cluster) {
+        assert!(cluster.now() < began + 120 * SECOND, "the puts never arrive");
+        cluster.try_pass(MILLI)?;
+    }
+    let needed = 2 * COUNT * VALUE;
+    Ok(Cost {
+        bytes: (cluster.statistics.bytes_between_members - before) as f64 / needed as f64,
+        use_of_link: uplink.time_for(needed).div_duration_f64(cluster.now() - began),
+        elections: cluster.elections().len() - elections,
+    })
+}
+
+#[test]
+fn large_puts_fill_a_slow_link_and_cross_it_once() {
+    for (megabits, queue, delay) in [(10, 50, 0), (100, 50, 0), (100, 3, 0), (10, 50, 40)] {
+        let mut settings = with_uplink(megabits, queue * MILLI);
+        settings.network.delay += delay * MILLI;
+        let cost = cost_of_large_puts(settings, Options::default()).unwrap();
+        // The time includes the round trips before the first put and after the last.
+        let min_use = if delay == 0 { 0.8 } else { 0.75 };
+        let is_cheap = cost.bytes < 1.2 && cost.use_of_link > min_use && cost.elections == 0;
+        assert!(is_cheap, "{megabits} Mbit/s, queue {queue} ms, delay {delay} ms: {cost:?}");
+    }
+}
+
+#[test]
+fn a_host_that_repeats_what_is_under_way_wastes_a_slow_link_or_loses_its_primary() {
+    let options = Options::default().with_fault(ShellFault::RepeatsUnderway);
+    match cost_of_large_puts(with_uplink(100, 50 * MILLI), options) {
+        Ok(cost) => assert!(cost.bytes > 2.0, "{cost:?}"),
+        Err(failure) => assert!(failure.what.contains("campaigns"), "{failure:?}"),
+    }
+}
+
+#[test]
+fn a_snapshot_fills_a_long_link_and_crosses_it_once() {
+    let (count, mut settings) = (400, with_uplink(100, 50 * MILLI));
+    settings.network.delay = 40 * MILLI;
+    settings.limits.snapshot = (count * VALUE) as u64;
+    let uplink = settings.network.uplink.unwrap();
+    let mut cluster = Script::new(settings);
+    cluster.elect(0);
+    cluster.kill(2);
+    send_large_puts(&mut cluster, count);
+    cluster.until(|cluster| cluster.leader(0).learner().trimmed().0 > 0);
+    cluster.pass(3 * SECOND);
+
+    let before = cluster.statistics.bytes_between_members;
+    cluster.start(2);
+    cluster.pass(MILLI);
+    let took = cluster.until(|cluster| cluster.leader(2).snapshots().kept().is_some());
+    let bytes = cluster.statistics.bytes_between_members - before;
+    // Most of the excess is lost at the end of QUIC's slow start.
+    assert!(bytes < (count * VALUE) as u64 * 7 / 5, "{bytes} bytes in {took:?}");
+    // The admission, the handshakes and the growth of the congestion window take some twenty round trips.
+    assert!(took < uplink.time_for(count * VALUE) + 2 * SECOND, "{bytes} bytes in {took:?}");
+}
+
+#[test]
+fn the_default_timing_works_at_a_round_trip_of_150_ms() {
+    let mut settings = encrypted();
+    settings.network.delay = 75 * MILLI;
+    let mut cluster = Script::new(settings);
+    let primary = cluster.primary();
+    cluster.put();
+    let elections = cluster.elections().len();
+    send_large_puts(&mut cluster, 20);
+    cluster.until(|cluster| cluster.done().count() == 21);
+    assert_eq!(cluster.elections().len(), elections);
+
+    cluster.kill(primary);
+    let failover = cluster.until(|cluster| cluster.current_primary().is_some());
+    assert!(failover < 2 * SECOND, "{failover:?}");
+    cluster.put();
+}
+
+#[test]
+fn a_member_is_back_soon_after_a_cut_of_seven_seconds() {
+    let mut cluster = Script::new(encrypted());
+    cluster.elect(0);
+    cluster.add_load(20 * MILLI);
+    let cut = cluster.isolate(2);
+    cluster.pass(7 * SECOND);
+    cluster.repair(&cut);
+    let end = cluster.leader(0).learner().first_unchosen();
+    let took = cluster.until(|cluster| cluster.leader(2).learner().first_unchosen() >= end);
+    assert!(took < 750 * MILLI, "{took:?}");
+    cluster.finish();
+}
+
+/// Asserts that a cluster under load has had this many elections, and has kept nobody waiting.
+fn assert_calm(cluster: &mut Script, elections: usize) {
+    cluster.finish();
+    assert_eq!(cluster.elections().len(), elections);
+    let longest = cluster.done().map(|(asked, done)| done - asked).max().unwrap();
+    assert!(longest < 200 * MILLI, "{longest:?}");
+}
+
+#[test]
+fn a_rotation_to_encrypted_keys_causes_no_election() {
+    let mut cluster = Script::new(Settings { encrypted_from: Some(1), ..encrypted() });
+    cluster.elect(0);
+    let elections = cluster.elections().len();
+    cluster.add_load(5 * MILLI);
+    cluster.pass(SECOND);
+    assert_eq!(cluster.statistics.packets, 0);
+    for _ in 0..6 {
+        cluster.change_keys();
+        cluster.pass(SECOND);
+    }
+    assert!(cluster.statistics.packets > 1000);
+    assert_calm(&mut cluster, elections);
+}
+
+#[test]
+fn members_dial_each_other_once_all_speak_version_8_and_still_serve_plain_clients() {
+    let mut cluster = Script::new(Settings { encrypted_from: None, ..encrypted() });
+    cluster.add_load(5 * MILLI);
+    for member in 0..3 {
+        cluster.pass(SECOND);
+        assert_eq!(cluster.statistics.packets, 0, "a member could not be rolled back");
+        cluster.stop(member);
+        cluster.members[member].software.protocol = FIRST_VERSION;
+        cluster.start(member);
+    }
+    cluster.until(|cluster| cluster.statistics.packets > 1000);
+    let version = cluster.members[0].roles[0].me().unwrap().membership().version;
+    assert_eq!(version, FIRST_VERSION);
+    cluster.put();
+    cluster.finish();
+}
