@@ -160,9 +160,9 @@ class Cluster:
         """Leaves out the variables with which the user points synod to a cluster of their own."""
         return {name: value for name, value in os.environ.items() if not name.startswith("SYNOD_")}
 
-    def run(self, *words: str) -> subprocess.CompletedProcess[str]:
+    def run(self, *words: str, at: str | None = None) -> subprocess.CompletedProcess[str]:
         """Runs a command of synod, which may fail."""
-        command = [self.program, *words]
+        command = [*on(at), self.program, *words]
         return subprocess.run(
             command, cwd=self.folder, env=self.environment(), capture_output=True, text=True, check=False
         )
@@ -240,7 +240,7 @@ def on_loopback(
 
 @contextmanager
 def on_machines(
-    program: str, size: int, *, names_timing: bool = True, folder: str | None = IN_MEMORY
+    program: str, size: int, *, names_timing: bool = True, folder: str | None = IN_MEMORY, options: Sequence[str] = ()
 ) -> Iterator[Cluster]:
     """Runs each member on a machine of its name, with the file from `synod init --host`, or that without its timing."""
     names = [f"n{number}" for number in range(1, size + 1)]
@@ -248,7 +248,7 @@ def on_machines(
         for name in names:
             made.enter_context(machine(name, address_of(name)))
         hosts = [f"--host={address_of(name)}" for name in names]
-        cluster = made.enter_context(new_cluster(program, *hosts, folder=folder))
+        cluster = made.enter_context(new_cluster(program, *hosts, *options, folder=folder))
         if not names_timing:
             text, found = re.subn(r"\[timing\]\n(.+\n)+", "", cluster.config.read_text())
             assert found == 1, "a new file names its timing"
