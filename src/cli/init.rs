@@ -85,6 +85,12 @@ impl Layout {
     pub(super) fn with_tolerant_timing(&self) -> Self {
         Layout { has_tolerant_timing: true, ..self.clone() }
     }
+
+    /// Returns the same layout, with encrypted keys if those of an earlier cluster are.
+    pub(super) fn with_encryption_of(self, earlier: &ClusterConfig) -> Self {
+        let was_encrypted = earlier.client_keys().is_ok_and(|keys| keys.read().must_encrypt());
+        Layout { encrypted: self.encrypted || was_encrypted, ..self }
+    }
 }
 
 /// If the journals take at least this many MiB, the command prints a warning.

@@ -59,7 +59,7 @@ pub(super) fn run(args: &Args, application: &Application) -> Exit {
         revision = Some(state.bump_revision(by).map_err(refuse)?);
     }
     let file = StateFile::write(&state, &rescued.identity(&config))?;
-    let layout = args.layout.with_tolerant_timing();
+    let layout = args.layout.with_tolerant_timing().with_encryption_of(&config);
     let verdict = found(&layout, Some((file.path(), &open(file.path())?)), application)?;
     if let Some(revision) = revision {
         explain_revision(revision);

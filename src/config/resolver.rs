@@ -188,7 +188,10 @@ impl Name {
             }
             let until = Instant::now() + patience;
             while Instant::now() < until {
-                if let Received::Datagrams { from, .. } = socket.receive_by(&mut buffer, until)?
+                // With an encrypted key, it is QUIC that repeats what is lost.
+                let wakes_at = socket.run_timers().map_or(until, |due| due.min(until));
+                if let Received::Datagrams { from, .. } =
+                    socket.receive_by(&mut buffer, wakes_at)?
                     && let from = from.ip().to_canonical()
                     && addresses.contains(&from)
                 {

@@ -386,7 +386,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     fn adopt(&mut self, membership: Option<Membership>) -> Result<(), Stop> {
         let Some(membership) = membership else { return Ok(()) };
         if let Some(me) = self.services.adopt(membership, self.core.view())? {
-            self.outbound.set_version(me.membership().version);
+            self.outbound.set_versions(me.membership().version, me.speaks);
             self.core.me = me;
             self.services.forget_former_members(self.core.view());
         }

@@ -279,8 +279,8 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         self.transport.round_trip(to)
     }
 
-    pub(super) fn set_version(&self, version: u8) {
-        self.transport.set_version(version);
+    pub(super) fn set_versions(&self, in_use: u8, newest: u8) {
+        self.transport.set_versions(in_use, newest);
     }
 
     /// Returns the size of the largest datagram that the role sends.

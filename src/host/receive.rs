@@ -115,7 +115,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         references: Vec<Reference>,
     ) {
         let is_accepted = self.accept_header(header);
-        self.underway.on_votes(src, self.core.view().now);
+        self.underway.on_votes(src);
         for reference in references {
             if !is_accepted {
                 self.outbox.reject(header.from, &reference);

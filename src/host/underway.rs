@@ -34,7 +34,7 @@ const MAX_ROUND_TRIP: Duration = Duration::from_millis(500);
 /// While its oldest proposal is in a stream, a primary waits this much longer before it counts that as a stall.
 const STREAM_GRACE: Duration = Duration::from_millis(100);
 
-/// If an acceptor has not voted at all for this long, the follower beside it no longer waits for its votes.
+/// An acceptor that has owed votes for this long and has sent none may be gone. Nobody waits for its proposals then.
 const MAX_WAIT_FOR_VOTE: Duration = Duration::from_secs(1);
 
 /// The number of shipments to one peer that are remembered. Repetitions of further ones are sent.
@@ -56,7 +56,6 @@ struct Shipment {
     cargo: Cargo,
     positions: Range<u64>,
     transit: Transit,
-    sent_at: Instant,
     /// Set once the transport is done with it.
     expires: Option<Instant>,
 }
@@ -69,12 +68,17 @@ struct Route {
     shipments: VecDeque<Shipment>,
     /// The highest end of any log entries in `shipments`. Most messages begin there, and so need no search.
     log_end: u64,
-    voted_at: Option<Instant>,
+    /// When the first proposal since the peer's last vote was sent.
+    owes_vote_since: Option<Instant>,
     /// Goes with the frames of the current commit.
     ticket: Option<Ticket>,
 }
 
 impl Route {
+    fn is_voting(&self, now: Instant) -> bool {
+        self.owes_vote_since.is_none_or(|since| now < since + MAX_WAIT_FOR_VOTE)
+    }
+
     fn find(&self, cargo: Cargo, position: u64) -> Option<&Shipment> {
         if position >= self.log_end && !matches!(cargo, Cargo::Snapshot(_)) {
             return None;
@@ -86,15 +90,12 @@ impl Route {
         if !matches!(cargo, Cargo::Snapshot(_)) {
             self.log_end = self.log_end.max(positions.end);
         }
+        if matches!(cargo, Cargo::Proposed(..)) {
+            self.owes_vote_since.get_or_insert(now);
+        }
         if self.shipments.len() < MAX_SHIPMENTS {
             let transit = self.ticket.get_or_insert_default().watch();
-            self.shipments.push_back(Shipment {
-                cargo,
-                positions,
-                transit,
-                sent_at: now,
-                expires: None,
-            });
+            self.shipments.push_back(Shipment { cargo, positions, transit, expires: None });
         }
     }
 
@@ -200,15 +201,14 @@ impl Underway {
     /// Returns true if an acceptor's vote for a batch is worth waiting for, because the batch is under way to it.
     pub fn is_vote_near(&self, acceptor: Id, epoch: u32, batch: &Batch, now: Instant) -> bool {
         let Some(route) = self.routes.get(&acceptor) else { return false };
-        let proposal = route.find(Cargo::Proposed(epoch, batch.ballot), batch.first.0);
-        let heard_at = proposal.and_then(|shipment| route.voted_at.max(Some(shipment.sent_at)));
-        heard_at.is_some_and(|at| now < at + MAX_WAIT_FOR_VOTE)
+        route.is_voting(now)
+            && route.find(Cargo::Proposed(epoch, batch.ballot), batch.first.0).is_some()
     }
 
     #[inline]
-    pub(super) fn on_votes(&mut self, acceptor: Id, now: Instant) {
+    pub(super) fn on_votes(&mut self, acceptor: Id) {
         if let Some(route) = self.routes.get_mut(&acceptor) {
-            route.voted_at = Some(now);
+            route.owes_vote_since = None;
         }
     }
 
@@ -284,7 +284,8 @@ impl Underway {
         let ballot = view.leader().and_then(|leader| leader.stance().ballot());
         let is_proposal_in_stream = ballot.is_some_and(|ballot| {
             let cargo = Cargo::Proposed(view.membership().epoch.number, ballot);
-            let mut copies = self.routes.values().filter_map(|it| it.find(cargo, view.end().0));
+            let voters = self.routes.values().filter(|route| route.is_voting(view.now));
+            let mut copies = voters.filter_map(|it| it.find(cargo, view.end().0));
             copies.any(|shipment| !shipment.transit.is_over())
         });
         NetworkDelay { round_trip: self.quorum_round_trip, is_proposal_in_stream }

@@ -287,8 +287,8 @@ pub trait Transport: Send + 'static {
         None
     }
 
-    /// Tells the transport which version of the protocol the cluster speaks.
-    fn set_version(&self, _version: u8) {}
+    /// Tells the transport which version of the protocol the cluster speaks, and the newest that this program can.
+    fn set_versions(&self, _in_use: u8, _newest: u8) {}
 
     fn network(&self) -> Network {
         Network::default()
@@ -312,8 +312,8 @@ impl Transport for Arc<Udp> {
         self.quic.round_trip(self.quic.addressee(Party::of(to), self.destination(to).ok()?))
     }
 
-    fn set_version(&self, version: u8) {
-        self.quic.set_version(version);
+    fn set_versions(&self, in_use: u8, newest: u8) {
+        self.quic.set_versions(in_use, newest);
     }
 
     fn ask(&self, to: Id, frame: &[u8]) -> io::Result<()> {

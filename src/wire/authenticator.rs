@@ -86,8 +86,8 @@ impl Authenticator {
     /// Returns the key for a datagram to a member, or for an answer to this address; `None` for no tag. Fails if the frame
     /// must not be sent as a plain datagram.
     ///
-    /// **Architecture invariant: an answer is readable only if a readable question has come from its address,** and no
-    /// connection since. So an answer is lost if its connection is gone.
+    /// **Architecture invariant: with encrypted keys, an answer is readable only if a readable question has come from its
+    /// address,** and no connection since. So an answer is lost if its connection is gone.
     pub fn key_for(&self, asker: Option<SocketAddr>) -> io::Result<Option<Key>> {
         let keys = self.keyring.read();
         let mut key = keys.own;
@@ -96,7 +96,9 @@ impl Authenticator {
         {
             match self.memory().keys.get(&asker) {
                 Some(used) => key = used.and_then(|id| keys.find(id).or(keys.own)),
-                None if self.is_member => return Err(io::ErrorKind::NotConnected.into()),
+                None if self.is_member && keys.has_encrypted_key() => {
+                    return Err(io::ErrorKind::NotConnected.into());
+                }
                 None => {}
             }
         }
@@ -342,8 +344,14 @@ mod tests {
 
     #[test]
     fn only_who_has_asked_readably_is_answered_readably_and_no_encrypted_key_makes_a_tag() {
-        let member = authenticator(&[Access::Member, Access::Reader], true);
+        let member = authenticator(&[Access::Member, Access::Reader, Access::Writer], true);
         let reader = authenticator(&[Access::Reader], false);
+        let encrypt = |index: usize| {
+            let mut keys = member.keyring.read().clone();
+            keys.valid[index].is_encrypted = true;
+            member.keyring.set(keys);
+        };
+        encrypt(2);
         let ask = || member.open(at(1), &reader.seal(reader.keyring.read().own, b"question"));
         assert!(member.key_for(Some(at(1))).is_err());
         ask().unwrap();
@@ -352,9 +360,7 @@ mod tests {
         assert!(member.key_for(Some(at(1))).is_err());
 
         ask().unwrap();
-        let mut keys = member.keyring.read().clone();
-        keys.valid[1].is_encrypted = true;
-        member.keyring.set(keys);
+        encrypt(1);
         assert!(member.key_for(Some(at(1))).is_err());
         assert_eq!(ask(), Err(Denied::Unauthenticated));
     }

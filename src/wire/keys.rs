@@ -146,6 +146,10 @@ impl Keys {
         self.has_lost_encrypted_key || self.own.is_some_and(|own| own.is_encrypted)
     }
 
+    pub fn has_encrypted_key(&self) -> bool {
+        self.valid.iter().any(|key| key.is_encrypted)
+    }
+
     pub fn own_in_words(&self) -> Option<String> {
         Some(format!("the key {} ({:?})", self.own_name.as_ref()?, self.own?))
     }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::script::{MILLI, SECOND, Script, members, scenario};
 use crate::machine::kv::KvCommand;
+use crate::membership::party::RoleKind;
 use crate::model::simulation::Options;
 use crate::model::simulation::clients::client::Pace;
 use crate::model::simulation::cluster::settings::{Settings, Uplink};
@@ -142,6 +143,18 @@ fn a_member_is_back_soon_after_a_cut_of_seven_seconds() {
     let took = cluster.until(|cluster| cluster.leader(2).learner().first_unchosen() >= end);
     assert!(took < 750 * MILLI, "{took:?}");
     cluster.finish();
+}
+
+#[test]
+fn a_follower_soon_stops_waiting_for_an_acceptor_that_cannot_be_reached() {
+    let mut cluster = Script::new(encrypted());
+    cluster.elect(0);
+    cluster.add_load(20 * MILLI);
+    cluster.narrow_link(2, RoleKind::Acceptor, 0);
+    cluster.pass(3 * SECOND);
+    let end = cluster.leader(0).learner().first_unchosen();
+    let lag = cluster.until(|cluster| cluster.leader(2).learner().first_unchosen() >= end);
+    assert!(end.0 > 50 && lag < 50 * MILLI, "{lag:?} at {end}");
 }
 
 /// Asserts that a cluster under load has had this many elections, and has kept nobody waiting.

@@ -194,7 +194,7 @@ pub const TABLE: &[Group] = &[
     },
     Group {
         rule: Rule::Warn,
-        reason: "members know each other by cluster.keys, and do not encrypt what they send",
+        reason: "members know each other by cluster.keys, and encrypt only if their key is made with --encrypted",
         entries: &[
             text("peer-cert-file"),
             text("peer-key-file"),

@@ -14,6 +14,7 @@ use stateright::actor::Id;
 use super::environment::VirtualClock;
 use super::keys::{Holder, KeyFile, tenant_quota};
 use super::quic::QuicState;
+use super::settings::Settings;
 use crate::client::net::Link;
 use crate::config::{Address, ClusterConfig};
 use crate::host::gossip::Observer;
@@ -131,6 +132,16 @@ impl Topology {
             key_steps: 0,
             opened: Arc::default(),
         }
+    }
+
+    /// Returns the network of a cluster with these settings. `config` has all its machines.
+    pub(super) fn of(
+        settings: &Settings,
+        config: &ClusterConfig,
+        fault: Option<ShellFault>,
+    ) -> Self {
+        let plain = Topology::new(config, settings.has_keys, settings.quota, fault);
+        Topology { encrypted_from: settings.encrypted_from, ..plain }
     }
 
     /// Returns the same network for a machine that also knows each address by its [`alias`].
@@ -497,8 +508,8 @@ impl Transport for Endpoint {
         self.0.quic.round_trip(self.0.quic.addressee(Party::of(to), at.into()))
     }
 
-    fn set_version(&self, version: u8) {
-        self.0.quic.set_version(version);
+    fn set_versions(&self, in_use: u8, newest: u8) {
+        self.0.quic.set_versions(in_use, newest);
     }
 
     fn network(&self) -> udp::Network {

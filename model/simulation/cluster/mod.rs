@@ -140,8 +140,7 @@ impl Cluster {
             config.quorums = quorums;
         }
         let all = parse(&settings.file_of_all_machines(), &past).map_err(Failure::new)?;
-        let mut topology = Topology::new(&all, settings.has_keys, settings.quota, variant.fault);
-        topology.encrypted_from = settings.encrypted_from;
+        let topology = Topology::of(settings, &all, variant.fault);
         let recordings = Disk::default();
 
         // The other leaders must fetch the state of the backup.

@@ -3,7 +3,6 @@
 //! A turn happens at once here, but its frames leave at the times that the role's clock has shown. Connections need a
 //! time that never goes back. So the cluster gives them each frame when it leaves, and each packet when it arrives.
 
-use std::io;
 use std::net::SocketAddr;
 use std::time::Instant;
 
@@ -66,14 +65,15 @@ impl Cluster {
     ) {
         let mut output = Packets { endpoint, packets: Vec::new() };
         let now = endpoint.instant(self.now);
-        let worked: io::Result<_> = endpoint.quic().with(
+        let worked = endpoint.quic().with(
             || now,
             |connections, now| {
                 work(connections, now, &mut output);
                 connections.deadline()
             },
         );
-        let deadline = worked.expect("the settings of QUIC are valid");
+        // Like a real endpoint, one that cannot set up QUIC sends nothing. The run then fails for lack of progress.
+        let Ok(deadline) = worked else { return };
         for (to, packet) in output.packets {
             self.statistics.packets += 1;
             self.transmit(place, to, packet, self.now);

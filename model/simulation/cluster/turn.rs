@@ -157,11 +157,8 @@ impl Cluster {
         let endpoint = running.endpoint.clone();
         let sent = endpoint.take_sent();
         let by = running.host.me().id();
-        let mut steps = running.log.take_steps();
         // A member that joins may get another place than the one with which it has started.
-        for step in &mut steps {
-            step.by = by;
-        }
+        let steps = running.log.take_steps().into_iter().map(|step| Step { by, ..step }).collect();
         let turn = Turn {
             place,
             by,

@@ -55,6 +55,8 @@ pub(super) struct Connection {
     /// The first connection id that the dialling side has chosen. Both sides know it, so it can break a tie.
     pub(super) rank: ConnectionId,
     pub(super) began: Instant,
+    /// True once a role of a member has sent a frame. A client may have the key of a member too.
+    pub(super) is_of_member: bool,
     /// When the owner will next call [`on_alarm`](Self::on_alarm).
     pub(super) alarm: Option<Instant>,
     streams: Streams,
@@ -83,6 +85,7 @@ impl Connection {
             key,
             rank,
             began: now,
+            is_of_member: false,
             alarm: None,
             streams: Streams::default(),
             wide: None,

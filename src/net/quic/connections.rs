@@ -35,10 +35,11 @@ use super::ids::{ConnectionIds, is_initial, mark_if_reset};
 use super::queue::{Lane, MAX_WAIT, SendQueue, Ticket, Waiting};
 use super::{Addressee, Event, Output};
 use crate::env::earlier;
+use crate::membership::party::Party;
 use crate::paxos::{Invariants, holds};
-use crate::wire::Kind;
 use crate::wire::datagram::Datagram;
 use crate::wire::keys::{Access, Key, Quota};
+use crate::wire::{Kind, sender};
 
 /// A peer is dialled again once it has acknowledged nothing for this time and some round trips.
 const MEMBER_SILENCE: Duration = Duration::from_millis(500);
@@ -168,7 +169,7 @@ impl Connections {
     }
 
     /// Handles packets from one address, and appends the frames that they complete. Returns true if all of them were for
-    /// connections with the key of a member.
+    /// connections with other members.
     pub fn receive<'a>(
         &mut self,
         from: SocketAddr,
@@ -187,8 +188,8 @@ impl Connections {
             }
         }
         for handle in touched {
-            let access = self.on_packets(handle, frames, now, output);
-            are_of_members &= access == Some(Access::Member);
+            self.on_packets(handle, frames, now, output);
+            are_of_members &= self.connections.get(&handle).is_some_and(|it| it.is_of_member);
         }
         are_of_members
     }
@@ -473,43 +474,41 @@ impl Connections {
         }
     }
 
-    /// Takes what packets have brought. Returns the role of the connection's key, if it has a valid one.
+    /// Appends the frames that packets have completed, if the key of their connection is still valid.
     fn on_packets(
         &mut self,
         handle: ConnectionHandle,
         frames: &mut Vec<Datagram>,
         now: Instant,
         output: &mut dyn Output,
-    ) -> Option<Access> {
+    ) {
         let arrived = self.poll(handle, now, output);
-        let connection = self.connections.get(&handle)?;
+        let Some(connection) = self.connections.get(&handle) else { return };
         let from = connection.peer();
-        let Some((access, quota)) = self.valid_key(connection) else {
-            self.flush(handle, now, output);
-            return None;
+        let Some((access, quota)) = self.valid_key(connection).filter(|_| !arrived.is_empty())
+        else {
+            return self.flush(handle, now, output);
         };
-        let has_frames = !arrived.is_empty();
-        let may_wait = has_frames
-            && connection.may_delay_acknowledgement()
+        let may_wait = connection.may_delay_acknowledgement()
             && self.peers.get(&from).is_none_or(|peer| peer.queue.bytes() == 0);
+        let is_of_role = |frame: &Vec<u8>| sender(frame).is_some_and(|it| it != Party::Client);
+        let is_of_member = access == Access::Member && arrived.iter().any(is_of_role);
         for bytes in arrived {
             self.note_size(&bytes, now);
             frames.push(Datagram { from, bytes, access, quota: quota.clone() });
         }
-        if has_frames {
-            self.follow_peer(handle, now);
-            if !self.is_member(from)
-                && let Some(connection) = self.connections.get_mut(&handle)
-            {
+        if let Some(connection) = self.connections.get_mut(&handle) {
+            connection.is_of_member |= is_of_member;
+            if !connection.is_of_member && !connection.is_dialled() {
                 connection.forget_pauses(now);
             }
         }
+        self.follow_peer(handle, now);
         if may_wait {
             self.set_alarm(handle, now);
         } else {
             self.flush(handle, now, output);
         }
-        Some(access)
     }
 
     /// Returns what the peer of a connection may do now; `None` if it has proved no key, or that key has ended.
@@ -631,8 +630,7 @@ impl Connections {
     /// Gives a connection the frames that wait for it, sends its packets, and sets its alarm.
     fn flush(&mut self, handle: ConnectionHandle, now: Instant, output: &mut dyn Output) {
         let Some(connection) = self.connections.get(&handle) else { return };
-        let access = self.valid_key(connection).map(|(access, _)| access);
-        if connection.phase == Phase::Established && access.is_none() {
+        if connection.phase == Phase::Established && self.valid_key(connection).is_none() {
             return self.drop_connection(handle, "the key is not valid", now, output);
         }
         let Some(connection) = self.connections.get_mut(&handle) else { return };
@@ -648,7 +646,7 @@ impl Connections {
             }
         }
         if connection.wants_to_be_wide() {
-            if connection.is_dialled() || access == Some(Access::Member) {
+            if connection.is_dialled() || connection.is_of_member {
                 connection.widen(Arc::default());
             } else if Arc::strong_count(&self.wide_clients) <= MAX_WIDE_CLIENTS {
                 connection.widen(Arc::clone(&self.wide_clients));

@@ -79,30 +79,37 @@ pub trait Output {
 /// The QUIC side of a socket, which several threads may use. It costs nothing until the first packet.
 pub struct Quic {
     settings: Settings,
-    /// True once the cluster speaks at least [`FIRST_VERSION`].
-    is_of_version: AtomicBool,
+    /// True if the cluster speaks at least [`FIRST_VERSION`], and true if this program can.
+    is_in_use: AtomicBool,
+    is_spoken: AtomicBool,
     connections: OnceLock<io::Result<Mutex<Connections>>>,
 }
 
 impl Quic {
     pub fn new(settings: Settings) -> Self {
-        Quic { settings, is_of_version: AtomicBool::new(false), connections: OnceLock::new() }
+        Quic {
+            settings,
+            is_in_use: AtomicBool::new(false),
+            is_spoken: AtomicBool::new(false),
+            connections: OnceLock::new(),
+        }
     }
 
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// Notes the version of the protocol that the cluster speaks.
-    pub fn set_version(&self, version: u8) {
-        self.is_of_version.store(version >= FIRST_VERSION, Relaxed);
+    /// Notes the version of the protocol that the cluster speaks, and the newest that this program can.
+    pub fn set_versions(&self, in_use: u8, newest: u8) {
+        self.is_in_use.store(in_use >= FIRST_VERSION, Relaxed);
+        self.is_spoken.store(newest >= FIRST_VERSION, Relaxed);
     }
 
     /// Returns true if frames to members go by QUIC.
     fn dials(&self) -> bool {
         let keys = self.settings.keyring.read();
         let is_possible = keys.own.is_some() && self.settings.path >= MIN_PACKET;
-        keys.must_encrypt() || (is_possible && self.is_of_version.load(Relaxed))
+        keys.must_encrypt() || (is_possible && self.is_in_use.load(Relaxed))
     }
 
     /// Returns what the party at an address is to this socket. Only a member gets questions, and answers them.
@@ -125,11 +132,15 @@ impl Quic {
         }
     }
 
-    /// Returns true if a datagram must be given to the connections.
+    /// Returns true if a datagram must be given to the connections. Where nobody has a reason to dial, none is.
     #[inline]
     pub fn takes(&self, datagram: &[u8]) -> bool {
-        // Without keys, nobody could be let in.
-        is_packet(datagram) && !self.settings.keyring.read().valid.is_empty()
+        if !is_packet(datagram) {
+            return false;
+        }
+        // A member that has missed the switch to the new version is dialled too, and learns of it that way.
+        let keys = self.settings.keyring.read();
+        keys.has_encrypted_key() || (self.is_spoken.load(Relaxed) && !keys.valid.is_empty())
     }
 
     /// Returns the round trip to a peer; `None` if frames to it are plain datagrams.

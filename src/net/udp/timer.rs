@@ -1,7 +1,7 @@
 //! The thread that runs the QUIC timers of a member's socket, and begins its handshakes.
 //!
-//! The pump cannot do that. Its turns wait for the disk and for the state machine, and peers must get their
-//! acknowledgements meanwhile. A client needs no such thread: it runs the timers whenever it waits for a datagram.
+//! The pump cannot do that. Its turns wait for the disk and for the state machine, and queued packets must leave
+//! meanwhile. A client needs no such thread: it runs the timers whenever it waits for a datagram.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
