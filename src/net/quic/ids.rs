@@ -27,6 +27,7 @@ pub fn is_packet(datagram: &[u8]) -> bool {
 }
 
 /// Returns true if a packet belongs to a handshake.
+#[cfg(feature = "full")]
 pub fn has_long_header(packet: &[u8]) -> bool {
     packet.first().is_some_and(|first| first & LONG_HEADER != 0)
 }

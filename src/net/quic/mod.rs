@@ -34,7 +34,9 @@ use std::time::{Duration, Instant};
 
 pub use self::config::{MAX_PACKET, MIN_PACKET, Settings};
 pub use self::connections::Connections;
-pub use self::ids::{has_long_header, is_initial, is_packet};
+#[cfg(feature = "full")]
+pub use self::ids::has_long_header;
+pub use self::ids::{is_initial, is_packet};
 pub use self::queue::{Ticket, Transit};
 use crate::membership::party::Party;
 
