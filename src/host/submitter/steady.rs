@@ -165,6 +165,8 @@ impl SteadyClock {
         let step = ahead(now.wall, self.checked_at.wall.saturating_add(passed));
         self.time = min_time.max(adjusted);
         self.checked_at = now;
+        // Timers start by the new time from now on. A peer's answer must not bring the old one back.
+        self.is_set |= jumps;
         self.must_poll |= jumps || is_notable(step);
         if !is_notable(step) {
             return None;
@@ -281,5 +283,27 @@ impl SteadyClock {
         };
         let time_ahead = ahead(self.time(now.monotonic), now.wall);
         ClockConcerns { offsets, step, time_ahead: is_notable(time_ahead).then_some(time_ahead) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::paxos::LeaderId;
+
+    #[test]
+    fn a_new_primary_whose_time_has_jumped_does_not_take_the_old_time_from_a_follower() {
+        let hour = Duration::from_secs(3600);
+        let start = Now { monotonic: Instant::now(), wall: 1000 * hour };
+        let mut primary = SteadyClock::new(start, None);
+
+        let now = Now { monotonic: start.monotonic + CHECK_INTERVAL, wall: start.wall - hour };
+        primary.check(now, Duration::ZERO, |_| true);
+        assert_eq!(primary.time(now.monotonic), now.wall);
+
+        let question = primary.poll(true, now).unwrap();
+        let answer = Clocks { question, wall: now.wall, time: Some(start.wall) };
+        primary.on_answer(Party::Leader(LeaderId(1)), false, answer, now);
+        assert_eq!(primary.time(now.monotonic), now.wall);
     }
 }
