@@ -254,6 +254,10 @@ impl Script {
         self.narrow.insert(place, bytes);
     }
 
+    pub(super) fn slow_down(&mut self, member: usize, sync: Duration) {
+        self.slow_down_until(member, sync, None);
+    }
+
     pub(super) fn repair(&mut self, links: &[Link]) {
         self.links.repair(links, 100);
     }

@@ -24,6 +24,15 @@ pub struct Disk {
     _held: Option<Arc<()>>,
 }
 
+/// A fault that slows a disk down. The disk must know its end, because a background thread does all its syncs ahead of
+/// the cluster's time.
+#[derive(Clone, Copy, Debug)]
+pub struct Slowness {
+    pub sync: Duration,
+    /// A sync that begins at this time of the machine's clock, or later, has the usual speed.
+    pub until: Duration,
+}
+
 #[derive(Clone, Debug, Default)]
 struct State {
     files: Vec<Contents>,
@@ -42,6 +51,7 @@ struct State {
     /// The number of system calls so far, including failed calls.
     calls: usize,
     sync_takes: Option<(VirtualClock, Duration)>,
+    slowness: Option<Slowness>,
     /// The time that the reader of a snapshot needs for each KiB.
     snapshot_takes: Duration,
     /// No sync returns before the clock shows this time.
@@ -307,6 +317,10 @@ impl Disk {
 
     pub fn syncs_take(&self, clock: &VirtualClock, time: Duration) {
         locked(&self.state).sync_takes = Some((clock.clone(), time));
+    }
+
+    pub fn set_slowness(&self, slowness: Option<Slowness>) {
+        locked(&self.state).slowness = slowness;
     }
 
     /// Lets each KiB of a snapshot take its reader this time, on the clock of [`syncs_take`](Self::syncs_take).
@@ -613,7 +627,8 @@ impl Medium for DiskFile {
             if failed { Err(io::Error::other("the disk has failed")) } else { state.call() };
         if let Some((clock, time)) = &state.sync_takes {
             clock.pass_until(state.stalls_until);
-            clock.pass(*time);
+            let slowness = state.slowness.filter(|slow| clock.time_of_thread() < slow.until);
+            clock.pass(slowness.map_or(*time, |slow| slow.sync));
         }
         let fault = state.fault;
         let file = state.contents(self.file)?;

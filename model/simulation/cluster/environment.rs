@@ -74,8 +74,12 @@ impl VirtualClock {
 
     /// Like [`pass`](Self::pass), up to a time that may be past already.
     pub fn pass_until(&self, end: Duration) {
-        let now = self.beside().unwrap_or_else(|| self.elapsed());
-        self.pass(end.saturating_sub(now));
+        self.pass(end.saturating_sub(self.time_of_thread()));
+    }
+
+    /// Returns how far the thread whose work is being done has got.
+    pub fn time_of_thread(&self) -> Duration {
+        self.beside().unwrap_or_else(|| self.elapsed())
     }
 
     /// Does the work of a background thread that has got as far as the time `from`. Returns the time at which it is done.

@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use super::agenda::Due;
+use super::disk::Slowness;
 use super::environment::Time;
 use super::exit::{Cause, Exit};
 use super::member::{Launch, Standing, StartOptions};
@@ -192,12 +193,14 @@ impl Cluster {
         }
     }
 
-    /// Lets each sync of a member take this long, until [`speed_up`](Self::speed_up).
-    pub fn slow_down(&mut self, member: usize, sync: Duration) {
+    /// Lets each sync of a member take this long, until [`speed_up`](Self::speed_up). `end` is the time of that
+    /// call, if it is known.
+    pub fn slow_down_until(&mut self, member: usize, sync: Duration, end: Option<Time>) {
         let member = &mut self.members[member];
         member.slow_until = Time::MAX;
-        for role in &member.roles {
-            role.disk.syncs_take(&role.clock, sync);
+        let until = end.map_or(Duration::MAX, |end| member.local(end));
+        for disk in member.disks() {
+            disk.set_slowness(Some(Slowness { sync, until }));
         }
     }
 
@@ -206,7 +209,7 @@ impl Cluster {
         let member = &mut self.members[member];
         member.slow_until = self.now;
         for role in &member.roles {
-            role.disk.syncs_take(&role.clock, member.machine.sync);
+            role.disk.set_slowness(None);
             if let Some(running) = &role.running {
                 member.slow_until = member.slow_until.max(running.free_at);
             }

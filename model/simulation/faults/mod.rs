@@ -184,7 +184,10 @@ impl Faults {
             Fault::Cut(links, percent) => cluster.links.cut(&links, percent),
             Fault::Noise(noise) => cluster.links.noise = noise,
             Fault::Flood(member, datagrams) => cluster.flood(member, datagrams),
-            Fault::Slow(member, sync) => cluster.slow_down(member, sync),
+            Fault::Slow(member, sync) => {
+                let planned = &self.planned[number];
+                cluster.slow_down_until(member, sync, (!planned.stays).then(|| planned.ends_at()));
+            }
             Fault::Stall => cluster.stall(self.planned[number].ends_at() - cluster.now()),
             Fault::Full(member) => cluster.fill_disks(member, true),
             Fault::NoSnapshots(member) => {
