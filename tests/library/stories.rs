@@ -12,6 +12,7 @@ use crate::membership::party::RoleKind;
 use crate::model::paxos::mutants::mutant;
 use crate::model::simulation::Options;
 use crate::model::simulation::clients::administrator::Plan;
+use crate::model::simulation::clients::client::Pace;
 use crate::model::simulation::cluster::disk::Disk;
 use crate::model::simulation::cluster::links::Noise;
 use crate::model::simulation::cluster::machines::{Features, Program};
@@ -304,6 +305,24 @@ fn a_follower_that_is_cut_off_from_the_primary_reads_through_another() {
         assert!(cluster.leader(2).learner().first_unchosen() >= end);
         assert_eq!(cluster.primary(), 0);
     }
+}
+
+#[test]
+fn a_follower_catches_up_from_a_relay_that_still_applies_its_own_backlog() {
+    let mut cluster = Script::new(members(3));
+    cluster.settings.has_readers = true;
+    cluster.elect(0);
+    wait_until_all_know_each_other(&mut cluster);
+    cluster.separate(0, 2);
+    cluster.members[1].machine.apply = 100 * MILLI;
+    cluster.add_client(Pace { at_once: 40, commands: 40, pause: MILLI, ..Pace::PROBE });
+    cluster.until(|cluster| cluster.done().count() == 40);
+
+    let end = cluster.leader(2).learner().first_unchosen();
+    let order = order_view(&mut cluster, 2);
+    cluster.until(|cluster| cluster.leader(2).learner().first_unchosen() > end);
+    assert!(cluster.leader(1).learner().has_backlog());
+    cluster.until(|_| order.poll(Waker::noop()).is_ready());
 }
 
 /// A follower with a local read catches up by a snapshot that ends with a Close, and no decree follows.

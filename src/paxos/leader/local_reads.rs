@@ -4,8 +4,9 @@
 //! [read](super::reads), and names the end of its log. The follower answers once it has applied that much.
 //!
 //! A follower may be cut off from the primary alone. So if its client repeats the read, it asks the other followers to
-//! **relay** it. A relay treats the read as its own, and names the end of what it has applied then. If a relay answers
-//! before the primary does, the follower catches up from that relay. A relay asks only the primary, so no read circles.
+//! **relay** it. A relay treats the read as its own, and passes the answer on once it knows the log up to there. If a
+//! relay answers before the primary does, the follower catches up from that relay. A relay asks only the primary, so no
+//! read circles.
 //!
 //! The name of a read does not exist before its client asks. So any answer under this name is late enough, whichever
 //! leader has given it, and even if the follower has restarted since.
@@ -147,15 +148,21 @@ impl State {
             return;
         }
         let end = learner.first_unchosen();
-        let mut serve = |LocalRead { client, query, index, .. }: &LocalRead| {
+        own.retain(|LocalRead { client, query, index, .. }| {
             let is_due = index.is_some_and(|index| (step.rules.may_read)(end, index))
                 && (step.rules.is_readable)(executor.machine(), end);
             if is_due {
                 step.send(*client, answer(query.view(), end, executor, &mut Vec::new()));
             }
-            is_due
-        };
-        own.retain(|read| !serve(read));
-        relayed.retain(|_, read| !serve(read));
+            !is_due
+        });
+        // A relay does not wait for its own state machine. The two followers can then apply their backlogs side by side.
+        relayed.retain(|_, LocalRead { client, query, index, .. }| {
+            let Some(index) = index.filter(|index| *index <= learner.backlog_end()) else {
+                return true;
+            };
+            step.send(*client, answer(query.view(), end.max(index), executor, &mut Vec::new()));
+            false
+        });
     }
 }
