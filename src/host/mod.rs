@@ -52,6 +52,7 @@ mod outbox;
 pub mod prepared;
 pub mod readers;
 mod receive;
+pub mod relays;
 mod repeated_reads;
 pub mod replication;
 pub mod reporter;

@@ -13,6 +13,7 @@ use super::handover::Handover;
 use super::keep_alive::KeepAlive;
 use super::neighbour::Neighbour;
 use super::readers::Readers;
+use super::relays::Relays;
 use super::replication::Replication;
 use super::replication::references::Proposals;
 use super::replication::shared::{Common, Shared};
@@ -72,6 +73,7 @@ pub struct LeaderServices {
     /// Detects commands that panic on only some replicas; `None` for a leader without a data directory.
     pub divergence: Option<Divergence>,
     pub readers: Readers,
+    pub relays: Relays,
     pub digests: Digests,
     pub backlog: Backlog,
     pub handover: Handover,
@@ -88,6 +90,7 @@ impl<A, J> Prepared<A, J> {
                 snapshots: Snapshots::default(),
                 divergence: None,
                 readers: Readers::default(),
+                relays: Relays::default(),
                 digests: Digests::default(),
                 backlog: Backlog::default(),
                 handover: Handover::default(),

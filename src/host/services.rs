@@ -392,6 +392,7 @@ impl Services {
     ) -> bool {
         if let Some(leader) = &mut self.leader {
             leader.snapshots.hear(src, message, view);
+            leader.relays.hear(src, message, view);
         }
         self.replication.hear(src, message, view)
     }
@@ -490,6 +491,7 @@ impl Services {
         if let Some(leader) = &mut self.leader {
             leader.snapshots.pace_fetch(underway);
             leader.snapshots.route(view, out);
+            leader.relays.route(view, out);
         }
     }
 }

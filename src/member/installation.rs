@@ -20,6 +20,7 @@ use crate::host::handover::Handover;
 use crate::host::neighbour::Neighbour;
 use crate::host::prepared::{LeaderServices, Prepared, PreparedServices};
 use crate::host::readers::Readers;
+use crate::host::relays::Relays;
 use crate::host::snapshots::Snapshots;
 use crate::host::submitter::Submitter;
 use crate::host::submitter::clock_file::ClockFile;
@@ -238,6 +239,7 @@ impl<'a> Installation<'a> {
             snapshots: Snapshots::new(Snapshotter::new(folder), last),
             divergence: Some(divergence.buggified(self.environment.buggify())),
             readers: Readers::new(incarnation),
+            relays: Relays::default(),
             digests: Digests::new(&machine),
         };
         Ok((OnDisk::prototype(&machine), services, records))

@@ -11,7 +11,9 @@ use crate::host::prepared::Prepared;
 use crate::host::readers::{Desk, Readers, Wanted};
 use crate::membership::party::Party;
 use crate::model::simulation::cluster::environment::VirtualClock;
-use crate::paxos::{Answer, Ballot, Decree, Done, Instance, LeaderId, Limits, Message, Timing};
+use crate::paxos::{
+    Answer, Ballot, Command, Decree, Done, Instance, LeaderId, Limits, Message, Timing,
+};
 use crate::storage::journal::MemoryJournal;
 use crate::wire::me::Me;
 
@@ -91,6 +93,27 @@ fn a_heartbeat_repeats_no_request_while_pages_arrive() {
     assert_eq!(request(&mut peers, PRIMARY, heartbeat()), None);
     peers.wait(TIMEOUT);
     assert_eq!(request(&mut peers, PRIMARY, heartbeat()), Some(1..END));
+}
+
+#[test]
+fn a_follower_asks_for_no_relay_while_the_primary_answers_its_reads() {
+    let reads = |peers: &mut Peers, wait| {
+        peers.wait(wait);
+        let read = |message| match message {
+            Message::Request(read) => Some(read),
+            _ => None,
+        };
+        peers.said().into_iter().filter_map(read).collect::<Vec<_>>()
+    };
+    let is_relayed = |read: &Command| read.view().is_relayed_read();
+    let (mut peers, desk) = laggard();
+    let _order = desk.order(Wanted::Current);
+    let id = reads(&mut peers, Duration::ZERO)[0].id;
+    let done = Done { instance: Instance(END), position: 0, answer: Answer::Reply([].into()) };
+    peers.hear(PRIMARY, Message::Reply { id, done });
+
+    assert!(!reads(&mut peers, TIMEOUT).iter().any(is_relayed));
+    assert!(reads(&mut peers, 4 * TIMEOUT).iter().any(is_relayed));
 }
 
 #[test]
