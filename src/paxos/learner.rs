@@ -309,13 +309,23 @@ impl Learner {
     pub fn page(&self, from: Instance, until: Instance, bytes: usize) -> Block {
         self.prefix.page(from..if from < self.trimmed { from } else { until }, bytes)
     }
+
+    /// Like [`page`](Self::page), for decrees of the backlog. The page ends before any Close, because the decrees after
+    /// a Close are void.
+    pub(super) fn page_of_backlog(&self, from: Instance, until: Instance, bytes: usize) -> Block {
+        let until = until.min(self.backlog_end());
+        let mut backlog = self.beyond.entries(self.first_unchosen()..until);
+        let close = backlog.find(|(.., decree)| decree.is_some_and(|it| it.is_close()));
+        let until = close.map_or(until, |(instance, ..)| instance);
+        self.beyond.page(from..until.max(from), bytes)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::paxos::block::tests::decrees;
-    use crate::paxos::message::{LeaderId, Vote};
+    use crate::paxos::message::{Command, LeaderId, Vote};
     use crate::paxos::quorum::Quorums;
     use crate::paxos::rules::PAXOS;
     use stateright::actor::Id;
@@ -350,6 +360,21 @@ mod tests {
         count(&mut learner, 0, vote(4, 1));
         learner.end_at(Instance(1));
         assert_eq!((learner.get(Instance(3)), learner.end()), (None, Instance(1)));
+    }
+
+    #[test]
+    fn a_page_of_the_backlog_ends_before_a_gap_and_before_a_close() {
+        let mut learner = Learner::default();
+        let mut add = |instance, decree| {
+            learner.beyond.insert(Instance(instance), (), &Block::from_iter([decree]));
+            let page = |from, until| learner.page_of_backlog(Instance(from), Instance(until), 999);
+            [page(1, 9).len(), page(4, 9).len(), page(4, 0).len()]
+        };
+        for instance in [0, 1, 2] {
+            add(instance, Decree::Noop);
+        }
+        assert_eq!(add(4, Decree::Noop), [2, 0, 0]);
+        assert_eq!(add(3, Decree::Command(Command::close(b"", Instance(3)))), [2, 0, 0]);
     }
 
     proptest::proptest! {

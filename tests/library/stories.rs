@@ -318,11 +318,9 @@ fn a_follower_catches_up_from_a_relay_that_still_applies_its_own_backlog() {
     cluster.add_client(Pace { at_once: 40, commands: 40, pause: MILLI, ..Pace::PROBE });
     cluster.until(|cluster| cluster.done().count() == 40);
 
-    let end = cluster.leader(2).learner().first_unchosen();
     let order = order_view(&mut cluster, 2);
-    cluster.until(|cluster| cluster.leader(2).learner().first_unchosen() > end);
-    assert!(cluster.leader(1).learner().has_backlog());
     cluster.until(|_| order.poll(Waker::noop()).is_ready());
+    assert!(cluster.leader(1).learner().has_backlog());
 }
 
 /// A follower with a local read catches up by a snapshot that ends with a Close, and no decree follows.
