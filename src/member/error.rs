@@ -149,7 +149,12 @@ fn snapshot_advice(error: &SnapshotError) -> &'static str {
             "" => REMOVE,
             advice => advice,
         },
-        SnapshotError::Newer(_) | SnapshotError::Machine(_) | SnapshotError::Undecodable(_) => {
+        // The checksum of an unknown format cannot be checked, so a wrong bit may have made the version.
+        SnapshotError::Newer(_) => {
+            "; keep the file, and start the program that has written it, or a later one. If no later program has run here, \
+             the disk has damaged it: remove the file, and the leader fetches another from the others"
+        }
+        SnapshotError::Machine(_) | SnapshotError::Undecodable(_) => {
             "; keep the file, and start the program that has written it, or a later one"
         }
         SnapshotError::Foreign(_) => {

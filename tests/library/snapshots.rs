@@ -407,6 +407,15 @@ fn a_damaged_snapshot_is_fetched_again_after_a_pause() {
 }
 
 #[test]
+fn a_wrong_bit_that_makes_an_absurd_version_is_damage() {
+    let mut pair = Pair::new();
+    let (name, _) = pair.giver_disk.files().pop_first().unwrap();
+    pair.giver_disk.corrupt(&name, |bytes| bytes[6] ^= 4);
+    pair.run(5);
+    assert!(pair.giver.has_damaged_file(), "the sender is told");
+}
+
+#[test]
 fn a_failed_restore_is_forgotten_once_the_leader_has_caught_up_without_it() {
     let mut pair = Pair::new();
     pair.is_full.store(true, Ordering::Relaxed);

@@ -99,7 +99,7 @@ pub(super) fn read_from<N: DeserializeOwned>(
     let version =
         read(folder, name, 0, HEAD)?.strip_prefix(MAGIC).and_then(number).ok_or(Damaged)?;
     if version > VERSION {
-        return Err(SnapshotError::Newer(version));
+        return Err(SnapshotError::of_unknown_version(version));
     }
     let end = folder.length(name)?.saturating_sub(4);
     let count = number(&read(folder, name, end, end + 4)?);

@@ -575,6 +575,13 @@ pub enum SnapshotError {
     Outdated(#[from] Outdated),
 }
 
+impl SnapshotError {
+    /// Returns the error for a file whose version is above the known ones. No program will have such a high one as 256.
+    pub(super) fn of_unknown_version(version: u32) -> Self {
+        if version < 256 { SnapshotError::Newer(version) } else { SnapshotError::Damaged }
+    }
+}
+
 /// The part of a snapshot file before the state machine.
 #[derive(Debug, Serialize, Deserialize)]
 struct State<'a> {
@@ -666,7 +673,7 @@ impl SnapshotFile {
         let (version, length) = head.strip_prefix(MAGIC).ok_or(SnapshotError::Damaged)?.split_at(4);
         let version = version.try_into().map_or(0, u32::from_le_bytes);
         if version > VERSION {
-            return Err(SnapshotError::Newer(version));
+            return Err(SnapshotError::of_unknown_version(version));
         }
         let length = length.try_into().map_or(0, u64::from_le_bytes);
         let end = folder.length(name)?.checked_sub(DIGEST as u64);
