@@ -14,7 +14,7 @@ use crate::membership::party::Party;
 use crate::paxos::{Message, Stance};
 
 /// A follower asks for no relay until the primary has answered none of its reads for this long.
-const PATIENCE: Duration = Duration::from_millis(400);
+pub const PATIENCE: Duration = Duration::from_millis(400);
 
 #[derive(Debug, Default)]
 pub struct Relays {
