@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::keys::{Access, Quota};
+use super::sender;
+use crate::membership::party::Party;
 use crate::paxos::limits::MAX_DATAGRAM;
 
 /// The maximum size of all datagrams in a turn, in bytes. If the datagrams of a turn have at most this many bytes, the
@@ -27,5 +29,10 @@ impl Datagram {
     /// A datagram of a cluster without keys.
     pub fn new(from: SocketAddr, bytes: Vec<u8>) -> Self {
         Datagram { from, bytes, access: Access::Member, quota: None }
+    }
+
+    /// Returns true if a role of a member has sent this frame. A client may have the key of a member too.
+    pub fn is_of_member(&self) -> bool {
+        self.access == Access::Member && sender(&self.bytes).is_some_and(|it| it != Party::Client)
     }
 }

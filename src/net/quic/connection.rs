@@ -57,6 +57,8 @@ pub(super) struct Connection {
     pub(super) began: Instant,
     /// True once a role of a member has sent a frame. A client may have the key of a member too.
     pub(super) is_of_member: bool,
+    /// True if the peer has shown that other handshakes wait before this one.
+    pub(super) is_behind_others: bool,
     /// When the owner will next call [`on_alarm`](Self::on_alarm).
     pub(super) alarm: Option<Instant>,
     streams: Streams,
@@ -86,6 +88,7 @@ impl Connection {
             rank,
             began: now,
             is_of_member: false,
+            is_behind_others: false,
             alarm: None,
             streams: Streams::default(),
             wide: None,

@@ -37,6 +37,13 @@ pub fn is_initial(datagram: &[u8]) -> bool {
     matches!(*datagram, [first, 0, 0, 0, 1, ..] if first & (LONG_HEADER | PACKET_TYPE) == LONG_HEADER)
 }
 
+/// Returns true if a packet asks its receiver to dial again with a token. Only a member under load sends one.
+pub(super) fn is_retry(packet: &[u8]) -> bool {
+    packet
+        .first()
+        .is_some_and(|first| first & (LONG_HEADER | PACKET_TYPE) == LONG_HEADER | PACKET_TYPE)
+}
+
 /// Marks a stateless reset as a packet. It has random bytes in the place of a connection id.
 pub(super) fn mark_if_reset(packet: &mut [u8]) {
     if let [first, _, _, _, marked, ..] = packet

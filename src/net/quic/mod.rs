@@ -6,7 +6,7 @@
 //! | module | contents |
 //! | --- | --- |
 //! | this one | decides which frames go by QUIC |
-//! | [`connections`] | dials peers, and routes packets and frames to connections |
+//! | [`connections`] | dials peers, accepts others, and routes packets and frames to connections |
 //! | [`connection`], [`streams`] | one connection, and the frames in it |
 //! | [`queue`] | the frames that wait for a peer |
 //! | [`handshakes`], [`accepted`] | the limits for those who dial this socket |
@@ -108,10 +108,19 @@ impl Quic {
     }
 
     /// Returns true if frames to members go by QUIC.
-    fn dials(&self) -> bool {
-        let keys = self.settings.keyring.read();
-        let is_possible = keys.own.is_some() && self.settings.path >= MIN_PACKET;
-        keys.must_encrypt() || (is_possible && self.is_in_use.load(Relaxed))
+    pub fn dials(&self) -> bool {
+        let must_encrypt = self.settings.keyring.read().must_encrypt();
+        must_encrypt || (self.is_in_use.load(Relaxed) && self.can_dial())
+    }
+
+    /// Returns true if this socket has a key, and its network carries QUIC's packets.
+    pub fn can_dial(&self) -> bool {
+        self.settings.keyring.read().own.is_some() && self.settings.path >= MIN_PACKET
+    }
+
+    /// Returns true if this socket has ever dialled, or been dialled.
+    pub fn is_started(&self) -> bool {
+        self.connections.get().is_some()
     }
 
     /// Returns what the party at an address is to this socket. Only a member gets questions, and answers them.

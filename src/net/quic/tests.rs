@@ -520,6 +520,22 @@ fn many_clients_are_let_in_one_at_a_time_and_a_member_goes_first() {
 }
 
 #[test]
+fn only_a_client_behind_a_queue_waits_for_longer_than_a_second() {
+    let mut network = Network::new();
+    let member = network.member(1);
+    dial_at_once(&mut network, 100..200, member);
+    network.pass(10 * MILLI);
+    network.sockets.remove(&member);
+    network.pass(2 * SECOND);
+    let is_queued = |network: &Network, machine| {
+        network.sockets[&address(machine)].connections.is_queued_at(member, network.now)
+    };
+    assert!(!is_queued(&network, 131) && is_queued(&network, 199));
+    network.pass(SECOND);
+    assert!(!is_queued(&network, 199));
+}
+
+#[test]
 fn handshakes_from_forged_addresses_keep_nobody_out() {
     let mut network = Network::new();
     let member = network.member(1);

@@ -1,0 +1,93 @@
+//! Decides when a member is dialled, and dials it.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use quinn_proto::{ClientConfig, ConnectionHandle, ConnectionIdGenerator};
+use smallvec::SmallVec;
+
+use super::{Connections, MAX_PER_PEER, Peer};
+use crate::net::quic::Output;
+use crate::net::quic::connection::{Connection, DIAL_INTERVAL, Phase};
+use crate::net::quic::crypto::server_name;
+use crate::net::quic::queue::SendQueue;
+use crate::wire::keys::Key;
+
+impl Connections {
+    /// Dials a member, unless it has a good connection, or a recent dial is still under way.
+    pub(super) fn keep_connected(
+        &mut self,
+        address: SocketAddr,
+        now: Instant,
+        output: &mut dyn Output,
+    ) -> io::Result<()> {
+        let own_key = self.settings.keyring.read().own;
+        let key = own_key.ok_or_else(|| io::Error::other("there is no valid key"))?;
+        if let Some(peer) = self.peers.get_mut(&address) {
+            peer.is_member = true;
+        }
+        if let Some((handle, current)) = self.current(address) {
+            // After a rotation, the old key ends soon, and its connections with it.
+            let has_old_key = current.is_dialled() && current.key != Some(key);
+            if self.valid_key(current).is_none() {
+                self.drop_connection(handle, "the key is not valid", now, output);
+            } else if current.is_stale(now) {
+                self.drop_connection(handle, "the connection is idle", now, output);
+            } else if !has_old_key && !current.is_silent(self.silence(), now) {
+                return Ok(());
+            }
+        }
+        let is_recent_dial = |(_, dial): (_, &Connection)| match dial.phase {
+            Phase::Handshake if dial.has_heard_peer() => true,
+            Phase::Handshake | Phase::Failed => now < dial.began + DIAL_INTERVAL,
+            Phase::Established | Phase::Closed => false,
+        };
+        if self.connections_to(address).any(is_recent_dial) {
+            return Ok(());
+        }
+        self.dial(address, key, now, output)
+    }
+
+    fn dial(
+        &mut self,
+        address: SocketAddr,
+        key: Key,
+        now: Instant,
+        output: &mut dyn Output,
+    ) -> io::Result<()> {
+        let first_id = self.first_ids.generate_cid();
+        let mut config = ClientConfig::new(Arc::new(self.identities.client_config(&key)?));
+        config.transport_config(Arc::clone(&self.transport));
+        config.initial_dst_cid_provider(Arc::new(move || first_id));
+        let connected = self.endpoint.connect(now, config, address, &server_name(&key));
+        let (handle, quic) = connected.map_err(io::Error::other)?;
+        self.connections.insert(handle, Connection::new(quic, Some(key), first_id, now));
+        self.add_to_peer(address, handle, true, now, output);
+        self.flush(handle, now, output);
+        Ok(())
+    }
+
+    pub(super) fn add_to_peer(
+        &mut self,
+        address: SocketAddr,
+        handle: ConnectionHandle,
+        is_member: bool,
+        now: Instant,
+        output: &mut dyn Output,
+    ) {
+        let peer = self.peers.entry(address).or_insert_with(|| Peer {
+            connections: SmallVec::new(),
+            current: None,
+            queue: SendQueue::new(Arc::clone(&self.queued_bytes)),
+            is_member,
+        });
+        peer.connections.push(handle);
+        if peer.connections.len() > MAX_PER_PEER
+            && let Some(&oldest) = peer.connections.iter().find(|it| Some(**it) != peer.current)
+        {
+            self.drop_connection(oldest, "there is a newer connection", now, output);
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! Routes received packets to their connections, and lets new connections in.
+
+use std::net::SocketAddr;
+use std::time::Instant;
+
+use quinn_proto::{
+    ConnectionError, ConnectionHandle, ConnectionIdGenerator, DatagramEvent, Incoming, Transmit,
+};
+
+use super::Connections;
+use crate::net::quic::config::{MAX_PACKET, MIN_PACKET};
+use crate::net::quic::connection::{Connection, HANDSHAKE_TIMEOUT, Phase};
+use crate::net::quic::handshakes::{self, Source};
+use crate::net::quic::ids::{is_initial, is_retry, mark_if_reset};
+use crate::net::quic::{Event, Output};
+use crate::wire::datagram::Datagram;
+
+impl Connections {
+    fn source(&self, from: SocketAddr) -> Source {
+        if self.is_member(from) { Source::Member(from) } else { Source::Machine(from.ip()) }
+    }
+
+    /// Gives a packet to its connection, and returns that. Returns `None` if there is no such connection.
+    pub(super) fn route(
+        &mut self,
+        from: SocketAddr,
+        packet: &[u8],
+        now: Instant,
+        output: &mut dyn Output,
+    ) -> Option<ConnectionHandle> {
+        // A small packet begins no handshake. A few bytes of a huge one would keep all of it in memory.
+        let may_begin = is_initial(packet) && packet.len() >= MIN_PACKET;
+        if packet.len() > MAX_PACKET
+            || (may_begin && !self.handshakes.allows_initial(self.source(from), now))
+        {
+            output.report(from, Event::Dropped);
+            return None;
+        }
+        self.buffer.clear();
+        match self.endpoint.handle(now, from, None, None, packet.into(), &mut self.buffer) {
+            Some(DatagramEvent::ConnectionEvent(handle, event)) => {
+                let connection = self.connections.get_mut(&handle)?;
+                // A machine with several addresses may answer from another one than was dialled. QUIC would drop that.
+                if connection.peer() != from {
+                    let peer = connection.peer();
+                    return if connection.is_dialled() {
+                        self.route(peer, packet, now, output)
+                    } else {
+                        None
+                    };
+                }
+                connection.quic.handle_event(event);
+                connection.new_packets += 1;
+                connection.is_behind_others |= is_retry(packet);
+                return Some(handle);
+            }
+            Some(DatagramEvent::NewConnection(incoming)) => self.on_incoming(incoming, now, output),
+            Some(DatagramEvent::Response(response)) => {
+                self.respond(&response, output);
+                output.report(from, Event::Dropped);
+            }
+            None if is_initial(packet) => {}
+            None => output.report(from, Event::Dropped),
+        }
+        None
+    }
+
+    /// Sends what the endpoint has written to the buffer.
+    fn respond(&mut self, response: &Transmit, output: &mut dyn Output) {
+        mark_if_reset(&mut self.buffer);
+        output.transmit(response.destination, &self.buffer, response.size);
+    }
+
+    fn on_incoming(&mut self, incoming: Incoming, now: Instant, output: &mut dyn Output) {
+        // Only we choose such ids. So this is a late packet of a connection that is gone, and no new one.
+        if self.first_ids.validate(incoming.orig_dst_cid()).is_ok() {
+            return self.endpoint.ignore(incoming);
+        }
+        let from = incoming.remote_address();
+        let unwanted = if !incoming.remote_address_validated()
+            && self.handshakes.needs_validation(self.accepted.unfinished())
+        {
+            match self.endpoint.retry(incoming, &mut self.buffer) {
+                Ok(retry) => return self.respond(&retry, output),
+                Err(error) => Some(error.into_incoming()),
+            }
+        } else {
+            self.handshakes.push(handshakes::Waiting { incoming, since: now }, self.source(from))
+        };
+        if let Some(incoming) = unwanted {
+            self.endpoint.ignore(incoming);
+            output.report(from, Event::Dropped);
+        }
+    }
+
+    /// Begins the next handshake whose other side still waits for it.
+    pub(super) fn accept_next(&mut self, now: Instant, output: &mut dyn Output) {
+        let incoming = loop {
+            match self.handshakes.pop() {
+                Some(next) if now < next.since + HANDSHAKE_TIMEOUT => break next.incoming,
+                Some(late) => self.endpoint.ignore(late.incoming),
+                None => return,
+            }
+        };
+        let from = incoming.remote_address();
+        let rank = *incoming.orig_dst_cid();
+        self.buffer.clear();
+        match self.endpoint.accept(incoming, now, &mut self.buffer, None) {
+            Ok((handle, quic)) => {
+                let has_hello = quic.crypto_session().handshake_data().is_some();
+                self.connections.insert(handle, Connection::new(quic, None, rank, now));
+                // Our first message fits into one packet. With a second, the costly work would not wait for its turn.
+                if !has_hello {
+                    self.forget(handle);
+                    return output.report(from, Event::Dropped);
+                }
+                if let Some(oldest) = self.accepted.on_begun(handle) {
+                    self.forget(oldest);
+                }
+                self.flush(handle, now, output);
+            }
+            Err(error) => {
+                let is_refusal = matches!(error.cause, ConnectionError::TransportError(_));
+                match error.response {
+                    Some(response) if is_refusal => {
+                        self.respond(&response, output);
+                        output.report(from, Event::Unauthenticated);
+                    }
+                    _ => output.report(from, Event::Dropped),
+                }
+            }
+        }
+    }
+
+    /// Appends the frames that packets have completed, if the key of their connection is still valid.
+    pub(super) fn on_packets(
+        &mut self,
+        handle: ConnectionHandle,
+        frames: &mut Vec<Datagram>,
+        now: Instant,
+        output: &mut dyn Output,
+    ) {
+        let arrived = self.poll(handle, now, output);
+        let Some(connection) = self.connections.get(&handle) else { return };
+        let from = connection.peer();
+        let Some((access, quota)) = self.valid_key(connection).filter(|_| !arrived.is_empty())
+        else {
+            return self.flush(handle, now, output);
+        };
+        let may_wait = connection.may_delay_acknowledgement()
+            && self.peers.get(&from).is_none_or(|peer| peer.queue.bytes() == 0);
+        let mut is_of_member = false;
+        for bytes in arrived {
+            self.note_size(&bytes, now);
+            let frame = Datagram { from, bytes, access, quota: quota.clone() };
+            is_of_member |= frame.is_of_member();
+            frames.push(frame);
+        }
+        if let Some(connection) = self.connections.get_mut(&handle) {
+            connection.is_of_member |= is_of_member;
+            if !connection.is_of_member && !connection.is_dialled() {
+                connection.forget_pauses(now);
+            }
+        }
+        self.follow_peer(handle, now);
+        if may_wait {
+            self.set_alarm(handle, now);
+        } else {
+            self.flush(handle, now, output);
+        }
+    }
+
+    /// Moves to a connection on which the peer sends, if that is better than the current one.
+    fn follow_peer(&mut self, handle: ConnectionHandle, now: Instant) {
+        let Some(connection) = self.connections.get(&handle) else { return };
+        let address = connection.peer();
+        let is_better = self.current(address).is_none_or(|(_, current)| {
+            let have_crossed = current.is_dialled() != connection.is_dialled();
+            (have_crossed && current.rank < connection.rank)
+                || current.is_silent(self.silence(), now)
+        });
+        if is_better
+            && connection.phase == Phase::Established
+            && let Some(peer) = self.peers.get_mut(&address)
+        {
+            peer.current = Some(handle);
+        }
+    }
+}
