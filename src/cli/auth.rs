@@ -118,7 +118,7 @@ struct Overlap {
 
 #[derive(Debug, Parser)]
 struct Encryption {
-    /// Let the holders of the new keys encrypt all their traffic, with QUIC. They and all members need synod 0.1.4.
+    /// Refuse all traffic with the new keys that is not encrypted. Their holders and all members need synod 0.1.4.
     /// The successor of an encrypted key is always encrypted.
     #[arg(long)]
     encrypted: bool,

@@ -73,7 +73,7 @@ pub(super) struct Layout {
     /// Create no keys. Whoever can listen to the network can then write to the cluster.
     #[arg(long)]
     no_keys: bool,
-    /// Encrypt all traffic, with QUIC. Clients before synod 0.1.4 cannot use such a cluster.
+    /// Refuse requests that are not encrypted. Clients before synod 0.1.4 cannot use such a cluster.
     #[arg(long, conflicts_with = "no_keys")]
     encrypted: bool,
     #[arg(skip)]

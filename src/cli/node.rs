@@ -14,7 +14,7 @@ use super::output::{Exit, Verdict, announce, fail, fail_by, warn};
 use super::{Application, logging, metrics};
 use crate::config::{ClusterConfig, MemberConfig};
 use crate::member::{Conditions, FailedRole, Member, MemberError, RunningRole};
-use crate::membership::VERSION;
+use crate::membership::NEWEST_VERSION;
 use crate::net::lossy::Losses;
 use crate::system::signals::{Signalled, on_signals};
 use crate::web::hosts::host_name;
@@ -120,9 +120,9 @@ impl Args {
     fn speaks(&self) -> u8 {
         #[cfg(feature = "lab")]
         if self.made_up_version {
-            return VERSION + 1;
+            return NEWEST_VERSION + 1;
         }
-        VERSION
+        NEWEST_VERSION
     }
 }
 

@@ -93,7 +93,6 @@ impl Backup<'_> {
         let lock = file.try_clone().map_err(failed)?;
         let time = (self.within(), net.now());
         let download = Download::new((&leader.member, *below), (path, Box::new(file)), time);
-        let download = download.over(&net);
         let fetched = fetch(download, &net, &mut inbox, leader, &mut progress);
         let saved = fetched.and_then(|()| {
             let_read(&lock);
@@ -173,6 +172,8 @@ fn fetch(
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<(), BackupError> {
     while !download.is_whole() {
+        // Only the first answer may tell whether the cluster speaks QUIC.
+        download = download.over(net);
         if let Some(question) = download.next_question(net.now())? {
             ask(net, leader.party, &question)?;
         }

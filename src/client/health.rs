@@ -31,8 +31,8 @@ pub struct Health {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
     /// The topic of the finding: "quorum", "primary", "histories", "stranger", "silent", "waits", "behind", "votes",
-    /// "snapshots", "disk", "refused", "store", "state", "clock", "writes" or "application". A topic that only a later
-    /// version knows is "member".
+    /// "snapshots", "disk", "refused", "store", "state", "clock", "writes", "encryption" or "application". A topic that
+    /// only a later version knows is "member".
     pub about: &'static str,
     /// The state that the cluster would have if this were the only finding.
     pub state: State,

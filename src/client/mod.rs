@@ -11,6 +11,7 @@ mod confirmation;
 pub mod cursor;
 pub mod driver;
 pub mod health;
+mod negotiation;
 pub mod net;
 pub mod status_client;
 

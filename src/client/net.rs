@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Wake, Waker};
 use std::time::Instant;
 
+use super::negotiation::Negotiation;
 use crate::config::resolver::{keep_placed, place};
 use crate::config::{Address, ClusterConfig};
 use crate::env::Environment;
@@ -17,6 +18,7 @@ use crate::membership::Membership;
 use crate::membership::party::Party;
 use crate::net::local::{ClientEnd, LocalLink};
 use crate::net::pump::{Received, Source};
+use crate::net::quic::{FIRST_VERSION, Quic};
 use crate::net::udp::{Udp, canonical};
 use crate::net::waiter::Waiter;
 use crate::paxos::Invariants;
@@ -27,7 +29,7 @@ use crate::wire::fragments::Assembly;
 use crate::wire::gossip::GossipMessage;
 use crate::wire::keys::{Access, Keyring, Quota};
 use crate::wire::me::Me;
-use crate::wire::{Header, Kind, OpenedDatagram, Width, WireError};
+use crate::wire::{Header, Kind, OpenedDatagram, Width, WireError, encode_one};
 
 /// [`Net::receive_arrived`] reads at most this often, and at most [`BATCH_BYTES`], so that a flood cannot stop timers.
 const MAX_READS: usize = 4096;
@@ -57,8 +59,9 @@ pub(crate) trait Link: Debug + Send + Sync {
         received.admit_all(buffer, frames);
     }
 
-    fn uses_quic(&self) -> bool {
-        false
+    /// The QUIC side of the socket; `None` if it only has plain datagrams.
+    fn quic(&self) -> Option<&Quic> {
+        None
     }
 
     /// Returns true if a member is known to be alive, and has not had time for this client's handshake yet.
@@ -112,8 +115,8 @@ impl Link for Socket {
         self.udp.admit(received, buffer, frames);
     }
 
-    fn uses_quic(&self) -> bool {
-        self.udp.keyring().read().must_encrypt()
+    fn quic(&self) -> Option<&Quic> {
+        Some(self.udp.quic())
     }
 
     fn is_queued_at(&self, member: Party) -> bool {
@@ -153,6 +156,17 @@ pub(crate) struct Net {
     config: ClusterConfig,
     /// The members of the configuration, or those of a later epoch that a leader has told of.
     members: Mutex<Membership>,
+    /// `None` if the key and the file tell whether to use QUIC.
+    negotiation: Option<Negotiation>,
+}
+
+/// Switches a link to QUIC if the members of this epoch speak it. It never switches back.
+fn follow_version(link: &dyn Link, members: &Membership) {
+    if members.version >= FIRST_VERSION
+        && let Some(quic) = link.quic()
+    {
+        quic.set_versions(members.version, members.version);
+    }
 }
 
 /// Ends the wait for a datagram.
@@ -232,7 +246,12 @@ impl Net {
         config: &ClusterConfig,
         environment: Environment,
     ) -> Self {
-        let members = Mutex::new(config.listed());
+        let members = config.listed();
+        follow_version(&*link, &members);
+        let is_undecided = link.quic().is_some_and(|quic| quic.can_dial() && !quic.dials());
+        // A system without random numbers fails soon, when the client needs a number for itself.
+        let token = || environment.unique().unwrap_or_default() as u64;
+        let negotiation = is_undecided.then(|| Negotiation::new(token()));
         let me = Me::new(Party::Client, Arc::new(config.identity()));
         let link = link.into();
         Net {
@@ -242,7 +261,8 @@ impl Net {
             path: config.path(),
             me,
             config: config.clone(),
-            members,
+            members: Mutex::new(members),
+            negotiation,
         }
     }
 
@@ -264,7 +284,38 @@ impl Net {
                     .filter_map(|role| Some((role.party, self.config.address(role)?)))
                     .collect(),
             );
+            follow_version(&*self.link, &later);
             *members = later;
+        }
+    }
+
+    /// Ends the negotiation if this frame answers its question, and then returns true.
+    fn ends_negotiation(&self, frame: &OpenedDatagram) -> bool {
+        let (Some(negotiation), opened) = (&self.negotiation, frame.opened()) else { return false };
+        if opened.kind != Kind::Gossip || !self.me.is_of_cluster(&opened.header) {
+            return false;
+        }
+        let Some(answer) = opened.message().ok().filter(|it| negotiation.is_answered_by(it)) else {
+            return false;
+        };
+        if let Some(members) = answer.epoch.and_then(|epoch| Membership::of(&epoch, false)) {
+            follow_version(&*self.link, &members);
+        }
+        for (to, frame) in negotiation.end(self.now()) {
+            // Its sender repeats a frame that is lost.
+            let _ = self.link.send(to, &frame);
+        }
+        true
+    }
+
+    /// Sends a frame over the link, or holds it back until the negotiation has ended.
+    fn send_over_link(&self, to: Party, frame: &[u8]) -> io::Result<()> {
+        match self.negotiation.as_ref().and_then(|it| it.hold(to, frame, || self.now())) {
+            None => self.link.send(to, frame),
+            Some(question) => {
+                let question = encode_one(self.me.header(Party::Client, 0), &question);
+                self.link.send(to, &question.map_err(io::Error::other)?)
+            }
         }
     }
 
@@ -324,7 +375,7 @@ impl Net {
     }
 
     pub(crate) fn uses_quic(&self) -> bool {
-        self.link.uses_quic()
+        self.link.quic().is_some_and(Quic::dials)
     }
 
     /// See [`Link::is_queued_at`].
@@ -378,7 +429,7 @@ impl Net {
             Some(local) => local.send((to, self.members().epoch.number), frame),
             None => None,
         };
-        match in_memory.unwrap_or_else(|| self.link.send(to, frame)) {
+        match in_memory.unwrap_or_else(|| self.send_over_link(to, frame)) {
             Ok(()) => SendResult::Sent,
             Err(error) if is_full(&error) => SendResult::Full,
             Err(error) => {
@@ -429,10 +480,11 @@ impl Net {
         let Some(datagram) = inbox.came.pop_front() else { return Ok(None) };
         let from = datagram.from;
         let frame = self.complete(&mut inbox.assembly, datagram);
-        Ok(frame.unwrap_or_else(|error| {
+        let frame = frame.unwrap_or_else(|error| {
             tracing::debug!(%from, %error, "malformed datagram");
             None
-        }))
+        });
+        Ok(frame.filter(|frame| !self.ends_negotiation(frame)))
     }
 
     /// Moves the datagrams that have arrived to the inbox, without waiting. It may use up a [`wake`](Self::wake).

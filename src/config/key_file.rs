@@ -441,6 +441,6 @@ mod tests {
         let keyring = Arc::new(crate::wire::keys::Keyring::default());
         keyring.set(file.at(at(9)));
         let member = crate::wire::authenticator::Authenticator::new(keyring, 1, true);
-        assert!(member.key_for(Some(([127, 0, 0, 1], 9).into())).is_err());
+        assert!(member.key_for(Some(([127, 0, 0, 1], 9).into()), false).is_err());
     }
 }

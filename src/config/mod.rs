@@ -39,7 +39,7 @@ use crate::wire::fragments::LEAST_PATH;
 /// The configuration of a cluster, as read from its file and checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterConfig {
-    /// The id of the cluster: 128 random bits, drawn by `synod init`.
+    /// The id of the cluster: `synod init` draws it at random.
     pub id: ClusterId,
     /// The name of the cluster, for display.
     pub cluster: String,

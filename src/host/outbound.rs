@@ -69,6 +69,8 @@ enum Socket {
     Listening,
     /// Any socket. The transport keeps the ticket, if there is one, while the message is on its way.
     Any(Option<Ticket>),
+    /// See [`Transport::probe`].
+    OfProbe,
 }
 
 impl<T: Transport, J: Journal> Outbound<T, J> {
@@ -144,7 +146,7 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
                     (encode_one(addressed, handshake), Socket::Listening)
                 }
                 Parcel::Gossip(gossip) => (encode_one(unaddressed, gossip), Socket::Listening),
-                Parcel::Probe(gossip) => (encode_one(unaddressed, gossip), any),
+                Parcel::Probe(gossip) => (encode_one(unaddressed, gossip), Socket::OfProbe),
                 // A notice (an error reply) goes to senders outside the cluster. Leave the cluster's id out of its
                 // header, or they could use the id to forge messages of members.
                 Parcel::Notice(to, notice) => {
@@ -229,6 +231,7 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
         let deliver = |frame: Vec<u8>| {
             self.local_clients.send(to, &frame).unwrap_or_else(|| match socket {
                 Socket::Listening => self.transport.ask(to, &frame),
+                Socket::OfProbe => self.transport.probe(to, &frame),
                 Socket::Any(None) => self.transport.send(to, &frame),
                 Socket::Any(Some(ticket)) => self.transport.send_with_ticket(to, &frame, ticket),
             })
@@ -277,6 +280,10 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
     /// See [`Transport::round_trip`].
     pub(super) fn round_trip(&self, to: Id) -> Option<Duration> {
         self.transport.round_trip(to)
+    }
+
+    pub(super) fn readable_traffic(&self) -> Option<String> {
+        self.transport.readable_traffic()
     }
 
     pub(super) fn set_versions(&self, in_use: u8, newest: u8) {

@@ -11,7 +11,9 @@ use super::keep_alive::LastStatus;
 use super::outbox::Parcel;
 use crate::net::udp::Transport;
 use crate::paxos::{Ballot, Stance};
-use crate::status::{Noticed, Report, RoleFinding, RoleStatus, Status, StatusRequest, Versions};
+use crate::status::{
+    HealthState, Noticed, Report, RoleFinding, RoleStatus, Status, StatusRequest, Versions, topic,
+};
 use crate::storage::journal::Journal;
 
 /// The age at which the status for the keep-alive is renewed.
@@ -72,6 +74,12 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let view = self.core.view();
         let mut noticed = self.telemetry.noticed(&self.latency, &self.silence, view);
         noticed.findings.extend(findings_of_services);
+        if view.leader().is_some()
+            && let Some(words) = self.outbound.readable_traffic()
+        {
+            let state = HealthState::Healthy;
+            noticed.findings.push(RoleFinding::new(topic::ENCRYPTION, "readable", state, words));
+        }
         noticed.refused = self.services.refused_peers();
         noticed.concerns = self.services.concerns(view);
         noticed

@@ -18,8 +18,8 @@ use super::stop::Stop;
 use super::submitter::Submitter;
 use super::view::{Soundness, View};
 use crate::config::ClusterConfig;
+use crate::membership::MemberRole;
 use crate::membership::party::Party;
-use crate::membership::{MemberRole, VERSION};
 use crate::model::simulation::cluster::disk::Disk;
 use crate::model::simulation::cluster::environment::VirtualClock;
 use crate::paxos::machine::Skipped;
@@ -272,13 +272,14 @@ fn divergence_holds_the_reply_to_a_panic_until_the_other_leaders_have_panicked_t
 #[test]
 fn gossip_upgrades_once_all_roles_speak_the_next_version_and_stops_a_role_that_does_not() {
     let mut bench = Bench::primary(Sum::<1>::default());
-    bench.core.me.speaks = VERSION + 1;
+    let old = bench.core.me.membership().version;
+    bench.core.me.speaks = old + 1;
     let mut gossip = Gossip::new(Box::new(Disk::default()), DiskId::FOUNDER, bench.core.view().now);
     let (address, roles) = (([10, 0, 0, 1], 9).into(), bench.core.me.membership().roles.clone());
     let mut closes = Vec::new();
     for role in &roles[1..] {
         assert!(closes.is_empty(), "{} has not spoken yet", role.name());
-        let (speaks, reached, disk) = (VERSION + 1, Some(0), role.disk);
+        let (speaks, reached, disk) = (old + 1, Some(0), role.disk);
         let told = GossipMessage { role: role.name(), disk, speaks, reached, ..Default::default() };
         let out =
             bench.call(|view, out| gossip.hear(address, role.party, &told, Vec::new, view, out));
@@ -286,8 +287,8 @@ fn gossip_upgrades_once_all_roles_speak_the_next_version_and_stops_a_role_that_d
     }
     closes.into_iter().chain([Input::Timer(Timer::Propose)]).for_each(|input| bench.step(input));
     let next = Gossip::news_of_actor(bench.core.view()).unwrap();
-    assert_eq!((next.epoch.number, next.version), (1, VERSION + 1));
-    bench.core.me.speaks = VERSION;
+    assert_eq!((next.epoch.number, next.version), (1, old + 1));
+    bench.core.me.speaks = old;
     assert!(matches!(gossip.adopt(next, bench.core.view()), Err(Stop::OldProtocol { .. })));
 }
 

@@ -38,7 +38,7 @@ use crate::env::{Environment, LONGEST};
 use crate::host::prepared::Prepared;
 use crate::host::readers::Desk;
 use crate::host::reporter::Reporter;
-use crate::membership::VERSION;
+use crate::membership::NEWEST_VERSION;
 use crate::membership::party::RoleKind;
 use crate::net::local::LocalLink;
 use crate::net::lossy::{Losses, Lossy};
@@ -142,7 +142,7 @@ impl Member {
         machine: &AnyStateMachine,
         conditions: &Conditions,
     ) -> Result<Self, MemberError> {
-        Member::start_speaking(config, base, name, machine, conditions, VERSION)
+        Member::start_speaking(config, base, name, machine, conditions, NEWEST_VERSION)
     }
 
     /// Starts a member that speaks the protocol up to this version. Experiments make up a next version.

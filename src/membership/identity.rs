@@ -21,19 +21,36 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use super::NEWEST_VERSION;
 use super::party::Party;
 use crate::env::{Random, SystemRandom};
 use crate::paxos::{AcceptorId, LeaderId};
 
 /// The random id of a cluster. The command `synod init` draws this id, so two clusters have different ids even if their
 /// names are equal.
+///
+/// The last ten digits of a drawn id are not random. They name the version of the protocol with which the cluster
+/// begins, so all members agree on it, and older clients can still read the file. Any other id stands for version 7.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub u128);
+
+/// Precedes the version in an id. One in four billion of the ids that older programs have drawn has it too.
+const VERSION_MARK: u32 = u32::from_be_bytes(*b"syno");
 
 impl ClusterId {
     /// Draws a new random id from the operating system.
     pub fn draw() -> io::Result<Self> {
-        SystemRandom.unique().map(ClusterId)
+        Ok(ClusterId(SystemRandom.unique()?).with_first_version(NEWEST_VERSION))
+    }
+
+    pub(crate) fn with_first_version(self, version: u8) -> Self {
+        ClusterId(self.0 & !0xff_ffff_ffff | u128::from(VERSION_MARK) << 8 | u128::from(version))
+    }
+
+    /// The version of the protocol in epoch 0.
+    pub(crate) fn first_version(self) -> u8 {
+        let is_marked = (self.0 >> 8) as u32 == VERSION_MARK;
+        if is_marked { super::VERSION.max(self.0 as u8) } else { super::VERSION }
     }
 
     /// The first eight hexadecimal digits of the id, for display.
@@ -511,6 +528,7 @@ mod tests {
     fn ids_are_drawn_and_read_again() {
         let id = ClusterId::draw().unwrap();
         assert_ne!(id, ClusterId::draw().unwrap());
+        assert_eq!((id.first_version(), ClusterId(id.0 ^ 1 << 8).first_version()), (8, 7));
         assert_eq!(id.to_string().parse(), Ok(id));
         for bad in ["", "12", "+0000000000000000000000000000001", &"g".repeat(32), &"1".repeat(33)]
         {

@@ -17,9 +17,12 @@ use crate::codec;
 use crate::paxos::limits::MAX_COMMAND;
 use crate::paxos::{DiskId, Epoch, LeaderId, Participant, Quorums, Roster};
 
-/// The version of the protocol between members. A cluster keeps the version of its epoch, so a later program must
-/// still speak this one, in frames and in files, until all members speak the next.
+/// The oldest version of the protocol between members that this program speaks. A cluster keeps the version of its
+/// epoch, so a later program must still speak this one, in frames and in files, until all members speak the next.
 pub const VERSION: u8 = 7;
+
+/// The newest version that this program speaks. New clusters begin with it.
+pub const NEWEST_VERSION: u8 = 8;
 
 /// One role of a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,7 +88,8 @@ impl From<&ClusterIdentity> for Membership {
         });
         let (phase1, phase2) = cluster.quorums;
         let (epoch, quorums) = (Epoch::default(), Quorums::Sizes { phase1, phase2 });
-        Membership { epoch, is_released: true, version: VERSION, quorums, roles: roles.collect() }
+        let version = cluster.id.first_version();
+        Membership { epoch, is_released: true, version, quorums, roles: roles.collect() }
     }
 }
 

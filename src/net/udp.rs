@@ -1,6 +1,7 @@
 //! UDP sockets, the maximum size of their datagrams, and the addresses that belong to actor ids.
 
 mod connections;
+mod readable;
 pub mod timer;
 
 use std::collections::{BTreeMap, HashMap};
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use socket2::{Domain, Socket, Type};
 use stateright::actor::Id;
 
+use self::readable::ReadableClients;
 use self::timer::Alarm;
 use super::floods::Floods;
 use super::pump::{Received, Source};
@@ -29,8 +31,7 @@ use crate::system::sockets::{self, Offload, PLAIN_DATAGRAM, dropped, is_passing,
 use crate::wire::authenticator::{Authenticator, Denied, REFUSAL, room};
 use crate::wire::datagram::Datagram;
 use crate::wire::fragments::LEAST_PATH;
-use crate::wire::keys::{Access, Key, Keyring};
-use crate::wire::sender;
+use crate::wire::keys::{Key, Keyring};
 
 /// The size of the receive buffer that a socket requests, in bytes. The kernel may provide a smaller buffer.
 const RECEIVE_BUFFER: usize = 4 * 1024 * 1024;
@@ -72,6 +73,7 @@ pub struct Udp {
     quic: Quic,
     alarm: Alarm,
     floods: Floods,
+    readable_clients: Mutex<ReadableClients>,
     /// The limits for refusals that the socket sends, and for warnings about keys.
     limits: Mutex<(RateLimit, RateLimit)>,
     /// The numbers of datagrams that the authenticator has dropped.
@@ -173,6 +175,7 @@ impl Udp {
             quic,
             alarm: Alarm::default(),
             floods: Floods::new(buffer),
+            readable_clients: Mutex::default(),
             limits: Mutex::new(limits),
             unauthenticated: Counter::default(),
             replayed: Counter::default(),
@@ -199,6 +202,10 @@ impl Udp {
 
     pub fn keyring(&self) -> &Arc<Keyring> {
         &self.authenticator.keyring
+    }
+
+    pub fn quic(&self) -> &Quic {
+        &self.quic
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -277,6 +284,12 @@ pub trait Transport: Send + 'static {
         self.send(to, frame)
     }
 
+    /// Sends a frame that tests whether a firewall lets this member in. So it must not look like an answer, as a frame in
+    /// a connection would. It has no secret, and is a plain datagram unless the key forbids that.
+    fn probe(&self, to: Id, frame: &[u8]) -> io::Result<()> {
+        self.send(to, frame)
+    }
+
     /// Like [`send`](Self::send), and keeps the ticket for as long as the frame is on its way.
     fn send_with_ticket(&self, to: Id, frame: &[u8], _ticket: Ticket) -> io::Result<()> {
         self.send(to, frame)
@@ -289,6 +302,11 @@ pub trait Transport: Send + 'static {
 
     /// Tells the transport which version of the protocol the cluster speaks, and the newest that this program can.
     fn set_versions(&self, _in_use: u8, _newest: u8) {}
+
+    /// Says what others can read on the network although there are keys, and what an operator can do about that.
+    fn readable_traffic(&self) -> Option<String> {
+        None
+    }
 
     fn network(&self) -> Network {
         Network::default()
@@ -304,6 +322,13 @@ impl Transport for Arc<Udp> {
         self.send_from(Port::Any, to, frame, None)
     }
 
+    fn probe(&self, to: Id, frame: &[u8]) -> io::Result<()> {
+        if self.keyring().read().must_encrypt() {
+            return self.send_from(Port::Any, to, frame, None);
+        }
+        self.send_plain(Port::Any, Party::of(to), self.destination(to)?, frame)
+    }
+
     fn send_with_ticket(&self, to: Id, frame: &[u8], ticket: Ticket) -> io::Result<()> {
         self.send_from(Port::Any, to, frame, Some(ticket))
     }
@@ -314,6 +339,10 @@ impl Transport for Arc<Udp> {
 
     fn set_versions(&self, in_use: u8, newest: u8) {
         self.quic.set_versions(in_use, newest);
+    }
+
+    fn readable_traffic(&self) -> Option<String> {
+        Udp::readable_traffic(self)
     }
 
     fn ask(&self, to: Id, frame: &[u8]) -> io::Result<()> {
@@ -354,8 +383,18 @@ impl Udp {
                 connections.send(addressee, frame, ticket, now, output)
             })?;
         }
+        self.send_plain(port, party, address, frame)
+    }
+
+    fn send_plain(
+        &self,
+        port: Port,
+        party: Party,
+        address: SocketAddr,
+        frame: &[u8],
+    ) -> io::Result<()> {
         let asker = if party == Party::Client { Some(canonical(address)) } else { None };
-        let key = self.authenticator.key_for(asker)?;
+        let key = self.authenticator.key_for(asker, self.quic.is_started())?;
         if port == Port::Listening || party == Party::Client {
             return self.send_through(&self.socket, &self.offload, key, address, frame);
         }
@@ -366,17 +405,17 @@ impl Udp {
     /// Returns the frame of a plain datagram, if it is let in.
     fn admit_plain(&self, from: SocketAddr, bytes: &[u8]) -> Option<Datagram> {
         let opened = self.authenticator.open(canonical(from), bytes);
-        let is_of_member = |it: &Datagram| {
-            it.access == Access::Member && sender(&it.bytes).is_some_and(|it| it != Party::Client)
-        };
-        if self.authenticator.is_member && !opened.as_ref().is_ok_and(is_of_member) {
+        if self.authenticator.is_member && !opened.as_ref().is_ok_and(Datagram::is_of_member) {
             self.floods.count(from, bytes.len(), || self.has_more());
         }
         match opened {
             _ if bytes == REFUSAL => self.on_unauthenticated(from, true),
             // Somebody dials a member that has no keys.
             Ok(_) if quic::is_initial(bytes) => self.on_unauthenticated(from, false),
-            Ok(opened) => return Some(Datagram { from, ..opened }),
+            Ok(opened) => {
+                self.note_if_readable_request(&opened);
+                return Some(Datagram { from, ..opened });
+            }
             Err(Denied::Unauthenticated) => self.on_unauthenticated(from, false),
             Err(Denied::Replayed) => self.replayed.add(1),
         }

@@ -86,9 +86,9 @@ impl Authenticator {
     /// Returns the key for a datagram to a member, or for an answer to this address; `None` for no tag. Fails if the frame
     /// must not be sent as a plain datagram.
     ///
-    /// **Architecture invariant: with encrypted keys, an answer is readable only if a readable question has come from its
-    /// address,** and no connection since. So an answer is lost if its connection is gone.
-    pub fn key_for(&self, asker: Option<SocketAddr>) -> io::Result<Option<Key>> {
+    /// **Architecture invariant: at a socket that `has_quic`, an answer is readable only if a readable question has come
+    /// from its address,** and no connection since. So an answer is lost if its connection is gone.
+    pub fn key_for(&self, asker: Option<SocketAddr>, has_quic: bool) -> io::Result<Option<Key>> {
         let keys = self.keyring.read();
         let mut key = keys.own;
         if let Some(asker) = asker
@@ -96,7 +96,7 @@ impl Authenticator {
         {
             match self.memory().keys.get(&asker) {
                 Some(used) => key = used.and_then(|id| keys.find(id).or(keys.own)),
-                None if self.is_member && keys.has_encrypted_key() => {
+                None if self.is_member && (has_quic || keys.has_encrypted_key()) => {
                     return Err(io::ErrorKind::NotConnected.into());
                 }
                 None => {}
@@ -323,7 +323,7 @@ mod tests {
             authenticator(&[Access::Member, Access::Reader], true),
             authenticator(&[Access::Reader], false),
         );
-        let sealed = reader.seal(reader.key_for(None).unwrap(), b"frame");
+        let sealed = reader.seal(reader.key_for(None, false).unwrap(), b"frame");
         for bit in 0..8 * sealed.len() {
             let mut changed = sealed.to_vec();
             changed[bit / 8] ^= 1 << (bit % 8);
@@ -335,7 +335,7 @@ mod tests {
         assert_eq!(member.open(at(2), &sealed), Err(Denied::Replayed));
         assert!(
             reader
-                .open(at(3), &member.seal(member.key_for(Some(at(1))).unwrap(), b"answer"))
+                .open(at(3), &member.seal(member.key_for(Some(at(1)), false).unwrap(), b"answer"))
                 .is_ok()
         );
         let writer = authenticator(&[Access::Writer, Access::Reader], false);
@@ -351,17 +351,19 @@ mod tests {
             keys.valid[index].is_encrypted = true;
             member.keyring.set(keys);
         };
+        assert!(member.key_for(Some(at(1)), false).is_ok());
+        assert!(member.key_for(Some(at(1)), true).is_err());
         encrypt(2);
         let ask = || member.open(at(1), &reader.seal(reader.keyring.read().own, b"question"));
-        assert!(member.key_for(Some(at(1))).is_err());
+        assert!(member.key_for(Some(at(1)), false).is_err());
         ask().unwrap();
-        assert!(member.key_for(Some(at(1))).is_ok());
+        assert!(member.key_for(Some(at(1)), false).is_ok());
         member.forget(at(1));
-        assert!(member.key_for(Some(at(1))).is_err());
+        assert!(member.key_for(Some(at(1)), false).is_err());
 
         ask().unwrap();
         encrypt(1);
-        assert!(member.key_for(Some(at(1))).is_err());
+        assert!(member.key_for(Some(at(1)), false).is_err());
         assert_eq!(ask(), Err(Denied::Unauthenticated));
     }
 

@@ -7,7 +7,7 @@ use stateright::actor::Id;
 use super::Header;
 use crate::membership::identity::{ClusterDigest, ClusterIdentity};
 use crate::membership::party::Party;
-use crate::membership::{Membership, VERSION};
+use crate::membership::{Membership, NEWEST_VERSION};
 
 #[derive(Clone, Debug)]
 pub struct Me {
@@ -31,7 +31,7 @@ impl Me {
     pub fn new(party: Party, cluster: Arc<ClusterIdentity>) -> Self {
         let (digest, running) = (cluster.digest(), Arc::clone(&cluster));
         let (name, membership) = (cluster.role_name(party), Arc::new(Membership::from(&*cluster)));
-        let (id, since, speaks) = (party.id().unwrap_or_default(), Some(0), VERSION);
+        let (id, since, speaks) = (party.id().unwrap_or_default(), Some(0), NEWEST_VERSION);
         Me {
             party,
             id,

@@ -51,9 +51,9 @@ use self::authenticator::OVERHEAD;
 use self::datagram::Datagram;
 use crate::codec::checksum::crc;
 use crate::codec::{self, DecodeError, EncodeError};
-use crate::membership::VERSION;
 use crate::membership::identity::{ClusterDigest, DIGEST};
 use crate::membership::party::{PARTY, Party};
+use crate::membership::{NEWEST_VERSION, VERSION};
 use crate::paxos::Message;
 use crate::paxos::limits::MAX_DATAGRAM;
 
@@ -234,7 +234,9 @@ pub enum WireError {
     #[error("not a frame: the checksum is wrong")]
     Checksum,
     /// The frame has an unsupported version of the format.
-    #[error("a frame of version {0}, and this program speaks version {VERSION}")]
+    #[error(
+        "a frame of version {0}, and this program speaks versions {VERSION} to {NEWEST_VERSION}"
+    )]
     Version(u8),
     #[error("the header cannot be read")]
     Header,

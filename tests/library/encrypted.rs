@@ -3,14 +3,19 @@
 use std::time::Duration;
 
 use super::script::{MILLI, SECOND, Script, members, scenario};
+use crate::client::net::Inbox;
 use crate::machine::kv::KvCommand;
 use crate::membership::party::RoleKind;
 use crate::model::simulation::Options;
 use crate::model::simulation::clients::client::Pace;
+use crate::model::simulation::cluster::endpoint::Sent;
+use crate::model::simulation::cluster::keys::Holder;
 use crate::model::simulation::cluster::settings::{Settings, Uplink};
 use crate::model::simulation::failure::Failure;
 use crate::model::simulation::mutants::ShellFault;
 use crate::net::quic::FIRST_VERSION;
+use crate::status::{Report, StatusRequest};
+use crate::wire::encode_one;
 
 const VALUE: usize = 32_000;
 
@@ -182,7 +187,7 @@ fn a_rotation_to_encrypted_keys_causes_no_election() {
 }
 
 #[test]
-fn members_dial_each_other_once_all_speak_version_8_and_still_serve_plain_clients() {
+fn members_dial_each_other_once_all_speak_version_8() {
     let mut cluster = Script::new(Settings { encrypted_from: None, ..encrypted() });
     cluster.add_load(5 * MILLI);
     for member in 0..3 {
@@ -197,4 +202,34 @@ fn members_dial_each_other_once_all_speak_version_8_and_still_serve_plain_client
     assert_eq!(version, FIRST_VERSION);
     cluster.put();
     cluster.finish();
+}
+
+#[test]
+fn a_client_sends_only_a_question_until_it_knows_the_version_of_an_older_cluster() {
+    for protocol in [FIRST_VERSION - 1, FIRST_VERSION] {
+        let mut cluster = Script::new(Settings { encrypted_from: None, ..encrypted() });
+        for member in 0..3 {
+            cluster.members[member].software.protocol = protocol;
+            cluster.restart(member);
+        }
+        cluster.pass(3 * SECOND);
+        let socket = cluster.connect(Holder::Reader);
+        let (net, leader) = (socket.net(&cluster.config), cluster.members[0].roles[0].party);
+        let request = encode_one(net.header(leader), &StatusRequest::Versions).unwrap();
+        assert!(net.send(leader, &request));
+        let is_request = |sent: &Sent| sent.bytes.windows(request.len()).any(|it| it == request);
+        assert!(!socket.endpoint.take_sent().iter().any(is_request));
+
+        // The first question is lost, so the request is held back twice.
+        assert!(net.send(leader, &request));
+        let (mut inbox, mut answers) = (Inbox::default(), 0);
+        for _ in 0..20 {
+            cluster.end_client_turn(socket.place, None);
+            cluster.pass(MILLI);
+            socket.clock.set(cluster.now());
+            let frame = net.receive_once(&mut inbox, net.now()).unwrap();
+            answers += frame.map(|it| it.opened().message::<Report>().unwrap()).iter().count();
+        }
+        assert_eq!((answers, net.uses_quic()), (2, protocol == FIRST_VERSION));
+    }
 }

@@ -4,8 +4,8 @@ use std::fs;
 
 use synod::Client;
 
-use crate::common::{CONFIG, Cluster, Log, Member, err, wait_until};
-use crate::members::Load;
+use crate::common::{CONFIG, Cluster, Log, Member, err, out, wait_until};
+use crate::members::{Load, all_take_part};
 
 fn auth(cluster: &Cluster, args: &[&str]) {
     let output = cluster.synod(&[&["auth"], args, &CONFIG].concat());
@@ -128,7 +128,7 @@ fn a_running_cluster_gets_keys_and_changes_them_and_no_request_fails() {
 
 #[test]
 #[ignore = "long: .ci/run runs it"]
-fn a_running_cluster_begins_to_encrypt_and_then_refuses_readable_datagrams() {
+fn a_running_cluster_gets_encrypted_keys_and_then_refuses_readable_datagrams() {
     let (cluster, log) = (Cluster::new("encrypted"), Log::new());
     let mut members = cluster.start(&log);
     let load = Load::on(&cluster);
@@ -148,6 +148,7 @@ fn a_running_cluster_begins_to_encrypt_and_then_refuses_readable_datagrams() {
     let path = cluster.folder.join("new");
     let text = fs::read_to_string(&path).unwrap();
     fs::write(&path, text.replace("encrypted = true", "")).unwrap();
+    cluster.without_quic();
     assert!(refusal(&cluster, "new", &["get", "k"]).is_some());
     fs::write(&path, text).unwrap();
     cluster.done(&["get", "k", "--key-file", "new"]);
@@ -155,4 +156,37 @@ fn a_running_cluster_begins_to_encrypt_and_then_refuses_readable_datagrams() {
     let is_told = |words: &String| words.contains("does not accept the key writer");
     let get = || refusal(&cluster, "new", &["get", "k", "--log", "off"]);
     wait_until("the key is refused", || get().filter(is_told));
+}
+
+#[test]
+fn new_and_older_clusters_encrypt_by_themselves_and_the_status_names_who_does_not() {
+    for epoch in [0, 1] {
+        let (cluster, log) = (Cluster::new(&format!("quic-{epoch}")), Log::new());
+        let mut options = Vec::new();
+        if epoch == 1 {
+            // An older program has drawn this id.
+            cluster.edit(|text| text.replace(&cluster.config().id.to_string(), &"1".repeat(32)));
+            fs::remove_dir_all(cluster.data("")).unwrap();
+            options.push("--new");
+        }
+        let _members = ["n1", "n2", "n3"].map(|name| {
+            let mut command = cluster.node(name);
+            command.args(&options);
+            Member::spawn(name, command, &log)
+        });
+        // A command that begins before all six roles have switched may still send in the clear.
+        for _ in 0..6 * epoch {
+            log.wait_for("epoch 1 begins");
+        }
+        let list = all_take_part(&cluster);
+        assert_eq!([&list["version"], &list["epoch"]], [8, epoch]);
+        cluster.put("k", "1");
+        let status = || out(&cluster.synod(&[&["status"][..], &CONFIG].concat()));
+        assert!(!status().contains("in the clear"), "{}", status());
+
+        // Like an older client, this one cannot use QUIC.
+        cluster.without_quic();
+        cluster.put("k", "2");
+        assert!(status().contains("in the clear from 127.0.0.1 (member)"), "{}", status());
+    }
 }

@@ -75,7 +75,7 @@ fn the_only_founder_is_neither_new_nor_an_older_copy_once_its_cluster_has_grown(
     assert!(refused.contains("it has run before: start it with --join"), "{refused}");
 }
 
-/// Translates addresses as a router does, and passes only some datagrams on to a member.
+/// Translates addresses as a router does, and passes only some datagrams on to a member. It must be able to read them.
 struct Router {
     outside: Vec<String>,
     ends: Arc<AtomicBool>,
@@ -128,6 +128,7 @@ fn is_greeting(datagram: &[u8]) -> bool {
 #[test]
 fn an_address_that_only_the_operator_reaches_is_refused() {
     let (cluster, log) = (Cluster::new("unreached"), Log::new());
+    cluster.without_quic();
     let (mut members, inside) = (cluster.start(&log), places());
     all_take_part(&cluster);
     members.pop();
@@ -165,6 +166,7 @@ fn a_member_that_only_the_operator_reaches_does_not_count() {
 #[ignore = "long: .ci/run runs it"]
 fn a_quorum_needs_a_new_member_only_once_that_holds_the_state() {
     let (cluster, log) = (Cluster::new("two-steps"), Log::new());
+    cluster.without_quic();
     let (mut members, inside) = (cluster.start(&log), places());
     all_take_part(&cluster);
     members.pop();

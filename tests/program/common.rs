@@ -163,6 +163,11 @@ impl Cluster {
         fs::write(path, after).unwrap();
     }
 
+    /// Makes the file's datagrams too small for QUIC, so that whoever reads it sends plain ones.
+    pub(crate) fn without_quic(&self) {
+        self.edit(|file| file + "\n[network]\ndatagram = 1000\n");
+    }
+
     pub(crate) fn data(&self, path: &str) -> PathBuf {
         self.folder.join("test/data").join(path)
     }

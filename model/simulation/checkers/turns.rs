@@ -53,6 +53,12 @@ impl TurnChecker {
         if cluster.settings.encrypted_from == Some(0) && cluster.sending().iter().any(is_readable) {
             fail!("{} sends a readable datagram, although all keys are encrypted", role.party);
         }
+        let is_to_role = |sent: &&Sent| cluster.listed_roles().any(|role| role.place == sent.to);
+        if cluster.settings.begins_with_quic()
+            && cluster.sending().iter().filter(is_to_role).any(is_readable)
+        {
+            fail!("{} sends a readable datagram to a member, in version 8", role.party);
+        }
         self.peak_in_flight = self.peak_in_flight.max(cluster.in_flight());
         let max = if self.has_fragments { MAX_FRAGMENTS_IN_FLIGHT } else { MAX_IN_FLIGHT };
         if self.peak_in_flight > max {

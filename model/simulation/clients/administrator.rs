@@ -14,7 +14,7 @@ use super::rival::Rival;
 use crate::client::census::Census;
 use crate::client::change::{Change, ChangeError, Changing};
 use crate::config::{ClusterConfig, MemberConfig};
-use crate::membership::{Membership, VERSION};
+use crate::membership::Membership;
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::endpoint::{Place, alias};
 use crate::model::simulation::cluster::environment::Time;
@@ -136,7 +136,7 @@ impl Administrator {
             waits_for: String::new(),
             is_hasty: false,
             is_repeated: false,
-            protocol: VERSION,
+            protocol: cluster.config.id.first_version(),
             begins_at: first_change.start,
             is_concluding: false,
         })
@@ -458,12 +458,13 @@ impl Administrator {
         Ok(())
     }
 
-    /// Restarts a member with a program of a made-up next version, or sometimes with the old one again.
+    /// Restarts a member with a program of the next version, or sometimes with the old one again.
     fn change_program(&mut self, cluster: &mut Cluster, member: usize) {
-        self.protocol = VERSION + 1;
+        let first = cluster.config.id.first_version();
+        self.protocol = first + 1;
         cluster.stop(member);
         let goes_back = one_in(&mut self.random, 5);
-        cluster.members[member].software.protocol = if goes_back { VERSION } else { VERSION + 1 };
+        cluster.members[member].software.protocol = if goes_back { first } else { first + 1 };
         cluster.start(member);
     }
 }

@@ -19,6 +19,7 @@ use crate::model::simulation::cluster::environment::Time;
 use crate::model::simulation::cluster::sockets::Socket;
 use crate::model::simulation::failure::{Failure, fail};
 use crate::net::pump::Received;
+use crate::net::quic::Quic;
 use crate::wire::datagram::Datagram;
 use crate::wire::me::Me;
 
@@ -132,6 +133,10 @@ impl Link for BlockingLink {
 
     fn admit(&self, received: Received, buffer: &[u8], frames: &mut Vec<Datagram>) {
         self.socket.endpoint.admit(received, buffer, frames);
+    }
+
+    fn quic(&self) -> Option<&Quic> {
+        Link::quic(&self.socket.endpoint)
     }
 
     fn is_queued_at(&self, member: Party) -> bool {

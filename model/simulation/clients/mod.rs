@@ -110,7 +110,7 @@ pub struct Clients {
 impl Clients {
     pub fn new(load: &Load, cluster: &mut Cluster, mut random: Rng) -> Result<Self, Failure> {
         let config = cluster.config.clone();
-        let foreign = ClusterConfig { id: ClusterId(config.id.0 ^ 1), ..config.clone() };
+        let foreign = ClusterConfig { id: ClusterId(config.id.0 ^ 1 << 127), ..config.clone() };
         let mut numbers = 0..;
         let mut client = |config, holder, pace: &Pace, mix: &Mix| {
             let commands = Commands::new(numbers.next().unwrap_or_default(), holder, mix, cluster);

@@ -398,7 +398,7 @@ impl Endpoint {
         let mut boxes = self.boxes();
         self.make_room(&mut boxes, to)?;
         let at = clock.elapsed();
-        let key = authenticator.key_for(asker)?;
+        let key = authenticator.key_for(asker, self.0.quic.is_started())?;
         if frame.len() <= room(key, topology.datagram) {
             boxes.sent.push(Sent::plain(at, to, authenticator.seal(key, frame).into_owned()));
             return Ok(());
@@ -424,7 +424,7 @@ impl Endpoint {
     /// Sends a frame to the other role of the same member. It is a datagram on loopback, unless that could be refused.
     pub(super) fn send_to_neighbour(&self, to: Place, frame: &[u8]) -> io::Result<()> {
         let frame = self.with_faults(frame);
-        if self.0.topology.encrypted_from.is_none() {
+        if self.0.topology.encrypted_from.is_none() && !self.0.quic.dials() {
             return self.send_plain(to, None, &frame);
         }
         let at = self.0.clock.elapsed();
@@ -538,8 +538,8 @@ impl Link for Endpoint {
         }
     }
 
-    fn uses_quic(&self) -> bool {
-        self.0.keyring.read().must_encrypt()
+    fn quic(&self) -> Option<&Quic> {
+        Some(&self.0.quic)
     }
 
     fn is_queued_at(&self, member: Party) -> bool {

@@ -19,7 +19,6 @@ use crate::env::buggify::Buggify;
 use crate::host::prepared::Prepared;
 use crate::host::stop::Stop;
 use crate::member::{Installation, MemberError, PreparedRole};
-use crate::membership::VERSION;
 use crate::membership::identity::ClusterIdentity;
 use crate::paxos::{AnyStateMachine, leader};
 use crate::storage::journal::Journal;
@@ -168,7 +167,7 @@ impl Member {
             machine,
             roles,
             standing: if machine.is_spare { Standing::Spare } else { Standing::Listed },
-            software: Software::speaking(VERSION),
+            software: Software::speaking(all.id.first_version()),
             joins_with: None,
             installations: 0,
             was_admitted: false,

@@ -9,6 +9,7 @@ use crate::env::buggify::Buggify;
 use crate::member::run::QUEUE;
 use crate::membership::identity::ClusterId;
 use crate::model::lab::chaos::plan::{File, FileMember};
+use crate::net::quic::FIRST_VERSION;
 use crate::paxos::{AcceptorId, AcceptorSet, Limits, Quorums};
 use crate::storage::journal::segment::SMALLEST_SEGMENT;
 
@@ -203,6 +204,10 @@ impl Settings {
 
     pub fn has_spares(&self) -> bool {
         self.founders().len() < self.machines.len()
+    }
+
+    pub fn begins_with_quic(&self) -> bool {
+        self.has_keys && self.id.first_version() >= FIRST_VERSION
     }
 
     /// Returns the longest usual sync of any machine.

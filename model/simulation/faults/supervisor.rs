@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use crate::env::folder::Folder;
-use crate::membership::VERSION;
 use crate::model::simulation::cluster::Cluster;
 use crate::model::simulation::cluster::exit::{Cause, Exit};
 use crate::model::simulation::cluster::member::Standing;
@@ -13,6 +12,7 @@ use crate::model::simulation::failure::{Failure, fail};
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) fn on_exit(cluster: &mut Cluster, number: usize, exit: &Exit) -> Result<(), Failure> {
+    let first_version = cluster.config.id.first_version();
     let member = &mut cluster.members[number];
     let is_listed = member.standing == Standing::Listed;
     let software = &mut member.software;
@@ -23,7 +23,7 @@ pub(super) fn on_exit(cluster: &mut Cluster, number: usize, exit: &Exit) -> Resu
         Cause::OldMachine if software.was_rolled_back && is_needed => software.is_old = false,
         // Nobody waits for a former member when the state machine gets a new version.
         Cause::OldMachine | Cause::UnknownDisk if !is_listed => return Ok(()),
-        Cause::OldProtocol if software.protocol == VERSION => software.protocol += 1,
+        Cause::OldProtocol if software.protocol == first_version => software.protocol += 1,
         Cause::Snapshot(path)
             if member.has_damaged_snapshot && exit.words.contains("remove the file") =>
         {

@@ -1,4 +1,4 @@
-//! Draws whether the keys of a cluster are encrypted, and how fast its links are.
+//! Draws whether a cluster has QUIC, by its keys or by its version, and how fast its links are.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use fastrand::Rng;
 use crate::model::simulation::cluster::settings::{Settings, Uplink};
 use crate::model::simulation::faults::fault::{Fault, Planned};
 use crate::model::simulation::random::{magnitude, one_of};
-use crate::net::quic::MIN_PACKET;
+use crate::net::quic::{FIRST_VERSION, MIN_PACKET};
 
 pub(super) fn draw(random: &mut Rng, cluster: &mut Settings, faults: &[Planned]) {
     if !cluster.has_keys || cluster.network.mtu < MIN_PACKET || random.bool() {
@@ -25,5 +25,9 @@ pub(super) fn draw(random: &mut Rng, cluster: &mut Settings, faults: &[Planned])
             megabits_per_second: magnitude(random, 10, 1000) as u32,
             queue: Duration::from_millis(one_of(random, &[5, 20, 50])),
         });
+    }
+    if random.bool() {
+        cluster.encrypted_from = None;
+        cluster.id = cluster.id.with_first_version(FIRST_VERSION);
     }
 }

@@ -176,6 +176,7 @@ impl Scenario {
             ("the timing of real machines", cluster.timing == Timing::Tolerant),
             ("keys", cluster.has_keys),
             ("encrypted keys", cluster.encrypted_from.is_some()),
+            ("QUIC from the start, by the version", cluster.begins_with_quic()),
             ("links with a rate", cluster.network.uplink.is_some()),
             ("a quota that gets full", cluster.quota < u64::MAX),
             ("a store that gets full", cluster.store_limit.is_some()),

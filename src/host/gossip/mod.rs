@@ -506,7 +506,18 @@ impl Gossip {
     ) {
         let membership = view.membership();
         let Some(next) = membership.after(&message.close) else { return };
+        let role = view.me.name();
         if next.version != membership.version {
+            if self.refusal_warnings.allows(view.now) {
+                tracing::warn!(
+                    event = "epoch",
+                    role,
+                    "{role}: refuses a change of members that names version {} of the protocol, and not {}. Make the \
+                     change with a newer program",
+                    next.version,
+                    membership.version
+                );
+            }
             return;
         }
         // Synod 0.1.2 does not know learners, so its changes would turn them all into full members. Only that version
@@ -516,7 +527,6 @@ impl Gossip {
         if knows_learners || promoted.is_empty() {
             submit_close(&message.close, view, out);
         } else if self.refusal_warnings.allows(view.now) {
-            let role = view.me.name();
             tracing::warn!(
                 event = "epoch",
                 role,
