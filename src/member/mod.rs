@@ -51,6 +51,10 @@ use crate::text::unknown;
 use crate::wire::keys::Keyring;
 use crate::wire::me::Me;
 
+/// The time between the upgrade of the last member and the switch to a newer protocol. Until then, an operator can go back
+/// to the old program, or repeat a change of members that the upgrade has interrupted.
+const UPGRADE_DELAY: Duration = Duration::from_secs(30);
+
 /// A running member of a cluster. Each role of the member has its own socket, journal and threads.
 ///
 /// Dropping this value stops the member, as [`stop`](Member::stop) does. Dropping this value also waits until each role
@@ -171,6 +175,10 @@ impl Member {
             let socket = Arc::new(socket.with_keys(&keys, Some(role_name.clone())));
             (prepared.role.me.speaks, prepared.role.services.bell) = (speaks, news.bell.clone());
             if let Some(gossip) = &mut prepared.role.services.gossip {
+                // An experiment with a made-up version need not wait.
+                if speaks == NEWEST_VERSION {
+                    gossip.upgrade_delay = UPGRADE_DELAY;
+                }
                 let role = (role_name, installation.path(kind));
                 let memory = config.memory_allows(installation.member);
                 let announcer = Announcer::new(config, role, memory, &socket, &news);

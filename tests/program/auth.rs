@@ -167,7 +167,8 @@ fn new_and_older_clusters_encrypt_by_themselves_and_the_status_names_who_does_no
             // An older program has drawn this id.
             cluster.edit(|text| text.replace(&cluster.config().id.to_string(), &"1".repeat(32)));
             fs::remove_dir_all(cluster.data("")).unwrap();
-            options.push("--new");
+            // The made-up version begins without the usual delay.
+            options.extend(["--new", "--made-up-version"]);
         }
         let _members = ["n1", "n2", "n3"].map(|name| {
             let mut command = cluster.node(name);
@@ -179,7 +180,7 @@ fn new_and_older_clusters_encrypt_by_themselves_and_the_status_names_who_does_no
             log.wait_for("epoch 1 begins");
         }
         let list = all_take_part(&cluster);
-        assert_eq!([&list["version"], &list["epoch"]], [8, epoch]);
+        assert_eq!([&list["version"], &list["epoch"]], [8 + epoch, epoch]);
         cluster.put("k", "1");
         let status = || out(&cluster.synod(&[&["status"][..], &CONFIG].concat()));
         assert!(!status().contains("in the clear"), "{}", status());

@@ -102,6 +102,10 @@ pub struct Gossip {
     next_round: Instant,
     /// The pause that will follow the next round of gossip.
     interval: Duration,
+    /// How long all roles must support a newer protocol version before this role proposes it.
+    pub upgrade_delay: Duration,
+    /// When this role first saw that they all do; `None` if one has reported an older version since.
+    upgradable_since: Option<Instant>,
     /// The number of rounds of gossip since the start.
     rounds: usize,
     save_warnings: RateLimit,
@@ -126,6 +130,8 @@ impl Gossip {
             primary: None,
             next_round: now,
             interval: MIN_INTERVAL,
+            upgrade_delay: Duration::ZERO,
+            upgradable_since: None,
             rounds: 0,
             save_warnings: RateLimit::default(),
             refusal_warnings: RateLimit::default(),
@@ -172,6 +178,7 @@ impl Gossip {
             None => Vec::new(),
         };
         self.trials.on_members();
+        self.upgradable_since = None;
         self.protocol_versions.clear();
         if membership.epoch != view.membership().epoch {
             self.membership_versions.clear();
@@ -443,6 +450,9 @@ impl Gossip {
         }
         if let Some(sender) = sender {
             self.record_versions(sender.party, message);
+            if message.speaks <= membership.version {
+                self.upgradable_since = None;
+            }
         }
         // If the two sides know different memberships, answer even unasked, so that the older side gets the newer one.
         // But do not answer unasked if the message already carries a membership, or the exchange might never end.
@@ -576,6 +586,9 @@ impl Gossip {
             version = version.min(supported);
         }
         if version <= membership.version {
+            return;
+        }
+        if view.now < *self.upgradable_since.get_or_insert(view.now) + self.upgrade_delay {
             return;
         }
         let upgraded = Membership { version, ..membership.draft() };
