@@ -21,10 +21,11 @@ const MAX_WAITING: usize = 4096;
 /// From this number of waiting or unfinished handshakes on, addresses are validated first.
 const VALIDATE_FROM: usize = 32;
 
-/// The pause after a handshake has begun is as long as that work, but at least this long.
+/// The pause after a handshake has begun is this many times as long as that work, but at least [`MIN_PAUSE`].
+const PAUSE_FACTOR: u32 = 3;
 const MIN_PAUSE: Duration = Duration::from_micros(500);
 /// The work may only seem long, because the thread had to wait for a processor.
-const MAX_PAUSE: Duration = Duration::from_millis(2);
+const MAX_PAUSE: Duration = Duration::from_millis(10);
 
 /// So many first packets are looked at in each period. Even a refusal costs ten times as much as another packet.
 const MAX_INITIALS: u32 = 4000;
@@ -149,7 +150,7 @@ impl Handshakes {
     /// Begins the pause after the work on a handshake.
     pub(super) fn pause(&mut self, work_began: Instant, now: Instant) {
         let work = now.saturating_duration_since(work_began);
-        self.paused_until = now + work.clamp(MIN_PAUSE, MAX_PAUSE);
+        self.paused_until = now + (PAUSE_FACTOR * work).clamp(MIN_PAUSE, MAX_PAUSE);
     }
 
     pub(super) fn invariants(&self) -> Invariants {
