@@ -51,9 +51,12 @@ use crate::text::unknown;
 use crate::wire::keys::Keyring;
 use crate::wire::me::Me;
 
-/// The time between the upgrade of the last member and the switch to a newer protocol. Until then, an operator can go back
-/// to the old program, or repeat a change of members that the upgrade has interrupted.
-const UPGRADE_DELAY: Duration = Duration::from_secs(30);
+/// Returns the time between the upgrade of the last member and the switch to a newer protocol. Until then, an operator
+/// can go back to the old program, or repeat a change of members that the upgrade has interrupted. An experiment with a
+/// made-up version does not wait.
+fn upgrade_delay(speaks: u8) -> Duration {
+    if speaks == NEWEST_VERSION { Duration::from_secs(30) } else { Duration::ZERO }
+}
 
 /// A running member of a cluster. Each role of the member has its own socket, journal and threads.
 ///
@@ -175,10 +178,7 @@ impl Member {
             let socket = Arc::new(socket.with_keys(&keys, Some(role_name.clone())));
             (prepared.role.me.speaks, prepared.role.services.bell) = (speaks, news.bell.clone());
             if let Some(gossip) = &mut prepared.role.services.gossip {
-                // An experiment with a made-up version need not wait.
-                if speaks == NEWEST_VERSION {
-                    gossip.upgrade_delay = UPGRADE_DELAY;
-                }
+                gossip.upgrade_delay = upgrade_delay(speaks);
                 let role = (role_name, installation.path(kind));
                 let memory = config.memory_allows(installation.member);
                 let announcer = Announcer::new(config, role, memory, &socket, &news);

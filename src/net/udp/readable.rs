@@ -74,7 +74,7 @@ impl Udp {
                  refuses such requests"
             ))
         } else if self.quic.can_dial() {
-            Some("sends in the clear, until all members run synod 0.1.4 or later".to_owned())
+            Some("sends in the clear, until all members have run synod 0.1.4 for 30 s".to_owned())
         } else {
             Some(format!(
                 "sends in the clear, because `datagram` under [network] is below {MIN_PACKET}"
