@@ -96,7 +96,7 @@ fn a_heartbeat_repeats_no_request_while_pages_arrive() {
 }
 
 #[test]
-fn a_follower_asks_for_no_relay_while_the_primary_answers_its_reads() {
+fn a_follower_asks_for_no_relay_while_the_primary_is_only_late() {
     let reads = |peers: &mut Peers, wait| {
         peers.wait(wait);
         let read = |message| match message {
@@ -106,14 +106,20 @@ fn a_follower_asks_for_no_relay_while_the_primary_answers_its_reads() {
         peers.said().into_iter().filter_map(read).collect::<Vec<_>>()
     };
     let is_relayed = |read: &Command| read.view().is_relayed_read();
-    let (mut peers, desk) = laggard();
-    let _order = desk.order(Wanted::Current);
-    let id = reads(&mut peers, Duration::ZERO)[0].id;
-    let done = Done { instance: Instance(END), position: 0, answer: Answer::Reply([].into()) };
-    peers.hear(PRIMARY, Message::Reply { id, done });
+    for late_answers in [1, 2] {
+        let (mut peers, desk) = laggard();
+        let _order = desk.order(Wanted::Current);
+        let id = reads(&mut peers, Duration::ZERO)[0].id;
+        for _ in 0..late_answers {
+            assert!(reads(&mut peers, 2 * TIMEOUT).iter().any(is_relayed));
+            let done =
+                Done { instance: Instance(END), position: 0, answer: Answer::Reply([].into()) };
+            peers.hear(PRIMARY, Message::Reply { id, done });
+        }
 
-    assert!(!reads(&mut peers, TIMEOUT).iter().any(is_relayed));
-    assert!(reads(&mut peers, 4 * TIMEOUT).iter().any(is_relayed));
+        assert_eq!(reads(&mut peers, 2 * TIMEOUT).iter().any(is_relayed), late_answers == 1);
+        assert!(reads(&mut peers, 4 * TIMEOUT).iter().any(is_relayed));
+    }
 }
 
 #[test]
