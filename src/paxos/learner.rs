@@ -310,14 +310,19 @@ impl Learner {
         self.prefix.page(from..if from < self.trimmed { from } else { until }, bytes)
     }
 
-    /// Like [`page`](Self::page), for decrees of the backlog. The page ends before any Close, because the decrees after
-    /// a Close are void.
-    pub(super) fn page_of_backlog(&self, from: Instance, until: Instance, bytes: usize) -> Block {
-        let until = until.min(self.backlog_end());
+    /// Fills up a [`page`](Self::page) of the `wanted` instances with decrees of the backlog. These end before any Close,
+    /// because the decrees after a Close are void.
+    pub(super) fn with_backlog(&self, page: Block, wanted: Range<Instance>, bytes: usize) -> Block {
+        let next = span(wanted.start, &page).end;
+        if !self.has_backlog() || next < self.first_unchosen() || page.size() >= bytes.max(1) {
+            return page;
+        }
+        let until = wanted.end.min(self.backlog_end());
         let mut backlog = self.beyond.entries(self.first_unchosen()..until);
         let close = backlog.find(|(.., decree)| decree.is_some_and(|it| it.is_close()));
         let until = close.map_or(until, |(instance, ..)| instance);
-        self.beyond.page(from..until.max(from), bytes)
+        let rest = self.beyond.page(next..until.max(next), bytes - page.size());
+        Block::concat(&[page, rest])
     }
 }
 
@@ -363,18 +368,23 @@ mod tests {
     }
 
     #[test]
-    fn a_page_of_the_backlog_ends_before_a_gap_and_before_a_close() {
+    fn a_page_goes_on_in_the_backlog_and_ends_before_a_gap_and_before_a_close() {
         let mut learner = Learner::default();
+        learner.learn_one(Instance(0), Decree::Noop);
         let mut add = |instance, decree| {
             learner.beyond.insert(Instance(instance), (), &Block::from_iter([decree]));
-            let page = |from, until| learner.page_of_backlog(Instance(from), Instance(until), 999);
-            [page(1, 9).len(), page(4, 9).len(), page(4, 0).len()]
+            [(0, 9, 999), (0, 9, 1), (2, 9, 999), (4, 9, 999), (4, 0, 999)].map(
+                |(from, until, bytes)| {
+                    let (from, until) = (Instance(from), Instance(until));
+                    learner.with_backlog(learner.page(from, until, bytes), from..until, bytes).len()
+                },
+            )
         };
-        for instance in [0, 1, 2] {
+        for instance in [1, 2] {
             add(instance, Decree::Noop);
         }
-        assert_eq!(add(4, Decree::Noop), [2, 0, 0]);
-        assert_eq!(add(3, Decree::Command(Command::close(b"", Instance(3)))), [2, 0, 0]);
+        assert_eq!(add(4, Decree::Noop), [3, 1, 1, 0, 0]);
+        assert_eq!(add(3, Decree::Command(Command::close(b"", Instance(3)))), [3, 1, 1, 0, 0]);
     }
 
     proptest::proptest! {

@@ -7,7 +7,6 @@ use super::script::{MILLI, SECOND, Script, members, scenario};
 use crate::env::buggify::{Buggify, Site};
 use crate::host::handover::MAX_WAIT;
 use crate::host::readers::{Order, Wanted};
-use crate::host::relays::PATIENCE;
 use crate::machine::kv::KvCommand;
 use crate::membership::party::RoleKind;
 use crate::model::paxos::mutants::mutant;
@@ -299,8 +298,6 @@ fn a_follower_that_is_cut_off_from_the_primary_reads_through_another() {
         }
         cluster.kill(1);
         put_bytes(&mut cluster, 2000);
-        // Right after the cut, the follower takes the primary for slow.
-        cluster.pass(PATIENCE);
         let end = cluster.leader(0).learner().first_unchosen();
         let order = order_view(&mut cluster, 2);
         let took = cluster.until(|_| order.poll(Waker::noop()).is_ready());
@@ -312,20 +309,25 @@ fn a_follower_that_is_cut_off_from_the_primary_reads_through_another() {
 
 #[test]
 fn a_follower_does_not_wait_for_a_relay_that_is_slower_than_itself() {
-    let mut cluster = Script::new(members(3));
-    cluster.settings.has_readers = true;
-    cluster.elect(0);
-    wait_until_all_know_each_other(&mut cluster);
-    cluster.members[1].machine.apply = 100 * MILLI;
-    cluster.add_client(Pace { at_once: 40, commands: 40, pause: MILLI, ..Pace::PROBE });
-    cluster.until(|cluster| cluster.done().count() == 40);
-    cluster.pass(100 * MILLI);
-    cluster.separate(0, 2);
-    cluster.put();
+    for is_behind_relay in [false, true] {
+        let mut cluster = Script::new(members(3));
+        cluster.settings.has_readers = true;
+        cluster.elect(0);
+        wait_until_all_know_each_other(&mut cluster);
+        if is_behind_relay {
+            cluster.separate(0, 2);
+        }
+        cluster.members[1].machine.apply = 100 * MILLI;
+        cluster.add_client(Pace { at_once: 40, commands: 40, pause: MILLI, ..Pace::PROBE });
+        cluster.until(|cluster| cluster.done().count() == 40);
+        cluster.pass(100 * MILLI);
+        cluster.separate(0, 2);
+        cluster.put();
 
-    let order = order_view(&mut cluster, 2);
-    cluster.until(|_| order.poll(Waker::noop()).is_ready());
-    assert!(cluster.leader(1).learner().has_backlog());
+        let order = order_view(&mut cluster, 2);
+        cluster.until(|_| order.poll(Waker::noop()).is_ready());
+        assert!(cluster.leader(1).learner().has_backlog(), "behind: {is_behind_relay}");
+    }
 }
 
 /// A follower with a local read catches up by a snapshot that ends with a Close, and no decree follows.

@@ -722,13 +722,11 @@ impl Leader {
             return step.send(src, Message::Snapshot(Arc::clone(snapshot)));
         }
         let Limits { page, resend, .. } = self.setup.limits;
+        let mut decrees = (step.rules.page)(&state.learner, from, until, resend);
         // A follower is asked by one that cannot reach the primary, and which may have the faster state machine.
-        let is_in_backlog = state.learner.has_backlog() && state.learner.first_unchosen() <= from;
-        let decrees = if is_in_backlog && matches!(state.stance, Stance::Follower(_)) {
-            state.learner.page_of_backlog(from, until, resend)
-        } else {
-            (step.rules.page)(&state.learner, from, until, resend)
-        };
+        if let Stance::Follower(_) = state.stance {
+            decrees = state.learner.with_backlog(decrees, from..until, resend);
+        }
         pages(from..until, decrees, page).for_each(|page| step.send(src, page));
     }
 
