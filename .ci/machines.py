@@ -239,16 +239,14 @@ def on_loopback(
 
 
 @contextmanager
-def on_machines(
-    program: str, size: int, *, names_timing: bool = True, folder: str | None = IN_MEMORY, options: Sequence[str] = ()
-) -> Iterator[Cluster]:
+def on_machines(program: str, size: int, *, names_timing: bool = True, folder: str | None = IN_MEMORY) -> Iterator[Cluster]:
     """Runs each member on a machine of its name, with the file from `synod init --host`, or that without its timing."""
     names = [f"n{number}" for number in range(1, size + 1)]
     with ExitStack() as made:
         for name in names:
             made.enter_context(machine(name, address_of(name)))
         hosts = [f"--host={address_of(name)}" for name in names]
-        cluster = made.enter_context(new_cluster(program, *hosts, *options, folder=folder))
+        cluster = made.enter_context(new_cluster(program, *hosts, folder=folder))
         if not names_timing:
             text, found = re.subn(r"\[timing\]\n(.+\n)+", "", cluster.config.read_text())
             assert found == 1, "a new file names its timing"

@@ -29,7 +29,7 @@ use crate::load::{KEYS, LoadGenerator, puts};
 use crate::machine::Machine;
 use crate::machine::kv::TooLong;
 use crate::member::{Installation, MemberError, PreparedRole};
-use crate::membership::VERSION;
+use crate::membership::OLDEST_VERSION;
 use crate::membership::party::Party;
 use crate::model::lab::bench::Datagrams;
 use crate::net::pump::{Queue, Received, Turn};
@@ -126,7 +126,7 @@ impl Cluster {
                     .map_err(MemberError::from)
             };
             let mut prepared = installation.roles().map(prepare).collect::<Result<Vec<_>, _>>()?;
-            prepared.iter_mut().for_each(|it| it.role.me.speaks = VERSION);
+            prepared.iter_mut().for_each(|it| it.role.me.speaks = OLDEST_VERSION);
             Prepared::together(prepared.iter_mut().map(|it| &mut it.role).collect());
             let places: Vec<Place> = prepared
                 .iter()
@@ -259,7 +259,7 @@ pub fn measure(commands: &Commands, folder: &Path) -> Result<Cost, CostError> {
     let config: ClusterConfig =
         datagrams.in_file(&ClusterConfig::sample("cost", members, 7101)?).parse()?;
     // This network carries only plain datagrams.
-    let config = ClusterConfig { id: config.id.with_first_version(VERSION), ..config };
+    let config = ClusterConfig { id: config.id.with_first_version(OLDEST_VERSION), ..config };
     let clock = VirtualClock::default();
     let net = Topology::new(&config, datagrams.keys, u64::MAX, None);
     let cluster = Arc::new(Mutex::new(Cluster::new(&config, folder, &clock, &net)?));

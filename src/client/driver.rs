@@ -774,12 +774,13 @@ impl Driver {
     /// Handles the retry timer of a session, by the rules of [`flow`].
     fn retry(&mut self, key: SessionKey, now: Instant) -> Result<(), ClientError> {
         let Some(driven) = self.sessions.get_mut(key.0) else { return Ok(()) };
-        let pause = self.retry_timeout.until_retry(false);
         // That leader is busy with other handshakes. Dialling the next would only add to them.
-        if self.net.is_queued_at(Party::Leader(driven.session.leader())) {
-            driven.timers.set_retry(Some(now + pause));
+        if let Some(waited) = self.net.handshake_wait(Party::Leader(driven.session.leader())) {
+            self.retry_timeout.on_handshake_wait(waited);
+            driven.timers.set_retry(Some(now + self.retry_timeout.until_retry(false)));
             return Ok(());
         }
+        let pause = self.retry_timeout.until_retry(false);
         let primary = self.flow.primary(2 * pause, now);
         let needs_probe = primary.is_none() && self.flow.needs_probes();
         let mut occasion = Occasion { offer: Offer::IfLost(pause), back_off: Duration::ZERO };

@@ -4,16 +4,16 @@
 //! does not tell of that. So the client holds its frames back, and asks for the membership instead, in a plain datagram.
 //! The answer has a tag, and repeats a random number. Nobody without the key can make the client fall back.
 
-use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::bounded::{BoundedQueue, Measure};
 use crate::membership::party::Party;
 use crate::wire::gossip::GossipMessage;
 
-/// Beyond this number of frames, or this age, the oldest ones are lost. Their senders repeat them.
-const MAX_HELD: usize = 64;
+/// Beyond this number of bytes, or this age, the oldest frames are lost. Their senders repeat them.
+const MAX_HELD_BYTES: usize = 1 << 20;
 const MAX_AGE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -24,19 +24,29 @@ struct Held {
 }
 
 #[derive(Debug)]
+struct Bytes;
+
+impl Measure<Held> for Bytes {
+    fn weight(held: &Held) -> usize {
+        size_of::<Held>() + held.frame.len()
+    }
+}
+
+#[derive(Debug)]
 pub(super) struct Negotiation {
     token: u64,
     /// Invariant: this changes only while `held` is locked.
     is_over: AtomicBool,
-    held: Mutex<VecDeque<Held>>,
+    held: Mutex<BoundedQueue<Held, Bytes>>,
 }
 
 impl Negotiation {
     pub(super) fn new(token: u64) -> Self {
-        Negotiation { token, is_over: AtomicBool::new(false), held: Mutex::default() }
+        let held = Mutex::new(BoundedQueue::new(MAX_HELD_BYTES));
+        Negotiation { token, is_over: AtomicBool::new(false), held }
     }
 
-    fn held(&self) -> MutexGuard<'_, VecDeque<Held>> {
+    fn held(&self) -> MutexGuard<'_, BoundedQueue<Held, Bytes>> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -55,10 +65,7 @@ impl Negotiation {
         if self.is_over.load(Relaxed) {
             return None;
         }
-        if held.len() == MAX_HELD {
-            held.pop_front();
-        }
-        held.push_back(Held { to, frame: frame.to_vec(), since: clock() });
+        held.push_evicting(Held { to, frame: frame.to_vec(), since: clock() });
         // Each later epoch is sent in full to somebody who names the first.
         let stage = (0, true);
         Some(GossipMessage { stage, asks: true, token: self.token, ..GossipMessage::default() })
@@ -72,7 +79,7 @@ impl Negotiation {
     pub(super) fn end(&self, now: Instant) -> Vec<(Party, Vec<u8>)> {
         let mut held = self.held();
         self.is_over.store(true, Relaxed);
-        let recent = held.drain(..).filter(|held| now < held.since + MAX_AGE);
+        let recent = held.drain().filter(|held| now < held.since + MAX_AGE);
         recent.map(|held| (held.to, held.frame)).collect()
     }
 }

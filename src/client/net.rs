@@ -6,7 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Wake, Waker};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::negotiation::Negotiation;
 use crate::config::resolver::{keep_placed, place};
@@ -64,9 +64,10 @@ pub(crate) trait Link: Debug + Send + Sync {
         None
     }
 
-    /// Returns true if a member is known to be alive, and has not had time for this client's handshake yet.
-    fn is_queued_at(&self, _member: Party) -> bool {
-        false
+    /// If a member is known to be alive, and has not had time for this client's handshake yet, returns how long the
+    /// client has waited behind others.
+    fn handshake_wait(&self, _member: Party) -> Option<Duration> {
+        None
     }
 
     /// What the client's key allows, and its quota. A client without a key may try everything.
@@ -119,8 +120,8 @@ impl Link for Socket {
         Some(self.udp.quic())
     }
 
-    fn is_queued_at(&self, member: Party) -> bool {
-        member.id().is_some_and(|id| self.udp.is_queued_at(id))
+    fn handshake_wait(&self, member: Party) -> Option<Duration> {
+        self.udp.handshake_wait(member.id()?)
     }
 
     fn rights(&self) -> (Access, Option<Arc<Quota>>) {
@@ -378,9 +379,9 @@ impl Net {
         self.link.quic().is_some_and(Quic::dials)
     }
 
-    /// See [`Link::is_queued_at`].
-    pub(crate) fn is_queued_at(&self, member: Party) -> bool {
-        self.link.is_queued_at(member)
+    /// See [`Link::handshake_wait`].
+    pub(crate) fn handshake_wait(&self, member: Party) -> Option<Duration> {
+        self.link.handshake_wait(member)
     }
 
     pub(crate) fn wake(&self) {

@@ -18,8 +18,8 @@ use super::stop::Stop;
 use super::submitter::Submitter;
 use super::view::{Soundness, View};
 use crate::config::ClusterConfig;
-use crate::membership::MemberRole;
 use crate::membership::party::Party;
+use crate::membership::{MemberRole, Membership};
 use crate::model::simulation::cluster::disk::Disk;
 use crate::model::simulation::cluster::environment::VirtualClock;
 use crate::paxos::machine::Skipped;
@@ -290,6 +290,48 @@ fn gossip_upgrades_once_all_roles_speak_the_next_version_and_stops_a_role_that_d
     assert_eq!((next.epoch.number, next.version), (1, old + 1));
     bench.core.me.speaks = old;
     assert!(matches!(gossip.adopt(next, bench.core.view()), Err(Stop::OldProtocol { .. })));
+}
+
+#[test]
+fn gossip_delays_an_upgrade_and_begins_to_wait_anew_after_a_rollback() {
+    let mut bench = Bench::primary(Sum::<1>::default());
+    let old = bench.core.me.membership().version;
+    bench.core.me.speaks = old + 1;
+    let mut gossip = Gossip::new(Box::new(Disk::default()), DiskId::FOUNDER, bench.core.view().now);
+    gossip.upgrade_delay = Duration::from_secs(30);
+    let (address, roles) = (([10, 0, 0, 1], 9).into(), bench.core.me.membership().roles.clone());
+    let mut upgrades_after = |seconds: u64, speaks| {
+        bench.pass(1000 * seconds);
+        let out = bench.call(|view, out| {
+            for role in &roles[1..] {
+                let (name, disk, reached) = (role.name(), role.disk, Some(0));
+                let told =
+                    GossipMessage { role: name, disk, speaks, reached, ..Default::default() };
+                gossip.hear(address, role.party, &told, Vec::new, view, out);
+            }
+        });
+        !out.inputs.is_empty()
+    };
+    for (seconds, speaks) in [(0, old + 1), (29, old + 1), (0, old), (9, old + 1), (29, old + 1)] {
+        assert!(!upgrades_after(seconds, speaks));
+    }
+    assert!(upgrades_after(1, old + 1));
+}
+
+#[test]
+fn gossip_refuses_a_change_that_names_another_version() {
+    let bench = Bench::primary(Sum::<1>::default());
+    let members = bench.core.me.membership();
+    let mut gossip = Gossip::new(Box::new(Disk::default()), DiskId::FOUNDER, bench.core.view().now);
+    let is_submitted = |version| {
+        let close = Membership { version, ..members.draft() }.close().unwrap();
+        let (told, address) =
+            (GossipMessage { close, ..Default::default() }, ([127, 0, 0, 1], 9).into());
+        let out =
+            bench.call(|view, out| gossip.hear(address, Party::Client, &told, Vec::new, view, out));
+        !out.inputs.is_empty()
+    };
+    assert_eq!([members.version + 1, members.version].map(is_submitted), [false, true]);
 }
 
 #[test]

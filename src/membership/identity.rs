@@ -21,8 +21,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::NEWEST_VERSION;
 use super::party::Party;
+use super::{NEWEST_VERSION, OLDEST_VERSION};
 use crate::env::{Random, SystemRandom};
 use crate::paxos::{AcceptorId, LeaderId};
 
@@ -50,7 +50,7 @@ impl ClusterId {
     /// The version of the protocol in epoch 0.
     pub(crate) fn first_version(self) -> u8 {
         let is_marked = (self.0 >> 8) as u32 == VERSION_MARK;
-        if is_marked { super::VERSION.max(self.0 as u8) } else { super::VERSION }
+        if is_marked { OLDEST_VERSION.max(self.0 as u8) } else { OLDEST_VERSION }
     }
 
     /// The first eight hexadecimal digits of the id, for display.

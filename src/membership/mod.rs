@@ -19,7 +19,7 @@ use crate::paxos::{DiskId, Epoch, LeaderId, Participant, Quorums, Roster};
 
 /// The oldest version of the protocol between members that this program speaks. A cluster keeps the version of its
 /// epoch, so a later program must still speak this one, in frames and in files, until all members speak the next.
-pub const VERSION: u8 = 7;
+pub const OLDEST_VERSION: u8 = 7;
 
 /// The newest version that this program speaks. New clusters begin with it.
 pub const NEWEST_VERSION: u8 = 8;
@@ -110,7 +110,7 @@ impl Membership {
             roles.iter().filter(|it| is_plain(it)).map(MemberRole::name).collect();
         let parties: BTreeSet<Party> = roles.iter().map(|role| role.party).collect();
         let is_sound =
-            names.len() == roles.len() && parties.len() == roles.len() && version >= VERSION;
+            names.len() == roles.len() && parties.len() == roles.len() && version >= OLDEST_VERSION;
         let read = Membership { epoch: epoch.clone(), is_released, version, quorums, roles };
         (is_sound && read.participants(true) == leaders && read.participants(false) == acceptors)
             .then_some(read)

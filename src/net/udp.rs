@@ -342,7 +342,7 @@ impl Transport for Arc<Udp> {
     }
 
     fn readable_traffic(&self) -> Option<String> {
-        Udp::readable_traffic(self)
+        Udp::readable_traffic(self, SystemClock.now())
     }
 
     fn ask(&self, to: Id, frame: &[u8]) -> io::Result<()> {
@@ -413,7 +413,7 @@ impl Udp {
             // Somebody dials a member that has no keys.
             Ok(_) if quic::is_initial(bytes) => self.on_unauthenticated(from, false),
             Ok(opened) => {
-                self.note_if_readable_request(&opened);
+                self.note_if_readable_request(&opened, || SystemClock.now());
                 return Some(Datagram { from, ..opened });
             }
             Err(Denied::Unauthenticated) => self.on_unauthenticated(from, false),
@@ -787,6 +787,7 @@ impl Met {
 mod tests {
     use super::*;
     use crate::paxos::{AcceptorId, LeaderId};
+    use crate::wire::keys::{Access, Keys};
     use crate::wire::{HEADER, Header, Kind, open, seal};
 
     /// Sends a datagram there and back between two sockets. A wake-up must not count as a datagram.
@@ -880,6 +881,33 @@ mod tests {
             return eprintln!("skipped, as this machine has no IPv6: {error}");
         }
         there_and_back("[::1]:0").unwrap();
+    }
+
+    /// A firewall that lets only answers in must stop a probe, and would pass a frame in a connection.
+    #[test]
+    fn a_probe_is_a_plain_datagram_from_another_port_unless_the_key_forbids_that() {
+        for is_encrypted in [false, true] {
+            let key = Key { is_encrypted, ..Key::new([1; 32], Access::Member) };
+            let keyring = Arc::<Keyring>::default();
+            keyring.set(Keys {
+                valid: vec![key],
+                own: Some(key),
+                is_required: true,
+                ..Keys::default()
+            });
+            let sender = Udp::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+            let sender = Arc::new(sender.with_keys(&keyring, Some("n1/leader".to_owned())));
+            sender.set_versions(quic::FIRST_VERSION, quic::FIRST_VERSION);
+            let (peer, party) =
+                (UdpSocket::bind("127.0.0.1:0").unwrap(), Party::Leader(LeaderId(1)));
+            sender.addresses().place(party, peer.local_addr().unwrap());
+
+            sender.probe(party.id().unwrap(), b"a probe").unwrap();
+            let mut buffer = [0; 2000];
+            let (length, from) = peer.recv_from(&mut buffer).unwrap();
+            assert_eq!(quic::is_packet(&buffer[..length]), is_encrypted);
+            assert_eq!(from == sender.address(), is_encrypted);
+        }
     }
 
     fn v6(number: u16) -> SocketAddr {

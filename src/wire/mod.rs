@@ -53,7 +53,7 @@ use crate::codec::checksum::crc;
 use crate::codec::{self, DecodeError, EncodeError};
 use crate::membership::identity::{ClusterDigest, DIGEST};
 use crate::membership::party::{PARTY, Party};
-use crate::membership::{NEWEST_VERSION, VERSION};
+use crate::membership::{NEWEST_VERSION, OLDEST_VERSION};
 use crate::paxos::Message;
 use crate::paxos::limits::MAX_DATAGRAM;
 
@@ -166,7 +166,7 @@ impl Header {
         incarnation: 0,
         entry_count: 0,
         sync: 0,
-        version: VERSION,
+        version: OLDEST_VERSION,
     };
 
     /// Returns this header of a client, which will wait for answers to the frame for at most `timeout`.
@@ -235,7 +235,7 @@ pub enum WireError {
     Checksum,
     /// The frame has an unsupported version of the format.
     #[error(
-        "a frame of version {0}, and this program speaks versions {VERSION} to {NEWEST_VERSION}"
+        "a frame of version {0}, and this program speaks versions {OLDEST_VERSION} to {NEWEST_VERSION}"
     )]
     Version(u8),
     #[error("the header cannot be read")]
@@ -423,13 +423,13 @@ pub fn open(bytes: &[u8]) -> Result<Opened<'_>, WireError> {
             incarnation,
             entry_count,
             sync,
-            version: VERSION.max(*version),
+            version: OLDEST_VERSION.max(*version),
         };
         Some(Opened { kind, header, body })
     };
     match (checked.get(2).copied().unwrap_or_default(), header()) {
         (version, Some(opened)) if version == opened.header.version() => Ok(opened),
-        (VERSION, _) | (CLIENT_VERSION, None) => Err(WireError::Header),
+        (OLDEST_VERSION, _) | (CLIENT_VERSION, None) => Err(WireError::Header),
         (version, _) => Err(WireError::Version(version)),
     }
 }
@@ -489,7 +489,7 @@ mod tests {
     }
 
     const HEADERS: Header = Header {
-        version: VERSION,
+        version: OLDEST_VERSION,
         cluster: ClusterDigest(*b"identity of test"),
         from: Party::Leader(LeaderId(2)),
         to: Party::Acceptor(AcceptorId(1)),

@@ -75,29 +75,36 @@ fn the_only_founder_is_neither_new_nor_an_older_copy_once_its_cluster_has_grown(
     assert!(refused.contains("it has run before: start it with --join"), "{refused}");
 }
 
-/// Translates addresses as a router does, and passes only some datagrams on to a member. It must be able to read them.
+/// Translates addresses as a router does. It passes on to a member what a tool sends, and only some datagrams of others.
 struct Router {
     outside: Vec<String>,
     ends: Arc<AtomicBool>,
 }
 
 impl Router {
-    fn to(inside: &[String], passes: fn(&[u8]) -> bool) -> Self {
+    fn to(cluster: &Cluster, inside: &[String], passes: fn(&[u8]) -> bool) -> Self {
+        let file = fs::read_to_string(cluster.folder.join(CONFIG[1])).unwrap();
         let ends = Arc::new(AtomicBool::new(false));
         let translate = |word: &String| {
             let Ok(inside) = word.parse() else { return word.clone() };
             let (socket, ends) = (UdpSocket::bind("127.0.0.1:0").unwrap(), Arc::clone(&ends));
             socket.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
             let outside = socket.local_addr().unwrap().to_string();
+            let file = file.clone();
             thread::spawn(move || {
                 let (mut tool, mut buffer) = (inside, vec![0; 1 << 16]);
                 while !ends.load(Ordering::Relaxed) {
                     let Ok((length, from)) = socket.recv_from(&mut buffer) else { continue };
                     let bytes = &buffer[..length];
+                    // A member sends the packets of QUIC from its own address.
+                    let is_of_tool = match bytes.get(4) {
+                        Some(b's') => bytes.get(FRAME + 23) == Some(&0),
+                        _ => !file.contains(&format!("\"{from}\"")),
+                    };
                     if from == inside {
                         let _ = socket.send_to(bytes, tool);
-                    } else if passes(bytes) {
-                        tool = if is_of_tool(bytes) { from } else { tool };
+                    } else if is_of_tool || passes(bytes) {
+                        tool = if is_of_tool { from } else { tool };
                         let _ = socket.send_to(bytes, inside);
                     }
                 }
@@ -117,10 +124,6 @@ impl Drop for Router {
 /// The offset of the frame in a datagram with a tag. A frame has its kind at 4, and the role of its sender at 23.
 const FRAME: usize = 22;
 
-fn is_of_tool(datagram: &[u8]) -> bool {
-    datagram.get(FRAME + 23) == Some(&0)
-}
-
 fn is_greeting(datagram: &[u8]) -> bool {
     datagram.get(FRAME + 4..FRAME + 6) == Some(b"sg")
 }
@@ -128,11 +131,10 @@ fn is_greeting(datagram: &[u8]) -> bool {
 #[test]
 fn an_address_that_only_the_operator_reaches_is_refused() {
     let (cluster, log) = (Cluster::new("unreached"), Log::new());
-    cluster.without_quic();
     let (mut members, inside) = (cluster.start(&log), places());
     all_take_part(&cluster);
     members.pop();
-    let (_new, router) = (join(&cluster, "n4", &inside), Router::to(&inside, is_of_tool));
+    let (_new, router) = (join(&cluster, "n4", &inside), Router::to(&cluster, &inside, |_| false));
     let words = format!("does not reach n4/leader at {}", router.outside[1]);
     refusal(&cluster, &with(&["add", "n4", "--force"], &router.outside), 4, &words);
     cluster.put("decided by", "n1 and n2");
@@ -166,11 +168,13 @@ fn a_member_that_only_the_operator_reaches_does_not_count() {
 #[ignore = "long: .ci/run runs it"]
 fn a_quorum_needs_a_new_member_only_once_that_holds_the_state() {
     let (cluster, log) = (Cluster::new("two-steps"), Log::new());
+    // The router must be able to read the datagrams.
     cluster.without_quic();
     let (mut members, inside) = (cluster.start(&log), places());
     all_take_part(&cluster);
     members.pop();
-    let (_new, router) = (join(&cluster, "n4", &inside), Router::to(&inside, is_greeting));
+    let (_new, router) =
+        (join(&cluster, "n4", &inside), Router::to(&cluster, &inside, is_greeting));
     let add = with(&["member", "add", "n4", CONFIG[0], CONFIG[1]], &router.outside);
     let adding = Member::spawn("add", cluster.command(&add), &log);
     log.says("epoch 1 begins");

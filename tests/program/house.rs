@@ -118,13 +118,12 @@ const OUTSIDE: [&str; 8] = [
 ];
 
 /// The only files that may call the operating system directly. All other code can run in the simulator.
-const EDGES: [&str; 9] = [
+const EDGES: [&str; 8] = [
     "env/mod.rs",
     "env/threads.rs",
     "net/waiter.rs",
     "net/udp.rs",
     "net/udp/connections.rs",
-    "net/udp/readable.rs",
     "membership/identity.rs",
     "config/resolver.rs",
     "config/key_watch.rs",

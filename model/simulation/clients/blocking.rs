@@ -139,8 +139,8 @@ impl Link for BlockingLink {
         Link::quic(&self.socket.endpoint)
     }
 
-    fn is_queued_at(&self, member: Party) -> bool {
-        self.socket.endpoint.is_queued_at(member)
+    fn handshake_wait(&self, member: Party) -> Option<Duration> {
+        self.socket.endpoint.handshake_wait(member)
     }
 
     fn place(&self, me: &Me, book: &[(Party, Address)]) {

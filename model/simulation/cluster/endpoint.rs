@@ -542,10 +542,10 @@ impl Link for Endpoint {
         Some(&self.0.quic)
     }
 
-    fn is_queued_at(&self, member: Party) -> bool {
-        let Ok(place) = self.place(member) else { return false };
+    fn handshake_wait(&self, member: Party) -> Option<Duration> {
+        let place = self.place(member).ok()?;
         let now = self.instant(self.0.clock.elapsed());
-        self.0.quic.if_started(|it| it.is_queued_at(address(place).into(), now)) == Some(true)
+        self.0.quic.if_started(|it| it.handshake_wait(address(place).into(), now))?
     }
 
     /// An intruder ignores what its key allows.

@@ -29,7 +29,7 @@ pub(super) struct RetryTimeout {
     least: u64,
     /// The smoothed response time, in which each new measurement has a weight of one eighth, as in RFC 6298.
     answer: u64,
-    /// The response time that the primary has announced in a receipt since its last answer, or 0.
+    /// The response time that a receipt or a handshake has announced since the last answer, or 0.
     announced: u64,
     /// The time of the first retry since the primary was last heard.
     silent_since: Option<Instant>,
@@ -78,6 +78,11 @@ impl RetryTimeout {
     pub(super) fn on_receipt(&mut self, wait: Duration) {
         self.announced = wait.as_nanos() as u64;
         self.silent_since = None;
+    }
+
+    /// Notes how long a handshake has waited behind others. The first answer of so busy a member will be late too.
+    pub(super) fn on_handshake_wait(&mut self, waited: Duration) {
+        self.announced = self.announced.max(waited.as_nanos() as u64);
     }
 
     /// Limits a wait for which the primary asks to the longest timeout, because the primary may fail at any time.

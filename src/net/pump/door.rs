@@ -119,7 +119,8 @@ impl<T: Threads, S: Source, U: Turn<Error: Send> + Send + 'static> Inside for Sh
             if mailbox.is_reader_busy && self.stopper.source.has_more() {
                 let mut came = Vec::new();
                 // The reader will meet an error of the source itself.
-                let _ = Reader::new(&*self.stopper.source).receive_all(&mut came);
+                let _ = Reader::new(&*self.stopper.source)
+                    .receive_all(&mut came, || self.timekeeper.now());
                 for datagram in came {
                     self.queue(mailbox, datagram);
                 }

@@ -243,21 +243,22 @@ impl<T: Threads, S: Source, U: Turn<Error: Send> + Send + 'static> Shared<T, S, 
     fn read(&self) -> Result<(), End<U::Error>> {
         let _guard = StopsOthers(&self.stopper, &self.timekeeper);
         let mut reader = Reader::new(&*self.stopper.source);
+        let clock = || self.timekeeper.now();
         let mut lists = Lists { is_only_reader: self.reads_alone, ..Lists::default() };
         while !self.stopper.is_stopped() {
             let mut received = match self.reads_alone {
-                true => reader.receive_all(&mut lists.came),
+                true => reader.receive_all(&mut lists.came, clock),
                 false => reader.receive(&mut lists.came).map(drop),
             };
             // After a long turn, the actor must see what has arrived before the timekeeper can run its timers.
             let mut read_on = |actor: &U, came: &mut Vec<Datagram>| {
-                let is_due = || actor.deadline().is_some_and(|at| at <= self.timekeeper.now());
+                let is_due = || actor.deadline().is_some_and(|at| at <= clock());
                 if self.reads_alone
                     && received.is_ok()
                     && reader.finds_more(is_due())
                     && !self.stopper.is_stopped()
                 {
-                    received = reader.receive_all(came);
+                    received = reader.receive_all(came, clock);
                 }
             };
             while !lists.came.is_empty() {
@@ -304,13 +305,14 @@ impl<T: Threads, S: Source, U: Turn<Error: Send> + Send + 'static> Shared<T, S, 
     fn keep_time(&self) -> Result<(), End<U::Error>> {
         let _guard = StopsOthers(&self.stopper, &self.timekeeper);
         let (mut reader, mut lists) = (Reader::new(&*self.stopper.source), Lists::default());
+        let clock = || self.timekeeper.now();
         while !self.stopper.is_stopped() {
-            let now = Some(self.timekeeper.now());
+            let now = Some(clock());
             let received = self.neighbour.as_ref().map_or(Ok(()), |_| {
                 self.mailbox.with(|mailbox| {
                     mailbox.end.take().map_or(Ok(()), Err)?;
                     match mailbox.is_reader_away && reader.finds_more(true) {
-                        true => reader.receive_all(&mut lists.came).map_err(End::Source),
+                        true => reader.receive_all(&mut lists.came, clock).map_err(End::Source),
                         false => Ok(()),
                     }
                 })

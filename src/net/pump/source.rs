@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use super::queue::has_room;
 use crate::paxos::limits::MAX_DATAGRAM;
@@ -76,6 +77,11 @@ const EAGER: u32 = 3;
 /// From then on, it looks only once in so many times.
 const RARELY: u32 = 32;
 
+/// A reader takes datagrams for a turn for about this time. QUIC makes some of them costly, and a heartbeat may be due.
+const MAX_READING: Duration = Duration::from_millis(5);
+/// It looks at the clock once in so many reads.
+const READS_PER_LOOK: usize = 8;
+
 /// One thread's way to read a source.
 pub(super) struct Reader<'a, S> {
     source: &'a S,
@@ -98,11 +104,22 @@ impl<'a, S: Source> Reader<'a, S> {
     }
 
     /// Waits for a datagram, and takes those behind it, up to a full turn. No other thread may read meanwhile.
-    pub(super) fn receive_all(&mut self, came: &mut Vec<Datagram>) -> io::Result<()> {
+    pub(super) fn receive_all(
+        &mut self,
+        came: &mut Vec<Datagram>,
+        clock: impl Fn() -> Instant,
+    ) -> io::Result<()> {
         // Dropped datagrams count too, so that a flood does not hold up the turn.
         let (mut bytes, mut reads) = (0, 0);
+        let mut until = None;
         while let Some(length) = self.receive(came)? {
             (bytes, reads) = (bytes + length, reads + 1);
+            if reads % READS_PER_LOOK == 0 {
+                let now = clock();
+                if now >= *until.get_or_insert(now + MAX_READING) {
+                    break;
+                }
+            }
             if !(has_room(came.len().max(reads), bytes) && self.finds_more(false)) {
                 break;
             }
@@ -150,15 +167,29 @@ mod tests {
     fn single_datagrams_cost_few_looks_and_a_backlog_is_soon_taken_at_once() {
         let source = Counting::default();
         let mut reader = Reader::new(&source);
+        let now = Instant::now();
         let mut turn = |more| {
             let mut came = Vec::new();
             source.waiting.fetch_add(more, Relaxed);
-            reader.receive_all(&mut came).unwrap();
+            reader.receive_all(&mut came, || now).unwrap();
             came.len()
         };
         assert!((0..1000).all(|_| turn(1) == 1));
         assert!(source.looks.load(Relaxed) <= EAGER + 1000 / RARELY);
         assert!((0..RARELY).any(|_| turn(10) >= 10));
         assert_eq!(turn(10), 10);
+    }
+
+    #[test]
+    fn costly_datagrams_do_not_hold_up_a_turn() {
+        let taken = |cost: Duration| {
+            let (source, start) =
+                (Counting { waiting: 1000.into(), ..Counting::default() }, Instant::now());
+            let clock = || start + (1000 - source.waiting.load(Relaxed)) * cost;
+            let mut came = Vec::new();
+            Reader::new(&source).receive_all(&mut came, clock).unwrap();
+            came.len()
+        };
+        assert_eq!([taken(MAX_READING / 1000), taken(MAX_READING / 16)], [1000, 24]);
     }
 }

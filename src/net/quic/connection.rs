@@ -23,6 +23,9 @@ pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time between two attempts to dial a peer that refuses, or does not answer at all.
 pub(super) const DIAL_INTERVAL: Duration = Duration::from_millis(500);
 
+/// While many handshakes are under way, each is repeated only at this interval. QUIC would begin with 30 ms.
+pub(super) const QUEUED_INTERVAL: Duration = Duration::from_millis(250);
+
 /// After this time without a frame, the peer may be about to end the connection as idle.
 const STALE_AFTER: Duration = IDLE_TIMEOUT.saturating_sub(Duration::from_secs(2));
 
@@ -59,6 +62,8 @@ pub(super) struct Connection {
     pub(super) is_of_member: bool,
     /// True if the peer has shown that other handshakes wait before this one.
     pub(super) is_behind_others: bool,
+    /// The timers of QUIC do not run before this time. Only a handshake has one.
+    quiet_until: Option<Instant>,
     /// When the owner will next call [`on_alarm`](Self::on_alarm).
     pub(super) alarm: Option<Instant>,
     streams: Streams,
@@ -71,7 +76,7 @@ pub(super) struct Connection {
     acknowledgements: u64,
     shortest_round_trip: Duration,
     /// The number of packets that have arrived since the last transmission.
-    pub(super) new_packets: usize,
+    new_packets: usize,
 }
 
 impl Connection {
@@ -89,6 +94,7 @@ impl Connection {
             began: now,
             is_of_member: false,
             is_behind_others: false,
+            quiet_until: None,
             alarm: None,
             streams: Streams::default(),
             wide: None,
@@ -149,6 +155,20 @@ impl Connection {
         2 * if self.wide.is_some() { WIDE_WINDOW } else { NARROW_WINDOW } as usize
     }
 
+    pub(super) fn on_packet(&mut self) {
+        self.new_packets += 1;
+        self.quiet_until = None;
+    }
+
+    /// Repeats nothing before this time, and from then on only at the [`QUEUED_INTERVAL`], until a packet comes.
+    pub(super) fn stay_quiet(&mut self, until: Instant) {
+        self.quiet_until = Some(until);
+    }
+
+    pub(super) fn is_unanswered_dial(&self) -> bool {
+        self.phase == Phase::Handshake && !self.has_heard_peer()
+    }
+
     /// Handles the events that packets and timers have caused, and appends the frames that have arrived.
     pub(super) fn poll(
         &mut self,
@@ -170,8 +190,8 @@ impl Connection {
                         self.key = identities.key_of_client(self.quic.crypto_session());
                     }
                     // Packets to a peer that had not started yet say nothing about the path. After their loss, the
-                    // congestion window would take seconds to grow.
-                    if self.quic.stats().path.congestion_events > 0 {
+                    // congestion window would take seconds to grow. Nor is the wait behind others a round trip.
+                    if self.is_behind_others || self.quic.stats().path.congestion_events > 0 {
                         self.quic.path_changed(now);
                     }
                     self.phase = Phase::Established;
@@ -217,6 +237,7 @@ impl Connection {
 
     fn on_end(&mut self) {
         self.phase = if self.phase == Phase::Handshake { Phase::Failed } else { Phase::Closed };
+        self.quiet_until = None;
         // The senders of the frames must learn now that these are lost.
         self.streams = Streams::default();
     }
@@ -270,12 +291,16 @@ impl Connection {
             _ if self.new_packets > 0 => Some(now + ACK_DELAY),
             _ => None,
         };
-        earlier(own, self.quic.poll_timeout())
+        let of_quic = self.quic.poll_timeout();
+        earlier(own, of_quic.max(self.quiet_until))
     }
 
     pub(super) fn on_alarm(&mut self, now: Instant) {
         self.alarm = None;
-        self.quic.handle_timeout(now);
+        if self.quiet_until.is_none_or(|until| until <= now) {
+            self.quiet_until = self.quiet_until.map(|_| now + QUEUED_INTERVAL);
+            self.quic.handle_timeout(now);
+        }
         if self.phase == Phase::Handshake && now >= self.began + HANDSHAKE_TIMEOUT {
             self.close("the handshake takes too long", now);
         }

@@ -18,14 +18,18 @@ use crate::paxos::{Invariants, holds};
 /// The number of handshakes that may wait. Each takes about 4 KB.
 const MAX_WAITING: usize = 4096;
 
-/// From this number of waiting or unfinished handshakes on, addresses are validated first.
-const VALIDATE_FROM: usize = 32;
+/// From this number of waiting or unfinished handshakes on, addresses are validated first. That also tells
+/// a client at once that the member is alive.
+const VALIDATE_FROM: usize = 8;
 
-/// The pause after a handshake has begun is this many times as long as that work, but at least [`MIN_PAUSE`].
-const PAUSE_FACTOR: u32 = 3;
+/// The pause after a handshake has begun is as long as that work, within these bounds. The work may only seem long,
+/// because the thread had to wait for a processor.
 const MIN_PAUSE: Duration = Duration::from_micros(500);
-/// The work may only seem long, because the thread had to wait for a processor.
-const MAX_PAUSE: Duration = Duration::from_millis(10);
+const MAX_PAUSE: Duration = Duration::from_millis(2);
+
+/// If a handshake begins late, the next pauses are shorter by up to this time. On a busy machine, only one would begin
+/// each time that the thread gets a processor.
+const MAX_LATENESS: Duration = Duration::from_millis(20);
 
 /// So many first packets are looked at in each period. Even a refusal costs ten times as much as another packet.
 const MAX_INITIALS: u32 = 4000;
@@ -118,6 +122,9 @@ impl Handshakes {
         if own >= MAX_WAITING - self.len {
             return Some(waiting.incoming);
         }
+        if self.len == 0 {
+            self.paused_until = self.paused_until.max(waiting.since);
+        }
         match (own, source) {
             (0, Source::Member(_)) => self.turns.push_front(source),
             (0, Source::Machine(_)) => self.turns.push_back(source),
@@ -148,9 +155,13 @@ impl Handshakes {
     }
 
     /// Begins the pause after the work on a handshake.
-    pub(super) fn pause(&mut self, work_began: Instant, now: Instant) {
-        let work = now.saturating_duration_since(work_began);
-        self.paused_until = now + (PAUSE_FACTOR * work).clamp(MIN_PAUSE, MAX_PAUSE);
+    ///
+    /// Lost time is not made up for while the socket has unread datagrams. A client whose first packet gets no quick
+    /// answer dials all members, again and again, and they would never catch up with that.
+    pub(super) fn pause(&mut self, work_began: Instant, now: Instant, has_unread: bool) {
+        let pause = now.saturating_duration_since(work_began).clamp(MIN_PAUSE, MAX_PAUSE);
+        let lateness = work_began.saturating_duration_since(self.paused_until).min(MAX_LATENESS);
+        self.paused_until = if has_unread { now + pause } else { now + pause - lateness };
     }
 
     pub(super) fn invariants(&self) -> Invariants {

@@ -28,9 +28,11 @@ mod streams;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 pub use self::config::{MAX_PACKET, MIN_PACKET, Settings};
 pub use self::connections::Connections;
@@ -76,6 +78,11 @@ pub trait Output {
     fn transmit(&mut self, to: SocketAddr, packets: &[u8], each: usize);
 
     fn report(&mut self, peer: SocketAddr, event: Event);
+
+    /// Returns true if datagrams have arrived that are not read yet.
+    fn has_unread(&self) -> bool {
+        false
+    }
 }
 
 /// The QUIC side of a socket, which several threads may use. It costs nothing until the first packet.
@@ -109,8 +116,8 @@ impl Quic {
 
     /// Returns true if frames to members go by QUIC.
     pub fn dials(&self) -> bool {
-        let must_encrypt = self.settings.keyring.read().must_encrypt();
-        must_encrypt || (self.is_in_use.load(Relaxed) && self.can_dial())
+        (self.is_in_use.load(Relaxed) && self.can_dial())
+            || self.settings.keyring.read().must_encrypt()
     }
 
     /// Returns true if this socket has a key, and its network carries QUIC's packets.
@@ -173,7 +180,7 @@ impl Quic {
         let start = || Connections::new(self.settings.clone(), clock()).map(Mutex::new);
         match self.connections.get_or_init(start) {
             Ok(connections) => {
-                let mut connections = connections.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut connections = connections.lock();
                 Ok(work(&mut connections, clock()))
             }
             Err(error) => Err(io::Error::other(format!("cannot set up QUIC: {error}"))),
@@ -184,7 +191,7 @@ impl Quic {
     #[inline]
     pub fn if_started<T>(&self, work: impl FnOnce(&mut Connections) -> T) -> Option<T> {
         let connections = self.connections.get()?.as_ref().ok()?;
-        Some(work(&mut connections.lock().unwrap_or_else(PoisonError::into_inner)))
+        Some(work(&mut connections.lock()))
     }
 }
 

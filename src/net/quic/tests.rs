@@ -1,6 +1,6 @@
 //! Tests of the connections of several sockets, on a network in virtual time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -62,6 +62,7 @@ struct Packet {
 struct Collected {
     packets: Vec<(SocketAddr, Vec<u8>)>,
     events: Vec<Event>,
+    has_unread: bool,
 }
 
 impl Output for Collected {
@@ -71,6 +72,10 @@ impl Output for Collected {
 
     fn report(&mut self, _: SocketAddr, event: Event) {
         self.events.push(event);
+    }
+
+    fn has_unread(&self) -> bool {
+        self.has_unread
     }
 }
 
@@ -508,7 +513,8 @@ fn many_clients_are_let_in_one_at_a_time_and_a_member_goes_first() {
     dial_at_once(&mut network, 100..300, member);
     network.pass(20 * MILLI);
     assert!(network.count(member, Event::Connected) <= 41);
-    assert!(network.sockets[&address(299)].connections.is_queued_at(member, network.now));
+    let last = &network.sockets[&address(299)].connections;
+    assert_eq!(last.handshake_wait(member, network.now), Some(20 * MILLI));
 
     network.member(2);
     network.send(peer, member, b"restarted");
@@ -520,7 +526,7 @@ fn many_clients_are_let_in_one_at_a_time_and_a_member_goes_first() {
 }
 
 #[test]
-fn only_a_client_behind_a_queue_waits_for_longer_than_a_second() {
+fn a_client_behind_a_queue_waits_until_its_handshake_times_out() {
     let mut network = Network::new();
     let member = network.member(1);
     dial_at_once(&mut network, 100..200, member);
@@ -528,11 +534,64 @@ fn only_a_client_behind_a_queue_waits_for_longer_than_a_second() {
     network.sockets.remove(&member);
     network.pass(2 * SECOND);
     let is_queued = |network: &Network, machine| {
-        network.sockets[&address(machine)].connections.is_queued_at(member, network.now)
+        network.sockets[&address(machine)].connections.handshake_wait(member, network.now).is_some()
     };
-    assert!(!is_queued(&network, 131) && is_queued(&network, 199));
+    assert!(is_queued(&network, 199));
     network.pass(SECOND);
     assert!(!is_queued(&network, 199));
+}
+
+#[test]
+fn a_client_behind_a_queue_seldom_repeats_its_dial() {
+    let mut network = Network::new();
+    let member = network.member(1);
+    dial_at_once(&mut network, 100..200, member);
+    network.pass(10 * MILLI);
+    network.sockets.remove(&member);
+    let before = network.sent.len();
+    let repeats = |network: &Network| {
+        network.sent[before..].iter().filter(|packet| packet.from == address(199)).count()
+    };
+    network.pass(200 * MILLI);
+    assert_eq!(repeats(&network), 0);
+    network.pass(100 * MILLI);
+    assert!((1..=2).contains(&repeats(&network)));
+}
+
+#[test]
+fn a_member_that_was_held_up_makes_up_for_it_only_while_it_has_read_everything() {
+    for (has_unread, expected) in [(false, 21), (true, 1)] {
+        let mut network = Network::new();
+        let member = network.member(1);
+        dial_at_once(&mut network, 100..200, member);
+        network.pass(5 * MILLI);
+        let connections = &mut network.sockets.get_mut(&member).unwrap().connections;
+        let now = connections.deadline().unwrap() + 10 * MILLI;
+        let mut output = Collected { has_unread, ..Collected::default() };
+        while connections.deadline().is_some_and(|at| at <= now) {
+            connections.on_deadline(|| now, &mut output);
+        }
+        let begun = output.packets.iter().filter(|(_, packet)| is_initial(packet));
+        assert_eq!(begun.count(), expected);
+    }
+}
+
+#[test]
+fn a_client_that_has_dialled_a_busy_member_twice_goes_on_with_one_dial() {
+    let mut network = Network::new();
+    let (member, client) = (network.member(1), network.client(2));
+    network.is_cut = true;
+    network.send_in_vain(client, member, 570 * MILLI);
+    let late = network.sent.clone();
+    assert_eq!(late.iter().map(|it| &it.bytes[6..14]).collect::<BTreeSet<_>>().len(), 2);
+
+    network.is_cut = false;
+    dial_at_once(&mut network, 100..120, member);
+    late.into_iter().for_each(|packet| network.inject(packet));
+    network.pass(100 * MILLI);
+    let is_answer = |it: &&Packet| it.to == client && is_initial(&it.bytes);
+    assert_eq!(network.sent.iter().filter(is_answer).count(), 1);
+    assert_eq!(network.count(client, Event::Connected), 1);
 }
 
 #[test]
@@ -543,7 +602,7 @@ fn handshakes_from_forged_addresses_keep_nobody_out() {
     network.sockets.retain(|at, _| *at == member);
     network.pass(100 * MILLI);
     let is_retry = |packet: &&Packet| packet.bytes[0] & 0xb0 == 0xb0;
-    assert_eq!(network.sent.iter().filter(is_retry).count(), 300 - 32);
+    assert_eq!(network.sent.iter().filter(is_retry).count(), 300 - 8);
     let client = network.client(2);
     assert_eq!(network.time_to_reach(client, member), 30 * MILLI);
 }

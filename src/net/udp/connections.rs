@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
 
@@ -36,13 +36,11 @@ impl Udp {
         })?
     }
 
-    /// Returns true if a member has answered a dial, and has not had time for the handshake yet.
-    pub fn is_queued_at(&self, member: Id) -> bool {
-        let is_queued = |connections: &mut Connections| {
-            let address = self.destination(member);
-            address.is_ok_and(|address| connections.is_queued_at(address, SystemClock.now()))
-        };
-        self.quic.if_started(is_queued) == Some(true)
+    /// See [`Connections::handshake_wait`].
+    pub fn handshake_wait(&self, member: Id) -> Option<Duration> {
+        self.quic.if_started(|connections| {
+            connections.handshake_wait(self.destination(member).ok()?, SystemClock.now())
+        })?
     }
 
     pub(super) fn admit_packets(
@@ -76,6 +74,10 @@ impl Output for &Udp {
             Event::Unauthenticated => self.on_unauthenticated(peer, false),
             Event::Dropped => self.unconnected.add(1),
         }
+    }
+
+    fn has_unread(&self) -> bool {
+        self.has_more()
     }
 }
 

@@ -6,7 +6,6 @@ use std::sync::{MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::Udp;
-use crate::env::{Clock, SystemClock};
 use crate::net::quic::MIN_PACKET;
 use crate::wire::Kind;
 use crate::wire::datagram::Datagram;
@@ -17,31 +16,41 @@ const MAX_NAMED: usize = 8;
 
 const MAX_AGE: Duration = Duration::from_secs(60);
 
-/// The time of the last readable request from each machine, with each kind of key.
 #[derive(Debug, Default)]
-pub(super) struct ReadableClients(BTreeMap<(IpAddr, Access), Instant>);
+pub(super) struct ReadableClients {
+    /// The time of the last readable request from each machine, with each kind of key.
+    named: BTreeMap<(IpAddr, Access), Instant>,
+    /// The time of the last one for which `named` had no room.
+    last_unnamed: Option<Instant>,
+}
 
 impl ReadableClients {
     fn note(&mut self, from: IpAddr, access: Access, now: Instant) {
-        if let Some(last) = self.0.get_mut(&(from, access)) {
+        if let Some(last) = self.named.get_mut(&(from, access)) {
             *last = now;
             return;
         }
         self.expire(now);
-        if self.0.len() < MAX_NAMED {
-            self.0.insert((from, access), now);
+        if self.named.len() < MAX_NAMED {
+            self.named.insert((from, access), now);
+        } else {
+            self.last_unnamed = Some(now);
         }
     }
 
     fn expire(&mut self, now: Instant) {
-        self.0.retain(|_, last| now < *last + MAX_AGE);
+        self.named.retain(|_, last| now < *last + MAX_AGE);
+        self.last_unnamed.take_if(|last| now >= *last + MAX_AGE);
     }
 
     /// Names the clients of the last minute; `None` if there were none.
     fn in_words(&mut self, now: Instant) -> Option<String> {
         self.expire(now);
         let name = |(from, access): &(IpAddr, Access)| format!("{from} ({})", access.name());
-        let names: Vec<String> = self.0.keys().map(name).collect();
+        let mut names: Vec<String> = self.named.keys().map(name).collect();
+        if self.last_unnamed.is_some() {
+            names.push("other machines".to_owned());
+        }
         if names.is_empty() { None } else { Some(names.join(", ")) }
     }
 }
@@ -53,7 +62,11 @@ impl Udp {
 
     /// Notes a plain datagram, if it is of a client that could have encrypted it, and may have a key or a value.
     #[inline]
-    pub(super) fn note_if_readable_request(&self, datagram: &Datagram) {
+    pub(super) fn note_if_readable_request(
+        &self,
+        datagram: &Datagram,
+        clock: impl FnOnce() -> Instant,
+    ) {
         let may_be_secret = || {
             matches!(
                 Kind::of(&datagram.bytes),
@@ -61,14 +74,14 @@ impl Udp {
             )
         };
         if !datagram.is_of_member() && may_be_secret() && self.quic.dials() {
-            self.readable_clients().note(datagram.from.ip(), datagram.access, SystemClock.now());
+            self.readable_clients().note(datagram.from.ip(), datagram.access, clock());
         }
     }
 
-    pub(super) fn readable_traffic(&self) -> Option<String> {
+    pub(super) fn readable_traffic(&self, now: Instant) -> Option<String> {
         self.keyring().read().own?;
         if self.quic.dials() {
-            let clients = self.readable_clients().in_words(SystemClock.now())?;
+            let clients = self.readable_clients().in_words(now)?;
             Some(format!(
                 "gets requests in the clear from {clients}. Upgrade these clients; `synod auth rotate --encrypted` then \
                  refuses such requests"
@@ -93,7 +106,9 @@ mod tests {
         for last in 1..=20 {
             clients.note([10, 0, 0, last].into(), Access::Writer, start);
         }
-        assert_eq!(clients.in_words(start).unwrap().matches("(writer)").count(), MAX_NAMED);
+        let named = clients.in_words(start).unwrap();
+        assert_eq!(named.matches("(writer)").count(), MAX_NAMED);
+        assert!(named.ends_with(", other machines"), "{named}");
 
         clients.note([10, 0, 0, 1].into(), Access::Writer, start + MAX_AGE / 2);
         clients.note([10, 0, 0, 20].into(), Access::Reader, start + MAX_AGE);

@@ -3,17 +3,22 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quinn_proto::{ClientConfig, ConnectionHandle, ConnectionIdGenerator};
 use smallvec::SmallVec;
 
 use super::{Connections, MAX_PER_PEER, Peer};
 use crate::net::quic::Output;
-use crate::net::quic::connection::{Connection, DIAL_INTERVAL, Phase};
+use crate::net::quic::connection::{
+    Connection, DIAL_INTERVAL, HANDSHAKE_TIMEOUT, Phase, QUEUED_INTERVAL,
+};
 use crate::net::quic::crypto::server_name;
 use crate::net::quic::queue::SendQueue;
 use crate::wire::keys::Key;
+
+/// A client repeats its dial for the first time after this pause. It may be one of many, and the member only late.
+const CLIENT_FIRST_REPEAT: Duration = Duration::from_millis(100);
 
 impl Connections {
     /// Dials a member, unless it has a good connection, or a recent dial is still under way.
@@ -63,10 +68,36 @@ impl Connections {
         config.initial_dst_cid_provider(Arc::new(move || first_id));
         let connected = self.endpoint.connect(now, config, address, &server_name(&key));
         let (handle, quic) = connected.map_err(io::Error::other)?;
-        self.connections.insert(handle, Connection::new(quic, Some(key), first_id, now));
+        // Earlier dials only listen from now on.
+        for earlier in self.unanswered_dials(address) {
+            if let Some(earlier) = self.connections.get_mut(&earlier) {
+                earlier.stay_quiet(now + HANDSHAKE_TIMEOUT);
+            }
+        }
+        let mut connection = Connection::new(quic, Some(key), first_id, now);
+        if self.settings.role.is_none() {
+            connection.stay_quiet(now + CLIENT_FIRST_REPEAT);
+        }
+        self.connections.insert(handle, connection);
         self.add_to_peer(address, handle, true, now, output);
         self.flush(handle, now, output);
         Ok(())
+    }
+
+    /// A member asks for a dial again with a token. So it is busy with handshakes, and must get only this one.
+    pub(super) fn on_retry(&mut self, handle: ConnectionHandle, now: Instant) {
+        let Some(dial) = self.connections.get_mut(&handle) else { return };
+        dial.is_behind_others = true;
+        dial.stay_quiet(now + QUEUED_INTERVAL);
+        let address = dial.peer();
+        for other in self.unanswered_dials(address) {
+            self.forget(other);
+        }
+    }
+
+    fn unanswered_dials(&self, peer: SocketAddr) -> Vec<ConnectionHandle> {
+        let dials = self.connections_to(peer).filter(|(_, dial)| dial.is_unanswered_dial());
+        dials.map(|(handle, _)| handle).collect()
     }
 
     pub(super) fn add_to_peer(

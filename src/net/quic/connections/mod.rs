@@ -49,6 +49,9 @@ const CLIENT_SILENCE: Duration = Duration::from_secs(1);
 /// The number of connections to one peer. Earlier attempts go on, because the round trip may be longer than the interval.
 const MAX_PER_PEER: usize = 4;
 
+/// So many alarms are handled in one call. The owner holds a lock meanwhile, for which a heartbeat may be waiting.
+const MAX_ALARMS: usize = 16;
+
 /// From this size on, repeating a frame costs far more than a stream for its reference.
 const LARGE_FRAME: usize = 4 << 10;
 
@@ -112,14 +115,21 @@ impl Connections {
         self.current(peer).is_some()
     }
 
-    /// Returns true if the peer has answered a dial, and has not had time for the handshake yet.
-    pub fn is_queued_at(&self, peer: SocketAddr, now: Instant) -> bool {
-        let is_queued = |(_, dial): (_, &Connection)| {
-            // A thousand clients take more than a second. If they went on to the next member, it would have a queue too.
-            let patience = if dial.is_behind_others { HANDSHAKE_TIMEOUT } else { CLIENT_SILENCE };
-            dial.phase == Phase::Handshake && dial.has_heard_peer() && now < dial.began + patience
-        };
-        !self.is_connected(peer) && self.connections_to(peer).any(is_queued)
+    /// If the peer has answered a dial whose handshake is not over, returns how long that has waited behind others.
+    pub fn handshake_wait(&self, peer: SocketAddr, now: Instant) -> Option<Duration> {
+        if self.is_connected(peer) {
+            return None;
+        }
+        let is_answered =
+            |dial: &&Connection| dial.phase == Phase::Handshake && dial.has_heard_peer();
+        let dial = self.connections_to(peer).map(|(_, dial)| dial).find(is_answered)?;
+        let age = now.saturating_duration_since(dial.began);
+        // A thousand clients take more than a second. If they went on to the next member, it would have a queue too.
+        if dial.is_behind_others {
+            Some(age).filter(|age| *age < HANDSHAKE_TIMEOUT)
+        } else {
+            Some(Duration::ZERO).filter(|_| age < CLIENT_SILENCE)
+        }
     }
 
     /// Returns the smoothed round trip to a peer, or a guess if it is not connected.
@@ -195,17 +205,17 @@ impl Connections {
         earlier(self.alarms.first().map(|(at, _)| *at), self.handshakes.deadline())
     }
 
-    /// Runs the timers that are due, and begins one waiting handshake. `clock` also measures how long that takes.
+    /// Runs some timers that are due, and begins one waiting handshake. `clock` also measures how long that takes.
     pub fn on_deadline(&mut self, clock: impl Fn() -> Instant, output: &mut dyn Output) {
         let now = clock();
-        let due = self.alarms.iter().take_while(|(at, _)| *at <= now);
+        let due = self.alarms.iter().take_while(|(at, _)| *at <= now).take(MAX_ALARMS);
         for handle in due.map(|(_, handle)| *handle).collect::<Vec<_>>() {
             self.on_alarm(handle, now, output);
         }
         if self.handshakes.deadline().is_some_and(|at| at <= now) {
             let began = clock();
             self.accept_next(began, output);
-            self.handshakes.pause(began, clock());
+            self.handshakes.pause(began, clock(), output.has_unread());
         }
     }
 

@@ -9,7 +9,7 @@ use quinn_proto::{
 
 use super::Connections;
 use crate::net::quic::config::{MAX_PACKET, MIN_PACKET};
-use crate::net::quic::connection::{Connection, HANDSHAKE_TIMEOUT, Phase};
+use crate::net::quic::connection::{Connection, HANDSHAKE_TIMEOUT, Phase, QUEUED_INTERVAL};
 use crate::net::quic::handshakes::{self, Source};
 use crate::net::quic::ids::{is_initial, is_retry, mark_if_reset};
 use crate::net::quic::{Event, Output};
@@ -50,8 +50,13 @@ impl Connections {
                     };
                 }
                 connection.quic.handle_event(event);
-                connection.new_packets += 1;
-                connection.is_behind_others |= is_retry(packet);
+                connection.on_packet();
+                if is_retry(packet)
+                    && connection.is_dialled()
+                    && connection.phase == Phase::Handshake
+                {
+                    self.on_retry(handle, now);
+                }
                 return Some(handle);
             }
             Some(DatagramEvent::NewConnection(incoming)) => self.on_incoming(incoming, now, output),
@@ -104,11 +109,16 @@ impl Connections {
         };
         let from = incoming.remote_address();
         let rank = *incoming.orig_dst_cid();
+        let is_one_of_many = incoming.remote_address_validated();
         self.buffer.clear();
         match self.endpoint.accept(incoming, now, &mut self.buffer, None) {
             Ok((handle, quic)) => {
                 let has_hello = quic.crypto_session().handshake_data().is_some();
-                self.connections.insert(handle, Connection::new(quic, None, rank, now));
+                let mut connection = Connection::new(quic, None, rank, now);
+                if is_one_of_many {
+                    connection.stay_quiet(now + QUEUED_INTERVAL);
+                }
+                self.connections.insert(handle, connection);
                 // Our first message fits into one packet. With a second, the costly work would not wait for its turn.
                 if !has_hello {
                     self.forget(handle);
