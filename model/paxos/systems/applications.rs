@@ -45,7 +45,7 @@ const NO_COMMANDS: &[LeftOut] = no_clients_and![
 const ONE_LEADER: &[LeftOut] =
     &[NONE_REJECTED, NONE_UNKNOWN, ALONE, NONE_FINAL, NONE_TRUE, NONE_OVER];
 
-pub(super) static APPLICATIONS: [System; 14] = [
+pub(super) static APPLICATIONS: [System; 15] = [
     System {
         name: "member-local-read",
         about: "a client reads from the state of a follower",
@@ -244,6 +244,20 @@ pub(super) static APPLICATIONS: [System; 14] = [
         also: &[CHOSEN],
         left_out: no_clients_and![NONE_FINAL, NONE_TRUE, NONE_OVER],
         states: 18_608,
+        ..SYSTEM
+    },
+    System {
+        name: "member-slow-relay",
+        about: "a follower relays a read, and hands on entries that it has not applied yet",
+        bounds: Bounds {
+            leaders: &[founder(&[1], 2), follower(&[1], &[]), follower(&[1], &[Apply])],
+            clients: &[LOCAL_READER],
+            instances: 2,
+            ..ONE
+        },
+        also: &[FRESH, SEES],
+        left_out: no_clients_and![NONE_BIND, NONE_FINAL, NONE_TRUE, NONE_OVER],
+        states: 460_448,
         ..SYSTEM
     },
     System {
