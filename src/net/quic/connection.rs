@@ -29,6 +29,10 @@ pub(super) const QUEUED_INTERVAL: Duration = Duration::from_millis(250);
 /// After this time without a frame, the peer may be about to end the connection as idle.
 const STALE_AFTER: Duration = IDLE_TIMEOUT.saturating_sub(Duration::from_secs(2));
 
+/// A silent peer is granted round trips that exceed the shortest one by at most this time. After a cut or a pause, the
+/// first acknowledgement makes QUIC's estimate seconds long.
+const MAX_QUEUEING: Duration = Duration::from_millis(125);
+
 /// How long the acknowledgement of a single packet waits for an answer that can carry it.
 const ACK_DELAY: Duration = Duration::from_millis(10);
 
@@ -124,7 +128,10 @@ impl Connection {
 
     /// Returns true if the peer has acknowledged nothing for this time and some round trips, although it should have.
     pub(super) fn is_silent(&self, timeout: Duration, now: Instant) -> bool {
-        self.unacknowledged_since.is_some_and(|since| now >= since + timeout + 4 * self.quic.rtt())
+        self.unacknowledged_since.is_some_and(|since| {
+            let plausible = self.shortest_round_trip.saturating_add(MAX_QUEUEING);
+            now >= since + timeout + 4 * self.quic.rtt().min(plausible)
+        })
     }
 
     pub(super) fn is_stale(&self, now: Instant) -> bool {
@@ -189,9 +196,7 @@ impl Connection {
                     if self.key.is_none() {
                         self.key = identities.key_of_client(self.quic.crypto_session());
                     }
-                    // Packets to a peer that had not started yet say nothing about the path. After their loss, the
-                    // congestion window would take seconds to grow. Nor is the wait behind others a round trip.
-                    if self.is_behind_others || self.quic.stats().path.congestion_events > 0 {
+                    if self.was_held_up(now) {
                         self.quic.path_changed(now);
                     }
                     self.phase = Phase::Established;
@@ -216,6 +221,14 @@ impl Connection {
         }
         self.count_acknowledgements(now);
         news
+    }
+
+    /// Returns true if the handshake says nothing about the path: it has waited for a peer that was busy, cut off or not
+    /// started. QUIC would take the wait for the round trip, or need seconds to open its congestion window again.
+    fn was_held_up(&self, now: Instant) -> bool {
+        self.is_behind_others
+            || now >= self.began + DIAL_INTERVAL
+            || self.quic.stats().path.congestion_events > 0
     }
 
     fn count_acknowledgements(&mut self, now: Instant) {

@@ -376,6 +376,28 @@ fn the_end_of_a_cut_is_noticed_soon_however_long_it_has_lasted() {
 }
 
 #[test]
+fn late_packets_before_a_cut_do_not_delay_the_next_dial() {
+    let mut network = Network::new();
+    let (member, client) = (network.member(1), network.client(2));
+    network.time_to_reach(client, member);
+    network.delay = 2 * SECOND;
+    network.send(client, member, b"late");
+    network.is_cut = true;
+    network.pass(2 * SECOND - MILLI);
+    network.is_cut = false;
+    network.pass(20 * MILLI);
+    network.is_cut = true;
+    network.pass(2 * SECOND);
+    let round_trip = network.sockets[&client].connections.round_trip(member);
+    assert!(round_trip > 400 * MILLI, "{round_trip:?}");
+
+    let before = network.sent.len();
+    network.frames(member);
+    network.send_in_vain(client, member, 1600 * MILLI);
+    assert!(network.sent[before..].iter().any(|it| it.from == client && is_initial(&it.bytes)));
+}
+
+#[test]
 fn a_member_that_has_restarted_resets_the_connections_of_its_predecessor() {
     let mut network = Network::new();
     let (member, client) = (network.member(1), network.client(2));
@@ -448,6 +470,21 @@ fn a_round_trip_that_is_longer_than_the_pause_between_dials_still_connects() {
     let mut network = Network { delay: 400 * MILLI, ..Network::new() };
     let (one, other) = (network.member(1), network.member(2));
     assert!(network.time_to_reach(one, other) < 2 * SECOND);
+}
+
+#[test]
+fn a_cut_during_the_handshake_does_not_count_as_its_round_trip() {
+    let mut network = Network::new();
+    let (member, client) = (network.member(1), network.client(2));
+    network.send(client, member, b"request");
+    network.is_cut = true;
+    network.send_in_vain(client, member, 900 * MILLI);
+    network.is_cut = false;
+    // Only the member repeats anything in this time, so the first dial succeeds.
+    network.pass(100 * MILLI);
+    assert_eq!(network.count(client, Event::Connected), 1);
+    let round_trip = network.sockets[&client].connections.round_trip(member);
+    assert!(round_trip <= 10 * MILLI, "{round_trip:?}");
 }
 
 #[test]
