@@ -1,7 +1,8 @@
 //! Speaks for a role whose turn is held up, so that its peers can tell slow from dead.
 //!
-//! A leader is held up by a long command of its state machine, and an acceptor by a slow disk. Another thread then calls
-//! [`KeepAlive::repeat`] at a fixed interval, which sends the role's last **signs of life** again:
+//! A leader is held up by a long command of its state machine, or by reading a snapshot for somebody, and an acceptor by a
+//! slow disk. Another thread then calls [`KeepAlive::repeat`] at a fixed interval, which sends the role's last **signs of
+//! life** again:
 //!
 //! | role | sign of life | what would happen without it |
 //! | --- | --- | --- |
@@ -14,7 +15,7 @@
 //! **Architecture invariant: the keep-alive sends no message of the protocol that the actor has not sent.** It only
 //! repeats, as any network may.
 //!
-//! A leader's own disk is not covered, because another leader can serve in place of one whose disk hangs.
+//! A leader's writes to its own disk are not covered, because another leader can serve in place of one whose disk hangs.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;

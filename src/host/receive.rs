@@ -15,6 +15,7 @@ use crate::net::udp::Transport;
 use crate::paxos::{CommandRef, Message};
 use crate::status::Report;
 use crate::storage::journal::Journal;
+use crate::storage::snapshots::Transfer;
 use crate::wire::Header;
 use crate::wire::datagram::Datagram;
 use crate::wire::gossip::GossipMessage;
@@ -46,6 +47,12 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 out.reject(from, &report)
             }
             Content::Report(report) => self.services.on_report(from, report, view),
+            // The pieces are read from the disk. Whoever fetches a snapshot must not cause an election by that.
+            Content::Transfer(ask @ Transfer::Ask { .. }) if view.leader().is_some() => {
+                self.core.keep_alive.begin_work(view.now);
+                self.services.on_transfer(&header, src, ask, view, out);
+                self.core.keep_alive.end_work();
+            }
             Content::Transfer(transfer) => {
                 self.services.on_transfer(&header, src, transfer, view, out);
             }

@@ -20,8 +20,8 @@ use crate::model::simulation::cluster::member::Member;
 use crate::model::simulation::cluster::role::Role;
 use crate::model::simulation::cluster::settings::{Machine, Settings};
 use crate::model::simulation::mutants::ShellFault;
-use crate::paxos::Limits;
-use crate::storage::snapshots::{RETRY_AFTER, is_snapshot};
+use crate::paxos::{Instance, Limits};
+use crate::storage::snapshots::{RETRY_AFTER, Transfer, is_snapshot};
 
 /// The number of the spare machine of [`with_spare`].
 const SPARE: usize = 3;
@@ -328,6 +328,26 @@ fn a_follower_does_not_wait_for_a_relay_that_is_slower_than_itself() {
         cluster.until(|_| order.poll(Waker::noop()).is_ready());
         assert!(cluster.leader(1).learner().has_backlog(), "behind: {is_behind_relay}");
     }
+}
+
+#[test]
+fn a_backup_from_a_slow_disk_does_not_depose_the_primary() {
+    let mut cluster = Script::new(members(3));
+    cluster.elect(0);
+    put_bytes(&mut cluster, 20_000);
+    let offer =
+        (0..100).find_map(|_| match cluster.exchange(0, &Transfer::Want(Instance(1)))[..] {
+            [Transfer::Offer { until, .. }] => Some(until),
+            _ => None,
+        });
+    let elections = cluster.elections().len();
+    cluster.members[0].roles[0].disk.snapshots_take(100 * MILLI);
+    cluster.send(0, &Transfer::Ask { until: offer.unwrap(), at: 0, pieces: 4 });
+    cluster.pass(SECOND);
+    assert_eq!(cluster.answers::<Transfer>(), []);
+    cluster.pass(2 * SECOND);
+    assert!(matches!(cluster.answers()[..], [Transfer::Piece { .. }, ..]));
+    assert_eq!(cluster.elections().len(), elections);
 }
 
 /// A follower with a local read catches up by a snapshot that ends with a Close, and no decree follows.
