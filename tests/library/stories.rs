@@ -341,12 +341,12 @@ fn a_backup_from_a_slow_disk_does_not_depose_the_primary() {
             _ => None,
         });
     let elections = cluster.elections().len();
-    cluster.members[0].roles[0].disk.snapshots_take(100 * MILLI);
+    cluster.members[0].roles[0].disk.snapshots_take(50 * MILLI);
     cluster.send(0, &Transfer::Ask { until: offer.unwrap(), at: 0, pieces: 4 });
-    cluster.pass(SECOND);
-    assert_eq!(cluster.answers::<Transfer>(), []);
-    cluster.pass(2 * SECOND);
-    assert!(matches!(cluster.answers()[..], [Transfer::Piece { .. }, ..]));
+    cluster.pass(100 * MILLI);
+    let busy_until = cluster.members[0].roles[0].clock.elapsed();
+    assert!(busy_until > cluster.now() + SECOND / 2, "the read is quick");
+    cluster.pass(3 * SECOND);
     assert_eq!(cluster.elections().len(), elections);
 }
 

@@ -473,15 +473,15 @@ fn a_round_trip_that_is_longer_than_the_pause_between_dials_still_connects() {
 }
 
 #[test]
-fn a_cut_during_the_handshake_does_not_count_as_its_round_trip() {
+fn a_late_handshake_does_not_count_as_a_round_trip() {
     let mut network = Network::new();
     let (member, client) = (network.member(1), network.client(2));
     network.send(client, member, b"request");
+    // Only the member's first answer arrives.
+    network.delay = 600 * MILLI;
+    network.pass(5 * MILLI);
     network.is_cut = true;
-    network.send_in_vain(client, member, 900 * MILLI);
-    network.is_cut = false;
-    // Only the member repeats anything in this time, so the first dial succeeds.
-    network.pass(100 * MILLI);
+    network.pass(600 * MILLI);
     assert_eq!(network.count(client, Event::Connected), 1);
     let round_trip = network.sockets[&client].connections.round_trip(member);
     assert!(round_trip <= 10 * MILLI, "{round_trip:?}");
