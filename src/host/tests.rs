@@ -269,21 +269,31 @@ fn divergence_holds_the_reply_to_a_panic_until_the_other_leaders_have_panicked_t
     }
 }
 
+/// Lets a role tell the highest version that it speaks. Returns what the leader is to do then.
+fn hear_version(
+    bench: &Bench,
+    gossip: &mut Gossip,
+    role: &MemberRole,
+    speaks: u8,
+) -> Vec<Input<'static>> {
+    let (name, disk, reached) = (role.name(), role.disk, Some(0));
+    let told = GossipMessage { role: name, disk, speaks, reached, ..Default::default() };
+    let address = ([10, 0, 0, 1], 9).into();
+    let out = bench.call(|view, out| gossip.hear(address, role.party, &told, Vec::new, view, out));
+    out.inputs.into()
+}
+
 #[test]
 fn gossip_upgrades_once_all_roles_speak_the_next_version_and_stops_a_role_that_does_not() {
     let mut bench = Bench::primary(Sum::<1>::default());
     let old = bench.core.me.membership().version;
     bench.core.me.speaks = old + 1;
     let mut gossip = Gossip::new(Box::new(Disk::default()), DiskId::FOUNDER, bench.core.view().now);
-    let (address, roles) = (([10, 0, 0, 1], 9).into(), bench.core.me.membership().roles.clone());
+    let roles = bench.core.me.membership().roles.clone();
     let mut closes = Vec::new();
     for role in &roles[1..] {
         assert!(closes.is_empty(), "{} has not spoken yet", role.name());
-        let (speaks, reached, disk) = (old + 1, Some(0), role.disk);
-        let told = GossipMessage { role: role.name(), disk, speaks, reached, ..Default::default() };
-        let out =
-            bench.call(|view, out| gossip.hear(address, role.party, &told, Vec::new, view, out));
-        closes.extend(out.inputs);
+        closes.extend(hear_version(&bench, &mut gossip, role, old + 1));
     }
     closes.into_iter().chain([Input::Timer(Timer::Propose)]).for_each(|input| bench.step(input));
     let next = Gossip::news_of_actor(bench.core.view()).unwrap();
@@ -299,18 +309,11 @@ fn gossip_delays_an_upgrade_and_begins_to_wait_anew_after_a_rollback() {
     bench.core.me.speaks = old + 1;
     let mut gossip = Gossip::new(Box::new(Disk::default()), DiskId::FOUNDER, bench.core.view().now);
     gossip.upgrade_delay = Duration::from_secs(30);
-    let (address, roles) = (([10, 0, 0, 1], 9).into(), bench.core.me.membership().roles.clone());
+    let roles = bench.core.me.membership().roles.clone();
     let mut upgrades_after = |seconds: u64, speaks| {
         bench.pass(1000 * seconds);
-        let out = bench.call(|view, out| {
-            for role in &roles[1..] {
-                let (name, disk, reached) = (role.name(), role.disk, Some(0));
-                let told =
-                    GossipMessage { role: name, disk, speaks, reached, ..Default::default() };
-                gossip.hear(address, role.party, &told, Vec::new, view, out);
-            }
-        });
-        !out.inputs.is_empty()
+        let hear = |role| hear_version(&bench, &mut gossip, role, speaks);
+        roles[1..].iter().flat_map(hear).count() > 0
     };
     for (seconds, speaks) in [(0, old + 1), (29, old + 1), (0, old), (9, old + 1), (29, old + 1)] {
         assert!(!upgrades_after(seconds, speaks));

@@ -900,6 +900,7 @@ mod tests {
             sender.set_versions(quic::FIRST_VERSION, quic::FIRST_VERSION);
             let (peer, party) =
                 (UdpSocket::bind("127.0.0.1:0").unwrap(), Party::Leader(LeaderId(1)));
+            peer.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
             sender.addresses().place(party, peer.local_addr().unwrap());
 
             sender.probe(party.id().unwrap(), b"a probe").unwrap();
@@ -908,6 +909,20 @@ mod tests {
             assert_eq!(quic::is_packet(&buffer[..length]), is_encrypted);
             assert_eq!(from == sender.address(), is_encrypted);
         }
+    }
+
+    #[test]
+    fn the_connections_learn_whether_their_socket_has_unread_datagrams() {
+        let udp = Udp::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let has_unread = || quic::Output::has_unread(&&udp);
+        assert!(!has_unread());
+        UdpSocket::bind("127.0.0.1:0").unwrap().send_to(b"unread", udp.address()).unwrap();
+        // This waits for the datagram.
+        udp.socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        udp.socket.peek_from(&mut [0; 10]).unwrap();
+        assert!(has_unread());
+        udp.socket.recv_from(&mut [0; 10]).unwrap();
+        assert!(!has_unread());
     }
 
     fn v6(number: u16) -> SocketAddr {

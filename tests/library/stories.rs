@@ -348,6 +348,8 @@ fn a_backup_from_a_slow_disk_does_not_depose_the_primary() {
     assert!(busy_until > cluster.now() + SECOND / 2, "the read is quick");
     cluster.pass(3 * SECOND);
     assert_eq!(cluster.elections().len(), elections);
+    let answers: Vec<Transfer> = cluster.answers();
+    assert!(matches!(answers[..], [Transfer::Piece { at: 0, .. }, ..]), "{answers:?}");
 }
 
 /// A follower with a local read catches up by a snapshot that ends with a Close, and no decree follows.

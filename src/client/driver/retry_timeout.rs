@@ -175,6 +175,16 @@ mod tests {
     }
 
     #[test]
+    fn the_wait_for_a_handshake_lengthens_the_timeout_until_the_next_answer() {
+        let mut client = Client::new();
+        client.timeout.on_handshake_wait(millis(300));
+        client.timeout.on_handshake_wait(Duration::ZERO);
+        assert_eq!(client.timeout.until_retry(false), millis(300));
+        client.timeout.observe(millis(1), client.now, client.now + millis(1));
+        assert_eq!(client.timeout.until_retry(false), millis(20));
+    }
+
+    #[test]
     fn a_stall_counts_once_however_many_requests_it_holds_up() {
         assert_eq!(Client::new().ask(1000, 5000), Client::new().ask(1, 5000));
         assert!(Client::new().ask(1000, 5000) < 120);

@@ -579,6 +579,43 @@ fn a_client_behind_a_queue_waits_until_its_handshake_times_out() {
 }
 
 #[test]
+fn a_client_that_is_behind_nobody_waits_a_second_for_the_rest_of_a_handshake() {
+    let mut network = Network::new();
+    let (member, client) = (network.member(1), network.client(2));
+    network.send(client, member, b"request");
+    let wait = |network: &Network| {
+        network.sockets[&client].connections.handshake_wait(member, network.now)
+    };
+    network.pass(MILLI * 3 / 2);
+    assert_eq!(wait(&network), None, "the member has not answered yet");
+    // Only the first packet in the member's answer arrives whole.
+    network.in_flight.values_mut().for_each(|packet| packet.bytes.truncate(300));
+    network.sockets.remove(&member);
+    network.pass(900 * MILLI);
+    assert_eq!(wait(&network), Some(Duration::ZERO));
+    network.pass(100 * MILLI);
+    assert_eq!(wait(&network), None);
+}
+
+#[test]
+fn one_call_handles_only_some_of_many_alarms() {
+    let mut network = Network::new();
+    let member = network.member(1);
+    dial_at_once(&mut network, 100..200, member);
+    network.pass(SECOND);
+    network.is_cut = true;
+    for client in (100..200).map(address) {
+        network.try_send(member, Addressee::Asker(client), b"answer").unwrap();
+    }
+    let connections = &mut network.sockets.get_mut(&member).unwrap().connections;
+    let mut output = Collected::default();
+    connections.on_deadline(|| network.now + SECOND, &mut output);
+    let repeated_to: BTreeSet<_> = output.packets.iter().map(|(to, _)| to).collect();
+    assert_eq!(repeated_to.len(), 16);
+    assert!(connections.deadline().is_some_and(|at| at <= network.now + SECOND));
+}
+
+#[test]
 fn a_client_behind_a_queue_seldom_repeats_its_dial() {
     let mut network = Network::new();
     let member = network.member(1);
