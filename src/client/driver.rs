@@ -657,6 +657,9 @@ impl Driver {
         let backlog = self.backlogs.get_mut(wait.is_read);
         backlog.admitted -= wait.bytes;
         let mut took = now.saturating_duration_since(wait.admitted_at);
+        if !backlog.is_empty() {
+            self.flow.on_response_time(&wait, took);
+        }
         if wait.deadline <= now && !matches!(settled.outcome, Outcome::Done(_)) {
             // Its answer would have taken longer. If only answers counted, a backlog whose requests all fail would
             // never learn that it sends them too late.

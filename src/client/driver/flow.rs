@@ -20,9 +20,9 @@ use std::time::{Duration, Instant};
 
 use ahash::AHashMap;
 
-use super::SessionKey;
 use super::backlog::NewRequest;
 use super::window::Window;
+use super::{SessionKey, Wait};
 use crate::paxos::{Command, Invariants, LeaderId, RequestId, holds};
 use crate::wire::receipt::Receipt;
 
@@ -248,6 +248,12 @@ impl Flow {
     pub(super) fn on_late_request(&mut self, request: &NewRequest) {
         let window = &mut self.lanes.get_mut(request.is_read).window;
         window.on_late_request(request.payload.len() + REQUEST_OVERHEAD);
+    }
+
+    /// See [`Window::on_response_time`].
+    pub(super) fn on_response_time(&mut self, wait: &Wait, took: Duration) {
+        let timeout = wait.deadline.saturating_duration_since(wait.asked_at);
+        self.lanes.get_mut(wait.is_read).window.on_response_time(wait.bytes, took, timeout);
     }
 
     /// Forgets a request that its session has settled.

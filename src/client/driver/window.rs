@@ -14,8 +14,12 @@ const INITIAL_BYTES: usize = 256 << 10;
 /// Only refusals reduce the window below this. Losses and delays may have causes against which it does not help.
 const MIN_BYTES: usize = 64 << 10;
 
-/// After it has shrunk, the window grows by an eighth in each round trip, for this many round trips. Then it doubles.
+/// After it has shrunk, and after a slow answer, the window grows by an eighth in each round trip, for this many round
+/// trips. Then it doubles.
 const CAUTIOUS_ROUNDS: usize = 8;
+
+/// An answer is slow if it has taken this part of its caller's timeout.
+const SLOW_PART: u32 = 8;
 
 /// The window begins anew if the client has had nothing in flight for this long.
 const MAX_AGE: Duration = Duration::from_secs(1);
@@ -87,6 +91,18 @@ impl Window {
         self.shrink_to(self.bytes.saturating_sub(bytes / 2).max(MIN_BYTES));
     }
 
+    /// Heeds the time that a request of this size has taken, while others wait for room in the window.
+    ///
+    /// That time is of the window at which the request was sent, and the window may have doubled since. So the doubling
+    /// ends early. Otherwise all requests would be too late before the first of them shows it.
+    pub(super) fn on_response_time(&mut self, bytes: usize, took: Duration, timeout: Duration) {
+        if took > timeout / 2 {
+            self.on_late_request(bytes);
+        } else if took > timeout / SLOW_PART {
+            self.shrink_to(self.bytes);
+        }
+    }
+
     fn shrink_to(&mut self, bytes: usize) {
         self.bytes = self.bytes.min(bytes);
         self.cautious_until = self.delivered + (CAUTIOUS_ROUNDS * self.bytes) as u64;
@@ -119,6 +135,18 @@ mod tests {
         window.in_flight = 0;
         window.expire(now + MAX_AGE);
         assert_eq!(window.bytes, INITIAL_BYTES);
+    }
+
+    #[test]
+    fn a_window_stops_doubling_and_then_shrinks_as_answers_use_up_their_timeout() {
+        let (now, timeout) = (Instant::now(), Duration::from_secs(1));
+        let mut window = Window::default();
+        window.on_response_time(32 << 10, timeout / 10, timeout);
+        assert_eq!(round_trip(&mut window, now), 512 << 10);
+        window.on_response_time(32 << 10, timeout / 5, timeout);
+        assert_eq!(round_trip(&mut window, now), 576 << 10);
+        window.on_response_time(32 << 10, timeout * 3 / 5, timeout);
+        assert_eq!(window.bytes, 560 << 10);
     }
 
     #[test]
