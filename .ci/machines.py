@@ -122,6 +122,8 @@ def machine(name: str, address: str) -> Iterator[None]:
     configure(f"ip netns add {name} && ip link add {name} type veth peer name eth netns {name}")
     configure(f"ip link set {name} master bridge up && ip -n {name} link set lo up")
     configure(f"ip -n {name} address add {address}/16 dev eth && ip -n {name} link set eth up")
+    # This is the default of Linux. Some hosts have another.
+    configure(f"ip -n {name} route change 10.9.0.0/16 dev eth proto kernel src {address} congctl cubic")
     try:
         yield
     finally:
@@ -239,8 +241,18 @@ def on_loopback(
 
 
 @contextmanager
-def on_machines(program: str, size: int, *, names_timing: bool = True, folder: str | None = IN_MEMORY) -> Iterator[Cluster]:
-    """Runs each member on a machine of its name, with the file from `synod init --host`, or that without its timing."""
+def on_machines(
+    program: str,
+    size: int,
+    *,
+    names_timing: bool = True,
+    settings: Mapping[str, int] | None = None,
+    folder: str | None = IN_MEMORY,
+) -> Iterator[Cluster]:
+    """Runs each member on a machine of its name, with the file from `synod init --host`, or that without its timing.
+
+    `settings` has other values for keys of that file.
+    """
     names = [f"n{number}" for number in range(1, size + 1)]
     with ExitStack() as made:
         for name in names:
@@ -250,6 +262,10 @@ def on_machines(program: str, size: int, *, names_timing: bool = True, folder: s
         if not names_timing:
             text, found = re.subn(r"\[timing\]\n(.+\n)+", "", cluster.config.read_text())
             assert found == 1, "a new file names its timing"
+            cluster.config.write_text(text)
+        for key, value in (settings or {}).items():
+            text, found = re.subn(rf"(?m)^{key} = \d+", f"{key} = {value}", cluster.config.read_text())
+            assert found == 1, f"a new file names {key}"
             cluster.config.write_text(text)
         cluster.before.update({name: on(name) for name in names})
         cluster.start(*names, options=["--new"])
