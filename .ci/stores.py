@@ -1,4 +1,4 @@
-"""Starts etcd on the machines of machines.py, and asks it what synod-etcd can be asked too."""
+"""Starts etcd on the machines of machines.py, and observes any store there: its leader, elections and traffic."""
 
 import json
 import os
