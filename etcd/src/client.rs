@@ -1,20 +1,16 @@
 //! A small gRPC client, for imports and tests.
 
-use std::convert::Infallible;
-use std::future::poll_fn;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use hyper::body::{Body, Frame, Incoming};
-use hyper::client::conn::http2::{Builder, SendRequest};
-use hyper::{HeaderMap, Request};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use h2::client::{Builder, SendRequest};
+use h2::{RecvStream, SendStream};
+use hyper::header::{CONTENT_TYPE, HeaderValue, TE};
+use hyper::http::uri::{Authority, Scheme};
+use hyper::{HeaderMap, Request, Uri};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::sync::mpsc;
 use tokio_rustls::TlsConnector;
 
 use crate::api::framing::{Decoder, Format};
@@ -23,10 +19,15 @@ use crate::api::{Message, Result, Status};
 use crate::options::Url;
 use crate::{Error, tls};
 
+/// The bytes that the server may send before they are read: for one call, and on the whole connection.
+const STREAM_WINDOW: u32 = 2 << 20;
+const WINDOW: u32 = 5 << 20;
+
 #[derive(Clone, Debug)]
 pub struct Client {
-    url: Url,
-    sender: SendRequest<Queue>,
+    scheme: Scheme,
+    authority: Authority,
+    sender: SendRequest<Bytes>,
     /// The headers that are sent with each call.
     pub metadata: HeaderMap,
     unsent_calls: Arc<AtomicUsize>,
@@ -57,22 +58,6 @@ impl AsRef<[u8]> for Unsent {
     }
 }
 
-/// The body of a request: the messages that the caller has sent.
-#[derive(Debug)]
-struct Queue(mpsc::UnboundedReceiver<Bytes>);
-
-impl Body for Queue {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        self.0.poll_recv(context).map(|bytes| bytes.map(Frame::data).map(Ok))
-    }
-}
-
 fn broken(why: impl std::fmt::Display) -> Status {
     Status::new(UNAVAILABLE, why)
 }
@@ -88,9 +73,13 @@ fn check_status(headers: &HeaderMap) -> Result<()> {
 
 async fn handshake(
     socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-) -> hyper::Result<SendRequest<Queue>> {
-    let (sender, connection) =
-        Builder::new(TokioExecutor::new()).handshake(TokioIo::new(socket)).await?;
+) -> Result<SendRequest<Bytes>, h2::Error> {
+    let (sender, connection) = Builder::new()
+        .initial_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(WINDOW)
+        .enable_push(false)
+        .handshake(socket)
+        .await?;
     tokio::spawn(connection);
     Ok(sender)
 }
@@ -111,7 +100,8 @@ impl Client {
             None => handshake(socket).await?,
         };
         Ok(Client {
-            url: url.clone(),
+            scheme: if url.is_tls { Scheme::HTTPS } else { Scheme::HTTP },
+            authority: format!("{}:{}", url.host, url.port).parse()?,
             sender,
             metadata: HeaderMap::new(),
             unsent_calls: Arc::default(),
@@ -138,38 +128,39 @@ impl Client {
     }
 
     async fn start(&self, method: &str, first: &impl Message, stays_open: bool) -> Result<Stream> {
-        let (sender, queue) = mpsc::unbounded_channel();
+        let uri = Uri::builder()
+            .scheme(self.scheme.clone())
+            .authority(self.authority.clone())
+            .path_and_query(format!("/{method}"));
+        let mut request = Request::post(uri.build().map_err(broken)?).body(()).map_err(broken)?;
+        let headers = request.headers_mut();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        headers.insert(TE, HeaderValue::from_static("trailers"));
+        headers.extend(self.metadata.clone());
+
         let first = Unsent::new(Format::Grpc.encode(first), &self.unsent_calls);
-        let _ = sender.send(Bytes::from_owner(first));
-        let sender = stays_open.then_some(sender);
-        let mut request = Request::post(format!("{}/{method}", self.url))
-            .header("content-type", "application/grpc")
-            .header("te", "trailers")
-            .body(Queue(queue))
-            .map_err(broken)?;
-        request.headers_mut().extend(self.metadata.clone());
-        let (head, body) =
-            self.sender.clone().send_request(request).await.map_err(broken)?.into_parts();
+        let mut sender = self.sender.clone().ready().await.map_err(broken)?;
+        let (response, mut requests) = sender.send_request(request, false).map_err(broken)?;
+        // If the call has ended, the response says why.
+        let _ = requests.send_data(Bytes::from_owner(first), !stays_open);
+        let (head, responses) = response.await.map_err(broken)?.into_parts();
         check_status(&head.headers)?;
-        Ok(Stream { sender, body, decoder: Decoder::new(Format::Grpc, usize::MAX) })
+        Ok(Stream { requests, responses, decoder: Decoder::new(Format::Grpc, usize::MAX) })
     }
 }
 
 /// A call that is under way.
 #[derive(Debug)]
 pub struct Stream {
-    /// `None` if the call takes no further requests.
-    sender: Option<mpsc::UnboundedSender<Bytes>>,
-    body: Incoming,
+    requests: SendStream<Bytes>,
+    responses: RecvStream,
     decoder: Decoder,
 }
 
 impl Stream {
-    pub fn send(&self, request: &impl Message) {
-        if let Some(sender) = &self.sender {
-            // If the call has ended, `next` says why.
-            let _ = sender.send(Format::Grpc.encode(request).into());
-        }
+    pub fn send(&mut self, request: &impl Message) {
+        // If the call has ended, `next` says why.
+        let _ = self.requests.send_data(Format::Grpc.encode(request).into(), false);
     }
 
     pub async fn next<R: Message>(&mut self) -> Result<Option<R>> {
@@ -177,17 +168,12 @@ impl Stream {
             if let Some(response) = self.decoder.take()? {
                 return Ok(Some(response));
             }
-            let Some(frame) = poll_fn(|context| Pin::new(&mut self.body).poll_frame(context)).await
-            else {
-                return Ok(None);
+            let Some(bytes) = self.responses.data().await.transpose().map_err(broken)? else {
+                let trailers = self.responses.trailers().await.map_err(broken)?;
+                return trailers.as_ref().map_or(Ok(()), check_status).map(|()| None);
             };
-            let frame = frame.map_err(broken)?;
-            if let Some(trailers) = frame.trailers_ref() {
-                check_status(trailers)?;
-            }
-            if let Some(bytes) = frame.data_ref() {
-                self.decoder.buffer.extend_from_slice(bytes);
-            }
+            self.responses.flow_control().release_capacity(bytes.len()).map_err(broken)?;
+            self.decoder.buffer.extend_from_slice(&bytes);
         }
     }
 }

@@ -64,6 +64,7 @@ errors! {
     SEVERAL_CASES = INVALID "synod-etcd: a oneof has several fields: give each operation, comparison or request of a watch by itself";
     CUT_SHORT = INVALID "synod-etcd: the body ends within a request";
     RESPONSE_LOST = UNKNOWN "synod-etcd: the request was applied, but its response is too large or no longer known";
+    PANICKED = INTERNAL "synod-etcd: the call has hit a bug: the member's log has the details";
     IMPORTING = UNAVAILABLE "synod-etcd: an import has not finished: wait for it, or run it again";
     NOT_NEW = PRECONDITION "synod-etcd: the store has been written to: import into a new cluster";
 }

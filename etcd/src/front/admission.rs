@@ -3,12 +3,12 @@
 //! That limit is the **window**. A write that was proposed is applied even if its client leaves, so the window has only
 //! what the cluster does in a part of the clients' time. It grows while writes are quick and others wait.
 //!
-//! Writes are admitted in order, as long as all can be done in time. If more arrive, all would be admitted just before
-//! their clients give up. Two rules prevent that:
+//! Writes are admitted in order, and one that has waited for too long is refused. If far more arrive than can be done,
+//! all would be admitted at the last moment. Two rules prevent that:
 //!
 //! - A large write is refused [before it is read](Admission::expect), because reading the surplus would take the time
 //!   that the admitted writes need.
-//! - If the queue still gets too long, with small writes or transactions, the newest goes first.
+//! - In a [flood](FLOOD) of small writes or transactions, the newest goes first.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -26,6 +26,13 @@ const PART_IN_QUEUE: f64 = 0.75;
 /// A write is slow if the cluster needs more than this part of the time that it might have waited.
 const PART_IN_CLUSTER: f64 = 0.25;
 
+/// The newest write goes first if the queue needs so many times as long as that write may wait.
+///
+/// It must not go first under a lesser overload. Clients that get quick answers are back sooner, so that more writes
+/// arrive, and each refusal takes the serving thread nearly as long as a write that is done. That leaves less time for
+/// the writes, and the overload sustains itself.
+const FLOOD: usize = 4;
+
 /// A smaller write costs no more to read than to refuse, and its client would only be back sooner.
 const LARGE_WRITE: usize = 8 << 10;
 
@@ -35,6 +42,8 @@ pub struct Admission(Arc<Mutex<State>>);
 /// All sizes are in bytes.
 struct State {
     window: usize,
+    /// The window at the start. One that is not used shrinks no further than this.
+    initial_window: usize,
     window_limits: RangeInclusive<usize>,
     in_flight: usize,
     /// The writes that wait, by the order of arrival.
@@ -71,10 +80,11 @@ pub struct Permit {
 }
 
 impl Admission {
-    /// The window begins at the lower limit. A write that is larger than the window is admitted alone.
-    pub fn new(window_limits: RangeInclusive<usize>) -> Self {
+    /// A write that is larger than the window is admitted alone.
+    pub fn new(initial_window: usize, window_limits: RangeInclusive<usize>) -> Self {
         Admission(Arc::new(Mutex::new(State {
-            window: *window_limits.start(),
+            window: initial_window,
+            initial_window,
             window_limits,
             in_flight: 0,
             queue: BTreeMap::new(),
@@ -177,8 +187,11 @@ impl State {
     fn adjust_window(&mut self, bytes: usize, was_quick: bool) {
         // Of a window that is not used, nobody knows whether the cluster can still carry it.
         let is_unused = self.queue.is_empty() && self.in_flight < self.window / 4;
-        if !was_quick || is_unused {
-            self.window = self.window.saturating_sub(bytes / 2).max(*self.window_limits.start());
+        let smaller = self.window.saturating_sub(bytes / 2);
+        if !was_quick {
+            self.window = smaller.max(*self.window_limits.start());
+        } else if is_unused {
+            self.window = smaller.max(self.window.min(self.initial_window));
         } else if !self.queue.is_empty() {
             self.window = (self.window + bytes).min(*self.window_limits.end());
         }
@@ -196,7 +209,7 @@ impl State {
     /// Takes the write whose turn it is out of the queue, if there is room for it.
     fn take_next(&mut self) -> Option<Waiter> {
         let (_, newest) = self.queue.last_key_value()?;
-        let (&number, next) = if self.rate.needs_more(self.queued, newest.may_wait) {
+        let (&number, next) = if self.rate.needs_more(self.queued / FLOOD, newest.may_wait) {
             self.queue.last_key_value()?
         } else {
             self.queue.first_key_value()?

@@ -51,7 +51,8 @@ const MIN_COMMAND_BYTES: usize = synod::MOST_BYTES / synod::MOST_REQUESTS;
 /// The bytes by which a command may exceed `--max-request-bytes`, for the fields around the client's request.
 const COMMAND_OVERHEAD: usize = 64;
 /// The bounds on the bytes of the writes that are being proposed. Both windows together fit into synod's client.
-const MIN_WINDOW: usize = 5 << 19;
+const MIN_WINDOW: usize = 256 << 10;
+const INITIAL_WINDOW: usize = 5 << 19;
 const MAX_WINDOW: usize = synod::MOST_BYTES / 4 * 3;
 const MAX_UPKEEP_WINDOW: usize = synod::MOST_BYTES / 8;
 
@@ -110,8 +111,8 @@ impl Front {
             reader: member.reader(),
             reporter: member.reporter(),
             hub: hub::Hub::default(),
-            admission: Admission::new(MIN_WINDOW..=MAX_WINDOW),
-            upkeep: Admission::new(MIN_WINDOW..=MAX_UPKEEP_WINDOW),
+            admission: Admission::new(INITIAL_WINDOW, MIN_WINDOW..=MAX_WINDOW),
+            upkeep: Admission::new(INITIAL_WINDOW, INITIAL_WINDOW..=MAX_UPKEEP_WINDOW),
             last_write: AtomicU64::new(0),
             is_ready: latest::Sender::new(false),
             has_quorum: latest::Sender::new(true),

@@ -9,6 +9,7 @@ use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
 
 use super::connections::Slot;
 use super::requests::RequestBody;
@@ -27,7 +28,8 @@ pub async fn serve(
     let service = service_fn(|request| {
         slot.mark_proven();
         let request = request.map(RequestBody::Http1);
-        let answer = routes::answer(Arc::clone(server), request, Arc::clone(connection));
+        let answer =
+            routes::answer(Arc::clone(server), request, Instant::now(), Arc::clone(connection));
         async { Ok::<_, Infallible>(answer.await) }
     });
     let mut builder = Builder::new();

@@ -14,7 +14,7 @@ use h2::{Ping, PingPong, Reason, SendStream};
 use hyper::Response;
 use hyper::body::Body;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::connections::Slot;
 use super::requests::RequestBody;
@@ -69,7 +69,8 @@ pub async fn serve(
                 let Some(Ok((request, responder))) = accepted else { return };
                 slot.mark_proven();
                 let request = request.map(RequestBody::Http2);
-                let answer = routes::answer(Arc::clone(server), request, Arc::clone(connection));
+                let connection = Arc::clone(connection);
+                let answer = routes::answer(Arc::clone(server), request, Instant::now(), connection);
                 tokio::spawn(respond(Box::pin(answer), responder));
             }
             () = &mut stopping, if !is_stopping => {

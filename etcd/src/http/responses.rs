@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -68,26 +69,45 @@ pub struct Outgoing {
     format: Format,
     /// The bytes that were awaited before the head was sent, because an early error changes the head.
     first: Option<Bytes>,
-    /// `None` once the call has ended.
+    /// `None` once all its messages are taken.
     call: Option<RunningCall>,
     /// `None` once the end of the call is sent.
     permit: Option<CallPermit>,
 }
 
-/// The task of a call. Dropping this ends it, as when the client leaves.
 struct RunningCall {
     messages: mpsc::Receiver<Bytes>,
-    task: JoinHandle<Result<()>>,
+    end: End,
 }
 
-impl Drop for RunningCall {
+enum End {
+    /// The call has ended before the head of its response was sent.
+    Known(Result<()>),
+    /// The call goes on in this task. Dropping this ends it, as when the client leaves.
+    Awaited(JoinHandle<Result<()>>),
+}
+
+impl Drop for End {
     fn drop(&mut self) {
-        self.task.abort();
+        if let End::Awaited(task) = self {
+            task.abort();
+        }
     }
 }
 
+/// Polls a call, and turns a panic into its error.
+fn poll_guarded(
+    call: Pin<&mut impl Future<Output = Result<()>>>,
+    context: &mut Context<'_>,
+) -> Poll<Result<()>> {
+    catch_unwind(AssertUnwindSafe(|| call.poll(context))).unwrap_or(Poll::Ready(Err(PANICKED)))
+}
+
 impl Outgoing {
-    /// Starts a call in a task of its own, and returns once it has its first response or has ended.
+    /// Runs a call, and returns once it has its first response or has ended.
+    ///
+    /// Most calls end with their first response. Only the others get a task of their own: each hand-over between tasks
+    /// waits for all others that are ready to run.
     pub async fn start<F: Future<Output = Result<()>> + Send + 'static>(
         format: Format,
         front: &Front,
@@ -95,23 +115,24 @@ impl Outgoing {
         permit: CallPermit,
         call: impl FnOnce(Responses) -> F,
     ) -> Response<Outgoing> {
-        let (sender, messages) = mpsc::channel(1);
-        let task = tokio::spawn(call(Responses {
+        let (sender, mut messages) = mpsc::channel(1);
+        let mut call = Box::pin(call(Responses {
             reservation: front.response_memory.reservation(),
             format,
             body: sender,
             recipient,
             encoders: front.workers.encoders.clone(),
         }));
-        let call = Some(RunningCall { messages, task });
-        let mut body = Outgoing { format, first: None, call, permit: Some(permit) };
-        match poll_fn(|context| body.poll_call(context)).await {
-            Err(why) => Outgoing::error(format, &why),
-            Ok(first) => {
-                body.first = first;
-                body.with_head(200)
-            }
-        }
+        let (first, end) = tokio::select! {
+            biased;
+            ended = poll_fn(|context| poll_guarded(call.as_mut(), context)) => match ended {
+                Err(why) if messages.is_empty() => return Outgoing::error(format, &why),
+                ended => (None, End::Known(ended)),
+            },
+            Some(first) = messages.recv() => (Some(first), End::Awaited(tokio::spawn(call))),
+        };
+        let call = Some(RunningCall { messages, end });
+        Outgoing { format, first, call, permit: Some(permit) }.with_head(200)
     }
 
     pub fn json(status: u16, value: &serde_json::Value) -> Response<Outgoing> {
@@ -152,13 +173,12 @@ impl Outgoing {
         if let Some(bytes) = ready!(call.messages.poll_recv(context)) {
             return Poll::Ready(Ok(Some(bytes)));
         }
-        let ended = ready!(Pin::new(&mut call.task).poll(context));
+        let ended = match &mut call.end {
+            End::Known(ended) => ended.clone(),
+            End::Awaited(task) => ready!(Pin::new(task).poll(context)).unwrap_or(Err(PANICKED)),
+        };
         self.call = None;
-        Poll::Ready(match ended {
-            Ok(Ok(())) => Ok(None),
-            Ok(Err(why)) => Err(why),
-            Err(panic) => Err(Status::new(INTERNAL, panic)),
-        })
+        Poll::Ready(ended.map(|()| None))
     }
 
     /// Returns the frame that tells how the call has ended. JSON has none for success.

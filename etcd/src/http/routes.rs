@@ -110,9 +110,12 @@ struct Call {
 }
 
 /// Answers one HTTP request. It returns with the head of the response, and the call goes on while the body is sent.
+///
+/// The client's timeout counts from `arrived_at`. Under overload, thousands of tasks may have run since.
 pub async fn answer(
     server: Arc<Server>,
     request: Request<RequestBody>,
+    arrived_at: Instant,
     connection: Arc<Connection>,
 ) -> Response<Outgoing> {
     let (head, body) = request.into_parts();
@@ -138,7 +141,7 @@ pub async fn answer(
         Err(why) => return Outgoing::error(format, &why),
     };
     let timeout = match timeout::parse(header("grpc-timeout"), format) {
-        Ok(timeout) => timeout,
+        Ok(timeout) => timeout.map(|timeout| timeout.saturating_sub(arrived_at.elapsed())),
         Err(why) => return Outgoing::error(format, &why),
     };
     // A transaction may turn out to be a read, and the other writes are small.

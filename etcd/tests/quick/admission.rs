@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use synod_etcd::front::admission::Admission;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 const MILLI: Duration = Duration::from_millis(1);
@@ -37,7 +38,7 @@ const OVERLOAD: Load = Load {
 };
 
 fn one_at_a_time() -> Admission {
-    Admission::new(1..=1)
+    Admission::new(1, 1..=1)
 }
 
 async fn write(admission: Admission, load: Load) -> Outcome {
@@ -104,7 +105,29 @@ async fn large_writes_are_refused_unread_and_those_that_are_read_are_done() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_too_many_small_writes_the_newest_go_first() {
+async fn clients_that_come_back_at_once_are_not_made_to_come_more_often() {
+    // A tenth more than can be admitted in time.
+    let clients = (TIMEOUT.div_duration_f64(OVERLOAD.in_cluster) * 1.1) as usize;
+    let admission = one_at_a_time();
+    let end = Instant::now() + 20 * TIMEOUT;
+    let mut calls = JoinSet::new();
+    for _ in 0..clients {
+        let admission = admission.clone();
+        calls.spawn(async move {
+            let mut outcomes = Vec::new();
+            while Instant::now() < end {
+                outcomes.push(write(admission.clone(), Load { bytes: SMALL, ..OVERLOAD }).await);
+            }
+            outcomes
+        });
+    }
+    let outcomes: Vec<_> = calls.join_all().await.into_iter().flatten().collect();
+    let refused = outcomes.len() - admitted_within(&outcomes, TIMEOUT);
+    assert!((1..outcomes.len() / 8).contains(&refused), "{refused} of {}", outcomes.len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn in_a_flood_of_small_writes_the_newest_go_first() {
     let outcomes = offer(&one_at_a_time(), Load { bytes: SMALL, ..OVERLOAD }).await;
     assert!(admitted_within(&outcomes, 10 * MILLI) >= 450);
     assert!(outcomes.contains(&Outcome::TimedOut) && !outcomes.contains(&Outcome::RefusedUnread));
@@ -127,8 +150,8 @@ async fn the_window_grows_for_a_distant_cluster_and_shrinks_for_a_slow_or_idle_o
     let distant = Load { count: 1000, in_cluster: 50 * MILLI, ..OVERLOAD };
     let slow = Load { count: 3000, in_cluster: TIMEOUT / 2, ..distant };
     let idle = Load { interval: 100 * MILLI, ..distant };
-    for (next, window) in [(distant, 40..=200), (slow, 8..=8), (idle, 8..=8)] {
-        let admission = Admission::new(8 * LARGE..=200 * LARGE);
+    for (next, window) in [(distant, 40..=200), (slow, 2..=2), (idle, 8..=8)] {
+        let admission = Admission::new(8 * LARGE, 2 * LARGE..=200 * LARGE);
         assert_eq!(admitted_within(&offer(&admission, distant).await, TIMEOUT), distant.count);
         offer(&admission, next).await;
         let writes = use_up(&admission).await;
