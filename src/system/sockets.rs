@@ -46,6 +46,7 @@ impl Offload {
             Err(_) if !cfg!(target_os = "linux") => None,
             state => Some(state?),
         };
+        allow_fragments(socket);
         Ok(Offload { state, is_refused: AtomicBool::new(false) })
     }
 
@@ -92,6 +93,19 @@ impl Offload {
         Ok(came)
     }
 }
+
+/// Lets routers cut a packet of IPv4 that a link cannot carry. quinn-udp forbids that, but QUIC has no smaller packets to
+/// fall back on. A datagram that is too large for the own interface still fails: see `IP_PMTUDISC_INTERFACE` in Linux.
+#[cfg(all(target_os = "linux", feature = "operator"))]
+fn allow_fragments(socket: &UdpSocket) {
+    use rustix::net::sockopt::{Ipv4PathMtuDiscovery, set_ip_mtu_discover};
+    if let Err(error) = set_ip_mtu_discover(socket, Ipv4PathMtuDiscovery::INTERFACE) {
+        tracing::debug!(%error, "cannot allow fragments");
+    }
+}
+
+#[cfg(not(all(target_os = "linux", feature = "operator")))]
+fn allow_fragments(_: &UdpSocket) {}
 
 /// Lets Linux cut `all` into datagrams: see `UDP_SEGMENT` in udp(7). quinn-udp would wait at a blocking socket.
 #[cfg(target_os = "linux")]
