@@ -603,6 +603,29 @@ fn a_busy_primary_is_told_the_timeout_of_each_request() {
     assert!((299 * MILLI..=301 * MILLI).contains(&stated(&mut driver)));
 }
 
+#[test]
+fn a_window_stops_doubling_once_answers_take_an_eighth_of_the_timeout() {
+    let round_trip = 150 * MILLI;
+    let sent_in_each_round_trip = |within| {
+        let leaders = HandMade::new();
+        let (mut driver, keys) = driver(&leaders, 1);
+        outcome(&mut driver, keys[0], LONG);
+        leaders.0.lock().unwrap().delay = round_trip;
+        propose_many(&mut driver, keys[0], (400, 32_000), within);
+        [(); 5].map(|()| {
+            let before = leaders.sent(is_request).len();
+            let until = driver.now() + round_trip - MILLI;
+            while driver.now() < until {
+                driver.turn(until).unwrap();
+                while driver.next_ended().is_some() {}
+            }
+            leaders.sent(is_request).len() - before
+        })
+    };
+    let [patient, hasty] = [LONG, round_trip * 15 / 2].map(sent_in_each_round_trip);
+    assert!(hasty[4] > 0 && patient[4] > 3 * hasty[4], "{patient:?} and {hasty:?}");
+}
+
 /// The link carries 500,000 bytes a second, and gets ten times as much.
 #[test]
 fn a_backlog_sends_the_commands_that_have_enough_time_left() {
