@@ -38,7 +38,7 @@ const ANNOUNCE_AT_BYTES: Limit = Limit::new(128 << 10, Site::EarlyAnnouncements,
 
 /// The maximum size of the committed entries that the primary holds back from one follower, in bytes. The primary waits
 /// until the acceptor in the follower's member has stored the entries. Sending their positions is then enough.
-const MAX_WAITING_BYTES: Limit = Limit::new(2 << 20, Site::EarlyAnnouncements, 512);
+const MAX_WAITING_BYTES: Limit = Limit::new(4 << 20, Site::EarlyAnnouncements, 512);
 
 /// The maximum size of a member's cache of [`Proposals`], in bytes. The cached log entries are not copies: they share
 /// their memory with the log.

@@ -7,20 +7,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Asking, Handle, Outcome, Rejected, Session, Settled, Unknown};
+use crate::paxos::limits::{MAX_COMMAND, MAX_JOINED};
 use crate::paxos::message::RequestId;
 use crate::paxos::pieces::{INCOMPLETE, Label, Piece};
 
 /// How a session sends pieces. Only simulations have other settings than the [usual](Self::USUAL) ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PieceSettings {
-    /// The number of pieces of one command that are under way at a time. More could overflow a socket's buffer.
+    /// The number of pieces of one command that are under way at a time. The client's window limits their bytes.
     pub at_once: usize,
     /// True if some commands lack their first piece at the first attempt, as they do after an eviction.
     pub loses_pieces: bool,
 }
 
 impl PieceSettings {
-    pub const USUAL: PieceSettings = PieceSettings { at_once: 16, loses_pieces: false };
+    pub const USUAL: PieceSettings =
+        PieceSettings { at_once: MAX_JOINED / MAX_COMMAND, loses_pieces: false };
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
