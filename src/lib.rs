@@ -88,6 +88,8 @@ mod model;
 #[cfg(not(target_family = "wasm"))]
 mod net;
 #[cfg(not(target_family = "wasm"))]
+mod read_ahead;
+#[cfg(not(target_family = "wasm"))]
 mod status;
 #[cfg(not(target_family = "wasm"))]
 mod storage;

@@ -18,6 +18,7 @@
 //! | [propose](Host::propose) | A primary adds the requests that have waited, and proposes all new ones together. | All votes of the turn share this sync, and no answer waits for the later phases. |
 //! | [admit](Host::admit) | A role that has just started checks whether its peers have confirmed its journal. | A restart adds an entry to the journal, which must be durable before peers hear of it. |
 //! | [fire timers](Host::fire_timers) | The actor gets the timers that had expired when the turn began. A leader goes on with its backlog. | Heartbeats must not wait for the work on snapshots. |
+//! | [catch up](Host::catch_up) | A leader that lags gets the pages that came too early. Its peer prepares one further answer. | The answer is read from the disk, which must not hold up the phases before it. |
 //! | [advance snapshots](Host::advance_snapshots) | The actor learns of snapshots that were written or fetched. | The actor may then trim its log, and tell the others so. |
 //! | [poll peers](Host::poll_peers) | The services send their periodic questions and announcements. | Nothing may stay in the outbox, because no later turn is due for it. |
 //!
@@ -34,6 +35,7 @@ pub mod actor;
 pub mod admission;
 pub mod backlog;
 mod campaigns;
+pub mod catch_up;
 pub mod clients;
 mod core;
 pub mod digests;
@@ -46,6 +48,7 @@ mod inbound;
 mod invariants;
 pub mod keep_alive;
 mod lag;
+mod late_heartbeats;
 pub mod neighbour;
 mod outbound;
 mod outbox;
@@ -220,6 +223,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         self.propose()?;
         self.admit()?;
         self.fire_timers(began)?;
+        self.catch_up()?;
         self.advance_snapshots()?;
         self.poll_peers()
     }
@@ -276,6 +280,16 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     fn fire_timers(&mut self, began: Instant) -> Result<(), Stop> {
         self.outbox.inputs.extend(self.outbound.take_timers(began).map(Input::Timer));
         if self.step_submitted() {
+            self.commit()?;
+        }
+        Ok(())
+    }
+
+    fn catch_up(&mut self) -> Result<(), Stop> {
+        while let Some((src, message)) = self.services.next_to_catch_up(self.core.view()) {
+            self.step_message(src, message);
+        }
+        if !self.outbox.is_empty() {
             self.commit()?;
         }
         Ok(())

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use super::admission::Admission;
 use super::backlog::Backlog;
+use super::catch_up::answers::Answers;
+use super::catch_up::early_pages::EarlyPages;
 use super::clients::Clients;
 use super::digests::Digests;
 use super::divergence::Divergence;
@@ -74,6 +76,8 @@ pub struct LeaderServices {
     pub divergence: Option<Divergence>,
     pub readers: Readers,
     pub relays: Relays,
+    pub answers: Answers,
+    pub early_pages: EarlyPages,
     pub digests: Digests,
     pub backlog: Backlog,
     pub handover: Handover,
@@ -91,6 +95,8 @@ impl<A, J> Prepared<A, J> {
                 divergence: None,
                 readers: Readers::default(),
                 relays: Relays::default(),
+                answers: Answers::default(),
+                early_pages: EarlyPages::default(),
                 digests: Digests::default(),
                 backlog: Backlog::default(),
                 handover: Handover::default(),

@@ -135,7 +135,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
     }
 
-    fn on_message(&mut self, header: &Header, src: Id, datagram: &Datagram, mut message: Message) {
+    fn on_message(&mut self, header: &Header, src: Id, datagram: &Datagram, message: Message) {
         let from = Party::of(src);
         let view = self.core.view();
         if from == Party::Client && self.services.serves_clients() {
@@ -161,8 +161,13 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             self.outbox.reject(from, &message);
             return;
         }
+        if let Some(message) = self.services.intercept(src, message, view) {
+            self.step_message(src, message);
+        }
+    }
 
-        let may_ask_to_catch_up = self.services.before_message(src, &mut message, view);
+    pub(super) fn step_message(&mut self, src: Id, mut message: Message) {
+        let may_ask_to_catch_up = self.services.before_message(src, &mut message, self.core.view());
         let earlier_messages = self.outbox.messages.len();
         self.step(Input::Message(src, message));
         if !may_ask_to_catch_up {

@@ -19,6 +19,7 @@ use super::clients::{self, Sender, WaitingRequest};
 use super::divergence::Divergence;
 use super::gossip::Gossip;
 use super::handshake::Handshake;
+use super::late_heartbeats::LateHeartbeats;
 use super::outbox::{Input, Outbox, Parcel};
 use super::prepared::{LeaderServices, PreparedServices};
 use super::replication::Replication;
@@ -48,6 +49,7 @@ pub(super) struct Services {
     gossip: Option<Gossip>,
     replication: Replication,
     campaigns: Campaigns,
+    late_heartbeats: LateHeartbeats,
     leader: Option<LeaderServices>,
     bell: Bell,
     reporter: Reporter,
@@ -70,7 +72,17 @@ impl Services {
             prepared;
         let campaigns = Campaigns::new(heartbeat_interval);
         let incarnation = admission.as_ref().map_or(0, Admission::incarnation);
-        Services { admission, gossip, replication, campaigns, leader, bell, reporter, incarnation }
+        Services {
+            admission,
+            gossip,
+            replication,
+            campaigns,
+            late_heartbeats: LateHeartbeats::default(),
+            leader,
+            bell,
+            reporter,
+            incarnation,
+        }
     }
 
     /// Sets the waker by which other threads wake the host's event loop when they want to read the state machine.
@@ -119,6 +131,7 @@ impl Services {
         let Some(leader) = &mut self.leader else { return };
         leader.submitter.forget_former_members(view);
         leader.snapshots.forget_former_members(view);
+        leader.answers.forget_former_members(view);
         leader.digests.forget_former_members(view);
         if let Some(divergence) = &mut leader.divergence {
             divergence.forget_former_members(view);
@@ -143,6 +156,7 @@ impl Services {
             deadline = earlier(deadline, leader.clients.deadline(view));
             deadline = earlier(deadline, leader.readers.deadline(view));
             deadline = earlier(deadline, leader.snapshots.deadline());
+            deadline = earlier(deadline, leader.answers.deadline(view.now));
             deadline = earlier(deadline, self.replication.deadline());
         }
         deadline
@@ -204,6 +218,12 @@ impl Services {
         self.bell.ring();
     }
 
+    /// Returns the next message that lets this leader or a peer catch up: an early page, or the peer's next request.
+    pub(super) fn next_to_catch_up(&mut self, view: View<'_>) -> Option<(Id, Message)> {
+        let leader = self.leader.as_mut()?;
+        leader.early_pages.release(view).or_else(|| leader.answers.next_request(view.now))
+    }
+
     /// Continues to write and to fetch snapshots. If this call queues an input for the Paxos actor, the host must
     /// deliver the input and then call again.
     pub(super) fn poll_snapshots(&mut self, view: View<'_>, out: &mut Outbox) -> Result<(), Stop> {
@@ -241,6 +261,8 @@ impl Services {
         leader.clients.invariants()?;
         leader.submitter.invariants(view)?;
         leader.snapshots.invariants(view)?;
+        leader.answers.invariants()?;
+        leader.early_pages.invariants(view)?;
         leader.readers.invariants(self.soundness(), began, view)?;
         leader.digests.invariants(view)?;
         leader.backlog.invariants(began, view)?;
@@ -381,6 +403,21 @@ impl Services {
         self.replication.restore(from, reference, view, out)
     }
 
+    /// Returns a received message, unless it is a request that is already answered, or a page that must wait.
+    #[inline]
+    pub(super) fn intercept(
+        &mut self,
+        src: Id,
+        message: Message,
+        view: View<'_>,
+    ) -> Option<Message> {
+        let Some(leader) = &mut self.leader else { return Some(message) };
+        if leader.answers.is_answered(src, &message, view.now) {
+            return None;
+        }
+        leader.early_pages.hold(src, message, view)
+    }
+
     /// Shows the services a message before the Paxos actor handles it. Returns false if the actor must not react by
     /// asking for missing log entries, because the answer to its previous request is still arriving.
     #[inline]
@@ -487,10 +524,12 @@ impl Services {
         let is_far_behind =
             || self.leader.as_ref().is_some_and(|leader| leader.backlog.is_far_behind(view));
         self.campaigns.pace(is_far_behind, view, out);
+        self.late_heartbeats.route(view, out);
         self.replication.route(underway, view, out);
         if let Some(leader) = &mut self.leader {
             leader.snapshots.pace_fetch(underway);
             leader.snapshots.route(view, out);
+            leader.answers.on_sending(&out.messages, underway);
             leader.relays.route(view, out);
         }
     }

@@ -12,6 +12,8 @@ use crate::env::Environment;
 use crate::env::folder::Folder;
 use crate::host::admission::{Admission, OpenedJournal};
 use crate::host::backlog::Backlog;
+use crate::host::catch_up::answers::Answers;
+use crate::host::catch_up::early_pages::EarlyPages;
 use crate::host::clients::Clients;
 use crate::host::digests::Digests;
 use crate::host::divergence::Divergence;
@@ -240,6 +242,8 @@ impl<'a> Installation<'a> {
             divergence: Some(divergence.buggified(self.environment.buggify())),
             readers: Readers::new(incarnation),
             relays: Relays::default(),
+            answers: Answers::default(),
+            early_pages: EarlyPages::default(),
             digests: Digests::new(&machine),
         };
         Ok((OnDisk::prototype(&machine), services, records))

@@ -28,10 +28,14 @@ pub const PAGE: usize = 16 * 1024;
 /// takes long. Members trim once for each heartbeat, and must keep up with the fastest primary.
 pub const TRIMMED: usize = 64 * 1024;
 
-/// A leader that lacks earlier decrees keeps this many bytes of later decrees, and one answer more
+/// A leader that lacks earlier decrees keeps this many bytes of later decrees, and [`ANSWERS_UNDER_WAY`] answers more
 /// of those that lie below them. It requests the rest again once it has filled the gap.
 /// A leader also asks for no more decrees while its backlog has this size.
 pub const BEYOND: usize = 8 << 20;
+
+/// The maximum number of answers, of [`Limits::resend`] bytes each, that are on their way to a leader that catches up.
+/// With the default size, they fill a link of 400 Mbit/s at a round trip of 80 ms.
+pub const ANSWERS_UNDER_WAY: usize = 16;
 
 /// The maximum size of all commands that a leader has taken and not yet answered, in bytes.
 pub const PENDING_BYTES: usize = 32 << 20;

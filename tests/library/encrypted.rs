@@ -7,6 +7,7 @@ use crate::client::net::Inbox;
 use crate::machine::kv::KvCommand;
 use crate::membership::party::RoleKind;
 use crate::model::simulation::Options;
+use crate::model::simulation::clients::administrator::Plan;
 use crate::model::simulation::clients::client::Pace;
 use crate::model::simulation::cluster::endpoint::Sent;
 use crate::model::simulation::cluster::keys::Holder;
@@ -14,6 +15,7 @@ use crate::model::simulation::cluster::settings::{Settings, Uplink};
 use crate::model::simulation::failure::Failure;
 use crate::model::simulation::mutants::ShellFault;
 use crate::net::quic::FIRST_VERSION;
+use crate::paxos::Limits;
 use crate::status::{Report, StatusRequest};
 use crate::wire::encode_one;
 
@@ -86,6 +88,20 @@ fn large_puts_fill_a_slow_link_and_cross_it_once() {
 }
 
 #[test]
+fn bursts_that_fill_a_deep_queue_depose_nobody() {
+    let mut cluster = Script::new(with_uplink(10, 250 * MILLI));
+    cluster.elect(0);
+    let elections = cluster.elections().len();
+    for burst in 1..=10 {
+        send_large_puts(&mut cluster, 5);
+        let took = cluster.until(|cluster| cluster.done().count() == 5 * burst);
+        assert!(took > 120 * MILLI, "the burst is shorter than an election timeout: {took:?}");
+        cluster.pass(500 * MILLI);
+    }
+    assert_eq!(cluster.elections().len(), elections);
+}
+
+#[test]
 fn a_host_that_repeats_what_is_under_way_wastes_a_slow_link_or_loses_its_primary() {
     let options = Options::default().with_fault(ShellFault::RepeatsUnderway);
     match cost_of_large_puts(with_uplink(100, 50 * MILLI), options) {
@@ -116,6 +132,55 @@ fn a_snapshot_fills_a_long_link_and_crosses_it_once() {
     assert!(bytes < (count * VALUE) as u64 * 7 / 5, "{bytes} bytes in {took:?}");
     // The admission, the handshakes and the growth of the congestion window take some twenty round trips.
     assert!(took < uplink.time_for(count * VALUE) + 2 * SECOND, "{bytes} bytes in {took:?}");
+}
+
+const MISSED_PUTS: usize = 1000;
+
+/// Returns a cluster on a link of 400 Mbit/s with a round trip of 80 ms. Its last member has missed 32 MB of the log,
+/// which the others have in increments.
+fn with_missed_log(jitter: Duration) -> Script {
+    let mut settings = with_uplink(400, 100 * MILLI);
+    (settings.network.delay, settings.network.jitter) = (40 * MILLI, jitter);
+    settings.limits.snapshot = 2 << 20;
+    let mut cluster = Script::new(settings);
+    cluster.elect(0);
+    cluster.kill(2);
+    send_large_puts(&mut cluster, MISSED_PUTS);
+    cluster.until(|cluster| cluster.done().count() == MISSED_PUTS);
+    cluster.pass(3 * SECOND);
+    cluster
+}
+
+/// Asserts that the last member gets the log in half the time that a round trip for each answer would take, and once.
+#[track_caller]
+fn assert_catches_up(cluster: &mut Script) {
+    let end = cluster.leader(0).learner().first_unchosen();
+    let before = cluster.statistics.bytes_between_members;
+    let has_log = |cluster: &Script| {
+        let leader = cluster.members[2].leader();
+        leader.is_some_and(|leader| leader.learner().first_unchosen() >= end)
+    };
+    let took = cluster.until(has_log);
+    let bytes = (cluster.statistics.bytes_between_members - before) as usize;
+    let needed = MISSED_PUTS * VALUE;
+    let in_turns = 80 * MILLI * (needed / Limits::default().resend) as u32;
+    assert!(took < in_turns / 2, "{took:?}");
+    assert!((needed..needed * 7 / 5).contains(&bytes), "{bytes} bytes");
+}
+
+#[test]
+fn a_member_that_was_down_waits_for_no_round_trip_after_each_answer() {
+    let mut cluster = with_missed_log(Duration::ZERO);
+    cluster.start(2);
+    assert_catches_up(&mut cluster);
+}
+
+#[test]
+fn a_new_member_takes_the_log_from_a_link_that_reorders() {
+    let mut cluster = with_missed_log(2 * MILLI);
+    cluster.start(2);
+    cluster.begin_change(Plan::Replace(2));
+    assert_catches_up(&mut cluster);
 }
 
 #[test]

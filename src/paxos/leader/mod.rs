@@ -39,7 +39,7 @@ use super::block::Block;
 use super::budget::Work;
 use super::executor::Executor;
 use super::learner::Learner;
-use super::limits::Limits;
+use super::limits::{ANSWERS_UNDER_WAY, Limits};
 use super::machine::AnyStateMachine;
 use super::message::{
     Ballot, Batch, BatchesBuilder, ClientId, Command, CommandRef, Decree, DecreeRef, Instance,
@@ -777,8 +777,8 @@ impl Leader {
             state.postponed_catch_up = Some((src, rest));
         }
         let Setup { capacities, limits, .. } = &*self.setup;
-        let decrees =
-            state.learner.with_room(first, decrees, capacities.beyond_bytes, limits.resend);
+        let under_way = limits.resend.saturating_mul(ANSWERS_UNDER_WAY);
+        let decrees = state.learner.with_room(first, decrees, capacities.beyond_bytes, under_way);
         state.learner.learn(first, &decrees);
         self.close_proposals(state, span(first, &decrees));
         self.advance(state, before, step);

@@ -29,7 +29,6 @@ mod incoming;
 mod increment;
 mod origin;
 mod progress;
-mod read_ahead;
 mod snapshot_dir;
 mod transfer;
 

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 
-use super::read_ahead::{MAX_PIECES, ReadAhead};
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::env::folder::Medium;
 use crate::paxos::{Instance, Invariants, holds};
+use crate::read_ahead::ReadAhead;
 use crate::wire::{Framed, Kind};
 
 /// The size of a piece of a snapshot file, in bytes.
@@ -19,6 +19,11 @@ pub(super) const PIECE_SIZE: Limit<u64> = Limit::new(PIECE, Site::ShortTransfers
 
 /// The maximum number of pieces in one request.
 pub const MOST: u32 = 64;
+
+/// The number of pieces that may be under way by QUIC: at the start, and at most. The latter fills a link of 400 Mbit/s at
+/// a round trip of 80 ms.
+const MIN_PIECES: usize = 8;
+const MAX_PIECES: usize = 256;
 
 /// The time to wait for the first answer. The waiting time doubles after each request without an answer.
 const FIRST_WAIT: Duration = Duration::from_millis(100);
@@ -156,7 +161,7 @@ impl Fetch {
 
     /// Tells the fetch that its pieces come by QUIC from now on.
     pub fn on_quic(&mut self) {
-        self.read_ahead.get_or_insert_default();
+        self.read_ahead.get_or_insert_with(|| ReadAhead::new(MAX_PIECES - MIN_PIECES));
     }
 
     pub fn buggified(self, buggify: Buggify) -> Self {
@@ -261,7 +266,7 @@ impl Fetch {
         self.file.write_at(offset, bytes)?;
         self.is_gone = false;
         if let Some(read_ahead) = &mut self.read_ahead {
-            read_ahead.on_piece(now);
+            read_ahead.on_arrival(now);
         }
         self.beyond.insert(at);
         while self.beyond.remove(&self.at) {
@@ -275,8 +280,8 @@ impl Fetch {
     /// The next request, if all pieces of the last request have arrived, or if the time to wait for them is over. Each
     /// request asks for more pieces than the previous request, as long as no piece is lost.
     pub fn next_question(&mut self, now: Instant) -> Option<Transfer> {
-        if let Some(read_ahead) = &mut self.read_ahead {
-            let window = read_ahead.pieces(now);
+        if let Some(read_ahead) = &self.read_ahead {
+            let window = (MIN_PIECES + read_ahead.parts(now)) as u64;
             return self.next_question_by_quic(window, now);
         }
         let has_come = self.at >= self.asked;
