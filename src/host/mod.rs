@@ -18,7 +18,7 @@
 //! | [propose](Host::propose) | A primary adds the requests that have waited, and proposes all new ones together. | All votes of the turn share this sync, and no answer waits for the later phases. |
 //! | [admit](Host::admit) | A role that has just started checks whether its peers have confirmed its journal. | A restart adds an entry to the journal, which must be durable before peers hear of it. |
 //! | [fire timers](Host::fire_timers) | The actor gets the timers that had expired when the turn began. A leader goes on with its backlog. | Heartbeats must not wait for the work on snapshots. |
-//! | [catch up](Host::catch_up) | A leader that lags gets the pages that came too early. Its peer prepares one further answer. | The answer is read from the disk, which must not hold up the phases before it. |
+//! | [catch up](Host::catch_up) | A leader that lags gets the pages that came too early. Its peer prepares one further answer. | Readers must see what the pages have changed, and the answer must be sent before the next is prepared. |
 //! | [advance snapshots](Host::advance_snapshots) | The actor learns of snapshots that were written or fetched. | The actor may then trim its log, and tell the others so. |
 //! | [poll peers](Host::poll_peers) | The services send their periodic questions and announcements. | Nothing may stay in the outbox, because no later turn is due for it. |
 //!
@@ -286,10 +286,12 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
     }
 
     fn catch_up(&mut self) -> Result<(), Stop> {
+        let mut has_stepped = false;
         while let Some((src, message)) = self.services.next_to_catch_up(self.core.view()) {
             self.step_message(src, message);
+            has_stepped = true;
         }
-        if !self.outbox.is_empty() {
+        if has_stepped {
             self.commit()?;
         }
         Ok(())

@@ -46,7 +46,7 @@ async fn fill(etcd: &Etcd, count: usize, put_of: impl Fn(usize) -> PutRequest) -
 
 /// Opens a stream, and asks for all these watchers at once.
 async fn open(etcd: &Etcd, mut requests: impl Iterator<Item = WatchCreateRequest>) -> Stream {
-    let stream = etcd.0.open(WATCH, &create(requests.next().unwrap())).await.unwrap();
+    let mut stream = etcd.0.open(WATCH, &create(requests.next().unwrap())).await.unwrap();
     for request in requests {
         stream.send(&create(request));
     }
