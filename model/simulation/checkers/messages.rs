@@ -2,8 +2,8 @@
 //!
 //! A batch means the same as one message for each decree, so it may arrive in parts. A trim point may arrive
 //! [lowered](crate::host::replication::shared), and a leader's request for decrees
-//! [without its first instances](crate::host::catch_up::answers). Chosen decrees and snapshots may come from the sender's disk; the
-//! checker of steps compares them with the votes.
+//! [without its first instances](crate::host::catch_up::answers). Chosen decrees and snapshots may come from the
+//! sender's disk; the checker of steps compares them with the votes.
 //!
 //! News of members is checked in the same way: a host may know only of an epoch or a release that some actor has reached.
 
