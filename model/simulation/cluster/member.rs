@@ -1,7 +1,6 @@
 //! A simulated member: a machine with disks and clocks, and the process that runs on it.
 
 use std::path::Path;
-use std::time::Duration;
 
 use fastrand::Rng;
 
@@ -229,21 +228,8 @@ impl Member {
         }
     }
 
-    /// Returns what the machine's clock shows at this time.
-    pub(super) fn local(&self, now: Time) -> Duration {
-        let nanos = now.as_nanos() as i64;
-        Duration::from_nanos((nanos + nanos / 1_000_000 * self.machine.drift) as u64)
-    }
-
-    /// Returns a time by which the machine's clock shows `local`, despite the rounding of [`local`](Self::local).
-    pub(super) fn global(&self, local: Duration) -> Time {
-        let nanos = local.as_nanos() as i128;
-        let at = nanos * 1_000_000 / (1_000_000 + i128::from(self.machine.drift));
-        Duration::from_nanos(at as u64 + 2_000)
-    }
-
     pub(super) fn start(&mut self, launch: &Launch<'_>, now: Time) -> Result<(), Exit> {
-        let local = self.local(now);
+        let local = self.machine.local(now);
         for role in &self.roles {
             role.clock.set(local);
         }

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
+use super::environment::Time;
 use super::machines::Program;
 use crate::config::sample::TOLERANT_TIMING;
 use crate::env::buggify::Buggify;
@@ -155,6 +156,19 @@ impl Machine {
             leader: self.has_leader.then_some(7000 + number),
             acceptor: self.has_acceptor.then_some(8000 + number),
         }
+    }
+
+    /// Returns what the machine's clock shows at this time.
+    pub(super) fn local(&self, now: Time) -> Duration {
+        let nanos = now.as_nanos() as i64;
+        Duration::from_nanos((nanos + nanos / 1_000_000 * self.drift) as u64)
+    }
+
+    /// Returns a time by which the machine's clock shows `local`, despite the rounding of [`local`](Self::local).
+    pub(super) fn global(&self, local: Duration) -> Time {
+        let nanos = local.as_nanos() as i128;
+        let at = nanos * 1_000_000 / (1_000_000 + i128::from(self.drift));
+        Duration::from_nanos(at as u64 + 2_000)
     }
 }
 

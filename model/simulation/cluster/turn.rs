@@ -87,7 +87,7 @@ impl Cluster {
     /// Offers a datagram to the keep-alive of a leader that is in a long turn. Returns true if that has answered it.
     fn answer_for(&mut self, place: Place, datagram: &Datagram) -> bool {
         let member = &self.members[self.member_at(place)];
-        let local = member.local(self.now);
+        let local = member.machine.local(self.now);
         let role = self.role_at(place);
         let Some(Running { speaker: Some(speaker), busy_since: Some(since), .. }) = &role.running
         else {
@@ -129,7 +129,7 @@ impl Cluster {
         let now = self.now;
         let (number, index) = self.roles[place];
         let member = &mut self.members[number];
-        let began = member.local(now);
+        let began = member.machine.local(now);
         let neighbour = member.roles.iter().map(|role| role.place).find(|other| *other != place);
         let role = &mut member.roles[index];
         let Some(running) = &mut role.running else { return };
@@ -137,6 +137,8 @@ impl Cluster {
             return;
         }
 
+        // The first turn does not wait for the quick syncs of the start.
+        assert!(running.turns == 0 || role.clock.elapsed() <= began, "a role's clock goes back");
         running.processor.set_cost(member.machine.apply);
         let queued = running.inbox.len();
         let mut batch = Vec::new();
@@ -146,6 +148,8 @@ impl Cluster {
         let before = Summary::of(running.host.state());
         let result = ailing_if(member.software.is_ailing, || running.host.turn(&mut batch));
         let ends = now + (role.clock.elapsed() - began) + TURN_TIME + DATAGRAM_TIME * count;
+        // A clock that runs slow needs longer to reach the end of a long turn.
+        let ends = ends.max(member.machine.global(role.clock.elapsed()));
         running.free_at = ends;
         let after = Summary::of(running.host.state());
         let has_applied = after.chosen > before.chosen;
@@ -175,7 +179,7 @@ impl Cluster {
         };
         running.turns += 1;
         member.was_admitted = member.was_admitted || member.roles.iter().all(|it| it.is_admitted());
-        let next = if has_more { Some(ends) } else { deadline.map(|at| member.global(at)) };
+        let next = if has_more { Some(ends) } else { deadline.map(|at| member.machine.global(at)) };
 
         self.has_begun = self.has_begun || self.all_are_admitted();
         self.statistics.turns += 1;

@@ -58,7 +58,7 @@ impl Cluster {
 
     /// Shuts a member down in good order. It stays down until it is [started](Self::start).
     pub fn stop(&mut self, member: usize) {
-        let local = self.members[member].local(self.now);
+        let local = self.members[member].machine.local(self.now);
         for index in 0..self.members[member].roles.len() {
             let role = &mut self.members[member].roles[index];
             let Some(mut running) = role.running.take() else { continue };
@@ -116,7 +116,7 @@ impl Cluster {
         let member = &mut members[number];
         let launch = Launch { config, settings, variant: *variant, topology, past, options };
         let started = member.start(&launch, *now);
-        let local = member.local(*now);
+        let local = member.machine.local(*now);
         for role in &mut member.roles {
             // A slow disk has advanced the role's clock. An earlier turn would set it back.
             let took = role.clock.elapsed() - local;
@@ -152,7 +152,7 @@ impl Cluster {
             exit.cause = Cause::Killed;
         } else {
             // A process that ends with an error still saves what it saves at any stop.
-            let local = member.local(self.now);
+            let local = member.machine.local(self.now);
             for role in &mut member.roles {
                 if let Some(running) = role.running.take() {
                     role.clock.set(local);
@@ -198,7 +198,7 @@ impl Cluster {
     pub fn slow_down_until(&mut self, member: usize, sync: Duration, end: Option<Time>) {
         let member = &mut self.members[member];
         member.slow_until = Time::MAX;
-        let until = end.map_or(Duration::MAX, |end| member.local(end));
+        let until = end.map_or(Duration::MAX, |end| member.machine.local(end));
         for disk in member.disks() {
             disk.set_slowness(Some(Slowness { sync, until }));
         }
@@ -221,7 +221,7 @@ impl Cluster {
         for member in &mut self.members {
             member.slow_until = member.slow_until.max(self.now + time);
             for disk in member.disks() {
-                disk.stall_until(member.local(self.now + time));
+                disk.stall_until(member.machine.local(self.now + time));
             }
         }
     }
