@@ -58,7 +58,6 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
             }
             Content::Gossip(gossip) => self.on_gossip(datagram, from, &gossip)?,
             Content::Handshake(handshake) => {
-                self.silence.on_answer(from);
                 self.services.on_handshake(&header, &handshake, view, out)?;
             }
             Content::Notice(notice) => self.services.on_notice(&notice),

@@ -3,6 +3,8 @@
 //! The detector sends nothing. It counts the messages that each acceptor **owes**: an answer to each request of this
 //! leader, and a copy of each heartbeat of the primary, because acceptors forward those. An acceptor is **silent** if
 //! it has owed several messages for a while, and has sent none. One that owes nothing may be quiet for any time.
+//!
+//! Only messages of the protocol count. An acceptor that does not hear this leader still sends it handshakes and gossip.
 
 use std::time::{Duration, Instant};
 

@@ -5,7 +5,10 @@ use std::time::Duration;
 use super::script::{MILLI, SECOND, Script, members, scenario};
 use crate::model::paxos::mutants::mutant;
 use crate::model::simulation::Options;
+use crate::model::simulation::clients::reckless::NOTICE_TIME;
 use crate::model::simulation::cluster::environment::Time;
+use crate::paxos::AcceptorId;
+use crate::status::Report;
 
 const WITHIN: Duration = Duration::from_secs(2);
 
@@ -82,6 +85,21 @@ fn both_checks_of_the_quorum_are_needed() {
             (0..3).map(|member| Case { size: 3, is_busy: false, member, cut: Cut::Inbound });
         assert!(cases.any(|case| case.check(options).is_err()), "{name}");
     }
+}
+
+/// It asks the primary again and again to confirm its journal, which must not pass for an answer.
+#[test]
+fn an_acceptor_that_has_not_heard_the_primary_since_its_start_counts_as_silent() {
+    let mut cluster = Script::new(members(3));
+    cluster.elect(0);
+    cluster.add_load(20 * MILLI);
+    cluster.links.cut(&[(0, 2)], 100);
+    cluster.restart(2);
+    cluster.pass(NOTICE_TIME);
+    assert_eq!(cluster.primary(), 0);
+    assert!(cluster.members[2].roles.iter().all(|role| role.is_admitted()));
+    let Some(Report::Noticed(noticed)) = cluster.reports(0).pop() else { panic!("no report") };
+    assert!(matches!(noticed.silent[..], [(AcceptorId(2), _)]), "{noticed:?}");
 }
 
 /// The last proposals of the primary lose. The checkers see the backups meanwhile, and the votes at the end.
