@@ -36,6 +36,9 @@ const MAX_QUEUEING: Duration = Duration::from_millis(125);
 /// How long the acknowledgement of a single packet waits for an answer that can carry it.
 const ACK_DELAY: Duration = Duration::from_millis(10);
 
+/// While more packets wait to be read, one acknowledgement covers up to this many.
+const MAX_GATHERED: usize = 20;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     Handshake,
@@ -295,6 +298,12 @@ impl Connection {
     /// the frame then carries the acknowledgement, which saves a packet.
     pub(super) fn may_delay_acknowledgement(&self) -> bool {
         self.new_packets == 1 && !self.is_sending() && !self.streams.is_receiving()
+    }
+
+    /// Returns true if the acknowledgement may wait for packets that have already arrived, in the middle of a large frame.
+    /// One for every second packet would cost both sides as much as the packets, and keep the sender's batches small.
+    pub(super) fn may_gather_acknowledgements(&self) -> bool {
+        self.new_packets < MAX_GATHERED && !self.is_sending() && self.streams.is_receiving()
     }
 
     pub(super) fn deadline(&mut self, now: Instant) -> Option<Instant> {

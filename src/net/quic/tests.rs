@@ -83,6 +83,8 @@ struct Network {
     now: Instant,
     delay: Duration,
     is_cut: bool,
+    /// True if a socket sees the packets that arrive at the same time as unread, as a busy receiver does.
+    is_busy: bool,
     sockets: BTreeMap<SocketAddr, Socket>,
     /// Further addresses of sockets. Packets to them arrive, but none come from them.
     aliases: BTreeMap<SocketAddr, SocketAddr>,
@@ -98,6 +100,7 @@ impl Network {
             now: Instant::now(),
             delay: MILLI,
             is_cut: false,
+            is_busy: false,
             sockets: BTreeMap::new(),
             aliases: BTreeMap::new(),
             in_flight: BTreeMap::new(),
@@ -139,7 +142,9 @@ impl Network {
         work: impl FnOnce(&mut Socket, Instant, &mut dyn Output) -> T,
     ) -> T {
         let socket = self.sockets.get_mut(&at).unwrap();
-        let mut output = Collected::default();
+        let mut arrived = self.in_flight.range(..=(self.now, usize::MAX));
+        let has_unread = self.is_busy && arrived.any(|(_, packet)| packet.to == at);
+        let mut output = Collected { has_unread, ..Collected::default() };
         let result = work(socket, self.now, &mut output);
         socket.connections.invariants().unwrap();
         socket.events.append(&mut output.events);
@@ -648,6 +653,30 @@ fn a_member_that_was_held_up_makes_up_for_it_only_while_it_has_read_everything()
         let begun = output.packets.iter().filter(|(_, packet)| is_initial(packet));
         assert_eq!(begun.count(), expected);
     }
+}
+
+#[test]
+fn packets_that_wait_together_share_an_acknowledgement_and_are_no_slower_for_it() {
+    let transfer = |is_busy| {
+        let mut network = Network { is_busy, ..Network::new() };
+        let [receiver, senders @ ..] = [1, 2, 3].map(|machine| network.member(machine));
+        for sender in senders {
+            network.time_to_reach(sender, receiver);
+        }
+        let (began, before) = (network.now, network.sent.len());
+        for sender in senders.repeat(10) {
+            network.send(sender, receiver, &[7; 60_000]);
+        }
+        while network.sockets[&receiver].frames.len() < 20 {
+            assert!(network.now < began + SECOND, "the frames do not arrive");
+            network.pass(MILLI);
+        }
+        let answers = network.sent[before..].iter().filter(|packet| packet.from == receiver);
+        (answers.count(), network.now - began)
+    };
+    let [(usual, usual_time), (gathered, time)] = [false, true].map(transfer);
+    assert!(gathered < usual / 3, "{gathered} and {usual} packets");
+    assert!(time <= usual_time + 2 * MILLI, "{time:?} and {usual_time:?}");
 }
 
 #[test]

@@ -110,6 +110,7 @@ impl Connections {
         now: Instant,
         output: &mut dyn Output,
     ) {
+        self.gathering.remove(&handle);
         let Some(connection) = self.connections.get(&handle) else { return };
         if connection.phase == Phase::Established && self.valid_key(connection).is_none() {
             return self.drop_connection(handle, "the key is not valid", now, output);
@@ -186,6 +187,7 @@ impl Connections {
         let Some(connection) = self.connections.remove(&handle) else { return };
         self.endpoint.handle_event(handle, EndpointEvent::drained());
         self.accepted.remove(handle);
+        self.gathering.remove(&handle);
         if let Some(alarm) = connection.alarm {
             self.alarms.remove(&(alarm, handle));
         }

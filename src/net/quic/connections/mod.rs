@@ -78,6 +78,8 @@ pub struct Connections {
     peers: BTreeMap<SocketAddr, Peer>,
     /// The alarm of each connection. It may be too early, so that it seldom has to move.
     alarms: BTreeSet<(Instant, ConnectionHandle)>,
+    /// The connections that acknowledge their packets once the socket has no more, or at their alarm.
+    gathering: BTreeSet<ConnectionHandle>,
     handshakes: Handshakes,
     accepted: Accepted,
     /// Each wide connection of a client has a clone.
@@ -101,6 +103,7 @@ impl Connections {
             connections: BTreeMap::new(),
             peers: BTreeMap::new(),
             alarms: BTreeSet::new(),
+            gathering: BTreeSet::new(),
             handshakes: Handshakes::new(now),
             accepted: Accepted::default(),
             wide_clients: Arc::default(),
@@ -194,10 +197,11 @@ impl Connections {
                 None => are_of_members = false,
             }
         }
-        for handle in touched {
+        for &handle in &touched {
             self.on_packets(handle, frames, now, output);
             are_of_members &= self.connections.get(&handle).is_some_and(|it| it.is_of_member);
         }
+        self.end_gathering(&touched, now, output);
         are_of_members
     }
 
@@ -233,6 +237,9 @@ impl Connections {
         let are_known = self.endpoint.open_connections() == self.connections.len();
         holds(are_known, "the endpoint keeps a connection that is gone")?;
         holds(self.alarms.len() <= self.connections.len(), "an alarm outlasts its connection")?;
+        let will_acknowledge =
+            |handle| self.connections.get(handle).is_some_and(|it| it.alarm.is_some());
+        holds(self.gathering.iter().all(will_acknowledge), "an acknowledgement may wait for ever")?;
         let mut queued_bytes = 0;
         for (address, peer) in &self.peers {
             peer.queue.invariants()?;

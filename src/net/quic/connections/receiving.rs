@@ -155,10 +155,9 @@ impl Connections {
         let from = connection.peer();
         let Some((access, quota)) = self.valid_key(connection).filter(|_| !arrived.is_empty())
         else {
-            return self.flush(handle, now, output);
+            return self.acknowledge(handle, now, output);
         };
-        let may_wait = connection.may_delay_acknowledgement()
-            && self.peers.get(&from).is_none_or(|peer| peer.queue.bytes() == 0);
+        let may_wait = connection.may_delay_acknowledgement() && !self.has_queued(from);
         let mut is_of_member = false;
         for bytes in arrived {
             self.note_size(&bytes, now);
@@ -176,8 +175,41 @@ impl Connections {
         if may_wait {
             self.set_alarm(handle, now);
         } else {
+            self.acknowledge(handle, now, output);
+        }
+    }
+
+    /// Acknowledges the packets of a connection at once, or together with those that wait in the socket.
+    fn acknowledge(&mut self, handle: ConnectionHandle, now: Instant, output: &mut dyn Output) {
+        let Some(connection) = self.connections.get(&handle) else { return };
+        if connection.may_gather_acknowledgements()
+            && !self.has_queued(connection.peer())
+            && output.has_unread()
+        {
+            self.gathering.insert(handle);
+            self.set_alarm(handle, now);
+        } else {
             self.flush(handle, now, output);
         }
+    }
+
+    /// Sends the gathered acknowledgements if the packets that they have waited for were of other connections.
+    pub(super) fn end_gathering(
+        &mut self,
+        touched: &[ConnectionHandle],
+        now: Instant,
+        output: &mut dyn Output,
+    ) {
+        let has_just_asked = touched.iter().any(|handle| self.gathering.contains(handle));
+        if !self.gathering.is_empty() && !has_just_asked && !output.has_unread() {
+            while let Some(handle) = self.gathering.pop_first() {
+                self.flush(handle, now, output);
+            }
+        }
+    }
+
+    fn has_queued(&self, peer: SocketAddr) -> bool {
+        self.peers.get(&peer).is_some_and(|peer| peer.queue.bytes() > 0)
     }
 
     /// Moves to a connection on which the peer sends, if that is better than the current one.
