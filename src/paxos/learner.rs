@@ -121,21 +121,21 @@ impl Learner {
     }
 
     /// The first decrees of a page from another leader, as many as the learner has room for. The buffer for
-    /// out-of-order decrees and the backlog each take `limit` bytes, and `answer` more for what the leader has asked for.
-    /// The peer would not repeat that soon.
+    /// out-of-order decrees and the backlog each take `limit` bytes, and `under_way` more for the answers that it
+    /// awaits. The peer would not repeat those soon.
     pub(super) fn with_room(
         &self,
         first: Instance,
         decrees: Block,
         limit: usize,
-        answer: usize,
+        under_way: usize,
     ) -> Block {
-        let with_answer = limit.saturating_add(answer);
-        if first <= self.backlog_end() && self.backlog_is_below(with_answer) {
+        let with_answers = limit.saturating_add(under_way);
+        if first <= self.backlog_end() && self.backlog_is_below(with_answers) {
             return decrees;
         }
         // New decrees may have filled the buffer. The pages of an answer lie below them, and come in any order.
-        let max_early = if first < self.known_until() { with_answer } else { limit };
+        let max_early = if first < self.known_until() { with_answers } else { limit };
         match max_early.saturating_sub(self.beyond.size()) {
             0 => decrees.slice(0..0),
             room => decrees.up_to(room),

@@ -244,6 +244,19 @@ fn rest(driver: &mut Driver, time: Duration) {
     }
 }
 
+/// Lets this time pass, takes the requests that end, and returns how many of them are done.
+fn done_within(driver: &mut Driver, time: Duration) -> usize {
+    let until = driver.now() + time;
+    let mut done = 0;
+    while driver.now() < until {
+        driver.turn(until).unwrap();
+        while let Some(ended) = driver.next_ended() {
+            done += usize::from(matches!(ended.settled.outcome, Outcome::Done(_)));
+        }
+    }
+    done
+}
+
 const LONG: Duration = Duration::from_secs(9);
 
 #[test]
@@ -614,11 +627,7 @@ fn a_window_stops_doubling_once_answers_take_an_eighth_of_the_timeout() {
         propose_many(&mut driver, keys[0], (400, 32_000), within);
         [(); 5].map(|()| {
             let before = leaders.sent(is_request).len();
-            let until = driver.now() + round_trip - MILLI;
-            while driver.now() < until {
-                driver.turn(until).unwrap();
-                while driver.next_ended().is_some() {}
-            }
+            done_within(&mut driver, round_trip - MILLI);
             leaders.sent(is_request).len() - before
         })
     };
@@ -639,13 +648,7 @@ fn a_backlog_sends_the_commands_that_have_enough_time_left() {
         let mut done = 0;
         for _ in 0..10 * carried {
             propose_many(&mut driver, keys[0], (1, bytes), within);
-            let until = driver.now() + time_per_byte * bytes as u32 / 10;
-            while driver.now() < until {
-                driver.turn(until).unwrap();
-                while let Some(ended) = driver.next_ended() {
-                    done += usize::from(matches!(ended.settled.outcome, Outcome::Done(_)));
-                }
-            }
+            done += done_within(&mut driver, time_per_byte * bytes as u32 / 10);
         }
         assert!(done >= carried * 8 / 10, "{done} of {carried}");
     }

@@ -14,7 +14,8 @@ use crate::paxos::pieces::{INCOMPLETE, Label, Piece};
 /// How a session sends pieces. Only simulations have other settings than the [usual](Self::USUAL) ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PieceSettings {
-    /// The number of pieces of one command that are under way at a time. The client's window limits their bytes.
+    /// The number of pieces of one command that are under way at a time. Usually all are, as far as the client's
+    /// window has room.
     pub at_once: usize,
     /// True if some commands lack their first piece at the first attempt, as they do after an eviction.
     pub loses_pieces: bool,
