@@ -104,6 +104,9 @@ pub struct Bounds {
     pub page: usize,
     /// The maximum number of pages that may be requested at the same time.
     pub pages: u32,
+    /// The size at which an answer to a member that catches up is complete, in bytes. If there is such a size, a leader
+    /// may also send the next answer before it is asked.
+    pub answer: Option<usize>,
     /// The maximum number of polls for reads under one ballot. Each copy of a read starts one.
     pub polls: u64,
     /// The maximum number of reads that wait at a primary, copies included.
@@ -333,12 +336,14 @@ impl Bounds {
             backoff,
             missed,
             patience,
+            resend: self.answer.unwrap_or(Limits::default().resend),
             ..Limits::default()
         };
         Ok(Setup {
             reductions: self.reductions,
             may_be_member: |_| true,
             polls: self.polls,
+            sends_ahead: self.answer.is_some(),
             reads: self.waiting_reads,
             ..Setup::new(members, limits)
         })
@@ -490,6 +495,8 @@ impl fmt::Display for Bounds {
         if self.window < self.instances {
             parts.push(format!("window of {}", self.window));
         }
+        parts
+            .extend(self.answer.map(|size| format!("answers of {}", counted(size as u64, "byte"))));
         if self.waiting < usize::MAX {
             parts.push(format!("{} waiting", self.waiting));
         }

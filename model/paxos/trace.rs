@@ -140,6 +140,7 @@ pub(super) fn event_of(
                 Timer::HandoverTo(to) => &format!("is told to hand over to {to}"),
                 Timer::Flush => "has its state machine's changes on disk",
                 Timer::Apply => "applies the next command",
+                Timer::SendAhead { to, .. } => &format!("sends {to} its next answer unasked"),
                 Timer::Propose => "proposes what it has gathered",
                 Timer::GiveUp => "gives up its oldest request",
                 Timer::Idle => "lets its lease go",

@@ -350,6 +350,7 @@ impl DiskLatency {
             Timer::Resend | Timer::Heartbeat | Timer::Propose | Timer::Handover => Duration::ZERO,
             Timer::Retry | Timer::GiveUp | Timer::Idle => Duration::ZERO,
             Timer::Snapshot | Timer::HandoverTo(_) | Timer::Flush | Timer::Apply => Duration::ZERO,
+            Timer::SendAhead { .. } => Duration::ZERO,
         }
     }
 }

@@ -287,11 +287,12 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
 
     fn catch_up(&mut self) -> Result<(), Stop> {
         let mut has_stepped = false;
-        while let Some((src, message)) = self.services.next_to_catch_up(self.core.view()) {
+        while let Some((src, message)) = self.services.release_page(self.core.view()) {
             self.step_message(src, message);
             has_stepped = true;
         }
-        if has_stepped {
+        self.services.send_ahead(self.core.view(), &mut self.outbox);
+        if self.step_submitted() || has_stepped {
             self.commit()?;
         }
         Ok(())

@@ -218,10 +218,18 @@ impl Services {
         self.bell.ring();
     }
 
-    /// Returns the next message that lets this leader or a peer catch up: an early page, or the peer's next request.
-    pub(super) fn next_to_catch_up(&mut self, view: View<'_>) -> Option<(Id, Message)> {
-        let leader = self.leader.as_mut()?;
-        leader.early_pages.release(view).or_else(|| leader.answers.next_request(view.now))
+    /// Returns a page that has come early, if this leader can take it now.
+    pub(super) fn release_page(&mut self, view: View<'_>) -> Option<(Id, Message)> {
+        self.leader.as_mut()?.early_pages.release(view)
+    }
+
+    /// Lets the leader send one further answer to each peer that catches up, if its link has room.
+    pub(super) fn send_ahead(&mut self, view: View<'_>, out: &mut Outbox) {
+        let Some(leader) = &mut self.leader else { return };
+        while let Some(timer) = leader.answers.next_timer(view.now) {
+            leader.snapshots.on_timer(timer);
+            out.submit(Input::Timer(timer));
+        }
     }
 
     /// Continues to write and to fetch snapshots. If this call queues an input for the Paxos actor, the host must

@@ -114,6 +114,15 @@ impl Snapshots {
         }
     }
 
+    /// Like [`hear`](Self::hear), for a range that a peer gets before it has requested it.
+    pub fn on_timer(&mut self, timer: Timer) {
+        if let Timer::SendAhead { to, from, until } = timer
+            && let Some(peer) = Party::Leader(to).id()
+        {
+            self.asked.insert(peer, from..until);
+        }
+    }
+
     /// Makes progress on writing and fetching snapshots. This may put an input for the protocol into `out`. If so, the
     /// caller must have the protocol handle that input, and then call this method again.
     pub fn poll(&mut self, state: Soundness, view: View<'_>, out: &mut Outbox) -> Result<(), Stop> {

@@ -36,6 +36,9 @@ pub struct Setup {
     /// The leaders to which a primary may be told to hand over at any time. Only models have any: a member is told by
     /// its operator.
     pub successors: &'static [LeaderId],
+    /// True if a leader sets [`Timer::SendAhead`](super::Timer) after each answer that leaves a rest. Only models do: a
+    /// member's host triggers it, and knows the link.
+    pub sends_ahead: bool,
     pub reductions: Reductions,
 }
 
@@ -53,6 +56,7 @@ impl Setup {
             reads: MOST_READS,
             polls: u64::MAX,
             successors: &[],
+            sends_ahead: false,
             reductions: Reductions::NONE,
             limits,
         }

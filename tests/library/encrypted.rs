@@ -148,6 +148,7 @@ fn with_missed_log(jitter: Duration) -> Script {
     send_large_puts(&mut cluster, MISSED_PUTS);
     cluster.until(|cluster| cluster.done().count() == MISSED_PUTS);
     cluster.pass(3 * SECOND);
+    assert!(cluster.leader(0).learner().trimmed().0 > 0, "the log is still in memory");
     cluster
 }
 

@@ -72,7 +72,7 @@ pub(super) const fn ticking(leader: LeaderBounds) -> LeaderBounds {
     LeaderBounds { ticks: &[0], ..leader }
 }
 
-pub(super) static MEMBERS: [System; 13] = [
+pub(super) static MEMBERS: [System; 15] = [
     System {
         name: "member",
         about: "a client writes and reads, while a second leader is elected and an acceptor crashes",
@@ -166,6 +166,35 @@ pub(super) static MEMBERS: [System; 13] = [
         also: &[TRIMS],
         left_out: no_clients_and![NONE_BIND, NONE_FINAL, NONE_TRUE, NONE_OVER,],
         states: 209_230_681_340_964,
+        ..SYSTEM
+    },
+    System {
+        name: "member-ahead",
+        about: "a primary sends answers ahead to a leader that catches up, and trims its log meanwhile",
+        bounds: Bounds {
+            leaders: &[with(&[Heartbeat, Snapshot], founder(&[1], 3)), with(&[Snapshot], LISTENER)],
+            instances: 3,
+            snapshot: 1,
+            answer: Some(1),
+            ..ONE
+        },
+        also: &[TRIMS],
+        states: 85_976,
+        ..SYSTEM
+    },
+    System {
+        name: "member-change-ahead",
+        about: "a primary sends answers ahead to a leader that has missed the end of its epoch",
+        bounds: Bounds {
+            leaders: &[with(&[Heartbeat], founder(&[1], 2)), LISTENER],
+            instances: 3,
+            rounds: 2,
+            answer: Some(1),
+            epochs: founded(2, 1, &[Close { after: 1, ..CLOSE }]),
+            ..ONE
+        },
+        also: &[DECIDES],
+        states: 26_448,
         ..SYSTEM
     },
     System {

@@ -140,6 +140,7 @@ pub(crate) const BASE: Bounds = Bounds {
     patience: 1,
     page: usize::MAX,
     pages: 1,
+    answer: None,
     polls: 1,
     waiting_reads: 1,
     clients: &[],

@@ -1,9 +1,8 @@
 //! Checks the hosts as a network: an actor may hear only what another actor has sent.
 //!
 //! A batch means the same as one message for each decree, so it may arrive in parts. A trim point may arrive
-//! [lowered](crate::host::replication::shared), and a leader's request for decrees
-//! [without its first instances](crate::host::catch_up::answers). Chosen decrees and snapshots may come from the
-//! sender's disk; the checker of steps compares them with the votes.
+//! [lowered](crate::host::replication::shared). Chosen decrees and snapshots may come from the sender's disk; the
+//! checker of steps compares them with the votes.
 //!
 //! News of members is checked in the same way: a host may know only of an epoch or a release that some actor has reached.
 
@@ -28,8 +27,6 @@ pub struct MessageChecker {
     sent: FxHashSet<u64>,
     /// The highest trim point that each role has sent in each epoch.
     trimmed: FxHashMap<(Id, u32), Instance>,
-    /// The lowest instance from which each leader has asked for the decrees before an instance.
-    asked: FxHashMap<(Id, Instance), Instance>,
     /// The latest epoch of any actor, and whether an actor has released the earlier ones.
     reached: Stage,
     trimming: TrimChecker,
@@ -40,7 +37,6 @@ impl MessageChecker {
         MessageChecker {
             sent: FxHashSet::default(),
             trimmed: FxHashMap::default(),
-            asked: FxHashMap::default(),
             reached: (0, true),
             trimming: TrimChecker::new(cluster),
         }
@@ -85,23 +81,12 @@ impl MessageChecker {
                 let highest = self.trimmed.entry((by, epoch)).or_default();
                 *highest = (*until).max(*highest);
             }
-            if let (Party::Leader(_), &Message::CatchUp { from, until }) =
-                (Party::of(by), message.parts().1)
-            {
-                let lowest = self.asked.entry((by, until)).or_insert(from);
-                *lowest = from.min(*lowest);
-            }
             self.sent.extend(hashes(by, message));
         }
         for (from, message) in &traffic.heard {
             let was_sent = match message.parts() {
                 (epoch, Message::Trimmed { until }) => {
                     self.trimmed.get(&(*from, epoch)) >= Some(until)
-                }
-                (_, &Message::CatchUp { from: first, until })
-                    if self.asked.get(&(*from, until)).is_some_and(|lowest| *lowest < first) =>
-                {
-                    first < until
                 }
                 _ => hashes(*from, message).all(|hash| self.sent.contains(&hash)),
             };

@@ -706,20 +706,21 @@ impl Leader {
         }
     }
 
-    /// Another leader asks for the decrees in the instances `from..until`. This leader sends up to
-    /// [`Limits::resend`] bytes of the requested decrees, in pages. After the last page, the other
-    /// leader asks for the remaining decrees. If the decree at `from` is trimmed, this leader sends
-    /// its last snapshot instead.
-    pub(super) fn on_catch_up(
+    /// Answers another leader that lacks the decrees in these instances. This leader sends up to
+    /// [`Limits::resend`] bytes of them, in pages. After the last page, the other leader asks for
+    /// the remaining decrees. If the first decree is trimmed, this leader sends its last snapshot
+    /// instead.
+    pub(super) fn send_decrees(
         &self,
         state: &State,
-        src: Id,
-        from: Instance,
-        until: Instance,
+        to: LeaderId,
+        instances: Range<Instance>,
         step: &mut Step,
     ) {
+        let Some(peer) = self.setup.members.leader(to) else { return };
+        let Range { start: from, end: until } = instances;
         if let Some(snapshot) = state.snapshots.kept().filter(|_| from < state.learner.trimmed()) {
-            return step.send(src, Message::Snapshot(Arc::clone(snapshot)));
+            return step.send(peer, Message::Snapshot(Arc::clone(snapshot)));
         }
         let Limits { page, resend, .. } = self.setup.limits;
         let mut decrees = (step.rules.page)(&state.learner, from, until, resend);
@@ -727,7 +728,11 @@ impl Leader {
         if let Stance::Follower(_) = state.stance {
             decrees = state.learner.with_backlog(decrees, from..until, resend);
         }
-        pages(from..until, decrees, page).for_each(|page| step.send(src, page));
+        let end = span(from, &decrees).end;
+        if self.setup.sends_ahead && from < end && end < until {
+            step.set(Timer::SendAhead { to, from: end, until });
+        }
+        pages(from..until, decrees, page).for_each(|page| step.send(peer, page));
     }
 
     /// An acceptor has missed the decrees in the instances `from..until`. The primary asks the

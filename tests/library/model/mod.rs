@@ -30,9 +30,10 @@ use crate::model::paxos::system::{Effort, LeftOut, System};
 use crate::model::paxos::systems::{LARGE, LARGEST, system, systems};
 use crate::model::paxos::walk::{Swarm, walk};
 use crate::paxos::{
-    Acceptor, Leader, Node, PAXOS, Paxos, Reductions, Role, Rulebook, Saving, Setup,
+    Acceptor, Leader, Node, PAXOS, Paxos, Reductions, Role, Rulebook, Saving, Setup, Timer,
 };
-use stateright::{Checker, Model};
+use stateright::actor::ActorModel;
+use stateright::{Checker, Expectation, Model};
 
 /// The maximum number of states of a system for which the tests also use the explicit back end.
 const VISITED: u128 = 200_000;
@@ -138,6 +139,7 @@ fn systems_differ_from_a_member_only_in_bounds_and_in_the_reductions_that_they_n
             reads: _,
             polls: _,
             successors: _,
+            sends_ahead: _,
             disk: _,
             ref capacities,
             store,
@@ -166,6 +168,20 @@ fn every_pair_of_features_meets_in_a_system_with_a_members_settings() {
     // Nor does one kind of read or handover count for the other.
     assert!(!each["member-applications"].features().any(|it| it == Feature::Reads));
     assert!(!each["member-applications"].features().any(|it| it == Feature::Handovers));
+}
+
+#[test]
+fn leaders_send_ahead_in_the_systems_whose_answers_are_short() {
+    let short: Vec<_> = systems().filter(|system| system.bounds.answer.is_some()).collect();
+    assert!(!short.is_empty());
+    for system in short {
+        let (nodes, _) = system.bounds.nodes(&Paxos, Saving::Everything).unwrap();
+        let model = ActorModel::new((), ()).actors(nodes);
+        let model = model.property(Expectation::Sometimes, "sends ahead", |_, state| {
+            state.timers_set[0].iter().any(|timer| matches!(timer, Timer::SendAhead { .. }))
+        });
+        model.checker().spawn_bfs().join().assert_properties();
+    }
 }
 
 /// Stateright's explorer can also show the runs in which mutants violate their properties.
