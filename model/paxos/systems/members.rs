@@ -179,6 +179,7 @@ pub(super) static MEMBERS: [System; 15] = [
             ..ONE
         },
         also: &[TRIMS],
+        left_out: no_clients_and![NONE_BIND, NONE_FINAL, NONE_TRUE, NONE_OVER,],
         states: 85_976,
         ..SYSTEM
     },
