@@ -148,7 +148,16 @@ impl FileSystem for SystemFiles {
 pub struct Directory {
     path: PathBuf,
     /// The open lock file, if the folder is locked.
-    _lock: Option<File>,
+    lock: Option<File>,
+}
+
+impl Drop for Directory {
+    fn drop(&mut self) {
+        // Closing is not enough. If another thread is starting a process, that has the file open until its `exec`.
+        if let Some(lock) = &self.lock {
+            let _ = lock.unlock();
+        }
+    }
 }
 
 /// The name of the lock file in each folder.
@@ -167,7 +176,7 @@ impl Directory {
         }
         let lock = private().create(true).truncate(false).open(path.join(LOCK))?;
         lock.try_lock()?;
-        Ok(Directory { path: path.to_owned(), _lock: Some(lock) })
+        Ok(Directory { path: path.to_owned(), lock: Some(lock) })
     }
 
     /// Opens a folder only for reading, and keeps others from [locking](Directory::lock) it. The error
@@ -181,13 +190,13 @@ impl Directory {
         if let Some(Err(fs::TryLockError::WouldBlock)) = lock.as_ref().map(File::try_lock_shared) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        Ok(Directory { _lock: lock, ..Directory::look(path) })
+        Ok(Directory { path: path.to_owned(), lock })
     }
 
     /// Opens a folder without locking it. Callers may only read from the folder, unless they hold the folder's lock
     /// themselves.
     pub fn look(path: &Path) -> Self {
-        Directory { path: path.to_owned(), _lock: None }
+        Directory { path: path.to_owned(), lock: None }
     }
 
     /// Splits the path of a file into its folder and its name.
@@ -497,6 +506,19 @@ mod tests {
 
         fn sync(&mut self) -> io::Result<()> {
             self.0.recv().map_err(io::Error::other)
+        }
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn a_folder_is_free_although_a_new_process_still_has_its_lock_file() {
+        let path = crate::tests::common::Temporary::new("inherited");
+        for open in [Directory::lock, Directory::share] {
+            let folder = open(&path).unwrap();
+            let _inherited = folder.lock.as_ref().unwrap().try_clone().unwrap();
+            assert_eq!(Directory::lock(&path).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+            drop(folder);
+            Directory::lock(&path).unwrap();
         }
     }
 
