@@ -13,6 +13,11 @@ const MAX_RECOUNTED: usize = 8;
 /// Says how much of a queue's bound an item takes. The weight of an item must not change while it is in a queue.
 pub trait Measure<T> {
     fn weight(item: &T) -> usize;
+
+    /// Adds up the weights of these items, unless that takes too long for each turn.
+    fn recount(items: &VecDeque<T>) -> Option<usize> {
+        (items.len() <= MAX_RECOUNTED).then(|| items.iter().map(Self::weight).sum())
+    }
 }
 
 /// Bounds the number of items.
@@ -22,6 +27,10 @@ pub struct Count;
 impl<T> Measure<T> for Count {
     fn weight(_: &T) -> usize {
         1
+    }
+
+    fn recount(items: &VecDeque<T>) -> Option<usize> {
+        Some(items.len())
     }
 }
 
@@ -98,8 +107,7 @@ impl<T, M: Measure<T>> BoundedQueue<T, M> {
     /// Fails with these words if the items exceed the bound. It takes constant time, so it can follow each turn. A
     /// wrong weight stays wrong, and shows as soon as the queue is short.
     pub fn invariants(&self, words: &'static str) -> Result<(), &'static str> {
-        let is_short = self.items.len() <= MAX_RECOUNTED;
-        if is_short && self.items.iter().map(M::weight).sum::<usize>() != self.weight {
+        if M::recount(&self.items).is_some_and(|weight| weight != self.weight) {
             return Err("a bounded queue has miscounted its items");
         }
         if self.is_overfull() { Err(words) } else { Ok(()) }

@@ -16,6 +16,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use smallvec::SmallVec;
+
 use super::outbox::{Outbox, Parcel};
 use super::view::View;
 use crate::bounded::BoundedQueue;
@@ -292,7 +294,7 @@ impl DiskLatency {
     /// a disk latency, returns the highest reported one.
     fn estimate_quorum(&self, now: Instant) -> Duration {
         let current = self.reports.values().filter_map(|report| report.current(now));
-        let mut latencies: Vec<Duration> = current.collect();
+        let mut latencies: SmallVec<[Duration; 8]> = current.collect();
         latencies.sort_unstable();
         latencies.truncate(self.quorum_size);
         latencies.pop().unwrap_or_default()

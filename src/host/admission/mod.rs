@@ -602,17 +602,21 @@ impl Admission {
     pub(super) fn invariants(&self, began: Instant, view: View<'_>) -> Invariants {
         holds(self.is_admitted() == view.is_admitted, "a role takes part, and is not admitted")?;
         holds(!self.is_marking_start, "the mark of a start is left for the next turn")?;
-        let mut confirming = self.others.values().filter(|other| other.has_confirmed);
-        let are_intact =
-            confirming.all(|other| matches!(other.journal, PeerJournal::Intact { .. }));
-        holds(are_intact, "a peer without a sound journal has confirmed")?;
         let is_timely = self.peers.save_at().is_none_or(|at| began <= at && at <= view.now + LAG);
         holds(is_timely, "the peers' entry counts are saved late")?;
         // Right after a change of membership, `others` may still contain former members. They are removed at the next
         // call of `refresh_membership`.
-        if self.membership_version == Some(view.membership().stage()) {
-            let are_members = self.others.keys().all(|peer| view.has_role(*peer));
-            holds(are_members, "a former member is asked for its confirmation")?;
+        let is_current = self.membership_version == Some(view.membership().stage());
+        for (peer, other) in &self.others {
+            let is_intact = matches!(other.journal, PeerJournal::Intact { .. });
+            holds(
+                is_intact || !other.has_confirmed,
+                "a peer without a sound journal has confirmed",
+            )?;
+            holds(
+                !is_current || view.has_role(*peer),
+                "a former member is asked for its confirmation",
+            )?;
         }
         Ok(())
     }
