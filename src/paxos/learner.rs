@@ -86,7 +86,7 @@ impl Learner {
     }
 
     /// Moves the decrees from this instance on into the backlog.
-    pub(super) fn defer(&mut self, from: Instance) {
+    pub(crate) fn defer(&mut self, from: Instance) {
         let deferred = from..self.first_unchosen();
         for (first, (), decrees) in self.prefix.spans(deferred.clone()).rev() {
             self.beyond.insert(first, (), &decrees);

@@ -105,8 +105,10 @@ impl Chain {
         }
     }
 
-    /// Adds the decrees of a history to the chain, up to an instance.
+    /// Adds the decrees of a history to the chain, up to an instance. A backlog is not history yet: the decrees after a
+    /// Close in it are void.
     pub fn follow(&mut self, history: &Learner, until: Instance) {
+        let until = until.min(history.first_unchosen());
         for (first, decrees) in history.blocks(Instance(self.end)..until) {
             if first.0 != self.end {
                 break;
@@ -245,6 +247,14 @@ mod tests {
             // Every chain knows the digest of the empty history.
             assert_eq!(digest.is_some(), at == 0 || at >= 3000, "{at}");
         }
+    }
+
+    #[test]
+    fn a_backlog_has_no_digest() {
+        let mut history = knows(&(0..10).map(decree).collect::<Vec<_>>());
+        history.defer(Instance(4));
+        let has_digest = |at| Chain::default().at(Instance(at), &history).is_some();
+        assert_eq!([4, 5, 10].map(has_digest), [true, false, false]);
     }
 
     #[test]
