@@ -32,7 +32,7 @@ use crate::env::bell::Bell;
 use crate::env::earlier;
 use crate::membership::Membership;
 use crate::membership::party::Party;
-use crate::paxos::{Command, CommandRef, Invariants, Message};
+use crate::paxos::{Command, CommandRef, Invariants, Message, Timer};
 use crate::status::{Concerns, HealthState, Report, RoleFinding, StatusRequest, topic};
 use crate::storage::snapshots::Transfer;
 use crate::wire::gossip::GossipMessage;
@@ -226,9 +226,9 @@ impl Services {
     /// Lets the leader send one further answer to each peer that catches up, if its link has room.
     pub(super) fn send_ahead(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = &mut self.leader else { return };
-        while let Some(timer) = leader.answers.next_timer(view.now) {
-            leader.snapshots.on_timer(timer);
-            out.submit(Input::Timer(timer));
+        while let Some((to, asked)) = leader.answers.next_request(view.now) {
+            out.submit(Input::Timer(Timer::SendAhead { to, from: asked.start, until: asked.end }));
+            leader.snapshots.on_asked(Party::Leader(to), asked);
         }
     }
 

@@ -49,7 +49,7 @@ pub struct Snapshots {
     /// The running hash of the log, by which the logs of two members can be compared.
     chain: Chain,
     /// The range of the log that each peer has last requested in order to catch up.
-    asked: BTreeMap<Id, Range<Instance>>,
+    asked: BTreeMap<Party, Range<Instance>>,
     /// A snapshot that was fetched from a peer and handed to the protocol. The next call of `poll` checks whether the
     /// protocol has installed it.
     fetched: Option<Stored>,
@@ -88,7 +88,7 @@ impl Snapshots {
     }
 
     pub fn invariants(&self, view: View<'_>) -> Invariants {
-        let are_members = self.asked.keys().all(|peer| view.has_role(Party::of(*peer)));
+        let are_members = self.asked.keys().all(|peer| view.has_role(*peer));
         holds(are_members, "the request of a former member for decrees is kept")?;
         let is_passed_on = self.fetched.is_none() && self.replaced.is_none();
         holds(is_passed_on, "a snapshot that is done with stays in memory")?;
@@ -100,27 +100,22 @@ impl Snapshots {
     }
 
     pub fn forget_former_members(&mut self, view: View<'_>) {
-        self.asked.retain(|peer, _| view.has_role(Party::of(*peer)));
+        self.asked.retain(|peer, _| view.has_role(*peer));
     }
 
-    /// Remembers which range of the log a peer requests in order to catch up. If that range is already trimmed, the
-    /// protocol answers with a snapshot. [`route`](Self::route) may then be able to send the range from disk instead.
     #[inline]
     pub fn hear(&mut self, from: Id, message: &Message, view: View<'_>) {
         if let Message::CatchUp { from: first, until } = message.parts().1
             && view.has_role(Party::of(from))
         {
-            self.asked.insert(from, *first..*until);
+            self.on_asked(Party::of(from), *first..*until);
         }
     }
 
-    /// Like [`hear`](Self::hear), for a range that a peer gets before it has requested it.
-    pub fn on_timer(&mut self, timer: Timer) {
-        if let Timer::SendAhead { to, from, until } = timer
-            && let Some(peer) = Party::Leader(to).id()
-        {
-            self.asked.insert(peer, from..until);
-        }
+    /// Remembers which range of the log a peer needs in order to catch up. If that range is already trimmed, the
+    /// protocol answers with a snapshot. [`route`](Self::route) may then be able to send the range from disk instead.
+    pub fn on_asked(&mut self, peer: Party, range: Range<Instance>) {
+        self.asked.insert(peer, range);
     }
 
     /// Makes progress on writing and fetching snapshots. This may put an input for the protocol into `out`. If so, the
@@ -294,7 +289,7 @@ impl Snapshots {
         let snapshots: Vec<(Id, Message)> = out.messages.extract_if(.., is_snapshot).collect();
         for (to, message) in snapshots {
             let (epoch, Message::Snapshot(snapshot)) = message.parts() else { continue };
-            let asked = self.asked.get(&to).cloned().unwrap_or_default();
+            let asked = self.asked.get(&Party::of(to)).cloned().unwrap_or_default();
             let on_disk = self.snapshotter.decrees(asked.start);
             if let Some(decrees) = self.ok_or_warn(on_disk, view).flatten() {
                 let max_bytes = view.setup.map_or(PAGE, |setup| setup.limits.resend);

@@ -1,11 +1,13 @@
 //! Sends a lagging leader the next answers before it has asked for them, if they go by QUIC.
 //!
 //! The last page of an answer says what is left, so the host knows what the peer will ask for next. It triggers
-//! [`Timer::SendAhead`] for that, and drops the request when it comes, which then only shows that an answer has arrived.
+//! [`SendAhead`](crate::paxos::Timer::SendAhead) for that, and drops the request when it comes, which then only shows
+//! that an answer has arrived.
 //!
 //! A peer that repeats a request has missed something. Its series begins anew, with one answer.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::time::Instant;
 
 use stateright::actor::Id;
@@ -15,12 +17,12 @@ use crate::host::view::View;
 use crate::membership::party::Party;
 use crate::paxos::limits::ANSWERS_UNDER_WAY;
 use crate::paxos::spans::span;
-use crate::paxos::{Instance, Invariants, Message, Timer, holds};
+use crate::paxos::{Instance, Invariants, LeaderId, Message, holds};
 use crate::read_ahead::ReadAhead;
 
 #[derive(Debug, Default)]
 pub struct Answers {
-    series: BTreeMap<Id, Series>,
+    series: BTreeMap<LeaderId, Series>,
 }
 
 /// What was sent to one peer, of the instances before `until`.
@@ -46,6 +48,7 @@ impl Answers {
     #[inline]
     pub fn is_answered(&mut self, peer: Id, message: &Message, now: Instant) -> bool {
         let &Message::CatchUp { from, .. } = message.parts().1 else { return false };
+        let Party::Leader(peer) = Party::of(peer) else { return false };
         let Some(series) = self.series.get_mut(&peer) else { return false };
         let reached = series.ahead.partition_point(|first| *first <= from);
         let is_sent = from < series.next.unwrap_or(series.until);
@@ -67,8 +70,9 @@ impl Answers {
                 && let end = span(first, decrees).end
                 && end < until
                 && underway.is_by_quic(*peer)
+                && let Party::Leader(peer) = Party::of(*peer)
             {
-                let series = self.series.entry(*peer).or_insert_with(|| Series {
+                let series = self.series.entry(peer).or_insert_with(|| Series {
                     until,
                     ahead: VecDeque::new(),
                     next: None,
@@ -83,18 +87,17 @@ impl Answers {
         self.series.values().any(|series| series.has_room(now)).then_some(now)
     }
 
-    /// Returns the timer for a peer that has room for its next answer. That peer has no other until
+    /// Returns a peer that has room for its next answer, and what it will ask for. That peer is not returned again until
     /// [`on_sending`](Self::on_sending) has seen the answer.
-    pub fn next_timer(&mut self, now: Instant) -> Option<Timer> {
+    pub fn next_request(&mut self, now: Instant) -> Option<(LeaderId, Range<Instance>)> {
         let (peer, series) = self.series.iter_mut().find(|(_, it)| it.has_room(now))?;
         let from = series.next.take()?;
-        let Party::Leader(to) = Party::of(*peer) else { return None };
         series.ahead.push_back(from);
-        Some(Timer::SendAhead { to, from, until: series.until })
+        Some((*peer, from..series.until))
     }
 
     pub fn forget_former_members(&mut self, view: View<'_>) {
-        self.series.retain(|peer, _| view.has_role(Party::of(*peer)));
+        self.series.retain(|peer, _| view.has_role(Party::Leader(*peer)));
     }
 
     pub fn invariants(&self) -> Invariants {
