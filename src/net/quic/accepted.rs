@@ -1,4 +1,4 @@
-//! Bounds the connections that others have dialled, and decides which of them must make room.
+//! Bounds the connections that others have dialled and their buffers, and decides which of them must make room.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
@@ -13,6 +13,12 @@ pub(super) const MAX_UNFINISHED: usize = 512;
 /// The number of established connections.
 pub(super) const MAX_ESTABLISHED: usize = 8192;
 
+/// The number of clients' connections that may have large windows at the same time.
+const MAX_WIDE: usize = 40;
+
+/// A key may have this many large windows for each one that is still free. So one key gets 32, and leaves 8.
+const WIDE_PER_FREE: usize = 4;
+
 /// The connections of one key from one machine.
 type Group = (KeyId, IpAddr);
 
@@ -26,6 +32,8 @@ pub(super) struct Accepted {
     per_key: BTreeMap<KeyId, usize>,
     /// Invariant: this has exactly the connections of `groups`.
     group_of: BTreeMap<ConnectionHandle, Group>,
+    /// The established connections of clients that have large windows.
+    wide: Vec<(ConnectionHandle, KeyId)>,
 }
 
 impl Accepted {
@@ -62,7 +70,19 @@ impl Accepted {
         of_key.map(|(_, handles)| handles).max_by_key(|handles| handles.len())?.front().copied()
     }
 
+    /// Grants large windows to an established connection until it ends. Returns false if its key has its share.
+    pub(super) fn widen(&mut self, handle: ConnectionHandle) -> bool {
+        let Some(&(key, _)) = self.group_of.get(&handle) else { return false };
+        let of_key = self.wide.iter().filter(|(_, other)| *other == key).count();
+        let has_room = of_key < WIDE_PER_FREE * (MAX_WIDE - self.wide.len());
+        if has_room {
+            self.wide.push((handle, key));
+        }
+        has_room
+    }
+
     pub(super) fn remove(&mut self, handle: ConnectionHandle) {
+        self.wide.retain(|(other, _)| *other != handle);
         let Some(group) = self.group_of.remove(&handle) else {
             self.unfinished.retain(|other| *other != handle);
             return;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quinn_proto::{ConnectionError, ConnectionId, Dir, Event, TransportErrorCode, VarInt};
 
 use super::Output;
+use super::acknowledgements::{Acknowledge, NewPackets, Progress};
 use super::config::{IDLE_TIMEOUT, INITIAL_ROUND_TRIP, NARROW_WINDOW, WIDE_STREAMS, WIDE_WINDOW};
 use super::crypto::Identities;
 use super::queue::SendQueue;
@@ -32,12 +32,6 @@ const STALE_AFTER: Duration = IDLE_TIMEOUT.saturating_sub(Duration::from_secs(2)
 /// A silent peer is granted round trips that exceed the shortest one by at most this time. After a cut or a pause, the
 /// first acknowledgement makes QUIC's estimate seconds long.
 const MAX_QUEUEING: Duration = Duration::from_millis(125);
-
-/// How long the acknowledgement of a single packet waits for an answer that can carry it.
-const ACK_DELAY: Duration = Duration::from_millis(10);
-
-/// While more packets wait to be read, one acknowledgement covers up to this many.
-const MAX_GATHERED: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
@@ -74,16 +68,15 @@ pub(super) struct Connection {
     /// When the owner will next call [`on_alarm`](Self::on_alarm).
     pub(super) alarm: Option<Instant>,
     streams: Streams,
-    /// Present once the connection has large windows. It is a share of the owner's limit on such connections.
-    wide: Option<Arc<()>>,
+    /// True once the connection has large windows.
+    is_wide: bool,
     /// When the last frame was sent or received.
     used_at: Instant,
     /// The time since which something has waited for an acknowledgement, and none has come.
     unacknowledged_since: Option<Instant>,
     acknowledgements: u64,
     shortest_round_trip: Duration,
-    /// The number of packets that have arrived since the last transmission.
-    new_packets: usize,
+    new_packets: NewPackets,
 }
 
 impl Connection {
@@ -104,12 +97,12 @@ impl Connection {
             quiet_until: None,
             alarm: None,
             streams: Streams::default(),
-            wide: None,
+            is_wide: false,
             used_at: now,
             unacknowledged_since: None,
             acknowledgements: 0,
             shortest_round_trip: Duration::MAX,
-            new_packets: 0,
+            new_packets: NewPackets::default(),
         })
     }
 
@@ -150,23 +143,23 @@ impl Connection {
     }
 
     pub(super) fn wants_to_be_wide(&self) -> bool {
-        self.wide.is_none() && self.streams.are_used
+        !self.is_wide && self.streams.are_used
     }
 
     /// Lets the connection have enough bytes under way to fill a fast link with a long round trip.
-    pub(super) fn widen(&mut self, share: Arc<()>) {
-        self.wide = Some(share);
+    pub(super) fn widen(&mut self) {
+        self.is_wide = true;
         self.quic.set_receive_window(WIDE_WINDOW.into());
         self.quic.set_send_window(WIDE_WINDOW.into());
         self.quic.set_max_concurrent_streams(Dir::Uni, WIDE_STREAMS.into());
     }
 
     fn max_incomplete_bytes(&self) -> usize {
-        2 * if self.wide.is_some() { WIDE_WINDOW } else { NARROW_WINDOW } as usize
+        2 * if self.is_wide { WIDE_WINDOW } else { NARROW_WINDOW } as usize
     }
 
-    pub(super) fn on_packet(&mut self) {
-        self.new_packets += 1;
+    pub(super) fn on_packet(&mut self, now: Instant) {
+        self.new_packets.add(now);
         self.quiet_until = None;
     }
 
@@ -281,7 +274,7 @@ impl Connection {
         now: Instant,
         output: &mut dyn Output,
     ) {
-        self.new_packets = 0;
+        self.new_packets = NewPackets::default();
         buffer.clear();
         while let Some(transmit) = self.quic.poll_transmit(now, batch, buffer) {
             let each = transmit.segment_size.unwrap_or(transmit.size);
@@ -294,31 +287,33 @@ impl Connection {
         }
     }
 
-    /// Returns true if nothing is lost by waiting for [`ACK_DELAY`], after a packet has completed a frame. The answer to
-    /// the frame then carries the acknowledgement, which saves a packet.
-    pub(super) fn may_delay_acknowledgement(&self) -> bool {
-        self.new_packets == 1 && !self.is_sending() && !self.streams.is_receiving()
+    /// Decides when the packets since the last transmission are acknowledged.
+    pub(super) fn acknowledge(&mut self, has_new_frames: bool, is_client: bool) -> Acknowledge {
+        // The packets may have made room for what this side sends.
+        if self.is_sending() {
+            return Acknowledge::AtOnce;
+        }
+        let progress = if self.streams.is_receiving() {
+            Progress::Incomplete
+        } else if has_new_frames {
+            Progress::Complete
+        } else {
+            Progress::Nothing
+        };
+        self.new_packets.decide(progress, is_client)
     }
 
-    /// Returns true if the acknowledgement may wait for packets that have already arrived, in the middle of a large frame.
-    /// One for every second packet would cost both sides as much as the packets, and keep the sender's batches small.
-    pub(super) fn may_gather_acknowledgements(&self) -> bool {
-        self.new_packets < MAX_GATHERED && !self.is_sending() && self.streams.is_receiving()
-    }
-
-    pub(super) fn deadline(&mut self, now: Instant) -> Option<Instant> {
+    pub(super) fn deadline(&mut self) -> Option<Instant> {
         let own = match self.phase {
             Phase::Handshake => Some(self.began + HANDSHAKE_TIMEOUT),
             Phase::Failed => Some(self.began + DIAL_INTERVAL),
-            _ if self.new_packets > 0 => Some(now + ACK_DELAY),
-            _ => None,
+            Phase::Established | Phase::Closed => self.new_packets.deadline(),
         };
         let of_quic = self.quic.poll_timeout();
         earlier(own, of_quic.max(self.quiet_until))
     }
 
     pub(super) fn on_alarm(&mut self, now: Instant) {
-        self.alarm = None;
         if self.quiet_until.is_none_or(|until| until <= now) {
             self.quiet_until = self.quiet_until.map(|_| now + QUEUED_INTERVAL);
             self.quic.handle_timeout(now);

@@ -31,43 +31,12 @@ const MAX_PAUSE: Duration = Duration::from_millis(2);
 /// each time that the thread gets a processor.
 const MAX_LATENESS: Duration = Duration::from_millis(20);
 
-/// So many first packets are looked at in each period. Even a refusal costs ten times as much as another packet.
-const MAX_INITIALS: u32 = 4000;
-const INITIALS_PERIOD: Duration = Duration::from_millis(200);
-
 /// Who takes turns with whom. An address only decides the order, so it may be forged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Source {
     /// An address that this socket has dialled itself.
     Member(SocketAddr),
     Machine(IpAddr),
-}
-
-/// The packets that are looked at in one [`INITIALS_PERIOD`]. A source may take only as many as it leaves to the others.
-#[derive(Debug)]
-struct Budget {
-    max: u32,
-    left: u32,
-    spent: BTreeMap<Source, u32>,
-    renewed_at: Instant,
-}
-
-impl Budget {
-    fn new(max: u32, now: Instant) -> Self {
-        Budget { max, left: max, spent: BTreeMap::new(), renewed_at: now }
-    }
-
-    fn allows(&mut self, source: Source, now: Instant) -> bool {
-        if now >= self.renewed_at + INITIALS_PERIOD {
-            *self = Budget::new(self.max, now);
-        }
-        if self.spent.get(&source).copied().unwrap_or_default() >= self.left {
-            return false;
-        }
-        *self.spent.entry(source).or_default() += 1;
-        self.left -= 1;
-        true
-    }
 }
 
 #[derive(Debug)]
@@ -86,28 +55,11 @@ pub(super) struct Handshakes {
     len: usize,
     /// No handshake begins before this time.
     paused_until: Instant,
-    initials_of_members: Budget,
-    initials_of_others: Budget,
 }
 
 impl Handshakes {
     pub(super) fn new(now: Instant) -> Self {
-        Handshakes {
-            queues: BTreeMap::new(),
-            turns: VecDeque::new(),
-            len: 0,
-            paused_until: now,
-            initials_of_members: Budget::new(MAX_INITIALS / 4, now),
-            initials_of_others: Budget::new(MAX_INITIALS, now),
-        }
-    }
-
-    /// Counts a packet that may begin a handshake. Returns false if it must be dropped unread.
-    pub(super) fn allows_initial(&mut self, source: Source, now: Instant) -> bool {
-        match source {
-            Source::Member(_) => self.initials_of_members.allows(source, now),
-            Source::Machine(_) => self.initials_of_others.allows(source, now),
-        }
+        Handshakes { queues: BTreeMap::new(), turns: VecDeque::new(), len: 0, paused_until: now }
     }
 
     /// Returns true if a new handshake needs a validated address, while this many have begun and not finished.

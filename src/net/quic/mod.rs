@@ -8,20 +8,23 @@
 //! | this one | decides which frames go by QUIC |
 //! | [`connections`] | dials peers, accepts others, and routes packets and frames to connections |
 //! | [`connection`], [`streams`] | one connection, and the frames in it |
+//! | [`acknowledgements`] | when a connection acknowledges packets |
 //! | [`queue`] | the frames that wait for a peer |
-//! | [`handshakes`], [`accepted`] | the limits for those who dial this socket |
+//! | [`initials`], [`handshakes`], [`accepted`] | the limits for those who dial this socket |
 //! | [`crypto`], [`ids`], [`config`] | identities, connection ids, and settings |
 //!
 //! **Architecture invariant: this folder does no IO, and has no clock or thread.** So the simulator runs it. A seed fixes
 //! the times and the sizes of its packets, but not their bytes.
 
 mod accepted;
+mod acknowledgements;
 mod config;
 mod connection;
 mod connections;
 mod crypto;
 mod handshakes;
 mod ids;
+mod initials;
 mod queue;
 mod streams;
 

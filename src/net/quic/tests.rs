@@ -8,6 +8,7 @@ use proptest::prelude::*;
 use quinn_proto::ConnectionHandle;
 
 use super::accepted::{Accepted, MAX_ESTABLISHED, MAX_UNFINISHED};
+use super::initials::{BURST, STRANGER_INTERVAL};
 use super::*;
 use crate::paxos::limits::MAX_DATAGRAM;
 use crate::wire::datagram::Datagram;
@@ -300,6 +301,36 @@ fn answers_carry_the_acknowledgements_even_if_both_sides_have_dialled_at_once() 
 }
 
 #[test]
+fn a_late_answer_carries_the_acknowledgement_of_a_question_of_several_packets() {
+    let mut network = Network { is_busy: true, ..Network::new() };
+    let (member, client) = (network.member(1), network.client(2));
+    network.time_to_reach(client, member);
+    let before = network.sent.len();
+    for _ in 0..100 {
+        network.send(client, member, &[7; 5000]);
+        network.pass(7 * MILLI);
+        assert_eq!(network.frames(member).len(), 1);
+        network.try_send(member, Addressee::Asker(client), b"answer").unwrap();
+        network.pass(MILLI);
+    }
+    let packets = network.sent[before..].iter().filter(|packet| packet.from == member).count();
+    assert!(packets <= 105, "{packets} packets");
+}
+
+#[test]
+fn frames_that_get_no_answer_are_acknowledged_in_pairs_or_soon() {
+    let mut network = Network { is_busy: true, ..Network::new() };
+    let (one, other) = (network.member(1), network.member(2));
+    network.time_to_reach(one, other);
+    network.pass(SECOND);
+    for (frames, time) in [(1, 12 * MILLI), (2, 2 * MILLI)] {
+        let sent: Vec<_> = (0..frames).map(|_| network.send(one, other, &[7; 3000])).collect();
+        network.pass(time);
+        assert!(sent.iter().all(Transit::is_over), "{frames} frames");
+    }
+}
+
+#[test]
 fn a_wrong_key_is_refused_and_is_not_tried_again_at_once() {
     let unknown = key(3, Access::Writer);
     let with_known_id = Key { secret: [4; 32], ..writer_key() };
@@ -468,6 +499,75 @@ fn a_flood_of_handshakes_from_one_machine_leaves_room_for_another() {
     }
     let client = network.client(2);
     assert_eq!(network.time_to_reach(client, member), 30 * MILLI);
+}
+
+/// Replays the first packets of 100 handshakes to a member, from each of 200 addresses in turn.
+struct Flood {
+    member: SocketAddr,
+    initials: Vec<Packet>,
+    sender: u16,
+}
+
+impl Flood {
+    const BURST_INTERVAL: Duration = Duration::from_millis(5);
+
+    fn new(network: &mut Network, member: SocketAddr) -> Self {
+        dial_at_once(network, 100..200, member);
+        network.sockets.retain(|at, _| *at == member);
+        Flood { member, initials: network.sent.clone(), sender: 0 }
+    }
+
+    /// Returns the number of packets that the member has sent meanwhile.
+    fn go_on(&mut self, network: &mut Network, time: Duration) -> usize {
+        let (before, end) = (network.sent.len(), network.now + time);
+        while network.now < end {
+            self.sender = (self.sender + 1) % 200;
+            self.initials.rotate_left(1);
+            for initial in &mut self.initials {
+                initial.from = address(100 + self.sender);
+                network.deliver(initial);
+            }
+            network.pass(Self::BURST_INTERVAL);
+        }
+        network.sent[before..].iter().filter(|packet| packet.from == self.member).count()
+    }
+}
+
+#[test]
+fn a_lasting_flood_of_handshakes_gets_few_answers_and_leaves_room_for_a_stranger() {
+    let mut network = Network::new();
+    let member = network.member(1);
+    let mut flood = Flood::new(&mut network, member);
+    assert!(flood.go_on(&mut network, 3 * SECOND) > BURST);
+    let answers = flood.go_on(&mut network, SECOND);
+    let allowed = SECOND.div_duration_f64(STRANGER_INTERVAL) as usize;
+    assert!((allowed / 2..allowed + 100).contains(&answers), "{answers} answers");
+    for machine in 2..12 {
+        let client = network.client(machine);
+        network.send(client, member, b"request");
+        flood.go_on(&mut network, 30 * MILLI);
+        assert_eq!(network.frames(member), [b"request"], "machine {machine}");
+    }
+}
+
+#[test]
+fn a_flood_from_more_addresses_than_there_are_places_keeps_out_only_strangers() {
+    let mut network = Network::new();
+    let (member, earlier) = (network.member(1), network.client(2));
+    network.time_to_reach(earlier, member);
+    let [known, stranger] = [2, 3].map(|machine| network.client(machine));
+    for client in [known, stranger] {
+        network.send(client, member, b"request");
+    }
+    let mut forged = network.sent.last().unwrap().clone();
+    for machine in (100..).take(BURST) {
+        forged.from = address(machine);
+        forged.bytes[6..8].copy_from_slice(&machine.to_be_bytes());
+        // They arrive just before the packets of the clients.
+        network.in_flight.insert((network.now + MILLI * 9 / 10, machine.into()), forged.clone());
+    }
+    network.pass(50 * MILLI);
+    assert_eq!([known, stranger].map(|client| network.count(client, Event::Connected)), [1, 0]);
 }
 
 #[test]
@@ -727,6 +827,22 @@ fn the_oldest_handshake_and_the_largest_group_of_connections_make_room() {
     }
     let evicted = accepted.on_established(handles.next().unwrap(), modest);
     assert_eq!(evicted, Some(ConnectionHandle(2)));
+}
+
+#[test]
+fn a_key_leaves_large_windows_to_others_and_gets_its_own_back() {
+    let mut accepted = Accepted::default();
+    let mut handles = (0..).map(ConnectionHandle);
+    let mut widen_all = |accepted: &mut Accepted, key| {
+        let are_widened = handles.by_ref().take_while(|handle| {
+            accepted.on_established(*handle, ([key; 4], address(1).ip()));
+            accepted.widen(*handle)
+        });
+        are_widened.count()
+    };
+    assert_eq!([1, 2, 3, 4].map(|key| widen_all(&mut accepted, key)), [32, 7, 1, 0]);
+    (0..32).map(ConnectionHandle).for_each(|handle| accepted.remove(handle));
+    assert_eq!(widen_all(&mut accepted, 1), 26);
 }
 
 proptest! {

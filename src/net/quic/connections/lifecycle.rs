@@ -1,7 +1,6 @@
 //! Drives a connection from its handshake to its end: its events, its alarm, and its packets.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Instant;
 
 use quinn_proto::{ConnectionHandle, EndpointEvent};
@@ -9,9 +8,6 @@ use quinn_proto::{ConnectionHandle, EndpointEvent};
 use super::Connections;
 use crate::net::quic::connection::{Connection, Phase};
 use crate::net::quic::{Event, Output};
-
-/// The number of clients' connections that may have large windows at the same time.
-const MAX_LARGE_WINDOWS: usize = 32;
 
 impl Connections {
     pub(super) fn on_alarm(
@@ -21,8 +17,12 @@ impl Connections {
         output: &mut dyn Output,
     ) {
         let Some(connection) = self.connections.get_mut(&handle) else { return };
-        if let Some(alarm) = connection.alarm {
+        if let Some(alarm) = connection.alarm.take() {
             self.alarms.remove(&(alarm, handle));
+        }
+        // An early alarm must not send the acknowledgement that waits for an answer.
+        if connection.deadline().is_some_and(|deadline| now < deadline) {
+            return self.set_alarm(handle);
         }
         connection.on_alarm(now);
         let address = connection.peer();
@@ -79,6 +79,7 @@ impl Connections {
         let Some(key) = connection.key.filter(|_| self.valid_key(connection).is_some()) else {
             return self.drop_connection(handle, "the key is not valid", now, output);
         };
+        self.initials.on_authenticated(address.ip());
         let mut evicted = None;
         if !connection.is_dialled() {
             self.add_to_peer(address, handle, false, now, output);
@@ -127,12 +128,10 @@ impl Connections {
                 connection.quic.handle_event(answer);
             }
         }
-        if connection.wants_to_be_wide() {
-            if connection.is_dialled() || connection.is_of_member {
-                connection.widen(Arc::default());
-            } else if Arc::strong_count(&self.wide_clients) <= MAX_LARGE_WINDOWS {
-                connection.widen(Arc::clone(&self.wide_clients));
-            }
+        if connection.wants_to_be_wide()
+            && (connection.is_dialled() || connection.is_of_member || self.accepted.widen(handle))
+        {
+            connection.widen();
         }
         if let Some(peer) = self.peers.get_mut(&connection.peer())
             && peer.current == Some(handle)
@@ -141,12 +140,12 @@ impl Connections {
             connection.feed(&mut peer.queue, now);
         }
         connection.transmit(self.settings.max_batch(), &mut self.buffer, now, output);
-        self.set_alarm(handle, now);
+        self.set_alarm(handle);
     }
 
-    pub(super) fn set_alarm(&mut self, handle: ConnectionHandle, now: Instant) {
+    pub(super) fn set_alarm(&mut self, handle: ConnectionHandle) {
         let Some(connection) = self.connections.get_mut(&handle) else { return };
-        let Some(deadline) = connection.deadline(now) else { return };
+        let Some(deadline) = connection.deadline() else { return };
         if connection.alarm.is_none_or(|alarm| deadline < alarm) {
             if let Some(later) = connection.alarm.replace(deadline) {
                 self.alarms.remove(&(later, handle));

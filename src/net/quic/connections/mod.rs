@@ -33,6 +33,7 @@ use super::connection::{Connection, HANDSHAKE_TIMEOUT, Phase};
 use super::crypto::Identities;
 use super::handshakes::Handshakes;
 use super::ids::ConnectionIds;
+use super::initials::Initials;
 use super::queue::{Lane, MAX_WAIT, SendQueue, Ticket, Waiting};
 use super::{Addressee, Output};
 use crate::env::earlier;
@@ -80,10 +81,9 @@ pub struct Connections {
     alarms: BTreeSet<(Instant, ConnectionHandle)>,
     /// The connections that acknowledge their packets once the socket has no more, or at their alarm.
     gathering: BTreeSet<ConnectionHandle>,
+    initials: Initials,
     handshakes: Handshakes,
     accepted: Accepted,
-    /// Each wide connection of a client has a clone.
-    wide_clients: Arc<()>,
     queued_bytes: Arc<AtomicUsize>,
     /// When the last frame of at least [`LARGE_FRAME`] bytes was sent or received.
     large_frame_at: Option<Instant>,
@@ -104,9 +104,9 @@ impl Connections {
             peers: BTreeMap::new(),
             alarms: BTreeSet::new(),
             gathering: BTreeSet::new(),
+            initials: Initials::new(now),
             handshakes: Handshakes::new(now),
             accepted: Accepted::default(),
-            wide_clients: Arc::default(),
             queued_bytes: Arc::default(),
             large_frame_at: None,
             buffer: Vec::new(),
@@ -231,6 +231,7 @@ impl Connections {
     }
 
     pub fn invariants(&self) -> Invariants {
+        self.initials.invariants()?;
         self.handshakes.invariants()?;
         let max_accepted = MAX_UNFINISHED + MAX_ESTABLISHED;
         holds(self.accepted.len() <= max_accepted, "too many connections are accepted")?;

@@ -8,6 +8,7 @@ use quinn_proto::{
 };
 
 use super::Connections;
+use crate::net::quic::acknowledgements::Acknowledge;
 use crate::net::quic::config::{MAX_PACKET, MIN_PACKET};
 use crate::net::quic::connection::{Connection, HANDSHAKE_TIMEOUT, Phase, QUEUED_INTERVAL};
 use crate::net::quic::handshakes::{self, Source};
@@ -30,8 +31,7 @@ impl Connections {
     ) -> Option<ConnectionHandle> {
         // A small packet begins no handshake. A few bytes of a huge one would keep all of it in memory.
         let may_begin = is_initial(packet) && packet.len() >= MIN_PACKET;
-        if packet.len() > MAX_PACKET
-            || (may_begin && !self.handshakes.allows_initial(self.source(from), now))
+        if packet.len() > MAX_PACKET || (may_begin && !self.initials.allows(self.source(from), now))
         {
             output.report(from, Event::Dropped);
             return None;
@@ -50,7 +50,7 @@ impl Connections {
                     };
                 }
                 connection.quic.handle_event(event);
-                connection.on_packet();
+                connection.on_packet(now);
                 if is_retry(packet)
                     && connection.is_dialled()
                     && connection.phase == Phase::Handshake
@@ -155,9 +155,8 @@ impl Connections {
         let from = connection.peer();
         let Some((access, quota)) = self.valid_key(connection).filter(|_| !arrived.is_empty())
         else {
-            return self.acknowledge(handle, now, output);
+            return self.acknowledge(handle, false, now, output);
         };
-        let may_wait = connection.may_delay_acknowledgement() && !self.has_queued(from);
         let mut is_of_member = false;
         for bytes in arrived {
             self.note_size(&bytes, now);
@@ -172,24 +171,27 @@ impl Connections {
             }
         }
         self.follow_peer(handle, now);
-        if may_wait {
-            self.set_alarm(handle, now);
-        } else {
-            self.acknowledge(handle, now, output);
-        }
+        self.acknowledge(handle, true, now, output);
     }
 
-    /// Acknowledges the packets of a connection at once, or together with those that wait in the socket.
-    fn acknowledge(&mut self, handle: ConnectionHandle, now: Instant, output: &mut dyn Output) {
-        let Some(connection) = self.connections.get(&handle) else { return };
-        if connection.may_gather_acknowledgements()
-            && !self.has_queued(connection.peer())
-            && output.has_unread()
-        {
-            self.gathering.insert(handle);
-            self.set_alarm(handle, now);
-        } else {
-            self.flush(handle, now, output);
+    /// Acknowledges the packets of a connection, or sees to it that this happens soon.
+    fn acknowledge(
+        &mut self,
+        handle: ConnectionHandle,
+        has_new_frames: bool,
+        now: Instant,
+        output: &mut dyn Output,
+    ) {
+        let Some(connection) = self.connections.get_mut(&handle) else { return };
+        let peer = connection.peer();
+        match connection.acknowledge(has_new_frames, self.settings.role.is_none()) {
+            _ if self.has_queued(peer) => self.flush(handle, now, output),
+            Acknowledge::WithAnswer => self.set_alarm(handle),
+            Acknowledge::WithUnread if output.has_unread() => {
+                self.gathering.insert(handle);
+                self.set_alarm(handle);
+            }
+            Acknowledge::WithUnread | Acknowledge::AtOnce => self.flush(handle, now, output),
         }
     }
 
