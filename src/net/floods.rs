@@ -14,12 +14,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use ahash::AHashMap;
+use quinn_udp::RecvMeta;
 use socket2::{Domain, SockRef, Socket, Type};
 
 use super::pump::Received;
 use super::udp::canonical;
 use crate::env::rate_limit::RateLimit;
-use crate::system::sockets::{dropped, share_port};
+use crate::system::sockets::{Offload, dropped, share_port};
 
 /// What a datagram takes of a buffer apart from its content, in bytes.
 const DATAGRAM: usize = 512;
@@ -59,6 +60,8 @@ struct Lane {
     from: SocketAddr,
     to: SocketAddr,
     socket: Arc<UdpSocket>,
+    /// A busy client with large commands gets a lane too. It would be slow if its datagrams came one by one.
+    offload: Offload,
     /// The bytes that were read since the lane was last empty.
     backlog: usize,
     busy_at: Instant,
@@ -143,15 +146,16 @@ impl Floods {
         if to.is_ipv6() {
             socket.set_only_v6(shared.only_v6()?)?;
         }
-        socket.set_nonblocking(true)?;
         socket.set_recv_buffer_size(self.buffer)?;
         share_port(&socket, true)?;
         share_port(&shared, true)?;
         let bound = socket.bind(&to.into());
         share_port(&shared, false).and(bound)?;
         socket.connect(&from.into())?;
-        let socket = Arc::new(socket.into());
-        lanes.push_back(Lane { from, to, socket, backlog: 0, busy_at: now });
+        let socket = Arc::new(UdpSocket::from(socket));
+        let offload = Offload::new(&socket)?;
+        socket.set_nonblocking(true)?;
+        lanes.push_back(Lane { from, to, socket, offload, backlog: 0, busy_at: now });
         self.had_lanes.store(true, Ordering::Relaxed);
         drop(lanes);
         if self.warnings.lock().unwrap_or_else(PoisonError::into_inner).allows(now) {
@@ -171,14 +175,14 @@ impl Floods {
         before + open.iter().filter_map(|socket| dropped(socket)).sum::<u64>()
     }
 
-    /// Takes a datagram from the lanes in turn, without waiting, and closes those that are calm.
+    /// Receives from the lanes in turn, without waiting, and closes those that are calm.
     pub(super) fn receive(&self, buffer: &mut [u8], now: Instant) -> Option<Received> {
         let mut lanes = self.lanes();
         for _ in 0..lanes.len() {
             let mut lane = lanes.pop_front()?;
             // Before it was connected, a lane may have got datagrams of others.
-            let received = lane.socket.recv_from(buffer).ok();
-            lane.backlog = received.map_or(0, |(length, _)| lane.backlog + DATAGRAM + length);
+            let received = lane.offload.receive(&lane.socket, buffer).ok();
+            lane.backlog = received.map_or(0, |came| lane.backlog + DATAGRAM + came.len);
             if lane.backlog >= self.buffer / 2 {
                 (lane.backlog, lane.busy_at) = (0, now);
             }
@@ -188,8 +192,8 @@ impl Floods {
                 self.dropped_before
                     .fetch_add(dropped(&lane.socket).unwrap_or(0), Ordering::Relaxed);
             }
-            if let Some((length, from)) = received {
-                return Some(Received::one(length, from));
+            if let Some(RecvMeta { addr: from, len: length, stride: each, .. }) = received {
+                return Some(Received::Datagrams { from, length, each });
             }
         }
         None
@@ -235,6 +239,10 @@ mod tests {
             "a second lane, which is calm"
         );
         assert_eq!((0..2 * TURN).filter(|_| floods.have_turn(|| true)).count(), 2);
+        let offload = Offload::new(&flood).unwrap();
+        offload.send(&flood, b"lanelane", 4, to).unwrap();
+        let joined = Received::Datagrams { from, length: 8, each: 4 };
+        assert_eq!(floods.receive(&mut buffer, now), Some(joined));
         flood.send_to(b"lane", to).unwrap();
         assert_eq!(floods.receive(&mut buffer, now + CALM), Some(Received::one(4, from)));
         assert!(floods.receive(&mut buffer, now).is_none() && floods.has_lanes());
