@@ -8,6 +8,7 @@ import os
 import re
 import shutil
 import socket
+import struct
 import subprocess
 import sys
 import tempfile
@@ -104,6 +105,21 @@ def drop(packets: str, at: str | None = None, hook: str = "input") -> None:
 def heal(at: str | None = None) -> None:
     """Ends all dropping of packets at a machine."""
     configure(f"{' '.join(on(at))} nft flush ruleset")
+
+
+@contextmanager
+def captured() -> Iterator[list[bytes]]:
+    """Records all that passes any interface of the script's machine. The list is filled at the end of the block."""
+    every_protocol, so_rcvbufforce, sol_packet, packet_statistics = socket.htons(3), 33, 263, 6
+    packets: list[bytes] = []
+    with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, every_protocol) as tap:
+        tap.setsockopt(socket.SOL_SOCKET, so_rcvbufforce, 256 << 20)
+        yield packets
+        # The members' last packets may follow the answer.
+        time.sleep(0.2)
+        count, dropped = struct.unpack("II", tap.getsockopt(sol_packet, packet_statistics, 8))
+        assert count > 0 and dropped == 0, f"the capture has missed {dropped} of {count} packets"
+        packets += [tap.recv(70_000) for _ in range(count)]
 
 
 def has_link(name: str) -> bool:
