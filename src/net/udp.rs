@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use quinn_udp::RecvMeta;
 use serde::{Deserialize, Serialize};
-use socket2::{Domain, Socket, Type};
+use socket2::{Domain, SockRef, Socket, Type};
 use stateright::actor::Id;
 
 use self::readable::ReadableClients;
@@ -36,6 +36,9 @@ use crate::wire::keys::{Key, Keyring};
 /// The size of the receive buffer that a socket requests, in bytes. The kernel may provide a smaller buffer.
 const RECEIVE_BUFFER: usize = 4 * 1024 * 1024;
 
+/// The size of the send buffer that a member's socket requests, in bytes. The kernel may provide a smaller one.
+const MEMBER_SEND_BUFFER: usize = 1024 * 1024;
+
 /// While a thread waits for a datagram, it checks at this interval whether it must stop, so the thread stops even if
 /// its wake-up is lost.
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(250);
@@ -50,7 +53,8 @@ const LANE_TIMEOUT: Duration = Duration::from_millis(1);
 /// some seconds, the operating system keeps datagrams to a machine that is off, and counts them against the socket that
 /// has sent them. So a member sends to each other member through a socket of its own. If a machine is off, only the
 /// datagrams to that machine are lost. The sending sockets have ports of their own, so nothing may depend on the source
-/// port of a member's datagram. QUIC needs no such sockets: it soon stops sending to a peer that acknowledges nothing.
+/// port of a member's datagram. QUIC has no such sockets. It sends only a few packets a second to a peer that acknowledges
+/// nothing, and the send buffer has room for those.
 #[derive(Debug)]
 pub struct Udp {
     socket: UdpSocket,
@@ -195,6 +199,11 @@ impl Udp {
     pub fn with_keys(mut self, keyring: &Arc<Keyring>, role: Option<String>) -> Self {
         self.authenticator.keyring = Arc::clone(keyring);
         self.authenticator.is_member = role.is_some();
+        if role.is_some()
+            && let Err(error) = SockRef::from(&self.socket).set_send_buffer_size(MEMBER_SEND_BUFFER)
+        {
+            tracing::debug!(%error, "cannot enlarge the send buffer");
+        }
         let keyring = Arc::clone(keyring);
         self.quic = Quic::new(quic::Settings { keyring, role, ..self.quic.settings().clone() });
         self

@@ -639,6 +639,20 @@ fn frames_for_a_peer_that_is_gone_are_bounded_in_bytes_and_in_age() {
     assert_eq!(network.sockets[&member].connections.deadline(), None, "it dials for ever");
 }
 
+#[test]
+fn a_peer_that_is_gone_gets_only_eight_packets_a_second() {
+    let mut network = Network::new();
+    let (one, other) = (network.member(1), network.member(2));
+    network.time_to_reach(one, other);
+    network.is_cut = true;
+    network.send_in_vain(one, other, 12 * SECOND);
+    let before = network.sent.len();
+    network.send_in_vain(one, other, 3 * SECOND);
+    let packets = network.sent[before..].iter().filter(|packet| packet.from == one).count();
+    // Each dial has its first packet, two probes, and its close.
+    assert!((12..=24).contains(&packets), "{packets} packets");
+}
+
 /// Lets clients on these machines dial a member at the same moment.
 fn dial_at_once(network: &mut Network, machines: Range<u16>, member: SocketAddr) {
     for machine in machines {

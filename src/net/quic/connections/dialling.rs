@@ -20,6 +20,10 @@ use crate::wire::keys::Key;
 /// A client repeats its dial for the first time after this pause. It may be one of many, and the member only late.
 const CLIENT_FIRST_REPEAT: Duration = Duration::from_millis(100);
 
+/// While earlier dials are unanswered, a new one is repeated only once, after this pause. The system keeps the packets
+/// for a machine that is off for some seconds, and they take the room of all other peers in the socket's send buffer.
+const REDIAL_REPEAT: Duration = Duration::from_millis(300);
+
 impl Connections {
     /// Dials a member, unless it has a good connection, or a recent dial is still under way.
     pub(super) fn keep_connected(
@@ -69,13 +73,16 @@ impl Connections {
         let connected = self.endpoint.connect(now, config, address, &server_name(&key));
         let (handle, quic) = connected.map_err(io::Error::other)?;
         // Earlier dials only listen from now on.
-        for earlier in self.unanswered_dials(address) {
-            if let Some(earlier) = self.connections.get_mut(&earlier) {
+        let unanswered = self.unanswered_dials(address);
+        for earlier in &unanswered {
+            if let Some(earlier) = self.connections.get_mut(earlier) {
                 earlier.stay_quiet(now + HANDSHAKE_TIMEOUT);
             }
         }
         let mut connection = Connection::new(quic, Some(key), first_id, now);
-        if self.settings.role.is_none() {
+        if !unanswered.is_empty() {
+            connection.stay_quiet(now + REDIAL_REPEAT);
+        } else if self.settings.role.is_none() {
             connection.stay_quiet(now + CLIENT_FIRST_REPEAT);
         }
         self.connections.insert(handle, connection);
