@@ -207,11 +207,11 @@ class Cluster:
             self.members[name].kill()
             self.members[name].wait()
 
-    def stop(self) -> None:
-        """Tells one member after the other to stop, and waits for it."""
-        for member in self.members.values():
-            member.terminate()
-            member.wait()
+    def stop(self, *names: str) -> None:
+        """Tells one member after the other to stop, and waits for it. Without names, all stop."""
+        for name in names or self.members:
+            self.members[name].terminate()
+            self.members[name].wait()
 
     def wait_until_healthy(self) -> None:
         if not soon(lambda: self.run("status").returncode == 0, 30):
@@ -226,6 +226,10 @@ class Cluster:
             if f" {name} " in words:
                 return name
         raise RuntimeError(f"the status names no primary: {words}")
+
+    def position(self, key: str) -> int:
+        """Returns the number of applied commands, by a read of a key that exists."""
+        return int(json.loads(self.must("get", key, "--json"))["position"])
 
     def load(self, clients: int, commands: int, *options: str) -> Any:
         """Returns the report of `synod load`."""
