@@ -50,7 +50,7 @@ pub(super) struct Floods {
     lanes: Mutex<VecDeque<Lane>>,
     /// False until the first lane is opened. Spares the datagrams of all other sockets the lock.
     had_lanes: AtomicBool,
-    warnings: Mutex<RateLimit>,
+    log_limit: Mutex<RateLimit>,
     /// The drops at lanes that are closed. Invariant: changes only while `lanes` is locked.
     dropped_before: AtomicU64,
 }
@@ -158,9 +158,13 @@ impl Floods {
         lanes.push_back(Lane { from, to, socket, offload, backlog: 0, busy_at: now });
         self.had_lanes.store(true, Ordering::Relaxed);
         drop(lanes);
-        if self.warnings.lock().unwrap_or_else(PoisonError::into_inner).allows(now) {
+        if self.log_limit.lock().unwrap_or_else(PoisonError::into_inner).allows(now) {
             let (from, to) = (canonical(from), canonical(to));
-            tracing::warn!(event = "drops", "{from} floods {to}, and is served after all others");
+            // This is no warning, for a client with large commands does it too. Drops get their own.
+            tracing::info!(
+                event = "drops",
+                "{from} keeps {to} busy, and is served after all others"
+            );
         }
         Ok(true)
     }
