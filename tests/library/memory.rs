@@ -108,51 +108,51 @@ fn keep_to_the_ceiling() {
     }
 }
 
-/// A state machine that is larger than any memory, and tells it in one of these ways.
-macro_rules! huge {
-    ($name:ident, $($methods:tt)*) => {
-        #[derive(Clone)]
-        struct $name;
-
-        impl StateMachine for $name {
-            fn apply(&mut self, _: &[u8]) -> Vec<u8> {
-                Vec::new()
-            }
-
-            fn snapshot(&self) -> Vec<u8> {
-                Vec::new()
-            }
-
-            fn restore(_: &[u8]) -> Result<Self, RestoreError> {
-                Ok($name)
-            }
-
-            fn size(&self) -> u64 {
-                1 << 60
-            }
-
-            $($methods)*
-        }
-    };
-}
-
-huge!(SizeOnly,);
-huge!(
-    WithFootprint,
-    fn footprint(&self) -> u64 {
-        self.size()
-    }
-);
-huge!(
-    WithMayGrow,
-    fn may_grow(&self, _: &[u8]) -> bool {
-        true
-    }
-);
-
 #[test]
 #[cfg(target_os = "linux")]
 fn only_a_machine_that_was_written_for_a_limit_gets_one_unasked() {
+    /// A state machine that is larger than any memory, and tells it in one of these ways.
+    macro_rules! huge {
+        ($name:ident, $($methods:tt)*) => {
+            #[derive(Clone)]
+            struct $name;
+
+            impl StateMachine for $name {
+                fn apply(&mut self, _: &[u8]) -> Vec<u8> {
+                    Vec::new()
+                }
+
+                fn snapshot(&self) -> Vec<u8> {
+                    Vec::new()
+                }
+
+                fn restore(_: &[u8]) -> Result<Self, RestoreError> {
+                    Ok($name)
+                }
+
+                fn size(&self) -> u64 {
+                    1 << 60
+                }
+
+                $($methods)*
+            }
+        };
+    }
+
+    huge!(SizeOnly,);
+    huge!(
+        WithFootprint,
+        fn footprint(&self) -> u64 {
+            self.size()
+        }
+    );
+    huge!(
+        WithMayGrow,
+        fn may_grow(&self, _: &[u8]) -> bool {
+            true
+        }
+    );
+
     fn is_served(machine: impl StateMachine, limit: Option<u64>) -> bool {
         let mut config = super::common::three_members("huge");
         config.members.truncate(1);
