@@ -25,7 +25,8 @@ pub(super) fn sources(paths: &[&str]) -> Vec<(PathBuf, String)> {
 
 /// True for a file in `src` that only tests compile.
 fn is_test(path: &Path) -> bool {
-    path.ends_with("tests.rs") || path.ends_with("admission/system.rs")
+    let is_in_tests = path.parent().is_some_and(|folder| folder.ends_with("tests"));
+    is_in_tests || path.ends_with("tests.rs") || path.ends_with("admission/system.rs")
 }
 
 /// Removes comments and the module of unit tests from the text of a file.

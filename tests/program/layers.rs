@@ -76,7 +76,7 @@ impl Imports {
         let mut files: BTreeMap<_, _> =
             sources(&["src", "model", "proofs"]).into_iter().map(module).collect();
         let outside = ["lib", "main", "internals", "types", "model", "host::admission::system"];
-        let is_test = |name: &str| name.ends_with("::tests") || name.starts_with("proof::pump");
+        let is_test = |name: &str| name.contains("::tests") || name.starts_with("proof::pump");
         files.retain(|name, _| !outside.contains(&&**name) && !is_test(name));
         Imports::of(&files)
     }

@@ -1,0 +1,103 @@
+//! Tests of how frames travel: their order, their way back, and their acknowledgements.
+
+use super::*;
+
+#[test]
+fn answers_carry_the_acknowledgements_even_if_both_sides_have_dialled_at_once() {
+    for seed in 0..8 {
+        let mut network = Network { opened: 2 * seed, ..Network::new() };
+        let (one, other) = (network.member(1), network.member(2));
+        for _ in 0..3 {
+            network.send(one, other, b"hello");
+            network.send(other, one, b"hello");
+            network.pass(50 * MILLI);
+        }
+        assert_eq!((network.frames(one).len(), network.frames(other).len()), (3, 3));
+        assert_eq!(network.count(one, Event::Connected), 2, "the dials have crossed");
+        let packets = network.packets_for_exchanges(one, other);
+        assert!(packets <= 210, "{packets} packets");
+    }
+}
+
+#[test]
+fn a_late_answer_carries_the_acknowledgement_of_a_question_of_several_packets() {
+    let mut network = Network { is_busy: true, ..Network::new() };
+    let (member, client) = (network.member(1), network.client(2));
+    network.time_to_reach(client, member);
+    let before = network.sent.len();
+    for _ in 0..100 {
+        network.send(client, member, &[7; 5000]);
+        network.pass(7 * MILLI);
+        assert_eq!(network.frames(member).len(), 1);
+        network.try_send(member, Addressee::Asker(client), b"answer").unwrap();
+        network.pass(MILLI);
+    }
+    let packets = network.sent[before..].iter().filter(|packet| packet.from == member).count();
+    assert!(packets <= 105, "{packets} packets");
+}
+
+#[test]
+fn frames_that_get_no_answer_are_acknowledged_in_pairs_or_soon() {
+    let mut network = Network { is_busy: true, ..Network::new() };
+    let (one, other) = (network.member(1), network.member(2));
+    network.time_to_reach(one, other);
+    network.pass(SECOND);
+    for (frames, time) in [(1, 12 * MILLI), (2, 2 * MILLI)] {
+        let sent: Vec<_> = (0..frames).map(|_| network.send(one, other, &[7; 3000])).collect();
+        network.pass(time);
+        assert!(sent.iter().all(Transit::is_over), "{frames} frames");
+    }
+}
+
+#[test]
+fn a_member_may_answer_from_another_address_than_was_dialled() {
+    let mut network = Network::new();
+    let (member, client) = (network.member(1), network.client(2));
+    network.aliases.insert(address(3), member);
+    network.send(client, address(3), b"question");
+    network.pass(30 * MILLI);
+    network.try_send(member, Addressee::Asker(client), b"answer").unwrap();
+    network.pass(30 * MILLI);
+    assert_eq!(network.frames(client), [b"answer"]);
+}
+
+#[test]
+fn heartbeats_overtake_proposals_and_these_overtake_snapshots() {
+    let mut network = Network::new();
+    let (one, other) = (network.member(1), network.member(2));
+    network.time_to_reach(one, other);
+    let piece = [&b"....st"[..], &[0; 16_000]].concat();
+    for frame in [&piece[..], &[1; 20_000], &[2; 100]] {
+        for _ in 0..20 {
+            network.send(one, other, frame);
+        }
+    }
+    network.pass(SECOND);
+    let sizes: Vec<usize> = network.frames(other).iter().map(Vec::len).collect();
+    // The first piece has begun to leave before the proposals come.
+    assert_eq!(sizes, [&[100; 20][..], &[piece.len()], &[20_000; 20], &[piece.len(); 19]].concat());
+}
+
+#[test]
+fn packets_that_wait_together_share_an_acknowledgement_and_are_no_slower_for_it() {
+    let transfer = |is_busy| {
+        let mut network = Network { is_busy, ..Network::new() };
+        let [receiver, senders @ ..] = [1, 2, 3].map(|machine| network.member(machine));
+        for sender in senders {
+            network.time_to_reach(sender, receiver);
+        }
+        let (began, before) = (network.now, network.sent.len());
+        for sender in senders.repeat(10) {
+            network.send(sender, receiver, &[7; 60_000]);
+        }
+        while network.sockets[&receiver].frames.len() < 20 {
+            assert!(network.now < began + SECOND, "the frames do not arrive");
+            network.pass(MILLI);
+        }
+        let answers = network.sent[before..].iter().filter(|packet| packet.from == receiver);
+        (answers.count(), network.now - began)
+    };
+    let [(usual, usual_time), (gathered, time)] = [false, true].map(transfer);
+    assert!(gathered < usual / 3, "{gathered} and {usual} packets");
+    assert!(time <= usual_time + 2 * MILLI, "{time:?} and {usual_time:?}");
+}

@@ -1,0 +1,148 @@
+//! Tests with cuts, delays, and peers that restart or are gone.
+
+use super::*;
+
+#[test]
+fn the_end_of_a_cut_is_noticed_soon_however_long_it_has_lasted() {
+    for seconds in [1, 3, 7, 9, 30] {
+        let mut network = Network::new();
+        let (one, other) = (network.member(1), network.member(2));
+        network.time_to_reach(one, other);
+        network.is_cut = true;
+        let large = [(); 4].map(|()| network.send(one, other, &[7; 30_000]));
+        network.send_in_vain(one, other, seconds * SECOND);
+        network.is_cut = false;
+        let took = network.time_to_reach(one, other);
+        assert!(took <= 400 * MILLI, "{took:?} after {seconds} s");
+        network.pass(SECOND);
+        assert!(large.iter().all(Transit::is_over), "a lost frame stays under way");
+    }
+}
+
+#[test]
+fn late_packets_before_a_cut_do_not_delay_the_next_dial() {
+    let mut network = Network::new();
+    let (member, client) = (network.member(1), network.client(2));
+    network.time_to_reach(client, member);
+    network.delay = 2 * SECOND;
+    network.send(client, member, b"late");
+    network.is_cut = true;
+    network.pass(2 * SECOND - MILLI);
+    network.is_cut = false;
+    network.pass(20 * MILLI);
+    network.is_cut = true;
+    network.pass(2 * SECOND);
+    let round_trip = network.sockets[&client].connections.round_trip(member);
+    assert!(round_trip > 400 * MILLI, "{round_trip:?}");
+
+    let before = network.sent.len();
+    network.frames(member);
+    network.send_in_vain(client, member, 1600 * MILLI);
+    assert!(network.sent[before..].iter().any(|it| it.from == client && is_initial(&it.bytes)));
+}
+
+#[test]
+fn a_member_that_has_restarted_resets_the_connections_of_its_predecessor() {
+    let mut network = Network::new();
+    let (member, client) = (network.member(1), network.client(2));
+    network.time_to_reach(client, member);
+    network.member(1);
+    assert_eq!(network.time_to_reach(client, member), 60 * MILLI);
+
+    // Another role must not give away the token of such a reset.
+    network.open(member, Some("n1/acceptor".to_owned()), keys(&[member_key(), writer_key()]));
+    assert!(network.time_to_reach(client, member) > SECOND);
+}
+
+#[test]
+fn a_client_whose_timers_have_not_run_for_long_loses_no_frame() {
+    for pause in [5, 9, 10, 11, 60] {
+        let mut network = Network::new();
+        let (member, client) = (network.member(1), network.client(2));
+        network.time_to_reach(client, member);
+        let idle = network.sockets.remove(&client).unwrap();
+        network.pass(pause * SECOND);
+        network.sockets.insert(client, idle);
+        assert_eq!(network.time_to_reach(client, member), 30 * MILLI, "after {pause} s");
+    }
+}
+
+#[test]
+fn the_pauses_of_a_client_slow_down_neither_its_questions_nor_its_answers() {
+    let mut network = Network::new();
+    let (member, client) = (network.member(1), network.client(2));
+    network.time_to_reach(client, member);
+    for size in [10, 10, 10, 60_000, 10, 10, 60_000] {
+        // The client reads what has come during its pause only after it has sent the next question.
+        let idle = network.sockets.remove(&client).unwrap();
+        let before = network.sent.len();
+        network.pass(2 * SECOND);
+        let unread = network.sent[before..].to_vec();
+        network.sockets.insert(client, idle);
+        network.send(client, member, &vec![7; size]);
+        for packet in &unread {
+            network.deliver(packet);
+        }
+        let time = if size == 10 { MILLI } else { 30 * MILLI };
+        network.pass(time);
+        assert_eq!(network.frames(member).len(), 1);
+        network.try_send(member, Addressee::Asker(client), &vec![7; size]).unwrap();
+        network.pass(time);
+        assert_eq!(network.frames(client).len(), 1);
+    }
+    assert_eq!(network.count(client, Event::Connected), 1);
+}
+
+#[test]
+fn a_round_trip_that_is_longer_than_the_pause_between_dials_still_connects() {
+    let mut network = Network { delay: 400 * MILLI, ..Network::new() };
+    let (one, other) = (network.member(1), network.member(2));
+    assert!(network.time_to_reach(one, other) < 2 * SECOND);
+}
+
+#[test]
+fn a_late_handshake_does_not_count_as_a_round_trip() {
+    let mut network = Network::new();
+    let (member, client) = (network.member(1), network.client(2));
+    network.send(client, member, b"request");
+    // Only the member's first answer arrives.
+    network.delay = 600 * MILLI;
+    network.pass(5 * MILLI);
+    network.is_cut = true;
+    network.pass(600 * MILLI);
+    assert_eq!(network.count(client, Event::Connected), 1);
+    let round_trip = network.sockets[&client].connections.round_trip(member);
+    assert!(round_trip <= 10 * MILLI, "{round_trip:?}");
+}
+
+#[test]
+fn frames_for_a_peer_that_is_gone_are_bounded_in_bytes_and_in_age() {
+    let mut network = Network::new();
+    let member = network.member(1);
+    let gone = Addressee::Member(address(2));
+    let queued: Vec<Transit> =
+        std::iter::from_fn(|| network.try_send(member, gone, &[0; 60_000]).ok())
+            .take(999)
+            .collect();
+    assert!((140..160).contains(&queued.len()), "{}", queued.len());
+    network.pass(SECOND);
+    assert!(!queued.iter().any(Transit::is_over));
+    network.pass(2 * SECOND);
+    assert!(queued.iter().all(Transit::is_over));
+    network.pass(10 * SECOND);
+    assert_eq!(network.sockets[&member].connections.deadline(), None, "it dials for ever");
+}
+
+#[test]
+fn a_peer_that_is_gone_gets_only_eight_packets_a_second() {
+    let mut network = Network::new();
+    let (one, other) = (network.member(1), network.member(2));
+    network.time_to_reach(one, other);
+    network.is_cut = true;
+    network.send_in_vain(one, other, 12 * SECOND);
+    let before = network.sent.len();
+    network.send_in_vain(one, other, 3 * SECOND);
+    let packets = network.sent[before..].iter().filter(|packet| packet.from == one).count();
+    // Each dial has its first packet, two probes, and its close.
+    assert!((12..=24).contains(&packets), "{packets} packets");
+}
