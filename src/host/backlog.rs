@@ -66,6 +66,11 @@ impl Follower {
     }
 }
 
+/// Returns true if a leader needs much more than [`TARGET`] to apply the log up to `goal`.
+pub(super) fn is_far_from(backlog: BacklogReport, goal: Instance) -> bool {
+    goal.0.saturating_sub(backlog.applied.0) > backlog.window.saturating_mul(2)
+}
+
 /// The side of a follower.
 impl Backlog {
     /// Measures this leader's window, reports it to the primary, and forgets old reports of others.
@@ -120,8 +125,9 @@ impl Backlog {
     /// Returns true if this leader needs much more than [`TARGET`] to catch up. Another one should then win an election.
     pub(super) fn is_far_behind(&self, view: View<'_>) -> bool {
         let (Some((window, _)), Some(leader)) = (self.window, view.leader()) else { return false };
-        let backlog = leader.learner().backlog_end().0.saturating_sub(view.end().0);
-        backlog.max(view.lag.behind(view.end())) > window.saturating_mul(2)
+        let applied = view.end();
+        let goal = leader.learner().backlog_end().max(applied.plus(view.lag.behind(applied)));
+        is_far_from(BacklogReport { applied, window }, goal)
     }
 }
 

@@ -5,8 +5,9 @@
 //! local cause, such as a full disk, and then one replica lacks a command that the others have applied. So leaders send
 //! each other reports of their panics ([`Panics`]).
 //!
-//! - A new panic is **unresolved** until the peers have reported what they did with the command, or for at most
-//!   [`TIMEOUT`]. Meanwhile the leader holds back its replies and its snapshots.
+//! - A new panic is **unresolved** until the peers have reported what they did with the command, or until [`TIMEOUT`]
+//!   has passed. Meanwhile the leader holds back its replies and its snapshots. The primary waits longer for a slow
+//!   peer that is about to reach the command.
 //! - A panic is **confirmed** if it is resolved without an objection, and a majority of the leaders has panicked too.
 //!   Learners do not count. Leaders keep the confirmed panics on disk, and skip these commands after a restart, even if
 //!   they would not panic again. The file and the reports call these panics "final".
@@ -24,6 +25,7 @@ use std::time::{Duration, Instant};
 
 use stateright::actor::Id;
 
+use super::backlog::is_far_from;
 use super::outbox::{Input, Outbox, Parcel};
 use super::view::{Soundness, View};
 use crate::bounded::BoundedQueue;
@@ -33,7 +35,7 @@ use crate::env::rate_limit::RateLimit;
 use crate::membership::party::Party;
 use crate::paxos::machine::{MOST_SKIPPED, Skipped};
 use crate::paxos::{Instance, Invariants, Message, Timer, holds};
-use crate::status::{Panics, Report, StatusRequest, differs_in_words};
+use crate::status::{BacklogReport, Panics, Report, StatusRequest, differs_in_words};
 use crate::storage::journal::identity::PANICS;
 
 /// How long a leader waits for its peers to report whether a command has panicked for them too. Without a timeout, one
@@ -494,6 +496,21 @@ impl Divergence {
         self.reports.overdue.remove(&from);
         self.reports.latest.insert(from, panics);
         self.next_check = None;
+    }
+
+    /// Gives a peer with a slow state machine more time for the panics that it will soon reach.
+    ///
+    /// Under load, such a peer is always about a second behind, so it would miss each deadline. A peer that is far
+    /// behind gets no more time, because no client is answered meanwhile.
+    pub(super) fn on_backlog(&mut self, from: Party, backlog: BacklogReport, view: View<'_>) {
+        if !is_far_from(backlog, view.end()) {
+            self.reports.overdue.remove(&from);
+        }
+        for (at, panic) in self.panics.range_mut(backlog.applied..) {
+            if panic.deadline.is_some() && !is_far_from(backlog, *at) {
+                panic.deadline = Some(view.now + TIMEOUT);
+            }
+        }
     }
 
     /// Returns the log position of the first local panic for which this leader still awaits the peers' results.

@@ -366,7 +366,12 @@ impl Services {
         match (report, &mut leader.divergence) {
             (Report::Panics(panics), Some(divergence)) => divergence.hear(from, panics),
             (Report::MachineDigest(digest), _) => leader.digests.on_digest(from, digest, view),
-            (Report::Backlog(report), _) => leader.backlog.on_report(from, report, view),
+            (Report::Backlog(report), divergence) => {
+                leader.backlog.on_report(from, report, view);
+                if let Some(divergence) = divergence {
+                    divergence.on_backlog(from, report, view);
+                }
+            }
             (report, _) => leader.submitter.on_report(from, &report, view),
         }
     }

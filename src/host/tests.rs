@@ -24,7 +24,7 @@ use crate::model::simulation::cluster::disk::Disk;
 use crate::model::simulation::cluster::environment::VirtualClock;
 use crate::paxos::machine::Skipped;
 use crate::paxos::*;
-use crate::status::{Panics, Report, StatusRequest, Versions};
+use crate::status::{BacklogReport, Panics, Report, StatusRequest, Versions};
 use crate::storage::recording::Recorder;
 use crate::storage::snapshots::Transfer;
 use crate::tests::common::environment;
@@ -266,6 +266,32 @@ fn divergence_holds_the_reply_to_a_panic_until_the_other_leaders_have_panicked_t
         let panics = Panics { skipped, end: Instance(1), finals: [].into(), differs: false };
         PEERS.into_iter().for_each(|peer| divergence.hear(peer, panics.clone()));
         assert_eq!((replies(&mut divergence), divergence.soundness()), (have_panicked, state));
+    }
+}
+
+#[test]
+fn divergence_waits_longer_only_for_a_slow_leader_that_is_about_to_reach_the_panic() {
+    for (window, is_awaited) in [(5, true), (4, false)] {
+        let mut bench = Bench::primary(Touchy::new(|command| !command.is_empty()));
+        let mut divergence = Divergence::open(Box::new(Disk::default())).unwrap();
+        for number in 0..10 {
+            let payload = if number == 9 { [1].into() } else { [].into() };
+            let request = Message::Request(Command { payload, ..command(number + 1) });
+            bench.step(Input::Message(client(), request));
+            bench.step(Input::Timer(Timer::Propose));
+            bench.step(Input::Timer(Timer::Apply));
+        }
+        let unresolved = Soundness::Unresolved(Instance(9));
+        let mut is_unresolved_after = |millis: u64, applied: u64| {
+            bench.pass(millis);
+            let backlog = BacklogReport { applied: Instance(applied), window };
+            divergence.on_backlog(PEERS[0], backlog, bench.core.view());
+            divergence.poll(bench.core.view(), &mut bench.out);
+            divergence.soundness() == unresolved
+        };
+        assert!(is_unresolved_after(0, 0) && is_unresolved_after(900, 0));
+        assert_eq!(is_unresolved_after(900, 0), is_awaited);
+        assert!(!is_unresolved_after(1000, 10), "a peer that is past the panic must report it");
     }
 }
 
