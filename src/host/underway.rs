@@ -1,4 +1,4 @@
-//! Remembers which log entries and pieces of snapshots QUIC is still carrying, and drops repetitions of them.
+//! Remembers which log entries, pieces of snapshots and large replies QUIC is still carrying, and drops their repetitions.
 //!
 //! The protocol repeats whatever is not answered in time. QUIC also repeats what it has lost, and queues what a slow link
 //! cannot take yet. Each repetition would wait behind its original, and make the next answer later still.
@@ -17,9 +17,11 @@ use stateright::actor::Id;
 use super::outbox::{Outbox, Parcel, To};
 use super::view::View;
 use crate::membership::party::Party;
-use crate::net::quic::{Ticket, Transit};
+use crate::net::quic::{MIN_PACKET, Ticket, Transit};
 use crate::paxos::spans::span;
-use crate::paxos::{Ballot, Batch, Instance, Invariants, Message, Timer, holds};
+use crate::paxos::{
+    Answer, Ballot, Batch, Done, Instance, Invariants, Message, RequestId, Timer, holds,
+};
 use crate::storage::snapshots::Transfer;
 
 /// What has arrived still counts for this time and two round trips, because a request for it may have crossed it.
@@ -49,6 +51,14 @@ enum Cargo {
     Chosen(u32),
     /// The bytes of the snapshot with this end.
     Snapshot(Instance),
+    /// The bytes of the reply to this request.
+    Reply(RequestId),
+}
+
+impl Cargo {
+    fn is_of_log(self) -> bool {
+        matches!(self, Cargo::Proposed(..) | Cargo::Chosen(_))
+    }
 }
 
 #[derive(Debug)]
@@ -80,14 +90,14 @@ impl Route {
     }
 
     fn find(&self, cargo: Cargo, position: u64) -> Option<&Shipment> {
-        if position >= self.log_end && !matches!(cargo, Cargo::Snapshot(_)) {
+        if position >= self.log_end && cargo.is_of_log() {
             return None;
         }
         self.shipments.iter().rfind(|it| it.cargo == cargo && it.positions.contains(&position))
     }
 
     fn add(&mut self, cargo: Cargo, positions: Range<u64>, now: Instant) {
-        if !matches!(cargo, Cargo::Snapshot(_)) {
+        if cargo.is_of_log() {
             self.log_end = self.log_end.max(positions.end);
         }
         if matches!(cargo, Cargo::Proposed(..)) {
@@ -242,23 +252,34 @@ impl Underway {
         });
     }
 
-    /// Does the same for the pieces of snapshots, which also go to clients that make a backup.
+    /// Does the same for the pieces of snapshots, and for the replies that need several packets. These also go to
+    /// clients, which have a route only while something is under way to them.
     #[inline]
-    pub(super) fn drop_repeated_pieces(
+    pub(super) fn drop_repeated_answers(
         &mut self,
         out: &mut Outbox,
         round_trip: impl Fn(Id) -> Option<Duration>,
         now: Instant,
     ) {
-        out.parcels.retain(|parcel| {
-            let (To::Id(to), Parcel::Transfer(Transfer::Piece { until, at, bytes })) = parcel
-            else {
-                return true;
-            };
-            let Some(measured) = round_trip(*to) else { return true };
-            let route = self.routes.entry(*to).or_default();
+        let mut add_if_new = |to: Id, cargo: Cargo, first: u64, bytes: &[u8]| {
+            let Some(measured) = round_trip(to) else { return true };
+            let route = self.routes.entry(to).or_default();
             route.round_trip = measured.min(MAX_ROUND_TRIP);
-            route.add_if_new(Cargo::Snapshot(*until), *at..at + bytes.len() as u64, now)
+            route.add_if_new(cargo, first..first + bytes.len() as u64, now)
+        };
+        out.parcels.retain(|parcel| match parcel {
+            (To::Id(to), Parcel::Transfer(Transfer::Piece { until, at, bytes })) => {
+                add_if_new(*to, Cargo::Snapshot(*until), *at, bytes)
+            }
+            _ => true,
+        });
+        out.messages.retain(|(to, message)| match message.parts().1 {
+            Message::Reply { id, done: Done { answer: Answer::Reply(bytes), .. } }
+                if bytes.len() > MIN_PACKET =>
+            {
+                add_if_new(*to, Cargo::Reply(*id), 0, bytes)
+            }
+            _ => true,
         });
     }
 
@@ -302,4 +323,40 @@ impl Underway {
 
 fn numbers(instances: Range<Instance>) -> Range<u64> {
     instances.start.0..instances.end.0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::paxos::ClientId;
+
+    #[test]
+    fn a_large_reply_is_repeated_only_after_it_has_arrived() {
+        let (client, now) = (Id::from(1), Instant::now());
+        let mut underway = Underway::default();
+        let is_sent = |underway: &mut Underway, sequence: u64, size: usize| {
+            let id = RequestId { client: ClientId::original(1), sequence };
+            let answer = Answer::Reply(vec![0; size].into());
+            let done = Done { instance: Instance(0), position: 0, answer };
+            let mut out = Outbox::default();
+            out.messages.push((client, Message::Reply { id, done }));
+            underway.drop_repeated_answers(&mut out, |_| Some(Duration::ZERO), now);
+            !out.messages.is_empty()
+        };
+        let wait = |underway: &mut Underway| {
+            for time in [now, now + LINGER] {
+                underway.routes.values_mut().for_each(|route| route.expire(time));
+            }
+        };
+        assert!(is_sent(&mut underway, 0, 5000));
+        let ticket = underway.ticket(client).unwrap();
+        underway.on_sent();
+        wait(&mut underway);
+        assert!(!is_sent(&mut underway, 0, 5000));
+        assert!(is_sent(&mut underway, 1, 5000), "this reply is to another request");
+        assert!(is_sent(&mut underway, 2, 10) && is_sent(&mut underway, 2, 10));
+        drop(ticket);
+        wait(&mut underway);
+        assert!(is_sent(&mut underway, 0, 5000));
+    }
 }
