@@ -111,6 +111,30 @@ fn a_host_that_repeats_what_is_under_way_wastes_a_slow_link_or_loses_its_primary
 }
 
 #[test]
+fn large_replies_to_many_clients_cross_a_slow_link_once() {
+    const CLIENTS: usize = 16;
+    const GETS: usize = 4;
+    let use_of_link = |options: Options| {
+        let settings = with_uplink(10, 50 * MILLI);
+        let uplink = settings.network.uplink.unwrap();
+        let mut cluster = Script::of(&scenario(settings), options);
+        cluster.elect(0);
+        send_large_puts(&mut cluster, 1);
+        cluster.until(|cluster| cluster.done().count() == 1);
+        let get = KvCommand::Get { key: b"0".to_vec() }.encode().unwrap();
+        for _ in 0..CLIENTS {
+            let client = cluster.add_client(Pace::default());
+            cluster.world.clients.own[client].given.extend(vec![get.clone(); GETS]);
+        }
+        let took = cluster.until(|cluster| cluster.done().count() == 1 + CLIENTS * GETS);
+        uplink.time_for(CLIENTS * GETS * VALUE).div_duration_f64(took)
+    };
+    let own = use_of_link(Options::default());
+    let with_repeats = use_of_link(Options::default().with_fault(ShellFault::RepeatsUnderway));
+    assert!(own > 0.8 && with_repeats < 0.5, "{own}, and {with_repeats} with repetitions");
+}
+
+#[test]
 fn a_snapshot_fills_a_long_link_and_crosses_it_once() {
     let (count, mut settings) = (400, with_uplink(100, 50 * MILLI));
     settings.network.delay = 40 * MILLI;
