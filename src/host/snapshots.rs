@@ -7,9 +7,10 @@
 //!
 //! # Terms
 //!
+//! - A **leader** is the role that applies the log, whether it is the primary (Raft's leader) or a follower.
 //! - A **decree** is a log entry, and an **instance** is its position in the log.
-//! - An **increment** is a file with the log entries between two snapshots. For a large state, it is written instead of
-//!   most full snapshots.
+//! - An **increment** is a file with the log entries between two snapshots. If the state is large, most snapshots are
+//!   saved as an increment instead of in full.
 //! - A **history** is a file with the log entries before a change of membership. The change forces a snapshot, and the
 //!   history keeps these entries readable after they are trimmed from the log.
 //! - The **chain** is a running hash of the log, by which the logs of two leaders can be compared. This service keeps
@@ -113,7 +114,8 @@ impl Snapshots {
     }
 
     /// Remembers which range of the log a peer needs in order to catch up. If that range is already trimmed, the
-    /// protocol answers with a snapshot. [`route`](Self::route) may then be able to send the range from disk instead.
+    /// protocol answers with a snapshot. [`route`](Self::route) then uses the remembered range to send the entries from
+    /// disk instead, if they are still there.
     pub fn on_asked(&mut self, peer: Party, range: Range<Instance>) {
         self.asked.insert(peer, range);
     }
@@ -167,8 +169,9 @@ impl Snapshots {
             self.snapshotter.replace_damaged(current_state(leader, &self.chain));
         }
         self.fetch(view, out)?;
-        // Extend the running hash of the log only now, after any fetched snapshot is installed. Installing one resets
-        // the hash to the snapshot's position, and the leader may already know entries beyond that position.
+        // Extend the running hash of the log only here, after any fetched snapshot has been installed. Installing a
+        // snapshot resets the hash to the snapshot's position, so the hash must then catch up with any later entries
+        // that the leader already knows.
         self.chain.follow(leader.learner(), view.end());
         Ok(())
     }
@@ -202,8 +205,8 @@ impl Snapshots {
         }
     }
 
-    /// Tells the protocol that its new snapshot is durable. Holds on to the previous snapshot, which the protocol would
-    /// otherwise free on this thread. Freeing a large state is slow.
+    /// Tells the protocol that its new snapshot is durable. Holds on to the previous snapshot, so that `poll` can free
+    /// it in the background. The protocol would otherwise free it on this thread, which is slow for a large state.
     fn on_durable(&mut self, leader: &leader::State, out: &mut Outbox) {
         self.replaced = leader.snapshots().kept().cloned();
         out.submit(Input::Timer(Timer::Snapshot));
@@ -270,7 +273,8 @@ impl Snapshots {
         }
     }
 
-    /// Lets a fetch read ahead if its pieces come by QUIC.
+    /// Lets the fetch of a snapshot request further pieces of the file before the earlier ones have arrived, if the
+    /// pieces come over QUIC.
     pub fn pace_fetch(&mut self, underway: &Underway) {
         if let Some(fetch) = self.snapshotter.fetch_mut()
             && underway.is_by_quic(fetch.from())
@@ -279,7 +283,8 @@ impl Snapshots {
         }
     }
 
-    /// Replaces each snapshot message in the outbox, because a snapshot is too large to send as a message.
+    /// Takes each snapshot message out of the outbox and sends a substitute, because a snapshot is too large for a
+    /// message.
     ///
     /// The protocol sends a snapshot to a peer that has requested trimmed log entries. If these entries are still on
     /// disk, the peer gets them instead. Otherwise the peer is offered a snapshot file, to fetch in pieces.
@@ -360,9 +365,9 @@ impl Snapshots {
         }
     }
 
-    /// Answers a client that wants a backup of at least the log before position `below`. Starts to write a snapshot for
-    /// the backup if necessary. The protocol is not told of that snapshot, so a backup does not cause the log to be
-    /// trimmed.
+    /// Answers a client that wants a backup that covers at least the log entries before position `below`. Starts to
+    /// write a snapshot for the backup if necessary. The protocol is not told of that snapshot, so a backup does not
+    /// cause the log to be trimmed.
     fn back_up(&mut self, below: Instance, view: View<'_>) -> Option<Transfer> {
         let leader = view.leader()?;
         let end = view.end();

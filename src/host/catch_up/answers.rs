@@ -1,10 +1,13 @@
-//! Sends a lagging leader the next answers before it has asked for them, if they go by QUIC.
+//! Sends log entries to a lagging peer before it has asked for them, if the peer is reached over QUIC.
 //!
-//! The last page of an answer says what is left, so the host knows what the peer will ask for next. It triggers
-//! [`SendAhead`](crate::paxos::Timer::SendAhead) for that, and drops the request when it comes, which then only shows
-//! that an answer has arrived.
+//! The peer requests a range of the log with a `CatchUp` message. The **answer** is a few **pages**: `Chosen` messages,
+//! each with consecutive entries. If the answer covers only part of the range, its last page says what is left. So the
+//! sender knows the peer's next request, and fires the timer [`SendAhead`](crate::paxos::Timer::SendAhead) to make the
+//! protocol answer it in advance. When that request arrives, it is dropped. It serves only as a sign that an earlier
+//! answer has reached the peer.
 //!
-//! A peer that repeats a request has missed something. Its series begins anew, with one answer.
+//! The successive answers to one peer form a **series**. A peer that repeats a request has missed something, so its
+//! series starts again, with only one answer in flight.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -25,26 +28,27 @@ pub struct Answers {
     series: BTreeMap<LeaderId, Series>,
 }
 
-/// What was sent to one peer, of the instances before `until`.
+/// The progress of sending one peer the log entries before position `until`.
 #[derive(Debug)]
 struct Series {
     until: Instance,
-    /// The first instance of each answer that was sent, and that the peer has not asked for yet.
+    /// The first log position of each answer that was sent in advance, and that the peer has not asked for yet.
     ahead: VecDeque<Instance>,
-    /// The first instance of the next answer; `None` if the last answer has not said that more is left.
+    /// The first log position of the next answer; `None` unless the latest answer has said that more is left.
     next: Option<Instance>,
     read_ahead: ReadAhead,
 }
 
 impl Series {
     fn has_room(&self, now: Instant) -> bool {
-        // The answer that the peer has last asked for is under way too.
+        // Add 1 for the answer to the peer's latest request, which is in flight too but is not in `ahead`.
         self.next.is_some() && self.ahead.len() + 1 < self.read_ahead.parts(now)
     }
 }
 
 impl Answers {
-    /// Notes a received message. Returns true if it is a request whose answer is already sent.
+    /// Updates the peer's series if `message` is a request for log entries. Returns true if the request was answered in
+    /// advance, so that the caller must drop it.
     #[inline]
     pub fn is_answered(&mut self, peer: Id, message: &Message, now: Instant) -> bool {
         let &Message::CatchUp { from, .. } = message.parts().1 else { return false };
@@ -62,7 +66,8 @@ impl Answers {
         is_sent
     }
 
-    /// Notes the pages that say that more is left.
+    /// Looks through outgoing messages for pages that say that more is left, and records where the next answer to each
+    /// such peer begins.
     #[inline]
     pub fn on_sending(&mut self, messages: &[(Id, Message)], underway: &Underway) {
         for (peer, message) in messages {
@@ -87,8 +92,8 @@ impl Answers {
         self.series.values().any(|series| series.has_room(now)).then_some(now)
     }
 
-    /// Returns a peer that has room for its next answer, and what it will ask for. That peer is not returned again until
-    /// [`on_sending`](Self::on_sending) has seen the answer.
+    /// Returns a peer that may have one more answer in flight, and the range of the log that it will request next. That
+    /// peer is not returned again until [`on_sending`](Self::on_sending) has seen the answer for that range.
     pub fn next_request(&mut self, now: Instant) -> Option<(LeaderId, Range<Instance>)> {
         let (peer, series) = self.series.iter_mut().find(|(_, it)| it.has_room(now))?;
         let from = series.next.take()?;

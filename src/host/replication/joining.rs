@@ -8,8 +8,8 @@ use crate::bounded::{BoundedQueue, Measure};
 use crate::env::buggify::{Buggify, Limit, Site};
 use crate::paxos::{Batch, Block};
 
-/// The maximum size of a merged batch, in bytes. It is about the size of the largest batch of new
-/// commands that a primary sends to another machine.
+/// The maximum size of a merged batch, in bytes. It is about the size of the largest batch of new commands that the
+/// primary (Raft's leader) sends to another machine.
 const MAX_JOINED_BYTES: Limit = Limit::new(8 << 10, Site::ShortJoins, 256);
 
 /// A queue of delayed batches of log entries, with a limit on the total size of the entries.

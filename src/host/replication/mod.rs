@@ -11,8 +11,11 @@
 //! | [`joining`] | merges small batches that were delayed together |
 //! | [`shared`] | the state that the leader and the acceptor of one member share |
 //!
-//! An **announcement** is a `Chosen` message, by which the primary tells a follower what has been
-//! chosen. Announcements are delayed and sent in bulk, except to followers that serve reads.
+//! A member (one server) may run two roles. Its **acceptor** stores proposed entries, and acknowledges them with a
+//! **vote**. Its **leader** learns and applies the log, either as the **primary** (Raft's leader) or as a follower.
+//!
+//! An **announcement** is a `Chosen` message, by which the primary tells a follower which entries are committed.
+//! Announcements are delayed and sent in bulk, except to followers that serve reads.
 
 mod joining;
 pub mod references;
@@ -42,7 +45,8 @@ use crate::wire::reference::Reference;
 const NEXT_PAGE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// For this long after a follower has forwarded a read, the primary tells that follower of committed entries without
-/// delay. A follower whose application reads its state directly forwards a read more often than this.
+/// delay. If an application reads a follower's state directly, that follower keeps forwarding reads, often enough that
+/// this time does not run out.
 const WATCH_TIME: Duration = Duration::from_millis(1500);
 
 /// The service that saves replication traffic. It delays outgoing messages, and strips them of log entries that the
@@ -81,8 +85,8 @@ impl Replication {
         self.thrift.deadline()
     }
 
-    /// Inspects an incoming message before the protocol handles it. May rewrite a `Trimmed` message, so that the
-    /// acceptor deletes less of its log.
+    /// Inspects an incoming message before the protocol handles it. May rewrite a `Trimmed` message, which tells an
+    /// acceptor to delete old log entries, so that the acceptor deletes fewer.
     ///
     /// Returns false if the caller must drop any `CatchUp` (a request for missing log entries) that the message causes.
     /// A lagging member repeats its `CatchUp` at each heartbeat, in case the answer was lost. While answers keep
@@ -155,7 +159,8 @@ impl Replication {
     /// delays the messages that can wait, and adds the delayed messages that are now due.
     ///
     /// Also drops duplicate requests for missing entries (`CatchUp`). While a member waits for a slow disk, heartbeats
-    /// queue up, and each causes the same request. Each answer would give the disk more to save.
+    /// queue up, and each causes the same request. The answer to each duplicate would give the slow disk still more to
+    /// save.
     pub fn route(&mut self, underway: &Underway, view: View<'_>, out: &mut Outbox) {
         self.follow_epoch(view, out);
         if let Some(leader) = view.leader() {
@@ -173,7 +178,8 @@ impl Replication {
             match message.parts().1 {
                 Message::CatchUp { from, .. } => return catch_ups.insert((*to, *from)),
                 Message::Heartbeat { .. } | Message::Handover { .. } => is_urgent = true,
-                // The follower has asked for entries whose announcement only waits for its acceptor's vote.
+                // Drop this answer to a follower's request, because a delayed announcement covers its first entry.
+                // That announcement only waits for the vote of the acceptor in the follower's member.
                 Message::Chosen { first, .. }
                     if underway.is_by_quic(*to) && self.references.is_waiting(*to, *first) =>
                 {
@@ -219,8 +225,9 @@ impl Replication {
         }
     }
 
-    /// Puts the delayed commit notifications (`Chosen`) that are due into the outbox. If `is_urgent` is true, all of
-    /// them are due, except for those whose entries are still coming to the acceptor of the follower's member.
+    /// Puts the delayed announcements (`Chosen`) that are due into the outbox. If `is_urgent` is true, all of them are
+    /// due, with one exception: an announcement still waits while its entries are in flight to the acceptor in the
+    /// follower's member, as `is_coming` reports.
     fn announce(
         &mut self,
         is_urgent: bool,

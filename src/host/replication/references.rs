@@ -1,5 +1,9 @@
 //! Leaves the decrees (log entries) out of a message if the receiving member already has them.
 //!
+//! A member (one server) may run two roles. Its **acceptor** stores proposed entries (`Accept`), and acknowledges them
+//! with a **vote** (`Accepted`). Its **leader** learns which entries are committed (`Chosen`), and is either the
+//! **primary** (Raft's leader) or a follower.
+//!
 //! A ballot (Raft's term) proposes only one decree at each instance (log position). So an epoch (membership version), a
 //! ballot and a range of instances identify the decrees. These three values, called a **reference**, are sent instead.
 //! The receiver looks the decrees up, and rebuilds exactly the original message. If the receiver lacks the decrees, the
@@ -36,8 +40,9 @@ use crate::wire::reference::Reference;
 /// wake up less often. The collected entries also go out with each heartbeat.
 const ANNOUNCE_AT_BYTES: Limit = Limit::new(128 << 10, Site::EarlyAnnouncements, 128);
 
-/// The maximum size of the committed entries that the primary holds back from one follower, in bytes. The primary waits
-/// until the acceptor in the follower's member has stored the entries. Sending their positions is then enough.
+/// The maximum size of the committed entries that the primary holds back from one follower, in bytes. The primary holds
+/// entries back until the acceptor in the follower's member has stored them, because it then needs to send only their
+/// positions.
 const MAX_WAITING_BYTES: Limit = Limit::new(4 << 20, Site::EarlyAnnouncements, 512);
 
 /// The maximum size of a member's cache of [`Proposals`], in bytes. The cached log entries are not copies: they share
@@ -48,8 +53,8 @@ const MAX_PROPOSED_BYTES: Limit =
 /// The primary remembers which log positions each acceptor has acknowledged, as at most this many ranges.
 const MAX_VOTE_RANGES: Limit = Limit::new(32, Site::OneVoteRange, 1);
 
-/// A cache of the log entries that were last proposed under the highest ballot (Raft's term) that a member has seen.
-/// The member uses the cache to rebuild messages that carry only the positions of their entries.
+/// A cache of the most recent log entries proposed under the highest ballot (Raft's term) that a member has seen. The
+/// member uses the cache to rebuild messages that carry only the positions of their entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Proposals {
     /// The epoch (membership version) and the ballot (Raft's term) that all cached proposals have.
@@ -127,7 +132,8 @@ pub struct References {
     buggify: Buggify,
 }
 
-/// What the primary tracks for each follower, to tell it with few bytes which log entries are committed.
+/// What the primary tracks for each follower, so that it needs few bytes to tell the follower which entries are
+/// committed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Follower {
     id: Id,
@@ -182,8 +188,8 @@ impl References {
         Ok(())
     }
 
-    /// Records that the acceptor `from` has stored a range of log entries. The follower that runs in the same member
-    /// can look them up locally, so it need not be sent them again.
+    /// Records that the acceptor `from` has stored a range of log entries. The follower in the same member can look
+    /// these entries up locally, so the primary need not send them again.
     fn on_votes(&mut self, from: Party, votes: &Reference) {
         if votes.epoch != self.epoch {
             return;
@@ -298,8 +304,9 @@ impl References {
     }
 
     /// Removes and returns the delayed commit notifications (`Chosen`) that must be sent now. A follower for which
-    /// `is_urgent` is true gets all of its notifications, up to the first batch that `is_coming` to its acceptor:
-    /// sending that in full would take the link a second time.
+    /// `is_urgent` is true gets all of its notifications, but only up to the first batch for which `is_coming` is true.
+    /// Such a batch is still in flight to the acceptor in the follower's member. Its notification would have to contain
+    /// the entries, so they would cross the same link twice.
     ///
     /// Each item has the follower, the full message, and maybe a short form to send instead. The short form has only
     /// the positions of the log entries. It is present if the follower's member already has the entries.
@@ -336,9 +343,11 @@ impl References {
 }
 
 impl Follower {
-    /// Removes the oldest batch that is queued for this follower, unless the acceptor in the follower's member may
-    /// still acknowledge that batch. Does not wait for the acceptor if the queue is over its limit. If `sends_all` is
-    /// true, waits only for a batch that is still coming to the acceptor.
+    /// Removes and returns the oldest batch that is queued for this follower. Returns `None` instead while the acceptor
+    /// in the follower's member may still acknowledge that batch, unless the queue is over its limit.
+    ///
+    /// If `sends_all` is true, waits for the acknowledgement only if the batch is still in flight to the acceptor, as
+    /// `is_coming` reports.
     fn pop_due(
         &mut self,
         epoch: u32,

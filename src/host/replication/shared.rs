@@ -1,4 +1,6 @@
-//! The state that the leader and the acceptor of one member share, although each role has its own host (event loop).
+//! The state that the two roles of one member (server) share, although each role has its own host (event loop). The
+//! **acceptor** stores proposed log entries, each as a **vote**. The **leader** applies the committed entries and takes
+//! snapshots, whether it is the primary (Raft's leader) or a follower.
 //!
 //! A host uses this state to change incoming protocol messages in two ways. It puts the log entries back into messages
 //! that were [sent without them](super::references). And it [lowers trim points](Common::hold_back), which tell an

@@ -1,10 +1,14 @@
 //! Sends new proposals and leadership checks to the fastest quorum at once, and to the other acceptors a moment later,
-//! in bulk. A leadership check, called a **poll** in the code, is a `Confirm` message. With it, the primary makes sure
+//! in bulk.
+//!
+//! The **primary** (Raft's leader) proposes log entries under its **ballot** (Raft's term), and the **acceptors** store
+//! them. A leadership check, called a **poll** in the code, is a `Confirm` message. With it, the primary makes sure
 //! that it still leads before it answers reads.
 //!
 //! A command needs only a quorum. Each further acceptor would cost a datagram, a thread wake-up and an fsync for every
 //! batch. If an acceptor of the quorum is late, the delayed messages are sent at once, and the quorum is chosen again.
-//! So a slow or dead acceptor of another member costs a few milliseconds, once.
+//! So if an acceptor in another member (server) becomes slow or dies, commands are held up only once, by a few
+//! milliseconds.
 //!
 //! To the protocol, this looks like a network that delays messages, and that loses a leadership check if a later check
 //! replaces it.
@@ -25,8 +29,8 @@ const MAX_DELAY: Duration = Duration::from_millis(5);
 /// The maximum size of the proposals that are delayed for one acceptor, in bytes.
 const MAX_BYTES: Limit = Limit::new(64 << 10, Site::EarlyProposals, 256);
 
-/// An acceptor's answer is late after twice its usual response time, but never sooner than this.
-/// A lower value would wake a thread more often to check for late answers.
+/// An acceptor's answer counts as late after twice the acceptor's usual response time, but never before this minimum. A
+/// lower minimum would wake a thread more often to check for late answers.
 const MIN_ANSWER_TIMEOUT: Duration = Duration::from_millis(3);
 
 /// What an acceptor has answered.
@@ -130,8 +134,9 @@ impl Acceptor {
             return;
         }
         let mut measurement = Measurement { sent_at: now, votes: self.proposed, poll: self.polled };
-        // When timing a leadership check, ignore answers to earlier proposals, and the other way round. Such an answer
-        // would end the measurement too soon, and the acceptor would seem faster than it is.
+        // When timing a leadership check, ignore answers to earlier proposals. When timing a proposal, ignore answers
+        // to earlier checks. Such an answer would end the measurement too soon, and the acceptor would seem faster than
+        // it is.
         if is_poll {
             measurement.votes.1 = measurement.votes.1.plus(1);
         } else {
