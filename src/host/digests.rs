@@ -1,16 +1,20 @@
 //! Detects a state machine that is not deterministic, by comparing [digests](crate::StateMachine::digest) (hashes) of
-//! its state. Every leader, whether primary or follower, has a replica of the state machine.
+//! its state on all replicas.
 //!
-//! A mismatch is only reported. The digest is computed by the application's code, and a bug in that code must not stop
-//! the cluster.
+//! Each replica is called a **leader**, even while it only follows. The elected one (Raft's leader) is the **primary**.
+//! A leader's **peers** are the other leaders.
+//!
+//! A mismatch is reported to the operator, but stops nothing. The digest is computed by the application's code, and a
+//! bug in that code must not stop the cluster.
 //!
 //! Two digests can be compared only if they were taken at the same log position. So each **round** goes like this:
 //!
-//! 1. The primary picks the end of its log, and sends its peers all chosen commands before that position.
-//! 2. It asks the peers for a digest at that position. The request usually arrives before any later command, so this
-//!    works under load too. A peer that has already passed the position misses the round.
+//! 1. The primary picks the end of its log as the position, and sends its peers all chosen (committed) commands before
+//!    that position.
+//! 2. It asks the peers for a digest at that position. The request usually arrives before any later command, so even
+//!    under load the peers have not passed the position yet. A peer that has passed it misses the round.
 //! 3. Each leader computes its digest on a background thread, and sends it to all others.
-//! 4. A leader reports a mismatch unless most of the digests, counting its own, are equal to its own.
+//! 4. Each leader reports a mismatch unless its own digest is in the majority among the digests that it has.
 //!
 //! An idle primary keeps asking for the same position. Its peers then resend their digests, and only a peer that has
 //! restarted computes its digest again.
@@ -32,8 +36,8 @@ use crate::status::{HealthState, MachineDigest, Report, RoleFinding, StatusReque
 const INTERVAL: Limit<Duration> =
     Limit::new(Duration::from_secs(2), Site::FrequentDigests, Duration::from_millis(200));
 
-/// After hashing its state, the primary pauses this many times as long as the hashing took. So hashing uses at most
-/// about 1 % of a CPU core.
+/// The primary's pause between two digests, as a multiple of the time that the last digest took to compute. So hashing
+/// uses at most about 1 % of a CPU core.
 const PAUSE_FACTOR: u32 = 100;
 
 /// A digest (a hash of the state machine) that a background thread is computing.
@@ -73,8 +77,8 @@ pub struct Digests {
 impl Digests {
     /// Creates the service for a state machine that has not applied anything yet.
     pub fn new(initial: &AnyStateMachine) -> Self {
-        // Find out now whether an in-memory state machine supports digests. The test clones the state, which is cheap
-        // only while the state is empty.
+        // Find out now whether an in-memory state machine supports digests, by trying to compute one. The attempt
+        // clones the state, which is cheap only while the state is empty.
         let is_on_disk = initial.has_applied().is_some();
         let is_enabled = is_on_disk || initial.digest_job().and_then(|job| job()) != Ok(None);
         Digests { is_enabled, ..Digests::default() }
@@ -90,7 +94,7 @@ impl Digests {
         }
     }
 
-    /// Stores a peer's digest (a hash of its state). Compares the digests unless other peers' are still awaited.
+    /// Stores a peer's digest. Then compares the digests, unless this leader is still waiting for those of other peers.
     pub(super) fn on_digest(&mut self, from: Party, digest: MachineDigest, view: View<'_>) {
         self.peers.insert(from, digest);
         self.forget_former_members(view);
@@ -151,8 +155,8 @@ impl Digests {
         self.mismatch.clone().into_iter().chain(failure)
     }
 
-    /// Asks the peers for hashes of their state at the log position of the primary's own hash. First starts to compute
-    /// a new hash, if the log has grown and `pause_until` has passed.
+    /// Asks the peers for digests at the log position of the primary's latest digest, finished or not. If the log has
+    /// grown and `pause_until` has passed, first starts a new digest at the end of the log.
     fn request_digests(&mut self, view: View<'_>, out: &mut Outbox) {
         if view.other_leaders().next().is_none() {
             self.mismatch = None;
@@ -177,7 +181,8 @@ impl Digests {
     }
 
     /// Starts to hash the current state on a background thread. Does nothing while an earlier hash is being computed.
-    /// Also does nothing while a state machine on disk is ahead of the log, as it can be after a restart.
+    /// Also does nothing while a state machine on disk already contains commands beyond the end of this leader's log,
+    /// as it can after a restart.
     fn start_job(&mut self, view: View<'_>) {
         let Some(leader) = view.leader() else { return };
         let machine = leader.executor().machine();
@@ -208,8 +213,9 @@ impl Digests {
         self.pause_until = Some(view.now + took * PAUSE_FACTOR);
         match digest {
             Ok(Some(digest)) => {
-                // Compare the previous digest before it is replaced. If a peer is down, each digest might otherwise be
-                // replaced before its deadline, and none would ever be compared.
+                // Run the comparison for this leader's previous digest before the new one replaces it. While a peer is
+                // down, each comparison waits for its deadline. A new digest might always come first, and then none
+                // would ever be compared.
                 self.compare(view);
                 self.own = Some(MachineDigest { at, digest });
                 self.failure = None;

@@ -1,5 +1,8 @@
-//! Detects that a command has made the state machine panic on some leaders but not on others, and takes the diverged
-//! leader out of service. Every leader, whether primary or follower, has a replica of the state machine.
+//! Detects that a command has made the state machine panic on some replicas but not on others, and takes the diverged
+//! replica out of service.
+//!
+//! Each replica of the state machine is called a **leader**, even while it only follows. The elected one (Raft's
+//! leader) is the **primary**. A leader's **peers** are the other leaders.
 //!
 //! A command that panics is skipped: it has no effect. That is harmless if it panics everywhere. But a panic may have a
 //! local cause, such as a full disk, and then one replica lacks a command that the others have applied. So leaders send
@@ -8,16 +11,17 @@
 //! - A new panic is **unresolved** until the peers have reported what they did with the command, or until [`TIMEOUT`]
 //!   has passed. Meanwhile the leader holds back its replies and its snapshots. The primary waits longer for a slow
 //!   peer that is about to reach the command.
-//! - A panic is **confirmed** if it is resolved without an objection, and a majority of the leaders has panicked too.
-//!   Learners do not count. Leaders keep the confirmed panics on disk, and skip these commands after a restart, even if
-//!   they would not panic again. The file and the reports call these panics "final".
+//! - A panic is **confirmed** if, when that wait ends, no peer has reported that it applied the command, and the
+//!   command has panicked on a majority of the leaders. Learners (leaders that cannot be elected) do not count for the
+//!   majority. Leaders record the confirmed panics in a file, and skip these commands after a restart, even if they
+//!   would not panic again. The file and the reports call a confirmed panic "final".
 //! - If two leaders have treated a command differently, one of them has **diverged**. The first such command decides
-//!   which one. Normally it is the one that has panicked, because the other may have told a client that the command is
-//!   done. But if the panic is confirmed, a client may have been told of the panic, so the one that has applied the
-//!   command has diverged.
+//!   which one. Normally the leader that has panicked counts as diverged, because the other may have told a client that
+//!   the command is done. But if the panic is confirmed, a client may have been told of the panic, so the leader that
+//!   has applied the command counts as diverged.
 //!
 //! A diverged leader serves nobody until it has been restarted, and has replayed the log with the same results as its
-//! peers. This service only delays and drops messages, as a network may, so it cannot make Paxos unsafe.
+//! peers. This module only delays and drops messages, as a network may, so it cannot make Paxos unsafe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -59,8 +63,9 @@ struct Panic {
     /// The deadline for the peers to report whether the same command has panicked for them; `None` once this leader has
     /// stopped waiting.
     deadline: Option<Instant>,
-    /// True if the panic happened while the log was replayed after a restart. Such a panic never makes the cluster skip
-    /// the command for good: the command may have succeeded before the restart, and a client may have been told so.
+    /// True if the panic happened while the log was replayed after a restart. This leader never confirms such a panic,
+    /// because every leader would then have to skip the command. But the command may have succeeded before the restart,
+    /// and a client may have been told so.
     is_in_replay: bool,
 }
 
@@ -92,8 +97,8 @@ struct DelayedReply {
 #[derive(Debug, Default)]
 struct PeerReports {
     latest: BTreeMap<Party, Panics>,
-    /// The peers that did not report in time, each with the position of the panic. This leader does not wait for them
-    /// again until they report.
+    /// The peers that did not report in time, each with the log position of the panic that it failed to report on. This
+    /// leader does not wait for such a peer again until the peer sends a report.
     overdue: BTreeMap<Party, Instance>,
 }
 
@@ -156,8 +161,8 @@ pub struct Divergence {
     last_request: Option<Instant>,
     /// When to compare this leader's panics with the peers' again. `None` means at once.
     next_check: Option<Instant>,
-    /// The next log position, not yet executed here, whose command has panicked on a majority. If this leader executes
-    /// that command without a panic, its state has diverged.
+    /// The log position of the first confirmed panic whose command this leader has not executed yet. If this leader
+    /// executes that command without a panic, its state has diverged.
     next_confirmed: Option<Instance>,
     /// The state machine's total number of panics when they were last compared with the peers'. A change of the number
     /// triggers a new comparison.
@@ -367,8 +372,8 @@ impl Divergence {
         self.next_confirmed = self.confirmed.range(local.end..).next().copied();
     }
 
-    /// Returns the log position at which this leader diverged before its restart, if the current state is still
-    /// affected. Otherwise forgets that position once the replay of the log has passed it.
+    /// Checks whether a divergence from before the restart still affects the current state, and returns its log
+    /// position if so. If not, forgets the divergence once the replay of the log has passed its position.
     fn recheck_old_divergence(&mut self, local: &Local<'_>) -> Option<Instance> {
         if let Some(at) = self.taints(local.skipped) {
             return Some(at);
@@ -380,8 +385,8 @@ impl Divergence {
         None
     }
 
-    /// Returns the first log position at which this leader has diverged from its peers. There, either a command has
-    /// panicked here but succeeded on a peer, or a command has succeeded here but panicked on a majority.
+    /// Returns the first log position at which this leader has diverged from its peers. The command at that position
+    /// has either panicked here but succeeded on a peer, or succeeded here but panicked on a majority.
     fn find_divergence(&self, local: &Local<'_>) -> Option<Instance> {
         let reports = self.reports.latest.values().filter(|report| !report.differs);
         let wrongly_skipped = reports
@@ -396,8 +401,8 @@ impl Divergence {
         wrongly_skipped.chain(wrongly_applied).min()
     }
 
-    /// Stops waiting for the peers' reports on a local panic once they are complete or overdue. If a majority has
-    /// panicked on the same command, records that every leader must skip the command.
+    /// Stops waiting for the peers' reports on a local panic once all have arrived or the deadline has passed. If the
+    /// same command has panicked on a majority, records that every leader must skip the command.
     fn resolve_panics(&mut self, local: &Local<'_>, now: Instant) {
         let mut newly_confirmed = Vec::new();
         for (&at, panic) in &mut self.panics {
@@ -432,7 +437,8 @@ impl Divergence {
     }
 
     /// Schedules the next comparison of panics, and returns true if the peers must be asked for their panics now.
-    /// `unresolved_before` is the first local panic that awaited the peers' answers before the current comparison.
+    /// `unresolved_before` is the position of the first unresolved panic, as it was before the comparison that has just
+    /// run.
     fn schedule_requests(&mut self, unresolved_before: Option<Instance>, now: Instant) -> bool {
         let unresolved = self.first_unresolved();
         let interval = if unresolved.is_some() { URGENT_INTERVAL } else { IDLE_INTERVAL };
@@ -475,8 +481,8 @@ impl Divergence {
         !report.differs && (is_before_last_panic || lacks_last_confirmed)
     }
 
-    /// Returns the message that tells a peer which commands have panicked here; `None` until this leader is admitted to
-    /// the protocol.
+    /// Returns the message that tells a peer which commands have panicked here. Returns `None` until this leader is
+    /// admitted: after each start, other members must first confirm that its journal is up to date.
     pub(super) fn report(&self, view: View<'_>) -> Option<Report> {
         if !view.is_admitted {
             return None;
@@ -498,10 +504,11 @@ impl Divergence {
         self.next_check = None;
     }
 
-    /// Gives a peer with a slow state machine more time for the panics that it will soon reach.
+    /// Handles a peer's report of how far it has applied the log. Extends the deadline of each unresolved panic whose
+    /// command the peer will reach soon.
     ///
-    /// Under load, such a peer is always about a second behind, so it would miss each deadline. A peer that is far
-    /// behind gets no more time, because no client is answered meanwhile.
+    /// Under load, a peer with a slow state machine is always about a second behind, so it would otherwise miss every
+    /// deadline. A peer that is far behind gets no extension, because this leader answers no client while it waits.
     pub(super) fn on_backlog(&mut self, from: Party, backlog: BacklogReport, view: View<'_>) {
         if !is_far_from(backlog, view.end()) {
             self.reports.overdue.remove(&from);
@@ -588,7 +595,8 @@ impl Divergence {
     }
 
     /// Returns true if `input` must be dropped because this leader's state has diverged from its peers'. Such a leader
-    /// must not become primary. It also takes no more log entries once its log has reached the memory limit.
+    /// must not become primary. It also accepts no more log entries once its log, which it can no longer trim, has
+    /// reached the memory limit.
     #[inline]
     pub(super) fn ignores(&self, input: &Input<'_>, view: View<'_>) -> bool {
         if self.diverged_at.is_none() {

@@ -1,4 +1,5 @@
-//! Lets an application that embeds a member publish its own health and metrics together with those of the member.
+//! Lets an application that embeds a member (one node of the cluster) publish its own health and metrics together with
+//! those of the member.
 //!
 //! A **finding** is a named statement about health, such as "backlog: over 10,000 jobs wait". This module only stores
 //! the findings and metrics. The member reads them when it reports its status or serves its metrics.
@@ -88,9 +89,10 @@ pub struct MetricError {
 impl Reporter {
     /// Reports a health finding until it is [cleared](Self::clear). Replaces any earlier finding with the same name.
     ///
-    /// `state` is the health of the cluster that results from the finding. A finding whose state is healthy is shown,
-    /// but not logged. `words` should say what is wrong and what to do about it. The text is cut after 1,000 bytes, and
-    /// anybody who can reach the member's web page can read it. A member reports only the 16 most severe findings.
+    /// `state` says how severe the finding is: it is the health that the cluster has because of the finding. If `state`
+    /// is healthy, the finding is shown, but not logged. `words` should say what is wrong and what to do about it. The
+    /// text is cut after 1,000 bytes, and anybody who can reach the member's web page can read it. A member reports
+    /// only the 16 most severe findings.
     pub fn raise(&self, name: &'static str, state: HealthState, words: impl Display) {
         let finding = RoleFinding::new(topic::APPLICATION, name, state, words.to_string());
         self.lock().findings.insert(name, finding);
@@ -142,8 +144,8 @@ impl Reporter {
 
         let metrics = &mut self.lock().metrics;
         let key = (name, labels.clone());
-        // All series with one name are adjacent in the map, and are all counters or all gauges. So check only the
-        // first.
+        // A gauge and a counter must not share a name. All series with one name are adjacent in the map and have the
+        // same kind, so it is enough to check the first.
         let first = metrics.range((name, Labels::new())..).next().map(|(_, series)| series);
         if first.is_some_and(|other| other.name == name && other.is_counter != is_counter) {
             return Err(refuse("a gauge and a counter cannot share a name"));

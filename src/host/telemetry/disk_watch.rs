@@ -1,9 +1,9 @@
 //! Warns the operator when this member's disk is too slow for the election timeout.
 //!
-//! While a role syncs its journal, it neither sends nor receives. Normally the election timeout is
-//! longer than a sync, so followers do not notice. If it is not, a healthy primary stays in place
-//! only because the leaders [extend their timeouts](DiskLatency::extension), which also delays
-//! failover.
+//! While a role (the member's leader or acceptor) syncs its journal to disk, it neither sends nor receives. Normally a
+//! sync is shorter than the election timeout, so followers do not notice the pause. With longer syncs, they would
+//! depose a healthy primary (Raft's leader). To prevent that, they [extend their timeouts](DiskLatency::extension),
+//! which also delays failover.
 
 use std::time::{Duration, Instant};
 
@@ -14,8 +14,8 @@ use crate::status::SlowDisk;
 /// Detects when this member's disk syncs take as long as the election timeout, and when they recover.
 #[derive(Debug)]
 pub(super) struct DiskWatch {
-    /// The disk counts as slow if its syncs take at least this long, which is the shortest election timeout. With
-    /// `None`, the disk never counts as slow.
+    /// The shortest election timeout. The disk counts as slow if its syncs take at least this long. With `None`, the
+    /// disk never counts as slow.
     limit: Option<Duration>,
     /// The time at which the disk became slow; `None` if it is fast enough.
     slow_since: Option<Instant>,
@@ -60,7 +60,7 @@ impl DiskWatch {
     /// Returns the disk's latency and how long it has been slow, for the status. Returns `None` if
     /// the disk is fast enough.
     pub(super) fn slow_disk(&self, latency: &DiskLatency, now: Instant) -> Option<SlowDisk> {
-        // Check the latency too, because `slow_since` is updated only after a sync. The latency can also fall without a
+        // `slow_since` alone may be out of date: it is updated only after a sync, but the latency also falls without a
         // sync, when old measurements expire.
         if latency.own() < self.limit? {
             return None;

@@ -1,7 +1,7 @@
 //! Warns the operator about lost network traffic, and says what to do about it.
 //!
-//! Two kinds of loss are visible to a role: datagrams that the operating system dropped at the
-//! socket, and large messages of which only some fragments arrived.
+//! A member can see two kinds of loss: datagrams that the operating system dropped at the socket, and large messages of
+//! which only some fragments arrived.
 
 use std::time::{Duration, Instant};
 
@@ -10,8 +10,8 @@ use crate::net::udp::Network;
 /// The interval between two warnings about lost datagrams.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Messages with missing fragments cause a warning only if there are at least this many in one [`REPORT_INTERVAL`]. Any
-/// network loses a few datagrams.
+/// The number of messages with missing fragments in one [`REPORT_INTERVAL`] that causes a warning. Fewer are normal,
+/// because any network loses a few datagrams.
 const MIN_INCOMPLETE: u64 = 10;
 
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! Writes a role's health problems to the log, without repeating them at every check.
+//! Logs the health problems of a role (a member's leader or acceptor), without repeating them at every check.
 //!
 //! A **finding** is one result of a health check, such as "has heard of no primary". It is logged
 //! when it appears, when its severity changes, every few minutes while it lasts, and when it ends.
@@ -32,8 +32,8 @@ impl FindingLog {
     /// Compares the role's current health problems (`findings`) with those logged before. Logs each problem that is
     /// new, has ended, has changed in severity, or is due for a reminder.
     pub(super) fn update(&mut self, role: &str, findings: &[RoleFinding], now: Instant) {
-        // Skip the problem that the role is still waiting to take part in Paxos. `Admission` already logs that wait, so
-        // it would appear twice.
+        // Skip the finding that the role is still waiting to be admitted to Paxos after its start. `Admission` already
+        // logs that wait, so it would appear twice.
         let is_logged_here = |finding: &&RoleFinding| {
             finding.state > HealthState::Healthy && finding.about != topic::WAITS
         };

@@ -1,8 +1,8 @@
-//! Counts and times what a role does, for the metrics.
+//! Counts and times what a role (a member's leader or acceptor) does, for the metrics.
 //!
-//! The host regularly stores a [`Reading`], a copy of all values, in a slot from which another
-//! thread serves the metrics. That thread never waits for the host, so the metrics still work while
-//! the role hangs, and can show that it does.
+//! The role's event loop, the host, regularly stores a [`Reading`], a copy of all values, in a shared slot. Another
+//! thread serves the metrics from that slot, and never waits for the host. So the metrics are still served while the
+//! role hangs, and can reveal the hang.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -26,8 +26,8 @@ pub struct Reading {
     pub takes_part: bool,
     pub role: RoleStatus,
     pub noticed: Noticed,
-    /// The name of each member with an acceptor, and whether that acceptor answers. The flag is false
-    /// only if this leader has been waiting too long for an answer.
+    /// For each acceptor, the name of its member, and whether the acceptor answers. The flag is false only if this
+    /// leader has been waiting too long for an answer.
     pub peers: Vec<(String, bool)>,
     pub epoch: u32,
     /// The protocol version that the cluster uses now, and the newest one that this program supports.
@@ -95,8 +95,8 @@ pub(super) struct Meter {
     ballot: Ballot,
     /// The batches that this leader has proposed under `ballot` and not yet applied, oldest first.
     open: VecDeque<OpenBatch>,
-    /// The log position after the last proposed batch. An `Accept` that begins before this position is a resend, or a
-    /// copy for another acceptor, so its latency is not measured again.
+    /// The log position after the last proposed batch. An `Accept` (the message that proposes a batch) that begins
+    /// before this position is a resend, or a copy for another acceptor. So it starts no new measurement.
     proposed: Instance,
 }
 
@@ -110,8 +110,8 @@ struct OpenBatch {
 }
 
 impl Meter {
-    /// Checks that each batch whose latency is being measured is listed once, is not applied yet, and is within the
-    /// limit on proposals in flight. So the list cannot grow without bound.
+    /// Checks that the list `open` cannot grow without bound: each batch in it must be listed once, must not be applied
+    /// yet, and must be within the limit on proposals in flight.
     pub(super) fn invariants(&self, view: View<'_>) -> Invariants {
         let window = view.setup.map_or(u64::MAX, |setup| setup.limits.window);
         let ends = || self.open.iter().map(|batch| batch.end);

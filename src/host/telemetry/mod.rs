@@ -1,4 +1,7 @@
-//! Observes a leader or an acceptor, for the log, `synod status` and the metrics. It never influences the protocol.
+//! Observes one role of a member, for the log, `synod status` and the metrics. It never influences the protocol.
+//!
+//! A **role** is a leader or an acceptor. A **leader** has a replica of the state machine, and need not be the elected
+//! one (the primary). An **acceptor** votes on log entries.
 
 mod disk_watch;
 mod drops;
@@ -138,8 +141,9 @@ impl Telemetry {
         self.checks_at <= now
     }
 
-    /// Checks whether this role is stuck, and logs any problems together with those in `of_services`. `transfer` is the
-    /// number of bytes done so far, if a snapshot is being fetched or restored.
+    /// Checks whether this role is stuck, and logs any problems. Also logs the problems in `of_services`, which other
+    /// parts of the host have found. `transfer` is the number of bytes done so far, if a snapshot is being fetched or
+    /// restored.
     pub(super) fn check_progress(
         &mut self,
         transfer: Option<u64>,
@@ -194,8 +198,8 @@ impl Telemetry {
         self.last_reading.is_some() && self.reads_at <= now
     }
 
-    /// Publishes the current values of the metrics. Skips the update rather than wait if another thread is reading
-    /// them.
+    /// Publishes the current values of the metrics. If another thread is reading the previous values, skips the update
+    /// instead of waiting.
     pub(super) fn publish_reading(
         &mut self,
         noticed: Noticed,

@@ -1,6 +1,8 @@
-//! Logs what a leader notices about its cluster: elections, silent acceptors, a lost quorum, and catching up.
+//! Logs what a leader notices about its cluster: elections, silent acceptors, a lost quorum, and catching up. While
+//! nothing unusual happens, it logs nothing.
 //!
-//! While nothing unusual happens, it logs nothing.
+//! A **leader** is a replica of the state machine, and is follower, candidate or **primary** (Raft's leader). The
+//! **acceptors** vote in elections and on log entries. A **ballot** is like a Raft term.
 
 use std::time::Instant;
 
@@ -16,12 +18,13 @@ use crate::wire::me::Me;
 /// A follower logs that it is catching up once it is more than this many log entries behind the primary.
 const MAX_LAG: u64 = 1000;
 
-/// A new primary logs which acceptors never answered its election, after its resend timer has fired this many times.
+/// How many times a new primary's resend timer must fire before the primary logs which acceptors did not answer in its
+/// election. That timer repeats unanswered requests.
 const RESENDS_AFTER_ELECTION: u32 = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Monitor {
-    /// The number of the membership from which `names` are taken.
+    /// The version number (epoch) of the membership from which `names` are taken.
     epoch: Option<u32>,
     /// The name of the leader's role, such as "n2/leader".
     me: String,
@@ -34,8 +37,8 @@ pub(super) struct Monitor {
     stance: Option<LoggedStance>,
     /// When this leader last became a candidate.
     campaign_began: Option<Instant>,
-    /// How many more times the resend timer must fire before a new primary logs which acceptors never answered its
-    /// election. It starts at [`RESENDS_AFTER_ELECTION`].
+    /// Counts down from [`RESENDS_AFTER_ELECTION`] each time a new primary's resend timer fires. On reaching zero, the
+    /// primary logs which acceptors did not answer in its election.
     resends_left: u32,
     /// The former primary, if it has asked the other leaders to take over.
     handed_over: Option<LeaderId>,
@@ -74,8 +77,8 @@ impl Monitor {
         monitor
     }
 
-    /// Takes the members' names from `membership`, and resets the logged state of the quorum, if the membership has
-    /// changed.
+    /// Switches to `membership`, if the membership has changed: takes the members' names from it, and forgets that a
+    /// loss of the quorum was logged.
     pub(super) fn follow(&mut self, membership: &Membership) {
         let epoch = membership.epoch.number;
         if self.epoch == Some(epoch) {
@@ -104,7 +107,8 @@ impl Monitor {
         }
     }
 
-    /// Handles the resend timer. Soon after this leader has won an election, logs the acceptors that never answered it.
+    /// Handles the resend timer. Soon after this leader has won an election, logs the acceptors that did not answer in
+    /// that election, and have not answered since.
     pub(super) fn on_resend(&mut self, silence: &Silence, now: Instant) {
         let missing = self.missing_at_election(silence, now);
         if !missing.is_empty() {
@@ -156,8 +160,8 @@ impl Monitor {
                 if highest == Ballot::NONE {
                     format!("{before}follower from now on: {name} is to lead the new epoch")
                 } else if highest.leader != primary {
-                    // This leader has handed over. Its successor is not a candidate yet, so the highest known ballot is
-                    // still this leader's own.
+                    // This leader was primary, and has asked `primary` to take over. That successor is not a candidate
+                    // yet, so the highest known ballot is still this leader's own.
                     format!("{before}has handed over, and sends clients to {name}")
                 } else {
                     let ballot = ballot(highest);
@@ -250,8 +254,8 @@ impl Monitor {
     }
 }
 
-/// Returns the end of a log message that names the acceptors from which several expected messages are missing. They are
-/// a likely reason why there is no primary.
+/// Returns a suffix for the log line that says that no primary is known. The suffix names each acceptor from which
+/// several expected messages are missing, because such acceptors are a likely cause.
 fn suspects_in_words(silence: &Silence) -> String {
     let names: Vec<&str> = silence.suspects().map(|acceptor| acceptor.name.as_str()).collect();
     if names.is_empty() {

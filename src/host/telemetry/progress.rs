@@ -1,11 +1,12 @@
-//! Detects that a role is stuck, and reports it to the operator as a **finding**: a health problem
-//! that appears in the log, the status and the metrics.
+//! Detects that a role is stuck, and reports that to the operator as a **finding**: a health problem that appears in
+//! the log, the status and the metrics.
 //!
-//! A role is stuck if it hears no primary, or if it is behind and does not catch up. A primary is
-//! stuck if none of its proposals is chosen, or if it refuses all writes.
+//! A **role** is an acceptor, which votes, or a leader, which has a replica of the state machine. The elected leader is
+//! the **primary**. A role is stuck if it hears no primary, or if it is behind and does not catch up. A primary is
+//! stuck if none of its proposals is chosen (committed), or if it refuses all writes.
 //!
-//! Each check watches a symptom, such as a log that does not grow, so it also detects causes that
-//! nobody has thought of. A known cause only selects the advice in the message.
+//! Each check watches a symptom, such as a log that does not grow, so it also detects causes that nobody has thought
+//! of. The checks look for known causes only to choose the advice in the message.
 
 use std::time::{Duration, Instant};
 
@@ -17,8 +18,8 @@ use crate::status::{HealthState, RoleFinding, topic};
 /// that is longer.
 const MIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// At most this much of the time between two checks counts as time without progress. Checks run at
-/// least once a second, so a longer gap means that the process was paused.
+/// The longest gap between two checks that counts in full as time without progress. Checks run at least once a second,
+/// so a longer gap means that the process was paused. Such a gap counts as only this long.
 const MAX_GAP: Duration = Duration::from_secs(2);
 
 /// The facts, beyond the Paxos state, that are needed to decide whether a role is stuck.
@@ -52,8 +53,8 @@ pub(super) struct Progress {
     checked_at: Instant,
     /// The inputs of the previous check, to see which of them have changed.
     before: Signs,
-    /// The value of `clock` when the role last heard a heartbeat, was primary itself, or was not yet allowed to take
-    /// part in Paxos.
+    /// The value of `clock` from which the silence of the primary is measured. It is reset by each heartbeat, and also
+    /// while the role is primary itself, or is not yet allowed to take part in Paxos.
     primary_at: Duration,
     catch_up: CatchUp,
     /// The end of the log at the previous check.
@@ -128,7 +129,7 @@ impl Progress {
         let seconds = (self.clock - stuck.since).as_secs();
         let (name, words) = if !self.hears_primary() {
             if trimmed <= end {
-                // Report no lag: its cause is the lack of a primary, which `check_primary` reports.
+                // Do not report the lag. Its cause is that there is no primary, and `check_primary` reports that.
                 return None;
             }
             let words = format!(
@@ -164,8 +165,8 @@ impl Progress {
 
     /// Returns a health problem if this primary gets none of its proposals chosen, although a quorum answers it.
     ///
-    /// Such a primary steps down, and is often elected again. So the measured time continues across
-    /// its terms: a single term may be too short to reach the timeout.
+    /// Such a primary steps down, and is often elected again. Each of its terms may be shorter than the timeout, so the
+    /// measurement continues from one term to the next.
     fn check_decisions(&mut self, signs: Signs, leader: &leader::State) -> Option<RoleFinding> {
         let end = leader.learner().first_unchosen();
         let has_log_grown = self.end != end;
@@ -288,9 +289,13 @@ struct CatchUp {
 }
 
 impl CatchUp {
-    /// Returns `Some` if the role has been behind for at least `timeout` without progress. Any of these is progress:
-    /// the lag shrinks, the role's log reaches an earlier end of the cluster's log, a snapshot transfer advances, or
-    /// the role's log grows again after a standstill.
+    /// Returns `Some` if the role has been behind for at least `timeout` without progress. Each of these counts as
+    /// progress since `baseline`:
+    ///
+    /// - The lag has shrunk.
+    /// - The role's log has reached the position at which the cluster's log ended at `baseline`.
+    /// - A snapshot transfer has advanced.
+    /// - The role's log grows again after a standstill.
     fn check(&mut self, now: Position, timeout: Duration) -> Option<Stuck> {
         if now.lag() == 0 {
             *self = CatchUp::default();

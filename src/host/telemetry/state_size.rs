@@ -1,7 +1,8 @@
 //! Reports how much disk space a state machine on disk uses.
 //!
-//! The size is reported as an informational finding (a line in `synod status`). It is not reported
-//! as the size of the store, because `status` would compare that with the member's memory limit.
+//! The size is reported as a finding (a line in `synod status`) that is only informational. The status also has a field
+//! for the size of the state machine, but that field is meant for memory: `synod status` compares it with the member's
+//! memory limit.
 
 use std::time::{Duration, Instant};
 
