@@ -1,16 +1,21 @@
 //! Shortens a leader's election timeout where the full timeout would only prolong an outage.
 //!
-//! The election timeout is long so that followers do not replace a primary that is merely busy.
-//! This service shortens it in three cases:
+//! A **leader** is a Paxos proposer: a follower, a candidate, or the **primary** (Raft's leader). A **campaign** is a
+//! candidate's attempt to become primary.
+//!
+//! The election timeout is long so that followers do not replace a primary that is merely busy. This service shortens
+//! it in three cases:
 //!
 //! - The leader has just started, so the cluster may have no primary at all.
 //! - The leader has **resigned**: it stepped down as primary or candidate, because the acceptors did not answer in
 //!   time.
 //! - The back-off after failed campaigns has grown too long.
 //!
-//! It lengthens the timeout of a leader with a long [backlog](super::backlog), so that one that can serve at once wins.
+//! The service also lengthens the timeout of a leader with a long [backlog](super::backlog) of commands that it has not
+//! applied yet. The election then goes to another leader, which can serve at once.
 //!
-//! The protocol is safe no matter when a timer expires, so other timeouts do not affect what the models check.
+//! The protocol is safe no matter when a timer expires, so these adjustments do not affect what the model checker
+//! verifies.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -72,9 +77,10 @@ impl Campaigns {
         let is_first = !self.has_started;
         self.has_started = true;
         *order = if self.tries_again_soon(view) {
-            // When stalled members resume, they first read this leader's old heartbeats, and then
-            // wait for a full timeout. So the cluster recovers sooner if this leader retries. That
-            // disturbs nobody: it sends only pre-votes until the acceptors answer again.
+            // This leader has resigned, perhaps because the other members have stalled. When they resume, they first
+            // read its old heartbeats, and then wait a full timeout before they campaign. So the cluster recovers
+            // sooner if this leader retries early. Retrying deposes nobody: until the acceptors answer again, the
+            // leader sends only pre-votes.
             TimerOrder::SetExactly(short)
         } else if is_first && short < start {
             // This member has just started, maybe with the whole cluster. A full timeout would delay the first

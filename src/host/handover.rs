@@ -1,7 +1,9 @@
-//! Lets a primary hand over if it refuses all writes because its own snapshot does not reach the disk.
+//! Lets a primary (Raft's leader) hand over to a follower if it cannot save its snapshot, and so refuses all writes.
 //!
-//! The log would outgrow the memory, so writes wait until the snapshot is saved. A follower with a later snapshot has
-//! a shorter log, and can serve. No other one is asked, so no elections follow if all disks are full.
+//! The log stays in memory until a saved snapshot covers it. So if the log grows too long while a snapshot is being
+//! saved, the primary makes writes wait. A follower that has saved a later snapshot than the primary has a shorter log,
+//! and can serve writes. Only such followers are asked to take over. Otherwise, a cluster whose disks are all full
+//! would hold useless elections.
 
 use std::time::{Duration, Instant};
 
@@ -9,22 +11,24 @@ use super::outbox::{Input, Outbox};
 use super::view::View;
 use crate::paxos::{LeaderId, Timer};
 
-/// The time for which writes may wait for a snapshot that has not failed. A large one takes seconds.
+/// How long writes may wait for a snapshot before the primary hands over. Saving a large snapshot takes seconds. If
+/// saving has failed, the primary hands over at once.
 pub const MAX_WAIT: Duration = Duration::from_secs(10);
 
-/// The time after which the next follower is asked. The last one may be down.
+/// How long the primary waits for a follower to take over before it asks the next one. The follower may be down.
 const INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
 pub struct Handover {
-    /// Since when this primary's writes wait for its snapshot.
+    /// When this primary's writes began to wait for its snapshot; `None` if they are not waiting.
     waits_since: Option<Instant>,
     /// The follower that was asked last, and when.
     asked: Option<(LeaderId, Instant)>,
 }
 
 impl Handover {
-    /// Asks a follower to take over, if it is time for that. `has_failed` says whether the snapshot has failed.
+    /// Asks a follower to take over if writes are waiting for the snapshot, and either they have waited too long or
+    /// saving it has failed. `has_failed` returns true in the second case.
     pub(super) fn poll(
         &mut self,
         has_failed: impl FnOnce() -> bool,

@@ -1,4 +1,4 @@
-//! The message by which two roles (leaders or acceptors) check each other's journals.
+//! The message by which two roles (leaders or acceptors) check each other's journals (write-ahead logs).
 //!
 //! A role cannot tell by itself that its disk was lost, or replaced by an older copy. A handshake tells it what a peer
 //! remembers of its journal. [`admission`](super::admission) sends the handshakes and checks them.

@@ -1,21 +1,24 @@
-//! Speaks for a role whose turn is held up, so that its peers can tell slow from dead.
+//! Sends messages on behalf of a role whose thread is blocked, so that its peers can tell a slow role from a dead one.
 //!
-//! A leader is held up by a long command of its state machine, or by reading a snapshot for somebody, and an acceptor by a
-//! slow disk. Another thread then calls [`KeepAlive::repeat`] at a fixed interval, which sends the role's last **signs of
-//! life** again:
+//! A **role** is a member's leader or its acceptor. A **leader** runs the state machine, and is follower, candidate or
+//! primary (Raft's leader). A leader is held up by a long command of its state machine, or by reading a snapshot that
+//! somebody fetches. An acceptor is held up by a slow disk. Another thread calls [`KeepAlive::repeat`] at a fixed
+//! interval during that time, which sends the role's last **signs of life** again:
 //!
 //! | role | sign of life | what would happen without it |
 //! | --- | --- | --- |
 //! | primary, candidate | its heartbeat or its candidacy | The followers would campaign. |
-//! | slow follower | its [backlog](super::backlog) | The primary would let it fall further behind. |
+//! | slow follower | its [backlog](super::backlog) of unapplied commands | The primary would let it fall further behind. |
 //! | acceptor | that its [disk is slow](super::disk_latency) | A leader could not tell a slow acceptor from a lost one. |
 //!
-//! That thread also answers `synod status` for a leader, with what the leader last knew.
+//! While a leader is held up, the other thread also answers `synod status`, with the status that the leader last
+//! published.
 //!
-//! **Architecture invariant: the keep-alive sends no message of the protocol that the actor has not sent.** It only
-//! repeats, as any network may.
+//! **Architecture invariant: the keep-alive sends no message of the protocol that the actor has not sent.** The actor
+//! is the role's Paxos logic. The keep-alive only duplicates its messages, as any network may.
 //!
-//! A leader's writes to its own disk are not covered, because another leader can serve in place of one whose disk hangs.
+//! The keep-alive sends nothing while a leader writes its journal (write-ahead log), because another leader can serve
+//! in place of one whose disk hangs.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -38,24 +41,27 @@ use crate::wire::datagram::Datagram;
 use crate::wire::me::Me;
 use crate::wire::{Framed, Header, Kind, encode_one, open};
 
-/// A leader that is held up for longer than this hangs. Its keep-alive then falls silent, so a primary is replaced.
+/// A leader that is held up for longer than this counts as hung. Its keep-alive then stops sending, so that the
+/// followers replace a hung primary.
 pub const MAX_BUSY: Duration = Duration::from_secs(10);
 
-/// Shorter work needs no keep-alive, because the role soon speaks for itself.
+/// Work that is shorter than this needs no keep-alive, because the role soon sends its own messages again.
 const MIN_BUSY: Duration = SLICE.saturating_mul(2);
 
-/// The interval of a leader whose heartbeats are rarer. It bounds the wait of `synod status`.
+/// A leader's keep-alive runs once per heartbeat interval, but at least this often. That bounds how long `synod status`
+/// waits for an answer.
 const MAX_LEADER_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The interval of an acceptor. Leaders give it up after several such intervals.
+/// How often an acceptor's keep-alive runs. Leaders stop allowing for the acceptor's slow disk once they have heard
+/// nothing from it for several of these intervals.
 const ACCEPTOR_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The number of questions that are answered in one interval. A flood of them must not delay the signs of life.
+/// The maximum number of status requests answered per interval. A flood of requests must not delay the signs of life.
 const MAX_ANSWERS: usize = 64;
 
 #[derive(Debug, Default)]
 pub struct KeepAlive {
-    /// The time of the first work.
+    /// When the role first began work that could hold it up. `busy_since` counts from this time.
     origin: OnceLock<Instant>,
     /// When the current work began, in nanoseconds since the origin, plus one; 0 if the role is not held up.
     busy_since: AtomicU64,
@@ -65,7 +71,7 @@ pub struct KeepAlive {
 
 #[derive(Debug, Default)]
 struct Published {
-    /// The last sign of life to each peer, as a frame.
+    /// The last sign of life to each peer, encoded and ready to send.
     signs: BTreeMap<Id, Vec<u8>>,
     status: Option<LastStatus>,
 }
@@ -79,7 +85,7 @@ pub(super) struct LastStatus {
     pub(super) versions: Option<Versions>,
 }
 
-/// The side of the host.
+/// The methods that the role's own thread calls.
 impl KeepAlive {
     fn published(&self) -> MutexGuard<'_, Published> {
         self.published.lock().unwrap_or_else(PoisonError::into_inner)
@@ -105,7 +111,7 @@ impl KeepAlive {
     }
 }
 
-/// The side of the other thread.
+/// The methods that other threads call.
 impl KeepAlive {
     /// Returns the interval at which [`repeat`](Self::repeat) must be called for this role.
     pub fn interval(party: Party, heartbeat: Option<Duration>) -> Duration {
@@ -120,7 +126,8 @@ impl KeepAlive {
         self.is_stopping.store(true, Relaxed);
     }
 
-    /// Returns how long the role has been busy, from [`MIN_BUSY`] on. After [`MAX_BUSY`], a leader is hung, not busy.
+    /// Returns how long the role has been busy. Returns `None` if that is less than [`MIN_BUSY`], or if the role is a
+    /// leader that has been busy for [`MAX_BUSY`] and so counts as hung.
     pub fn busy_for(&self, party: Party, now: Instant) -> Option<Duration> {
         let nanos = self.busy_since.load(Relaxed).checked_sub(1)?;
         let busy_for =
@@ -132,13 +139,13 @@ impl KeepAlive {
     /// Sends the role's last signs of life again.
     pub fn repeat(&self, transport: &impl Transport) {
         for (to, frame) in &self.published().signs {
-            // The next interval makes up for a frame that is not sent.
+            // Ignore a failed send: the frame is sent again in the next interval.
             let _ = transport.send(*to, frame);
         }
     }
 
-    /// Returns a function that answers clients' questions about the status, up to [`MAX_ANSWERS`]. It returns false for a
-    /// datagram that the role must handle itself.
+    /// Returns a function that answers up to [`MAX_ANSWERS`] status requests from clients. That function returns false
+    /// for a datagram that the role must handle itself.
     pub fn answerer(
         &self,
         busy_for: Duration,
@@ -172,7 +179,7 @@ impl KeepAlive {
         };
         let header = last.me.header(Party::Client, 0);
         for frame in reports.iter().filter_map(|report| encode_one(header, report).ok()) {
-            // The client asks again.
+            // Ignore a failed send: the client asks again.
             let _ = transport.send(transport.id(datagram.from), &frame);
         }
         true
@@ -195,7 +202,8 @@ impl LastStatus {
             }
             StatusRequest::Versions => Some(vec![Report::Versions(self.versions)]),
             StatusRequest::OF_PROBE => Some(Vec::new()),
-            // Only the role has its history. Without an answer, the client would wait for its timeout.
+            // Only the role's own thread has the log from which to compute a digest. Answer that there is none, or the
+            // client would wait until its timeout.
             StatusRequest::Digest(at) => Some(vec![Report::Digest(at, None)]),
             _ => None,
         }
@@ -212,9 +220,9 @@ pub(super) struct Signs {
 /// What a role tells its peers about itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Claim {
-    /// It campaigns or leads under this ballot, in this epoch.
+    /// The role is candidate or primary in this epoch (the number of the membership), with this ballot (Raft's term).
     Leads(u32, Ballot),
-    /// It is slow, in this epoch.
+    /// The role has a backlog or a slow disk, in this epoch.
     IsSlow(u32),
 }
 

@@ -1,4 +1,6 @@
-//! Tracks how far a member's log is behind the primary's, and whether the member is still replaying its log.
+//! Tracks how far a member's log is behind that of the primary (Raft's leader), and whether the member is still
+//! replaying its log. Here, a **leader** is the part of any member that applies the log, whether it is primary or
+//! follower.
 //!
 //! A restarted member **replays**: it applies commands again that it had applied before the restart. If such a command
 //! makes the state machine panic again, the host must not report the panic as a new one.
@@ -8,8 +10,9 @@ use std::time::{Duration, Instant};
 use crate::env::earlier;
 use crate::paxos::{Instance, Message, Stance, leader};
 
-/// A restarted follower still counts as replaying old commands for this long after it has reached the commit index in
-/// the primary's heartbeat. A new primary's first heartbeat may not cover all the old commands.
+/// A restarted follower still counts as replaying for this long after it has reached the commit index in the primary's
+/// heartbeat. The commit index in a new primary's first heartbeat may be lower than what the follower had applied
+/// before its restart.
 const REPLAY_GRACE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]

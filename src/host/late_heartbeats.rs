@@ -1,7 +1,10 @@
-//! Lets an acceptor repeat the primary's last heartbeat to the followers, while proposals arrive in place of the next.
+//! Lets an acceptor repeat the primary's last heartbeat to the followers, while the next one is stuck behind proposals.
 //!
-//! A burst of large proposals can fill the queue of a slow link at once. The next heartbeat then waits in that queue for
-//! longer than any round trip that was measured, and the followers would depose a primary that is merely sending.
+//! The primary (Raft's leader) sends its heartbeats to the acceptors too, which forward them to the followers. A burst
+//! of large proposals can suddenly fill the queue of a slow link. The next heartbeat then waits in that queue for
+//! longer than any round trip measured so far, and the followers would depose a primary that is merely busy sending. So
+//! an acceptor that still accepts proposals with the ballot (Raft's term) of the last heartbeat forwards that heartbeat
+//! again.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +21,8 @@ const INTERVAL: Duration = Duration::from_millis(50);
 pub struct LateHeartbeats {
     /// The copies of the last heartbeat that the acceptor has forwarded.
     forwarded: Vec<(Id, Message)>,
-    /// The epoch and the ballot of these copies, and when they were last sent.
+    /// The epoch (the number of the membership) and the ballot of the heartbeat in `forwarded`, and when it was last
+    /// sent.
     last: Option<(u32, Ballot, Instant)>,
 }
 

@@ -1,7 +1,9 @@
 //! Lets the leader and the acceptor of one member exchange the protocol's messages without a socket.
 //!
-//! After a change of membership, the same id may belong to a role of another process. So messages bypass the network
-//! only while both roles are admitted by their peers, and know the same epoch (membership version).
+//! The leader and the acceptor are the member's two **roles**. Messages are addressed by a role's id, and after a
+//! change of membership the same id may belong to a role of another process. So messages bypass the network only while
+//! both roles are in the same **epoch** (the number of the membership), and both are **admitted**: their peers have
+//! confirmed that their disks are up to date.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -29,7 +31,7 @@ pub struct Neighbour {
     frames: Vec<Datagram>,
 }
 
-/// Packs a role's id (`party`) and the current epoch (membership version) into one number, which is never 0.
+/// Packs a role's id (`party`) and the current epoch into one number, which is never 0.
 fn identity(party: Party, view: View<'_>) -> u64 {
     let [kind, low, high] = party.encode();
     let epoch = u64::from(view.membership().epoch.number);
@@ -47,7 +49,7 @@ impl Neighbour {
         [first, second]
     }
 
-    /// Publishes the id and the membership version of this role (leader or acceptor) to the member's other role.
+    /// Publishes the id and the epoch of this role to the member's other role.
     pub(super) fn publish_identity(&self, view: View<'_>) {
         let own = if view.is_admitted { identity(view.me.party(), view) } else { 0 };
         if self.own.load(Ordering::Relaxed) != own {

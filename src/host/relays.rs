@@ -1,9 +1,13 @@
 //! Keeps a follower from asking other followers to relay its reads while the primary is merely slow.
 //!
-//! A follower that repeats a [local read](crate::paxos::leader::local_reads) also asks all other followers, in case it is
-//! cut off from the primary. Each of them then asks the primary. If the primary is late because it is overloaded, these
-//! requests multiply its work. Late answers from the primary show that it is slow, and that the link works in both
-//! directions. A single one shows nothing: it also follows an election, or the loss of a datagram.
+//! To serve a [local read](crate::paxos::leader::local_reads), a follower asks the primary (Raft's leader) for the end
+//! of the log, as in Raft's ReadIndex. If the client repeats the read, the follower may be cut off from the primary. So
+//! it also asks all other followers to **relay** the question, and each of them asks the primary. If the primary is
+//! only overloaded, these requests multiply its work.
+//!
+//! An answer from the primary is **late** if the follower has already wanted a relay. Late answers show that the
+//! primary is slow, and that the link works in both directions. It takes two, because a single late answer also occurs
+//! after an election, or after the loss of a datagram.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +21,7 @@ use crate::paxos::{Message, Stance};
 /// Two late answers within this time show that the primary is slow.
 const SLOW_WITHIN: Duration = Duration::from_secs(2);
 
-/// After such an answer, a follower asks for no relay for this long.
+/// Once a late answer has shown that the primary is slow, the follower asks for no relay for this long.
 const PATIENCE: Duration = Duration::from_millis(400);
 
 #[derive(Debug, Default)]

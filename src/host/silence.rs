@@ -1,10 +1,12 @@
-//! Detects acceptors that have stopped answering a leader, for the log, `synod status` and changes of membership.
+//! Detects acceptors that have stopped answering a leader. The result is logged, shown by `synod status`, and checked
+//! before a change of membership. A **leader** is a Paxos proposer, elected or not. The elected one is the **primary**.
 //!
 //! The detector sends nothing. It counts the messages that each acceptor **owes**: an answer to each request of this
 //! leader, and a copy of each heartbeat of the primary, because acceptors forward those. An acceptor is **silent** if
 //! it has owed several messages for a while, and has sent none. One that owes nothing may be quiet for any time.
 //!
-//! Only messages of the protocol count. An acceptor that does not hear this leader still sends it handshakes and gossip.
+//! Only Paxos messages count as answers. Other messages, such as handshakes and gossip, prove nothing: an acceptor
+//! sends them even if it cannot hear this leader.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +18,7 @@ use crate::membership::Membership;
 use crate::membership::party::Party;
 use crate::paxos::{AcceptorId, Invariants, Message, holds};
 
-/// An acceptor counts as silent once this many expected messages are missing, the oldest for [`MIN_SILENCE`].
+/// An acceptor counts as silent once it owes this many messages, and has owed the oldest for [`MIN_SILENCE`].
 const MIN_OWED: u32 = 10;
 const MIN_SILENCE: Duration = Duration::from_secs(2);
 

@@ -6,17 +6,20 @@
 //!
 //! # Terms
 //!
-//! - A **role** is the leader or the acceptor of a member. Each role has its own journal (a write-ahead log), which has
-//!   a random id. The two roles of one member are **siblings**.
+//! - A **role** is the leader (the Paxos proposer, elected or not) or the acceptor of a member. Each role has its own
+//!   journal (a write-ahead log), which has a random id. The two roles of one member are **siblings**.
 //! - An **incarnation** is one run of a role, from its start to its stop. It has a random id of 128 bits.
 //! - A peer **confirms** a journal by reporting that it remembers this journal, in the current incarnation.
 //! - A role is **admitted** once enough peers have confirmed its journal. Until then it sends and handles no message of
 //!   the protocol.
 //! - An **epoch** is the part of the log that one membership decides. The **founders** are the members of epoch 0.
 //!
-//! Each role saves the id and the entry count of every peer's journal ([`Peers`]). A role stops if a peer remembers
-//! another journal for it. It also stops if a peer remembers more entries, from an earlier incarnation, than the
-//! journal had at this start. Entries are then missing, even if the journal has since grown past that number.
+//! Each role saves the id and the entry count of every peer's journal ([`Peers`]). A role stops in two cases:
+//!
+//! - A peer remembers a journal with another id for this role. The role has then lost its disk.
+//! - A peer remembers, from an earlier incarnation, more entries than the journal had when the current incarnation
+//!   began. The role then runs from an older copy. It has lost entries, even if the journal has since grown past that
+//!   count.
 //!
 //! # When a role is admitted
 //!
@@ -25,13 +28,16 @@
 //! - **At its first start**, a role needs confirmations from more than half of the roles of other members. Any two
 //!   majorities overlap. So if the role has run before with another journal, at least one of these peers remembers that
 //!   journal, and objects. The loss goes unnoticed only if each peer in the overlap has lost its disk as well.
-//! - **At a restart**, a role needs confirmations from all roles of some other members. Together with its own member,
-//!   these must have a leader, and as many acceptors as the smaller quorum needs. Waiting for them costs nothing,
-//!   because the cluster could not make progress with fewer. A member that is a quorum by itself waits for nobody.
+//! - **At a restart**, a role needs only a quorum. Its own member counts, and so does each other member whose roles
+//!   have all confirmed. These members must include a leader, and enough acceptors for the phase 1 quorum or the phase
+//!   2 quorum, whichever is smaller. Waiting for them costs nothing, because the cluster could not make progress with
+//!   fewer. A member that is a quorum by itself waits for nobody.
 //!
-//! Siblings are likely to share a disk, so a sibling's confirmation does not count. But one objection is enough to stop
-//! a role, even its sibling's. With `--without`, an operator can exclude members that will never answer. Two majorities
-//! may then no longer overlap.
+//! Siblings are likely to share a disk, and to lose it together, so a sibling's confirmation does not count. But one
+//! objection is enough to stop a role, even an objection from its sibling.
+//!
+//! With `--without`, an operator can exclude members that will never answer. The majorities of two first starts may
+//! then no longer overlap.
 //!
 //! # Each restart adds an entry to the journal
 //!
@@ -39,15 +45,20 @@
 //! until each peer remembers this entry. These peers thus detect any copy from before the restart, even if the role
 //! saves nothing else.
 //!
-//! So once a role is admitted with a copy of its disk, the peers refuse the original. A copy may be out of date for
-//! only one of two siblings. Siblings are therefore admitted together or not at all, so that the original disk stays
-//! valid after a refused start.
+//! The marker also works against the original disk: once a role is admitted with a copy, the peers refuse the original,
+//! which lacks the marker. Now suppose that a copy is up to date for the leader, but not for the acceptor. If the
+//! leader were admitted alone, neither disk could run the member: the peers would refuse the copy's acceptor and the
+//! original's leader. Siblings are therefore admitted together or not at all, so that the original disk stays valid
+//! after a refused start.
 //!
 //! # Changes of membership
 //!
-//! A role ignores handshakes from peers that know another epoch. It forgets the journals that an epoch has replaced.
-//! The membership lists a joining role with the id of its journal, so that role follows the rule for restarts. Only
-//! founders can confirm a founder's first start, because later members may never have seen its lost journal.
+//! - A role ignores a handshake unless the sender is in the same epoch.
+//! - When a new membership removes a peer, or lists it with a new journal, a role forgets that peer's old journal.
+//! - A role that joins later follows the rule for restarts even at its first start. The membership lists the id of its
+//!   journal, so a replaced disk is noticed without a majority.
+//! - Only founders can confirm a founder's first start, because later members may never have seen a journal that it has
+//!   lost.
 //!
 //! # Limits
 //!
@@ -60,11 +71,11 @@
 //! - If a role has sent a handshake with one journal, its peers refuse any other journal for this role, even if the
 //!   role has promised nothing with the first journal. A peer forgets all journals if its file `peers` is deleted while
 //!   the peer is down.
-//! - A member asks nobody if it is the only member of the last epoch on its disk. Only the epoch in its configuration
-//!   file can then show that it has run before, or that the disk is an older copy.
+//! - A member asks no peer if the last epoch on its disk has no other member. It may still have lost its disk, or run
+//!   from an older copy. The only evidence of that is a later epoch in its configuration file.
 //! - Each member trusts the others to tell the truth.
 //!
-//! The handshake is not part of Paxos, and the actors do not notice it.
+//! The handshake is not part of Paxos. The actors, which implement Paxos, never see it.
 
 mod rule;
 
@@ -151,7 +162,7 @@ pub struct Admission {
     /// This member's other role (its acceptor or its leader), if the two must be admitted to the protocol together.
     sibling: Option<Sibling>,
     /// True if this role was in the membership at its start, or earlier. It is false, for example, for the acceptor of
-    /// a learner that has not been promoted yet.
+    /// a learner (a non-voting member) that has not been promoted yet.
     pub(super) was_named: bool,
     /// When to check again whether this member's other role (its acceptor or its leader) is ready to start.
     next_sibling_check: Option<Instant>,
@@ -175,8 +186,8 @@ struct Sibling {
     name: String,
     /// True once enough peers have confirmed that the other role's journal is up to date.
     is_confirmed: Arc<AtomicBool>,
-    /// The id of the other role's disk, if that role has yet to join the cluster. It is not waited for until the
-    /// membership contains this disk.
+    /// The id of the other role's disk, if that role has yet to join the cluster. Its sibling waits for it only once
+    /// the membership contains this disk.
     joining_disk: Option<DiskId>,
 }
 
@@ -312,8 +323,8 @@ impl Admission {
 
     /// Returns the id of this role's disk if the role has yet to join the cluster.
     fn joining_disk(&self) -> Option<DiskId> {
-        // `was_named` is false until the role joins, and after a crash between joining and saving the membership.
-        // Joining adds a journal entry, so also check that the journal was empty at this start.
+        // `was_named` alone is not enough: it is also false if the role has joined, and crashed before it saved the
+        // membership. Joining adds a journal entry, so a role whose journal was not empty at this start has joined.
         let has_yet_to_join = !self.was_named && self.own.began == 0;
         has_yet_to_join.then_some(DiskId(self.own.journal.0))
     }
@@ -340,8 +351,8 @@ impl Admission {
             self.others.insert(role.party, other);
         }
         if membership.epoch.number != self.epoch && !self.is_admitted() {
-            // Collect the confirmations again. Peers that already knew the new membership have ignored this role so
-            // far. They may be the only ones who can tell that this role's journal is out of date.
+            // Collect the confirmations again. Peers that were already in the new epoch have ignored this role's
+            // handshakes so far, and they may be the only ones who can tell that its journal is out of date.
             self.forget_confirmations();
             self.is_confirmed.store(false, Ordering::Relaxed);
         }
@@ -429,7 +440,8 @@ impl Admission {
             }
             self.peers.join().map_err(Stop::Journal)?;
             // Record each restart in the journal, so that peers can detect an older copy of the data directory. A first
-            // start needs no record: a copy from before it is empty, and an empty journal needs a majority's approval.
+            // start needs no record: a copy from before it has an empty journal, and an empty journal needs
+            // confirmations from a majority.
             if !self.rule.is_first_start {
                 self.is_marking_start = true;
                 return Ok(Decision::MarkStart);
@@ -730,8 +742,8 @@ impl Admission {
         }
         other.different_machine = None;
 
-        // The peer confirms nothing if it remembers only an earlier run of this role. Its message may have been delayed
-        // in the network, and it may have seen more of this role's entries since.
+        // A handshake that remembers only an earlier incarnation of this role confirms nothing. It may have been
+        // delayed in the network, and the peer may have seen more of this role's entries since sending it.
         let confirms = handshake.remembers.is_some_and(|remembered| {
             remembered.incarnation == self.own.incarnation
                 && remembered.entry_count >= self.required_entry_count
@@ -768,7 +780,8 @@ impl Admission {
         if tag_of(incarnation) == tag {
             self.peers.note(&other.name, (incarnation, began), entry_count, now);
         } else {
-            // The peer has restarted since its journal was checked. Clearing the flag triggers a new check.
+            // The peer has restarted since its journal was checked. Ask it for a new handshake, which repeats the
+            // check.
             other.has_confirmed = false;
         }
     }
@@ -794,9 +807,9 @@ impl Admission {
         }
     }
 
-    /// Handles a peer whose request to check journals does not match this role's cluster configuration. The peer may
-    /// have restarted with a different state machine. To find out, a running role contacts the peer again, and the peer
-    /// answers with a description of its configuration.
+    /// Handles a handshake whose header does not match this role's cluster configuration. The sender may have restarted
+    /// with a different state machine. To find out, an admitted role sends it a handshake again. The sender then
+    /// answers with a notice that describes its configuration.
     pub(super) fn on_foreign(&mut self, from: Party) {
         if self.is_admitted()
             && let Some(other) = self.others.get_mut(&from)

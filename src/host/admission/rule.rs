@@ -1,6 +1,7 @@
 //! Decides whether enough peers have confirmed that the journal of a starting leader or acceptor is up to date.
 //!
-//! There is one rule for the first start of a role, and one for restarts. The [parent module](super) gives the reasons.
+//! A **role** is the leader or the acceptor of a member, and its **journal** is its write-ahead log. There is one rule
+//! for the first start of a role, and one for restarts. The [parent module](super) gives the reasons.
 
 use std::collections::BTreeSet;
 
@@ -70,7 +71,8 @@ impl Rule {
     }
 
     /// Returns true if enough peers have confirmed a restarting role's journal. The role's own member and the members
-    /// that have confirmed must together have a leader and a quorum of acceptors.
+    /// that have confirmed must together have a leader, and enough acceptors for the phase 1 quorum or the phase 2
+    /// quorum, whichever is smaller.
     ///
     /// `own` are the roles (leader and acceptor) of the restarting member, and `others` are the roles of all other
     /// members. `silent` are those among `others` that have not confirmed.

@@ -8,16 +8,22 @@
 //!
 //! - An **epoch** is the part of the log that one membership decides. A **Close** is the log entry that ends an epoch,
 //!   and lists the members of the next.
-//! - An epoch is **released** once no earlier epoch is needed any more, so that removed members may stop.
+//! - An epoch is **released** once the cluster no longer needs the members of earlier epochs. Removed members may then
+//!   stop.
 //! - The **membership version** ([`Stage`]) is the number of the epoch, and whether it is released. It only grows.
 //! - A **tool** is an operator's command, such as `synod member add`. It sends gossip messages too: to run a
 //!   [preflight check](trials), to submit a Close, or to make the primary hand over.
+//! - The **primary** is the elected one among the leaders, like Raft's leader.
+//! - A **learner** is a member that follows the log, but does not vote and cannot become primary.
 //!
 //! # Rounds
 //!
-//! In each round, a role sends a gossip message to every peer that is not known to have its membership version. It also
-//! sends one to a further peer, round-robin. From the answer, a removed member learns of its removal, although nobody
-//! knows its address any more. Rounds are frequent after a change, and slow down to one per second.
+//! In each round, a role sends a gossip message to every peer that is not known to have its membership version. Rounds
+//! are frequent after a change, and slow down to one per second.
+//!
+//! Each round also goes to one further peer, round-robin, even if that peer seems up to date. This is how a member
+//! finds out that it was removed while it was away: nobody knows its address any more, but its own messages are still
+//! answered.
 //!
 //! # Upgrades of the protocol
 //!
@@ -104,7 +110,8 @@ pub struct Gossip {
     interval: Duration,
     /// How long all roles must support a newer protocol version before this role proposes it.
     pub upgrade_delay: Duration,
-    /// When this role first saw that they all do; `None` if one has reported an older version since.
+    /// When this role first saw that all roles support a newer protocol version; `None` if a role has since reported
+    /// that it does not.
     upgradable_since: Option<Instant>,
     /// The number of rounds of gossip since the start.
     rounds: usize,
@@ -149,8 +156,8 @@ impl Gossip {
         self.loaded.take().unwrap_or_else(|| view.membership().clone())
     }
 
-    /// Returns the membership that the Paxos actor has reached, if the host still uses an older one. The host must
-    /// switch before it sends the actor's messages, or it would lack the addresses of new members.
+    /// Returns the Paxos actor's membership if it is newer than the host's. The host must switch to it before sending
+    /// the actor's messages, because the host would otherwise lack the addresses of new members.
     pub(super) fn news_of_actor(view: View<'_>) -> Option<Membership> {
         let (epoch, is_released) = epoch_of_actor(view.state)?;
         if (epoch.number, is_released) > view.membership().stage() {
@@ -241,8 +248,7 @@ impl Gossip {
     }
 }
 
-/// Returns the epoch (the membership) in which a Paxos actor currently works. The flag is true if the actor knows that
-/// the members of earlier epochs are no longer needed.
+/// Returns the epoch in which a Paxos actor currently works, and whether the actor knows that the epoch is released.
 fn epoch_of_actor(state: &State) -> Option<(&Epoch, bool)> {
     match state {
         State::Leader(leader) => Some((leader.epoch(), leader.is_released())),

@@ -1,8 +1,8 @@
-//! Keeps a role's state for the preflight checks that precede a change of membership.
+//! Keeps the state of a role (a leader or an acceptor) for the preflight checks that precede a change of membership.
 //!
 //! Before an operator's tool adds or moves a member, it checks that all roles can reach the new addresses. The tool
-//! asks each role to send a **probe** there, and then asks the new member whose probes have arrived. The
-//! [messages](crate::wire::trial) call such a check a **trial**.
+//! asks each role to send a **probe** (a test message) there, and then asks the new member which roles' probes it has
+//! received. The [messages](crate::wire::trial) call such a check a **trial**.
 
 use std::time::{Duration, Instant};
 
