@@ -1,13 +1,15 @@
-//! Keeps a primary from running away from followers whose state machines are slower than its own.
+//! Keeps a primary from getting far ahead of followers whose state machines are slower than its own.
 //!
-//! A leader's **backlog** is the commands that it knows to be chosen, and has not applied yet. A new primary serves
-//! only once it has applied its backlog. So if all followers have a long one, a failover is a long outage.
+//! A **leader** is any replica of the state machine, even a follower. The one that proposes is the **primary**.
 //!
-//! A follower whose backlog lasts measures how many decrees it applies in [`TARGET`], and reports this **window** to the
-//! primary, like the receive window of TCP. The primary takes new commands only as far as a majority of the leaders has
-//! room in its windows. A follower that reports nothing counts as keeping up, so one that is down holds nothing back.
+//! A leader's **backlog** is the commands that it knows to be chosen (committed), and has not applied yet. A new primary
+//! serves only once it has applied its backlog. So if all followers have a long one, a failover is a long outage.
 //!
-//! This only delays requests, so the protocol knows nothing of it.
+//! A follower with a lasting backlog measures how many log entries it applies in [`TARGET`], and reports this **window**
+//! to the primary, like the receive window of TCP. The primary takes a new command only if it fits into the windows of a
+//! majority of the leaders. A follower that reports nothing counts as keeping up, so one that is down holds nothing back.
+//!
+//! Holding commands back only delays them, so the Paxos protocol need not know of it.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -18,20 +20,22 @@ use crate::membership::party::Party;
 use crate::paxos::{Instance, Invariants, LeaderId, Stance, holds};
 use crate::status::{BacklogReport, HealthState, Report, RoleFinding, topic};
 
-/// The time that a follower should need to apply its backlog.
+/// The longest time that a follower should need to apply its backlog.
 const TARGET: Duration = Duration::from_secs(1);
 
 /// A backlog must last this long before the follower measures its window. A shorter one is a burst.
 const MEASUREMENT: Duration = Duration::from_millis(300);
 
-/// The smallest window, in decrees. It lets a follower with very long commands work without a pause.
+/// The smallest window, in log entries. Even a follower whose commands take very long to apply then has the next one
+/// ready, and need not pause.
 const MIN_WINDOW: u64 = 4;
 
 /// A window is forgotten this long after its measurement.
 const WINDOW_AGE: Duration = Duration::from_millis(1500);
 
-/// The interval between the reports of a follower, and the time after which the primary forgets the last one.
+/// The interval between the reports of a follower.
 const REPORT_INTERVAL: Duration = Duration::from_millis(50);
+/// The primary forgets a follower's last report after this time.
 const REPORT_AGE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
@@ -49,15 +53,17 @@ pub struct Backlog {
 struct Follower {
     report: BacklogReport,
     heard_at: Instant,
-    /// The end of the primary's log at the follower's first report, and how far the follower had applied it.
+    /// Two log positions from the time of the follower's first report: the end of the primary's log, and the end of what
+    /// the follower had applied.
     first: (Instance, Instance),
 }
 
 impl Follower {
-    /// Returns the instance up to which this follower has room.
+    /// Returns the log position below which this follower has room for new commands.
     ///
-    /// One that is far behind has no room for a long time, which would be an outage too. So it allows one new decree
-    /// for every two that it applies, and its backlog shrinks while the cluster serves.
+    /// By its window alone, a follower that is far behind would have no room for a long time, and blocking writes for
+    /// that long would be an outage too. So the log may also grow by one entry for every two that the follower has
+    /// applied since its first report. Its backlog then shrinks while the cluster still serves.
     fn limit(&self) -> Instance {
         let BacklogReport { applied, window } = self.report;
         let (end, applied_at_first) = self.first;
@@ -66,7 +72,7 @@ impl Follower {
     }
 }
 
-/// Returns true if a leader needs much more than [`TARGET`] to apply the log up to `goal`.
+/// Returns true if the leader that `backlog` describes needs much more than [`TARGET`] to apply the log up to `goal`.
 pub(super) fn is_far_from(backlog: BacklogReport, goal: Instance) -> bool {
     goal.0.saturating_sub(backlog.applied.0) > backlog.window.saturating_mul(2)
 }
@@ -122,7 +128,8 @@ impl Backlog {
         self.window.is_some()
     }
 
-    /// Returns true if this leader needs much more than [`TARGET`] to catch up. Another one should then win an election.
+    /// Returns true if this leader needs much more than [`TARGET`] to catch up. It should then let another leader win an
+    /// election.
     pub(super) fn is_far_behind(&self, view: View<'_>) -> bool {
         let (Some((window, _)), Some(leader)) = (self.window, view.leader()) else { return false };
         let applied = view.end();
@@ -138,20 +145,21 @@ impl Backlog {
         if !view.is_primary() {
             return;
         }
-        // After a restart, a follower applies its log again. That counts as progress too.
+        // After a restart, a follower applies its log again, so `applied` goes back. Treat such a report as the first.
+        // Otherwise the follower's progress would not count until it had passed the position in its old first report.
         let earlier = self.followers.get(&leader).filter(|it| it.report.applied <= report.applied);
         let first = earlier.map_or((view.end(), report.applied), |earlier| earlier.first);
         self.followers.insert(leader, Follower { report, heard_at: view.now, first });
     }
 
-    /// Returns the instance before which new commands must stay; `None` if enough followers keep up.
+    /// Returns the log position below which new commands must stay; `None` if enough followers keep up.
     pub(super) fn limit(&self, view: View<'_>) -> Option<Instance> {
         if self.followers.is_empty() {
             return None;
         }
         let mut limits: Vec<Instance> = self.slow_voters(view).map(|(_, limit)| limit).collect();
         limits.sort_unstable();
-        // As many leaders may lag as a majority can do without. The next one sets the pace.
+        // A majority remains if `may_lag` leaders fall behind. So skip that many of the lowest limits, and use the next.
         let may_lag = view.membership().electable().count().saturating_sub(1) / 2;
         limits.get(may_lag).copied()
     }

@@ -1,5 +1,8 @@
 //! Everything that a host needs to start a leader or an acceptor. A member reads these values from the data directory,
 //! and may adjust them before the start.
+//!
+//! A member has one or both of two **roles**: an acceptor votes, and a leader holds the state machine, even as a follower.
+//! Each role has its own **host**, which runs the role's Paxos actor, and its own **journal** (write-ahead log).
 
 use std::sync::Arc;
 
@@ -55,12 +58,13 @@ pub struct PreparedServices {
     pub leader: Option<LeaderServices>,
     /// Connects a leader to the clients in its own process.
     pub local_link: Arc<LocalLink>,
-    /// Wakes the threads that wait for this role to be admitted to the protocol.
+    /// Wakes the threads that wait for this role to be admitted: allowed to take part in the protocol, once it has passed
+    /// the check in `admission`.
     pub bell: Bell,
     /// The health problems that the embedding application has reported. If a member has both a leader and an acceptor,
     /// only the first of the two gets them.
     pub reporter: Reporter,
-    /// Speaks for the role, on another thread, while its turn is held up.
+    /// Shows the peers, from another thread, that the role is alive while a slow command or disk blocks its event loop.
     pub keep_alive: Arc<KeepAlive>,
     /// The simulator's fault injection, for the services that [`Prepared::together`] creates.
     pub buggify: Buggify,

@@ -1,5 +1,8 @@
 //! Lets the application that embeds a member read that member's state machine directly.
 //!
+//! The **leader** is the part of a member that holds its state machine, even on a follower. The **primary** is the one
+//! leader that proposes.
+//!
 //! A **reader** is a handle that the application holds. It places an **order** (a request for a read-only view of the
 //! state machine) at the [`Desk`], a queue that the leader's thread empties. Orders that the leader fills together
 //! share one view. No code of a reader runs on the leader's thread, so a slow reader cannot stall the leader.
@@ -7,8 +10,8 @@
 //! For a linearizable view, this service submits a [local read](crate::paxos::leader::local_reads), which works like
 //! Raft's ReadIndex. One local read is in flight at a time, and it serves all orders that were placed before it began.
 //!
-//! While a follower has readers, it also submits a local read now and then without any order. These reads make the
-//! primary tell the follower of committed entries without delay.
+//! The primary announces commits at once only to followers that have lately sent it a read. So while a follower has
+//! readers, it also submits a local read now and then without any order.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -3,8 +3,8 @@
 //! A client sends a read again if the answer is late. The protocol answers each copy, because it remembers nothing of a
 //! read. If reads are slow, the copies would make them slower still, until none is answered in time.
 //!
-//! Looking for copies costs time too. So this is done only after a turn in which the state machine has used up its
-//! [slice](super::time_slice).
+//! Looking for copies costs time too. So it is done only after a **turn** (one iteration of the event loop) in which the
+//! state machine has used up its [time slice](super::time_slice).
 
 use ahash::AHashSet;
 use stateright::actor::Id;
@@ -14,14 +14,15 @@ use crate::paxos::{RequestId, leader};
 #[derive(Debug, Default)]
 pub(super) struct RepeatedReads {
     is_on: bool,
-    /// The reads that the primary has had in this turn, each with its client.
+    /// The reads that were unanswered when this turn began, or have arrived since, each with its client.
     current: AHashSet<(Id, RequestId)>,
-    /// Those of the turn before. Their answers may still be on the way.
+    /// The reads of the previous turn. Their answers may still be on the way to the clients.
     previous: AHashSet<(Id, RequestId)>,
 }
 
 impl RepeatedReads {
-    /// Prepares the next turn. `slow_primary` is this leader, if it is primary and has used up its slice.
+    /// Turns the search for copies on or off for the next turn. The caller passes this member's state as `slow_primary`
+    /// if the member is the primary and has just used up its time slice. `None` turns the search off.
     #[inline]
     pub(super) fn end_turn(&mut self, slow_primary: Option<&leader::State>) {
         if let Some(primary) = slow_primary {
@@ -37,7 +38,8 @@ impl RepeatedReads {
         self.is_on
     }
 
-    /// Returns true if this request is a read that the primary has already.
+    /// Returns true if this request is a read that the primary already had in this turn or the previous one. Remembers a
+    /// new read. Always returns false while the search for copies is off.
     #[inline]
     pub(super) fn is_copy(&mut self, client: Id, id: RequestId) -> bool {
         self.is_on

@@ -1,7 +1,11 @@
-//! Gives the state machine a slice of time in each turn of the host, so that a slow one does not silence its leader.
+//! Limits the time that the state machine gets in each **turn** (one iteration of the host's event loop). Otherwise a
+//! slow state machine would keep its member from sending and receiving heartbeats.
 //!
-//! Once the slice is over, the leader begins no further command. It goes on in the next turn, after it has handled its
-//! datagrams and timers. A single command cannot be interrupted: the [keep-alive](super::keep_alive) covers that.
+//! Once this **slice** of time is over, the member begins no further command. It goes on in the next turn, after it has
+//! handled its datagrams and timers. A single command cannot be interrupted. During a long one, the
+//! [keep-alive](super::keep_alive) repeats the heartbeats from another thread.
+//!
+//! A turn may have many **steps**. In each step, the Paxos actor handles one input, such as a message or a timer.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,8 +21,8 @@ use crate::storage::recording::Interruption;
 /// The time for commands in one turn. Reads get as much again, so that neither starves the other.
 pub const SLICE: Duration = Duration::from_millis(10);
 
-/// The [`Budget`] of a real leader. Only the thread that runs the turn uses it. Its fields are atomic because the actor
-/// and the host share it, and move between threads.
+/// The [`Budget`] that measures real time. Only the thread that runs the turn uses it. Its fields are still atomic,
+/// because the actor and the host both hold it, and may move from one thread to another.
 #[derive(Debug)]
 pub struct TimeSlice {
     environment: Environment,
@@ -69,8 +73,8 @@ impl TimeSlice {
         time.saturating_duration_since(self.origin).as_nanos() as u64
     }
 
-    /// Returns true if an account's slice has ended. A small command costs little more than reading the time, so that
-    /// is done only when the coarse clock has advanced. A slice may overrun by one step of that clock.
+    /// Returns true if the slice of `account` has ended. Reading the exact time costs nearly as much as a small command, so
+    /// it is read only when the cheaper, coarse clock has advanced. A slice may thus overrun by one tick of that clock.
     #[inline]
     fn is_over(&self, account: &Account) -> bool {
         let ends = account.ends.load(Relaxed);
@@ -88,7 +92,8 @@ impl TimeSlice {
         is_over
     }
 
-    /// Begins the first work of a step, and the account's slice if it has none yet.
+    /// Records that the current step has begun to work, and starts the slice of `account` if this turn has not started it
+    /// yet.
     #[cold]
     fn begin_work(&self, account: &Account) {
         let now = self.environment.now();
@@ -96,15 +101,17 @@ impl TimeSlice {
         if self.began.load(Relaxed) == 0 {
             self.began.store(self.nanos(now), Relaxed);
         }
-        // Several short steps hold a turn up as one long step does.
+        // Tell the keep-alive when the work of the turn began, not that of this step: several short steps delay the
+        // heartbeats as much as one long step.
         self.keep_alive.begin_work(self.origin + Duration::from_nanos(self.began.load(Relaxed)));
         if account.ends.load(Relaxed) == 0 {
             account.ends.store(self.nanos(now + SLICE), Relaxed);
         }
     }
 
-    /// Renews the slices after a turn that has ended at `now`. A member that is told to stop gets no new one after one
-    /// that it has used up, so it ends after the command in hand. Returns true if the turn has used up a slice.
+    /// Renews the slices after a turn that has ended at `now`. Returns true if the turn has used up a slice.
+    ///
+    /// While the member is shutting down, a used-up slice is not renewed, so no further command delays the shutdown.
     pub(super) fn end_turn(&self, now: Instant) -> bool {
         let mut has_used_up = false;
         self.began.store(0, Relaxed);
@@ -119,7 +126,7 @@ impl TimeSlice {
         has_used_up
     }
 
-    /// Returns how far the step has got, if it had to stop early.
+    /// Ends the current step. If the step had to stop early, returns how many commands and reads it was allowed before that.
     #[inline]
     pub(super) fn end_step(&self) -> Option<Interruption> {
         let is_interrupted = self.is_interrupted.load(Relaxed);

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 /// Forecasts are not exact, so a request is taken only if its answer is expected some margin before the client gives up.
-/// The margin is the predicted time in flight up to this long, and at least half of that time.
+/// The margin equals the predicted time in flight, capped at this duration. But it is never less than half of the time in
+/// flight.
 const USUAL_MARGIN: Duration = Duration::from_millis(100);
 
 /// The time until a request that arrives now is answered.
@@ -11,7 +12,7 @@ const USUAL_MARGIN: Duration = Duration::from_millis(100);
 pub(super) struct Forecast {
     /// The time in the queue.
     pub(super) queued: Duration,
-    /// The time from the end of the queue to the answer.
+    /// The time from leaving the queue until the answer.
     pub(super) in_flight: Duration,
 }
 
@@ -26,7 +27,8 @@ impl Forecast {
         self.total().saturating_add(margin) <= timeout
     }
 
-    /// Returns when a refused client should come back. Half of the queue is left by then, so the primary never idles.
+    /// Returns how long a refused client should wait before it tries again. The primary is then only about halfway
+    /// through its current requests, so it does not run out of work.
     pub(super) fn pause(self) -> Duration {
         self.queued.max(self.in_flight) / 2
     }

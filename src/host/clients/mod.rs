@@ -1,5 +1,8 @@
 //! Keeps any one client from overloading a leader or starving the other clients.
 //!
+//! A **leader** is any replica of the state machine, even a follower. The one that proposes is the **primary**. A
+//! **turn** is one iteration of the host's event loop.
+//!
 //! The leader serves requests in the order in which it gets them. So the host limits the requests in flight: those that
 //! the leader has taken and not yet answered. This limit is the **window**. Further requests wait in a queue that
 //! treats all clients alike. To the protocol, the queue looks like a network that delays and loses messages.
@@ -53,14 +56,15 @@ const MIN_WINDOW: Limit = Limit::new(1024, Site::NarrowWindow, 1);
 /// Once a leader has this many unanswered reads, further reads are queued before they reach the leader.
 const MAX_READS: Limit = Limit::new(MOST_READS, Site::NarrowWindow, 2);
 
-/// A client that has commands in the queue may add more only while these would wait there for less than this time, or
-/// for less than a round trip. The rest should wait at the client, which can still tell its callers that they were not
-/// applied. The first command of a client may wait for its whole timeout, so that many clients are served in order.
+/// A client that already has requests in the queue may add another only if it would wait there for at most this time, or
+/// for at most its predicted time in flight. Further commands should wait at the client: if an unsent command times out,
+/// the client can tell its caller that it was not applied. A client with nothing in the queue may wait for its whole
+/// timeout, so that many clients are served in order.
 const MAX_QUEUE_TIME: Limit<Duration> =
     Limit::new(Duration::from_millis(200), Site::ShortQueue, Duration::ZERO);
 
-/// A client gets a receipt for a command that is taken only if the answer will take this long. It would not repeat the
-/// command sooner.
+/// The primary confirms with a receipt that it has taken a request only if the answer will take at least this long. The
+/// receipt keeps the client from resending the request, which it would not do sooner anyway.
 const MIN_RECEIPT_WAIT: Limit<Duration> =
     Limit::new(Duration::from_millis(20), Site::NarrowWindow, Duration::ZERO);
 
@@ -84,11 +88,11 @@ pub struct Clients {
     /// Commands and reads have separate queues and limits, so that neither waits for the other.
     commands: Lane,
     reads: Lane,
-    /// When the current turn began, and the first instance that was not applied then.
+    /// When the current turn began, and the first log position that was not applied then.
     turn: Option<(Instant, Instance)>,
     /// The number of reads that were answered in earlier turns.
     answered_reads: u64,
-    /// The instance before which new commands must stay, while followers have a long [backlog](super::backlog).
+    /// New commands must stay below this log position, while followers have a long [backlog](super::backlog) to apply.
     held_back_at: Option<Instance>,
     /// When the current period of the rate limit on new sessions ends. The counts in `opened` are then reset.
     period_ends: Option<Instant>,
@@ -111,8 +115,9 @@ struct Lane {
     waiting: Waiting,
     window: Window,
     rate: ServiceRate,
-    /// The number of requests that bypassed the queue in this iteration of the event loop. This count has a limit,
-    /// because duplicates and refused requests cost time but never count as in flight.
+    /// The number of requests that bypassed the queue in this turn. Duplicates and refused requests cost the leader time,
+    /// but never count as in flight, so the window alone would let any number of them through. `Clients::room` therefore
+    /// caps this count too: at `MAX_READS` for reads, and at the maximum number of unanswered commands for commands.
     passed: usize,
     /// The sender and the first request id of each frame (packet of requests) in this iteration of the event loop. A
     /// second frame with the same pair is a resend.
@@ -129,12 +134,12 @@ impl Lane {
         self.window.invariants()
     }
 
-    /// Counts a turn that has served these requests, in the time `work`.
+    /// Records that a turn has served `served` requests in the time `work`.
     fn end_turn(&mut self, served: u64, work: Duration, now: Instant) {
         self.rate.add(served, work, self.window.round_trip.get(), now);
     }
 
-    /// Predicts how long a request is in flight if it is the last of this many.
+    /// Predicts how long a request stays in flight if it is the last of `requests` that are in flight.
     fn time_in_flight(&self, requests: usize) -> Duration {
         self.window.round_trip.get().max(self.rate.time_for(requests))
     }
@@ -193,7 +198,7 @@ impl Clients {
         self.turn = Some((view.now, view.end()));
     }
 
-    /// Measures how fast the state machine has served in this turn.
+    /// Measures how fast the state machine has applied commands and answered reads in this turn.
     pub fn end_turn(&mut self, view: View<'_>, out: &Outbox) {
         let Some((began, applied)) = self.turn.take() else { return };
         let took = view.now.saturating_duration_since(began);
@@ -201,7 +206,8 @@ impl Clients {
 
         let reads = out.answered_reads - self.answered_reads;
         self.answered_reads = out.answered_reads;
-        // Reads that keep up must not be held back only because they share their turns with slow commands.
+        // The turn may have been long only because of slow commands, which must not lower the limit on reads. So charge
+        // its time to the reads only if some of them were left unanswered for lack of time.
         let fall_behind = view
             .leader()
             .zip(view.setup)
@@ -243,11 +249,12 @@ impl Clients {
             None => (0, 0),
         };
         let mut requests = max_requests.saturating_sub(unanswered.max(passed));
-        // A follower only redirects, however slow its state machine is.
+        // Limit only a primary by the speed of its state machine. A follower just redirects the client.
         if view.is_primary() {
             requests = requests.min(lane.rate.max_requests.saturating_sub(unanswered));
         }
-        // The reads of members do not wait here, and must not keep those of clients out for ever.
+        // Reads that members send for themselves skip this queue, but count as in flight. They could use up the limit for
+        // ever, so allow one client read whenever none is in flight.
         if is_read && requests == 0 && passed == 0 && !has_read_of_client(view) {
             requests = 1;
         }
@@ -258,7 +265,8 @@ impl Clients {
     fn forecast(&self, is_read: bool, ahead: Amount, view: View<'_>) -> Forecast {
         let lane = self.lane(is_read);
         let unanswered = view.leader().map_or(0, |leader| leader.unanswered(is_read).0);
-        // Each round trip serves one window, of bytes or of requests.
+        // Each round trip serves one window. A window is limited both in bytes and in requests, so count the windows
+        // ahead by whichever limit gives more.
         let max_requests = match view.setup {
             Some(setup) if !is_read => setup.limits.window.max(1) as usize,
             _ => view.limit(MAX_READS),
@@ -331,7 +339,8 @@ impl Clients {
         view: View<'_>,
         out: &mut Outbox,
     ) -> bool {
-        // A follower empties its queue in the same turn, and must not ask a client to stay.
+        // Only a primary sends receipts, so a follower ignores the timeout. It empties its queue in the same turn, and a
+        // receipt would tell the client to keep waiting at a member that is not the primary.
         let timeout = if view.is_primary() { sender.timeout } else { None };
         let mut has_share = true;
         for &request in requests {
@@ -371,7 +380,8 @@ impl Clients {
         view: View<'_>,
     ) -> bool {
         let waiting = &self.lane(id.is_read()).waiting;
-        // An empty queue takes any request, so that a wrong forecast cannot stop the service that would correct it.
+        // An empty queue takes any request. Otherwise too long a forecast could refuse every request, and with none
+        // served, no new measurement would correct the forecast.
         if waiting.is_empty() || waiting.contains(src, id) {
             return true;
         }
@@ -393,7 +403,8 @@ impl Clients {
             while room.is_left()
                 && let Some((src, (request, quota), deadline)) = waiting.pop(view.now)
             {
-                // The queue was slower than expected. A request whose answer would come too late gives way to the next.
+                // The queue may have been slower than predicted. Refuse a request whose answer would now come too late,
+                // if another request can take its place.
                 let time_left = deadline.at.saturating_duration_since(view.now);
                 let is_late = deadline.is_stated && !forecast.is_within(time_left);
                 if is_late && view.is_primary() && !waiting.is_empty() {

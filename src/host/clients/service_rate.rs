@@ -7,15 +7,18 @@ use std::time::{Duration, Instant};
 
 use crate::env::recent::Recent;
 
-/// The lowest limit: one request is served while the next is with the acceptors.
+/// The lowest limit on the requests in flight. With two, the state machine serves one while the acceptors handle the next.
 const MIN_REQUESTS: usize = 2;
 
-/// The requests in flight may take this long to serve, plus three quarters of a round trip. A round trip includes the
-/// time to serve them, so they settle at four times this duration, or more if the network or the disks are slow.
+/// The limit admits as many requests as the state machine can serve in this time plus three quarters of a round trip (the
+/// time for which a request is in flight). The round trip itself includes the time to serve those requests. So the work
+/// in flight settles where `work = BASE_WORK + 3/4 * work`: at four times this duration, or more if the network or the
+/// disks are slow.
 const BASE_WORK: Duration = Duration::from_millis(25);
 
-/// A measurement ends after this much work, or this many requests, or as many requests as may be in flight.
+/// A measurement of the time per request ends once it covers this much work.
 const SAMPLE_WORK: Duration = Duration::from_millis(20);
+/// A measurement also ends once it covers this many requests, or as many as may be in flight.
 const SAMPLE_REQUESTS: usize = 1024;
 
 /// The estimate is forgotten if no request is served for this long.
@@ -26,8 +29,10 @@ pub(super) struct ServiceRate {
     /// The limit on the requests in flight.
     pub(super) max_requests: usize,
     time_per_request: Recent,
-    /// The running measurement: the duration of the turns that have served requests, and the number of those.
+    /// The work in the running measurement: the total duration of those turns (iterations of the event loop) that have
+    /// served requests.
     work: Duration,
+    /// The number of requests served in the running measurement.
     requests: usize,
     served_at: Option<Instant>,
 }
@@ -57,8 +62,8 @@ impl ServiceRate {
         }
     }
 
-    /// Counts a turn that has served these requests, in the time `work`. `round_trip` is the time for which a request is
-    /// in flight.
+    /// Records that a turn has served `requests` in the time `work`. `round_trip` is the time for which a request is in
+    /// flight.
     pub(super) fn add(
         &mut self,
         requests: u64,
@@ -84,7 +89,7 @@ impl ServiceRate {
         self.time_per_request.add(work.div_f64(requests as f64));
         let allowed_work = BASE_WORK + round_trip * 3 / 4;
         let fitting = allowed_work.div_duration_f64(self.time_per_request.get()) as usize;
-        // A few quick requests among slow ones must not let thousands in.
+        // At most double the limit. Otherwise a few quick requests among slow ones would let thousands in.
         self.max_requests = fitting.min(self.max_requests.saturating_mul(2)).max(MIN_REQUESTS);
     }
 }

@@ -83,7 +83,7 @@ impl Waiting {
         self.queue.has_items_of(src)
     }
 
-    /// Estimates how much would be served before this request.
+    /// Estimates how many queued requests, and how many bytes of payload, would be served before `request`.
     pub(super) fn ahead_of(&self, src: Id, request: CommandRef<'_>) -> Amount {
         let ahead = self.queue.ahead_of(src, REQUEST_OVERHEAD + request.payload.len());
         let bytes = ahead.bytes.saturating_sub(ahead.items * REQUEST_OVERHEAD);

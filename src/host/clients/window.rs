@@ -28,7 +28,7 @@ const MAX_SAMPLES: Limit<u32> = Limit::new(256, Site::SmallByteWindow, 8);
 const SLOW_SAMPLES: u32 = 16;
 const SLOW_SAMPLES_TIME: Duration = Duration::from_secs(10);
 
-/// A round trip is forgotten if the primary has had no requests in flight for this long.
+/// The measured round-trip time is forgotten if the primary has had no requests in flight for this long.
 const MAX_AGE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]

@@ -1,6 +1,6 @@
-//! Saves how far the [cluster's time](super::steady) is ahead of this leader's wall clock.
+//! Saves how far the [cluster's time](super::steady) is ahead of this member's wall clock.
 //!
-//! Without this file, the cluster's time would jump to the wall clock when all leaders restart. The
+//! Without this file, the cluster's time would jump to the wall clock when the primary and all followers restart. The
 //! file contains one number of milliseconds, which is negative if the cluster's time is behind.
 
 use std::io;

@@ -1,5 +1,7 @@
 //! Submits the commands that a primary proposes by itself, and not for a client.
 //!
+//! A **leader** is any replica of the state machine, even a follower. The one that proposes is the **primary**.
+//!
 //! The protocol has no clock, so the host creates these commands and gives them to the leader:
 //!
 //! - A [**tick**](crate::paxos::log_time) writes the [cluster's time](steady) into the log.
@@ -232,7 +234,8 @@ impl Submitter {
     fn ensure_election_command(&mut self, view: View<'_>, out: &mut Outbox) -> bool {
         let Some(leader) = view.leader() else { return false };
         let Some(command) = &mut self.election_command else { return false };
-        // The command of an earlier election may have opened the same session.
+        // Look for the command itself, not just for its session: the command of an earlier election may have opened the
+        // same session.
         if leader.executor().has(command.id) {
             self.election_command = None;
             return false;

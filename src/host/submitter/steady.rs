@@ -7,8 +7,8 @@
 //! If the cluster's time differs from the primary's wall clock, it jumps to the wall clock only if no timeout would be
 //! affected. Otherwise it **slews**: it runs slightly fast or slow until the two agree.
 //!
-//! Leaders read each other's clocks by a **question**, a status request with a number. The answer
-//! repeats that number.
+//! The primary and its followers read each other's clocks by sending a **question**: a status request with a number as
+//! its id. The answer repeats that number.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -165,7 +165,8 @@ impl SteadyClock {
         let step = ahead(now.wall, self.checked_at.wall.saturating_add(passed));
         self.time = min_time.max(adjusted);
         self.checked_at = now;
-        // Timers start by the new time from now on. A peer's answer must not bring the old one back.
+        // After a jump, new timeouts count from the new time. Mark the time as set, or `on_answer` would copy the old
+        // time back from a follower.
         self.is_set |= jumps;
         self.must_poll |= jumps || is_notable(step);
         if !is_notable(step) {
