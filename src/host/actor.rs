@@ -31,7 +31,7 @@ pub trait HostedActor:
         out: &mut Out<Self>,
     );
 
-    /// Limits the work that a step gives the state machine.
+    /// Limits the work that the actor gives the state machine while it handles one input.
     fn set_budget(&mut self, budget: Arc<dyn Budget>);
 
     /// Returns the minimum election timeout; `None` if the actor has no election timer.

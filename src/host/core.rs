@@ -2,6 +2,9 @@
 //! host calls the actor.
 //!
 //! The actor's writes, messages and timers are only queued in the outbox, so this file does no I/O for the actor.
+//!
+//! A **role** is the leader or the acceptor of a member. After each start, a role is **admitted** to the protocol once its
+//! peers have confirmed that its journal is up to date.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -96,7 +99,8 @@ impl<A: HostedActor> Core<A> {
     pub fn into_state(self) -> State {
         if let Some(leader) = self.state.as_leader()
             && let own = leader.executor().machine()
-            // An outdated machine has applied nothing since the activation, so its sessions have empty replies.
+            // Save nothing if the log has activated a newer version of the state machine than this program has. The
+            // machine has applied no command since then, so the replies in the client sessions are empty.
             && own.knows(own.active()).is_ok()
             && let Some(machine) = OnDisk::of(own)
             && let Err(error) =
@@ -126,8 +130,8 @@ impl<A: HostedActor> Core<A> {
 
     /// Returns true if the Paxos actor may handle this message from the sender `src`.
     pub fn admits(&self, src: Id, message: &Message) -> bool {
-        // An acceptor ignores messages of memberships from before it joined. Its id then belonged to another acceptor,
-        // in whose place it must not vote.
+        // An acceptor ignores messages that were sent under a membership from before it joined. In that membership its id
+        // belonged to another acceptor, and it must not vote in that acceptor's place.
         let is_own = self.state.as_leader().is_some() || Some(message.parts().0) >= self.me.since;
         is_own && self.actor.admits(src, message)
     }
@@ -141,7 +145,8 @@ impl<A: HostedActor> Core<A> {
                 self.step(Input::Requests(self.me.id(), &[command.view()]), outbox);
                 return;
             }
-            // Handle the requests one at a time if each must be recorded with its effects, or may be dropped.
+            // Handle the requests one at a time if the debug recording needs the effects of each request, or if a request
+            // may have to be dropped as the duplicate of a read.
             Input::Requests(src, requests)
                 if requests.len() > 1 && (recorder.is_on() || repeated_reads.is_on()) =>
             {
@@ -167,7 +172,7 @@ impl<A: HostedActor> Core<A> {
                 recorder.hear(src, &message);
                 actor.on_admitted(state, src, message, &mut out);
             }
-            // A member that is told to stop applies its backlog after its next start.
+            // A member that is told to stop applies no more committed commands. It applies them after its next start.
             Input::Timer(Timer::Apply) if self.keep_alive.is_stopping() => return,
             Input::Timer(timer) => {
                 recorder.time_out(timer);
@@ -195,7 +200,7 @@ impl<A: HostedActor> Core<A> {
             let machine = leader.executor().machine();
             machine.knows(machine.active())?;
             if let Some(machine) = OnDisk::of(machine) {
-                // No reply may leave before the machine has stored its batch.
+                // No reply may be sent before the state machine has stored the commands that it has applied.
                 self.keep_alive.begin_work(self.now);
                 machine.finish_batch();
                 self.keep_alive.end_work();
@@ -218,8 +223,9 @@ impl<A: HostedActor> Core<A> {
     /// Writes the actor's latest inputs and effects to the debug recording (`synod node --record`). Must be called
     /// after the journal is synced, and before the messages are sent.
     pub fn on_saved(&mut self, has_diverged: bool) {
-        // Stop recording once the run could not be replayed. A replay knows only the initial membership, and does not
-        // know which inputs a leader ignores after its state machine has diverged.
+        // Stop recording after a change of membership, or after the state machine has diverged from its peers'. The
+        // rest could not be replayed: a replay knows only the initial membership, and does not know which inputs a
+        // diverged leader ignores.
         if has_diverged || self.me.membership().epoch.number > 0 {
             self.recorder.stop_recording();
         } else if self.held.is_none() {

@@ -6,12 +6,14 @@
 //!
 //! Long timeouts also delay a failover, so slowness counts only while it lasts:
 //!
-//! - A single slow sync does not raise the estimate, because it may be a stall that is over. Two do.
-//! - Measurements expire. So that the estimate stays true, an idle role whose disk was slow **probes** it: now and then
-//!   it makes a sync only to measure it.
-//! - An acceptor with a slow disk says so, and its [keep-alive](super::keep_alive) repeats that during each sync. Its
-//!   report is ignored after a second of silence. A primary that hears no acceptor then stops extending its timeout, and
-//!   steps down. An acceptor of synod 0.1.3 is silent during a sync, so it gets the time of two syncs more.
+//! - A single slow sync does not raise the estimate, because it may be a stall that is over. Two slow syncs do.
+//! - Measurements expire. To keep the estimate current, an idle role (a leader or an acceptor) whose disk was slow
+//!   **probes** the disk: now and then it makes a sync only to measure it.
+//! - An acceptor with a slow disk announces that to the leaders. During each sync, its [keep-alive](super::keep_alive)
+//!   thread repeats the announcement. So a second of silence is not due to the disk, and leaders then ignore the latency
+//!   that the acceptor has reported. A primary (the elected leader) that hears no acceptor thus stops extending its timeout,
+//!   and steps down.
+//! - An acceptor of synod 0.1.3 is silent during a sync. So its latency is ignored only after a second plus two syncs.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -41,9 +43,11 @@ const MIN_LATENCY: Duration = Duration::from_micros(1);
 /// cannot make a leader time out.
 const SLOW: Duration = Duration::from_millis(100);
 
-/// The pause before an extra sync that only measures the disk, if the last sync was slow and if it was fast. Longer
-/// pauses would delay a failover after the disks recover, because timeouts stay extended until the next measurements.
+/// The pause between a slow sync and the next probe. A longer pause would delay a failover after the disks recover, because
+/// timeouts stay extended until the next measurements.
 const PAUSE_AFTER_SLOW: Duration = Duration::from_secs(1);
+/// The pause between a fast sync and the next probe, while the estimate still says that the disk is slow. It is short for
+/// the same reason: timeouts stay extended until enough fast syncs have lowered the estimate.
 const PAUSE_AFTER_FAST: Duration = Duration::from_millis(100);
 
 /// The disk latency that an acceptor has reported is ignored once the acceptor has sent nothing for this time.
@@ -112,7 +116,8 @@ struct Report {
     measured_at: Instant,
     heard_at: Instant,
     incarnation: u32,
-    /// True if this run of the acceptor is known to speak during its syncs.
+    /// True if the acceptor has announced a slow disk since its last start. That shows that it has a keep-alive, and so is
+    /// not silent during its syncs.
     keeps_alive: bool,
 }
 
@@ -191,7 +196,8 @@ impl DiskLatency {
         }
     }
 
-    /// Tells the leaders now and then if this role is an acceptor with a slow disk. Returns true if it is one.
+    /// Announces to the leaders, at intervals, that this acceptor's disk is slow. Returns false, and sends nothing, unless
+    /// this role is an admitted acceptor with a slow disk.
     pub(super) fn announce(&mut self, view: View<'_>, out: &mut Outbox) -> bool {
         if self.own < SLOW || view.leader().is_some() || !view.is_admitted {
             self.announced_at = None;
@@ -208,7 +214,8 @@ impl DiskLatency {
         self.announced_at.is_some()
     }
 
-    /// `journal` is the sender's incarnation, with the number of entries in its journal.
+    /// Records the disk latency that the acceptor `from` has reported. `journal` holds the acceptor's incarnation (an id
+    /// that changes at each restart) and the number of entries in its journal.
     fn add_report(&mut self, from: Party, latency: Duration, journal: (u32, u64), now: Instant) {
         let (incarnation, entry_count) = journal;
         let before = self.reports.get(&from);
@@ -310,8 +317,8 @@ impl DiskLatency {
         // Round up, because 0 means that the member has saved nothing yet. The cast is safe: the latency is capped at a
         // value that fits into a u16.
         let millis = self.own.as_micros().div_ceil(1000) as u16;
-        // Leaders let a report expire unless its latency or its entry count changes, and a probe adds no entry. So the
-        // latency of a slow disk changes by a millisecond with each sync.
+        // Leaders let a report expire unless its latency or its count of journal entries changes, and a probe adds no
+        // entry. So add a millisecond after every other sync, or the report of an idle, slow disk could expire.
         millis + u16::from(self.is_odd && self.own >= SLOW)
     }
 
@@ -347,7 +354,8 @@ impl DiskLatency {
         match timer {
             // Allow for this member's own disk as well as the acceptors': a role receives nothing while it syncs.
             Timer::Election => self.quorum.max(self.own) * ELECTION_SYNCS,
-            // An idle primary's timer is not extended. If it asked its acceptors less often, they would seem silent.
+            // Extend the resend timer only while the leader waits for acceptors. An idle primary uses this timer to check
+            // on its acceptors. If it checked less often, they would seem silent.
             Timer::Resend if awaits_acceptors => self.quorum,
             Timer::Resend | Timer::Heartbeat | Timer::Propose | Timer::Handover => Duration::ZERO,
             Timer::Retry | Timer::GiveUp | Timer::Idle => Duration::ZERO,

@@ -82,9 +82,10 @@ pub struct Inbound {
     assemblies: BTreeMap<(Access, Option<Arc<Quota>>), Assembly>,
     /// How much of its [`CLIENT_BUDGET`] each client has spent in this iteration of the event loop.
     spent: AHashMap<Id, usize>,
-    /// Limits how often clients are told that they have reached the wrong cluster or addressee. Members have a separate
-    /// limit, because a misconfigured member retries for ever and would leave no notices for clients.
+    /// Limits how often clients are told that they have reached the wrong cluster or addressee.
     notices_to_clients: RateLimit,
+    /// The same limit for members. It is separate because a misconfigured member retries for ever, and would use up a
+    /// shared limit.
     notices_to_members: RateLimit,
     warnings: RateLimit,
 }
@@ -343,8 +344,8 @@ impl Inbound {
 
 /// Returns true if `header` comes from a client of this cluster that knows only an outdated membership.
 fn has_old_membership(header: &Header, view: View<'_>) -> bool {
-    // A client has no journal entries to count. So it uses the field `entry_count` for its epoch (membership version)
-    // plus one. Zero means that the client does not state its epoch.
+    // A client has no journal entries to count, so it uses the field `entry_count` for another purpose. The field holds
+    // the client's epoch (membership version) plus one, or zero if the client does not state its epoch.
     let epoch = u64::from(view.membership().epoch.number);
     (1..=epoch).contains(&header.entry_count) && view.me.is_of_cluster(header)
 }

@@ -1,4 +1,5 @@
-//! Checks that a role saves each promise and each ballot before it sends a message that depends on it.
+//! Checks that a role (an acceptor or a leader) sends no message before the promise or ballot that the message depends on
+//! is saved. A ballot is like Raft's term.
 //!
 //! Otherwise a crash could make an acceptor break its promise, or make a leader use one ballot twice. The check runs
 //! only in debug builds and in simulations.

@@ -1,32 +1,39 @@
-//! The host runs one actor, a leader or an acceptor, and connects it to the network, the journal and the clock.
+//! The host runs one actor (the Paxos logic of a leader or an acceptor), and connects it to the network, the journal (the
+//! write-ahead log) and the clock.
+//!
+//! A member of the cluster has two **roles**, a leader and an acceptor, and each role has its own host. Unlike in Raft, a
+//! **leader** need not be elected: it is a follower, a candidate, or the elected **primary**. An **acceptor** votes on the
+//! primary's proposals.
 //!
 //! ```text
 //! datagram -> Inbound -> Services -> Core::step -> Outbox -> Outbound: save, send, set timers
 //! ```
 //!
-//! The actor and the [services](services) do not touch the journal or the network. They put what they want done into
-//! the [`Outbox`]. A **commit** empties it: it saves the records with one sync, and then sends the messages.
+//! The [services](services) are the jobs beside Paxos, such as writing snapshots. Neither they nor the actor touch the
+//! journal or the network. They put what they want done into the [`Outbox`]. A **commit** (unrelated to Raft's commit index)
+//! empties the outbox: it saves the records with one disk sync, and then sends the messages.
 //!
 //! # A turn
 //!
-//! The pump gives the host a turn whenever datagrams have arrived or a deadline has come. A turn has these phases:
+//! A **turn** is one iteration of the event loop. The pump, which reads the socket, gives the host a turn whenever datagrams
+//! have arrived or a deadline has come. A turn has these phases:
 //!
 //! | phase | what happens | why it commits |
 //! | --- | --- | --- |
 //! | [begin](Host::begin_turn) | A primary submits what is due, such as the expiry of keys, so that the turn's requests see the result. | |
 //! | [receive](Host::receive_all) | The actor and the services get the datagrams. | Only if the outbox is full, to bound its memory. |
-//! | [propose](Host::propose) | A primary adds the requests that have waited, and proposes all new ones together. | All votes of the turn share this sync, and no answer waits for the later phases. |
-//! | [admit](Host::admit) | A role that has just started checks whether its peers have confirmed its journal. | A restart adds an entry to the journal, which must be durable before peers hear of it. |
-//! | [fire timers](Host::fire_timers) | The actor gets the timers that had expired when the turn began. A leader goes on with its backlog. | Heartbeats must not wait for the work on snapshots. |
-//! | [catch up](Host::catch_up) | A leader that lags gets the pages that came too early. Its peer prepares one further answer. | Readers must see what the pages have changed, and the answer must be sent before the next is prepared. |
+//! | [propose](Host::propose) | A primary takes queued client requests, and proposes all new requests together. | All votes of the turn share this sync, and no answer waits for the later phases. |
+//! | [admit](Host::admit) | A role that has just started checks whether its peers have confirmed that its journal is up to date. | A restart adds an entry to the journal, which must be durable before peers hear of it. |
+//! | [fire timers](Host::fire_timers) | The actor gets the timers that had expired when the turn began. A leader goes on applying committed commands. | Heartbeats must not wait for the work on snapshots. |
+//! | [catch up](Host::catch_up) | A lagging leader gets the log entries that arrived before it could take them. A leader that serves a lagging peer prepares the next batch of entries. | Readers must see the effect of the new entries, and each batch must be sent before the next is prepared. |
 //! | [advance snapshots](Host::advance_snapshots) | The actor learns of snapshots that were written or fetched. | The actor may then trim its log, and tell the others so. |
-//! | [poll peers](Host::poll_peers) | The services send their periodic questions and announcements. | Nothing may stay in the outbox, because no later turn is due for it. |
+//! | [poll peers](Host::poll_peers) | The services send their periodic questions and announcements. | Nothing may stay in the outbox, because it would not trigger another turn. |
 //!
-//! The state machine gets a [slice of time](time_slice) in each turn. While a single command or a slow disk holds a turn
-//! up, the [keep-alive](keep_alive) speaks for the role.
+//! The state machine gets a [slice of time](time_slice) in each turn. While a single command or a slow disk blocks a turn,
+//! another thread, the [keep-alive](keep_alive), tells the peers that the role is still alive.
 //!
-//! **Architecture invariant: save, then send, then set timers.** [`Host::commit`] sends a message only after all
-//! records of the steps so far are durable. If the journal fails, the host stops before it sends anything.
+//! **Architecture invariant: save, then send, then set timers.** [`Host::commit`] sends a message only after all records
+//! that the actor has produced so far are durable. If the journal fails, the host stops before it sends anything.
 //!
 //! **Architecture invariant: datagrams come before timers.** A timer that expires during a sync fires in the next turn.
 //! So a leader with a slow disk first hears the heartbeats that have arrived, and does not campaign needlessly.
@@ -143,7 +150,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Turn for Host<A, T, J> {
 
     fn turn(&mut self, datagrams: &mut Vec<Datagram>) -> Result<(), Stop> {
         let began = self.core.read_clock();
-        // Any phase may wait for the disk.
+        // If this is an acceptor with a slow disk, let the keep-alive cover the whole turn: any phase may wait for the disk.
         if self.latency.is_announced() {
             self.core.keep_alive.begin_work(began);
         }

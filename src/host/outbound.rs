@@ -55,7 +55,7 @@ pub(super) struct JournalSync {
 /// messages).
 #[derive(Clone, Copy)]
 pub(super) struct Framing<'a> {
-    /// A random id that changes at each restart of this role, so that peers notice the restart.
+    /// A random id that changes at each restart of this role (a leader or an acceptor), so that peers notice the restart.
     pub(super) incarnation: u32,
     /// The latency of this member's disk, in milliseconds.
     pub(super) sync_millis: u16,
@@ -67,9 +67,10 @@ pub(super) struct Framing<'a> {
 enum Socket {
     /// The socket on which this role listens. Use it if the receiver will answer to the datagram's source address.
     Listening,
-    /// Any socket. The transport keeps the ticket, if there is one, while the message is on its way.
+    /// Any socket. If there is a ticket, the transport keeps it while the message is in flight, so that the host can tell
+    /// when the transport is done with the message.
     Any(Option<Ticket>),
-    /// See [`Transport::probe`].
+    /// The socket for a message that tests whether a firewall lets this member through. See [`Transport::probe`].
     OfProbe,
 }
 
@@ -173,7 +174,8 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
             let Some(&(to, _)) = bundle.first() else { continue };
             let mut datagram = self.max_datagram();
             if framing.underway.is_by_quic(to) {
-                // A heartbeat must not share a frame that needs a stream.
+                // Limit the frame to one packet. QUIC sends a larger frame in a stream, where a heartbeat in that frame
+                // could wait behind bulk data.
                 datagram = datagram.min(MAX_PACKET);
             }
             let max_bytes = framing.wide_clients.width(to).bytes(datagram);
@@ -204,8 +206,8 @@ impl<T: Transport, J: Journal> Outbound<T, J> {
                 self.neighbour.push(frame);
                 counters.sent.add(1);
             }
-            // A client (the demo runs clients in hosts) must send from its listening socket, because members answer to
-            // the source address.
+            // In the demo, a host may also run a client. A client must send from its listening socket, because members
+            // answer to the source address.
             _ if view.me.party() == Party::Client => {
                 self.transmit(to, frame, Socket::Listening, counters);
             }

@@ -1,4 +1,5 @@
-//! Collects what the Paxos actor and the services want done: records to save, messages to send, and timers to set.
+//! Collects what the Paxos actor and the services (such as gossip) want done: records to save, messages to send, and timers
+//! to set.
 //!
 //! The outbox does no I/O. The host carries out its contents in batches, so that many inputs share one disk sync.
 
@@ -24,15 +25,17 @@ use crate::wire::notice::Notice;
 use crate::wire::receipt::Receipt;
 use crate::wire::reference::Reference;
 
-/// If more messages than these limits are queued, the host sends them before it handles the next datagram. Otherwise
-/// memory could run out: one datagram may contain tens of thousands of requests, or ask for a megabyte.
+/// If more Paxos messages and receipts than this are queued, the host sends them before it handles the next datagram.
+/// Otherwise memory could run out: one datagram may contain tens of thousands of requests.
 const MAX_MESSAGES: Limit = Limit::new(16 * 1024, Site::SmallOutbox, 2);
+/// The same limit for messages outside Paxos. It is lower because one datagram may ask for a megabyte of them.
 const MAX_PARCELS: Limit = Limit::new(256, Site::SmallOutbox, 1);
 
 /// An event for the Paxos actor to handle.
 #[derive(Debug)]
 pub enum Input<'a> {
-    /// A received message with its sender, who is [allowed](super::HostedActor::admits) to send it; or a fetched snapshot.
+    /// A received message and its sender, who must be [allowed](super::HostedActor::admits) to send it. A snapshot that was
+    /// fetched from a peer also reaches the actor in this form.
     Message(Id, Message),
     /// Requests of a client. They borrow their bytes from the datagram.
     Requests(Id, &'a [CommandRef<'a>]),
@@ -90,8 +93,8 @@ pub struct Outbox {
     /// The inputs that services have queued for the Paxos actor. The actor handles them before the next datagram.
     pub inputs: VecDeque<Input<'static>>,
     pub records: Vec<Record>,
-    /// True if an empty entry must be appended to the journal to record this start. With that entry, peers can tell the
-    /// journal from any copy that was made before the start.
+    /// True if an empty entry must be appended to the journal, to record that this leader or acceptor has started. With
+    /// that entry, peers can distinguish the journal from any copy that was made before the start.
     pub marks_start: bool,
     /// The duration of a disk sync that a service has made outside the journal. It counts toward the disk's latency.
     pub synced: Option<Duration>,
@@ -122,7 +125,8 @@ impl Outbox {
                     self.records.extend(records.into_iter().filter(is_for_journal));
                 }
                 Effect::Send(to, message) => self.messages.push((to, message)),
-                // If each message restarted this timer, a busy leader would never get to its backlog.
+                // This timer makes a leader go on applying committed commands. Do not restart it if it is running: if each
+                // message did, the timer of a busy leader would never fire.
                 Effect::SetTimer(Timer::Apply, after) => {
                     self.timers.insert(Timer::Apply, TimerOrder::Start(after.start));
                 }

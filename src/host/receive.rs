@@ -47,7 +47,8 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
                 out.reject(from, &report)
             }
             Content::Report(report) => self.services.on_report(from, report, view),
-            // The pieces are read from the disk. Whoever fetches a snapshot must not cause an election by that.
+            // A request for pieces of a snapshot makes this leader read from its disk. Let the keep-alive thread repeat
+            // the leader's heartbeats meanwhile, or a slow read could cause an election.
             Content::Transfer(ask @ Transfer::Ask { .. }) if view.leader().is_some() => {
                 self.core.keep_alive.begin_work(view.now);
                 self.services.on_transfer(&header, src, ask, view, out);
@@ -216,8 +217,9 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         let Some(first) = requests.first() else { return };
         let are_reads = first.id.is_read();
         let view = self.core.view();
-        // A follower answers local reads from its own replica, and has capacity only for those of its own member. The
-        // one that a client may send is its probe for the primary, which nobody else must answer.
+        // A local read is one that even a follower answers from its own replica. A follower has capacity only for the
+        // local reads of its own member, so reject those of clients. The exception is the empty read with which a client
+        // looks for the primary (the elected leader). Only the primary may answer that read.
         if are_reads && requests.iter().any(CommandRef::is_local_read) {
             if !matches!(requests, [probe] if probe.asks_only_index()) {
                 self.outbox.reject(Party::Client, &first.id);

@@ -1,4 +1,7 @@
-//! Routes the events of a turn to the services of a role.
+//! Routes the events of the host's event loop to the services of a role.
+//!
+//! A **role** is the leader or the acceptor of a member. Unlike in Raft, a **leader** need not be elected: it is a follower,
+//! a candidate, or the elected **primary**.
 //!
 //! A **service** is a job that a member needs beside the protocol, such as writing snapshots or queueing the requests
 //! of clients. It owns its state, reads a [`View`] of the role, and writes to the [`Outbox`].
@@ -200,8 +203,8 @@ impl Services {
         }
     }
 
-    /// Asks the peers, when due, to confirm that this role's journal is up to date. Returns true once the role is
-    /// admitted to the protocol. `entry_count` is the length of the journal.
+    /// Asks the peers, when due, to confirm that this role's journal is up to date. Returns true once enough of them have,
+    /// so that the role is admitted to the protocol. `entry_count` is the length of the journal.
     pub(super) fn poll_admission(
         &mut self,
         entry_count: u64,
@@ -218,12 +221,13 @@ impl Services {
         self.bell.ring();
     }
 
-    /// Returns a page that has come early, if this leader can take it now.
+    /// Returns a message with log entries that `intercept` has held back, if this leader can take the entries now.
     pub(super) fn release_page(&mut self, view: View<'_>) -> Option<(Id, Message)> {
         self.leader.as_mut()?.early_pages.release(view)
     }
 
-    /// Lets the leader send one further answer to each peer that catches up, if its link has room.
+    /// Makes the leader send each lagging peer its next batch of log entries before the peer asks for it, if the link to
+    /// that peer has room.
     pub(super) fn send_ahead(&mut self, view: View<'_>, out: &mut Outbox) {
         let Some(leader) = &mut self.leader else { return };
         while let Some((to, asked)) = leader.answers.next_request(view.now) {
@@ -241,8 +245,8 @@ impl Services {
         leader.snapshots.poll(soundness, view, out)
     }
 
-    /// Sends the periodic messages that are due: requests for hashes of the peers' state machines, the backlog of a slow
-    /// follower, and gossip about the membership.
+    /// Sends the periodic messages that are due: requests for hashes of the peers' state machines, a slow follower's report
+    /// of its backlog (the committed commands that it has not applied yet), and gossip about the membership.
     pub(super) fn poll_peers(&mut self, view: View<'_>, out: &mut Outbox) {
         let soundness = self.soundness();
         if let Some(leader) = &mut self.leader {
@@ -416,7 +420,10 @@ impl Services {
         self.replication.restore(from, reference, view, out)
     }
 
-    /// Returns a received message, unless it is a request that is already answered, or a page that must wait.
+    /// Filters a received message, and returns it if the Paxos actor should handle it now. Returns `None` in two cases:
+    ///
+    /// - A lagging peer asks for log entries that were already sent to it. The request is dropped.
+    /// - The message has log entries that this leader cannot take yet. It is held back until `release_page` returns it.
     #[inline]
     pub(super) fn intercept(
         &mut self,
@@ -447,7 +454,7 @@ impl Services {
         self.replication.hear(src, message, view)
     }
 
-    /// Drops the requests for missing log entries from the outbox, except among its first `earlier_messages` messages.
+    /// Drops the requests for missing log entries from the outbox, but leaves its first `earlier_messages` messages alone.
     pub(super) fn drop_catch_up_requests(out: &mut Outbox, earlier_messages: usize) {
         Replication::drop_requests(out, earlier_messages);
     }
@@ -497,8 +504,9 @@ impl Services {
 
 /// Hooks that run around each input to the Paxos actor, and before messages are sent.
 impl Services {
-    /// Returns true if this input must be dropped: this leader's state machine has diverged from its peers', or the
-    /// leader is asked to take over while it is too far behind to serve soon.
+    /// Returns true if the Paxos actor must not get this input. A leader that is too far behind to serve soon ignores a
+    /// request to take over. A leader whose state machine has diverged from its peers' ignores whatever could make it
+    /// primary, and also new log entries once its log is full.
     #[inline]
     pub(super) fn withholds(&self, input: &Input<'_>, view: View<'_>) -> bool {
         let Some(leader) = &self.leader else { return false };
@@ -558,7 +566,7 @@ impl Services {
         self.divergence().map(Divergence::soundness).unwrap_or_default()
     }
 
-    /// Returns true if this leader reports a backlog to the primary.
+    /// Returns true if this leader applies commands so slowly that it reports its backlog to the primary.
     pub(super) fn is_slow(&self) -> bool {
         self.leader.as_ref().is_some_and(|leader| leader.backlog.is_slow())
     }

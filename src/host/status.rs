@@ -16,10 +16,12 @@ use crate::status::{
 };
 use crate::storage::journal::Journal;
 
-/// The age at which the status for the keep-alive is renewed.
+/// How old the keep-alive's copy of the status may get before it is renewed. The keep-alive is a thread that answers
+/// `synod status` while the leader is busy.
 const STATUS_AGE: Duration = Duration::from_millis(250);
 
-/// A leader's stance and its highest ballot when it last published its status, and the time of that.
+/// Describes the last status that a leader gave the keep-alive: the leader's stance (follower, candidate or primary), the
+/// highest ballot that it had seen, and the time.
 pub(super) type Published = ((Discriminant<Stance>, Ballot), Instant);
 
 impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
@@ -50,7 +52,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         }
     }
 
-    /// Gives the keep-alive what it must answer in this leader's place, if what it has is outdated.
+    /// Gives the keep-alive a new copy of this leader's status, if the last copy is outdated.
     pub(super) fn publish_status(&mut self) {
         let view = self.core.view();
         let Some(leader) = view.leader() else { return };
@@ -65,7 +67,7 @@ impl<A: HostedActor, T: Transport, J: Journal> Host<A, T, J> {
         self.core.keep_alive.publish_status(last);
     }
 
-    /// Returns the problems that the role has noticed, such as a slow disk or silent peers.
+    /// Returns the problems that this leader or acceptor has noticed, such as a slow disk or silent peers.
     pub fn noticed(&self) -> Noticed {
         self.noticed_with(self.services.findings(self.core.view()))
     }

@@ -18,22 +18,21 @@ pub(super) struct Timers {
     running: BTreeMap<Timer, Running>,
     /// Invariant: this is the earliest time at which a running timer expires.
     deadline: Option<Instant>,
-    /// The network's part of the current extensions.
+    /// The network delay by which the running timers are currently extended, in addition to the disk latency.
     network: NetworkDelay,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Running {
-    /// When the timer would expire without any extension for slow disks; `None` for a timer that is
-    /// never extended.
+    /// When the timer would expire without any extension; `None` for a timer that is never extended.
     unextended: Option<Instant>,
-    /// When the timer expires, including the time that is currently added for slow disks.
+    /// When the timer expires, including the time that is currently added for slow disks and a slow network.
     ends: Instant,
 }
 
 impl Timers {
     /// Sets and cancels timers as `orders` says, and empties `orders`. Then recomputes how much each running timer is
-    /// extended for slow disks.
+    /// extended for slow disks and a slow network.
     pub(super) fn update(
         &mut self,
         orders: &mut BTreeMap<Timer, TimerOrder>,

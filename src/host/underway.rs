@@ -1,12 +1,17 @@
-//! Remembers which log entries, pieces of snapshots and large replies QUIC is still carrying, and drops their repetitions.
+//! Remembers which log entries, pieces of snapshots and large replies are **under way**, which means that QUIC is still
+//! carrying them. Drops the repetitions of such messages.
 //!
-//! The protocol repeats whatever is not answered in time. QUIC also repeats what it has lost, and queues what a slow link
-//! cannot take yet. Each repetition would wait behind its original, and make the next answer later still.
+//! Paxos repeats any message that is not answered in time. But QUIC already retransmits lost packets, and queues what a slow
+//! link cannot take yet. So a repetition would only wait behind its original, and delay the next answer further.
 //!
-//! To the protocol, a dropped repetition is a lost message. Nothing is under way for long, because the transport gives up
-//! what it cannot deliver. So a message that is repeated often enough does get sent.
+//! To Paxos, a dropped repetition is just a lost message. The transport gives up on what it cannot deliver, so nothing stays
+//! under way for long. A message that is repeated often enough is therefore sent again in the end.
 //!
 //! Plain datagrams are never under way: they are sent at once, or lost.
+//!
+//! An **instance** is a position in the log. It is **chosen** once a quorum of acceptors has voted for its entry. An
+//! **epoch** is a version of the membership. The **primary** is the elected leader. A **commit** is one call of
+//! `Host::commit`, which saves and sends all that is in the outbox.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -24,32 +29,36 @@ use crate::paxos::{
 };
 use crate::storage::snapshots::Transfer;
 
-/// What has arrived still counts for this time and two round trips, because a request for it may have crossed it.
+/// After a message has arrived, it still counts as under way for this time plus two round trips. The peer may have asked
+/// for the message again just before it arrived.
 const LINGER: Duration = Duration::from_millis(20);
 
-/// How often the transport is asked for its round trips.
+/// How often the round-trip times to the peers are read from the transport.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A longer round trip is that of a peer that was held up, and not of the network.
+/// The cap on a measured round-trip time. A longer time means that the peer was stalled, not that the network is slow.
 const MAX_ROUND_TRIP: Duration = Duration::from_millis(500);
 
-/// While its oldest proposal is in a stream, a primary waits this much longer before it counts that as a stall.
+/// While QUIC is still carrying a primary's oldest proposal in a stream, the primary waits this much longer before it
+/// counts the proposal as stalled.
 const STREAM_GRACE: Duration = Duration::from_millis(100);
 
-/// An acceptor that has owed votes for this long and has sent none may be gone. Nobody waits for its proposals then.
+/// If an acceptor has sent no vote for this long after a proposal, it may be down. The primary then no longer waits for
+/// the proposals that are under way to that acceptor.
 const MAX_WAIT_FOR_VOTE: Duration = Duration::from_secs(1);
 
-/// The number of shipments to one peer that are remembered. Repetitions of further ones are sent.
+/// The maximum number of shipments that are remembered for one peer. Further shipments are sent without being remembered,
+/// so their repetitions are not dropped.
 const MAX_SHIPMENTS: usize = 16 * 1024;
 
-/// What a range of positions refers to.
+/// What a shipment carries. This determines whether its `positions` are instances or byte offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cargo {
     /// The instances that were proposed in this epoch, under this ballot.
     Proposed(u32, Ballot),
     /// The instances that were chosen in this epoch.
     Chosen(u32),
-    /// The bytes of the snapshot with this end.
+    /// The bytes of the snapshot that covers the log before this instance.
     Snapshot(Instance),
     /// The bytes of the reply to this request.
     Reply(RequestId),
@@ -61,26 +70,29 @@ impl Cargo {
     }
 }
 
+/// A range of log entries or of bytes that is under way to one peer.
 #[derive(Debug)]
 struct Shipment {
     cargo: Cargo,
     positions: Range<u64>,
     transit: Transit,
-    /// Set once the transport is done with it.
+    /// When this shipment is forgotten; `None` while the transport is still carrying it.
     expires: Option<Instant>,
 }
 
-/// The way to one peer that is reached by QUIC.
+/// The state for one peer that is reached by QUIC.
 #[derive(Debug, Default)]
 struct Route {
     round_trip: Duration,
-    /// The oldest comes first.
+    /// What is under way to the peer, oldest first.
     shipments: VecDeque<Shipment>,
-    /// The highest end of any log entries in `shipments`. Most messages begin there, and so need no search.
+    /// No log entry in `shipments` is at or beyond this position. Most new messages begin here, so they are known to be new
+    /// without a search of `shipments`.
     log_end: u64,
     /// When the first proposal since the peer's last vote was sent.
     owes_vote_since: Option<Instant>,
-    /// Goes with the frames of the current commit.
+    /// The ticket for the frames (batches of messages) of the current commit. The transport keeps the ticket while it
+    /// carries these frames, and each shipment's `transit` shows when the transport has dropped it.
     ticket: Option<Ticket>,
 }
 
@@ -109,7 +121,7 @@ impl Route {
         }
     }
 
-    /// Adds a shipment, unless its beginning is under way. Returns false if it is.
+    /// Adds a shipment and returns true, unless its first position is already under way.
     fn add_if_new(&mut self, cargo: Cargo, positions: Range<u64>, now: Instant) -> bool {
         let is_new = self.find(cargo, positions.start).is_none();
         if is_new {
@@ -141,7 +153,7 @@ pub(super) struct NetworkDelay {
 impl NetworkDelay {
     pub(super) fn extension(self, timer: Timer, awaits_acceptors: bool) -> Duration {
         match timer {
-            // A campaign asks the acceptors twice.
+            // An election takes two round trips to the acceptors: the pre-vote, and then phase 1 of Paxos.
             Timer::Election => 2 * self.round_trip,
             Timer::Resend if self.is_proposal_in_stream => self.round_trip + STREAM_GRACE,
             Timer::Resend if awaits_acceptors => self.round_trip,
@@ -152,22 +164,23 @@ impl NetworkDelay {
 
 #[derive(Debug, Default)]
 pub struct Underway {
-    /// Empty on an acceptor, which sends no log entries, and while frames are plain datagrams.
+    /// Has no entry for a peer that gets plain datagrams. Empty on an acceptor, which sends no log entries.
     routes: BTreeMap<Id, Route>,
     quorum_round_trip: Duration,
     refresh_at: Option<Instant>,
-    /// When `routes` were last cleared of what has expired.
+    /// When expired shipments were last removed from `routes`.
     expired_at: Option<Instant>,
 }
 
 impl Underway {
-    /// Forgets what has arrived. `round_trip` returns `None` for a peer that gets plain datagrams.
+    /// Updates the round-trip times, and forgets the shipments that have expired. `round_trip` returns `None` for a peer
+    /// that gets plain datagrams.
     #[inline]
     pub(super) fn update(&mut self, round_trip: impl Fn(Id) -> Option<Duration>, view: View<'_>) {
         if self.refresh_at <= Some(view.now) && view.leader().is_some() {
             self.refresh(round_trip, view);
         }
-        // A busy primary commits far more often, and has hundreds of shipments.
+        // Do not scan the shipments at every commit: a busy primary commits very often, and has hundreds of shipments.
         if !self.routes.is_empty() && self.expired_at.is_none_or(|at| view.now >= at + LINGER / 4) {
             self.expired_at = Some(view.now);
             for route in self.routes.values_mut() {
@@ -182,7 +195,7 @@ impl Underway {
         let own_role = membership.roles.iter().find(|role| role.party == view.me.party());
         let mut before = std::mem::take(&mut self.routes);
         for role in &membership.roles {
-            // The roles of one member reach each other in memory.
+            // Skip this member's own leader and acceptor: they reach each other in memory.
             if own_role.is_none_or(|own| own.member != role.member)
                 && let Some(id) = role.party.id()
                 && let Some(measured) = round_trip(id)
@@ -208,7 +221,8 @@ impl Underway {
         self.routes.contains_key(&to)
     }
 
-    /// Returns true if an acceptor's vote for a batch is worth waiting for, because the batch is under way to it.
+    /// Returns true if it is worth waiting for the vote of `acceptor` on `batch`: the batch is under way to the acceptor,
+    /// and the acceptor has not stopped voting.
     pub fn is_vote_near(&self, acceptor: Id, epoch: u32, batch: &Batch, now: Instant) -> bool {
         let Some(route) = self.routes.get(&acceptor) else { return false };
         route.is_voting(now)
@@ -222,7 +236,7 @@ impl Underway {
         }
     }
 
-    /// Drops the log entries that are under way from the outbox, and notes that the others are from now on.
+    /// Drops from the outbox the log entries that are already under way, and records the remaining ones as under way.
     #[inline]
     pub(super) fn drop_repeated_entries(&mut self, out: &mut Outbox, now: Instant) {
         if self.routes.is_empty() {
@@ -252,8 +266,9 @@ impl Underway {
         });
     }
 
-    /// Does the same for the pieces of snapshots, and for the replies that need several packets. These also go to
-    /// clients, which have a route only while something is under way to them.
+    /// Drops from the outbox the pieces of snapshots and the large replies (those that need several packets) that are
+    /// already under way, and records the remaining ones as under way. The receiver may be a client. A client has an entry
+    /// in `routes` only while something is under way to it.
     #[inline]
     pub(super) fn drop_repeated_answers(
         &mut self,
@@ -283,13 +298,14 @@ impl Underway {
         });
     }
 
-    /// Returns the ticket for the frames of this commit to a peer, if they have anything that must not be repeated.
+    /// Returns the ticket to send with this commit's frames to the peer `to`; `None` if they contain no new shipment.
     #[inline]
     pub(super) fn ticket(&self, to: Id) -> Option<Ticket> {
         self.routes.get(&to)?.ticket.clone()
     }
 
-    /// Leaves the tickets to the transport, once it has got all frames of a commit.
+    /// Drops the host's copies of the tickets, after all frames of a commit were handed to the transport. A shipment is
+    /// in transit for as long as any copy of its ticket exists.
     #[inline]
     pub(super) fn on_sent(&mut self) {
         for route in self.routes.values_mut() {

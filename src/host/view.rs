@@ -1,5 +1,7 @@
-//! The read-only view that a service (such as gossip) has of its leader or acceptor: the time, the membership, and the
-//! Paxos state.
+//! The read-only view that a service (such as gossip) has of its role: the time, the membership, and the Paxos state.
+//!
+//! A **role** is the leader or the acceptor of a member. Unlike in Raft, a **leader** need not be elected: it is a follower,
+//! a candidate, or the elected **primary**.
 
 use std::time::Instant;
 
@@ -22,7 +24,7 @@ pub struct View<'a> {
     /// This role's identity, and the current membership. A service that caches members must watch this for changes.
     pub me: &'a Me,
     pub state: &'a State,
-    /// The settings of a leader, with the members of its epoch; `None` for an acceptor.
+    /// The settings of a leader, with the members as of its position in the log; `None` for an acceptor.
     pub setup: Option<&'a Setup>,
     /// True once peers have confirmed, after this start, that this role's journal is up to date. Until then the Paxos
     /// actor gets no input.
