@@ -64,7 +64,7 @@ impl<'a> View<'a> {
         self.leader().is_none() && self.membership().learners().any(is_of_learner)
     }
 
-    /// Returns the first log position that this leader does not know to be chosen (committed); 0 for an acceptor.
+    /// Returns the first log position that this leader has not applied; 0 for an acceptor.
     pub fn end(self) -> Instance {
         self.leader().map(|leader| leader.learner().first_unchosen()).unwrap_or_default()
     }
