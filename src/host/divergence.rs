@@ -243,8 +243,8 @@ impl Divergence {
         Ok(())
     }
 
-    /// Returns the word and the log position of the line that records on disk that this leader has diverged, if it has.
-    /// The word is `differs` if the snapshot on disk may contain the diverged state, and `differed` otherwise.
+    /// If this leader has diverged, returns the line to save in the file of panics: a keyword and a log position.
+    /// The keyword is `differs` if the snapshot on disk may contain the diverged state, and `differed` otherwise.
     fn divergence_line(&self) -> Option<(&'static str, Instance)> {
         let at = self.diverged_at.or(self.diverged_before_restart)?;
         let may_be_in_snapshot = self.diverged_at.is_some() || self.is_snapshot_suspect;

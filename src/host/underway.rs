@@ -298,7 +298,8 @@ impl Underway {
         });
     }
 
-    /// Returns the ticket to send with this commit's frames to the peer `to`; `None` if they contain no new shipment.
+    /// Returns the ticket for the messages that are about to be sent to `to`; `None` if they have nothing new to track.
+    /// The transport drops the ticket when it is done with these messages.
     #[inline]
     pub(super) fn ticket(&self, to: Id) -> Option<Ticket> {
         self.routes.get(&to)?.ticket.clone()

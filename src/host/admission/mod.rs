@@ -440,8 +440,8 @@ impl Admission {
             }
             self.peers.join().map_err(Stop::Journal)?;
             // Record each restart in the journal, so that peers can detect an older copy of the data directory. A first
-            // start needs no record: a copy from before it has an empty journal, and an empty journal needs
-            // confirmations from a majority.
+            // start needs no record. A copy that was made before that start has an empty journal, so a role that runs
+            // from the copy must ask a majority, in which some peer remembers the real journal.
             if !self.rule.is_first_start {
                 self.is_marking_start = true;
                 return Ok(Decision::MarkStart);

@@ -18,8 +18,8 @@ use crate::wire::me::Me;
 /// A follower logs that it is catching up once it is more than this many log entries behind the primary.
 const MAX_LAG: u64 = 1000;
 
-/// How many times a new primary's resend timer must fire before the primary logs which acceptors did not answer in its
-/// election. That timer repeats unanswered requests.
+/// A new primary logs which acceptors did not answer in its election. To give them time, it first waits until its resend
+/// timer, which repeats unanswered requests, has fired this many times.
 const RESENDS_AFTER_ELECTION: u32 = 2;
 
 #[derive(Debug, Default)]
