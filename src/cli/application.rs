@@ -1,6 +1,7 @@
 //! The command line for a state machine of one's own.
 
 use std::ffi::OsString;
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::OnceLock;
 
@@ -40,6 +41,7 @@ A long reply is shortened, except with --json.";
 type Preflight = dyn FnOnce(&MemberConfig) -> Result<Vec<String>, DiskError>;
 type Beside = dyn FnOnce(&Member, &ClusterConfig) -> Result<(), DiskError>;
 type BeforeStop = dyn FnOnce();
+type ReadForeign = dyn Fn(&Path) -> Result<Option<AnyStateMachine>, DiskError>;
 
 /// A program that is `synod` with another state machine.
 ///
@@ -66,6 +68,7 @@ pub struct Application {
     /// `None` for the state machine that the cluster's file names.
     machine: Option<AnyStateMachine>,
     pub(super) has_tolerant_timing: bool,
+    pub(super) read_foreign: Option<Box<ReadForeign>>,
     pub(super) preflight: Option<Box<Preflight>>,
     pub(super) beside: Option<Box<Beside>>,
     pub(super) before_stop: Option<Box<BeforeStop>>,
@@ -77,6 +80,7 @@ impl Application {
         version: None,
         machine: None,
         has_tolerant_timing: false,
+        read_foreign: None,
         preflight: None,
         beside: None,
         before_stop: None,
@@ -96,6 +100,22 @@ impl Application {
     /// after a second of silence, and not after 120 ms, so it outlasts a long command or a busy moment.
     pub fn tolerant_timing(self) -> Self {
         Application { has_tolerant_timing: true, ..self }
+    }
+
+    /// Lets `init --from` also take the backups of another program, such as one that this program replaces.
+    ///
+    /// The function gets the file first, and returns its state, or `None` if the file is not of its format. The new cluster
+    /// begins with that state, in the newest [version](crate::StateMachine::version). An error ends the command with exit
+    /// code 1, as for any damaged backup.
+    pub fn foreign_backups(
+        self,
+        read: impl Fn(
+            &Path,
+        )
+            -> Result<Option<AnyStateMachine>, Box<dyn std::error::Error + Send + Sync>>
+        + 'static,
+    ) -> Self {
+        Application { read_foreign: Some(Box::new(read)), ..self }
     }
 
     /// Lets `node` call this function before the member creates or opens anything, to check the program's own settings.

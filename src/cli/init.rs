@@ -12,7 +12,7 @@ use clap::Parser;
 use super::Application;
 use super::bytes::for_shell;
 use super::output::{Exit, Verdict, fail, fail_by, grouped, say, warn};
-use super::restore::{Restore, explain_revision};
+use super::restore::{Restore, StateFile, convert, explain_revision};
 use super::snapshot::open;
 use crate::config::key_file::{KEY_FILE, KeyFile};
 use crate::config::sample::{begin_with, with_key_file, with_tolerant_timing};
@@ -98,11 +98,13 @@ const MUCH: usize = 512;
 
 pub(super) fn run(args: &Args, application: &Application) -> Exit {
     let Some(path) = &args.state else { return found(&args.layout, None, application) };
-    let backup = open(path)?;
+    let converted = convert(path, application)?;
+    let file = converted.as_ref().map_or(path.as_path(), StateFile::path);
+    let backup = open(file)?;
     let restore = Restore { path, backup: &backup, application };
     restore.check()?;
     let Some(by) = args.bump_revision else {
-        let verdict = found(&args.layout, Some((path, &backup)), application)?;
+        let verdict = found(&args.layout, Some((file, &backup)), application)?;
         restore.warn_of_old_revisions();
         return Ok(verdict);
     };

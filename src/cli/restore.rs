@@ -1,23 +1,32 @@
-//! Prepares a saved state for a new cluster: checks that it is this program's, and raises its revision.
+//! Prepares a saved state for a new cluster: converts it or checks that it is this program's, and raises its revision.
 //!
 //! The revision is raised once, in the file with which the cluster begins. So all founders get the same state.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::Application;
 use super::output::{Verdict, fail, grouped, say, warn};
 use crate::machine::Machine;
-use crate::membership::identity::ClusterIdentity;
-use crate::paxos::AnyStateMachine;
-use crate::storage::snapshots::{SnapshotFile, Stored};
+use crate::membership::identity::{ClusterId, ClusterIdentity};
+use crate::paxos::{AnyStateMachine, Snapshot};
+use crate::storage::snapshots::{BEGINNING, Origin, SnapshotFile, Stored};
 
 /// A file in the current folder, which is removed when this value is dropped.
 pub(super) struct StateFile(PathBuf);
 
 impl StateFile {
     pub(super) fn write(state: &Stored, cluster: &ClusterIdentity) -> Result<Self, Verdict> {
-        let path = PathBuf::from(format!(".restore-{}.snapshot", std::process::id()));
+        StateFile::write_for("restore", state, cluster)
+    }
+
+    fn write_for(
+        purpose: &str,
+        state: &Stored,
+        cluster: &ClusterIdentity,
+    ) -> Result<Self, Verdict> {
+        let path = PathBuf::from(format!(".{purpose}-{}.snapshot", std::process::id()));
         state.save_as(&path, cluster).map_err(|error| {
             fail(format_args!("cannot write {}: {error}", path.display()), Verdict::NotWritten)
         })?;
@@ -33,6 +42,39 @@ impl Drop for StateFile {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.0);
     }
+}
+
+/// Turns the backup of another program into one of synod. Returns `None` if the application does not know its format.
+pub(super) fn convert(
+    path: &Path,
+    application: &Application,
+) -> Result<Option<StateFile>, Verdict> {
+    let Some(read) = &application.read_foreign else { return Ok(None) };
+    let refuse =
+        |why| fail(format_args!("{}: {why}. Nothing was made", path.display()), Verdict::Fails);
+    let Some(machine) = read(path).map_err(refuse)? else { return Ok(None) };
+    // No cluster has had this state. A new one takes only `machine` from this identity.
+    let cluster = ClusterIdentity {
+        id: ClusterId(0),
+        name: "foreign".to_owned(),
+        machine: Machine::Kv.to_string(),
+        lease: 0,
+        reply_bytes: 0,
+        quorums: (0, 0),
+        members: Vec::new(),
+        begins: None,
+    };
+    let cluster = Origin::of(&cluster, &machine, Some(application.name)).added_to(&cluster);
+    let newest = machine.version();
+    let snapshot = Snapshot {
+        until: BEGINNING,
+        applied: 0,
+        sessions: Default::default(),
+        machine: Arc::new(machine.with_active(newest)),
+        epoch: Default::default(),
+    };
+    let state = Stored { snapshot: Arc::new(snapshot), chain: Default::default() };
+    StateFile::write_for("convert", &state, &cluster).map(Some)
 }
 
 /// A backup, and the program that founds a cluster with it.
