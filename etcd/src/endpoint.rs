@@ -61,13 +61,14 @@ impl Endpoint {
             .max_blocking_threads(workers::MAX_THREADS)
             .build()?;
         let front = Arc::new(Front::new(member, config, self.options.limits)?);
-        let server = Arc::new(Server::new(Arc::clone(&front)));
+        let server = Arc::new(Server::new(Arc::clone(&front), self.options.has_certified_users()));
         let mut urls = Vec::new();
         for Listener { url, address, sockets } in listeners::open(&self.options.urls())? {
             tracing::info!("serves etcd's API at {url}");
             if !address.ip().is_loopback() && !url.is_tls {
                 tracing::warn!(
-                    "{url} has no TLS: whoever can reach it can read and write all keys"
+                    "{url} has no TLS: passwords travel in the clear, and without users, whoever can reach it can read \
+                     and write all keys"
                 );
             }
             for socket in sockets {

@@ -31,7 +31,7 @@ const KEY_OVERHEAD: usize = 256;
 ///
 /// Keys keep their revisions and versions. The history is not copied, as after a compaction. Leases that have keys keep
 /// their ids, and begin anew. Stop etcd's clients first: the import fails if one of them writes meanwhile.
-#[derive(clap::Args, Debug)]
+#[derive(clap::Args)]
 pub struct Options {
     /// The URL of a member of etcd
     #[arg(long, value_name = "URL")]
@@ -51,6 +51,18 @@ pub struct Options {
     /// The private key of this certificate
     #[arg(long, value_name = "FILE", requires = "cert")]
     key: Option<PathBuf>,
+    /// A user of etcd that may read all keys, as NAME or NAME:PASSWORD
+    #[arg(long, value_name = "USER", env = "ETCDCTL_USER", hide_env_values = true)]
+    user: Option<String>,
+    /// The password of this user. Other users of this machine can see the option, but not the variable
+    #[arg(
+        long,
+        value_name = "PASSWORD",
+        env = "ETCDCTL_PASSWORD",
+        hide_env_values = true,
+        requires = "user"
+    )]
+    password: Option<String>,
     /// Finish even if clients write to etcd meanwhile, as in a rehearsal. Their writes are not copied
     #[arg(long)]
     ignore_writes: bool,
@@ -92,6 +104,7 @@ impl Importer {
                 Err("etcd has compacted what was being copied: stop its clients, and import again"
                     .into())
             }
+            Ok(Err(why)) if why == USER_EMPTY => Err("etcd demands a user: add --user".into()),
             Ok(response) => {
                 Ok(response.map_err(|why| format!("etcd does not give its keys: {why}"))?)
             }
@@ -251,10 +264,31 @@ fn read_config(path: &Path, key_file: Option<PathBuf>) -> Result<ClusterConfig, 
     Ok(config)
 }
 
+/// Lets all later calls of the client show a token of this user, unless etcd's users are not enabled.
+async fn log_in(source: &mut Client, user: &str, password: Option<&str>) -> Result<(), Error> {
+    let (name, password) = match password {
+        Some(password) => (user, password),
+        None => user.split_once(':').ok_or("--user needs a password: set ETCDCTL_PASSWORD")?,
+    };
+    let request = AuthenticateRequest { name: name.into(), password: password.into() };
+    let login = source.call("etcdserverpb.Auth/Authenticate", &request);
+    match timeout(REQUEST_TIMEOUT, login).await.map_err(|_| "etcd does not answer")? {
+        Ok(AuthenticateResponse { token, .. }) => {
+            source.metadata.insert("token", token.try_into()?);
+            eprintln!(
+                "warning: users and roles are not copied: the new cluster serves all clients until you add them"
+            );
+        }
+        Err(why) if why == AUTH_NOT_ENABLED => {}
+        Err(why) => return Err(format!("etcd refuses the user {name:?}: {why}").into()),
+    }
+    Ok(())
+}
+
 /// Runs the command `import`, and returns what it should print.
 pub async fn run(options: Options) -> Result<String, Error> {
-    let Options { from, config: path, key_file, cacert, cert, key, ignore_writes, json } = options;
-    let config = read_config(&path, key_file)?;
+    let Options { from, cacert, cert, key, ignore_writes, json, .. } = options;
+    let config = read_config(&options.config, options.key_file)?;
     if from.is_tls != cacert.is_some() {
         return Err("a URL with https needs --cacert, and one with http takes none".into());
     }
@@ -263,7 +297,10 @@ pub async fn run(options: Options) -> Result<String, Error> {
     let source = timeout(REQUEST_TIMEOUT, Client::connect(&from, tls))
         .await
         .unwrap_or_else(|why| Err(why.into()));
-    let source = source.map_err(|why| format!("cannot connect to {from}: {why}"))?;
+    let mut source = source.map_err(|why| format!("cannot connect to {from}: {why}"))?;
+    if let Some(user) = &options.user {
+        log_in(&mut source, user, options.password.as_deref()).await?;
+    }
     let importer = Importer {
         source,
         target: SharedClient::new(&config)?,

@@ -3,9 +3,11 @@
 //! A request comes in through [`http`], as a message of [`api`]. The [`front`] proposes writes to synod's log, which
 //! applies them to the [`store`] of each member. It answers reads and watches from views of its own member's store.
 //! At the start, [`settings`] turns flags and variables into [`options`], and [`endpoint`] starts the threads.
+//! [`database`] converts between the store and etcd's snapshots.
 
 pub mod api;
 pub mod client;
+pub mod database;
 pub mod endpoint;
 pub mod front;
 pub mod http;

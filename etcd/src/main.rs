@@ -15,7 +15,7 @@ use synod_etcd::endpoint::Endpoint;
 use synod_etcd::options::Options;
 use synod_etcd::settings::{Mode, Settings, config_of_one};
 use synod_etcd::store::Store;
-use synod_etcd::{Error, import, manual};
+use synod_etcd::{Error, database, import, manual};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -32,7 +32,7 @@ const COMMANDS: [&str; 8] =
     after_help = "The other options of etcd 3.5 and 3.6 get a warning, or are refused, as flags and as variables.
 
 Commands, each with its own --help:
-  init      Create a cluster of several members
+  init      Create a cluster of several members, also --from a snapshot of etcd
   node      Run one of them; it takes the options for clients too
   import    Copy the keys of a running etcd
   manpages  Write the manual page, which lists etcd's options
@@ -112,8 +112,9 @@ fn parse<T: Args + FromArgMatches>(
 }
 
 fn run(mut arguments: Vec<OsString>) -> Result<ExitCode, Failure> {
-    let application =
-        Application::new(NAME, AnyStateMachine::new(Store::default())).tolerant_timing();
+    let application = Application::new(NAME, AnyStateMachine::new(Store::default()))
+        .tolerant_timing()
+        .foreign_backups(|path| Ok(database::load_file(path)?.map(AnyStateMachine::new)));
     let prepared = match arguments.get(1).and_then(|command| command.to_str()) {
         Some("import") => return run_import(arguments.split_off(2)),
         Some("manpages") => return write_manual(arguments.split_off(2)),

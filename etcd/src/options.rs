@@ -31,7 +31,7 @@ pub struct Options {
     /// Serve only clients with a certificate that this authority has signed
     #[arg(long, value_name = "FILE", env = "ETCD_TRUSTED_CA_FILE", requires = "cert_file")]
     trusted_ca_file: Option<PathBuf>,
-    /// Refuse to start without --trusted-ca-file
+    /// Take the common name of a client's certificate for its user. It needs --trusted-ca-file
     #[arg(long, value_name = "BOOL", env = "ETCD_CLIENT_CERT_AUTH", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = go::boolean)]
     client_cert_auth: Option<bool>,
@@ -94,9 +94,30 @@ pub struct Limits {
     /// The version of etcd that clients are told. Some demand a recent one, and some choose their features by it
     #[arg(long, value_name = "VERSION", env = "ETCD_ADVERTISE_VERSION", default_value = "3.5.33")]
     pub advertise_version: Version,
+    /// How long the token of a login lasts after its last use. 0 means 300
+    #[arg(long, value_name = "SECONDS", env = "ETCD_AUTH_TOKEN_TTL", default_value_t = DEFAULT_TOKEN_TTL)]
+    auth_token_ttl: u32,
+    /// The cost of hashing a new password, from 4 to 31. Each step doubles the time of a login
+    #[arg(long, value_name = "COST", env = "ETCD_BCRYPT_COST", default_value_t = DEFAULT_BCRYPT_COST)]
+    bcrypt_cost: u32,
 }
 
+/// In seconds.
+const DEFAULT_TOKEN_TTL: u32 = 300;
+const DEFAULT_BCRYPT_COST: u32 = 10;
+
 impl Limits {
+    pub fn token_ttl(&self) -> Duration {
+        let seconds =
+            if self.auth_token_ttl == 0 { DEFAULT_TOKEN_TTL } else { self.auth_token_ttl };
+        Duration::from_secs(seconds.into())
+    }
+
+    /// As at etcd, a cost that bcrypt does not have stands for the default.
+    pub fn bcrypt_cost(&self) -> u32 {
+        if (4..=31).contains(&self.bcrypt_cost) { self.bcrypt_cost } else { DEFAULT_BCRYPT_COST }
+    }
+
     /// Returns the size of all large responses together that clients have not read yet.
     pub fn unread_responses(&self) -> usize {
         self.max_response_bytes.unwrap_or(256 << 20) as usize
@@ -140,6 +161,9 @@ impl Options {
             let idle = "--auto-compaction-mode has no effect without --auto-compaction-retention";
             warnings.push(idle.into());
         }
+        if self.limits.bcrypt_cost() != self.limits.bcrypt_cost {
+            warnings.push("--bcrypt-cost has no effect: take a number from 4 to 31".into());
+        }
         if self.trusted_ca_file.is_some() {
             for url in self.urls().iter().filter(|url| !url.is_tls) {
                 warnings
@@ -168,6 +192,11 @@ impl Options {
         }
     }
 
+    /// Returns true if the common name of a client's certificate identifies a user.
+    pub fn has_certified_users(&self) -> bool {
+        self.client_cert_auth == Some(true)
+    }
+
     /// Returns the URLs to listen at.
     pub fn urls(&self) -> Vec<Url> {
         let default =
@@ -181,7 +210,7 @@ impl Options {
 
     /// Returns the files for TLS, or `None` if no URL has https. Fails if the options contradict each other.
     pub fn tls(&self) -> Result<Option<tls::Files>, &'static str> {
-        if self.client_cert_auth == Some(true) && self.trusted_ca_file.is_none() {
+        if self.has_certified_users() && self.trusted_ca_file.is_none() {
             return Err("--client-cert-auth needs --trusted-ca-file");
         }
         let has_https = self.urls().iter().any(|url| url.is_tls);

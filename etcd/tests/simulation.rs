@@ -1,4 +1,4 @@
-//! The store in synod's simulator, with watchers and leases. `SYNOD_SEEDS` sets the number of seeds.
+//! The store in synod's simulator, with watchers, leases and users. `SYNOD_SEEDS` sets the number of seeds.
 
 mod common;
 
@@ -7,7 +7,8 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use common::{all_from, draw::Draw};
+use common::users::permission;
+use common::{all_from, draw::Draw, put};
 use prost::Message as _;
 use synod::lab::{Exchange, Simulation, Told, Workload};
 use synod::{Answer, AnyStateMachine, Context, RestoreError, StateMachine};
@@ -15,13 +16,15 @@ use synod_etcd::api::*;
 use synod_etcd::store::budget::Budget;
 use synod_etcd::store::history_index::HistoryIndex;
 use synod_etcd::store::watcher::{Step, Watcher};
-use synod_etcd::store::{Command, Reply, Store};
+use synod_etcd::store::{AuthChange, Caller, Command, Reply, Store, User};
 
 /// Begins a query for the events from a revision on. No command begins so.
 const WATCH: u8 = 0;
 static EVENTS: AtomicU64 = AtomicU64::new(0);
 static ENDED: AtomicU64 = AtomicU64::new(0);
 static INTERRUPTED: AtomicU64 = AtomicU64::new(0);
+static PERMITTED: AtomicU64 = AtomicU64::new(0);
+static REVOKED: AtomicU64 = AtomicU64::new(0);
 
 const MILLISECOND: u64 = 1_000_000;
 /// Marks the replies from before leases have a clock of their own.
@@ -110,6 +113,73 @@ struct Client {
     /// A lease that only this client knows, and that nobody revokes.
     lease: i64,
     is_watching: bool,
+    /// The number of its commands about users.
+    steps_on_users: u64,
+}
+
+fn as_user(user: &str, command: Command) -> Command {
+    Command { caller: Some(Caller { user: user.into(), ..default() }), ..command }
+}
+
+/// Returns a step in the lives of a client's users. Each gets a permission once, uses it, loses it, and tries again.
+fn step_on_users(client: u64, step: u64) -> Command {
+    const STEPS_OF_A_USER: u64 = 11;
+    let name = format!("user {} of {client}", step / STEPS_OF_A_USER);
+    let add = |name: &str| Some(User { name: name.into(), ..default() });
+    let grant = |name: &str| Some(GrantRoleRequest { user: name.into(), role: name.into() });
+    let mut change = AuthChange::default();
+    match step % STEPS_OF_A_USER {
+        0 => change.add_user = add("root"),
+        1 => change.grant_role = grant("root"),
+        2 => change.enable = true,
+        3 => change.add_user = add(&name),
+        4 => change.add_role = Some(NameRequest { name }),
+        5 => change.grant_role = grant(&name),
+        6 => {
+            let perm = Some(permission(WRITE, "a", ""));
+            change.grant_permission = Some(GrantPermissionRequest { name, perm });
+        }
+        8 => change.revoke_role = Some(RevokeRoleRequest { role: name.clone(), name }),
+        _ => {
+            return as_user(
+                &name,
+                Command { txn: Some(TxnRequest::of(put("a", ""))), ..default() },
+            );
+        }
+    }
+    as_user("root", Command { auth: Some(change), ..default() })
+}
+
+/// Looks for a write that has succeeded although its user's role was known to be revoked when it was sent.
+fn find_write_after_revocation(exchanges: &[Exchange]) -> Option<String> {
+    let mut enabled = u64::MAX;
+    let mut revoked = BTreeMap::new();
+    let mut writes = Vec::new();
+    for exchange in exchanges {
+        let Some((command, Some(reply))) = decoded(exchange) else { continue };
+        let user = command.caller.unwrap_or_default().user;
+        if user.starts_with("user") {
+            writes.push((user, exchange.asked, reply.code));
+        } else if let Some(change) = command.auth
+            && reply.code == OK
+            && reply.error != OLD_RULES
+        {
+            if change.enable {
+                enabled = enabled.min(exchange.answered);
+            }
+            revoked.extend(change.revoke_role.map(|request| (request.name, exchange.answered)));
+        }
+    }
+    for (user, asked, code) in writes.into_iter().filter(|(_, asked, _)| *asked > enabled) {
+        if revoked.get(&user).is_none_or(|revoked| asked <= *revoked) {
+            PERMITTED.fetch_add(u64::from(code == OK), Relaxed);
+        } else if code == DENIED {
+            REVOKED.fetch_add(1, Relaxed);
+        } else {
+            return Some(format!("{user} is not denied a write after its role was revoked"));
+        }
+    }
+    None
 }
 
 impl Workload for Client {
@@ -133,9 +203,13 @@ impl Workload for Client {
             }
             0 => command.time_to_live = Some(LeaseId { id: self.lease }),
             1 if !is_dead && random(10) == 0 => command.renew = vec![self.lease],
+            2 | 3 => {
+                self.steps_on_users += 1;
+                return step_on_users(client, self.steps_on_users - 1).encode_to_vec();
+            }
             _ => command = draw.command(),
         }
-        command.encode_to_vec()
+        as_user("root", command).encode_to_vec()
     }
 
     fn is_read(&self, command: &[u8]) -> bool {
@@ -158,7 +232,7 @@ impl Workload for Client {
     }
 
     /// All watchers see the same events for a revision, and skip none. No lease ends early or late by the clocks of
-    /// clients.
+    /// clients. No user writes after a revocation.
     fn judge(&self, exchanges: &[Exchange]) -> Option<String> {
         let (mut revisions, mut promised, mut ended) =
             (BTreeMap::new(), BTreeMap::new(), Vec::new());
@@ -204,7 +278,9 @@ impl Workload for Client {
             }
         }
         EVENTS.fetch_add(revisions.len() as u64, Relaxed);
-        if let Some(words) = find_overdue_lease(exchanges) {
+        if let Some(words) =
+            find_overdue_lease(exchanges).or_else(|| find_write_after_revocation(exchanges))
+        {
             return Some(words);
         }
         ended.into_iter().find_map(|(id, asked, answered)| {
@@ -293,4 +369,8 @@ fn the_store_survives_all_faults() {
     println!("leases seen alive across an interruption: {INTERRUPTED:?}");
     assert!(EVENTS.load(Relaxed) > seeds && ENDED.load(Relaxed) > 0);
     assert!(INTERRUPTED.load(Relaxed) > 0);
+    println!(
+        "writes of users that were permitted: {PERMITTED:?}; denied after a revocation: {REVOKED:?}"
+    );
+    assert!(PERMITTED.load(Relaxed) > seeds && REVOKED.load(Relaxed) > seeds);
 }

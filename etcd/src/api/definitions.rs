@@ -262,6 +262,11 @@ super::messages! {
         hash: u32 = 2, uint32;
         compact_revision: i64 = 3, int64;
     }
+    SnapshotResponse {
+        header: Header = 1, message optional;
+        remaining_bytes: u64 = 2, uint64;
+        blob: Bytes = 3, bytes;
+    }
     StatusResponse {
         header: Header = 1, message optional;
         version: String = 2, string;

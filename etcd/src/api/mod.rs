@@ -1,5 +1,6 @@
 //! etcd's v3 API: its messages, their two encodings, its errors, and the form that requests must have.
 
+mod auth;
 pub mod check;
 mod definitions;
 pub mod framing;
@@ -8,6 +9,7 @@ pub mod pieces;
 mod shared;
 pub mod status;
 
+pub use self::auth::*;
 pub use self::definitions::*;
 pub use self::shared::SharedKv;
 pub use self::status::*;

@@ -24,6 +24,7 @@ pub const UNIMPLEMENTED: u32 = 12;
 pub const INTERNAL: u32 = 13;
 pub const UNAVAILABLE: u32 = 14;
 pub const DATA_LOSS: u32 = 15;
+pub const UNAUTHENTICATED: u32 = 16;
 
 macro_rules! errors {
     ($($name:ident = $code:ident $text:literal;)*) => {
@@ -59,6 +60,25 @@ errors! {
     NOT_ELECTED = UNKNOWN "election: not leader";
     NO_LEADER_KEY = UNKNOWN "\"leader\" field must be provided";
 
+    AUTH_NOT_ENABLED = PRECONDITION "etcdserver: authentication is not enabled";
+    AUTH_FAILED = INVALID "etcdserver: authentication failed, invalid user ID or password";
+    USER_WITHOUT_PASSWORD = UNKNOWN "auth: authentication failed, password was given for no password user";
+    PASSWORD_TOO_LONG = UNKNOWN "bcrypt: password length exceeds 72 bytes";
+    INVALID_TOKEN = UNAUTHENTICATED "etcdserver: invalid auth token";
+    PERMISSION_DENIED = DENIED "etcdserver: permission denied";
+    INVALID_AUTH_CHANGE = INVALID "etcdserver: invalid auth management";
+    NO_ROOT_USER = PRECONDITION "etcdserver: root user does not exist";
+    NO_ROOT_ROLE = PRECONDITION "etcdserver: root user does not have root role";
+    USER_EMPTY = INVALID "etcdserver: user name is empty";
+    USER_EXISTS = PRECONDITION "etcdserver: user name already exists";
+    USER_NOT_FOUND = PRECONDITION "etcdserver: user name not found";
+    ROLE_EMPTY = INVALID "etcdserver: role name is empty";
+    ROLE_EXISTS = PRECONDITION "etcdserver: role name already exists";
+    ROLE_NOT_FOUND = PRECONDITION "etcdserver: role name not found";
+    ROLE_NOT_GRANTED = PRECONDITION "etcdserver: role is not granted to the user";
+    PERMISSION_NOT_GIVEN = INVALID "etcdserver: permission not given";
+    PERMISSION_NOT_GRANTED = PRECONDITION "etcdserver: permission is not granted to the role";
+
     RESPONSE_TOO_LARGE = EXHAUSTED "synod-etcd: the response is larger than --max-response-bytes: ask for fewer keys";
     TOO_MANY_KEYS = EXHAUSTED "synod-etcd: the transaction looks at too many keys: take smaller ranges";
     SEVERAL_CASES = INVALID "synod-etcd: a oneof has several fields: give each operation, comparison or request of a watch by itself";
@@ -67,6 +87,10 @@ errors! {
     PANICKED = INTERNAL "synod-etcd: the call has hit a bug: the member's log has the details";
     IMPORTING = UNAVAILABLE "synod-etcd: an import has not finished: wait for it, or run it again";
     NOT_NEW = PRECONDITION "synod-etcd: the store has been written to: import into a new cluster";
+    BACKUP_NOT_READ = DEADLINE "synod-etcd: the client has read less than 1 MiB of the snapshot in two minutes";
+    NOT_UPGRADED = PRECONDITION "synod-etcd: users need 0.1.4 at all members: `synod-etcd status` shows their versions";
+    NAME_TOO_LONG = INVALID "synod-etcd: the name of a user or a role may have at most 512 bytes";
+    TOO_MANY_USERS = EXHAUSTED "synod-etcd: a user or a role may take at most 1 MiB, and all together 16 MiB";
 }
 
 impl Status {
@@ -78,6 +102,7 @@ impl Status {
     pub fn http(&self) -> u16 {
         match self.code {
             INVALID | PRECONDITION | OUT_OF_RANGE => 400,
+            UNAUTHENTICATED => 401,
             DENIED => 403,
             NOT_FOUND => 404,
             EXHAUSTED => 429,

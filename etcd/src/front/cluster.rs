@@ -10,7 +10,7 @@ use super::{Front, REQUEST_TIMEOUT};
 use crate::api::*;
 use crate::store::keys::Keys;
 use crate::store::span::Span;
-use crate::store::{Command, id_of};
+use crate::store::{Caller, Command, id_of};
 
 /// If no quorum confirms a read for this long, clients that require a leader are told that there is none.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
@@ -53,8 +53,10 @@ impl Front {
         let peer_urls = addresses.map(|address| format!("udp://{address}")).collect();
         let member = Member { name: self.name.clone(), peer_urls, client_urls, ..default() };
         let command = Command { publish: Some(member), ..default() };
+        let caller = Caller::member();
         // The read fails at a member that waits to be added. It could propose, but must not invite clients yet.
-        while self.current().await.is_err() || self.propose(command.clone()).await.is_err() {
+        while self.current().await.is_err() || self.propose(&caller, command.clone()).await.is_err()
+        {
             sleep(PROBE_INTERVAL).await;
         }
     }
@@ -130,7 +132,7 @@ impl Front {
         })
     }
 
-    pub async fn alarm(&self, request: AlarmRequest) -> Result<AlarmResponse> {
+    pub async fn alarm(&self, caller: &Caller, request: AlarmRequest) -> Result<AlarmResponse> {
         if request.action == ACTIVATE && ![NO_ALARM, NOSPACE].contains(&request.alarm) {
             return Err(Status::new(
                 UNIMPLEMENTED,
@@ -139,7 +141,7 @@ impl Front {
         }
         if let ACTIVATE | DEACTIVATE = request.action {
             let (header, reply) =
-                self.propose(Command { alarm: Some(request), ..default() }).await?;
+                self.propose(caller, Command { alarm: Some(request), ..default() }).await?;
             return Ok(AlarmResponse { header, alarms: reply.alarms });
         }
         let view = self.current().await?;

@@ -9,6 +9,7 @@ use tokio::time::sleep;
 
 use super::Front;
 use crate::api::CompactionRequest;
+use crate::store::Caller;
 
 /// The time between two compactions by a number of revisions, as in etcd. A busy store passes that number within
 /// seconds, and each compaction breaks the lists that clients are reading in pages.
@@ -99,7 +100,8 @@ impl Front {
             drop(view);
             if is_due && self.is_primary() {
                 // If it fails, it is still due at the next check.
-                let _ = self.compact(CompactionRequest { revision, physical: false }).await;
+                let request = CompactionRequest { revision, physical: false };
+                let _ = self.compact(&Caller::member(), request).await;
             }
         }
     }

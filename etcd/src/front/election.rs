@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::{Front, WatchStream};
 use crate::api::*;
+use crate::store::Caller;
 
 /// The time to live of the lease for a candidate that names none, in seconds.
 const SESSION_TTL: i64 = 60;
@@ -75,7 +76,8 @@ impl Drop for Candidate {
         let front = Arc::clone(&self.front);
         let registration = self.registration.clone();
         tokio::spawn(async move {
-            let _ = front.election_txn(withdrawal).await;
+            // The client may have lost its permission meanwhile.
+            let _ = front.election_txn(&Caller::member(), withdrawal).await;
             drop(registration);
         });
     }
@@ -113,8 +115,8 @@ fn withdrawal(name: &[u8], own: &KeyValue) -> TxnRequest {
 impl Front {
     /// Runs a transaction for one of these two services. As at etcd, its errors lose their code, unless they tell the
     /// client to try again.
-    async fn election_txn(&self, txn: TxnRequest) -> Result<TxnResponse> {
-        match self.txn(txn, &mut self.response_memory.reservation()).await {
+    async fn election_txn(&self, caller: &Caller, txn: TxnRequest) -> Result<TxnResponse> {
+        match self.txn(caller, txn, &mut self.response_memory.reservation()).await {
             Err(why) if why.code != UNAVAILABLE => Err(Status { code: UNKNOWN, ..why }),
             result => result,
         }
@@ -125,28 +127,40 @@ impl Front {
         self.candidates.closed().await;
     }
 
-    pub async fn lock(self: &Arc<Self>, request: CampaignRequest) -> Result<LockResponse> {
+    pub async fn lock(
+        self: &Arc<Self>,
+        caller: &Caller,
+        request: CampaignRequest,
+    ) -> Result<LockResponse> {
         let CampaignResponse { header, leader } =
-            self.campaign(CampaignRequest { value: Bytes::new(), ..request }).await?;
+            self.campaign(caller, CampaignRequest { value: Bytes::new(), ..request }).await?;
         Ok(LockResponse { header, key: leader.unwrap_or_default().key })
     }
 
-    pub async fn unlock(&self, UnlockRequest { key }: UnlockRequest) -> Result<Acknowledgement> {
-        Ok(self.election_txn(TxnRequest::of(deletion(&key))).await?.header.into())
+    pub async fn unlock(
+        &self,
+        caller: &Caller,
+        UnlockRequest { key }: UnlockRequest,
+    ) -> Result<Acknowledgement> {
+        Ok(self.election_txn(caller, TxnRequest::of(deletion(&key))).await?.header.into())
     }
 
-    pub async fn campaign(self: &Arc<Self>, request: CampaignRequest) -> Result<CampaignResponse> {
+    pub async fn campaign(
+        self: &Arc<Self>,
+        caller: &Caller,
+        request: CampaignRequest,
+    ) -> Result<CampaignResponse> {
         let CampaignRequest { name, mut lease, value } = request;
         if lease == 0 {
-            lease = self.grant(LeaseGrantRequest { ttl: SESSION_TTL, id: 0 }).await?.id;
+            lease = self.grant(caller, LeaseGrantRequest { ttl: SESSION_TTL, id: 0 }).await?.id;
         }
         let key = candidate_key(&name, lease);
         let put = PutRequest { key: key.clone(), value, lease, ..default() };
-        let mut candidate = self.nominate(name.clone(), put).await?;
+        let mut candidate = self.nominate(caller.clone(), name.clone(), put).await?;
         let rev = candidate.create_revision;
         loop {
             let check = if_created_at(&key, rev, candidate_before(&name, rev));
-            let response = self.election_txn(check).await?;
+            let response = self.election_txn(caller, check).await?;
             require(response.succeeded, SESSION_EXPIRED)?;
             let Some(ahead) = first_key(&response) else {
                 candidate.withdrawal = None;
@@ -155,19 +169,24 @@ impl Front {
             };
             let checked_at = response.header.as_ref().map_or(0, |header| header.revision);
             // The candidate's own key is deleted if its lease ends.
-            self.wait_for_deletion([&ahead.key, &key], checked_at + 1).await?;
+            self.wait_for_deletion(caller, [&ahead.key, &key], checked_at + 1).await?;
         }
     }
 
     /// Puts the key of a candidate.
-    async fn nominate(self: &Arc<Self>, name: Bytes, put: PutRequest) -> Result<Candidate> {
+    async fn nominate(
+        self: &Arc<Self>,
+        caller: Caller,
+        name: Bytes,
+        put: PutRequest,
+    ) -> Result<Candidate> {
         let read_back = RangeRequest { key: put.key.clone(), ..default() };
         let txn = TxnRequest { success: vec![put.into(), read_back.into()], ..default() };
         let front = Arc::clone(self);
         let registration = self.candidates.subscribe();
         // A task of its own, so that the key is withdrawn even if the client leaves while the put is under way.
         let task = tokio::spawn(async move {
-            let response = front.election_txn(txn).await?;
+            let response = front.election_txn(&caller, txn).await?;
             let own = first_key(&response).ok_or(RESPONSE_LOST)?;
             let withdrawal = Some(withdrawal(&name, own));
             Ok(Candidate { front, create_revision: own.create_revision, withdrawal, registration })
@@ -175,9 +194,15 @@ impl Front {
         task.await.map_err(|_| STOPPED)?
     }
 
-    /// Waits until one of the keys is deleted at this revision or later, or until a compaction makes that unknown.
-    async fn wait_for_deletion(&self, keys: [&Bytes; 2], start_revision: i64) -> Result<()> {
-        let mut stream = WatchStream::open(self).await?;
+    /// Waits until one of the keys is deleted at this revision or later, or until a compaction or a change of
+    /// permissions ends the watch.
+    async fn wait_for_deletion(
+        &self,
+        caller: &Caller,
+        keys: [&Bytes; 2],
+        start_revision: i64,
+    ) -> Result<()> {
+        let mut stream = WatchStream::open(self, caller).await?;
         for key in keys {
             let watch = WatchCreateRequest {
                 key: key.clone(),
@@ -191,21 +216,34 @@ impl Front {
         Ok(())
     }
 
-    pub async fn proclaim(&self, request: ProclaimRequest) -> Result<Acknowledgement> {
+    pub async fn proclaim(
+        &self,
+        caller: &Caller,
+        request: ProclaimRequest,
+    ) -> Result<Acknowledgement> {
         let LeaderKey { key, rev, lease, .. } = request.leader.ok_or(NO_LEADER_KEY)?;
         let put = PutRequest { key: key.clone(), value: request.value, lease, ..default() };
-        let response = self.election_txn(if_created_at(&key, rev, put)).await?;
+        let response = self.election_txn(caller, if_created_at(&key, rev, put)).await?;
         require(response.succeeded, NOT_ELECTED)?;
         Ok(response.header.into())
     }
 
-    pub async fn resign(&self, request: ProclaimRequest) -> Result<Acknowledgement> {
+    pub async fn resign(
+        &self,
+        caller: &Caller,
+        request: ProclaimRequest,
+    ) -> Result<Acknowledgement> {
         let LeaderKey { key, rev, .. } = request.leader.ok_or(NO_LEADER_KEY)?;
-        Ok(self.election_txn(if_created_at(&key, rev, deletion(&key))).await?.header.into())
+        Ok(self.election_txn(caller, if_created_at(&key, rev, deletion(&key))).await?.header.into())
     }
 
-    pub async fn leader(&self, request: CampaignRequest) -> Result<LeaderResponse> {
-        let response = self.election_txn(TxnRequest::of(oldest_candidate(&request.name))).await?;
+    pub async fn leader(
+        &self,
+        caller: &Caller,
+        request: CampaignRequest,
+    ) -> Result<LeaderResponse> {
+        let response =
+            self.election_txn(caller, TxnRequest::of(oldest_candidate(&request.name))).await?;
         let kv = first_key(&response).cloned().ok_or(NOBODY_ELECTED)?;
         Ok(LeaderResponse { header: response.header, kv: Some(kv) })
     }
@@ -214,6 +252,7 @@ impl Front {
 /// The call `Observe`: yields each leader of an election, and each value that it proclaims.
 pub struct Observer<'a> {
     front: &'a Front,
+    caller: &'a Caller,
     /// Watches the keys of all candidates.
     stream: WatchStream<'a>,
     leader_request: RangeRequest,
@@ -223,19 +262,21 @@ pub struct Observer<'a> {
 }
 
 impl<'a> Observer<'a> {
-    pub async fn open(front: &'a Front, name: &[u8]) -> Result<Self> {
+    pub async fn open(front: &'a Front, caller: &'a Caller, name: &[u8]) -> Result<Self> {
         let leader_request = oldest_candidate(name);
-        let revision = front.current().await?.keys.revision;
+        let header =
+            front.election_txn(caller, TxnRequest::of(leader_request.clone())).await?.header;
+        let revision = header.map_or(0, |header| header.revision);
         let watch = WatchCreateRequest {
             key: leader_request.key.clone(),
             range_end: leader_request.range_end.clone(),
             start_revision: revision + 1,
             ..default()
         };
-        let mut stream = WatchStream::open(front).await?;
+        let mut stream = WatchStream::open(front, caller).await?;
         require(!stream.create(&watch).await?.canceled, TOO_MANY_REQUESTS)?;
         let unread_revisions = VecDeque::from([revision]);
-        Ok(Observer { front, stream, leader_request, unread_revisions, last_sent: None })
+        Ok(Observer { front, caller, stream, leader_request, unread_revisions, last_sent: None })
     }
 
     pub async fn next(&mut self) -> Result<LeaderResponse> {
@@ -243,7 +284,8 @@ impl<'a> Observer<'a> {
             while let Some(revision) = self.unread_revisions.pop_front() {
                 let request =
                     RangeRequest { revision, serializable: true, ..self.leader_request.clone() };
-                let response = self.front.election_txn(TxnRequest::of(request)).await?;
+                let response =
+                    self.front.election_txn(self.caller, TxnRequest::of(request)).await?;
                 let leader = first_key(&response).cloned();
                 if leader.is_some() && leader != self.last_sent {
                     self.last_sent = leader.clone();
@@ -253,7 +295,8 @@ impl<'a> Observer<'a> {
                 }
             }
             let response = self.stream.next(&mut self.front.response_memory.reservation()).await?;
-            require(!response.canceled, COMPACTED)?;
+            require(response.compact_revision == 0, COMPACTED)?;
+            require(!response.canceled, Status::new(UNKNOWN, response.cancel_reason))?;
             let versions = response.events.iter().flat_map(|event| &event.kv);
             self.unread_revisions.extend(versions.map(|version| version.mod_revision));
         }

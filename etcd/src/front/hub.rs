@@ -52,6 +52,12 @@ impl Hub {
         if is_outdated || !state.watchers.has_streams() {
             return;
         }
+        let has_other_users =
+            |old: &View| !old.auth.is_enabled || old.auth.revision() != new.auth.revision();
+        if new.auth.is_enabled && state.view.as_ref().is_some_and(has_other_users) {
+            // Otherwise a watcher without permission would only end at its next event, and so learn of that event.
+            state.watchers.wake_all();
+        }
         state.watchers.dispatch(&new.keys);
         self.history.forget_before(new.keys.first);
         let progress = |view: &View| view.keys.end + view.keys.swept;

@@ -5,11 +5,12 @@ use std::time::Duration;
 use synod::StateMachine;
 use tokio::time::timeout;
 
+use super::login::now;
 use super::response_memory::Reservation;
 use super::{Front, View};
 use crate::api::*;
 use crate::store::budget::Budget;
-use crate::store::{Command, Store, Trace};
+use crate::store::{Caller, Command, Store, Trace};
 
 /// How long the large response of a write may wait for a worker and for memory. Meanwhile it holds a view of the store,
 /// which keeps a compaction from freeing anything.
@@ -35,75 +36,87 @@ fn has_only_ranges(txn: &TxnRequest, condition: fn(&RangeRequest) -> bool) -> bo
 impl Front {
     pub async fn range(
         &self,
+        caller: &Caller,
         request: RangeRequest,
         reservation: &mut Reservation,
     ) -> Result<RangeResponse> {
-        self.read_range(request, Delivery::OneMessage, reservation).await
+        self.read_range(caller, request, Delivery::OneMessage, reservation).await
     }
 
     /// Returns the messages of `RangeStream`, which are all of one revision.
     pub async fn range_stream(
         &self,
+        caller: &Caller,
         request: RangeRequest,
         reservation: &mut Reservation,
     ) -> Result<impl Iterator<Item = RangeStreamResponse> + use<>> {
-        Ok(self.read_range(request, Delivery::Stream, reservation).await?.into_stream())
+        Ok(self.read_range(caller, request, Delivery::Stream, reservation).await?.into_stream())
     }
 
     async fn read_range(
         &self,
+        caller: &Caller,
         request: RangeRequest,
         delivery: Delivery,
         reservation: &mut Reservation,
     ) -> Result<RangeResponse> {
         let txn = TxnRequest::of(RangeRequest { revision: request.revision.max(0), ..request });
         check::txn(&txn, self.limits.max_txn_ops as usize)?;
-        let mut response = self.read(txn, delivery, reservation).await?;
+        let mut response = self.read(caller, txn, delivery, reservation).await?;
         let range = response.responses.pop().and_then(|op| op.response_range);
         Ok(RangeResponse { header: response.header, ..range.unwrap_or_default() })
     }
 
     pub async fn put(
         &self,
+        caller: &Caller,
         request: PutRequest,
         reservation: &mut Reservation,
     ) -> Result<PutResponse> {
         // At etcd, a put alone reports a missing lease before a missing key, unlike one in a transaction.
         let lease = request.lease;
-        let mut response = self.transact(TxnRequest::of(request), lease, reservation).await?;
+        let mut response =
+            self.transact(caller, TxnRequest::of(request), lease, reservation).await?;
         let put = response.responses.pop().and_then(|op| op.response_put);
         Ok(PutResponse { header: response.header, ..put.unwrap_or_default() })
     }
 
     pub async fn delete_range(
         &self,
+        caller: &Caller,
         request: DeleteRangeRequest,
         reservation: &mut Reservation,
     ) -> Result<DeleteRangeResponse> {
-        let mut response = self.txn(TxnRequest::of(request), reservation).await?;
+        let mut response = self.txn(caller, TxnRequest::of(request), reservation).await?;
         let deletion = response.responses.pop().and_then(|op| op.response_delete_range);
         Ok(DeleteRangeResponse { header: response.header, ..deletion.unwrap_or_default() })
     }
 
-    pub async fn txn(&self, txn: TxnRequest, reservation: &mut Reservation) -> Result<TxnResponse> {
-        self.transact(txn, 0, reservation).await
+    pub async fn txn(
+        &self,
+        caller: &Caller,
+        txn: TxnRequest,
+        reservation: &mut Reservation,
+    ) -> Result<TxnResponse> {
+        self.transact(caller, txn, 0, reservation).await
     }
 
     /// Runs a transaction, which fails first of all if the lease `needs_lease` does not exist. Zero is no lease.
     async fn transact(
         &self,
+        caller: &Caller,
         txn: TxnRequest,
         needs_lease: i64,
         reservation: &mut Reservation,
     ) -> Result<TxnResponse> {
         check::txn(&txn, self.limits.max_txn_ops as usize)?;
         if has_only_ranges(&txn, |_| true) {
-            return self.read(txn, Delivery::OneMessage, reservation).await;
+            return self.read(caller, txn, Delivery::OneMessage, reservation).await;
         }
         // Deletions must work in a full store.
         let base = if txn.puts() { self.command_with_quota() } else { Command::default() };
         let command = Command { txn: Some(txn.clone()), needs_lease, ..base };
-        let (header, reply) = self.propose(command).await?;
+        let (header, reply) = self.propose(caller, command).await?;
         let response = match reply.trace {
             None => reply.txn.unwrap_or_default(),
             Some(trace) => {
@@ -142,18 +155,23 @@ impl Front {
     /// Answers a transaction that writes nothing.
     async fn read(
         &self,
+        caller: &Caller,
         txn: TxnRequest,
         delivery: Delivery,
         reservation: &mut Reservation,
     ) -> Result<TxnResponse> {
         let is_serializable =
             txn.ops().next().is_some() && has_only_ranges(&txn, |range| range.serializable);
-        let view = if is_serializable { self.local().await? } else { self.current().await? };
+        let view =
+            if is_serializable { self.local_for(caller).await? } else { self.current().await? };
         let max_bytes = match delivery {
             Delivery::OneMessage => self.limits.largest_response(view.size()),
             Delivery::Stream => usize::MAX,
         };
+        let caller = caller.clone();
+        let now = now();
         let job = move |store: &Store, budget: &mut Budget| {
+            store.rights(&caller, now)?.check_txn(&txn)?;
             require(store.meta.import == 0, IMPORTING)?;
             store.read(&txn, budget)
         };
@@ -178,9 +196,13 @@ impl Front {
         Ok((self.header(revision, term), response))
     }
 
-    pub async fn compact(&self, request: CompactionRequest) -> Result<Acknowledgement> {
+    pub async fn compact(
+        &self,
+        caller: &Caller,
+        request: CompactionRequest,
+    ) -> Result<Acknowledgement> {
         let command = Command { compact: Some(request.clone()), ..default() };
-        let (header, _) = self.propose(command).await?;
+        let (header, _) = self.propose(caller, command).await?;
         if request.physical {
             self.wait_for_sweep(request.revision).await?;
         }

@@ -5,6 +5,8 @@
 //! never waits for either.
 
 pub mod admission;
+mod auth;
+mod backup;
 mod cluster;
 mod compactor;
 pub mod deadline;
@@ -13,6 +15,7 @@ mod findings;
 mod hub;
 mod kv;
 mod lease;
+mod login;
 mod proposal;
 pub mod response_memory;
 pub mod span_index;
@@ -27,10 +30,11 @@ use std::time::Duration;
 
 use prost::Message as _;
 use synod::{ClusterConfig, Instance, Look, LookError, Reader, Seen, SharedClient};
-use tokio::sync::watch as latest;
+use tokio::sync::{Semaphore, watch as latest};
 use tokio::time::timeout;
 
 use self::admission::{Admission, Ticket};
+pub use self::backup::Backup;
 pub use self::compactor::{Retention, Schedule};
 pub use self::election::Observer;
 pub use self::lease::MAX_RENEWALS;
@@ -41,7 +45,7 @@ pub use self::watch::WatchStream;
 use self::workers::Workers;
 use crate::api::*;
 use crate::options::Limits;
-use crate::store::{Command, Reply, Store, id_of};
+use crate::store::{Caller, Command, Reply, Store, id_of};
 
 /// How long a request waits for the cluster. etcd has the same default.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
@@ -88,6 +92,11 @@ pub struct Front {
     membership: latest::Sender<Option<synod::Event>>,
     /// Counts the calls of `Lock` or `Campaign` that wait or are being withdrawn: each holds a receiver.
     candidates: latest::Sender<()>,
+    used_tokens: login::UsedTokens,
+    /// Has a permit for each further login that may wait. Logins are slow, so they could take the places of all calls.
+    logins: Semaphore,
+    /// Has a permit for each further backup that may be sent.
+    backups: Semaphore,
 }
 
 impl Front {
@@ -118,6 +127,9 @@ impl Front {
             has_quorum: latest::Sender::new(true),
             membership: latest::Sender::new(None),
             candidates: latest::Sender::new(()),
+            used_tokens: login::UsedTokens::default(),
+            logins: Semaphore::new(limits.max_concurrent_streams.div_ceil(4) as usize),
+            backups: Semaphore::new(backup::MAX_BACKUPS),
         })
     }
 
@@ -130,7 +142,13 @@ impl Front {
             crate::systemd::notify_ready();
             self.compact_automatically(retention).await;
         };
-        tokio::join!(once_ready, self.follow_store(), self.probe_quorum(), self.report_health());
+        tokio::join!(
+            once_ready,
+            self.follow_store(),
+            self.probe_quorum(),
+            self.report_health(),
+            self.renew_tokens(),
+        );
     }
 
     fn header(&self, revision: i64, raft_term: u64) -> Header {
@@ -166,11 +184,14 @@ impl Front {
         if *self.has_quorum.borrow() { TOO_MANY_REQUESTS } else { NO_LEADER }
     }
 
-    /// Gets a command applied, and returns its reply with a header for the client.
-    async fn propose(&self, command: Command) -> Result<(Header, Reply)> {
+    /// Gets a command applied, and returns its reply with a header for the client. The store checks the caller's rights.
+    async fn propose(&self, caller: &Caller, mut command: Command) -> Result<(Header, Reply)> {
         let length = command.encoded_len();
         require(length <= self.limits.max_request_bytes as usize + COMMAND_OVERHEAD, TOO_LARGE)?;
-        let bytes = length.max(MIN_COMMAND_BYTES);
+        if *caller != Caller::default() {
+            command.caller = Some(caller.clone());
+        }
+        let bytes = (length + caller.encoded_len()).max(MIN_COMMAND_BYTES);
         let admission = if command.txn.is_some() { &self.admission } else { &self.upkeep };
         let admitted = admission.admit(bytes, deadline::time_for_admission()).await;
         let permit = admitted.ok_or_else(|| self.refusal())?;
@@ -181,7 +202,8 @@ impl Front {
             // alarm with this error all the same.
             let alarm =
                 AlarmRequest { action: ACTIVATE, member_id: self.member_id, alarm: NOSPACE };
-            let command = Command { alarm: Some(alarm), ..default() };
+            let command =
+                Command { alarm: Some(alarm), caller: Some(Caller::member()), ..default() };
             let _ = propose(&self.client, &command, REQUEST_TIMEOUT).await;
         }
         let (instance, reply) = proposed?;

@@ -10,13 +10,16 @@ use synod::StateMachine;
 use tokio::sync::Notify;
 
 use super::hub::State;
+use super::login::now;
 use super::response_memory::Reservation;
 use super::watchers::{Entry, Stream, StreamId, WatchId, Watchers};
 use super::{Front, View};
 use crate::api::*;
-use crate::store::Store;
+use crate::store::auth::Access;
 use crate::store::budget::Budget;
+use crate::store::span::Span;
 use crate::store::watcher::{Step, Watcher};
+use crate::store::{Caller, Store};
 
 /// The id of a response that is for no watcher, or for all.
 const NO_ID: WatchId = -1;
@@ -29,6 +32,7 @@ const STEP_COST: usize = 64;
 
 pub struct WatchStream<'a> {
     front: &'a Front,
+    caller: &'a Caller,
     id: StreamId,
     wake: Arc<Notify>,
     /// The lowest id that a watcher may get whose client names none.
@@ -44,7 +48,7 @@ pub struct WatchStream<'a> {
 }
 
 impl<'a> WatchStream<'a> {
-    pub async fn open(front: &'a Front) -> Result<Self> {
+    pub async fn open(front: &'a Front, caller: &'a Caller) -> Result<Self> {
         let view = front.local().await?;
         let mut state = front.hub.lock();
         let id = state.watchers.open_stream();
@@ -53,6 +57,7 @@ impl<'a> WatchStream<'a> {
         front.hub.advance(view);
         Ok(WatchStream {
             front,
+            caller,
             id,
             wake,
             next_watch_id: 0,
@@ -112,6 +117,7 @@ impl<'a> WatchStream<'a> {
         store: &Store,
     ) -> Result<WatchId, &'static str> {
         let watcher = Watcher::new(request, &store.keys);
+        self.check_permission(&watcher.span, store)?;
         if watcher.span.is_empty() {
             return Err("mvcc: watcher range is empty");
         }
@@ -139,6 +145,25 @@ impl<'a> WatchStream<'a> {
             Entry { watcher, wants_progress, is_quiet: true, _memory: memory },
         );
         Ok(id)
+    }
+
+    /// Fails with the reason that etcd has for such a watcher, unless the caller may read the span.
+    fn check_permission(&self, span: &Span, store: &Store) -> Result<(), &'static str> {
+        if !store.auth.is_enabled {
+            return Ok(());
+        }
+        let rights = store.rights(self.caller, now());
+        rights.and_then(|rights| rights.check_span(span, Access::Read)).map_err(|why| {
+            match why.code {
+                UNAUTHENTICATED => {
+                    "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token"
+                }
+                INVALID => {
+                    "rpc error: code = InvalidArgument desc = etcdserver: user name is empty"
+                }
+                _ => "rpc error: code = PermissionDenied desc = etcdserver: permission denied",
+            }
+        })
     }
 
     /// Removes a watcher. Returns the response that says so, unless there is no such watcher.
@@ -281,6 +306,11 @@ impl<'a> WatchStream<'a> {
         watchers: &mut Watchers,
         store: &Store,
     ) -> Option<WatchResponse> {
+        // The store is at least as new as the events, so none from after a revocation is sent.
+        if let Err(why) = self.check_permission(&watchers.entry(self.id, id).watcher.span, store) {
+            let response = self.cancel(id, watchers, store)?;
+            return Some(WatchResponse { cancel_reason: why.into(), ..response });
+        }
         match step {
             Step::Events { events, fragment } => {
                 self.is_in_fragments = fragment;

@@ -153,7 +153,8 @@ impl Watchers {
         }
     }
 
-    fn wake_all(&mut self) {
+    /// Puts all watchers behind, so that each takes a turn.
+    pub fn wake_all(&mut self) {
         self.idle = SpanIndex::default();
         for stream in self.streams.values_mut() {
             for (id, entry) in &mut stream.entries {

@@ -16,7 +16,7 @@ use crate::store::Store;
 use crate::store::budget::Budget;
 
 /// The most threads that the lanes of a member use together, with one to spare for freeing memory.
-pub const MAX_THREADS: usize = 7;
+pub const MAX_THREADS: usize = 8;
 /// The most keys that a short job examines.
 const MAX_SHORT_KEYS: usize = 20_000;
 
@@ -66,6 +66,8 @@ pub struct Workers {
     pub encoders: Lane,
     /// For `MoveLeader`, which blocks its thread until the cluster has answered.
     pub handover: Lane,
+    /// For bcrypt. It has one thread, because anybody can ask for a login.
+    pub passwords: Lane,
 }
 
 impl Default for Workers {
@@ -75,6 +77,7 @@ impl Default for Workers {
             long: Lane::new(2),
             encoders: Lane::new(2),
             handover: Lane::new(1),
+            passwords: Lane::new(1),
         }
     }
 }

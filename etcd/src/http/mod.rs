@@ -3,6 +3,7 @@
 //! One port speaks gRPC over HTTP/2, and the JSON of etcd's gateway over HTTP/1 and HTTP/2.
 
 pub mod authority;
+mod calls;
 mod connections;
 pub mod delivery;
 mod http1;
@@ -26,7 +27,9 @@ use tokio::time::{self, sleep};
 use self::authority::Lenient;
 use self::connections::{Slot, Slots};
 use self::delivery::{MeteredSocket, Recipient};
+pub use self::routes::grpc_paths;
 use crate::front::Front;
+use crate::store::auth::MAX_NAME;
 use crate::tls::{self, Acceptor};
 
 const MAX_CONNECTIONS: u64 = 8192;
@@ -45,6 +48,8 @@ pub const STOP_TIME: Duration = DRAIN_TIMEOUT.saturating_add(CLOSE_TIMEOUT);
 
 pub struct Server {
     front: Arc<Front>,
+    /// Whether the common name of a client's certificate identifies a user.
+    has_certified_users: bool,
     slots: Arc<Slots>,
     calls: CallLimits,
     /// Has a permit for each byte that requests may still take.
@@ -102,6 +107,8 @@ struct Connection {
     /// They are three quarters of the member's, so that one connection cannot keep out all others.
     calls: CallLimits,
     recipient: Arc<Recipient>,
+    /// The user that the client's certificate names, or an empty string.
+    certified_user: String,
     /// When a write was last refused unread.
     refused_at: Mutex<Option<time::Instant>>,
 }
@@ -133,10 +140,11 @@ fn configure(socket: &TcpStream) {
 }
 
 impl Server {
-    pub fn new(front: Arc<Front>) -> Self {
+    pub fn new(front: Arc<Front>, has_certified_users: bool) -> Self {
         let max_calls = front.limits.max_concurrent_streams;
         Server {
             front,
+            has_certified_users,
             slots: Slots::new(raise_file_limit()),
             calls: CallLimits::new(max_calls as usize),
             request_memory: Arc::new(Semaphore::new(REQUEST_MEMORY)),
@@ -228,7 +236,7 @@ impl Server {
         slot: &Slot,
     ) {
         configure(&socket);
-        let Some(tls) = tls else { return self.serve(socket, slot).await };
+        let Some(tls) = tls else { return self.serve(socket, String::new(), slot).await };
         let Ok(peer) = socket.peer_addr() else { return };
         let handshake = async {
             // Each handshake reads the certificates' files again. A peer that sends nothing must not cause that.
@@ -237,10 +245,15 @@ impl Server {
         };
         match self.before_first_request(handshake).await {
             Some(Ok(socket)) => {
-                if socket.get_ref().1.peer_certificates().is_some() {
+                let mut user = String::new();
+                if let Some([certificate, ..]) = socket.get_ref().1.peer_certificates() {
                     slot.mark_proven();
+                    if self.has_certified_users {
+                        let name = tls::common_name(certificate);
+                        user = name.filter(|name| name.len() <= MAX_NAME).unwrap_or_default();
+                    }
                 }
-                self.serve(socket, slot).await;
+                self.serve(socket, user, slot).await;
             }
             Some(Err(why)) => {
                 if let Some(why) = tls::explain(&why) {
@@ -263,6 +276,7 @@ impl Server {
     async fn serve(
         self: Arc<Self>,
         socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        certified_user: String,
         slot: &Slot,
     ) {
         let (input, output) = tokio::io::split(socket);
@@ -270,6 +284,7 @@ impl Server {
         let connection = Arc::new(Connection {
             calls: CallLimits::new(self.max_calls() - self.max_calls() / 4),
             recipient: Arc::default(),
+            certified_user,
             refused_at: Mutex::default(),
         });
         let output = MeteredSocket::new(output, Arc::clone(&connection.recipient));

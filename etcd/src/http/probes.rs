@@ -64,7 +64,11 @@ pub(super) async fn check(
 }
 
 /// Sends the status, and then each change of it.
-pub(super) async fn watch(front: &Front, mut requests: Requests, mut out: Responses) -> Result<()> {
+pub(super) async fn watch(
+    front: &Front,
+    requests: &mut Requests,
+    out: &mut Responses,
+) -> Result<()> {
     let request = requests.only().await?;
     let follow = async {
         let mut sent = None;

@@ -1,59 +1,76 @@
-//! Finds the call that a request's path names, and runs it.
+//! Finds the call that a request's path names, and runs it within its limits.
 
-use std::future::ready;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::{Method, Request, Response};
 use serde_json::json;
-use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
+use tokio::time::{Instant, sleep};
 
+use super::calls::{Io, serve};
 use super::requests::{RequestBody, Requests};
 use super::responses::{Outgoing, Responses};
 use super::{Connection, Server, probes, timeout};
 use crate::api::framing::{Decoder, Format};
 use crate::api::*;
-use crate::front::{Front, MAX_RENEWALS, Observer, WatchStream, deadline};
+use crate::front::{Front, deadline};
+use crate::store::Caller;
 
 /// As at etcd, a message may exceed `--max-request-bytes` by this much before it is refused unread.
 const GRPC_OVERHEAD: usize = 512 << 10;
-
-/// Defines [`Route`] and [`ROUTES`]. A call is written as `Name [as "name in gRPC"] ["path in JSON"]...,`.
+/// Defines [`Route`], [`ROUTES`] and an enum for each service. A call is written as `Name ["path in JSON"]...,`.
 macro_rules! routes {
-    ($($service:literal { $($call:ident $(as $name:literal)? $($path:literal)*,)* })*) => {
+    ($($service:ident $name:literal { $($call:ident $($path:literal)*,)* })*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        enum Route { $($($call,)*)* }
+        pub enum Route { $($service($service),)* }
+
+        $(
+            #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+            #[allow(clippy::enum_variant_names, reason = "they are the names in gRPC")]
+            pub enum $service { $($call,)* }
+        )*
 
         /// Each call with its path in gRPC, and with those in JSON.
         const ROUTES: &[(Route, &str, &[&str])] = &[$($((
-            Route::$call,
-            [$(concat!("/", $service, "/", $name),)? concat!("/", $service, "/", stringify!($call))][0],
+            Route::$service($service::$call),
+            concat!("/", $name, "/", stringify!($call)),
             &[$($path),*],
         ),)*)*];
     };
 }
 
 routes! {
-    "etcdserverpb.KV" {
+    Kv "etcdserverpb.KV" {
         Put "kv/put", Range "kv/range", Txn "kv/txn", DeleteRange "kv/deleterange", Compact "kv/compaction", RangeStream,
     }
-    "etcdserverpb.Watch" { Watch "watch", }
-    "etcdserverpb.Lease" {
+    Watch "etcdserverpb.Watch" { Watch "watch", }
+    Lease "etcdserverpb.Lease" {
         LeaseGrant "lease/grant", LeaseRevoke "lease/revoke" "kv/lease/revoke", LeaseKeepAlive "lease/keepalive",
         LeaseTimeToLive "lease/timetolive" "kv/lease/timetolive", LeaseLeases "lease/leases" "kv/lease/leases",
     }
-    "etcdserverpb.Cluster" { MemberList "cluster/member/list", }
-    "etcdserverpb.Maintenance" {
+    Cluster "etcdserverpb.Cluster" { MemberList "cluster/member/list", }
+    Maintenance "etcdserverpb.Maintenance" {
         Status "maintenance/status", Alarm "maintenance/alarm", Defragment "maintenance/defragment", Hash "maintenance/hash",
-        HashKV "maintenance/hashkv", MoveLeader "maintenance/transfer-leadership",
+        HashKV "maintenance/hashkv", MoveLeader "maintenance/transfer-leadership", Snapshot "maintenance/snapshot",
     }
-    "v3lockpb.Lock" { Lock "lock/lock", Unlock "lock/unlock", }
-    "v3electionpb.Election" {
+    Auth "etcdserverpb.Auth" {
+        Authenticate "auth/authenticate", AuthEnable "auth/enable", AuthDisable "auth/disable", AuthStatus "auth/status",
+        UserAdd "auth/user/add", UserGet "auth/user/get", UserList "auth/user/list", UserDelete "auth/user/delete",
+        UserChangePassword "auth/user/changepw", UserGrantRole "auth/user/grant", UserRevokeRole "auth/user/revoke",
+        RoleAdd "auth/role/add", RoleGet "auth/role/get", RoleList "auth/role/list", RoleDelete "auth/role/delete",
+        RoleGrantPermission "auth/role/grant", RoleRevokePermission "auth/role/revoke",
+    }
+    Lock "v3lockpb.Lock" { Lock "lock/lock", Unlock "lock/unlock", }
+    Election "v3electionpb.Election" {
         Campaign "election/campaign", Proclaim "election/proclaim", Leader "election/leader", Observe "election/observe",
         Resign "election/resign",
     }
-    "grpc.health.v1.Health" { Check, WatchHealth as "Watch", }
+    Health "grpc.health.v1.Health" { Check, Watch, }
+}
+
+/// Returns the path of each call in gRPC.
+pub fn grpc_paths() -> impl Iterator<Item = &'static str> {
+    ROUTES.iter().map(|(_, path, _)| *path)
 }
 
 impl Route {
@@ -69,30 +86,34 @@ impl Route {
         Err(unknown_call(path, is_grpc))
     }
 
-    /// Returns true for the calls of etcd that send responses for as long as the client stays.
+    /// Returns true for the calls of etcd that may send any number of responses.
     fn is_stream(self) -> bool {
-        matches!(self, Route::Watch | Route::LeaseKeepAlive | Route::Observe)
+        matches!(
+            self,
+            Route::Watch(_)
+                | Route::Lease(Lease::LeaseKeepAlive)
+                | Route::Election(Election::Observe)
+                | Route::Maintenance(Maintenance::Snapshot)
+        )
     }
 
     /// Returns true if the call may wait for any length of time.
-    fn may_last(self) -> bool {
-        self.is_stream() || matches!(self, Route::Lock | Route::Campaign | Route::WatchHealth)
+    pub fn may_last(self) -> bool {
+        self.is_stream()
+            || matches!(
+                self,
+                Route::Lock(Lock::Lock)
+                    | Route::Election(Election::Campaign)
+                    | Route::Health(Health::Watch)
+            )
     }
 }
 
 /// Returns the error for a path that is not served. If it is a call of etcd, the error says what to use instead.
 fn unknown_call(path: &str, is_grpc: bool) -> Status {
     let path = path.to_ascii_lowercase();
-    if path.contains("/authenticate") {
-        // At exactly this error, etcd's clients go on without their password.
-        return Status::new(PRECONDITION, "etcdserver: authentication is not enabled");
-    }
-    let advice = if path.contains("auth") {
-        "there are no users and roles: require certificates with --trusted-ca-file"
-    } else if path.contains("member") {
+    let advice = if path.contains("member") {
         "change the members with `synod-etcd member`"
-    } else if path.contains("snapshot") {
-        "save a backup with `synod-etcd snapshot save`"
     } else if is_grpc || path.contains("downgrade") {
         "there is no such call"
     } else {
@@ -104,6 +125,7 @@ fn unknown_call(path: &str, is_grpc: bool) -> Status {
 /// What the head of a request asks for.
 struct Call {
     route: Route,
+    caller: Caller,
     timeout: Option<Duration>,
     /// True if the client wants an error in place of waiting while the member has no quorum.
     needs_leader: bool,
@@ -145,21 +167,24 @@ pub async fn answer(
         Err(why) => return Outgoing::error(format, &why),
     };
     // A transaction may turn out to be a read, and the other writes are small.
-    let ticket = match (route == Route::Put).then(|| front.expect_write(timeout)).transpose() {
-        Ok(ticket) => ticket,
-        Err(why) => {
-            *connection.refused_at() = Some(Instant::now());
-            return Outgoing::error(format, &why);
-        }
-    };
+    let ticket =
+        match (route == Route::Kv(Kv::Put)).then(|| front.expect_write(timeout)).transpose() {
+            Ok(ticket) => ticket,
+            Err(why) => {
+                *connection.refused_at() = Some(Instant::now());
+                return Outgoing::error(format, &why);
+            }
+        };
     let Some(permit) = server.admit(&connection, route.may_last()) else {
         return Outgoing::error(format, &TOO_MANY_REQUESTS);
     };
     let needs_leader =
         header("hasleader") == b"true" || header("grpc-metadata-hasleader") == b"true";
+    let token = if header("token").is_empty() { header("authorization") } else { header("token") };
+    let caller = front.caller(token, &connection.certified_user);
     // Thousands of calls may wait, and their headers are not needed any more.
     drop(head);
-    let call = Call { route, timeout, needs_leader };
+    let call = Call { route, caller, timeout, needs_leader };
     let decoder = Decoder::new(format, front.limits.max_request_bytes as usize + GRPC_OVERHEAD);
     let requests = Requests::new(body, decoder, Arc::clone(&server.request_memory), ticket);
     let recipient = Arc::clone(&connection.recipient);
@@ -174,7 +199,7 @@ async fn supervise(
     requests: Requests,
     responses: Responses,
 ) -> Result<()> {
-    let Call { route, timeout, needs_leader } = call;
+    let Call { route, caller, timeout, needs_leader } = call;
     require(!route.may_last() || !*server.is_stopping.borrow(), STOPPED)?;
     let mut has_quorum = server.front.has_quorum.subscribe();
     require(!needs_leader || *has_quorum.borrow(), NO_LEADER)?;
@@ -182,7 +207,7 @@ async fn supervise(
     let ends_without_quorum = needs_leader && route.is_stream();
     // A `Lock` or `Campaign` must finish its writes even without its client, so that it can withdraw them.
     let write_timeout = if route.may_last() { None } else { timeout };
-    let call = serve(&server.front, route, requests, responses);
+    let call = serve(&server.front, route, caller, Io { requests, out: responses });
     tokio::select! {
         _ = has_quorum.wait_for(|has_quorum| !has_quorum), if ends_without_quorum => Err(NO_LEADER),
         () = server.stopping(), if route.may_last() => Err(STOPPED),
@@ -203,127 +228,5 @@ async fn page(front: &Front, path: &str, query: &str) -> Response<Outgoing> {
         Outgoing::error(Format::Json, &Status::new(UNIMPLEMENTED, "Method Not Allowed"))
     } else {
         Outgoing::error(Format::Json, &Status::new(NOT_FOUND, "Not Found"))
-    }
-}
-
-async fn serve(
-    front: &Arc<Front>,
-    route: Route,
-    mut requests: Requests,
-    mut out: Responses,
-) -> Result<()> {
-    // Runs a call with one request and one response. Each future is boxed, or each call would take the memory of the
-    // largest.
-    macro_rules! unary {
-        ($request:pat => $call:expr) => {
-            Box::pin(async {
-                let $request = requests.only().await?;
-                // Pinned here, or the future of `during` would have room for it twice.
-                let work = pin!(async {
-                    let response = $call.await?;
-                    out.send(response).await
-                });
-                requests.during(work).await
-            })
-            .await
-        };
-    }
-    match route {
-        Route::Put => unary!(request => front.put(request, &mut out.reservation)),
-        Route::Range => unary!(request => front.range(request, &mut out.reservation)),
-        Route::Txn => unary!(request => front.txn(request, &mut out.reservation)),
-        Route::DeleteRange => unary!(request => front.delete_range(request, &mut out.reservation)),
-        Route::Compact => unary!(request => front.compact(request)),
-        Route::RangeStream => Box::pin(range_stream(front, requests, out)).await,
-        Route::Watch => Box::pin(watch(front, requests, out)).await,
-        Route::LeaseGrant => unary!(request => front.grant(request)),
-        Route::LeaseRevoke => unary!(request => front.revoke(request)),
-        Route::LeaseKeepAlive => Box::pin(keep_alive(front, requests, out)).await,
-        Route::LeaseTimeToLive => {
-            unary!(request => front.time_to_live(request, &mut out.reservation))
-        }
-        Route::LeaseLeases => unary!(Empty {} => front.leases(&mut out.reservation)),
-        Route::MemberList => unary!(request => front.member_list(request)),
-        Route::Status => unary!(Empty {} => front.status()),
-        Route::Alarm => unary!(request => front.alarm(request)),
-        Route::Defragment => unary!(Empty {} => front.defragment()),
-        Route::Hash => unary!(Empty {} => front.hash()),
-        Route::HashKV => unary!(request => front.hash_kv(request)),
-        Route::MoveLeader => unary!(request => front.move_leader(request)),
-        Route::Lock => unary!(request => front.lock(request)),
-        Route::Unlock => unary!(request => front.unlock(request)),
-        Route::Campaign => unary!(request => front.campaign(request)),
-        Route::Proclaim => unary!(request => front.proclaim(request)),
-        Route::Leader => unary!(request => front.leader(request)),
-        Route::Resign => unary!(request => front.resign(request)),
-        Route::Observe => Box::pin(observe(front, requests, out)).await,
-        Route::Check => unary!(request => probes::check(front, request)),
-        Route::WatchHealth => Box::pin(probes::watch(front, requests, out)).await,
-    }
-}
-
-async fn range_stream(front: &Front, mut requests: Requests, mut out: Responses) -> Result<()> {
-    let request = requests.only().await?;
-    let messages = requests.during(front.range_stream(request, &mut out.reservation)).await?;
-    requests.during(out.send_all(messages)).await
-}
-
-/// Runs a watch stream. Its watchers go on after the client has sent its last request, as clients of JSON expect.
-async fn watch(front: &Front, mut requests: Requests, mut out: Responses) -> Result<()> {
-    let mut stream = requests.during(WatchStream::open(front)).await?;
-    let mut has_more_requests = true;
-    let period = front.limits.watch_progress_notify_interval;
-    let mut progress = interval_at(Instant::now() + period, period);
-    progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        let response = tokio::select! {
-            request = requests.next(), if has_more_requests && !stream.is_in_fragments => match request? {
-                Some(request) => {
-                    check::watch(&request)?;
-                    requests.during(stream.on_request(request)).await?
-                }
-                None => {
-                    has_more_requests = false;
-                    None
-                }
-            },
-            () = stream.ready() => requests.during(stream.take_turn(&mut out.reservation)).await?,
-            _ = progress.tick() => {
-                stream.on_interval();
-                None
-            }
-        };
-        if let Some(response) = response {
-            requests.during(out.send(response)).await?;
-        }
-    }
-}
-
-/// Runs a stream of renewals. Those that have arrived together share one command of the log.
-async fn keep_alive(front: &Front, mut requests: Requests, mut out: Responses) -> Result<()> {
-    while let Some(LeaseId { id }) = requests.next().await? {
-        let mut ids = vec![id];
-        while ids.len() < MAX_RENEWALS {
-            // Take only a request that is there already.
-            let next = tokio::select! {
-                biased;
-                next = requests.next() => next?,
-                () = ready(()) => None,
-            };
-            let Some(LeaseId { id }) = next else { break };
-            ids.push(id);
-        }
-        for response in requests.during(front.renew(ids)).await? {
-            requests.during(out.send(response)).await?;
-        }
-    }
-    Ok(())
-}
-
-async fn observe(front: &Front, mut requests: Requests, mut out: Responses) -> Result<()> {
-    let CampaignRequest { name, .. } = requests.only().await?;
-    let mut observer = requests.during(Observer::open(front, &name)).await?;
-    loop {
-        requests.during(async { out.send(observer.next().await?).await }).await?;
     }
 }

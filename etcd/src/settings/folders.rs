@@ -50,7 +50,7 @@ fn check_own(folder: &Path, has_run: bool, option: &str) -> Result<Option<String
     } else {
         Err(format!(
             "{shown} has the data of etcd: {IMPORT}. Take another folder with {option}, and copy the keys with \
-             `synod-etcd import`"
+             `synod-etcd import`, or give a snapshot of etcd to `synod-etcd init --from`"
         ))
     }
 }
@@ -59,7 +59,7 @@ fn check_named(Named { label, path }: &Named) -> Result<(), String> {
     if has_data_of_etcd(path) {
         return Err(format!(
             "{label} names {}, which has the data of etcd: {IMPORT}. Leave {label} out, and copy the keys with \
-             `synod-etcd import`",
+             `synod-etcd import`, or give a snapshot of etcd to `synod-etcd init --from`",
             path.display()
         ));
     }

@@ -108,6 +108,8 @@ pub const TABLE: &[Group] = &[
             text("max-concurrent-streams"),
             text("watch-progress-notify-interval"),
             text("experimental-watch-progress-notify-interval"),
+            text("auth-token-ttl"),
+            text("bcrypt-cost"),
             // etcd lacks these two.
             text("max-response-bytes"),
             text("advertise-version"),
@@ -314,8 +316,9 @@ pub const TABLE: &[Group] = &[
     },
     Group {
         rule: Rule::Warn,
-        reason: "there are no users and no passwords. --trusted-ca-file demands certificates of clients",
-        entries: &[text("auth-token"), text("auth-token-ttl"), text("bcrypt-cost")],
+        reason: "only tokens from a login are valid. They are in the log, so they work at each member, also after a \
+                 restart",
+        entries: &[unless("auth-token", &["simple"])],
     },
     Group {
         rule: Rule::Warn,

@@ -1,9 +1,11 @@
 //! The messages in the log and in snapshots. They are stored, so a field never gets another number or meaning.
 
+use bytes::Bytes;
+
 use crate::api::*;
 
 messages! {
-    /// An entry of the log. One of the fields from `txn` on is set.
+    /// An entry of the log. One of the fields from `txn` to `auth` is set.
     Command {
         /// The size of the store above which the command is refused. Only commands that add data have it. It travels
         /// with the command, so that members with different options still decide alike.
@@ -29,6 +31,66 @@ messages! {
         /// Makes the command a tick, which ends leases, frees memory and drives the [`LeaseClock`]. It is the primary's
         /// time, in milliseconds since 1970.
         tick_time: u64 = 14, uint64;
+        auth: Option<AuthChange> = 15, message optional;
+        /// The command of an anonymous client has none.
+        caller: Option<Caller> = 16, message optional;
+    }
+    /// Who has made a request. A caller without any field is anonymous.
+    Caller {
+        /// The digest of the token that the request has shown.
+        token: Bytes = 1, bytes;
+        /// The common name of the client's certificate, or the user whose token a lasting call has shown at its start.
+        user: String = 2, string;
+        /// For such a lasting call, the user's `password_revision` at that time.
+        password_revision: Option<u64> = 3, uint64 optional;
+        is_member: bool = 4, bool;
+    }
+    /// A change of users, roles or tokens. One field is set.
+    AuthChange {
+        enable: bool = 1, bool;
+        disable: bool = 2, bool;
+        add_user: Option<User> = 3, message optional;
+        delete_user: Option<NameRequest> = 4, message optional;
+        /// It has only `name` and `password`.
+        set_password: Option<User> = 5, message optional;
+        grant_role: Option<GrantRoleRequest> = 6, message optional;
+        revoke_role: Option<RevokeRoleRequest> = 7, message optional;
+        add_role: Option<NameRequest> = 8, message optional;
+        delete_role: Option<RoleRequest> = 9, message optional;
+        grant_permission: Option<GrantPermissionRequest> = 10, message optional;
+        revoke_permission: Option<RevokePermissionRequest> = 11, message optional;
+        /// The store sets its `expires`.
+        log_in: Option<Token> = 12, message optional;
+        /// The digests of the tokens to renew.
+        renew_tokens: Vec<Bytes> = 13, bytes = "bytes" repeated;
+    }
+    /// Its first four fields are those of a user in etcd's database.
+    User {
+        name: String = 1, string;
+        /// A hash of bcrypt. It is empty if no password works.
+        password: Bytes = 2, bytes;
+        /// Sorted.
+        roles: Vec<String> = 3, string repeated;
+        options: Option<UserOptions> = 4, message optional;
+        /// The `authRevision` at which the password was set. It tells logins with earlier passwords apart, also those of
+        /// a deleted user with the same name.
+        password_revision: u64 = 5, uint64;
+    }
+    /// It is the same in etcd's database.
+    Role {
+        name: String = 1, string;
+        /// Sorted by key.
+        permissions: Vec<Permission> = 2, message repeated;
+    }
+    Token {
+        /// The SHA-256 of the text that the client has.
+        digest: Bytes = 1, bytes;
+        user: String = 2, string;
+        password_revision: u64 = 3, uint64;
+        /// In milliseconds.
+        ttl: u64 = 4, uint64;
+        /// In milliseconds since 1970.
+        expires: u64 = 5, uint64;
     }
     /// One step of an import.
     Import {
@@ -115,8 +177,17 @@ messages! {
         swept: Option<KeyValue> = 4, message optional;
         /// A change after that state.
         change: Option<KeyValue> = 5, message optional;
+        /// A store that has never had a user or a role lacks this record.
+        auth: Option<AuthHead> = 7, message optional;
+        user: Option<User> = 8, message optional;
+        role: Option<Role> = 9, message optional;
+        token: Option<Token> = 10, message optional;
         /// The last record.
         end: bool = 6, bool;
+    }
+    AuthHead {
+        is_enabled: bool = 1, bool;
+        changes: u64 = 2, uint64;
     }
     SavedLease {
         id: i64 = 1, int64;

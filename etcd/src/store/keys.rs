@@ -189,12 +189,12 @@ impl Keys {
         span.contains(key).then_some(key)
     }
 
-    /// Returns the keys of a lease in their order. It yields `None` for each hidden key that it passes, so that callers
-    /// can count their work.
-    pub fn scan_lease(&self, id: i64) -> impl Iterator<Item = Option<&Bytes>> {
+    /// Returns the keys of a lease from this key on, in their order. It yields `None` for each hidden key that it passes,
+    /// so that callers can count their work.
+    pub fn scan_lease(&self, id: i64, from: Bytes) -> impl Iterator<Item = Option<&Bytes>> {
         let mut hidden = HiddenKeys::new(&self.deferred);
         self.by_lease
-            .range((id, Bytes::new())..)
+            .range((id, from)..)
             .take_while(move |(lease, _)| *lease == id)
             .map(move |(_, key)| hidden.point_of(key).is_none().then_some(key))
     }
@@ -306,7 +306,7 @@ impl Keys {
     }
 
     pub fn delete_keys_of_lease(&mut self, id: i64, revision: i64) {
-        let keys = self.scan_lease(id).flatten().cloned().collect();
+        let keys = self.scan_lease(id, Bytes::new()).flatten().cloned().collect();
         self.delete(keys, revision);
     }
 

@@ -1,4 +1,4 @@
-//! The replicated state machine: keys with their history, leases, alarms and the addresses of members.
+//! The replicated state machine: keys with their history, leases, users, alarms and the addresses of members.
 //!
 //! It does no IO, and its only clock is the time that the log gives each command. A clone is cheap, so readers and
 //! snapshots work on clones, which are called views.
@@ -6,11 +6,12 @@
 //! Whatever happens without a client happens in a **tick**: a command that the primary proposes when something is
 //! [due](StateMachine::due). A tick ends leases and frees memory, a batch at a time.
 //!
-//! | version | after an outage or an election, a lease |
-//! | --- | --- |
-//! | 0 | has its whole time again |
-//! | 1 | has the time that it had before |
+//! | version | after an outage or an election, a lease | changes of users and roles |
+//! | --- | --- | --- |
+//! | 0 | has its whole time again | are ignored |
+//! | 1 | has the time that it had before | take effect |
 
+pub mod auth;
 pub mod budget;
 mod commands;
 mod deletion;
@@ -29,6 +30,7 @@ use std::time::Duration;
 use prost::Message as _;
 use synod::{Context, Instance, RestoreError, StateMachine};
 
+use self::auth::Auth;
 use self::budget::Budget;
 pub use self::commands::*;
 use self::keys::Keys;
@@ -45,7 +47,7 @@ const SWEEP_DELAY: u64 = 1000;
 /// In version 0, there has been an outage if a lease is overdue by this many milliseconds without any command.
 const OUTAGE: u64 = 1000;
 /// The highest revision that an import or a restore may set. It leaves room for all later writes.
-const MAX_REVISION: i64 = i64::MAX / 2;
+pub const MAX_REVISION: i64 = i64::MAX / 2;
 /// The most members whose addresses are kept, and the most alarms.
 const MAX_MEMBERS: usize = 256;
 /// The first byte of a [`Command`] that has a quota: protobuf's key for the integer in field 1.
@@ -55,18 +57,23 @@ const QUOTA_KEY: u8 = 1 << 3;
 pub struct Store {
     pub keys: Keys,
     pub leases: Leases,
+    pub auth: Auth,
     pub meta: Meta,
     /// The active version of the state machine. Snapshots lack it, because the member sets it after each restore.
     version: u32,
 }
 
-/// Derives an id from these bytes, by the hash FNV-1a. It is positive also as an `i64`.
-pub fn id_of(bytes: &[u8]) -> u64 {
+pub fn fnv_1a(bytes: &[u8]) -> u64 {
     let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
     for byte in bytes {
         hash = (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
     }
-    (hash & i64::MAX as u64).max(1)
+    hash
+}
+
+/// Derives an id from these bytes. It is positive also as an `i64`.
+pub fn id_of(bytes: &[u8]) -> u64 {
+    (fnv_1a(bytes) & i64::MAX as u64).max(1)
 }
 
 fn lease_response(id: i64, ttl: i64) -> LeaseResponse {
@@ -74,11 +81,17 @@ fn lease_response(id: i64, ttl: i64) -> LeaseResponse {
 }
 
 impl Store {
+    /// Returns true once all members know users and roles.
+    pub fn supports_users(&self) -> bool {
+        self.version >= 1
+    }
+
     /// Runs a command whose encoding has this length.
     fn run(&mut self, command: Command, length: usize, context: Context) -> Result<Reply> {
         let now = (context.time.as_millis() as u64).max(command.tick_time).max(self.meta.time);
         self.advance_time(now, context.instance);
         self.keys.settle(SETTLED_PER_COMMAND);
+        self.authorize(&command, now)?;
         let mut reply = Reply::default();
         if command.elected {
             self.on_election();
@@ -90,6 +103,10 @@ impl Store {
             self.import(step, self.lease_time(now))?;
         } else if let Some(request) = command.alarm {
             reply.alarms.extend(self.set_alarm(&request));
+        } else if self.supports_users()
+            && let Some(change) = command.auth
+        {
+            self.auth.change(change, now)?;
         } else {
             require(self.meta.import == 0, IMPORTING)?;
             self.check_quota(&command, length)?;

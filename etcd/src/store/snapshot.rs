@@ -8,8 +8,9 @@ use std::iter::once;
 use prost::Message as _;
 use synod::RestoreError;
 
+use super::auth::Auth;
 use super::span::Span;
-use super::{Head, Record, SavedLease, Store};
+use super::{AuthHead, Head, Record, SavedLease, Store};
 use crate::api::{KeyValue, default};
 
 /// A piece ends with the record that takes it beyond this many bytes.
@@ -23,6 +24,7 @@ enum Section {
     Keys,
     SweptChanges,
     Changes,
+    Auth,
     End,
 }
 
@@ -68,7 +70,17 @@ fn records(store: &Store) -> impl Iterator<Item = Record> {
         .chain(leases)
         .chain(oldest_state)
         .chain(changes)
+        .chain(auth_records(&store.auth))
         .chain(once(Record { end: true, ..default() }))
+}
+
+fn auth_records(auth: &Auth) -> impl Iterator<Item = Record> {
+    let head = AuthHead { is_enabled: auth.is_enabled, changes: auth.changes };
+    let head = (head != AuthHead::default()).then(|| Record { auth: Some(head), ..default() });
+    let users = auth.users().map(|user| Record { user: Some(user.clone()), ..default() });
+    let roles = auth.roles().map(|role| Record { role: Some(role.clone()), ..default() });
+    let tokens = auth.tokens.iter().map(|token| Record { token: Some(token.clone()), ..default() });
+    head.into_iter().chain(users).chain(roles).chain(tokens)
 }
 
 pub fn read(pieces: impl Iterator<Item = impl AsRef<[u8]>>) -> Result<Store, RestoreError> {
@@ -126,6 +138,19 @@ fn load(store: &mut Store, record: Record) -> Option<Section> {
     {
         store.keys.change(version);
         Some(Section::Changes)
+    } else if let Some(AuthHead { is_enabled, changes }) = record.auth {
+        store.auth.is_enabled = is_enabled;
+        store.auth.changes = changes;
+        Some(Section::Auth)
+    } else if let Some(user) = record.user {
+        store.auth.load_user(user).ok()?;
+        Some(Section::Auth)
+    } else if let Some(role) = record.role {
+        store.auth.load_role(role).ok()?;
+        Some(Section::Auth)
+    } else if let Some(token) = record.token {
+        store.auth.tokens.load(token);
+        Some(Section::Auth)
     } else {
         record.end.then_some(Section::End)
     }

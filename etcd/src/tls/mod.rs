@@ -81,6 +81,11 @@ pub fn connector(trusted: &Path, own: Option<(&Path, &Path)>) -> Result<TlsConne
     Ok(Arc::new(config).into())
 }
 
+/// Returns the common name of a certificate's subject.
+pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
+    Some(Certificate::parse(certificate)?.subject.common)
+}
+
 /// Says why a handshake has failed. Returns `None` if the cause is the network.
 pub fn explain(error: &io::Error) -> Option<String> {
     // A peer whose key we cannot check does not show its certificate at all, so its type can only be guessed.

@@ -244,22 +244,23 @@ impl std::fmt::Display for Serial {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Name {
     encoded: Vec<u8>,
-    common: String,
+    /// As in Go, it is the last of several. It is empty if there is none, or if it is not in UTF-8.
+    pub common: String,
 }
 
 impl Name {
-    /// The length of the longest common name (RFC 5280, appendix A).
-    const MAX_COMMON: usize = 64;
+    /// The most characters that are shown. RFC 5280 allows no more, but programs do.
+    const MAX_SHOWN: usize = 64;
 
     fn parse(name: AnyRef<'_>) -> Self {
         let common_name = |attribute: AnyRef<'_>| {
             let [id, value] = children(attribute)?[..] else { return None };
-            let text = String::from_utf8_lossy(value.value());
-            (id.decode_as() == Ok(COMMON_NAME))
-                .then(|| text.chars().take(Name::MAX_COMMON).collect())
+            let text = str::from_utf8(value.value()).unwrap_or_default();
+            (id.decode_as() == Ok(COMMON_NAME)).then(|| text.to_owned())
         };
         let parts = children(name).unwrap_or_default();
-        let common = parts.into_iter().filter_map(children).flatten().find_map(common_name);
+        let common =
+            parts.into_iter().filter_map(children).flatten().filter_map(common_name).next_back();
         Name { encoded: name.value().to_vec(), common: common.unwrap_or_default() }
     }
 }
@@ -267,7 +268,7 @@ impl Name {
 impl std::fmt::Display for Name {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // Anybody can choose this text, and it goes to the log, so it is escaped.
-        write!(f, "{:?}", self.common)
+        write!(f, "{:?}", self.common.chars().take(Name::MAX_SHOWN).collect::<String>())
     }
 }
 

@@ -74,10 +74,15 @@ impl Cluster {
     }
 
     pub async fn of_etcd(size: usize, options: &[&str]) -> Self {
-        let mut cluster = Cluster::empty(size, options);
-        cluster.is_etcd = true;
+        let mut cluster = Cluster::empty(size, options).for_etcd();
         cluster.start_all().await;
         cluster
+    }
+
+    /// Lets the members be the program `etcd`.
+    pub fn for_etcd(mut self) -> Self {
+        self.is_etcd = true;
+        self
     }
 
     pub fn init(&self, more: &[&str]) {
@@ -208,7 +213,11 @@ impl Cluster {
     pub async fn client(&self, n: usize) -> Etcd {
         let connect = async || {
             let client = Etcd(Client::connect(&self.url(n), None).await.ok()?);
-            (client.status().await.ok()?.leader != 0).then_some(client)
+            let serves = match client.status().await {
+                Ok(status) => status.leader != 0,
+                Err(why) => why == USER_EMPTY,
+            };
+            serves.then_some(client)
         };
         eventually("a member serves", connect).await
     }

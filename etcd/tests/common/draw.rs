@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use fastrand::Rng;
 use synod_etcd::api::*;
-use synod_etcd::store::Command;
+use synod_etcd::store::span::Span;
+use synod_etcd::store::{AuthChange, Caller, Command, User};
 
 use super::bytes;
 
@@ -11,11 +12,13 @@ pub struct Draw {
     pub random: Rng,
     /// The store's revision, as far as it is known.
     pub revision: i64,
+    /// Whether a range may end before it begins.
+    pub has_empty_ranges: bool,
 }
 
 impl Draw {
     pub fn new(seed: u64) -> Self {
-        Draw { random: Rng::with_seed(seed), revision: 1 }
+        Draw { random: Rng::with_seed(seed), revision: 1, has_empty_ranges: true }
     }
 
     pub fn one_in(&mut self, count: u32) -> bool {
@@ -31,8 +34,9 @@ impl Draw {
         bytes(if self.one_in(300) { "" } else { key })
     }
 
-    fn end(&mut self) -> Bytes {
-        self.sometimes(2, |it| if it.one_in(3) { bytes("\0") } else { it.key() })
+    fn end_after(&mut self, key: &Bytes) -> Bytes {
+        let end = self.sometimes(2, |it| if it.one_in(3) { bytes("\0") } else { it.key() });
+        if !self.has_empty_ranges && Span::new(key, &end).is_empty() { Bytes::new() } else { end }
     }
 
     fn value(&mut self) -> Bytes {
@@ -48,9 +52,10 @@ impl Draw {
     }
 
     pub fn range(&mut self) -> RangeRequest {
+        let key = self.key();
         RangeRequest {
-            key: self.key(),
-            range_end: self.end(),
+            range_end: self.end_after(&key),
+            key,
             limit: self.sometimes(3, |it| it.random.i64(-1..4)),
             revision: if self.one_in(100) { -1 } else { self.sometimes(4, Draw::past) },
             sort_order: self.sometimes(3, |it| it.random.i32(0..3)),
@@ -78,17 +83,18 @@ impl Draw {
     }
 
     pub fn delete(&mut self) -> DeleteRangeRequest {
+        let key = self.key();
         DeleteRangeRequest {
-            key: self.key(),
-            range_end: self.sometimes(2, Draw::end),
+            range_end: self.sometimes(2, |it| it.end_after(&key)),
+            key,
             prev_kv: self.one_in(2),
         }
     }
 
     fn compare(&mut self) -> Compare {
         let (result, target) = (self.random.i32(0..4), self.random.i32(0..5));
-        let mut it =
-            Compare { result, target, key: self.key(), range_end: self.end(), ..default() };
+        let key = self.key();
+        let mut it = Compare { result, target, range_end: self.end_after(&key), key, ..default() };
         match target {
             0 => it.version = self.random.i64(0..3),
             1 => it.create_revision = self.sometimes(2, Draw::past),
@@ -115,9 +121,10 @@ impl Draw {
     }
 
     pub fn watch(&mut self) -> WatchCreateRequest {
+        let key = self.key();
         WatchCreateRequest {
-            key: self.key(),
-            range_end: self.end(),
+            range_end: self.end_after(&key),
+            key,
             start_revision: self.sometimes(2, Draw::past),
             filters: self.sometimes(4, |it| vec![it.random.i32(0..2)]),
             prev_kv: self.one_in(2),
@@ -125,6 +132,54 @@ impl Draw {
             fragment: self.one_in(4),
             progress_notify: false,
         }
+    }
+
+    pub fn permission(&mut self) -> Permission {
+        let kind = self.random.i32(0..3);
+        let key = self.key();
+        Permission { kind, range_end: self.end_after(&key), key }
+    }
+
+    /// The name of a user or of a role.
+    pub fn name(&mut self) -> String {
+        let name = self.random.choice(["alice", "bob"]).unwrap();
+        if self.one_in(15) { self.random.choice(["root", ""]).unwrap() } else { name }.into()
+    }
+
+    /// A change of users or roles, which more often adds than removes.
+    pub fn auth_change(&mut self) -> AuthChange {
+        let name = self.name();
+        let role = self.name();
+        let permission = self.permission();
+        let mut change = AuthChange::default();
+        match self.random.u32(..32) {
+            0 => change.delete_user = Some(NameRequest { name }),
+            1 => change.delete_role = Some(RoleRequest { role }),
+            2 => change.set_password = Some(User { name, ..default() }),
+            3..5 => change.revoke_role = Some(RevokeRoleRequest { name, role }),
+            5..8 => change.add_user = Some(User { name, ..default() }),
+            8..11 => change.add_role = Some(NameRequest { name }),
+            11..16 => change.grant_role = Some(GrantRoleRequest { user: name, role }),
+            16..24 => {
+                let Permission { key, range_end, .. } = permission;
+                change.revoke_permission = Some(RevokePermissionRequest { role, key, range_end });
+            }
+            _ => {
+                change.grant_permission =
+                    Some(GrantPermissionRequest { name, perm: Some(permission) })
+            }
+        }
+        change
+    }
+
+    /// A command of some user, or a change of users by root.
+    pub fn command_of_user(&mut self) -> Command {
+        let (user, command) = if self.one_in(4) {
+            ("root".into(), Command { auth: Some(self.auth_change()), ..default() })
+        } else {
+            (self.name(), self.command())
+        };
+        Command { caller: Some(Caller { user, ..default() }), ..command }
     }
 
     /// A command that a front would propose.

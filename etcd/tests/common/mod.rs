@@ -3,6 +3,7 @@
 
 pub mod cluster;
 pub mod draw;
+pub mod users;
 
 use bytes::Bytes;
 use synod_etcd::api::*;

@@ -5,6 +5,7 @@ mod chaos;
 mod common;
 mod floods;
 mod load;
+mod round_trip;
 mod speed;
 mod surplus;
 mod twins;

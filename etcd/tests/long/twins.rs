@@ -1,16 +1,18 @@
-//! Sends the same random requests to etcd and to synod-etcd, and compares responses, errors and events.
-//! `SYNOD_STEPS` and `SYNOD_SEED` choose them.
+//! Sends the same random requests to etcd and to synod-etcd, and compares responses, errors and events. Users are
+//! enabled in three rounds of four. `SYNOD_STEPS` and `SYNOD_SEED` choose them.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use synod_etcd::api::framing::Format;
 use synod_etcd::api::*;
 use synod_etcd::client::Stream;
+use synod_etcd::store::AuthChange;
 
 use crate::common::cluster::*;
+use crate::common::users::CHEAP_PASSWORDS;
 use crate::common::{draw::Draw, *};
 use crate::setting;
 
@@ -24,7 +26,13 @@ fn plain(response: Result<impl Message>) -> Result<Value> {
 }
 
 struct Twins {
+    /// The clients that make the next request. Those of etcd come first.
     both: [Etcd; 2],
+    /// The clients of each user that has ever logged in, and those without a token under the empty name.
+    clients: BTreeMap<String, [Etcd; 2]>,
+    has_users: bool,
+    /// True for an etcd before 3.5.30, which lets some requests of users pass unchecked.
+    has_gaps: bool,
     draw: Draw,
     errors: BTreeMap<String, u64>,
     events: usize,
@@ -51,7 +59,128 @@ impl Twins {
         }
     }
 
+    async fn ask_auth<R: Message>(&mut self, method: &str, request: impl Message + Clone + Debug) {
+        self.ask((method, request), async |etcd: &Etcd, (method, request)| {
+            etcd.auth::<R>(method, request).await
+        })
+        .await;
+    }
+
+    async fn log_in(&mut self, name: &str) {
+        let [theirs, ours] = &self.clients[""];
+        match tokio::join!(theirs.log_in(name), ours.log_in(name)) {
+            (Ok(theirs), Ok(ours)) => drop(self.clients.insert(name.into(), [theirs, ours])),
+            (theirs, ours) => assert_eq!(theirs.err(), ours.err(), "the login of {name}"),
+        }
+    }
+
+    async fn switch_users(&mut self, has_users: bool) {
+        self.both = self.clients["root"].clone();
+        let method = if has_users { "AuthEnable" } else { "AuthDisable" };
+        self.ask_auth::<Acknowledgement>(method, Empty {}).await;
+        self.has_users = has_users;
+        self.log_in("root").await;
+        self.both = self.clients["root"].clone();
+    }
+
     async fn step(&mut self) {
+        let name = if self.draw.one_in(2) { "root".into() } else { self.draw.name() };
+        let name = if self.clients.contains_key(&name) { name } else { String::new() };
+        self.both = self.clients[&name].clone();
+        // Whether etcd permits an empty range depends on the shape of its tree of permissions.
+        self.draw.has_empty_ranges = name == "root";
+        if self.draw.one_in(6) {
+            self.step_on_users().await;
+        } else if self.has_users && self.has_gaps && name != "root" {
+            self.step_of_user().await;
+        } else {
+            self.step_on_keys().await;
+        }
+        self.both = self.clients["root"].clone();
+        self.draw.has_empty_ranges = true;
+    }
+
+    async fn step_on_users(&mut self) {
+        let name = self.draw.name();
+        let change = self.draw.auth_change();
+        match self.draw.random.u32(..20) {
+            0..3 if !name.is_empty() => self.log_in(&name).await,
+            3 => {
+                self.ask_auth::<RolesResponse>(
+                    "UserGet",
+                    NameRequest { name: if name.is_empty() { "nobody".into() } else { name } },
+                )
+                .await
+            }
+            4 => {
+                // etcd's order of the permissions with one key is not defined.
+                let ask = async |etcd: &Etcd, request| {
+                    let mut role: RoleGetResponse = etcd.auth("RoleGet", request).await?;
+                    role.perm.sort_by_key(|it| (it.key.clone(), it.range_end.clone()));
+                    Ok(role)
+                };
+                self.ask(RoleRequest { role: name }, ask).await;
+            }
+            5 => self.ask_auth::<UserListResponse>("UserList", Empty {}).await,
+            6 => self.ask_auth::<RolesResponse>("RoleList", Empty {}).await,
+            7 => self.ask_auth::<AuthStatusResponse>("AuthStatus", Empty {}).await,
+            _ => self.change_users(change).await,
+        }
+    }
+
+    /// Makes the call that leads to this change, unless it could lock root out.
+    async fn change_users(&mut self, change: AuthChange) {
+        type Done = Acknowledgement;
+        if let Some(user) = change.add_user {
+            let request =
+                UserAddRequest { password: user.name.clone(), name: user.name, ..default() };
+            self.ask_auth::<Done>("UserAdd", request).await;
+        } else if let Some(user) = change.set_password.filter(|user| user.name != "root") {
+            let request =
+                ChangePasswordRequest { password: user.name.clone(), name: user.name, ..default() };
+            self.ask_auth::<Done>("UserChangePassword", request).await;
+        } else if let Some(request) = change.add_role {
+            self.ask_auth::<Done>("RoleAdd", request).await;
+        } else if let Some(request) = change.grant_role {
+            self.ask_auth::<Done>("UserGrantRole", request).await;
+        } else if let Some(request) = change.revoke_permission {
+            self.ask_auth::<Done>("RoleRevokePermission", request).await;
+        } else if let Some(request) = change.grant_permission {
+            // If a role has several ranges from one key, etcd may add a grant where it should replace one.
+            let Permission { key, range_end, .. } = request.perm.clone().unwrap();
+            let revoke = RevokePermissionRequest { role: request.name.clone(), key, range_end };
+            self.ask_auth::<Done>("RoleRevokePermission", revoke).await;
+            self.ask_auth::<Done>("RoleGrantPermission", request).await;
+        } else if !self.has_users {
+        } else if let Some(request) = change.delete_user {
+            self.ask_auth::<Done>("UserDelete", request).await;
+        } else if let Some(request) = change.delete_role {
+            self.ask_auth::<Done>("RoleDelete", request).await;
+        } else if let Some(request) = change.revoke_role {
+            self.ask_auth::<Done>("UserRevokeRole", request).await;
+        }
+    }
+
+    /// Makes one of the requests for which etcd 3.5.16 checks permissions as later versions do.
+    async fn step_of_user(&mut self) {
+        let draw = &mut self.draw;
+        let (range, put, delete, mut txn) = (draw.range(), draw.put(), draw.delete(), draw.txn(0));
+        for put in txn.success.iter_mut().chain(&mut txn.failure).flat_map(|op| &mut op.request_put)
+        {
+            put.prev_kv = false;
+            put.lease = 0;
+        }
+        match draw.random.u32(..8) {
+            0..2 => self.ask(range, Etcd::range).await,
+            2..4 => self.ask(put, Etcd::put).await,
+            4..7 if txn.ops().next().is_some() && !stops_etcd(&txn) => {
+                self.ask(txn, Etcd::txn).await
+            }
+            _ => self.ask(delete, Etcd::delete).await,
+        }
+    }
+
+    async fn step_on_keys(&mut self) {
         let draw = &mut self.draw;
         let (range, put, delete, txn, id) =
             (draw.range(), draw.put(), draw.delete(), draw.txn(2), draw.lease());
@@ -61,6 +190,8 @@ impl Twins {
             0..14 => self.ask(range, Etcd::range).await,
             14..30 => self.ask(put, Etcd::put).await,
             30..33 => self.ask(delete, Etcd::delete).await,
+            // etcd answers a transaction without parts even to an anonymous client.
+            33..54 if self.has_users && txn.compare.is_empty() && !has_keys(&txn) => {}
             33..54 if !stops_etcd(&txn) => self.ask(txn, Etcd::txn).await,
             54..56 => self.ask(compact, Etcd::compact).await,
             56..59 => self.ask(LeaseGrantRequest { ttl, id }, Etcd::grant).await,
@@ -138,6 +269,13 @@ fn cancel(watch_id: i64) -> WatchRequest {
     WatchRequest { cancel_request: Some(WatchCancelRequest { watch_id }), ..default() }
 }
 
+fn has_keys(txn: &TxnRequest) -> bool {
+    txn.ops().any(|op| match op {
+        Op::Txn(nested) => !nested.compare.is_empty() || has_keys(nested),
+        _ => true,
+    })
+}
+
 /// etcd lets a transaction put a key that it has deleted with a range without an end, but may crash then or later.
 fn stops_etcd(txn: &TxnRequest) -> bool {
     fn has(txn: &TxnRequest, test: fn(Op<'_>) -> bool) -> bool {
@@ -157,7 +295,12 @@ impl Seen {
     /// Reads until this many watchers are created, and all have had their events.
     async fn read(&mut self, stream: &mut Stream, created: usize, up_to: i64) {
         let mut asks = tokio::time::interval(Duration::from_millis(20));
+        let began = Instant::now();
         loop {
+            assert!(
+                began.elapsed() < Duration::from_secs(30),
+                "no progress up to {up_to}: {self:?}"
+            );
             let response = tokio::select! {
                 response = next(stream) => response,
                 _ = asks.tick(), if self.created.len() == created => {
@@ -185,19 +328,34 @@ impl Seen {
 #[tokio::test]
 async fn etcd_gives_the_same_answers() {
     let (steps, seed) = (setting("SYNOD_STEPS", 100_000), setting("SYNOD_SEED", 1));
-    let (etcd, synod) =
-        (Cluster::of_etcd(1, &["--unsafe-no-fsync"]).await, Cluster::start(3, &[]).await);
+    let (etcd, synod) = (
+        Cluster::of_etcd(1, &["--unsafe-no-fsync", CHEAP_PASSWORDS]).await,
+        Cluster::start(3, &[CHEAP_PASSWORDS]).await,
+    );
     let both = [etcd.client(0).await, synod.client((synod.primary().await + 1) % 3).await];
-    let mut twins = Twins { both, draw: Draw::new(seed), errors: BTreeMap::new(), events: 0 };
-    for _ in 0..steps / 100 {
+    let version = both[0].status().await.unwrap().version;
+    let numbers: Vec<u32> = version.split('.').map(|number| number.parse().unwrap()).collect();
+    let roots = [both[0].enable_users().await, both[1].enable_users().await];
+    let clients = BTreeMap::from([(String::new(), both), ("root".into(), roots.clone())]);
+    let mut twins = Twins {
+        both: roots,
+        clients,
+        has_users: true,
+        has_gaps: numbers[..] < [3, 5, 30][..],
+        draw: Draw::new(seed),
+        errors: BTreeMap::new(),
+        events: 0,
+    };
+    for round in 0..steps / 100 {
+        twins.switch_users(round % 4 != 3).await;
         twins.watched(100).await;
     }
-    let version = twins.both[0].status().await.unwrap().version;
     println!(
         "{steps} steps and {} events are as in etcd {version}; errors: {:#?}",
         twins.events, twins.errors
     );
     assert!(twins.events as u64 > steps / 10);
+    assert!(twins.errors[&*PERMISSION_DENIED.message] > steps / 100);
 }
 
 #[tokio::test]

@@ -57,6 +57,11 @@ impl Holder {
         Holder::new(name, Some(self), |_| ())
     }
 
+    /// For a name that is too long to be the serial number too.
+    pub fn issue_with_serial(&self, name: &str, serial: u64) -> Holder {
+        Holder::new(name, Some(self), |params| params.serial_number = Some(serial.into()))
+    }
+
     /// A revocation list in PEM.
     pub fn revoke(&self, holder: &Holder) -> String {
         let revoked = RevokedCertParams {

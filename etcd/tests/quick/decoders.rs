@@ -64,6 +64,7 @@ fn fuzz<M: Message + Debug + PartialEq + Clone>(message: M, random: &mut Rng) ->
 fn no_request_makes_a_decoder_or_the_store_panic() {
     let (mut draw, mut store, mut taken) = (Draw::new(1), Store::default(), 0);
     for round in 0..rounds() {
+        store.upgrade((round / 20 % 2) as u32);
         for txn in
             fuzz(draw.txn(2), &mut draw.random).into_iter().filter(|it| check::txn(it, 128).is_ok())
         {
@@ -76,6 +77,7 @@ fn no_request_makes_a_decoder_or_the_store_panic() {
             Watcher::new(request, &store.keys).step(&store.keys, &default(), &mut Budget::of(1000));
         }
         store.apply(&spoil(draw.command().encode_to_vec(), &mut draw.random));
+        store.apply(&spoil(draw.command_of_user().encode_to_vec(), &mut draw.random));
         draw.revision = store.keys.revision;
         if round % 20 == 19 {
             let snapshot = std::mem::take(&mut store).snapshot();

@@ -134,7 +134,13 @@ fn a_member_that_defers_deletions_cannot_be_told_from_one_that_does_not() {
         for point in [keys.end, keys.end.saturating_sub(random.u64(..500)).max(keys.swept)] {
             assert!(scan(&lazy, point) == scan(&eager, point), "step {step}");
         }
-        assert!(keys.scan_lease(1).flatten().eq(eager.store.keys.scan_lease(1).flatten()));
+        assert!(
+            keys.scan_lease(1, default()).flatten().eq(eager
+                .store
+                .keys
+                .scan_lease(1, default())
+                .flatten())
+        );
         if step % 14 == 13 {
             // A restore makes each change by itself, as versions do that never defer.
             eager = eager.restarted(1);

@@ -48,11 +48,9 @@ async fn json_has_the_forms_of_etcds_gateway() {
         ask("POST /v3/kv/deleterange\r\norigin: https://example.org", r#"{"key": "YQ=="}"#).await.0,
         403
     );
-    for (path, instead) in [
-        ("auth/enable", "--trusted-ca-file"),
-        ("cluster/member/add", "member"),
-        ("maintenance/snapshot", "save"),
-    ] {
+    for (path, instead) in
+        [("cluster/member/add", "member"), ("maintenance/downgrade", "no such call")]
+    {
         let (status, body) = ask(&format!("POST /v3/{path}"), "{}").await;
         assert!(
             status == 501

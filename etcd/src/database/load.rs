@@ -1,0 +1,189 @@
+//! Reads a snapshot of etcd into a new store.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::Path;
+
+use bytes::Bytes;
+use prost::Message as _;
+use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
+
+use self::LoadError::Damaged;
+use super::bolt::{Reader, starts_like_database};
+use super::*;
+use crate::api::{KeyValue, Status, default};
+use crate::store::auth::Auth;
+use crate::store::keys::Keys;
+use crate::store::{MAX_REVISION, Role, Store, User};
+
+/// Each size of a page is a multiple of this. So the length of a file tells whether it has a checksum.
+const SECTOR: u64 = 512;
+
+#[derive(Debug)]
+pub enum LoadError {
+    Io(io::Error),
+    NoChecksum,
+    Damaged(&'static str),
+    /// The user or role with this name is beyond a limit.
+    Refused(String, Status),
+}
+
+impl std::fmt::Display for LoadError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            LoadError::Io(why) => write!(f, "cannot read it: {why}"),
+            LoadError::NoChecksum => f.write_str(
+                "this database of etcd has no checksum at its end. Either it is cut short, or it is a copy from etcd's \
+                 folder, which may lack writes: take a file of `etcdctl snapshot save`",
+            ),
+            Damaged(how) => write!(f, "this snapshot of etcd is damaged: {how}"),
+            LoadError::Refused(name, why) => write!(f, "{name:.100?} does not fit ({why})"),
+        }
+    }
+}
+
+impl std::error::Error for LoadError {}
+
+impl From<io::Error> for LoadError {
+    fn from(why: io::Error) -> Self {
+        LoadError::Io(why)
+    }
+}
+
+impl From<prost::DecodeError> for LoadError {
+    fn from(_: prost::DecodeError) -> Self {
+        Damaged("a value cannot be decoded")
+    }
+}
+
+/// Returns `None` if the file is no database of etcd, or cannot be opened.
+pub fn load_file(path: &Path) -> Result<Option<Store>, LoadError> {
+    let Ok(mut file) = File::open(path) else { return Ok(None) };
+    let mut start = [0; 64];
+    if file.read_exact(&mut start).is_err() || !starts_like_database(&start) {
+        return Ok(None);
+    }
+    load(file).map(Some)
+}
+
+pub fn load(mut file: impl Read + Seek) -> Result<Store, LoadError> {
+    let length = verify_checksum(&mut file)?;
+    let mut reader = Reader::open(file, length)?;
+    let mut store = Store::default();
+    store.keys = load_keys(&mut reader)?;
+    store.auth = load_auth(&mut reader)?;
+    reader.read_bucket(LEASES, |_, value| {
+        let LeaseEntry { id, ttl } = LeaseEntry::decode(value)?;
+        store.leases.set(id, ttl, 0);
+        Ok(())
+    })?;
+    // This gives each lease its whole time from the first command on.
+    store.meta.is_new_term = true;
+    Ok(store)
+}
+
+/// Returns the length of the database, without the checksum.
+fn verify_checksum(file: &mut (impl Read + Seek)) -> Result<u64, LoadError> {
+    let whole = file.seek(SeekFrom::End(0))?;
+    if whole % SECTOR != SHA256_OUTPUT_LEN as u64 {
+        return Err(LoadError::NoChecksum);
+    }
+    let length = whole - SHA256_OUTPUT_LEN as u64;
+    file.rewind()?;
+    let mut hash = Context::new(&SHA256);
+    let mut buffer = vec![0; 64 << 10];
+    let mut left = length;
+    while left > 0 {
+        let part = &mut buffer[..left.min(64 << 10) as usize];
+        file.read_exact(part)?;
+        hash.update(part);
+        left -= part.len() as u64;
+    }
+    let mut checksum = [0; SHA256_OUTPUT_LEN];
+    file.read_exact(&mut checksum)?;
+    if hash.finish().as_ref() != checksum {
+        return Err(Damaged("its checksum is wrong"));
+    }
+    Ok(length)
+}
+
+fn decode_position(bytes: &[u8]) -> Result<Position, LoadError> {
+    let position = Position::decode(bytes).filter(|it| (0..=MAX_REVISION).contains(&it.revision));
+    position.ok_or(Damaged("a revision is not valid"))
+}
+
+fn load_keys(reader: &mut Reader<impl Read + Seek>) -> Result<Keys, LoadError> {
+    let mut keys = Keys::default();
+    let has_meta = reader.read_bucket(META, |key, value| {
+        if key == SCHEDULED_COMPACTION || key == FINISHED_COMPACTION {
+            keys.compacted = keys.compacted.max(decode_position(value)?.revision);
+        }
+        Ok(())
+    })?;
+    keys.kept = keys.compacted;
+    keys.revision = keys.revision.max(keys.compacted);
+    // The state before the compacted revision. If etcd has not finished that compaction, a key may have several versions.
+    let mut oldest_state: BTreeMap<Bytes, KeyValue> = BTreeMap::new();
+    let has_keys = reader.read_bucket(KEYS, |key, value| {
+        let position = decode_position(key)?;
+        keys.revision = keys.revision.max(position.revision);
+        // `etcdutl snapshot restore --bump-revision` leaves an entry without a value.
+        if value.is_empty() {
+            return Ok(());
+        }
+        let version = decode_version(position, value)?;
+        if position.revision >= keys.compacted {
+            load_all(&mut keys, &mut oldest_state);
+            keys.change(version);
+        } else if position.is_deletion {
+            oldest_state.remove(&version.key);
+        } else {
+            oldest_state.insert(version.key.clone(), version);
+        }
+        Ok(())
+    })?;
+    load_all(&mut keys, &mut oldest_state);
+    if has_meta && has_keys { Ok(keys) } else { Err(Damaged("it lacks etcd's buckets")) }
+}
+
+fn load_all(keys: &mut Keys, versions: &mut BTreeMap<Bytes, KeyValue>) {
+    for version in std::mem::take(versions).into_values() {
+        keys.load(version);
+    }
+}
+
+fn decode_version(position: Position, value: &[u8]) -> Result<KeyValue, LoadError> {
+    let version = KeyValue::decode(value)?;
+    if position.is_deletion {
+        Ok(KeyValue { key: version.key, mod_revision: position.revision, ..default() })
+    } else if version.mod_revision == position.revision && version.version > 0 {
+        Ok(version)
+    } else {
+        Err(Damaged("a version of a key does not match its place"))
+    }
+}
+
+fn load_auth(reader: &mut Reader<impl Read + Seek>) -> Result<Auth, LoadError> {
+    let mut auth = Auth::default();
+    reader.read_bucket(USERS, |_, value| {
+        let user = User { password_revision: 0, ..User::decode(value)? };
+        let name = user.name.clone();
+        auth.load_user(user).map_err(|why| LoadError::Refused(name, why))
+    })?;
+    reader.read_bucket(ROLES, |_, value| {
+        let role = Role::decode(value)?;
+        let name = role.name.clone();
+        auth.load_role(role).map_err(|why| LoadError::Refused(name, why))
+    })?;
+    reader.read_bucket(AUTH, |key, value| {
+        if key == AUTH_ENABLED && value == [1] {
+            auth.enable().map_err(|_| Damaged("users are enabled, but root is missing"))?;
+        } else if key == AUTH_REVISION {
+            let bytes = value.try_into().map_err(|_| Damaged("a revision is not valid"))?;
+            auth.changes = u64::from_be_bytes(bytes).saturating_sub(1);
+        }
+        Ok(())
+    })?;
+    Ok(auth)
+}

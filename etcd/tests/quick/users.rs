@@ -1,0 +1,290 @@
+//! Users at real members: logins, certificates, the guard of each call, and calls that outlast a change.
+
+use std::fs;
+use std::time::{Duration, Instant};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use synod_etcd::api::*;
+use synod_etcd::client::{Client, Stream};
+use synod_etcd::http::grpc_paths;
+use synod_etcd::options::Url;
+use synod_etcd::tls;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::certificates::Holder;
+use crate::common::cluster::*;
+use crate::common::users::{CHEAP_PASSWORDS, permission};
+use crate::common::*;
+use crate::services::http;
+
+fn watch_of(key: &str, range_end: &str) -> WatchCreateRequest {
+    WatchCreateRequest { key: bytes(key), range_end: bytes(range_end), ..default() }
+}
+
+/// Makes a call about the key `k`, or about the lease 7. Returns the text of its refusal, or "served".
+async fn outcome(client: &Etcd, path: &str) -> String {
+    async fn first<R: Message>(client: &Etcd, path: &str, request: impl Message) -> Result<R> {
+        Ok(client.0.open(&path[1..], &request).await?.next().await?.unwrap())
+    }
+    let leader = Some(LeaderKey { key: bytes("k"), ..default() });
+    let result = match path.rsplit_once('/').unwrap().1 {
+        "Watch" if path.contains("etcdserverpb") => {
+            let response = first::<WatchResponse>(client, path, create(watch_of("k", ""))).await;
+            let reason = response.unwrap().cancel_reason;
+            return reason.split_once("desc = ").map_or("served", |(_, text)| text).into();
+        }
+        "Put" | "Range" | "RangeStream" | "DeleteRange" | "Unlock" | "Lock" | "Campaign"
+        | "Leader" | "Observe" => {
+            first::<Empty>(client, path, UnlockRequest { key: bytes("k") }).await
+        }
+        "Txn" => first(client, path, TxnRequest::of(get("k"))).await,
+        "Proclaim" | "Resign" => first(client, path, ProclaimRequest { leader, ..default() }).await,
+        "LeaseRevoke" | "LeaseKeepAlive" => first(client, path, LeaseId { id: 7 }).await,
+        "LeaseTimeToLive" => {
+            first(client, path, LeaseTimeToLiveRequest { id: 7, keys: true }).await
+        }
+        _ => first(client, path, Empty {}).await,
+    };
+    result.map_or_else(|why| why.message.into(), |Empty {}| "served".into())
+}
+
+/// etcd had these bugs: CVE-2026-33413 for calls without a guard, and CVE-2023-32082 for the keys of a lease.
+#[tokio::test]
+async fn each_call_refuses_who_lacks_the_right() {
+    let cluster = Cluster::start(1, &[CHEAP_PASSWORDS]).await;
+    let anonymous = cluster.client(0).await;
+    anonymous.grant(LeaseGrantRequest { ttl: 600, id: 7 }).await.unwrap();
+    anonymous.put(PutRequest { lease: 7, ..put("k", "") }).await.unwrap();
+    anonymous.add_user("alice", &[permission(READ_WRITE, "other", "")]).await;
+    let root = anonymous.enable_users().await;
+    let alice = anonymous.log_in("alice").await.unwrap();
+    let forger = anonymous.with_token("forged");
+    for path in grpc_paths() {
+        let name = path.rsplit_once('/').unwrap().1;
+        if name == "Authenticate" {
+            continue;
+        }
+        let expected = if path.starts_with("/grpc.health") {
+            ["served"; 3]
+        } else if ["LeaseGrant", "MemberList", "Status", "Alarm"].contains(&name) {
+            [&*USER_EMPTY.message, &INVALID_TOKEN.message, "served"]
+        } else {
+            [&*USER_EMPTY.message, &INVALID_TOKEN.message, &PERMISSION_DENIED.message]
+        };
+        for (client, expected) in [&anonymous, &forger, &alice].into_iter().zip(expected) {
+            assert_eq!(outcome(client, path).await, expected, "{path}");
+        }
+    }
+    let raise = AlarmRequest { action: ACTIVATE, alarm: NOSPACE, ..default() };
+    assert_eq!(alice.alarm(raise).await, Err(PERMISSION_DENIED));
+    assert_eq!(revision(&root.range(get("k")).await.unwrap().header), 2);
+    assert_eq!(http(&cluster.url(0), "GET /health", "").await.0, 200);
+}
+
+#[tokio::test]
+async fn a_token_works_at_each_member_and_no_secret_is_stored() {
+    let mut cluster = Cluster::start(3, &[CHEAP_PASSWORDS, "--log=debug"]).await;
+    let first = cluster.client(0).await;
+    first.add_user("alice", &[permission(READ, "a", "")]).await;
+    let root = first.enable_users().await;
+    let change =
+        ChangePasswordRequest { name: "alice".into(), password: "open sesame".into(), ..default() };
+    root.change_auth("UserChangePassword", change).await;
+    assert_eq!(first.log_in("alice").await.err(), Some(AUTH_FAILED));
+    assert_eq!(first.log_in("nobody").await.err(), Some(AUTH_FAILED));
+
+    let login = r#"{"name": "alice", "password": "open sesame"}"#;
+    let (_, response) = http(&cluster.url(0), "POST /v3/auth/authenticate", login).await;
+    let token = response["token"].as_str().unwrap();
+    let stale_read = RangeRequest { serializable: true, ..get("a") };
+    cluster.kill(2);
+    cluster.run(2, &[]);
+    for member in 1..3 {
+        cluster.client(member).await.with_token(token).range(stale_read.clone()).await.unwrap();
+    }
+    for (header, status) in
+        [(token.into(), 200), (format!("Bearer {token}"), 200), ("wrong".into(), 401)]
+    {
+        let head = format!("POST /v3/kv/range\r\nAuthorization: {header}");
+        assert_eq!(http(&cluster.url(1), &head, r#"{"key": "YQ=="}"#).await.0, status);
+    }
+
+    // etcd had this bug: CVE-2021-28235 showed passwords in its traces.
+    cluster.must(&["snapshot", "save", "backup"]);
+    for name in ["backup", "0.log", "1.log"] {
+        let text = String::from_utf8_lossy(&fs::read(cluster.path(name)).unwrap()).into_owned();
+        assert!(!text.contains("open sesame") && !text.contains(token), "{name}");
+        assert_eq!(text.contains("$2a$04$"), name == "backup");
+    }
+}
+
+async fn assert_ends_with(why: Status, stream: &mut Stream) {
+    let response = next(stream).await;
+    assert!(response.canceled && response.events.is_empty(), "{response:?}");
+    assert!(response.cancel_reason.ends_with(&*why.message), "{response:?}");
+}
+
+#[tokio::test]
+async fn running_calls_end_with_their_permission() {
+    let cluster = Cluster::start(1, &[CHEAP_PASSWORDS]).await;
+    let anonymous = cluster.client(0).await;
+    let mut from_before = anonymous.watch(watch_of("a", "")).await.unwrap();
+    let permissions = [permission(READ, "a", ""), permission(READ_WRITE, "b", "c")];
+    anonymous.add_user("alice", &permissions).await;
+    let root = anonymous.enable_users().await;
+    assert_ends_with(USER_EMPTY, &mut from_before).await;
+
+    let alice = anonymous.log_in("alice").await.unwrap();
+    // etcd had this bug: GHSA-xg4h-6gfc-h4m8 took the permission for one key as one for all keys from it on.
+    let mut too_wide = alice.0.open(WATCH, &create(watch_of("a", "\0"))).await.unwrap();
+    assert_ends_with(PERMISSION_DENIED, &mut too_wide).await;
+
+    let mut kept = alice.watch(watch_of("a", "")).await.unwrap();
+    let mut revoked = alice.watch(watch_of("b", "c")).await.unwrap();
+    let lease = alice.lease(600).await;
+    let holder = CampaignRequest { name: bytes("b"), lease: root.lease(600).await, ..default() };
+    root.lock(holder.clone()).await.unwrap();
+    let waiter = alice.clone();
+    let waiting =
+        tokio::spawn(async move { waiter.lock(CampaignRequest { lease, ..holder }).await });
+    let mut candidates = 0;
+    while candidates < 2 {
+        candidates += next(&mut revoked).await.events.len();
+    }
+    let mut renewals = alice.0.open(KEEP_ALIVE, &LeaseId { id: lease }).await.unwrap();
+    assert_eq!(renewals.next::<LeaseResponse>().await.unwrap().unwrap().ttl, 600);
+    alice.put(PutRequest { lease, ..put("bb", "") }).await.unwrap();
+    next(&mut revoked).await;
+
+    let revoke =
+        RevokePermissionRequest { role: "alice".into(), key: bytes("b"), range_end: bytes("c") };
+    root.change_auth("RoleRevokePermission", revoke).await;
+    assert_ends_with(PERMISSION_DENIED, &mut revoked).await;
+    renewals.send(&LeaseId { id: lease });
+    assert_eq!(renewals.next::<LeaseResponse>().await, Err(PERMISSION_DENIED));
+    assert_eq!(waiting.await.unwrap().unwrap_err().message, PERMISSION_DENIED.message);
+    let queue = RangeRequest { range_end: bytes("b0"), ..get("b/") };
+    let is_withdrawn = async || (root.range(queue.clone()).await.unwrap().count == 1).then_some(());
+    eventually("the waiter's key is withdrawn", is_withdrawn).await;
+
+    root.put(put("a", "")).await.unwrap();
+    assert_eq!(next(&mut kept).await.events.len(), 1);
+    let change =
+        ChangePasswordRequest { name: "alice".into(), password: "new".into(), ..default() };
+    root.change_auth("UserChangePassword", change).await;
+    assert_ends_with(INVALID_TOKEN, &mut kept).await;
+}
+
+#[tokio::test]
+async fn a_token_lasts_while_it_is_used_and_a_stream_outlasts_it() {
+    let options = [CHEAP_PASSWORDS, "--auth-token-ttl=4", "--auto-compaction-retention=200ms"];
+    let cluster = Cluster::start(1, &options).await;
+    let anonymous = cluster.client(0).await;
+    let used = anonymous.enable_users().await;
+    let idle = anonymous.log_in("root").await.unwrap();
+    let began = Instant::now();
+    let mut stream = idle.watch(watch_of("a", "")).await.unwrap();
+    used.put(put("b", "")).await.unwrap();
+    let is_long_enough = async || {
+        used.range(get("a")).await.expect("a token in use stays valid");
+        (began.elapsed() > Duration::from_secs(7)).then_some(())
+    };
+    eventually("the time of a token has passed", is_long_enough).await;
+    assert_eq!(idle.range(get("a")).await, Err(INVALID_TOKEN));
+    stream.send(&create(watch_of("c", "")));
+    assert!(!next(&mut stream).await.canceled);
+
+    // The member's own commands need no user.
+    let oldest = RangeRequest { revision: 1, ..get("a") };
+    assert_eq!(
+        eventually("a compaction", async || used.range(oldest.clone()).await.err()).await,
+        COMPACTED
+    );
+}
+
+#[tokio::test]
+async fn a_certificate_names_a_user_only_with_client_cert_auth() {
+    let options =
+        ["--cert-file=root.crt", "--key-file=root.key", "--trusted-ca-file=ca", CHEAP_PASSWORDS];
+    let mut cluster = Cluster::empty(1, &options);
+    let authority = Holder::root("authority");
+    fs::write(cluster.path("ca"), &authority.pem).unwrap();
+    // A comparison of only the first 64 characters would take the last one for the second.
+    let long = "a".repeat(64);
+    let longer = format!("{long}b");
+    for name in ["root", &long, &longer] {
+        let holder = authority.issue_with_serial(name, name.len() as u64);
+        fs::write(cluster.path(&format!("{name}.crt")), &holder.pem).unwrap();
+        fs::write(cluster.path(&format!("{name}.key")), holder.key.serialize_pem()).unwrap();
+    }
+    let url = Url { is_tls: true, ..cluster.url(0) };
+    let folder = cluster.path("");
+    let connect = async |name: &str| {
+        let [cert, key] = ["crt", "key"].map(|ending| folder.join(format!("{name}.{ending}")));
+        let tls = tls::connector(&folder.join("ca"), Some((&cert, &key))).unwrap();
+        let is_served = async || {
+            let client = Etcd(Client::connect(&url, Some(tls.clone())).await.ok()?);
+            (client.status().await.err() != Some(NO_LEADER)).then_some(client)
+        };
+        eventually("the member serves", is_served).await
+    };
+    cluster.spawn(0, PROGRAM, &["--listen-client-urls", &url.to_string(), "--client-cert-auth"]);
+    let root = connect("root").await;
+    root.add_user(&long, &[permission(READ, "a", "")]).await;
+    let token = root.enable_users().await.token().to_owned();
+    root.put(put("a", "")).await.unwrap();
+    let user = connect(&long).await;
+    user.range(get("a")).await.unwrap();
+    // etcd had this bug: CVE-2018-16886 let a request act as the common name of the server's own certificate.
+    assert_eq!(user.put(put("a", "")).await, Err(PERMISSION_DENIED));
+    assert_eq!(connect(&longer).await.range(get("a")).await, Err(PERMISSION_DENIED));
+    user.with_token(&token).put(put("a", "")).await.unwrap();
+
+    cluster.spawn(0, PROGRAM, &["--listen-client-urls", &url.to_string()]);
+    assert_eq!(connect("root").await.range(get("a")).await, Err(USER_EMPTY));
+}
+
+#[tokio::test]
+async fn slow_logins_leave_room_for_other_calls() {
+    let cluster = Cluster::start(1, &[CHEAP_PASSWORDS, "--max-concurrent-streams=16"]).await;
+    let anonymous = cluster.client(0).await;
+    let root = anonymous.enable_users().await;
+    // With this cost, a check takes days.
+    let hashed_password = STANDARD.encode(format!("$2a$31${}", ".".repeat(53)));
+    root.change_auth(
+        "UserAdd",
+        UserAddRequest { name: "slow".into(), hashed_password, ..default() },
+    )
+    .await;
+    let mut logins = JoinSet::new();
+    for _ in 0..12 {
+        let client = anonymous.clone();
+        logins.spawn(async move { client.log_in("slow").await.err() });
+    }
+    for _ in 0..8 {
+        let ended = timeout(Duration::from_secs(60), logins.join_next()).await.expect("a refusal");
+        assert_eq!(ended.unwrap().unwrap(), Some(TOO_MANY_REQUESTS));
+    }
+    root.put(put("a", "")).await.unwrap();
+}
+
+#[tokio::test]
+async fn an_import_logs_in() {
+    let (source, target) =
+        tokio::join!(Cluster::start(1, &[CHEAP_PASSWORDS]), Cluster::start(1, &[]));
+    source.client(0).await.enable_users().await.put(put("a", "")).await.unwrap();
+    let url = source.url(0).to_string();
+    for (user, words) in
+        [(&[][..], "add --user"), (&["--user=root:wrong"], "invalid user ID or password")]
+    {
+        let output = target.output(&[&["import", "--from", &url], user].concat());
+        assert!(String::from_utf8_lossy(&output.stderr).contains(words), "{output:?}");
+    }
+    let said = target.must(&["import", "--from", &url, "--user=root:root"]);
+    assert!(
+        said.contains("Copied keys: 1") && said.contains("users and roles are not copied"),
+        "{said}"
+    );
+}
