@@ -331,6 +331,30 @@ fn a_follower_does_not_wait_for_a_relay_that_is_slower_than_itself() {
 }
 
 #[test]
+fn a_follower_does_not_wait_for_a_relay_that_has_no_room_for_the_log() {
+    let buggify = Buggify::of([Site::FewEarlyDecrees, Site::ShortResends]);
+    let mut cluster = Script::new(Settings { buggify, has_readers: true, ..members(3) });
+    cluster.elect(0);
+    wait_until_all_know_each_other(&mut cluster);
+    cluster.members[1].machine.apply = 100 * MILLI;
+    for _ in 0..100 {
+        put_bytes(&mut cluster, 2000);
+    }
+    cluster.separate(0, 2);
+    // The follower needs several answers of the primary for these.
+    for _ in 0..10 {
+        put_bytes(&mut cluster, 2000);
+    }
+    let end = cluster.leader(0).learner().first_unchosen();
+    assert!(cluster.leader(2).learner().first_unchosen() < end);
+
+    let order = order_view(&mut cluster, 2);
+    cluster.until(|_| order.poll(Waker::noop()).is_ready());
+    assert!(cluster.leader(2).learner().first_unchosen() >= end);
+    assert!(cluster.leader(1).learner().backlog_end() < end, "it has waited for the relay");
+}
+
+#[test]
 fn a_backup_from_a_slow_disk_does_not_depose_the_primary() {
     let mut cluster = Script::new(members(3));
     cluster.elect(0);

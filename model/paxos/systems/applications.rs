@@ -69,7 +69,7 @@ pub(super) static APPLICATIONS: [System; 15] = [
         },
         also: &[FRESH, SEES],
         left_out: no_clients_and![NONE_BIND, NONE_FINAL, NONE_TRUE, NONE_OVER],
-        states: 89_312,
+        states: 148_448,
         ..SYSTEM
     },
     System {
@@ -257,7 +257,7 @@ pub(super) static APPLICATIONS: [System; 15] = [
         },
         also: &[FRESH, SEES],
         left_out: no_clients_and![NONE_BIND, NONE_FINAL, NONE_TRUE, NONE_OVER],
-        states: 460_448,
+        states: 551_840,
         ..SYSTEM
     },
     System {

@@ -8,17 +8,23 @@
 //! relay answers before the primary does, the follower catches up from that relay. A relay asks only the primary, so no
 //! read circles.
 //!
+//! A relay may itself be far behind, as after a restart with a slow state machine. So at the next repetition, it answers
+//! even without the log. It then **forwards** the follower's requests for decrees to the primary, and the pages back.
+//!
 //! The name of a read does not exist before its client asks. So any answer under this name is late enough, whichever
 //! leader has given it, and even if the follower has restarted since.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 use stateright::actor::Id;
 
 use super::reads::answer;
 use super::{Leader, Stance, State};
+use crate::paxos::block::Block;
 use crate::paxos::message::{Command, CommandRef, Instance, LeaderId, Message, RequestId};
 use crate::paxos::node::Step;
+use crate::paxos::spans::span;
 
 /// The local reads that a follower has not answered yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -37,11 +43,19 @@ struct LocalRead {
     index: Option<Instance>,
     /// True if relays were asked, and nobody has answered since.
     awaits_relay: bool,
+    /// At a relay: the instances for which it has last asked the primary on the follower's behalf.
+    forwarded: Option<Range<Instance>>,
 }
 
 impl LocalRead {
     fn new(client: Id, query: CommandRef<'_>) -> Self {
-        LocalRead { client, query: query.to_command(), index: None, awaits_relay: false }
+        LocalRead {
+            client,
+            query: query.to_command(),
+            index: None,
+            awaits_relay: false,
+            forwarded: None,
+        }
     }
 }
 
@@ -107,8 +121,34 @@ impl Leader {
         let read = relayed.entry(peer).or_insert_with(|| LocalRead::new(peer, query));
         read.index = (step.rules.relays_with)(read.index);
         match read.index {
+            Some(index) if state.learner.backlog_end() < index => {
+                step.send(peer, answer(query, index, &state.executor, &mut Vec::new()));
+            }
             Some(_) => state.serve_local_reads(step),
             None => self.ask_for_index(query.id, primary, step),
+        }
+    }
+
+    /// Another leader asks for the decrees of these instances. A relay that lacks them asks the primary.
+    pub(crate) fn on_catch_up(
+        &self,
+        state: &mut State,
+        peer: LeaderId,
+        instances: Range<Instance>,
+        step: &mut Step,
+    ) {
+        let members = &self.setup.members;
+        if state.learner.backlog_end() <= instances.start
+            && let Stance::Follower(Some(primary)) = state.stance
+            && let Some(primary) = members.leader(primary)
+            && let Some(read) =
+                members.leader(peer).and_then(|peer| state.local_reads.relayed.get_mut(&peer))
+            && read.index.is_some()
+        {
+            step.send(primary, Message::CatchUp { from: instances.start, until: instances.end });
+            read.forwarded = Some(instances);
+        } else {
+            self.send_decrees(state, peer, instances, step);
         }
     }
 
@@ -141,6 +181,25 @@ impl Leader {
 }
 
 impl State {
+    /// Passes a page on to the followers for which this relay has asked for it. Returns true if there are any.
+    pub(super) fn forward_page(
+        &self,
+        first: Instance,
+        decrees: &Block,
+        until: Instance,
+        step: &mut Step,
+    ) -> bool {
+        let end = span(first, decrees).end;
+        let mut is_forwarded = false;
+        for (peer, read) in &self.local_reads.relayed {
+            if read.forwarded.as_ref().is_some_and(|asked| first < asked.end && asked.start < end) {
+                step.send(*peer, Message::Chosen { first, decrees: decrees.clone(), until });
+                is_forwarded = true;
+            }
+        }
+        is_forwarded
+    }
+
     #[inline]
     pub(super) fn serve_local_reads(&mut self, step: &mut Step) {
         let State { local_reads: LocalReads { own, relayed }, learner, executor, .. } = self;

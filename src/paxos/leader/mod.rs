@@ -710,7 +710,7 @@ impl Leader {
     /// [`Limits::resend`] bytes of them, in pages. After the last page, the other leader asks for
     /// the remaining decrees. If the first decree is trimmed, this leader sends its last snapshot
     /// instead.
-    pub(super) fn send_decrees(
+    fn send_decrees(
         &self,
         state: &State,
         to: LeaderId,
@@ -776,6 +776,10 @@ impl Leader {
         until: Instance,
         step: &mut Step,
     ) {
+        // A page that lies ahead of a relay's own log must not steer its own requests.
+        if state.forward_page(first, &decrees, until, step) && state.learner.backlog_end() < first {
+            return;
+        }
         let before = state.learner.first_unchosen();
         let rest = span(first, &decrees).end..until;
         if !rest.is_empty() && state.learner.backlog_end() < rest.start {
