@@ -12,7 +12,7 @@ use crate::host::readers::{Desk, Readers, Wanted};
 use crate::membership::party::Party;
 use crate::model::simulation::cluster::environment::VirtualClock;
 use crate::paxos::{
-    Answer, Ballot, Command, Decree, Done, Instance, LeaderId, Limits, Message, Timing,
+    Answer, Ballot, Command, Decree, Done, Instance, LeaderId, Limits, Message, RequestId, Timing,
 };
 use crate::storage::journal::MemoryJournal;
 use crate::wire::me::Me;
@@ -143,4 +143,30 @@ fn the_answer_of_a_relay_repeats_no_request_while_pages_arrive() {
     assert_eq!(request(&mut peers, RELAY, answer), None);
     let answer = relay_answer(&mut peers);
     assert_eq!(request(&mut peers, RELAY, answer), Some(1..END));
+}
+
+/// The follower of these tests is the relay here, and the third leader is cut off from the primary.
+#[test]
+fn a_relay_without_the_log_speaks_only_for_the_primary() {
+    const CUT_OFF: Party = RELAY;
+    let id = RequestId::of_read(9, 0);
+    let done = Done { instance: Instance(END), position: 0, answer: Answer::Reply([].into()) };
+    let index = Message::Reply { id, done };
+    let is_answered = |peers: &mut Peers| {
+        peers.hear(CUT_OFF, Message::Request(Command::relayed_read(id)));
+        peers.said().contains(&index)
+    };
+    let (mut peers, _) = laggard();
+    assert!(!is_answered(&mut peers));
+    for _ in 0..2 {
+        peers.hear(PRIMARY, index.clone());
+        assert_eq!([is_answered(&mut peers), is_answered(&mut peers)], [true, false]);
+    }
+
+    let catch_up = Message::CatchUp { from: Instance(50), until: Instance(END) };
+    assert_eq!(request(&mut peers, CUT_OFF, catch_up), Some(50..END));
+    for (sender, is_forwarded) in [(PRIMARY, true), (CUT_OFF, false)] {
+        peers.hear(sender, page(50, END));
+        assert_eq!(peers.said().contains(&page(50, END)), is_forwarded);
+    }
 }

@@ -69,7 +69,7 @@ pub(super) static APPLICATIONS: [System; 15] = [
         },
         also: &[FRESH, SEES],
         left_out: no_clients_and![NONE_BIND, NONE_FINAL, NONE_TRUE, NONE_OVER],
-        states: 148_448,
+        states: 164_576,
         ..SYSTEM
     },
     System {
@@ -257,7 +257,7 @@ pub(super) static APPLICATIONS: [System; 15] = [
         },
         also: &[FRESH, SEES],
         left_out: no_clients_and![NONE_BIND, NONE_FINAL, NONE_TRUE, NONE_OVER],
-        states: 551_840,
+        states: 567_968,
         ..SYSTEM
     },
     System {

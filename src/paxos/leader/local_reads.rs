@@ -43,6 +43,8 @@ struct LocalRead {
     index: Option<Instance>,
     /// True if relays were asked, and nobody has answered since.
     awaits_relay: bool,
+    /// At a relay: true if it has answered without the log, and the primary has not answered it since.
+    awaits_primary: bool,
     /// At a relay: the instances for which it has last asked the primary on the follower's behalf.
     forwarded: Option<Range<Instance>>,
 }
@@ -54,6 +56,7 @@ impl LocalRead {
             query: query.to_command(),
             index: None,
             awaits_relay: false,
+            awaits_primary: false,
             forwarded: None,
         }
     }
@@ -122,7 +125,11 @@ impl Leader {
         read.index = (step.rules.relays_with)(read.index);
         match read.index {
             Some(index) if state.learner.backlog_end() < index => {
-                step.send(peer, answer(query, index, &state.executor, &mut Vec::new()));
+                // A relay that has lost the primary would always answer first, and keep the follower from a better one.
+                if !std::mem::replace(&mut read.awaits_primary, true) {
+                    step.send(peer, answer(query, index, &state.executor, &mut Vec::new()));
+                }
+                self.ask_for_index(query.id, primary, step);
             }
             Some(_) => state.serve_local_reads(step),
             None => self.ask_for_index(query.id, primary, step),
@@ -171,6 +178,7 @@ impl Leader {
         let mut reads = own.iter_mut().chain(relayed.values_mut());
         let Some(read) = reads.find(|read| read.query.id == id) else { return };
         let until = *read.index.get_or_insert(index);
+        read.awaits_primary = false;
         let is_first_answer = std::mem::take(&mut read.awaits_relay);
         let sender = self.setup.members.leader_at(src);
         if is_first_answer && matches!(state.stance, Stance::Follower(it) if it != sender) {
@@ -181,7 +189,7 @@ impl Leader {
 }
 
 impl State {
-    /// Passes a page on to the followers for which this relay has asked for it. Returns true if there are any.
+    /// Passes a page of the primary on to the followers for which this relay has asked for it. Returns true if there are any.
     pub(super) fn forward_page(
         &self,
         first: Instance,

@@ -776,8 +776,13 @@ impl Leader {
         until: Instance,
         step: &mut Step,
     ) {
-        // A page that lies ahead of a relay's own log must not steer its own requests.
-        if state.forward_page(first, &decrees, until, step) && state.learner.backlog_end() < first {
+        // Relays of each other would pass the pages of followers around for ever.
+        let sender = self.setup.members.leader_at(src);
+        if matches!(state.stance, Stance::Follower(primary) if primary == sender)
+            && state.forward_page(first, &decrees, until, step)
+            && state.learner.backlog_end() < first
+        {
+            // This page lies ahead of the relay's own log, so it must not steer the relay's own requests.
             return;
         }
         let before = state.learner.first_unchosen();
