@@ -159,8 +159,14 @@ pub struct Stream {
 
 impl Stream {
     pub fn send(&mut self, request: &impl Message) {
+        self.send_together(std::slice::from_ref(request));
+    }
+
+    /// Sends requests in one frame, as far as they fit.
+    pub fn send_together(&mut self, requests: &[impl Message]) {
+        let bytes: Vec<_> = requests.iter().map(|request| Format::Grpc.encode(request)).collect();
         // If the call has ended, `next` says why.
-        let _ = self.requests.send_data(Format::Grpc.encode(request).into(), false);
+        let _ = self.requests.send_data(bytes.concat().into(), false);
     }
 
     pub async fn next<R: Message>(&mut self) -> Result<Option<R>> {

@@ -7,6 +7,8 @@ use bytes::Bytes;
 use super::login::now;
 use super::{Front, View};
 use crate::api::*;
+use crate::store::auth::Access;
+use crate::store::span::Span;
 use crate::store::{AuthChange, Caller, Command, User};
 
 impl Front {
@@ -18,6 +20,12 @@ impl Front {
     /// Fails if users are enabled, and the caller lacks the role root. This needs no quorum.
     pub async fn check_root(&self, caller: &Caller) -> Result<()> {
         self.local_for(caller).await?.rights(caller, now())?.check_root()
+    }
+
+    /// Fails unless the caller may write this key, as far as this member knows.
+    pub(super) async fn check_write(&self, caller: &Caller, key: &Bytes) -> Result<()> {
+        let span = Span::new(key, &Bytes::new());
+        self.local_for(caller).await?.rights(caller, now())?.check_span(&span, Access::Write)
     }
 
     /// Returns a view for a linearizable read that only root may make.

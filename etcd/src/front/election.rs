@@ -49,6 +49,11 @@ fn if_created_at(key: &Bytes, create_revision: i64, op: impl Into<RequestOp>) ->
     TxnRequest { compare: vec![compare], ..TxnRequest::of(op) }
 }
 
+/// As at etcd, the errors of these two services lose their code, unless they tell the client to try again.
+fn without_code(why: Status) -> Status {
+    if why.code == UNAVAILABLE { why } else { Status { code: UNKNOWN, ..why } }
+}
+
 fn deletion(key: &Bytes) -> DeleteRangeRequest {
     DeleteRangeRequest { key: key.clone(), ..default() }
 }
@@ -113,13 +118,9 @@ fn withdrawal(name: &[u8], own: &KeyValue) -> TxnRequest {
 }
 
 impl Front {
-    /// Runs a transaction for one of these two services. As at etcd, its errors lose their code, unless they tell the
-    /// client to try again.
+    /// Runs a transaction for one of these two services.
     async fn election_txn(&self, caller: &Caller, txn: TxnRequest) -> Result<TxnResponse> {
-        match self.txn(caller, txn, &mut self.response_memory.reservation()).await {
-            Err(why) if why.code != UNAVAILABLE => Err(Status { code: UNKNOWN, ..why }),
-            result => result,
-        }
+        self.txn(caller, txn, &mut self.response_memory.reservation()).await.map_err(without_code)
     }
 
     /// Waits until each candidate of this member has won or is withdrawn.
@@ -163,6 +164,8 @@ impl Front {
             let response = self.election_txn(caller, check).await?;
             require(response.succeeded, SESSION_EXPIRED)?;
             let Some(ahead) = first_key(&response) else {
+                // A winner that may only read could not unlock.
+                self.check_write(caller, &key).await.map_err(without_code)?;
                 candidate.withdrawal = None;
                 let leader = Some(LeaderKey { name, key, rev, lease });
                 return Ok(CampaignResponse { header: response.header, leader });

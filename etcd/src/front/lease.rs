@@ -8,7 +8,7 @@ use super::response_memory::Reservation;
 use crate::api::*;
 use crate::store::auth::{Access, Rights};
 use crate::store::budget::Budget;
-use crate::store::{Caller, Command, Store};
+use crate::store::{Caller, Command, MAX_COUNTED_HIDDEN_KEYS, Store};
 
 /// The most renewals in one command. Their reply must fit into 32 KiB.
 pub const MAX_RENEWALS: usize = 512;
@@ -63,8 +63,10 @@ impl Front {
             let caller = caller.clone();
             let now = now();
             let job = move |store: &Store, budget: &mut Budget| {
+                // The listing comes first, because only it counts the keys that both pass.
+                let keys = list_keys(store, id, budget)?;
                 store.rights(&caller, now)?.check_lease(id, Access::Read)?;
-                list_keys(store, id, budget)
+                Ok(keys)
             };
             (_, response.keys) = self.build_read(view, reservation, usize::MAX, job).await?;
         }
@@ -101,6 +103,9 @@ fn list_keys(store: &Store, lease: i64, budget: &mut Budget) -> Result<Vec<Bytes
 
 /// As at etcd, it fails if any lease has a key that the caller may not read.
 fn list_leases(store: &Store, rights: Rights<'_>, budget: &mut Budget) -> Result<Vec<LeaseId>> {
+    if !rights.is_unrestricted() {
+        budget.spend_keys(store.keys.unsettled().min(MAX_COUNTED_HIDDEN_KEYS))?;
+    }
     let mut leases = Vec::new();
     for (id, _) in store.leases.iter() {
         budget.spend_keys(1)?;

@@ -69,8 +69,7 @@ impl Front {
     /// been at another member a moment ago, so this member catches up first.
     pub(super) async fn local_for(&self, caller: &Caller) -> Result<View> {
         let view = self.local().await?;
-        let lacks_token =
-            !caller.token.is_empty() && view.auth.owner_of(&caller.token, now()).is_err();
+        let lacks_token = view.rights(caller, now()).is_err_and(|why| why == INVALID_TOKEN);
         if lacks_token && *self.has_quorum.borrow() { self.current().await } else { Ok(view) }
     }
 

@@ -117,7 +117,7 @@ impl<'a> WatchStream<'a> {
         store: &Store,
     ) -> Result<WatchId, &'static str> {
         let watcher = Watcher::new(request, &store.keys);
-        self.check_permission(&watcher.span, store)?;
+        self.check_permission(&watcher.span, store).map_err(|why| cancel_reason(&why))?;
         if watcher.span.is_empty() {
             return Err("mvcc: watcher range is empty");
         }
@@ -147,23 +147,11 @@ impl<'a> WatchStream<'a> {
         Ok(id)
     }
 
-    /// Fails with the reason that etcd has for such a watcher, unless the caller may read the span.
-    fn check_permission(&self, span: &Span, store: &Store) -> Result<(), &'static str> {
+    fn check_permission(&self, span: &Span, store: &Store) -> Result<()> {
         if !store.auth.is_enabled {
             return Ok(());
         }
-        let rights = store.rights(self.caller, now());
-        rights.and_then(|rights| rights.check_span(span, Access::Read)).map_err(|why| {
-            match why.code {
-                UNAUTHENTICATED => {
-                    "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token"
-                }
-                INVALID => {
-                    "rpc error: code = InvalidArgument desc = etcdserver: user name is empty"
-                }
-                _ => "rpc error: code = PermissionDenied desc = etcdserver: permission denied",
-            }
-        })
+        store.rights(self.caller, now())?.check_span(span, Access::Read)
     }
 
     /// Removes a watcher. Returns the response that says so, unless there is no such watcher.
@@ -253,8 +241,9 @@ impl<'a> WatchStream<'a> {
                 reservation.reserve(bytes).await;
                 continue;
             }
-            let response =
-                self.with_hub(|this, watchers, store| this.respond(id, step, watchers, store));
+            let response = self.with_hub(|this, watchers, store| {
+                this.respond_if_permitted(id, step, watchers, store)
+            })?;
             if response.is_none() {
                 reservation.release();
             }
@@ -298,6 +287,27 @@ impl<'a> WatchStream<'a> {
         Ok(step)
     }
 
+    /// Checks the watcher's permission in a store that is at least as new as its events, so that none from after a
+    /// revocation is sent.
+    fn respond_if_permitted(
+        &mut self,
+        id: WatchId,
+        step: Step,
+        watchers: &mut Watchers,
+        store: &Store,
+    ) -> Result<Option<WatchResponse>> {
+        match self.check_permission(&watchers.entry(self.id, id).watcher.span, store) {
+            Ok(()) => Ok(self.respond(id, step, watchers, store)),
+            Err(why) if why == PERMISSION_DENIED => {
+                let cancel_reason = cancel_reason(&why).into();
+                let response = self.cancel(id, watchers, store);
+                Ok(response.map(|response| WatchResponse { cancel_reason, ..response }))
+            }
+            // At this error, etcd's client logs in again and resumes its watchers. It would drop a cancelled one.
+            Err(_) => Err(LOGIN_ENDED),
+        }
+    }
+
     /// Turns the last step of a watcher's turn into its response.
     fn respond(
         &mut self,
@@ -306,11 +316,6 @@ impl<'a> WatchStream<'a> {
         watchers: &mut Watchers,
         store: &Store,
     ) -> Option<WatchResponse> {
-        // The store is at least as new as the events, so none from after a revocation is sent.
-        if let Err(why) = self.check_permission(&watchers.entry(self.id, id).watcher.span, store) {
-            let response = self.cancel(id, watchers, store)?;
-            return Some(WatchResponse { cancel_reason: why.into(), ..response });
-        }
         match step {
             Step::Events { events, fragment } => {
                 self.is_in_fragments = fragment;
@@ -359,6 +364,17 @@ impl<'a> WatchStream<'a> {
             }
         }
         None
+    }
+}
+
+/// Returns the reason that etcd has for a watcher that is refused with this error.
+fn cancel_reason(why: &Status) -> &'static str {
+    match why.code {
+        UNAUTHENTICATED => {
+            "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token"
+        }
+        INVALID => "rpc error: code = InvalidArgument desc = etcdserver: user name is empty",
+        _ => "rpc error: code = PermissionDenied desc = etcdserver: permission denied",
     }
 }
 

@@ -215,11 +215,27 @@ async fn keep_alive(front: &Front, caller: &Caller, Io { requests, out }: &mut I
             let Some(LeaseId { id }) = next else { break };
             ids.push(id);
         }
-        for response in requests.during(front.renew(caller, ids)).await? {
-            requests.during(out.send(response)).await?;
-        }
+        requests.during(renew(front, caller, ids, out)).await?;
     }
     Ok(())
+}
+
+/// Renews these leases, and sends their responses. A lease that is denied does not keep the others from their renewal.
+async fn renew(front: &Front, caller: &Caller, ids: Vec<i64>, out: &mut Responses) -> Result<()> {
+    let (responses, ended) = match front.renew(caller, ids.clone()).await {
+        Err(why) if why == PERMISSION_DENIED && ids.len() > 1 => {
+            let mut responses = Vec::new();
+            for id in ids {
+                responses.extend(front.renew(caller, vec![id]).await.unwrap_or_default());
+            }
+            (responses, Err(why))
+        }
+        other => (other?, Ok(())),
+    };
+    for response in responses {
+        out.send(response).await?;
+    }
+    ended
 }
 
 async fn observe(front: &Front, caller: &Caller, Io { requests, out }: &mut Io) -> Result<()> {

@@ -35,6 +35,7 @@ use self::budget::Budget;
 pub use self::commands::*;
 use self::keys::Keys;
 use self::leases::Leases;
+pub use self::txn::MAX_COUNTED_HIDDEN_KEYS;
 use crate::api::*;
 
 /// The most leases or changes that one tick deals with, so that it takes a few milliseconds.

@@ -21,7 +21,7 @@ struct Plan<'a> {
 }
 
 /// More keys than a short job may examine, and far fewer than a long one.
-const MAX_COUNTED_HIDDEN_KEYS: usize = 100_000;
+pub const MAX_COUNTED_HIDDEN_KEYS: usize = 100_000;
 
 impl Store {
     /// Answers a transaction that writes nothing.

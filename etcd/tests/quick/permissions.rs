@@ -6,7 +6,7 @@ use synod_etcd::api::*;
 use synod_etcd::store::auth::Access;
 use synod_etcd::store::auth::tokens::{MAX_TOKENS, Tokens};
 use synod_etcd::store::span::Span;
-use synod_etcd::store::{AuthChange, Caller, Command, Reply, Token, User};
+use synod_etcd::store::{AuthChange, Caller, Command, Reply, Role, Token, User};
 
 use crate::common::draw::Draw;
 use crate::common::users::permission;
@@ -262,6 +262,14 @@ fn tokens_users_and_roles_are_bounded() {
     assert_eq!(log.try_change(add(16, 1_000_000)), Err(TOO_MANY_USERS));
     log.change(AuthChange { delete_user: Some(NameRequest { name: "0".into() }), ..default() });
     log.change(add(16, 1_000_000));
+}
+
+#[test]
+fn an_old_permission_from_the_empty_key_on_grants_nothing() {
+    let mut log = Log::with_alice(&[]);
+    let role = Role { name: "alice".into(), permissions: vec![permission(READ_WRITE, "", "\0")] };
+    log.store.auth.load_role(role).unwrap();
+    assert_eq!(log.write_as(&certified("alice"), put("a", "")), Err(PERMISSION_DENIED));
 }
 
 #[test]

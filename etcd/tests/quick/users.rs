@@ -120,10 +120,10 @@ async fn a_token_works_at_each_member_and_no_secret_is_stored() {
     }
 }
 
-async fn assert_ends_with(why: Status, stream: &mut Stream) {
+async fn assert_is_denied(stream: &mut Stream) {
     let response = next(stream).await;
     assert!(response.canceled && response.events.is_empty(), "{response:?}");
-    assert!(response.cancel_reason.ends_with(&*why.message), "{response:?}");
+    assert!(response.cancel_reason.ends_with(&*PERMISSION_DENIED.message), "{response:?}");
 }
 
 #[tokio::test]
@@ -134,12 +134,12 @@ async fn running_calls_end_with_their_permission() {
     let permissions = [permission(READ, "a", ""), permission(READ_WRITE, "b", "c")];
     anonymous.add_user("alice", &permissions).await;
     let root = anonymous.enable_users().await;
-    assert_ends_with(USER_EMPTY, &mut from_before).await;
+    assert_eq!(from_before.next::<WatchResponse>().await, Err(LOGIN_ENDED));
 
     let alice = anonymous.log_in("alice").await.unwrap();
     // etcd had this bug: GHSA-xg4h-6gfc-h4m8 took the permission for one key as one for all keys from it on.
     let mut too_wide = alice.0.open(WATCH, &create(watch_of("a", "\0"))).await.unwrap();
-    assert_ends_with(PERMISSION_DENIED, &mut too_wide).await;
+    assert_is_denied(&mut too_wide).await;
 
     let mut kept = alice.watch(watch_of("a", "")).await.unwrap();
     let mut revoked = alice.watch(watch_of("b", "c")).await.unwrap();
@@ -161,8 +161,11 @@ async fn running_calls_end_with_their_permission() {
     let revoke =
         RevokePermissionRequest { role: "alice".into(), key: bytes("b"), range_end: bytes("c") };
     root.change_auth("RoleRevokePermission", revoke).await;
-    assert_ends_with(PERMISSION_DENIED, &mut revoked).await;
-    renewals.send(&LeaseId { id: lease });
+    assert_is_denied(&mut revoked).await;
+    // The lease without keys is still renewed.
+    let other = alice.lease(600).await;
+    renewals.send_together(&[LeaseId { id: lease }, LeaseId { id: other }]);
+    assert_eq!(renewals.next::<LeaseResponse>().await.unwrap().unwrap().id, other);
     assert_eq!(renewals.next::<LeaseResponse>().await, Err(PERMISSION_DENIED));
     assert_eq!(waiting.await.unwrap().unwrap_err().message, PERMISSION_DENIED.message);
     let queue = RangeRequest { range_end: bytes("b0"), ..get("b/") };
@@ -174,7 +177,26 @@ async fn running_calls_end_with_their_permission() {
     let change =
         ChangePasswordRequest { name: "alice".into(), password: "new".into(), ..default() };
     root.change_auth("UserChangePassword", change).await;
-    assert_ends_with(INVALID_TOKEN, &mut kept).await;
+    assert_eq!(kept.next::<WatchResponse>().await, Err(LOGIN_ENDED));
+}
+
+#[tokio::test]
+async fn a_waiter_that_may_only_read_does_not_get_the_lock() {
+    let cluster = Cluster::start(1, &[CHEAP_PASSWORDS]).await;
+    let anonymous = cluster.client(0).await;
+    anonymous.add_user("alice", &[permission(READ_WRITE, "b", "c")]).await;
+    let root = anonymous.enable_users().await;
+    let alice = anonymous.log_in("alice").await.unwrap();
+    let request = CampaignRequest { name: bytes("b"), ..default() };
+    let key = root.lock(request.clone()).await.unwrap().key;
+    let mut candidates = root.watch(watch_of("b", "c")).await.unwrap();
+    let waiting = tokio::spawn(async move { alice.lock(request).await });
+    next(&mut candidates).await;
+    let perm = Some(permission(READ, "b", "c"));
+    root.change_auth("RoleGrantPermission", GrantPermissionRequest { name: "alice".into(), perm })
+        .await;
+    root.unlock(UnlockRequest { key }).await.unwrap();
+    assert_eq!(waiting.await.unwrap().unwrap_err().message, PERMISSION_DENIED.message);
 }
 
 #[tokio::test]

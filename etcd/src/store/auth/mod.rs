@@ -52,7 +52,8 @@ struct IndexedRole {
 impl IndexedRole {
     fn new(role: Role) -> Self {
         let spans_of = |kind| {
-            let permissions = role.permissions.iter();
+            // A snapshot of an old etcd may have a permission from the empty key on, which grants nothing there.
+            let permissions = role.permissions.iter().filter(|it| !it.key.is_empty());
             let matching = permissions.filter(|it| it.kind == kind || it.kind == READ_WRITE);
             SpanSet::new(matching.map(|it| Span::new(&it.key, &it.range_end)).collect())
         };

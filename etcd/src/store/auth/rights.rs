@@ -1,5 +1,7 @@
 //! Decides what a caller may do. The rules are those of etcd 3.5.33.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use super::ROOT;
@@ -70,8 +72,8 @@ impl Store {
             rights.check_txn(txn)?;
         }
         // Whoever ends a lease deletes its keys, and whoever renews it keeps them.
-        let revoked = command.revoke.iter().map(|lease| &lease.id);
-        revoked.chain(&command.renew).try_for_each(|id| rights.check_lease(*id, Access::Write))
+        let revoked = command.revoke.iter().map(|lease| lease.id);
+        rights.check_leases(revoked.chain(command.renew.iter().copied()).collect())
     }
 }
 
@@ -136,11 +138,25 @@ impl<'a> Rights<'a> {
         Ok(())
     }
 
+    /// Fails unless the caller may write all keys of these leases. It takes a set, because the check of a lease passes
+    /// its hidden keys: a command must not pass a million of them thousands of times.
+    fn check_leases(self, ids: BTreeSet<i64>) -> Result<()> {
+        ids.into_iter().try_for_each(|id| self.check_lease(id, Access::Write))
+    }
+
     /// Checks all branches, also of nested transactions, whichever of them will run.
     pub fn check_txn(self, txn: &TxnRequest) -> Result<()> {
         if self.is_unrestricted() {
             return Ok(());
         }
+        let mut leases = BTreeSet::new();
+        self.check_keys(txn, &mut leases)?;
+        // The owner of a lease could not revoke it any more, if a foreign key were attached to it.
+        self.check_leases(leases)
+    }
+
+    /// Checks the keys that a transaction names, and collects the leases of its puts.
+    fn check_keys(self, txn: &TxnRequest, leases: &mut BTreeSet<i64>) -> Result<()> {
         for compare in &txn.compare {
             self.check_span(&Span::new(&compare.key, &compare.range_end), Access::Read)?;
         }
@@ -151,13 +167,12 @@ impl<'a> Rights<'a> {
                 }
                 Op::Put(put) => {
                     self.check_write(&Span::new(&put.key, &Bytes::new()), put.prev_kv)?;
-                    // The owner of the lease could not revoke it any more, if a foreign key were attached to it.
-                    self.check_lease(put.lease, Access::Write)?;
+                    leases.insert(put.lease);
                 }
                 Op::Delete(delete) => {
                     self.check_write(&Span::new(&delete.key, &delete.range_end), delete.prev_kv)?;
                 }
-                Op::Txn(nested) => self.check_txn(nested)?,
+                Op::Txn(nested) => self.check_keys(nested, leases)?,
             }
         }
         Ok(())
