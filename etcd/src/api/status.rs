@@ -89,7 +89,7 @@ errors! {
     NOT_NEW = PRECONDITION "synod-etcd: the store has been written to: import into a new cluster";
     BACKUP_NOT_READ = DEADLINE "synod-etcd: the client has read less than 1 MiB of the snapshot in two minutes";
     LOGIN_ENDED = UNAVAILABLE "synod-etcd: this stream needs a new login: open it again";
-    NOT_UPGRADED = PRECONDITION "synod-etcd: users need 0.1.4 at all members: `synod-etcd status` shows their versions";
+    NOT_UPGRADED = PRECONDITION "synod-etcd: users need 0.1.4 at all members: upgrade the others first";
     NAME_TOO_LONG = INVALID "synod-etcd: the name of a user or a role may have at most 512 bytes";
     TOO_MANY_USERS = EXHAUSTED "synod-etcd: a user or a role may take at most 1 MiB, and all together 16 MiB";
 }
