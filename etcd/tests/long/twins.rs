@@ -88,13 +88,14 @@ impl Twins {
         let name = if self.clients.contains_key(&name) { name } else { String::new() };
         self.both = self.clients[&name].clone();
         // Whether etcd permits an empty range depends on the shape of its tree of permissions.
-        self.draw.has_empty_ranges = name == "root";
+        let is_unrestricted = !self.has_users || name == "root";
+        self.draw.has_empty_ranges = is_unrestricted;
         if self.draw.one_in(6) {
             self.step_on_users().await;
-        } else if self.has_users && self.has_gaps && name != "root" {
+        } else if self.has_gaps && !is_unrestricted {
             self.step_of_user().await;
         } else {
-            self.step_on_keys().await;
+            self.step_on_keys(is_unrestricted).await;
         }
         self.both = self.clients["root"].clone();
         self.draw.has_empty_ranges = true;
@@ -180,7 +181,7 @@ impl Twins {
         }
     }
 
-    async fn step_on_keys(&mut self) {
+    async fn step_on_keys(&mut self, is_unrestricted: bool) {
         let draw = &mut self.draw;
         let (range, put, delete, txn, id) =
             (draw.range(), draw.put(), draw.delete(), draw.txn(2), draw.lease());
@@ -191,7 +192,7 @@ impl Twins {
             14..30 => self.ask(put, Etcd::put).await,
             30..33 => self.ask(delete, Etcd::delete).await,
             // etcd answers a transaction without parts even to an anonymous client.
-            33..54 if self.has_users && txn.compare.is_empty() && !has_keys(&txn) => {}
+            33..54 if !is_unrestricted && txn.compare.is_empty() && !has_keys(&txn) => {}
             33..54 if !stops_etcd(&txn) => self.ask(txn, Etcd::txn).await,
             54..56 => self.ask(compact, Etcd::compact).await,
             56..59 => self.ask(LeaseGrantRequest { ttl, id }, Etcd::grant).await,

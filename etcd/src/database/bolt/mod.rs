@@ -1,7 +1,7 @@
 //! The file format of bbolt, etcd's database: named buckets, each a B+ tree of keys and values.
 //!
-//! The crates for this format map the whole file into memory and trust it. A backup must instead be written as a stream,
-//! and read as input that may be damaged. Both are simple, because nothing is ever changed in place.
+//! A backup must be written as a stream, and read as input that may be damaged. Both are simple, because nothing is
+//! ever changed in place.
 //!
 //! The file consists of pages. A node of a tree takes one page or several in a row. Numbers are little-endian.
 //!
