@@ -51,18 +51,9 @@ pub struct Options {
     /// The private key of this certificate
     #[arg(long, value_name = "FILE", requires = "cert")]
     key: Option<PathBuf>,
-    /// A user of etcd that may read all keys, as NAME or NAME:PASSWORD
-    #[arg(long, value_name = "USER", env = "ETCDCTL_USER", hide_env_values = true)]
+    /// A user of etcd that may read all keys, as NAME:PASSWORD, or as NAME with the password in ETCDCTL_PASSWORD
+    #[arg(long, value_name = "USER")]
     user: Option<String>,
-    /// The password of this user. Other users of this machine can see the option, but not the variable
-    #[arg(
-        long,
-        value_name = "PASSWORD",
-        env = "ETCDCTL_PASSWORD",
-        hide_env_values = true,
-        requires = "user"
-    )]
-    password: Option<String>,
     /// Finish even if clients write to etcd meanwhile, as in a rehearsal. Their writes are not copied
     #[arg(long)]
     ignore_writes: bool,
@@ -265,10 +256,11 @@ fn read_config(path: &Path, key_file: Option<PathBuf>) -> Result<ClusterConfig, 
 }
 
 /// Lets all later calls of the client show a token of this user, unless etcd's users are not enabled.
-async fn log_in(source: &mut Client, user: &str, password: Option<&str>) -> Result<(), Error> {
-    let (name, password) = match password {
-        Some(password) => (user, password),
-        None => user.split_once(':').ok_or("--user needs a password: set ETCDCTL_PASSWORD")?,
+async fn log_in(source: &mut Client, user: &str) -> Result<(), Error> {
+    let variable = std::env::var("ETCDCTL_PASSWORD").ok();
+    let (name, password) = match user.split_once(':') {
+        Some(both) => both,
+        None => (user, variable.as_deref().ok_or("--user needs a password: set ETCDCTL_PASSWORD")?),
     };
     let request = AuthenticateRequest { name: name.into(), password: password.into() };
     let login = source.call("etcdserverpb.Auth/Authenticate", &request);
@@ -299,7 +291,7 @@ pub async fn run(options: Options) -> Result<String, Error> {
         .unwrap_or_else(|why| Err(why.into()));
     let mut source = source.map_err(|why| format!("cannot connect to {from}: {why}"))?;
     if let Some(user) = &options.user {
-        log_in(&mut source, user, options.password.as_deref()).await?;
+        log_in(&mut source, user).await?;
     }
     let importer = Importer {
         source,
