@@ -175,6 +175,16 @@ fn the_fragments_under_a_former_quota_are_given_up() {
 #[test]
 fn clients_wait_for_room_only_as_long_as_they_repeat_their_requests() {
     let (mut bench, mut clients) = (Bench::primary(Sum::<1>::default()), Clients::default());
+    // After these quick commands, only the window limits how many the primary takes.
+    for round in 5..13 {
+        clients.begin_turn(bench.core.view());
+        for number in round * 1024..(round + 1) * 1024 {
+            bench.step(Input::Requests(client(), &[command(number).view()]));
+        }
+        bench.step(Input::Timer(Timer::Propose));
+        clients.end_turn(bench.core.view(), &Outbox::default());
+    }
+    clients.begin_turn(bench.core.view());
     let commands = Vec::from_iter((0..5000).map(command));
     let requests = Vec::from_iter(commands.iter().map(Command::view));
     let (at_once, later) = clients.split(client(), &requests, bench.core.view());

@@ -113,7 +113,7 @@ fn a_host_that_repeats_what_is_under_way_wastes_a_slow_link_or_loses_its_primary
 #[test]
 fn large_replies_to_many_clients_cross_a_slow_link_once() {
     const CLIENTS: usize = 16;
-    const GETS: usize = 4;
+    const GETS: usize = 8;
     let use_of_link = |options: Options| {
         let settings = with_uplink(10, 50 * MILLI);
         let uplink = settings.network.uplink.unwrap();

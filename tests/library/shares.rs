@@ -118,7 +118,8 @@ fn what_exceeds_a_share_is_dropped_and_others_still_get_in() {
     let (mut primary, header) = Primary::new(Limits::default());
     let flood = datagrams(header, 1, (2..40_000).map(|client| request(client, 0, &[])));
     let told = primary.ask([flood, datagrams(header, 2, [request(1, 0, &[])])].concat());
-    assert_eq!((told.len(), told.iter().any(is_reply_to(1))), (4096 + 16_384 + 1, true));
+    // A new primary takes 16 commands at once, and one client gets half of the queue.
+    assert_eq!((told.len(), told.iter().any(is_reply_to(1))), (16 + 16_384 + 1, true));
 }
 
 #[test]

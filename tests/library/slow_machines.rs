@@ -96,8 +96,12 @@ fn a_primary_with_a_long_command_is_not_deposed() {
 #[test]
 fn a_primary_with_many_commands_answers_each_as_it_goes() {
     let longest_pause = |fault| {
-        let mut cluster = taking([10 * MILLI; 3], fault);
+        let mut cluster = taking([Duration::ZERO; 3], fault);
         let elections = cluster.elections().len();
+        // Only after quick commands does a primary take many at once.
+        cluster.add_client(Pace { at_once: 300, commands: 600, pause: MILLI / 100, ..Pace::PROBE });
+        cluster.until(|cluster| cluster.done().count() == 600);
+        set_times(&mut cluster, [10 * MILLI; 3]);
         add_load(&mut cluster, 300, MILLI / 100);
         cluster.pass(4 * SECOND);
         assert_eq!(cluster.elections().len(), elections, "{fault:?}: {:?}", cluster.elections());
@@ -107,6 +111,19 @@ fn a_primary_with_many_commands_answers_each_as_it_goes() {
     };
     assert!(longest_pause(None) < 50 * MILLI);
     assert!(longest_pause(Some(ShellFault::UnboundedSteps)) > SECOND / 2);
+}
+
+/// Each command that it takes must be applied, also after its client has given up, and again after a restart.
+#[test]
+fn a_primary_that_has_applied_nothing_yet_takes_few_commands() {
+    let mut cluster = taking([80 * MILLI; 3], None);
+    add_load(&mut cluster, 300, MILLI / 100);
+    let mut most = 0;
+    for _ in 0..100 {
+        cluster.pass(10 * MILLI);
+        most = most.max(cluster.leader(0).unanswered(false).0);
+    }
+    assert!((2..=32).contains(&most), "{most}");
 }
 
 #[test]

@@ -10,6 +10,9 @@ use crate::env::recent::Recent;
 /// The lowest limit on the requests in flight. With two, the state machine serves one while the acceptors handle the next.
 const MIN_REQUESTS: usize = 2;
 
+/// The limit before the first measurement. Any request may be slow, so it is low, and doubles with each quick measurement.
+const FIRST_REQUESTS: usize = 16;
+
 /// The limit admits as many requests as the state machine can serve in this time plus three quarters of a round trip (the
 /// time for which a request is in flight). The round trip itself includes the time to serve those requests. So the work
 /// in flight settles where `work = BASE_WORK + 3/4 * work`: at four times this duration, or more if the network or the
@@ -40,7 +43,7 @@ pub(super) struct ServiceRate {
 impl Default for ServiceRate {
     fn default() -> Self {
         ServiceRate {
-            max_requests: usize::MAX,
+            max_requests: FIRST_REQUESTS,
             time_per_request: Recent::default(),
             work: Duration::ZERO,
             requests: 0,
@@ -55,10 +58,11 @@ impl ServiceRate {
         self.time_per_request.get().saturating_mul(u32::try_from(requests).unwrap_or(u32::MAX))
     }
 
-    /// Forgets an old estimate.
+    /// Forgets an old estimate. A high limit stays, so that a burst after a pause takes no further round trips.
     pub(super) fn expire(&mut self, now: Instant) {
         if self.served_at.is_some_and(|at| now >= at + MAX_AGE) {
-            *self = ServiceRate::default();
+            let max_requests = self.max_requests.max(FIRST_REQUESTS);
+            *self = ServiceRate { max_requests, ..ServiceRate::default() };
         }
     }
 
@@ -133,15 +137,24 @@ mod tests {
     #[test]
     fn one_slow_command_does_not_count_and_a_slow_period_is_forgotten() {
         let mut primary = Primary::new();
-        primary.apply(2 * SAMPLE_REQUESTS, MILLI / 200, MILLI);
+        primary.apply(5000, MILLI / 200, MILLI);
         assert!(primary.apply(1, 5000 * MILLI, MILLI) > 4096);
 
         assert_eq!(primary.apply(100, 2000 * MILLI, MILLI), MIN_REQUESTS);
         assert_eq!(primary.apply(2, MILLI / 200, MILLI), 4);
         assert!(primary.apply(5000, MILLI / 200, MILLI) > 4096);
+    }
+
+    #[test]
+    fn a_pause_keeps_a_high_limit_and_raises_a_low_one_to_the_first() {
+        let mut primary = Primary::new();
+        let high = primary.apply(5000, MILLI / 200, MILLI);
+        primary.rate.expire(primary.now + MAX_AGE);
+        assert_eq!(primary.rate.max_requests, high);
 
         primary.apply(100, 2000 * MILLI, MILLI);
         primary.rate.expire(primary.now + MAX_AGE);
-        assert_eq!(primary.rate.max_requests, usize::MAX);
+        assert_eq!(primary.rate.max_requests, FIRST_REQUESTS);
+        assert_eq!(primary.rate.time_for(1), Duration::ZERO);
     }
 }
