@@ -159,7 +159,7 @@ fn the_fragments_under_a_former_quota_are_given_up() {
     let header = Me::new(Party::Client, bench.core.me.cluster().clone().into())
         .header(bench.core.me.party(), 0);
     let request = Message::Request(Command { payload: [7; 2000].into(), ..command(1) });
-    let parts = fragments::cut(&encode_one(header, &request).unwrap(), 1000, 0).unwrap();
+    let parts = fragments::cut(&encode_one(header, &request).unwrap(), 1000).unwrap();
     for (bytes, given_up) in [(1, 0), (2, 1), (3, 1)] {
         let quota = Some(Arc::new(Quota { prefix: "own/".to_owned(), bytes }));
         let first = Datagram::new("10.0.0.1:1".parse().unwrap(), parts[0].clone());

@@ -7,7 +7,7 @@ pub mod timer;
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6, UdpSocket};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -67,8 +67,6 @@ pub struct Udp {
     path: usize,
     /// The size of the receive buffer, in bytes.
     buffer: usize,
-    /// The name of the next frame that is sent in fragments.
-    name: AtomicU64,
     /// True once the socket has logged the warning that its datagrams are too large for the network.
     has_warned: AtomicBool,
     /// The socket's read timeout.
@@ -151,7 +149,6 @@ impl Udp {
         socket.set_read_timeout(Some(TIMEOUT))?;
         let (address, addresses) = (socket.local_addr()?, Addresses::default());
         addresses.keep(address);
-        let name = AtomicU64::new(SystemRandom.unique()? as u64);
         let limits = (
             RateLimit::new(10, Duration::from_secs(1)),
             RateLimit::new(1, Duration::from_secs(10)),
@@ -172,7 +169,6 @@ impl Udp {
             addresses,
             path,
             buffer,
-            name,
             has_warned,
             patience: Mutex::new(TIMEOUT),
             authenticator: Authenticator::new(Arc::default(), SystemRandom.unique()? as u64, false),
@@ -518,8 +514,7 @@ impl Udp {
                 to,
             ));
         }
-        let name = self.name.fetch_add(1, Ordering::Relaxed);
-        let parts = self.authenticator.seal_parts(key, frame, self.path, name)?;
+        let parts = self.authenticator.seal_parts(key, frame, self.path)?;
         let together = offload.together().min(MAX_DATAGRAM / self.path).max(1);
         let mut calls = parts.chunks(together * self.path);
         self.explained(calls.try_for_each(|all| offload.send(socket, all, self.path, to)))
@@ -870,7 +865,7 @@ mod tests {
             let frame = seal(Kind::Protocol, Header::NOBODYS, [vec![0; HEADER], body].concat());
             let (frame, mut buffer) = (frame.unwrap(), vec![0; MAX_DATAGRAM + 1]);
             Transport::send(&one, to, &frame).unwrap();
-            let expected = crate::wire::fragments::cut(&frame, 1400, 0).unwrap();
+            let expected = crate::wire::fragments::cut(&frame, 1400).unwrap();
             let mut came = Vec::new();
             while came.len() < expected.len() {
                 let received = two.receive(&mut buffer).unwrap();

@@ -135,15 +135,9 @@ impl Authenticator {
     }
 
     /// Cuts a frame into sealed datagrams that follow each other directly. Each has `path` bytes, but the last may be
-    /// shorter. No other frame of this socket may have the same name.
-    pub fn seal_parts(
-        &self,
-        key: Option<Key>,
-        frame: &[u8],
-        path: usize,
-        name: u64,
-    ) -> io::Result<Vec<u8>> {
-        let mut cut = Cut::new(frame, room(key, path), name).map_err(io::Error::other)?;
+    /// shorter.
+    pub fn seal_parts(&self, key: Option<Key>, frame: &[u8], path: usize) -> io::Result<Vec<u8>> {
+        let mut cut = Cut::new(frame, room(key, path)).map_err(io::Error::other)?;
         let mut parts = Vec::with_capacity(cut.left() * path);
         for _ in 0..cut.left() {
             self.append(key, &mut parts, |out| cut.write_next(out));

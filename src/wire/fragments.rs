@@ -6,17 +6,15 @@
 //! reassembles the original frame. The body of a fragment has this format:
 //!
 //! ```text
-//! 0..8    the name of the frame (u64): a number that the sender uses for no frame with other bytes
+//! 0..8    the name of the frame (u64): a number that the sender uses for no frame with other fragments
 //! 8       the number of the fragment, from 0
 //! 9       the number of fragments of the frame, at least 2
 //! 10..    bytes of the frame
 //! ```
 //!
-//! If one fragment is lost, the whole frame is lost, just like a lost datagram. The protocol sends its messages again
-//! if necessary. A reassembled frame must pass the same checks as any other frame.
-//!
-//! Pieces of snapshots are the exception. They are large and seldom repeated, so on a lossy link a whole copy may take
-//! seconds to get through. They are named by their contents, and each copy fills the gaps of those before it.
+//! A frame that lacks a fragment counts as lost, and the protocol sends its messages again if necessary. On a lossy link,
+//! or in a burst that overflows the receiver's queue, no copy may ever arrive whole. So a frame is named by its contents,
+//! and each copy fills the gaps of those before it. A reassembled frame must pass the same checks as any other frame.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -64,18 +62,16 @@ pub struct Cut<'a> {
 }
 
 impl<'a> Cut<'a> {
-    /// Each fragment has at most `path` bytes. The argument `name` must differ from the names of earlier frames. A piece
-    /// of a snapshot does not use it.
-    pub fn new(frame: &'a [u8], path: usize, name: u64) -> Result<Self, WireError> {
-        let pieces = frame.chunks(path.max(LEAST_PATH - OVERHEAD) - PREFIX);
+    /// Each fragment has at most `path` bytes.
+    pub fn new(frame: &'a [u8], path: usize) -> Result<Self, WireError> {
+        let piece_size = path.max(LEAST_PATH - OVERHEAD) - PREFIX;
+        let pieces = frame.chunks(piece_size);
         let count = u8::try_from(pieces.len()).map_err(|_| WireError::TooLarge(frame.len()))?;
         let header: &[u8; HEADER] = frame.first_chunk().ok_or(WireError::Short(frame.len()))?;
-        let name =
-            if header[4..6] == Kind::Transfer.name() { name_by_contents(frame) } else { name };
         let mut prefix = [0; PREFIX];
         prefix[..HEADER].copy_from_slice(header);
         prefix[4..6].copy_from_slice(&Kind::Fragment.name());
-        prefix[HEADER..PREFIX - 2].copy_from_slice(&name.to_le_bytes());
+        prefix[HEADER..PREFIX - 2].copy_from_slice(&name_of(frame, piece_size));
         prefix[PREFIX - 1] = count;
         Ok(Cut { prefix, pieces })
     }
@@ -96,16 +92,16 @@ impl<'a> Cut<'a> {
 }
 
 /// The frame's checksum would not do: a client can write values for which the checksums of two frames are equal.
-fn name_by_contents(frame: &[u8]) -> u64 {
-    let mut name = [0; 8];
-    blake3::Hasher::new().update(frame).finalize_xof().fill(&mut name);
-    u64::from_le_bytes(name)
+fn name_of(frame: &[u8], piece_size: usize) -> [u8; 8] {
+    let (mut hasher, mut name) = (blake3::Hasher::new(), [0; 8]);
+    hasher.update(frame).update(&(piece_size as u64).to_le_bytes()).finalize_xof().fill(&mut name);
+    name
 }
 
 /// All fragments of a frame.
 #[cfg(test)]
-pub fn cut(frame: &[u8], path: usize, name: u64) -> Result<Vec<Vec<u8>>, WireError> {
-    let mut cut = Cut::new(frame, path, name)?;
+pub fn cut(frame: &[u8], path: usize) -> Result<Vec<Vec<u8>>, WireError> {
+    let mut cut = Cut::new(frame, path)?;
     let mut fragments = vec![Vec::new(); cut.left()];
     fragments.iter_mut().for_each(|fragment| cut.write_next(fragment));
     Ok(fragments)
@@ -320,10 +316,9 @@ mod tests {
         ) {
             let mut assembly = Assembly::default();
             let frames: Vec<Vec<u8>> = lengths.into_iter().map(frame).collect();
-            // Two senders may choose the same name.
             let mut fragments: Vec<(u16, Vec<u8>)> = Vec::new();
             for (sender, frame) in (0..).zip(&frames) {
-                let cut = cut(frame, path, u64::from(sender) / 2);
+                let cut = cut(frame, path);
                 let cut = if frame.len() <= path { vec![frame.clone()] } else { cut.unwrap() };
                 prop_assert!(cut.iter().all(|fragment| fragment.len() <= path));
                 fragments.extend(cut.into_iter().map(|fragment| (sender, fragment)));
@@ -352,7 +347,7 @@ mod tests {
     fn the_largest_frame_is_cut_for_the_smallest_path() {
         let frame = frame(32 * 1024 + HEADER + 64);
         for path in [0, LEAST_PATH, 1400, frame.len() - 1] {
-            let fragments = cut(&frame, path, 1).unwrap();
+            let fragments = cut(&frame, path).unwrap();
             assert!(fragments.iter().all(|fragment| fragment.len() <= path.max(LEAST_PATH)));
         }
     }
@@ -360,7 +355,7 @@ mod tests {
     #[test]
     fn missing_fragments_give_no_frame_and_repeated_fragments_count_once() {
         let (mut assembly, now) = (Assembly::default(), Instant::now());
-        let fragments = cut(&frame(5000), 1400, 9).unwrap();
+        let fragments = cut(&frame(5000), 1400).unwrap();
         for fragment in fragments[1..].iter().chain(&fragments[1..]) {
             assert_eq!(add(&mut assembly, 1, fragment, now), None);
             assert_eq!(add(&mut assembly, 2, fragment, now), None, "another sender's");
@@ -396,8 +391,8 @@ mod tests {
         add(&mut assembly, 2, &fragment(0, 3, &large), now);
         assert!(assembly.add(at(2), &open(&fragment(1, 3, &large)).unwrap(), now).is_err());
         // A fragment that is itself split into fragments.
-        let inner = cut(&frame(4000), 1400, 5).unwrap().remove(0);
-        let [one, two] = <[_; 2]>::try_from(cut(&inner, 800, 6).unwrap()).unwrap();
+        let inner = cut(&frame(4000), 1400).unwrap().remove(0);
+        let [one, two] = <[_; 2]>::try_from(cut(&inner, 800).unwrap()).unwrap();
         add(&mut assembly, 3, &one, now);
         assert!(assembly.add(at(3), &open(&two).unwrap(), now).is_err());
         // A repeated fragment is not counted twice, even if its length has changed.
@@ -409,17 +404,17 @@ mod tests {
     fn some_frames_are_completed_though_the_fragments_of_too_many_are_mixed() {
         let mut assembly = Assembly::default();
         let now = Instant::now();
-        let halves = |name| cut(&frame(2000), 1400, name).unwrap();
+        let halves = |number| cut(&frame(2000 + number), 1400).unwrap();
         let mut send_all = |half: usize| {
-            let names = 0..2 * MOST as u64;
-            names.filter_map(|name| add(&mut assembly, 1, &halves(name)[half], now)).count()
+            let numbers = 0..2 * MOST;
+            numbers.filter_map(|it| add(&mut assembly, 1, &halves(it)[half], now)).count()
         };
         assert_eq!(send_all(0), 0);
         assert!(send_all(1) >= MOST / 2);
 
         // Frames that have lost a fragment keep out no later one.
         send_all(0);
-        assert!(halves(u64::MAX).iter().any(|half| add(&mut assembly, 1, half, now).is_some()));
+        assert!(halves(2 * MOST).iter().any(|half| add(&mut assembly, 1, half, now).is_some()));
     }
 
     /// The number, the size and the age of incomplete frames are limited.

@@ -831,7 +831,7 @@ fn leaders_with_different_histories_report_different_digests() {
 fn the_key_of_a_client_does_not_speak_for_a_member_even_in_parts() {
     let mut peers = acceptor_with(MemoryJournal::default());
     let whole = datagram(0, &vec![prepare(0); 200]);
-    let parts = crate::wire::fragments::cut(&whole.bytes, 512, 1).unwrap();
+    let parts = crate::wire::fragments::cut(&whole.bytes, 512).unwrap();
     let disguised = parts.iter().map(|part| {
         let mut part = part.clone();
         part[6..26].copy_from_slice(

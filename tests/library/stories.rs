@@ -220,6 +220,26 @@ fn a_follower_soon_fetches_a_snapshot_over_a_lossy_link_with_small_datagrams() {
     assert!((100 * MILLI..3 * SECOND).contains(&took), "pieces are lost and repeated: {took:?}");
 }
 
+/// The link mixes the fragments of each answer, and the acceptor's queue holds only a part of them.
+#[test]
+fn an_acceptor_gets_missed_votes_though_each_copy_of_them_loses_fragments() {
+    let mut settings = Settings { queue: 512, ..members(3) };
+    settings.network.mtu = 512;
+    settings.network.jitter = MILLI / 2;
+    let mut cluster = Script::new(settings);
+    cluster.elect(0);
+    cluster.kill(2);
+    for key in 0..12 {
+        let put = KvCommand::Put { key: vec![key], value: vec![7; 32_000] };
+        assert!(cluster.ask(&put.encode().unwrap()).is_some());
+    }
+    cluster.pass(SECOND);
+    cluster.start(2);
+    let votes = |cluster: &Script, member| cluster.acceptor(member).votes_from(Instance(0)).count();
+    let took = cluster.until(|cluster| votes(cluster, 2) == votes(cluster, 0));
+    assert!((100 * MILLI..3 * SECOND).contains(&took), "fragments are lost and repeated: {took:?}");
+}
+
 #[test]
 fn a_snapshot_with_many_slow_syncs_holds_up_no_command() {
     let mut settings = Settings { buggify: Buggify::of([Site::ShortSnapshotParts]), ..members(1) };

@@ -195,8 +195,6 @@ struct Boxes {
     /// The places at which this party expects the members.
     book: BTreeMap<Party, Place>,
     sent: Vec<Sent>,
-    /// The number of the last frame that was split into several datagrams.
-    last_split: u64,
     /// Datagrams that have arrived at a client's endpoint, but that the client has not received yet.
     arrived: VecDeque<Arrival>,
     /// True if the last of them that the client has received is an [`Arrival::Frame`].
@@ -228,12 +226,7 @@ impl Endpoint {
     ) -> Self {
         let number = topology.opened.fetch_add(1, Ordering::Relaxed);
         let keyring = Arc::new(Keyring::default());
-        let boxes = Boxes {
-            book: BTreeMap::clone(&topology.places),
-            // This is higher than all frame numbers that earlier processes of this party have used.
-            last_split: clock.elapsed().as_nanos() as u64,
-            ..Boxes::default()
-        };
+        let boxes = Boxes { book: BTreeMap::clone(&topology.places), ..Boxes::default() };
         let endpoint = Endpoint(Arc::new(Inner {
             clock: clock.clone(),
             topology: topology.clone(),
@@ -403,8 +396,7 @@ impl Endpoint {
             boxes.sent.push(Sent::plain(at, to, authenticator.seal(key, frame).into_owned()));
             return Ok(());
         }
-        boxes.last_split += 1;
-        let parts = authenticator.seal_parts(key, frame, topology.datagram, boxes.last_split)?;
+        let parts = authenticator.seal_parts(key, frame, topology.datagram)?;
         boxes
             .sent
             .extend(parts.chunks(topology.datagram).map(|it| Sent::plain(at, to, it.to_vec())));

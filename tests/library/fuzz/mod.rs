@@ -418,7 +418,7 @@ fn framed<T: Framed>(name: &'static str, weight: u32, samples: &[T]) -> Target {
 fn part(samples: &[Message]) -> Target {
     let parts = |sample| {
         let frame = encode_one(Header::NOBODYS, sample).unwrap();
-        cut(&frame, frame.len().div_ceil(2).max(LEAST_PATH), 1).unwrap()
+        cut(&frame, frame.len().div_ceil(2).max(LEAST_PATH)).unwrap()
     };
     let large = |sample: &&Message| encoded(*sample).len() > LEAST_PATH;
     let parts: Vec<_> =
