@@ -266,6 +266,11 @@ impl Connection {
         }
     }
 
+    /// Takes no new frames, and goes on with those that it has begun. Their sender does not repeat them meanwhile.
+    pub(super) fn finish_frames(&mut self) {
+        self.streams.write_rest(&mut self.quic);
+    }
+
     /// Sends what congestion control allows, at most `batch` packets at a time.
     pub(super) fn transmit(
         &mut self,

@@ -102,7 +102,8 @@ impl Streams {
         if lane == Lane::Bulk { &mut self.bulk_bytes } else { &mut self.in_order_bytes }
     }
 
-    fn write_rest(&mut self, quic: &mut Connection) {
+    /// Goes on with the frame for which flow control had no room.
+    pub(super) fn write_rest(&mut self, quic: &mut Connection) {
         let Some((id, mut rest)) = self.unwritten.take() else { return };
         let mut stream = quic.send_stream(id);
         match stream.write_chunks(std::slice::from_mut(&mut rest)) {

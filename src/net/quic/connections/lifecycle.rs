@@ -138,6 +138,8 @@ impl Connections {
         {
             peer.queue.expire(now);
             connection.feed(&mut peer.queue, now);
+        } else {
+            connection.finish_frames();
         }
         connection.transmit(self.settings.max_batch(), &mut self.buffer, now, output);
         self.set_alarm(handle);

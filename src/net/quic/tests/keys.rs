@@ -64,6 +64,25 @@ fn a_key_that_is_removed_neither_sends_nor_receives_on_its_old_connection() {
 }
 
 #[test]
+fn a_connection_that_is_replaced_finishes_the_frame_that_its_window_has_held_up() {
+    let mut network = Network { delay: 20 * MILLI, ..Network::new() };
+    let (one, other) = (network.member(1), network.member(2));
+    network.time_to_reach(one, other);
+    network.pass(SECOND);
+    for member in [one, other] {
+        network.sockets[&member].keyring.set(keys(&[key(3, Access::Member), member_key()]));
+    }
+    network.send(one, other, b"dials with the new key");
+    network.pass(5 * MILLI);
+    // The old connection takes both, although together they exceed its window.
+    let transits = [1, 2].map(|byte| network.send(one, other, &vec![byte; 40_000]));
+    network.pass(SECOND);
+    assert_eq!(network.count(one, Event::Connected), 2);
+    assert_eq!(network.frames(other).iter().filter(|frame| frame.len() == 40_000).count(), 2);
+    assert!(transits.iter().all(Transit::is_over));
+}
+
+#[test]
 fn a_rotation_loses_no_frame() {
     let mut network = Network::new();
     let (member, client) = (network.member(1), network.client(2));
