@@ -491,6 +491,26 @@ fn fetch_of(pieces: u64, now: Instant) -> Fetch {
     Fetch::new(Instance(9), pieces * PIECE, Box::new(FailsOnce(true)), Id::from(0), now)
 }
 
+#[test]
+fn a_fetch_asks_for_ever_more_pieces_though_the_round_trip_is_long() {
+    for round_trip in [110, 150, 300].map(Duration::from_millis) {
+        let began = Instant::now();
+        let mut fetch = fetch_of(200, began);
+        let (mut now, mut link) = (began, VecDeque::new());
+        while !fetch.is_whole() {
+            if let Some(Transfer::Ask { at, pieces, .. }) = fetch.next_question(now) {
+                let offsets = (0..pieces.into()).map(|piece: u64| at + piece * PIECE);
+                link.extend(offsets.map(|at| (now + round_trip, at)));
+            }
+            now += Duration::from_millis(1);
+            while let Some((_, at)) = link.pop_front_if(|(arrives, _)| *arrives <= now) {
+                fetch.add(at, &[0; PIECE as usize], now).unwrap();
+            }
+        }
+        assert!(now - began < 12 * round_trip, "{:?} at {round_trip:?}", now - began);
+    }
+}
+
 /// The link takes a second for a piece, and loses nothing. Each needless request delays all later pieces.
 #[test]
 fn offers_do_not_hurry_a_fetch_over_a_slow_link() {

@@ -25,7 +25,7 @@ pub const MOST: u32 = 64;
 const MIN_PIECES: usize = 8;
 const MAX_PIECES: usize = 256;
 
-/// The time to wait for the first answer. The waiting time doubles after each request without an answer.
+/// The shortest time to wait for an answer. The waiting time doubles after each request without an answer.
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 pub(super) const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
@@ -90,6 +90,38 @@ impl Framed for Transfer {
     const KIND: Kind = Kind::Transfer;
 }
 
+/// Measures the shortest time from the first request for a piece to its arrival.
+#[derive(Debug, Default)]
+struct RoundTrip {
+    /// The offset at which all requests so far end.
+    asked: u64,
+    /// The piece that is being timed, and the time of the first request for it.
+    timed: Option<(u64, Instant)>,
+    shortest: Option<Duration>,
+}
+
+impl RoundTrip {
+    fn on_request(&mut self, end: u64, now: Instant) {
+        if self.asked < end {
+            self.timed.get_or_insert((self.asked, now));
+            self.asked = end;
+        }
+    }
+
+    fn on_piece(&mut self, at: u64, now: Instant) {
+        if let Some((_, asked_at)) = self.timed.take_if(|(timed, _)| *timed == at) {
+            let took = now.saturating_duration_since(asked_at);
+            self.shortest = Some(self.shortest.map_or(took, |shortest| shortest.min(took)));
+        }
+    }
+
+    /// The wait before a request is first repeated. If it were shorter than the round trip, each request would count as
+    /// lost, and the next one would never ask for more pieces.
+    fn first_wait(&self) -> Duration {
+        (2 * self.shortest.unwrap_or_default()).clamp(FIRST_WAIT, WAIT_AFTER_OFFER)
+    }
+}
+
 /// A snapshot file that is being fetched.
 #[derive(Debug)]
 pub struct Fetch {
@@ -108,6 +140,8 @@ pub struct Fetch {
     asked: u64,
     /// The number of pieces in the last request.
     pieces: u32,
+    /// It is measured only without QUIC, where a timeout halves the next request.
+    round_trip: RoundTrip,
     wait: Duration,
     /// The time of the next request, if no answer arrives before.
     due: Instant,
@@ -141,6 +175,7 @@ impl Fetch {
             asked,
             pieces: 1,
             piece_size: PIECE,
+            round_trip: RoundTrip::default(),
             wait: FIRST_WAIT,
             due: now,
             is_gone: false,
@@ -190,7 +225,7 @@ impl Fetch {
     /// requests go to the other leader.
     pub fn offered_by(&mut self, from: Id, now: Instant) {
         self.offered_at = Some(now);
-        if self.wait > FIRST_WAIT {
+        if self.wait > self.round_trip.first_wait() {
             self.from = from;
         }
         if !self.is_link_slow {
@@ -272,8 +307,9 @@ impl Fetch {
         while self.beyond.remove(&self.at) {
             self.at += self.piece_size;
         }
-        let wait = if self.is_whole() { Duration::ZERO } else { FIRST_WAIT };
-        (self.wait, self.due) = (FIRST_WAIT, now + wait);
+        self.round_trip.on_piece(at, now);
+        self.wait = self.round_trip.first_wait();
+        self.due = if self.is_whole() { now } else { now + self.wait };
         Ok(())
     }
 
@@ -296,6 +332,7 @@ impl Fetch {
         }
         self.due = now + self.wait;
         self.asked = self.at + u64::from(self.pieces) * self.piece_size;
+        self.round_trip.on_request(self.asked, now);
         Some(Transfer::Ask { until: self.until, at: self.at, pieces: self.pieces })
     }
 
