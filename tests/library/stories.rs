@@ -220,12 +220,11 @@ fn a_follower_soon_fetches_a_snapshot_over_a_lossy_link_with_small_datagrams() {
     assert!((100 * MILLI..3 * SECOND).contains(&took), "pieces are lost and repeated: {took:?}");
 }
 
-/// The link mixes the fragments of each answer, and the acceptor's queue holds only a part of them.
+/// A vote takes over seventy datagrams, so fewer than one copy in a thousand arrives whole.
 #[test]
 fn an_acceptor_gets_missed_votes_though_each_copy_of_them_loses_fragments() {
-    let mut settings = Settings { queue: 512, ..members(3) };
+    let mut settings = members(3);
     settings.network.mtu = 512;
-    settings.network.jitter = MILLI / 2;
     let mut cluster = Script::new(settings);
     cluster.elect(0);
     cluster.kill(2);
@@ -234,10 +233,12 @@ fn an_acceptor_gets_missed_votes_though_each_copy_of_them_loses_fragments() {
         assert!(cluster.ask(&put.encode().unwrap()).is_some());
     }
     cluster.pass(SECOND);
+    cluster.links.noise = Noise { lost: 100, ..Noise::default() };
     cluster.start(2);
+    cluster.until(|cluster| cluster.members[2].roles.iter().all(|role| role.state().is_some()));
     let votes = |cluster: &Script, member| cluster.acceptor(member).votes_from(Instance(0)).count();
     let took = cluster.until(|cluster| votes(cluster, 2) == votes(cluster, 0));
-    assert!((100 * MILLI..3 * SECOND).contains(&took), "fragments are lost and repeated: {took:?}");
+    assert!((50 * MILLI..3 * SECOND).contains(&took), "it asks at several heartbeats: {took:?}");
 }
 
 #[test]
