@@ -506,8 +506,9 @@ fn a_fetch_asks_for_ever_more_pieces_though_the_round_trip_is_long() {
             while let Some((_, at)) = link.pop_front_if(|(arrives, _)| *arrives <= now) {
                 fetch.add(at, &[0; PIECE as usize], now).unwrap();
             }
+            let pieces = fetch.has_come() / PIECE;
+            assert!(now - began < 12 * round_trip, "only {pieces} pieces at {round_trip:?}");
         }
-        assert!(now - began < 12 * round_trip, "{:?} at {round_trip:?}", now - began);
     }
 }
 
