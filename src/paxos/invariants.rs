@@ -116,10 +116,13 @@ impl leader::State {
         self.snapshots.invariants(&self.learner)?;
         self.executor.sessions().invariants()?;
         let applied = self.executor.applied();
-        let is_command = |at| self.learner.get(at).flatten().is_some();
-        let is_known = |at| at < self.learner.first_unchosen() && is_command(at);
         holds(applied.is_sorted_by(|one, next| one < next), "commands are applied out of order")?;
-        holds(applied.iter().all(|at| is_known(*at)), "something was applied that is not chosen")
+        // Both are in order, so one pass finds them all.
+        let history =
+            self.learner.chosen().take_while(|(at, _)| *at < self.learner.first_unchosen());
+        let mut commands = history.filter_map(|(at, decree)| decree.and(Some(at)));
+        let are_chosen = applied.iter().all(|at| commands.any(|chosen| chosen == *at));
+        holds(are_chosen, "something was applied that is not chosen")
     }
 
     fn follows(&self, before: &leader::State) -> Invariants {

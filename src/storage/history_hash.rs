@@ -70,10 +70,15 @@ struct Mark {
 fn write(decree: DecreeRef<'_>, bytes: &mut Vec<u8>) {
     let Some(CommandRef { id, payload, .. }) = decree else { return bytes.push(0) };
     let ClientId { lease_start, number } = id.client;
-    let words =
-        [number as u64, (number >> 64) as u64, lease_start.0, id.sequence, payload.len() as u64];
+    let words = [
+        (number as u64).to_le_bytes(),
+        ((number >> 64) as u64).to_le_bytes(),
+        lease_start.0.to_le_bytes(),
+        id.sequence.to_le_bytes(),
+        (payload.len() as u64).to_le_bytes(),
+    ];
     bytes.push(1);
-    bytes.extend_from_slice(words.map(u64::to_le_bytes).as_flattened());
+    bytes.extend_from_slice(words.as_flattened());
     bytes.extend_from_slice(payload);
 }
 

@@ -424,10 +424,12 @@ fn sectors(start: usize, bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// Extracts the payload from its groups. The argument `length` may be wrong, so it does not determine how much memory
 /// is allocated.
 fn payload(groups: &[u8], length: usize) -> Vec<u8> {
-    let mut payload = Vec::with_capacity(groups.len());
-    for group in groups.chunks_exact(GROUP) {
-        payload.extend_from_slice(group.split_last().map_or(&[], |(_, part)| part));
+    let groups = groups.as_chunks::<GROUP>().0;
+    let mut parts = vec![[0; GROUP - 1]; groups.len()];
+    for (part, [bytes @ .., _mark]) in parts.iter_mut().zip(groups) {
+        *part = *bytes;
     }
+    let mut payload = parts.into_flattened();
     payload.truncate(length);
     payload
 }
