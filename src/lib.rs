@@ -135,6 +135,7 @@ pub use self::{
     env::counters::{Counters, Counts},
     host::reporter::{Metric, MetricError, Reporter},
     member::events::Event,
+    member::metrics::{MetricSample, MetricsReader},
     member::reader::{Look, LookError, Reader, Seen},
     member::rescue::{RescueError, Rescued},
     member::run::{Ended, Running},

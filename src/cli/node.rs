@@ -184,9 +184,8 @@ pub(super) fn run(args: &Args, mut application: Application) -> Exit {
 }
 
 fn serve_metrics(args: &Args, config: &ClusterConfig, member: &Member) -> Result<(), Verdict> {
-    let (Some(at), Ok(own)) = (args.metrics, config.member(&args.name)) else { return Ok(()) };
-    let data = args.file.folder().join(&own.data);
-    let at = metrics::serve(at, &args.allow_host, config, member, data).map_err(|error| {
+    let Some(at) = args.metrics else { return Ok(()) };
+    let at = metrics::serve(at, &args.allow_host, config, member).map_err(|error| {
         fail(format_args!("cannot serve metrics at {at}: {error}"), Verdict::Fails)
     })?;
     announce(format_args!("{}: metrics at http://{at}/metrics", args.name));

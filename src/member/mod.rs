@@ -6,6 +6,7 @@ pub mod events;
 mod installation;
 mod listen;
 mod memory;
+pub mod metrics;
 pub mod reader;
 pub mod rescue;
 pub mod run;
@@ -26,6 +27,7 @@ pub use self::error::MemberError;
 pub use self::error::StartError;
 use self::events::{Announcer, Event, News};
 pub use self::installation::{Installation, PreparedRole};
+use self::metrics::MetricsReader;
 use self::reader::Reader;
 use self::run::{Ended, Running, run};
 use crate::client::SharedClient;
@@ -71,6 +73,8 @@ pub struct Member {
     news: News,
     desk: Option<Arc<Desk>>,
     reporter: Reporter,
+    /// The folder with the journals.
+    data: PathBuf,
     /// What the member's own [clients](Member::client) need.
     config: ClusterConfig,
     keys: Arc<Keyring>,
@@ -166,9 +170,8 @@ impl Member {
         let config = &config.with_store_limit(name, machine)?;
         let installation = Installation::new(config, base, name, &environment)?;
         conditions.without.iter().try_for_each(|other| config.member(other).map(drop))?;
-        let keys = config
-            .member_keys(base, installation.member)
-            .map_err(|error| MemberError::Unknown(error.to_string()))?;
+        let keys = config.member_keys(base, installation.member);
+        let keys = keys.map_err(|error| MemberError::Unknown(error.to_string()))?;
         let (mut roles, mut events, news) = (Vec::new(), None, News::default());
         // All sockets are open before any role starts, so that the roles receive each other's handshakes.
         for (kind, address) in installation.roles() {
@@ -219,6 +222,7 @@ impl Member {
             news,
             desk,
             reporter,
+            data: base.join(&installation.member.data),
             config: config.clone(),
             keys,
             local_link,
@@ -270,6 +274,11 @@ impl Member {
     /// Lets the program report findings and metrics of its own, which the member shows with its own.
     pub fn reporter(&self) -> Reporter {
         self.reporter.clone()
+    }
+
+    /// Lets the program read the member's metrics, to serve them with its own.
+    pub fn metrics(&self) -> MetricsReader {
+        MetricsReader::new(&self.roles, self.data.clone(), self.reporter())
     }
 
     /// The name of the member.

@@ -3,6 +3,7 @@
 mod connections;
 mod readable;
 pub mod timer;
+mod traffic;
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, ErrorKind};
@@ -18,6 +19,7 @@ use stateright::actor::Id;
 
 use self::readable::ReadableClients;
 use self::timer::Alarm;
+use self::traffic::Traffic;
 use super::floods::Floods;
 use super::pump::{Received, Source};
 use super::quic::{self, Quic, Ticket};
@@ -83,6 +85,7 @@ pub struct Udp {
     pub replayed: Counter,
     /// The number of QUIC's packets that had no connection, or no room for their handshake.
     pub unconnected: Counter,
+    pub traffic: Traffic,
 }
 
 /// A socket that only sends, to one member.
@@ -180,6 +183,7 @@ impl Udp {
             unauthenticated: Counter::default(),
             replayed: Counter::default(),
             unconnected: Counter::default(),
+            traffic: Traffic::default(),
         })
     }
 
@@ -382,6 +386,9 @@ impl Udp {
         // Any frame can name a member. Only one with an address may cost a socket or a connection.
         let address = self.destination(to)?;
         let party = Party::of(to);
+        if self.authenticator.is_member {
+            self.traffic.count_sent(party, frame);
+        }
         let addressee = self.quic.addressee(party, address);
         if self.quic.carries(addressee) {
             return self.with_connections(|connections, now, output| {
@@ -574,6 +581,7 @@ impl Source for Udp {
     }
 
     fn admit(&self, received: Received, buffer: &[u8], frames: &mut Vec<Datagram>) {
+        let earlier = frames.len();
         let mut has_packets = false;
         for (from, bytes) in received.datagrams(buffer) {
             if self.quic.takes(bytes) {
@@ -584,6 +592,9 @@ impl Source for Udp {
         }
         if has_packets {
             self.admit_packets(received, buffer, frames);
+        }
+        if self.authenticator.is_member {
+            self.traffic.count_received(frames.split_at(earlier).1);
         }
     }
 

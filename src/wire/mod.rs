@@ -385,7 +385,7 @@ impl OpenedDatagram {
 }
 
 /// The sender that a frame claims to have. Nothing is checked.
-pub(super) fn sender(bytes: &[u8]) -> Option<Party> {
+pub(crate) fn sender(bytes: &[u8]) -> Option<Party> {
     Party::decode(*bytes.get(PREFIX + DIGEST..)?.first_chunk()?)
 }
 

@@ -29,6 +29,8 @@ pub struct Reading {
     /// For each acceptor, the name of its member, and whether the acceptor answers. The flag is false only if this
     /// leader has been waiting too long for an answer.
     pub peers: Vec<(String, bool)>,
+    /// The roles of all other members, each with the name of its member.
+    pub others: Vec<(Party, String)>,
     pub epoch: u32,
     /// The protocol version that the cluster uses now, and the newest one that this program supports.
     pub versions: (u8, u8),

@@ -216,11 +216,15 @@ impl Telemetry {
             let answers = noticed.silent.iter().all(|(id, _)| Party::Acceptor(*id) != listed.party);
             (listed.member.clone(), answers)
         };
+        let own = membership.active().find(|listed| listed.party == view.me.party());
+        let is_other = |listed: &&MemberRole| own.is_some_and(|own| own.member != listed.member);
+        let others = membership.active().filter(is_other);
         *last = Some(Reading {
             at: view.now,
             takes_part: view.is_admitted,
             role: RoleStatus::of(view.state),
             peers: membership.acceptors().map(peer).collect(),
+            others: others.map(|listed| (listed.party, listed.member.clone())).collect(),
             noticed,
             epoch: membership.epoch.number,
             versions: (membership.version, view.me.speaks),

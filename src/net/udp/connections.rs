@@ -43,6 +43,14 @@ impl Udp {
         })?
     }
 
+    /// Returns the smoothed round trip to a role of a member; `None` without a connection that has measured it.
+    pub fn measured_round_trip(&self, role: Id) -> Option<Duration> {
+        let address = self.destination(role).ok()?;
+        self.quic.if_started(|connections| {
+            connections.is_connected(address).then(|| connections.round_trip(address))
+        })?
+    }
+
     pub(super) fn admit_packets(
         &self,
         received: Received,
