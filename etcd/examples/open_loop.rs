@@ -8,7 +8,7 @@ use clap::Parser;
 use synod_etcd::Error;
 use synod_etcd::api::{PutRequest, PutResponse, TOO_MANY_REQUESTS, default};
 use synod_etcd::client::Client;
-use synod_etcd::options::Url;
+use synod_etcd::url::Url;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 

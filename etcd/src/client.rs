@@ -16,7 +16,7 @@ use tokio_rustls::TlsConnector;
 use crate::api::framing::{Decoder, Format};
 use crate::api::status::{UNAVAILABLE, UNKNOWN};
 use crate::api::{Message, Result, Status};
-use crate::options::Url;
+use crate::url::Url;
 use crate::{Error, tls};
 
 /// The bytes that the server may send before they are read: for one call, and on the whole connection.

@@ -2,15 +2,19 @@
 
 use std::sync::{Arc, OnceLock, mpsc};
 use std::thread;
+use std::time::SystemTime;
 
 use synod::{ClusterConfig, Member};
 use tokio::runtime::Handle;
 
 use crate::front::{Front, Retention, workers};
-use crate::http::{STOP_TIME, Server};
+use crate::http::{Audience, STOP_TIME, Server};
 use crate::listeners::{self, Listener};
-use crate::options::{Options, Url};
+use crate::metrics::Metrics;
+use crate::options::Options;
+use crate::socket::Listening;
 use crate::tls::Acceptor;
+use crate::url::{ListenUrl, Url};
 use crate::{Error, systemd};
 
 /// An endpoint whose options are checked.
@@ -19,20 +23,21 @@ pub struct Endpoint {
     retention: Option<Retention>,
     tls: Option<Arc<Acceptor>>,
     stopper: Stopper,
+    started_at: SystemTime,
 }
 
 /// Stops an endpoint, if it has been started.
 #[derive(Clone, Default)]
-pub struct Stopper(Arc<OnceLock<(Handle, Arc<Server>)>>);
+pub struct Stopper(Arc<OnceLock<(Handle, [Arc<Server>; 2])>>);
 
 impl Stopper {
     /// Waits until the calls have ended, for a bounded time.
     pub fn stop(&self) {
-        let Some((runtime, server)) = self.0.get() else { return };
-        let server = Arc::clone(server);
+        let Some((runtime, servers)) = self.0.get() else { return };
+        let [clients, monitors] = servers.clone();
         let (sender, has_stopped) = mpsc::channel();
         runtime.spawn(async move {
-            server.stop().await;
+            tokio::join!(clients.stop(), monitors.stop());
             let _ = sender.send(());
         });
         // The server's own timeouts cannot fire while its thread is blocked.
@@ -42,8 +47,13 @@ impl Stopper {
 
 impl Endpoint {
     pub fn new(options: Options) -> Result<Self, Error> {
-        let tls = options.tls()?.map(Acceptor::new).transpose()?.map(Arc::new);
-        Ok(Endpoint { retention: options.retention()?, tls, options, stopper: Stopper::default() })
+        Ok(Endpoint {
+            tls: options.tls()?.map(Acceptor::new).transpose()?.map(Arc::new),
+            retention: options.retention()?,
+            options,
+            stopper: Stopper::default(),
+            started_at: SystemTime::now(),
+        })
     }
 
     pub fn stopper(&self) -> Stopper {
@@ -60,39 +70,25 @@ impl Endpoint {
             .enable_all()
             .max_blocking_threads(workers::MAX_THREADS)
             .build()?;
-        let front = Arc::new(Front::new(member, config, self.options.limits)?);
-        let server = Arc::new(Server::new(Arc::clone(&front), self.options.has_certified_users()));
-        let mut urls = Vec::new();
-        for Listener { url, address, sockets } in listeners::open(&self.options.urls())? {
-            tracing::info!("serves etcd's API at {url}");
-            if !address.ip().is_loopback() && !url.is_tls {
-                tracing::warn!(
-                    "{url} has no TLS: passwords travel in the clear, and without users, whoever can reach it can read \
-                     and write all keys"
-                );
-            }
-            for socket in sockets {
-                let _context = runtime.enter();
-                let socket = tokio::net::TcpListener::from_std(socket)?;
-                let tls = if url.is_tls { self.tls.clone() } else { None };
-                runtime.spawn(Arc::clone(&server).listen(socket, tls));
-            }
-            if address.ip().is_unspecified() {
-                // No client can connect to 0.0.0.0, so advertise the host at which the other members reach this one.
-                let host = leader.to_string().rsplit_once(':').unwrap_or_default().0.to_owned();
-                urls.push(Url { host, ..url });
-            } else {
-                urls.push(url);
-            }
-        }
+        let context = runtime.enter();
+        let metrics = Metrics::new(member.metrics(), self.started_at);
+        let front = Arc::new(Front::new(member, config, self.options.limits, metrics)?);
+        let has_certified_users = self.options.has_certified_users();
+        let clients =
+            Arc::new(Server::new(Arc::clone(&front), Audience::Clients { has_certified_users }));
+        let monitors = Arc::new(Server::new(Arc::clone(&front), Audience::Monitors));
+        let own_host = leader.to_string().rsplit_once(':').unwrap_or_default().0.to_owned();
+        let mut urls = self.listen(&clients, &self.options.urls(), &own_host)?;
+        self.listen(&monitors, &self.options.listen_metrics_urls, &own_host)?;
         if let Some(tls) = self.tls {
             runtime.spawn(tls.report(member.reporter()));
         }
-        let _ = self.stopper.0.set((runtime.handle().clone(), server));
+        drop(context);
+        let _ = self.stopper.0.set((runtime.handle().clone(), [clients, monitors]));
         if !self.options.advertise_client_urls.is_empty() {
             urls = self.options.advertise_client_urls;
         }
-        let urls = urls.iter().map(Url::to_string).collect();
+        let urls = urls.iter().map(ListenUrl::to_string).collect();
         let events = member.events().clone();
         let listener = Arc::clone(&front);
         thread::Builder::new().name("etcd-events".into()).spawn(move || {
@@ -104,5 +100,57 @@ impl Endpoint {
             .name("etcd-front".into())
             .spawn(move || runtime.block_on(front.run(urls, self.retention)))?;
         Ok(())
+    }
+
+    /// Lets a server listen at these URLs, and returns those at which it can be reached. No client can connect to
+    /// 0.0.0.0, so that becomes `own_host`, at which the other members reach this one.
+    fn listen(
+        &self,
+        server: &Arc<Server>,
+        urls: &[ListenUrl],
+        own_host: &str,
+    ) -> Result<Vec<ListenUrl>, Error> {
+        let is_for_clients = server.audience != Audience::Monitors;
+        let option = if is_for_clients { "--listen-client-urls" } else { "--listen-metrics-urls" };
+        let mut reachable = Vec::new();
+        let over_tcp: Vec<&Url> = urls.iter().filter_map(ListenUrl::as_tcp).collect();
+        for Listener { url, address, sockets } in listeners::open(&over_tcp, option)? {
+            let sockets = sockets
+                .into_iter()
+                .map(|socket| tokio::net::TcpListener::from_std(socket).map(Listening::Tcp));
+            self.serve(server, &ListenUrl::Tcp(url.clone()), sockets.collect::<Result<_, _>>()?);
+            if is_for_clients && !address.ip().is_loopback() && !url.is_tls {
+                tracing::warn!(
+                    "{url} has no TLS: passwords travel in the clear, and without users, whoever can reach it can read \
+                     and write all keys"
+                );
+            }
+            let host = if address.ip().is_unspecified() { own_host.to_owned() } else { url.host };
+            reachable.push(ListenUrl::Tcp(Url { host, ..url }));
+        }
+        for url in urls {
+            if let ListenUrl::Unix { path, .. } = url {
+                let socket = Listening::at_path(path.as_ref());
+                let socket = socket.map_err(|why| listeners::cannot_listen(url, &why, option))?;
+                self.serve(server, url, vec![socket]);
+                reachable.push(url.clone());
+            }
+        }
+        Ok(reachable)
+    }
+
+    fn serve(&self, server: &Arc<Server>, url: &ListenUrl, sockets: Vec<Listening>) {
+        let tls = if url.is_tls() { self.tls.clone() } else { None };
+        if server.audience == Audience::Monitors {
+            tracing::info!("serves metrics and probes at {url}");
+        } else {
+            tracing::info!("serves etcd's API at {url}");
+            for warning in tls.iter().flat_map(|tls| tls.warnings()) {
+                tracing::warn!("{url}: {warning}");
+            }
+        }
+        for socket in sockets {
+            tokio::spawn(Arc::clone(server).listen(socket, tls.clone()));
+        }
     }
 }

@@ -13,8 +13,8 @@ use tokio::time::timeout;
 
 use crate::api::*;
 use crate::client::Client;
-use crate::options::Url;
 use crate::store::{Command, Import};
+use crate::url::Url;
 use crate::{Error, front, tls};
 
 /// How long each request to etcd or to the new cluster may take.

@@ -3,7 +3,7 @@
 //! A request comes in through [`http`], as a message of [`api`]. The [`front`] proposes writes to synod's log, which
 //! applies them to the [`store`] of each member. It answers reads and watches from views of its own member's store.
 //! At the start, [`settings`] turns flags and variables into [`options`], and [`endpoint`] starts the threads.
-//! [`database`] converts between the store and etcd's snapshots.
+//! [`database`] converts between the store and etcd's snapshots, and [`metrics`] has the page for Prometheus.
 
 pub mod api;
 pub mod client;
@@ -14,11 +14,14 @@ pub mod http;
 pub mod import;
 pub mod listeners;
 pub mod manual;
+pub mod metrics;
 pub mod options;
 pub mod settings;
+pub mod socket;
 pub mod store;
 mod systemd;
 pub mod tls;
+pub mod url;
 
 /// An error for the operator.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;

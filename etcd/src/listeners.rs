@@ -1,12 +1,13 @@
-//! Opens the sockets for clients. A URL gets the same addresses as it would at etcd.
+//! Opens the TCP sockets for clients. A URL gets the same addresses as it would at etcd.
 
+use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 
 use rustix::net::sockopt::{set_ipv6_v6only, set_socket_reuseaddr};
 use rustix::net::{AddressFamily, SocketType};
 
-use crate::options::Url;
+use crate::url::Url;
 
 /// The connections that may wait to be accepted, such as when all clients of a stopped member come at once. The system
 /// cuts it to its own limit.
@@ -21,15 +22,15 @@ pub struct Listener {
     pub sockets: Vec<TcpListener>,
 }
 
-pub fn open(urls: &[Url]) -> Result<Vec<Listener>, String> {
+/// Opens the sockets for the URLs of one option.
+pub fn open(urls: &[&Url], option: &str) -> Result<Vec<Listener>, String> {
     // People list `localhost` beside 127.0.0.1 or 0.0.0.0. The URL with the address gets the socket.
     let (localhost, others): (Vec<&Url>, Vec<&Url>) =
-        urls.iter().partition(|url| is_localhost(url));
+        urls.iter().copied().partition(|url| is_localhost(url));
     let mut listeners: Vec<Listener> = Vec::new();
     for url in others.into_iter().chain(localhost) {
-        let listener = open_first(url, &listeners).map_err(|why| {
-            format!("cannot listen at {url}: {why}; --listen-client-urls sets another address")
-        })?;
+        let listener =
+            open_first(url, &listeners).map_err(|why| cannot_listen(url, &why, option))?;
         listeners.push(listener);
     }
     let taken: Vec<SocketAddr> = listeners.iter().map(|listener| listener.address).collect();
@@ -37,6 +38,10 @@ pub fn open(urls: &[Url]) -> Result<Vec<Listener>, String> {
         add_ipv6(listener, &taken);
     }
     Ok(listeners)
+}
+
+pub fn cannot_listen(url: &impl Display, why: &io::Error, option: &str) -> String {
+    format!("cannot listen at {url}: {why}; {option} sets another address")
 }
 
 fn is_localhost(url: &Url) -> bool {

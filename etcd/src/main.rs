@@ -13,8 +13,9 @@ use synod::AnyStateMachine;
 use synod::cli::Application;
 use synod_etcd::endpoint::Endpoint;
 use synod_etcd::options::Options;
-use synod_etcd::settings::{Mode, Settings, config_of_one};
+use synod_etcd::settings::{DEFAULT_DATA_DIR, Mode, Settings, config_of_one};
 use synod_etcd::store::Store;
+use synod_etcd::url::ListenUrl;
 use synod_etcd::{Error, database, import, manual};
 
 #[global_allocator]
@@ -29,7 +30,8 @@ const COMMANDS: [&str; 8] =
 #[derive(Parser)]
 #[command(name = NAME, version, no_binary_name = true)]
 #[command(
-    after_help = "The other options of etcd 3.5 and 3.6 get a warning, or are refused, as flags and as variables.
+    after_help = "--config-file FILE reads etcd's options from YAML. The other options of etcd 3.5 and 3.6 get a warning, or are
+refused, as flags, as variables and in that file.
 
 Commands, each with its own --help:
   init      Create a cluster of several members, also --from a snapshot of etcd
@@ -45,7 +47,7 @@ Examples:
 )]
 struct Alone {
     /// Where the cluster of one keeps its data. The variable is ETCD_DATA_DIR
-    #[arg(long, value_name = "DIR", default_value = "default.synod")]
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DATA_DIR)]
     data_dir: PathBuf,
     /// off, error, warn, info, debug or trace. Also --log-level, SYNOD_LOG or ETCD_LOG_LEVEL. The default is info
     #[arg(long, value_name = "LEVEL")]
@@ -53,7 +55,7 @@ struct Alone {
     /// The format of the log. The variable is ETCD_LOG_FORMAT
     #[arg(long, value_name = "FORMAT", value_parser = ["text", "json"])]
     log_format: Option<String>,
-    /// Serve synod's metrics for Prometheus at this address. A port alone is on 127.0.0.1
+    /// Serve synod's page and metrics at this address; a port alone is on 127.0.0.1. Or basic or extensive, as for etcd
     #[arg(long, value_name = "ADDRESS")]
     metrics: Option<OsString>,
 }
@@ -213,7 +215,7 @@ fn prepare_alone(arguments: Vec<OsString>) -> Result<Prepared, Error> {
     let command = command_alone().mut_args(|argument| argument.env(None));
     let alone = Alone::from_arg_matches(&command.try_get_matches_from(&settings.others)?)?;
     let options = settings.options()?;
-    let port = options.urls()[0].port;
+    let port = options.urls().iter().find_map(ListenUrl::as_tcp).map_or(0, |url| url.port);
     let endpoint = checked_endpoint(options, &settings)?;
     settings.check_alone(&alone.data_dir)?;
     let config = create_once(&alone.data_dir, port)?;

@@ -15,7 +15,9 @@ pub fn write(command: clap::Command, folder: &Path) -> io::Result<()> {
     more.text([roman("A value that asks for what synod-etcd does anyway is accepted.")]);
     for group in TABLE {
         let treatment = match group.rule {
-            Rule::Obey | Rule::LogLevel | Rule::LogFormat => continue,
+            Rule::Obey | Rule::LogLevel | Rule::LogFormat | Rule::Metrics | Rule::ConfigFile => {
+                continue;
+            }
             Rule::DataDir => "Under node, a warning; refused if the folder has other data",
             Rule::WalDir => "A warning; refused if the folder has the data of etcd",
             Rule::InitialCluster => "A warning; the cluster of one refuses other members",

@@ -12,16 +12,20 @@ use clap::{Args, ValueEnum, value_parser};
 use crate::front::Retention;
 use crate::settings::go;
 use crate::tls;
+use crate::url::{ListenUrl, Url};
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Options for clients")]
 pub struct Options {
-    /// Where to listen, separated by commas. The default is http://127.0.0.1:2379, with --cert-file https
+    /// Where to listen, separated by commas, also at unix://PATH. The default is http://127.0.0.1:2379, with --cert-file https
     #[arg(long, value_name = "URLS", env = "ETCD_LISTEN_CLIENT_URLS", value_delimiter = ',')]
-    pub listen_client_urls: Vec<Url>,
+    pub listen_client_urls: Vec<ListenUrl>,
     /// Where clients reach this member, for the list of members. The default is where it listens
     #[arg(long, value_name = "URLS", env = "ETCD_ADVERTISE_CLIENT_URLS", value_delimiter = ',')]
-    pub advertise_client_urls: Vec<Url>,
+    pub advertise_client_urls: Vec<ListenUrl>,
+    /// Where to serve only /metrics and the probes, which are at --listen-client-urls too
+    #[arg(long, value_name = "URLS", env = "ETCD_LISTEN_METRICS_URLS", value_delimiter = ',')]
+    pub listen_metrics_urls: Vec<ListenUrl>,
     /// The certificate for URLs with https
     #[arg(long, value_name = "FILE", env = "ETCD_CERT_FILE")]
     cert_file: Option<PathBuf>,
@@ -100,6 +104,9 @@ pub struct Limits {
     /// The cost of hashing a new password, from 4 to 31. Each step doubles the time of a login
     #[arg(long, value_name = "COST", env = "ETCD_BCRYPT_COST", default_value_t = DEFAULT_BCRYPT_COST)]
     bcrypt_cost: u32,
+    /// True for `--metrics extensive`. clap does not see that flag, which synod has too.
+    #[arg(skip)]
+    pub has_extensive_metrics: bool,
 }
 
 /// In seconds.
@@ -156,7 +163,7 @@ fn period(text: &str) -> Result<Duration, humantime::DurationError> {
 impl Options {
     /// Returns a warning for each option that another one leaves without effect.
     pub fn warnings(&self) -> Vec<String> {
-        let mut warnings = self.policy.warnings(self.urls().iter().any(|url| url.is_tls));
+        let mut warnings = self.policy.warnings(self.has_https());
         if matches!(self.auto_compaction_mode, Mode::Revision) && self.retention() == Ok(None) {
             let idle = "--auto-compaction-mode has no effect without --auto-compaction-retention";
             warnings.push(idle.into());
@@ -165,7 +172,7 @@ impl Options {
             warnings.push("--bcrypt-cost has no effect: take a number from 4 to 31".into());
         }
         if self.trusted_ca_file.is_some() {
-            for url in self.urls().iter().filter(|url| !url.is_tls) {
+            for url in self.urls().iter().filter(|url| !url.is_tls()) {
                 warnings
                     .push(format!("--trusted-ca-file has no effect at {url}, which serves all"));
             }
@@ -197,12 +204,16 @@ impl Options {
         self.client_cert_auth == Some(true)
     }
 
-    /// Returns the URLs to listen at.
-    pub fn urls(&self) -> Vec<Url> {
+    fn has_https(&self) -> bool {
+        self.urls().iter().chain(&self.listen_metrics_urls).any(ListenUrl::is_tls)
+    }
+
+    /// Returns the URLs at which to listen for clients.
+    pub fn urls(&self) -> Vec<ListenUrl> {
         let default =
             Url { is_tls: self.cert_file.is_some(), host: "127.0.0.1".into(), port: 2379 };
         if self.listen_client_urls.is_empty() {
-            vec![default]
+            vec![ListenUrl::Tcp(default)]
         } else {
             self.listen_client_urls.clone()
         }
@@ -213,8 +224,7 @@ impl Options {
         if self.has_certified_users() && self.trusted_ca_file.is_none() {
             return Err("--client-cert-auth needs --trusted-ca-file");
         }
-        let has_https = self.urls().iter().any(|url| url.is_tls);
-        match (self.cert_file.clone(), self.key_file.clone(), has_https) {
+        match (self.cert_file.clone(), self.key_file.clone(), self.has_https()) {
             (None, None, false) => Ok(None),
             (Some(cert), Some(key), true) => Ok(Some(tls::Files {
                 cert,
@@ -246,6 +256,10 @@ impl Version {
     pub fn of_cluster(self) -> Self {
         Version { patch: 0, ..self }
     }
+
+    pub fn major_and_minor(self) -> String {
+        format!("3.{}", self.minor)
+    }
 }
 
 impl FromStr for Version {
@@ -264,41 +278,5 @@ impl FromStr for Version {
 impl fmt::Display for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "3.{}.{}", self.minor, self.patch)
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Url {
-    pub is_tls: bool,
-    /// An address of IPv6 has its brackets.
-    pub host: String,
-    pub port: u16,
-}
-
-impl Url {
-    pub fn bare_host(&self) -> &str {
-        self.host.trim_matches(['[', ']'])
-    }
-}
-
-impl FromStr for Url {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        if let Ok(uri) = text.trim().parse::<hyper::Uri>()
-            && uri.path_and_query().is_none_or(|path| path == "/")
-            && let Some(scheme @ ("http" | "https")) = uri.scheme_str()
-            && let Some(host) = uri.host()
-            && let Some(port) = uri.port_u16()
-        {
-            return Ok(Url { is_tls: scheme == "https", host: host.into(), port });
-        }
-        Err("it must have http or https, a host and a port, such as http://127.0.0.1:2379")
-    }
-}
-
-impl fmt::Display for Url {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "http{}://{}:{}", if self.is_tls { "s" } else { "" }, self.host, self.port)
     }
 }

@@ -1,8 +1,10 @@
 //! Turns the bytes of a body into messages, and messages into bytes.
 
 use std::any::TypeId;
+use std::io::Read;
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
+use flate2::bufread::MultiGzDecoder;
 
 use super::pieces::AnyMessage;
 use super::status::{
@@ -60,6 +62,8 @@ pub struct Decoder {
     format: Format,
     /// The size of the largest message in protobuf. JSON may take half as much again.
     limit: usize,
+    /// True if the client has announced that its compressed messages are in gzip.
+    pub is_gzip: bool,
     pub buffer: BytesMut,
     scan: Scan,
     /// The memory of the message that was last taken.
@@ -104,6 +108,7 @@ impl Decoder {
         Decoder {
             format,
             limit,
+            is_gzip: false,
             buffer: BytesMut::new(),
             scan: Scan::default(),
             taken: 0,
@@ -131,22 +136,26 @@ impl Decoder {
         let [is_compressed, a, b, c, d, ref rest @ ..] = self.buffer[..] else { return Ok(None) };
         let length = u32::from_be_bytes([a, b, c, d]) as usize;
         let limit = self.limit;
-        if is_compressed != 0 {
-            return Err(Status::new(UNIMPLEMENTED, "grpc: compressed messages are not supported"));
+        if is_compressed != 0 && !self.is_gzip {
+            return Err(Status::new(UNIMPLEMENTED, "grpc: the only compression is gzip"));
         }
         if length > limit {
             let text = format!("grpc: received message larger than max ({length} vs. {limit})");
             return Err(Status::new(EXHAUSTED, text));
         }
-        let Some(bytes) = rest.get(..length) else {
+        if rest.len() < length {
             self.make_room(PREFIX_BYTES + length);
             return Ok(None);
-        };
+        }
+        let mut bytes =
+            self.buffer.split_to(PREFIX_BYTES + length).freeze().split_off(PREFIX_BYTES);
+        if is_compressed != 0 {
+            bytes = decompress(&bytes, limit)?;
+        }
         let is_txn = TypeId::of::<M>() == TypeId::of::<TxnRequest>();
-        let parts = if is_txn { check::encoded_txn(bytes)? } else { 0 };
+        let parts = if is_txn { check::encoded_txn(&bytes)? } else { 0 };
         self.reserved = 0;
-        self.taken = length + parts * PART_BYTES;
-        let bytes = self.buffer.split_to(PREFIX_BYTES + length).freeze().split_off(PREFIX_BYTES);
+        self.taken = length.max(bytes.len()) + parts * PART_BYTES;
         // The values of a write share the buffer. Other fields, such as a watcher's key, could keep it for long.
         let is_write = is_txn || TypeId::of::<M>() == TypeId::of::<PutRequest>();
         let message = if is_write { M::decode(bytes) } else { M::decode(&*bytes) };
@@ -189,4 +198,25 @@ impl Decoder {
         require(self.scan.at <= self.limit.saturating_add(self.limit / 2), TOO_LARGE)?;
         Ok(None)
     }
+}
+
+/// Returns the contents of a message in gzip. It stops at the limit, because a few bytes may stand for gigabytes.
+fn decompress(message: &[u8], limit: usize) -> Result<Bytes> {
+    let mut contents = Vec::new();
+    MultiGzDecoder::new(message)
+        .take((limit as u64).saturating_add(1))
+        .read_to_end(&mut contents)
+        .map_err(|why| {
+            Status::new(
+                INTERNAL,
+                format_args!("grpc: failed to decompress the received message: {why}"),
+            )
+        })?;
+    if contents.len() > limit {
+        let text = format!("grpc: received message after decompression larger than max ({limit})");
+        return Err(Status::new(EXHAUSTED, text));
+    }
+    // The values of a write keep the whole allocation.
+    contents.shrink_to_fit();
+    Ok(contents.into())
 }

@@ -12,6 +12,7 @@ pub struct Status {
 }
 
 pub const OK: u32 = 0;
+pub const CANCELLED: u32 = 1;
 pub const UNKNOWN: u32 = 2;
 pub const INVALID: u32 = 3;
 pub const DEADLINE: u32 = 4;

@@ -25,7 +25,11 @@ pub fn member_id(config: &ClusterConfig, name: &str) -> u64 {
 impl Front {
     /// Records a change of the members or of the primary.
     pub fn on_event(&self, event: synod::Event) {
-        self.membership.send_replace(Some(event));
+        let primary = event.primary.clone();
+        let before = self.membership.send_replace(Some(event));
+        if primary.is_some() && primary != before.and_then(|event| event.primary) {
+            self.metrics.leader_changes.add(1);
+        }
     }
 
     pub(super) fn is_primary(&self) -> bool {
@@ -33,7 +37,7 @@ impl Front {
     }
 
     /// Returns the id of the primary, or zero if there is none.
-    fn primary(&self) -> u64 {
+    pub(super) fn primary(&self) -> u64 {
         if !*self.has_quorum.borrow() {
             return 0;
         }
@@ -42,7 +46,7 @@ impl Front {
         name.map_or(0, |name| member_id(&self.config, name))
     }
 
-    fn is_learner(&self) -> bool {
+    pub fn is_learner(&self) -> bool {
         self.membership.borrow().as_ref().is_some_and(|event| event.learners.contains(&self.name))
     }
 

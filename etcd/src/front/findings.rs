@@ -7,6 +7,7 @@ use synod::{HealthState, Reporter, StateMachine};
 use tokio::time::interval;
 
 use super::Front;
+use crate::metrics::StoreFigures;
 use crate::store::Store;
 
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -15,15 +16,16 @@ impl Front {
     /// Keeps the member's findings and metrics up to date with its store.
     pub(super) async fn report_health(&self) {
         let quota = self.limits.quota();
-        let gauge = |name, help| self.reporter.gauge(name, help, &[]).unwrap_or_default();
-        gauge("etcd_server_quota_backend_bytes", "The quota of the store").set(quota as f64);
-        let size_gauge =
-            gauge("etcd_mvcc_db_total_size_in_bytes", "The size that the quota counts");
         let mut interval = interval(INTERVAL);
         loop {
             interval.tick().await;
             if let Ok(store) = self.local().await {
-                size_gauge.set(store.size() as f64);
+                self.metrics.set_store(StoreFigures {
+                    bytes: store.size(),
+                    applied: store.end().0,
+                    revision: store.keys.revision,
+                    compacted: store.keys.compacted,
+                });
                 report(&store, quota, &self.reporter);
             }
         }

@@ -18,6 +18,7 @@ mod lease;
 mod login;
 mod proposal;
 pub mod response_memory;
+mod scrape;
 pub mod span_index;
 mod watch;
 pub mod watchers;
@@ -44,6 +45,7 @@ use self::response_memory::ResponseMemory;
 pub use self::watch::WatchStream;
 use self::workers::Workers;
 use crate::api::*;
+use crate::metrics::Metrics;
 use crate::options::Limits;
 use crate::store::{Caller, Command, Reply, Store, id_of};
 
@@ -67,6 +69,7 @@ pub struct Front {
     pub limits: Limits,
     pub response_memory: Arc<ResponseMemory>,
     pub workers: Workers,
+    pub metrics: Metrics,
     /// The size of the store at which this member, as the primary, refuses writes whatever the quota is.
     memory_limit: u64,
     config: ClusterConfig,
@@ -104,6 +107,7 @@ impl Front {
         member: &synod::Member,
         config: &ClusterConfig,
         limits: Limits,
+        metrics: Metrics,
     ) -> Result<Self, crate::Error> {
         let client = member.client()?;
         client.gather();
@@ -111,6 +115,7 @@ impl Front {
             limits,
             response_memory: Arc::new(ResponseMemory::new(limits.unread_responses())),
             workers: Workers::default(),
+            metrics,
             memory_limit: config.store_limit_of(member.name())?,
             config: config.clone(),
             name: member.name().into(),
@@ -148,6 +153,7 @@ impl Front {
             self.probe_quorum(),
             self.report_health(),
             self.renew_tokens(),
+            self.sample_round_trips(),
         );
     }
 
@@ -172,7 +178,10 @@ impl Front {
     /// Announces the write of a call with this timeout. Fails if the member is so overloaded that the call should not
     /// even read it.
     pub fn expect_write(&self, timeout: Option<Duration>) -> Result<Ticket> {
-        self.admission.expect(deadline::part_for_admission(timeout)).ok_or_else(|| self.refusal())
+        self.admission.expect(deadline::part_for_admission(timeout)).ok_or_else(|| {
+            self.metrics.failed_proposals.add(1);
+            self.refusal()
+        })
     }
 
     pub fn has_waiting_writes(&self) -> bool {
@@ -193,11 +202,15 @@ impl Front {
         }
         let bytes = (length + caller.encoded_len()).max(MIN_COMMAND_BYTES);
         let admission = if command.txn.is_some() { &self.admission } else { &self.upkeep };
+        let mut pending = self.metrics.begin_proposal();
         let admitted = admission.admit(bytes, deadline::time_for_admission()).await;
         let permit = admitted.ok_or_else(|| self.refusal())?;
         let proposal = Proposal::submit(&self.client, &command, deadline::time_for_cluster())?;
         let proposed = proposal.holding(permit).reply().await;
-        if proposed.as_ref().is_err_and(|why| *why == NO_SPACE) && self.has_no_alarm().await {
+        let is_full = proposed.as_ref().is_err_and(|why| *why == NO_SPACE);
+        pending.is_answered = proposed.is_ok() || is_full;
+        drop(pending);
+        if is_full && self.has_no_alarm().await {
             // The primary has refused the command for its own memory, so the store has not seen it. Clients expect the
             // alarm with this error all the same.
             let alarm =

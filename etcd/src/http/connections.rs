@@ -13,6 +13,7 @@ pub struct Slots {
     pub count: u32,
     free: Arc<Semaphore>,
     unproven: Mutex<Unproven>,
+    takes_proofs: bool,
 }
 
 #[derive(Default)]
@@ -24,8 +25,17 @@ struct Unproven {
 
 impl Slots {
     pub fn new(count: u32) -> Arc<Self> {
+        Slots::with(count, true)
+    }
+
+    /// Returns slots whose connections all stay unproven. Where anybody may make requests, they prove nothing.
+    pub fn without_proofs(count: u32) -> Arc<Self> {
+        Slots::with(count, false)
+    }
+
+    fn with(count: u32, takes_proofs: bool) -> Arc<Self> {
         let free = Arc::new(Semaphore::new(count as usize));
-        Arc::new(Slots { count, free, unproven: Mutex::default() })
+        Arc::new(Slots { count, free, unproven: Mutex::default(), takes_proofs })
     }
 
     fn unproven(&self) -> MutexGuard<'_, Unproven> {
@@ -69,7 +79,9 @@ pub struct Slot {
 impl Slot {
     /// Protects the connection from eviction.
     pub fn mark_proven(&self) {
-        self.slots.unproven().by_age.remove(&self.number);
+        if self.slots.takes_proofs {
+            self.slots.unproven().by_age.remove(&self.number);
+        }
     }
 
     /// Waits until a new connection needs this slot.

@@ -54,7 +54,7 @@ pub async fn serve(
     connection: &Arc<Connection>,
     slot: &Slot,
 ) {
-    let handshake = builder(server.front.limits.max_concurrent_streams).handshake(socket);
+    let handshake = builder(server.max_calls as u32).handshake(socket);
     let Some(Ok(mut streams)) = server.before_first_request(handshake).await else { return };
     let mut silence = pin!(ping_until_silent(streams.ping_pong().expect("it is taken only here")));
     let mut stopping = pin!(server.stopping());

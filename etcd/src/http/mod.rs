@@ -8,6 +8,7 @@ mod connections;
 pub mod delivery;
 mod http1;
 mod http2;
+mod pages;
 pub mod probes;
 mod requests;
 mod responses;
@@ -17,22 +18,25 @@ pub mod timeout;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{self, sleep};
 
 use self::authority::Lenient;
 use self::connections::{Slot, Slots};
 use self::delivery::{MeteredSocket, Recipient};
-pub use self::routes::grpc_paths;
+pub use self::routes::{Route, routes_in_grpc};
 use crate::front::Front;
+use crate::socket::{Listening, Stream};
 use crate::store::auth::MAX_NAME;
 use crate::tls::{self, Acceptor};
 
 const MAX_CONNECTIONS: u64 = 8192;
+/// The connections at `--listen-metrics-urls`. They count as the member's own files.
+const MAX_MONITORS: u32 = 64;
+/// The requests that each of them may have under way.
+const MAX_CALLS_OF_MONITOR: u32 = 4;
 /// The number of file descriptors that connections must leave for the member's own files.
 const RESERVED_FILES: u64 = 512;
 /// The time that a client has for its handshake, and for sending the rest of a request that it has begun.
@@ -46,14 +50,28 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The longest time that [`Server::stop`] takes.
 pub const STOP_TIME: Duration = DRAIN_TIMEOUT.saturating_add(CLOSE_TIMEOUT);
 
+/// Whom a server serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    Clients {
+        /// Whether the common name of a client's certificate identifies a user.
+        has_certified_users: bool,
+    },
+    /// They get only pages. Their server has limits of its own: a probe must pass while clients have all connections, and
+    /// a port without TLS must not take connections from clients.
+    Monitors,
+}
+
 pub struct Server {
     front: Arc<Front>,
-    /// Whether the common name of a client's certificate identifies a user.
-    has_certified_users: bool,
+    pub audience: Audience,
     slots: Arc<Slots>,
+    max_calls: usize,
     calls: CallLimits,
     /// Has a permit for each byte that requests may still take.
     request_memory: Arc<Semaphore>,
+    /// Has a permit for each further page of metrics.
+    scrapes: Arc<Semaphore>,
     is_stopping: watch::Sender<bool>,
     failed_handshakes: Throttle,
     lack_of_slots: Throttle,
@@ -106,6 +124,7 @@ pub struct CallPermit {
 struct Connection {
     /// They are three quarters of the member's, so that one connection cannot keep out all others.
     calls: CallLimits,
+    scrapes: Arc<Semaphore>,
     recipient: Arc<Recipient>,
     /// The user that the client's certificate names, or an empty string.
     certified_user: String,
@@ -129,24 +148,21 @@ fn raise_file_limit() -> u32 {
     files.saturating_sub(RESERVED_FILES).clamp(16, MAX_CONNECTIONS) as u32
 }
 
-fn configure(socket: &TcpStream) {
-    let _ = socket.set_nodelay(true);
-    // HTTP/1 has no pings, so a quiet watch of a host that is gone would stay for ever.
-    let _ = set_socket_keepalive(socket, true);
-    let _ = set_tcp_keepidle(socket, READ_TIMEOUT);
-    // Otherwise the kernel takes megabytes at a time, and a slow client seems to read nothing in between.
-    #[cfg(target_os = "linux")]
-    let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(128 << 10);
-}
-
 impl Server {
-    pub fn new(front: Arc<Front>, has_certified_users: bool) -> Self {
-        let max_calls = front.limits.max_concurrent_streams;
+    pub fn new(front: Arc<Front>, audience: Audience) -> Self {
+        let (slots, max_calls) = match audience {
+            Audience::Clients { .. } => {
+                (Slots::new(raise_file_limit()), front.limits.max_concurrent_streams)
+            }
+            Audience::Monitors => (Slots::without_proofs(MAX_MONITORS), MAX_CALLS_OF_MONITOR),
+        };
         Server {
             front,
-            has_certified_users,
-            slots: Slots::new(raise_file_limit()),
+            audience,
+            slots,
+            max_calls: max_calls as usize,
             calls: CallLimits::new(max_calls as usize),
+            scrapes: Arc::new(Semaphore::new(pages::MAX_SCRAPES)),
             request_memory: Arc::new(Semaphore::new(REQUEST_MEMORY)),
             is_stopping: watch::Sender::new(false),
             failed_handshakes: Throttle::default(),
@@ -154,18 +170,16 @@ impl Server {
         }
     }
 
-    fn max_calls(&self) -> usize {
-        self.front.limits.max_concurrent_streams as usize
-    }
-
     /// Takes no more connections, tells clients to go elsewhere, ends the calls that may last, and lets the others
     /// finish. The member must still run: a candidate that is not withdrawn gets the lock later, unknown to its client.
     pub async fn stop(&self) {
         self.is_stopping.send_replace(true);
         let drain = async {
-            self.front.wait_for_candidates().await;
+            if self.audience != Audience::Monitors {
+                self.front.wait_for_candidates().await;
+            }
             // This polls, because waiting for all permits would take them from the calls that are still arriving.
-            while self.calls.brief.available_permits() < self.max_calls() {
+            while self.calls.brief.available_permits() < self.max_calls {
                 sleep(Duration::from_millis(5)).await;
             }
         };
@@ -191,26 +205,21 @@ impl Server {
     }
 
     /// Serves the connections of one socket, until the server stops.
-    pub async fn listen(self: Arc<Self>, listener: TcpListener, tls: Option<Arc<Acceptor>>) {
-        if let (Some(tls), Ok(address)) = (&tls, listener.local_addr()) {
-            for warning in tls.warnings() {
-                tracing::warn!("https://{address}: {warning}");
-            }
-        }
+    pub async fn listen(self: Arc<Self>, listener: Listening, tls: Option<Arc<Acceptor>>) {
         tokio::select! {
             () = self.stopping() => {}
             () = self.accept(listener, tls) => {}
         }
     }
 
-    async fn accept(self: &Arc<Self>, listener: TcpListener, tls: Option<Arc<Acceptor>>) {
+    async fn accept(self: &Arc<Self>, listener: Listening, tls: Option<Arc<Acceptor>>) {
         loop {
-            let Ok((socket, _)) = listener.accept().await else {
+            let Ok(socket) = listener.accept().await else {
                 // The process may be out of files, and trying again at once would spin.
                 sleep(Duration::from_millis(50)).await;
                 continue;
             };
-            if self.slots.is_full() {
+            if self.slots.is_full() && self.audience != Audience::Monitors {
                 self.lack_of_slots.warn(format_args!(
                     "all {} connections are taken: a new one replaces the oldest that has shown neither a certificate \
                      nor a request, or is closed",
@@ -231,13 +240,12 @@ impl Server {
 
     async fn handshake_and_serve(
         self: Arc<Self>,
-        socket: TcpStream,
+        socket: Stream,
         tls: Option<Arc<Acceptor>>,
         slot: &Slot,
     ) {
-        configure(&socket);
         let Some(tls) = tls else { return self.serve(socket, String::new(), slot).await };
-        let Ok(peer) = socket.peer_addr() else { return };
+        let peer = socket.to_string();
         let handshake = async {
             // Each handshake reads the certificates' files again. A peer that sends nothing must not cause that.
             socket.readable().await?;
@@ -248,7 +256,7 @@ impl Server {
                 let mut user = String::new();
                 if let Some([certificate, ..]) = socket.get_ref().1.peer_certificates() {
                     slot.mark_proven();
-                    if self.has_certified_users {
+                    if self.audience == (Audience::Clients { has_certified_users: true }) {
                         let name = tls::common_name(certificate);
                         user = name.filter(|name| name.len() <= MAX_NAME).unwrap_or_default();
                     }
@@ -282,7 +290,8 @@ impl Server {
         let (input, output) = tokio::io::split(socket);
         let Some(Ok(input)) = self.before_first_request(Lenient::new(input)).await else { return };
         let connection = Arc::new(Connection {
-            calls: CallLimits::new(self.max_calls() - self.max_calls() / 4),
+            calls: CallLimits::new(self.max_calls - self.max_calls / 4),
+            scrapes: Arc::new(Semaphore::new(pages::MAX_SCRAPES_OF_CONNECTION)),
             recipient: Arc::default(),
             certified_user,
             refused_at: Mutex::default(),

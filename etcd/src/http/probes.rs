@@ -23,22 +23,78 @@ messages! {
     HealthCheckResponse { status: i32 = 1, int32; }
 }
 
+/// The checks of `/readyz`. etcd 3.6 also has `non_learner` among them, but a learner of synod-etcd serves all calls.
+const READY: [&str; 3] = ["data_corruption", "serializable_read", "linearizable_read"];
+const LIVE: [&str; 1] = ["serializable_read"];
+
 /// Answers a probe over HTTP. Returns `None` for any other path.
 pub(super) async fn page(front: &Front, path: &str, query: &str) -> Option<Response<Outgoing>> {
-    let has = |wanted| query.split('&').any(|pair| pair == wanted);
-    let reason = match path {
-        "/health" => front.health(has("serializable=true"), !has("exclude=NOSPACE")).await,
-        "/readyz" => front.health(has("exclude=linearizable_read"), false).await,
-        "/readyz/linearizable_read" => front.health(false, false).await,
-        "/readyz/serializable_read" => front.health(true, false).await,
-        "/readyz/data_corruption" => {
-            front.health(true, false).await.filter(|reason| *reason == "ALARM CORRUPT")
-        }
-        "/livez" | "/livez/serializable_read" => None,
+    let has = |wanted: &str| query.split('&').any(|pair| pair == wanted);
+    if path == "/health" {
+        let reason = front.health(has("serializable=true"), !has("exclude=NOSPACE")).await;
+        let metrics = &front.metrics;
+        let probes =
+            if reason.is_none() { &metrics.healthy_probes } else { &metrics.failed_probes };
+        probes.add(1);
+        return Some(in_json(reason));
+    }
+    let (probe, part) = path.strip_prefix('/')?.split_once('/').unzip();
+    let probe = probe.unwrap_or(&path[1..]);
+    let mut checks = match probe {
+        "readyz" if part == Some("non_learner") => vec!["non_learner"],
+        "readyz" => READY.to_vec(),
+        "livez" => LIVE.to_vec(),
         _ => return None,
     };
+    match part {
+        Some(part) => checks = vec![*checks.iter().find(|check| **check == part)?],
+        None => checks.retain(|check| !has(&format!("exclude={check}"))),
+    }
+    // The checks of reads wait for the same things, so they must not wait one after the other.
+    let needs = |check| probe == "readyz" && checks.contains(&check);
+    let (stale, current) = tokio::join!(
+        async {
+            if needs("data_corruption") || needs("serializable_read") {
+                front.health(true, false).await
+            } else {
+                None
+            }
+        },
+        async { if needs("linearizable_read") { front.health(false, false).await } else { None } },
+    );
+    let failure = |check| match check {
+        "data_corruption" => stale.filter(|reason| *reason == "ALARM CORRUPT"),
+        "linearizable_read" => current,
+        "non_learner" => front.is_learner().then_some("MEMBER IS A LEARNER"),
+        _ => stale,
+    };
+    let results: Vec<_> = checks.iter().map(|check| (*check, failure(check))).collect();
+    if query.split('&').any(|pair| pair.split('=').next() == Some("verbose")) {
+        Some(in_lines(&results))
+    } else {
+        Some(in_json(results.iter().find_map(|(_, failure)| *failure)))
+    }
+}
+
+fn in_json(reason: Option<&str>) -> Response<Outgoing> {
     let health = json!({"health": reason.is_none().to_string(), "reason": reason.unwrap_or("")});
-    Some(Outgoing::json(if reason.is_none() { 200 } else { 503 }, &health))
+    Outgoing::json(if reason.is_none() { 200 } else { 503 }, &health)
+}
+
+/// Returns the result of each check, in etcd's form.
+fn in_lines(results: &[(&str, Option<&str>)]) -> Response<Outgoing> {
+    let mut text = String::new();
+    for (check, failure) in results {
+        match failure {
+            None => text.push_str(&format!("[+]{check} ok\n")),
+            Some(reason) => text.push_str(&format!("[-]{check} failed: {reason}\n")),
+        }
+    }
+    let has_passed = results.iter().all(|(_, failure)| failure.is_none());
+    if has_passed {
+        text.push_str("ok\n");
+    }
+    Outgoing::text(if has_passed { 200 } else { 503 }, "text/plain; charset=utf-8", text.into())
 }
 
 /// Returns the status for gRPC. As at etcd, only the server as a whole has one. It needs no quorum: a probe that

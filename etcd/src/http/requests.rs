@@ -17,6 +17,7 @@ use super::READ_TIMEOUT;
 use crate::api::framing::Decoder;
 use crate::api::*;
 use crate::front::admission::Ticket;
+use crate::metrics::calls::RECEIVED_BYTES;
 
 /// So many bytes of each call do not count, so that large requests cannot keep out small ones.
 const UNCOUNTED_BYTES: usize = 16 << 10;
@@ -117,7 +118,10 @@ impl Requests {
     async fn read(&mut self) -> Result<()> {
         let Some(body) = &mut self.body else { return Ok(()) };
         match body.next().await.map_err(|why| Status::new(UNAVAILABLE, why))? {
-            Some(bytes) => self.decoder.buffer.extend_from_slice(&bytes),
+            Some(bytes) => {
+                RECEIVED_BYTES.add(bytes.len() as u64);
+                self.decoder.buffer.extend_from_slice(&bytes);
+            }
             None => self.body = None,
         }
         Ok(())

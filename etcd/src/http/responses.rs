@@ -9,6 +9,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{HeaderMap, Response, StatusCode};
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -23,6 +24,7 @@ use crate::api::status::*;
 use crate::front::Front;
 use crate::front::response_memory::Reservation;
 use crate::front::workers::Lane;
+use crate::metrics::calls::SENT_BYTES;
 
 /// The end into which a call sends its responses.
 pub struct Responses {
@@ -129,7 +131,10 @@ impl Outgoing {
                 Err(why) if messages.is_empty() => return Outgoing::error(format, &why),
                 ended => (None, End::Known(ended)),
             },
-            Some(first) = messages.recv() => (Some(first), End::Awaited(tokio::spawn(call))),
+            Some(first) = messages.recv() => {
+                SENT_BYTES.add(first.len() as u64);
+                (Some(first), End::Awaited(tokio::spawn(call)))
+            }
         };
         let call = Some(RunningCall { messages, end });
         Outgoing { format, first, call, permit: Some(permit) }.with_head(200)
@@ -138,6 +143,13 @@ impl Outgoing {
     pub fn json(status: u16, value: &serde_json::Value) -> Response<Outgoing> {
         let first = Some(value.to_string().into());
         Outgoing { format: Format::Json, first, call: None, permit: None }.with_head(status)
+    }
+
+    pub fn text(status: u16, content_type: &'static str, text: Bytes) -> Response<Outgoing> {
+        let body = Outgoing { format: Format::Json, first: Some(text), call: None, permit: None };
+        let mut response = body.with_head(status);
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+        response
     }
 
     /// Returns the response of a call that has failed before its first message.
@@ -171,6 +183,7 @@ impl Outgoing {
     fn poll_call(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>>> {
         let Some(call) = &mut self.call else { return Poll::Ready(Ok(None)) };
         if let Some(bytes) = ready!(call.messages.poll_recv(context)) {
+            SENT_BYTES.add(bytes.len() as u64);
             return Poll::Ready(Ok(Some(bytes)));
         }
         let ended = match &mut call.end {

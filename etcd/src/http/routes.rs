@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::{Method, Request, Response};
-use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::calls::{Io, serve};
 use super::requests::{RequestBody, Requests};
 use super::responses::{Outgoing, Responses};
-use super::{Connection, Server, probes, timeout};
+use super::{Audience, Connection, Server, pages, timeout};
 use crate::api::framing::{Decoder, Format};
 use crate::api::*;
-use crate::front::{Front, deadline};
+use crate::front::deadline;
+use crate::metrics::calls::CountedCall;
 use crate::store::Caller;
 
 /// As at etcd, a message may exceed `--max-request-bytes` by this much before it is refused unread.
@@ -68,9 +68,9 @@ routes! {
     Health "grpc.health.v1.Health" { Check, Watch, }
 }
 
-/// Returns the path of each call in gRPC.
-pub fn grpc_paths() -> impl Iterator<Item = &'static str> {
-    ROUTES.iter().map(|(_, path, _)| *path)
+/// Returns each call with its path in gRPC.
+pub fn routes_in_grpc() -> impl Iterator<Item = (Route, &'static str)> {
+    ROUTES.iter().map(|(route, path, _)| (*route, *path))
 }
 
 impl Route {
@@ -95,6 +95,16 @@ impl Route {
                 | Route::Election(Election::Observe)
                 | Route::Maintenance(Maintenance::Snapshot)
         )
+    }
+
+    /// Returns the kind of the call, as the metrics of gRPC name it.
+    pub fn grpc_type(self) -> &'static str {
+        match self {
+            Route::Watch(_) | Route::Lease(Lease::LeaseKeepAlive) => "bidi_stream",
+            Route::Kv(Kv::RangeStream) | Route::Health(Health::Watch) => "server_stream",
+            _ if self.is_stream() => "server_stream",
+            _ => "unary",
+        }
     }
 
     /// Returns true if the call may wait for any length of time.
@@ -156,15 +166,24 @@ pub async fn answer(
         return Outgoing::error(format, &why);
     }
     if head.method != Method::POST {
-        return page(&front, head.uri.path(), head.uri.query().unwrap_or("")).await;
+        let (path, query) = (head.uri.path(), head.uri.query().unwrap_or(""));
+        let page = pages::answer(&server, &connection, path, query).await;
+        return page.unwrap_or_else(|| {
+            Outgoing::error(Format::Json, &unknown_page(path, server.audience))
+        });
+    }
+    if server.audience == Audience::Monitors {
+        let why = "synod-etcd: this address has only metrics and probes: call one of --listen-client-urls";
+        return Outgoing::error(format, &Status::new(UNIMPLEMENTED, why));
     }
     let route = match route {
         Ok(route) => route,
         Err(why) => return Outgoing::error(format, &why),
     };
+    let counted = CountedCall::start(route, arrived_at);
     let timeout = match timeout::parse(header("grpc-timeout"), format) {
         Ok(timeout) => timeout.map(|timeout| timeout.saturating_sub(arrived_at.elapsed())),
-        Err(why) => return Outgoing::error(format, &why),
+        Err(why) => return refuse(counted, format, &why),
     };
     // A transaction may turn out to be a read, and the other writes are small.
     let ticket =
@@ -172,61 +191,68 @@ pub async fn answer(
             Ok(ticket) => ticket,
             Err(why) => {
                 *connection.refused_at() = Some(Instant::now());
-                return Outgoing::error(format, &why);
+                return refuse(counted, format, &why);
             }
         };
     let Some(permit) = server.admit(&connection, route.may_last()) else {
-        return Outgoing::error(format, &TOO_MANY_REQUESTS);
+        return refuse(counted, format, &TOO_MANY_REQUESTS);
     };
     let needs_leader =
         header("hasleader") == b"true" || header("grpc-metadata-hasleader") == b"true";
     let token = if header("token").is_empty() { header("authorization") } else { header("token") };
     let caller = front.caller(token, &connection.certified_user);
+    let mut decoder = Decoder::new(format, front.limits.max_request_bytes as usize + GRPC_OVERHEAD);
+    decoder.is_gzip = header("grpc-encoding") == b"gzip";
     // Thousands of calls may wait, and their headers are not needed any more.
     drop(head);
     let call = Call { route, caller, timeout, needs_leader };
-    let decoder = Decoder::new(format, front.limits.max_request_bytes as usize + GRPC_OVERHEAD);
     let requests = Requests::new(body, decoder, Arc::clone(&server.request_memory), ticket);
     let recipient = Arc::clone(&connection.recipient);
-    let run = |responses| supervise(server, call, requests, responses);
+    let run = |responses| supervise(server, call, counted, requests, responses);
     Outgoing::start(format, &front, recipient, permit, run).await
+}
+
+fn refuse(counted: CountedCall, format: Format, why: &Status) -> Response<Outgoing> {
+    counted.end(why.code);
+    Outgoing::error(format, why)
 }
 
 /// Runs a call, and ends it early at its deadline, at a stop, or at the loss of the quorum.
 async fn supervise(
     server: Arc<Server>,
     call: Call,
+    counted: CountedCall,
     requests: Requests,
     responses: Responses,
 ) -> Result<()> {
     let Call { route, caller, timeout, needs_leader } = call;
-    require(!route.may_last() || !*server.is_stopping.borrow(), STOPPED)?;
     let mut has_quorum = server.front.has_quorum.subscribe();
-    require(!needs_leader || *has_quorum.borrow(), NO_LEADER)?;
+    let may_start = require(!route.may_last() || !*server.is_stopping.borrow(), STOPPED)
+        .and(require(!needs_leader || *has_quorum.borrow(), NO_LEADER));
+    if let Err(why) = may_start {
+        counted.end(why.code);
+        return Err(why);
+    }
     // Clients take "no leader" to mean that a write has had no effect, so it must not end a write that is under way.
     let ends_without_quorum = needs_leader && route.is_stream();
     // A `Lock` or `Campaign` must finish its writes even without its client, so that it can withdraw them.
     let write_timeout = if route.may_last() { None } else { timeout };
     let call = serve(&server.front, route, caller, Io { requests, out: responses });
-    tokio::select! {
+    let ended = tokio::select! {
         _ = has_quorum.wait_for(|has_quorum| !has_quorum), if ends_without_quorum => Err(NO_LEADER),
         () = server.stopping(), if route.may_last() => Err(STOPPED),
         () = sleep(timeout.unwrap_or_default()), if timeout.is_some() => Err(DEADLINE_EXCEEDED),
         ended = deadline::with_timeout(write_timeout, call) => ended,
-    }
+    };
+    counted.end(ended.as_ref().err().map_or(status::OK, |why| why.code));
+    ended
 }
 
-/// Answers a request that is no POST.
-async fn page(front: &Front, path: &str, query: &str) -> Response<Outgoing> {
-    if path == "/version" {
-        let version = front.limits.advertise_version;
-        let cluster = version.of_cluster().to_string();
-        Outgoing::json(200, &json!({"etcdserver": version.to_string(), "etcdcluster": cluster}))
-    } else if let Some(health) = probes::page(front, path, query).await {
-        health
-    } else if Route::find(path, false).is_ok() {
-        Outgoing::error(Format::Json, &Status::new(UNIMPLEMENTED, "Method Not Allowed"))
+/// Returns the error for a request that is no call and asks for no page.
+fn unknown_page(path: &str, audience: Audience) -> Status {
+    if audience != Audience::Monitors && Route::find(path, false).is_ok() {
+        Status::new(UNIMPLEMENTED, "Method Not Allowed")
     } else {
-        Outgoing::error(Format::Json, &Status::new(NOT_FOUND, "Not Found"))
+        Status::new(NOT_FOUND, "Not Found")
     }
 }

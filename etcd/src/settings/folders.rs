@@ -89,6 +89,19 @@ pub fn check_alone(
     Ok(own.or(default.transpose()?.flatten()))
 }
 
+/// Refuses to found a store in the folder that a configuration file names, if the folder that it overrules has one.
+pub fn check_overruled(overruled: &Path, named: &Path, option: &str) -> Result<(), String> {
+    if config_of_one(overruled).exists() && !config_of_one(named).exists() {
+        return Err(format!(
+            "{} has a store, but with {option}, a new one would be founded in {}. Name the folder as data-dir in \
+             that file, or leave {option} out",
+            overruled.display(),
+            named.display()
+        ));
+    }
+    Ok(())
+}
+
 /// Checks the folders of a member under `node`, and returns a warning if there is one.
 pub fn check_node(member: &MemberConfig, named: &[&Named]) -> Result<Option<String>, String> {
     for folder in named {

@@ -14,14 +14,36 @@ pub type Variables = BTreeMap<String, OsString>;
 pub struct Given {
     pub group: &'static Group,
     pub entry: &'static Entry,
-    pub is_flag: bool,
+    pub origin: Origin,
     pub value: OsString,
 }
 
+#[derive(Debug, PartialEq, Eq)]
+pub enum Origin {
+    Flag,
+    Variable,
+    /// etcd's configuration file, with the key there.
+    File(String),
+}
+
+impl Origin {
+    pub fn in_file(key: &str) -> String {
+        format!("{key} in the configuration file")
+    }
+}
+
 impl Given {
-    /// Returns the name of the flag or of the variable. Messages never show a value, which may be a password.
+    pub fn is_flag(&self) -> bool {
+        self.origin == Origin::Flag
+    }
+
+    /// Returns the name of the flag, the variable or the key. Messages never show a value, which may be a password.
     pub fn label(&self) -> String {
-        if self.is_flag { format!("--{}", self.entry.name) } else { self.entry.variable() }
+        match &self.origin {
+            Origin::Flag => format!("--{}", self.entry.name),
+            Origin::Variable => self.entry.variable(),
+            Origin::File(key) => Origin::in_file(key),
+        }
     }
 
     /// Returns the name of the option in etcd 3.6, where many have lost a prefix.
@@ -59,7 +81,7 @@ pub fn flags(arguments: Vec<OsString>) -> Result<(Vec<Given>, Vec<OsString>), St
         if entry.name == "metrics" && value != "basic" && value != "extensive" {
             others.extend(["--metrics".into(), value]);
         } else {
-            flags.push(Given { group, entry, is_flag: true, value });
+            flags.push(Given { group, entry, origin: Origin::Flag, value });
         }
     }
     Ok((flags, others))
@@ -79,7 +101,7 @@ fn flag(argument: &OsStr) -> Option<(&'static Group, &'static Entry, Option<&OsS
 pub fn variables(all: &Variables) -> impl Iterator<Item = Given> {
     table::entries().filter_map(|(group, entry)| {
         let value = all.get(&entry.variable())?.clone();
-        Some(Given { group, entry, is_flag: false, value })
+        Some(Given { group, entry, origin: Origin::Variable, value })
     })
 }
 
@@ -93,16 +115,21 @@ pub fn unknown_variables(all: &Variables) -> Vec<String> {
         if !meant.starts_with("ETCD_") || known.contains(name) || is_of_service(name, value) {
             continue;
         }
-        let distance = |known: &&String| strsim::osa_distance(meant, known);
-        let nearest = known.iter().min_by_key(distance);
         let shown = name.escape_debug();
-        // Short names are all close to each other.
-        warnings.push(match nearest.filter(|known| distance(known) <= meant.len() / 8) {
+        warnings.push(match nearest(meant, known.iter().map(String::as_str)) {
             Some(known) => format!("the variable {shown} has no effect; did you mean {known}?"),
             None => format!("the variable {shown} has no effect: there is no such option"),
         });
     }
     warnings
+}
+
+/// Returns the known name that was probably meant.
+pub fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    let (distance, nearest) =
+        known.map(|known| (strsim::osa_distance(name, known), known)).min()?;
+    // Short names are all close to each other.
+    (distance <= name.len() / 8).then_some(nearest)
 }
 
 /// Returns true for the variables that Kubernetes sets for a service with a name such as `etcd` or `etcd-client`.

@@ -1,7 +1,9 @@
-//! Reads the flags and variables of a member, so that each of etcd's options is obeyed, refused or warned of.
+//! Reads the settings of a member, so that each of etcd's options is obeyed, refused or warned of.
 //!
-//! `given` finds the options, [`table`] has the rule for each, and `folders` looks for data that would not be served.
+//! `given` finds the options among flags and variables, and [`file`](mod@file) in etcd's configuration file. [`table`] has
+//! the rule for each, and `folders` looks for data that would not be served.
 
+pub mod file;
 mod folders;
 mod given;
 pub mod go;
@@ -25,6 +27,12 @@ const SEVERAL_MEMBERS: &str = "without a command, synod-etcd runs a cluster of o
                                its own. Create a cluster with `synod-etcd init NAME --host HOST ...`, and run each \
                                member with `synod-etcd node`. For a single store, leave the option out";
 
+/// The folder of a cluster of one.
+pub const DEFAULT_DATA_DIR: &str = "default.synod";
+
+/// The options without which more clients are admitted.
+const GUARDS: [&str; 3] = ["trusted-ca-file", "client-crl-file", "client-cert-allowed-hostname"];
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     /// The cluster of one.
@@ -41,6 +49,7 @@ pub struct Settings {
     /// The arguments for synod's own command line: those that are not etcd's, and translations such as `--log`.
     pub others: Vec<OsString>,
     warnings: Vec<String>,
+    has_extensive_metrics: bool,
     data_dir: Option<Named>,
     wal_dir: Option<Named>,
     name: Option<Given>,
@@ -68,6 +77,7 @@ impl Settings {
             for_clients: Vec::new(),
             others,
             warnings: given::unknown_variables(&variables),
+            has_extensive_metrics: false,
             data_dir: None,
             wal_dir: None,
             name: None,
@@ -83,12 +93,53 @@ impl Settings {
                 None => options.push(variable),
             }
         }
+        options.retain(|option| !option.value.is_empty());
+        if let Some(place) = options.iter().rposition(|it| it.group.rule == Rule::ConfigFile) {
+            let file = options.remove(place);
+            options = settings.read_file(&file, &options)?;
+        }
         let mut refusals = Vec::new();
-        for option in options.into_iter().filter(|option| !option.value.is_empty()) {
+        for option in options {
             refusals.extend(settings.apply(option, &variables).err());
         }
         refusals.extend(settings.check_members().err());
         if refusals.is_empty() { Ok(settings) } else { Err(refusals.join("\n").into()) }
+    }
+
+    /// Returns the options in etcd's configuration file. As at etcd, flags and variables then do not count, so a member
+    /// gets the folder and the peers that etcd had.
+    fn read_file(&mut self, file: &Given, others: &[Given]) -> Result<Vec<Given>, String> {
+        let path = Path::new(&file.value);
+        let mut contents = file::read(path)
+            .map_err(|why| format!("{} {}: {why}", file.label(), path.display()))?;
+        contents.options.retain(|option| !option.value.is_empty());
+        self.warnings.extend(contents.warnings);
+        let in_file = |name| contents.options.iter().find(|own| own.name() == name);
+        // Version 0.1.3 ignored the file, so a member may have relied on the options that it now overrules.
+        if let Some(guard) =
+            others.iter().find(|it| GUARDS.contains(&it.name()) && in_file(it.name()).is_none())
+        {
+            return Err(format!(
+                "{} would keep out no client, because {} overrules it. Put it into that file",
+                guard.label(),
+                file.label()
+            ));
+        }
+        if self.mode == Mode::Alone {
+            let data_dir = others.iter().rfind(|it| it.group.rule == Rule::DataDir);
+            let [overruled, named] = [data_dir, in_file("data-dir")]
+                .map(|option| option.map_or(DEFAULT_DATA_DIR.as_ref(), |it| Path::new(&it.value)));
+            folders::check_overruled(overruled, named, &file.label())?;
+        }
+        for other in others {
+            if in_file(other.name()).is_none_or(|own| own.value != other.value) {
+                self.warn(
+                    other,
+                    &format!("with {}, etcd's options are read only from that file", file.label()),
+                );
+            }
+        }
+        Ok(contents.options)
     }
 
     fn warn(&mut self, option: &Given, reason: &str) {
@@ -103,6 +154,10 @@ impl Settings {
             Rule::Obey => self.for_clients.push(flag(option.name(), &option.value)),
             Rule::LogLevel => self.set_log_level(&option, &value, variables),
             Rule::LogFormat => self.set_log_format(&option, &value),
+            Rule::Metrics if value == "basic" || value == "extensive" => {
+                self.has_extensive_metrics = value == "extensive";
+            }
+            Rule::Metrics | Rule::ConfigFile => self.warn(&option, reason),
             Rule::DataDir => {
                 match self.mode {
                     Mode::Alone => self.pass_on("data-dir", &option.value),
@@ -148,11 +203,11 @@ impl Settings {
         let is_above_error = is_among(&["dpanic", "panic", "fatal"]);
         if self.has_other("--log") {
             self.warn(option, "--log overrules it");
-        } else if !option.is_flag && variables.contains_key("SYNOD_LOG") {
+        } else if !option.is_flag() && variables.contains_key("SYNOD_LOG") {
             self.warn(option, "SYNOD_LOG overrules it");
         } else if is_above_error {
             self.pass_on("log", "error");
-        } else if is_level || option.is_flag {
+        } else if is_level || option.is_flag() {
             self.pass_on("log", level);
         } else {
             self.warn(option, "take error, warn, info or debug");
@@ -162,7 +217,7 @@ impl Settings {
     fn set_log_format(&mut self, option: &Given, format: &str) {
         if format == "console" {
             self.pass_on("log-format", "text");
-        } else if format == "json" || format == "text" || option.is_flag {
+        } else if format == "json" || format == "text" || option.is_flag() {
             self.pass_on("log-format", format);
         } else {
             self.warn(option, "take json or console");
@@ -184,7 +239,9 @@ impl Settings {
             .no_binary_name(true)
             // The variables are among the flags by now. clap would take an empty one for a value.
             .mut_args(|argument| argument.env(None));
-        let options = Options::from_arg_matches(&command.try_get_matches_from(&self.for_clients)?)?;
+        let mut options =
+            Options::from_arg_matches(&command.try_get_matches_from(&self.for_clients)?)?;
+        options.limits.has_extensive_metrics = self.has_extensive_metrics;
         self.warnings.extend(options.warnings());
         Ok(options)
     }

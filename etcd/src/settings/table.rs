@@ -13,6 +13,10 @@ pub enum Rule {
     LogLevel,
     /// It is passed on as `--log-format`.
     LogFormat,
+    /// It says whether the metrics have the times of calls.
+    Metrics,
+    /// The file that it names takes the place of all other options.
+    ConfigFile,
     /// The cluster of one obeys it. For `node`, it depends on [what the folder has](super::folders).
     DataDir,
     /// A warning, unless the folder has the data of etcd.
@@ -91,6 +95,7 @@ pub const TABLE: &[Group] = &[
         entries: &[
             text("listen-client-urls"),
             text("advertise-client-urls"),
+            text("listen-metrics-urls"),
             text("cert-file"),
             text("key-file"),
             text("trusted-ca-file"),
@@ -117,6 +122,12 @@ pub const TABLE: &[Group] = &[
     },
     Group { rule: Rule::LogLevel, reason: "", entries: &[text("log-level")] },
     Group { rule: Rule::LogFormat, reason: "", entries: &[text("log-format")] },
+    Group { rule: Rule::Metrics, reason: "take basic or extensive", entries: &[text("metrics")] },
+    Group {
+        rule: Rule::ConfigFile,
+        reason: "a file cannot name another",
+        entries: &[text("config-file")],
+    },
     Group {
         rule: Rule::DataDir,
         reason: "`node` keeps its data where the cluster's file or --data says",
@@ -143,12 +154,6 @@ pub const TABLE: &[Group] = &[
             text("discovery-endpoints"),
             text("discovery-token"),
         ],
-    },
-    Group {
-        rule: Rule::Refuse,
-        reason: "synod-etcd does not read etcd's file, which may name members, data and certificates. Give its \
-                 settings as flags or as variables",
-        entries: &[text("config-file")],
     },
     Group {
         rule: Rule::Refuse,
@@ -319,11 +324,6 @@ pub const TABLE: &[Group] = &[
         reason: "only tokens from a login are valid. They are in the log, so they work at each member, also after a \
                  restart",
         entries: &[unless("auth-token", &["simple"])],
-    },
-    Group {
-        rule: Rule::Warn,
-        reason: "`--metrics ADDRESS` serves synod's metrics, and /health is at --listen-client-urls",
-        entries: &[text("metrics"), text("listen-metrics-urls")],
     },
     Group {
         rule: Rule::Warn,

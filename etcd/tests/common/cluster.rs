@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use synod_etcd::api::*;
 use synod_etcd::client::{Client, Stream};
-use synod_etcd::options::Url;
+use synod_etcd::url::Url;
 use tempfile::TempDir;
 
 pub const PROGRAM: &str = env!("CARGO_BIN_EXE_synod-etcd");

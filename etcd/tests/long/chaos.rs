@@ -13,7 +13,7 @@ use fastrand::Rng;
 use rustix::process::Signal;
 use synod_etcd::api::*;
 use synod_etcd::client::Client;
-use synod_etcd::options::Url;
+use synod_etcd::url::Url;
 use tokio::task::{LocalSet, spawn_blocking, spawn_local};
 use tokio::time::{interval, timeout};
 

@@ -119,7 +119,9 @@ async fn probes_are_answered_as_by_etcd() {
         ("readyz/serializable_read", 200),
         ("readyz/data_corruption", 200),
         ("livez/serializable_read", 200),
+        ("readyz/non_learner", 200),
         ("readyz/other", 404),
+        ("livez/linearizable_read", 404),
     ] {
         assert_eq!(http(&cluster.url(0), &format!("GET /{path}"), "").await.0, status, "{path}");
     }

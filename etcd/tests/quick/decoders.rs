@@ -1,9 +1,12 @@
 //! Feeds each decoder with valid input that is changed at random. `SYNOD_FUZZ` sets the number of inputs.
 
 use std::fmt::Debug;
+use std::io::Write;
 use std::time::Duration;
 
 use fastrand::Rng;
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use prost::Message as _;
 use synod::StateMachine;
 use synod_etcd::api::framing::{Decoder, Format};
@@ -38,6 +41,7 @@ pub fn spoil(mut bytes: Vec<u8>, random: &mut Rng) -> Vec<u8> {
 /// Gives the bytes to a decoder in random parts.
 fn decode<M: Message>(format: Format, mut bytes: &[u8], random: &mut Rng) -> Result<Vec<M>> {
     let (mut decoder, mut all) = (Decoder::new(format, 1 << 20), Vec::new());
+    decoder.is_gzip = true;
     while !bytes.is_empty() {
         decoder.buffer.extend_from_slice(bytes.split_off(..random.usize(1..=bytes.len())).unwrap());
         while let Some(message) = decoder.take()? {
@@ -47,10 +51,34 @@ fn decode<M: Message>(format: Format, mut bytes: &[u8], random: &mut Rng) -> Res
     Ok(all)
 }
 
+/// Returns a compressed message of gRPC.
+pub fn in_gzip(contents: &[u8]) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(contents).unwrap();
+    let message = encoder.finish().unwrap();
+    [&[1][..], &(message.len() as u32).to_be_bytes(), &message].concat()
+}
+
+#[test]
+fn a_compressed_message_counts_with_its_contents() {
+    let request = |bytes| in_gzip(&put("a", vec![0; bytes]).encode_to_vec());
+    let mut decoder = Decoder::new(Format::Grpc, 1 << 20);
+    decoder.buffer.extend_from_slice(&request(1_000_000));
+    assert_eq!(decoder.take::<PutRequest>().unwrap_err().code, UNIMPLEMENTED, "not announced");
+    decoder.is_gzip = true;
+    assert_eq!(decoder.take(), Ok(Some(put("a", vec![0; 1_000_000]))));
+    assert!(decoder.memory() >= 1_000_000);
+    decoder.buffer.extend_from_slice(&request(2 << 20));
+    assert_eq!(decoder.take::<PutRequest>().unwrap_err().code, EXHAUSTED);
+}
+
 /// Returns what the changed bytes have become.
 fn fuzz<M: Message + Debug + PartialEq + Clone>(message: M, random: &mut Rng) -> Vec<M> {
     let format = if random.bool() { Format::Grpc } else { Format::Json };
     let mut bytes = format.encode(&message);
+    if format == Format::Grpc && random.u8(..8) == 0 {
+        bytes = in_gzip(&message.encode_to_vec());
+    }
     assert_eq!(decode(format, &bytes.repeat(2), random), Ok(vec![message; 2]));
     bytes = spoil(bytes, random);
     if format == Format::Grpc && bytes.len() > 5 && random.bool() {

@@ -50,9 +50,6 @@ async fn a_store_that_fills_up_is_not_healthy_until_its_alarm_is_cleared() {
     reports(&cluster, "quota", "degraded", "80 % of its quota of 100000 bytes").await;
     assert_eq!(etcd.put(put("b", [0; 85_000])).await, Err(status::NO_SPACE));
     reports(&cluster, "nospace", "down", "the alarm NOSPACE refuses puts").await;
-    let served = metrics(&cluster).await;
-    let quota = "\netcd_server_quota_backend_bytes{cluster=\"c\",member=\"n1\"} 100000.0\n";
-    assert!(served.contains(quota), "{served}");
 
     let revision = revision(&etcd.delete(delete_all()).await.unwrap().header);
     etcd.compact(CompactionRequest { revision, physical: true }).await.unwrap();

@@ -6,8 +6,9 @@ use std::time::Duration;
 use synod::{ClusterConfig, SharedClient};
 use synod_etcd::api::*;
 use synod_etcd::client::Client;
-use synod_etcd::options::{Options, Url};
+use synod_etcd::options::Options;
 use synod_etcd::store::{Command, Import};
+use synod_etcd::url::Url;
 use synod_etcd::{front, tls};
 
 use crate::certificates::Holder;

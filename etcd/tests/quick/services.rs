@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 use synod_etcd::api::*;
-use synod_etcd::options::Url;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use synod_etcd::url::Url;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::common::cluster::*;
@@ -11,17 +11,26 @@ use crate::common::*;
 
 /// Returns the status and the body.
 pub async fn http(url: &Url, head: &str, body: &str) -> (u16, Value) {
-    let (mut socket, mut text) =
-        (TcpStream::connect((url.bare_host(), url.port)).await.unwrap(), String::new());
+    let (status, text) = http_text(url, head, body).await;
+    (status, serde_json::from_str(&text).unwrap())
+}
+
+pub async fn http_text(url: &Url, head: &str, body: &str) -> (u16, String) {
+    http_over(TcpStream::connect((url.bare_host(), url.port)).await.unwrap(), head, body).await
+}
+
+pub async fn http_over(
+    mut socket: impl AsyncRead + AsyncWrite + Unpin,
+    head: &str,
+    body: &str,
+) -> (u16, String) {
+    let mut text = String::new();
     let (line, headers) = head.split_at(head.find('\r').unwrap_or(head.len()));
     let request =
         format!("{line} HTTP/1.0{headers}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
     socket.write_all(request.as_bytes()).await.unwrap();
     socket.read_to_string(&mut text).await.unwrap();
-    (
-        text[9..12].parse().unwrap(),
-        serde_json::from_str(text.split_once("\r\n\r\n").unwrap().1).unwrap(),
-    )
+    (text[9..12].parse().unwrap(), text.split_once("\r\n\r\n").unwrap().1.to_owned())
 }
 
 #[tokio::test]

@@ -19,10 +19,10 @@ use crate::decoders::{rounds, spoil};
 
 /// What a start has come to.
 #[derive(Debug)]
-struct Started {
+pub struct Started {
     /// The options for clients, and the arguments for synod.
-    effect: String,
-    warnings: Vec<String>,
+    pub effect: String,
+    pub warnings: Vec<String>,
 }
 
 fn member(data: &Path) -> MemberConfig {
@@ -42,7 +42,7 @@ fn read(mode: Mode, line: &str) -> Result<Settings, String> {
     Settings::read(mode, flags, variables).map_err(|why| why.to_string())
 }
 
-fn start(mode: Mode, line: &str) -> Result<Started, String> {
+pub fn start(mode: Mode, line: &str) -> Result<Started, String> {
     let mut settings = read(mode, line)?;
     let options = settings.options().map_err(|why| why.to_string())?;
     let effect = format!("{options:?} {:?}", settings.others);
@@ -70,7 +70,7 @@ fn outcome(mode: Mode, (base, before): (&str, &Started), setting: &str) -> &'sta
 fn each_option_of_etcd_is_obeyed_refused_or_warned_of() {
     let list: Vec<&str> =
         include_str!("flags.txt").lines().filter(|it| !it.starts_with('#')).collect();
-    assert_eq!(list.len(), 159);
+    assert_eq!(list.len(), 158);
     // What other options need to have an effect.
     let needed =
         ["--cert-file=a", "--key-file=b", "--trusted-ca-file=c", "--auto-compaction-retention=1"];
@@ -232,7 +232,7 @@ fn changed_settings_are_read_without_a_panic() {
     assert!(read > rounds() / 30);
 }
 
-fn folder_with(file: &str) -> TempDir {
+pub fn folder_with(file: &str) -> TempDir {
     let folder = TempDir::new().unwrap();
     add(&folder, file);
     folder

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::Value;
 use synod_etcd::api::*;
 use synod_etcd::listeners::ipv6_twin;
-use synod_etcd::options::Url;
+use synod_etcd::url::Url;
 
 use crate::common::cluster::*;
 use crate::services::http;
@@ -69,13 +69,16 @@ async fn the_environment_of_three_members_founds_no_store_and_is_named_under_nod
 }
 
 #[tokio::test]
-async fn a_start_with_the_configuration_file_of_etcd_is_refused() {
+async fn it_starts_from_the_configuration_file_of_etcd_and_not_without_it() {
     let mut cluster = Cluster::empty(1, &[]);
-    fs::write(cluster.path("etcd.yml"), "data-dir: elsewhere\n").unwrap();
     let refusal = refusal_of(&mut cluster, "ETCD_CONFIG_FILE=etcd.yml", "").await;
-    assert!(refusal.contains("ETCD_CONFIG_FILE"), "{refusal}");
-    assert!(refusal.contains("does not read etcd's file"), "{refusal}");
-    assert!(!cluster.path("default.synod").exists());
+    assert!(refusal.contains("ETCD_CONFIG_FILE etcd.yml: cannot read it"), "{refusal}");
+
+    let file = format!("data-dir: elsewhere\nlisten-client-urls: {}\n", cluster.url(0));
+    fs::write(cluster.path("etcd.yml"), file).unwrap();
+    spawn(&mut cluster, "ETCD_CONFIG_FILE=etcd.yml", "");
+    cluster.client(0).await;
+    assert!(cluster.path("elsewhere/etcd").exists() && !cluster.path("default.synod").exists());
 }
 
 #[tokio::test]

@@ -7,9 +7,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use synod_etcd::api::*;
 use synod_etcd::client::{Client, Stream};
-use synod_etcd::http::grpc_paths;
-use synod_etcd::options::Url;
+use synod_etcd::http::routes_in_grpc;
 use synod_etcd::tls;
+use synod_etcd::url::Url;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -61,7 +61,7 @@ async fn each_call_refuses_who_lacks_the_right() {
     let root = anonymous.enable_users().await;
     let alice = anonymous.log_in("alice").await.unwrap();
     let forger = anonymous.with_token("forged");
-    for path in grpc_paths() {
+    for (_, path) in routes_in_grpc() {
         let name = path.rsplit_once('/').unwrap().1;
         if name == "Authenticate" {
             continue;

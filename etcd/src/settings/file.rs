@@ -1,0 +1,247 @@
+//! Reads etcd's configuration file, which is YAML.
+//!
+//! Most keys are the names of flags. The parser's events are used in place of its tree, because a value must stay the text
+//! that it is: a name such as `007` is no number.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use yaml_rust2::parser::{Event, Parser};
+use yaml_rust2::scanner::TScalarStyle;
+
+use super::given::{Given, Origin, nearest};
+use super::table::{self, Kind};
+
+const MAX_BYTES: u64 = 1 << 20;
+
+/// The keys whose flag has another name than the rule of their section gives.
+const RENAMED: [(&str, &str); 6] = [
+    ("client-transport-security.allowed-hostname", "client-cert-allowed-hostname"),
+    ("peer-transport-security.allowed-hostname", "peer-cert-allowed-hostname"),
+    ("peer-transport-security.allowed-cn", "peer-cert-allowed-cn"),
+    ("experimental-snapshot-catch-up-entries", "experimental-snapshot-catchup-entries"),
+    ("socket-options.reuse-port", "socket-reuse-port"),
+    ("socket-options.reuse-address", "socket-reuse-address"),
+];
+
+/// The keys that have keys of their own, and what the names of their flags begin with.
+const SECTIONS: [(&str, &str); 4] = [
+    ("client-transport-security", ""),
+    ("peer-transport-security", "peer-"),
+    ("socket-options", "socket-"),
+    ("discovery-config", ""),
+];
+
+#[derive(Debug, Default)]
+pub struct Contents {
+    pub options: Vec<Given>,
+    pub warnings: Vec<String>,
+}
+
+pub fn read(path: &Path) -> Result<Contents, String> {
+    let mut bytes = Vec::new();
+    File::open(path)
+        .and_then(|file| file.take(MAX_BYTES + 1).read_to_end(&mut bytes))
+        .map_err(|why| format!("cannot read it: {why}"))?;
+    if bytes.len() as u64 > MAX_BYTES {
+        return Err("it has more than 1 MiB".into());
+    }
+    parse(&bytes)
+}
+
+pub fn parse(bytes: &[u8]) -> Result<Contents, String> {
+    let text = decode(bytes)
+        .ok_or("it is neither UTF-8 nor UTF-16 with a byte-order mark: save it as UTF-8")?;
+    // The parser would take this letter for the end of the file.
+    if text.contains('\0') {
+        return Err("it has null bytes: save it as UTF-8".into());
+    }
+    let mut reader =
+        Reader { parser: Parser::new_from_str(&text), line: 1, contents: Contents::default() };
+    let mut has_settings = false;
+    loop {
+        match reader.next()? {
+            Event::StreamEnd => return Ok(reader.contents),
+            Event::StreamStart | Event::DocumentStart | Event::DocumentEnd => {}
+            Event::Scalar(text, style, ..) if is_null(&text, style) => {}
+            _ if has_settings => {
+                return Err(reader.error("a second document begins, which etcd would not read"));
+            }
+            Event::MappingStart(..) => {
+                has_settings = true;
+                reader.read_keys(None)?;
+            }
+            _ => return Err(reader.error("settings are written as `name: value`")),
+        }
+    }
+}
+
+fn decode(bytes: &[u8]) -> Option<String> {
+    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        let (pairs, []) = rest.as_chunks() else { return None };
+        char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>().ok()
+    };
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok(),
+    }
+}
+
+fn is_null(text: &str, style: TScalarStyle) -> bool {
+    style == TScalarStyle::Plain && matches!(text, "" | "~" | "null" | "Null" | "NULL")
+}
+
+struct Reader<'a> {
+    parser: Parser<std::str::Chars<'a>>,
+    /// The line of the last event.
+    line: usize,
+    contents: Contents,
+}
+
+impl Reader<'_> {
+    fn next(&mut self) -> Result<Event, String> {
+        let (event, place) = self
+            .parser
+            .next_token()
+            .map_err(|why| format!("line {}: {}", why.marker().line(), why.info()))?;
+        self.line = place.line();
+        Ok(event)
+    }
+
+    fn error(&self, why: &str) -> String {
+        format!("line {}: {why}", self.line)
+    }
+
+    /// Reads the rest of a mapping: the whole file, or one of the [`SECTIONS`].
+    fn read_keys(&mut self, section: Option<(&str, &str)>) -> Result<(), String> {
+        loop {
+            let key = match self.next()? {
+                Event::MappingEnd => return Ok(()),
+                // As at etcd, the case of a key does not matter.
+                Event::Scalar(key, ..) => key.to_lowercase(),
+                _ => return Err(self.error("the name of a setting must be text")),
+            };
+            let value = self.next()?;
+            let inner = SECTIONS.into_iter().find(|(name, _)| section.is_none() && *name == key);
+            match (inner, section) {
+                (Some(_), _) if matches!(value, Event::MappingStart(..)) => {
+                    self.read_keys(inner)?
+                }
+                (Some(_), _) if self.read_value(value.clone())?.is_empty() => {}
+                (Some(_), _) => {
+                    return Err(self.error(&format!("{key} must have settings below it")));
+                }
+                (None, Some((name, prefix))) => {
+                    self.read_setting(format!("{name}.{key}"), &format!("{prefix}{key}"), value)?
+                }
+                (None, None) => self.read_setting(key.clone(), &key, value)?,
+            }
+        }
+    }
+
+    /// Reads the value of a key, which begins with the event `first`.
+    fn read_setting(&mut self, key: String, flag: &str, first: Event) -> Result<(), String> {
+        let flag =
+            RENAMED.iter().find(|(renamed, _)| *renamed == key).map_or(flag, |(_, flag)| flag);
+        let Some((group, entry)) = table::entries().find(|(_, entry)| entry.name == flag) else {
+            return self.on_unknown(&key, first);
+        };
+        let mut value = self.read_value(first)?;
+        if matches!(entry.kind, Kind::Switch(_)) {
+            // etcd reads YAML 1.1, which has more words for booleans than Go's flags.
+            match value.to_lowercase().as_str() {
+                "y" | "yes" | "on" => value = "true".into(),
+                "n" | "no" | "off" => value = "false".into(),
+                _ => {}
+            }
+        } else if flag.ends_with("watch-progress-notify-interval") && value.parse::<u64>().is_ok() {
+            // In the file, etcd takes a duration only as a number of nanoseconds.
+            value.push_str("ns");
+        }
+        let option = Given { group, entry, origin: Origin::File(key), value: value.into() };
+        let Contents { options, warnings } = &mut self.contents;
+        if let Some(place) = options.iter().position(|earlier| earlier.name() == option.name()) {
+            let earlier = options.remove(place);
+            if earlier.value != option.value {
+                warnings.push(format!(
+                    "{} has no effect: line {} overrules it",
+                    earlier.label(),
+                    self.line
+                ));
+            }
+        }
+        options.push(option);
+        Ok(())
+    }
+
+    fn on_unknown(&mut self, key: &str, first: Event) -> Result<(), String> {
+        if key == "<<" || key.ends_with(".<<") {
+            return Err(self.error("keys cannot be merged: write them out"));
+        }
+        if key == "client-transport-security.allowed-cn" {
+            if self.read_value(first)?.is_empty() {
+                return Ok(());
+            }
+            let why = "allowed-cn is not checked for clients, so others would be admitted. Take allowed-hostname, or users";
+            return Err(self.error(why));
+        }
+        self.skip(first)?;
+        // A few show that this is the wrong file, and each takes a search.
+        if self.contents.warnings.len() >= 100 {
+            return Err(
+                self.error("over a hundred settings have no effect: is this a file of etcd?")
+            );
+        }
+        let name: String = key.rsplit('.').next().unwrap_or(key).chars().take(100).collect();
+        let flags = table::entries().map(|(_, entry)| entry.name);
+        let hint = match nearest(&name, flags.chain(SECTIONS.map(|(name, _)| name))) {
+            Some(known) if known != name => format!("; did you mean {known}?"),
+            _ => ": there is no such setting".to_owned(),
+        };
+        let shown: String = key.escape_debug().take(100).collect();
+        self.contents.warnings.push(format!("{} has no effect{hint}", Origin::in_file(&shown)));
+        Ok(())
+    }
+
+    /// Reads a value as a flag would have it: a list is joined by commas, and null is empty.
+    fn read_value(&mut self, first: Event) -> Result<String, String> {
+        if !matches!(first, Event::SequenceStart(..)) {
+            return self.text_of(first);
+        }
+        let mut items = Vec::new();
+        loop {
+            match self.next()? {
+                Event::SequenceEnd => return Ok(items.join(",")),
+                item => items.push(self.text_of(item)?),
+            }
+        }
+    }
+
+    fn text_of(&self, event: Event) -> Result<String, String> {
+        match event {
+            Event::Scalar(text, style, ..) if is_null(&text, style) => Ok(String::new()),
+            Event::Scalar(text, ..) => Ok(text.trim_end_matches('\n').to_owned()),
+            Event::Alias(_) => Err(self.error("an alias cannot be used: write its value out")),
+            _ => Err(self.error("the value must be text, or a list of texts")),
+        }
+    }
+
+    fn skip(&mut self, first: Event) -> Result<(), String> {
+        let mut event = first;
+        let mut depth = 0_usize;
+        loop {
+            match event {
+                Event::MappingStart(..) | Event::SequenceStart(..) => depth += 1,
+                Event::MappingEnd | Event::SequenceEnd => depth = depth.saturating_sub(1),
+                Event::StreamEnd => return Err(self.error("the file ends within a value")),
+                _ => {}
+            }
+            if depth == 0 {
+                return Ok(());
+            }
+            event = self.next()?;
+        }
+    }
+}
