@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use self::Value::{Counter, FloatCounter, FloatGauge, Gauge, Seconds};
 use super::RunningRole;
 use super::run::Probe;
+use crate::env::Environment;
 use crate::host::reporter::{Reporter, Series};
 use crate::host::telemetry::meter::{Histogram, Reading};
 use crate::membership::party::{Party, RoleKind};
@@ -166,9 +167,10 @@ fn of_role(probe: &Probe) -> Option<Vec<MetricSample>> {
     let reading = probe.reading.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
     let (counts, socket) = (probe.counters.read(), probe.socket.upgrade()?);
     let (keys, (version, speaks)) = (socket.keyring().read().clone(), reading.versions);
+    let age = Environment::system().now().saturating_duration_since(reading.at);
     let mut all = vec![
         sample("synod_takes_part", "0 while the role waits for others", Gauge(reading.takes_part.into())),
-        sample("synod_last_turn_age_seconds", "Time since the role last acted", Gauge(reading.at.elapsed().as_secs())),
+        sample("synod_last_turn_age_seconds", "Time since the role last acted", Gauge(age.as_secs())),
         sample("synod_epoch", "The number of the epoch", Gauge(reading.epoch.into())),
         sample("synod_protocol_version", "The version that the cluster speaks", Gauge(version.into())),
         sample("synod_newest_protocol_version", "The newest version of this program", Gauge(speaks.into())),
