@@ -50,18 +50,15 @@ pub(super) async fn page(front: &Front, path: &str, query: &str) -> Option<Respo
         Some(part) => checks = vec![*checks.iter().find(|check| **check == part)?],
         None => checks.retain(|check| !has(&format!("exclude={check}"))),
     }
-    // The checks of reads wait for the same things, so they must not wait one after the other.
+    let is_verbose = query.split('&').any(|pair| pair.split('=').next() == Some("verbose"));
     let needs = |check| probe == "readyz" && checks.contains(&check);
-    let (stale, current) = tokio::join!(
-        async {
-            if needs("data_corruption") || needs("serializable_read") {
-                front.health(true, false).await
-            } else {
-                None
-            }
-        },
-        async { if needs("linearizable_read") { front.health(false, false).await } else { None } },
-    );
+    let current = if needs("linearizable_read") { front.health(false, false).await } else { None };
+    if current.is_some() && !is_verbose {
+        // The other checks would wait for seconds at a member that has never had a quorum.
+        return Some(in_json(current));
+    }
+    let needs_stale = needs("data_corruption") || needs("serializable_read");
+    let stale = if needs_stale { front.health(true, false).await } else { None };
     let failure = |check| match check {
         "data_corruption" => stale.filter(|reason| *reason == "ALARM CORRUPT"),
         "linearizable_read" => current,
@@ -69,7 +66,7 @@ pub(super) async fn page(front: &Front, path: &str, query: &str) -> Option<Respo
         _ => stale,
     };
     let results: Vec<_> = checks.iter().map(|check| (*check, failure(check))).collect();
-    if query.split('&').any(|pair| pair.split('=').next() == Some("verbose")) {
+    if is_verbose {
         Some(in_lines(&results))
     } else {
         Some(in_json(results.iter().find_map(|(_, failure)| *failure)))
