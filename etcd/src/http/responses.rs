@@ -141,8 +141,7 @@ impl Outgoing {
     }
 
     pub fn json(status: u16, value: &serde_json::Value) -> Response<Outgoing> {
-        let first = Some(value.to_string().into());
-        Outgoing { format: Format::Json, first, call: None, permit: None }.with_head(status)
+        Outgoing::text(status, "application/json", value.to_string().into())
     }
 
     pub fn text(status: u16, content_type: &'static str, text: Bytes) -> Response<Outgoing> {

@@ -73,6 +73,7 @@ async fn it_starts_from_the_configuration_file_of_etcd_and_not_without_it() {
     let mut cluster = Cluster::empty(1, &[]);
     let refusal = refusal_of(&mut cluster, "ETCD_CONFIG_FILE=etcd.yml", "").await;
     assert!(refusal.contains("ETCD_CONFIG_FILE etcd.yml: cannot read it"), "{refusal}");
+    assert!(!cluster.path("default.synod").exists());
 
     let file = format!("data-dir: elsewhere\nlisten-client-urls: {}\n", cluster.url(0));
     fs::write(cluster.path("etcd.yml"), file).unwrap();
