@@ -37,7 +37,7 @@ const NARROW_STREAMS: u32 = 16;
 pub(super) const WIDE_STREAMS: u32 = 1024;
 
 /// The bytes of datagrams that quinn holds for sending. They have no age there, so the others wait in our own queue.
-const DATAGRAM_BUFFER: usize = 32 << 10;
+pub(super) const DATAGRAM_BUFFER: usize = 32 << 10;
 
 #[derive(Clone, Debug)]
 pub struct Settings {

@@ -12,7 +12,7 @@ use super::acknowledgements::{Acknowledge, NewPackets, Progress};
 use super::config::{IDLE_TIMEOUT, INITIAL_ROUND_TRIP, NARROW_WINDOW, WIDE_STREAMS, WIDE_WINDOW};
 use super::crypto::Identities;
 use super::queue::SendQueue;
-use super::streams::Streams;
+use super::streams::{Streams, holds_datagrams};
 use crate::env::earlier;
 use crate::paxos::Invariants;
 use crate::wire::keys::Key;
@@ -63,7 +63,7 @@ pub(super) struct Connection {
     pub(super) is_of_member: bool,
     /// True if the peer has shown that other handshakes wait before this one.
     pub(super) is_behind_others: bool,
-    /// The timers of QUIC do not run before this time. Only a handshake has one.
+    /// The timers of QUIC do not run before this time.
     quiet_until: Option<Instant>,
     /// When the owner will next call [`on_alarm`](Self::on_alarm).
     pub(super) alarm: Option<Instant>,
@@ -72,6 +72,8 @@ pub(super) struct Connection {
     is_wide: bool,
     /// When the last frame was sent or received.
     used_at: Instant,
+    /// When the last packet was received.
+    heard_at: Instant,
     /// The time since which something has waited for an acknowledgement, and none has come.
     unacknowledged_since: Option<Instant>,
     acknowledgements: u64,
@@ -99,6 +101,7 @@ impl Connection {
             streams: Streams::default(),
             is_wide: false,
             used_at: now,
+            heard_at: now,
             unacknowledged_since: None,
             acknowledgements: 0,
             shortest_round_trip: Duration::MAX,
@@ -160,6 +163,7 @@ impl Connection {
 
     pub(super) fn on_packet(&mut self, now: Instant) {
         self.new_packets.add(now);
+        self.heard_at = now;
         self.quiet_until = None;
     }
 
@@ -318,8 +322,25 @@ impl Connection {
         earlier(own, of_quic.max(self.quiet_until))
     }
 
-    pub(super) fn on_alarm(&mut self, now: Instant) {
-        if self.quiet_until.is_none_or(|until| until <= now) {
+    /// Returns true if the congestion window holds datagrams back, and no acknowledgement will soon make room for them.
+    ///
+    /// quinn cannot drop them, and would put them into its probes, seconds later. The heartbeats of a primary that can
+    /// send but not receive would then put off the next election although it has stepped down.
+    fn is_stuck(&mut self, silence: Duration, now: Instant) -> bool {
+        self.phase == Phase::Established
+            && now >= self.heard_at + silence
+            && self.is_silent(silence, now)
+            && holds_datagrams(&mut self.quic)
+    }
+
+    /// Runs the timers that are due. `silence` is the time after which the peer, or this side, dials again.
+    pub(super) fn on_alarm(&mut self, silence: Duration, now: Instant) {
+        if self.is_stuck(silence, now) {
+            self.stay_quiet(now + DIAL_INTERVAL);
+            if now >= self.heard_at + IDLE_TIMEOUT {
+                self.close("the peer is silent", now);
+            }
+        } else if self.quiet_until.is_none_or(|until| until <= now) {
             self.quiet_until = self.quiet_until.map(|_| now + QUEUED_INTERVAL);
             self.quic.handle_timeout(now);
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quinn_proto::{Connection, Dir, ReadError, StreamEvent, StreamId, VarInt, WriteError};
 
+use super::config::DATAGRAM_BUFFER;
 use super::queue::{Lane, SendQueue, Ticket};
 use crate::paxos::limits::MAX_DATAGRAM;
 use crate::paxos::{Invariants, holds};
@@ -187,6 +188,12 @@ impl Streams {
         holds(are_counted, "the bytes of open streams are miscounted")?;
         holds(self.incoming_bytes <= max_bytes, "incomplete frames take too much memory")
     }
+}
+
+/// Returns true if a datagram waits in quinn's buffer.
+pub(super) fn holds_datagrams(quic: &mut Connection) -> bool {
+    // quinn counts the handle of each datagram, and keeps room for that of the next.
+    quic.datagrams().send_buffer_space() < DATAGRAM_BUFFER - size_of::<Bytes>()
 }
 
 /// Sends the next frame of a lane as a datagram. Returns false if there is no frame, or no room for it.

@@ -16,6 +16,7 @@ impl Connections {
         now: Instant,
         output: &mut dyn Output,
     ) {
+        let silence = self.silence();
         let Some(connection) = self.connections.get_mut(&handle) else { return };
         if let Some(alarm) = connection.alarm.take() {
             self.alarms.remove(&(alarm, handle));
@@ -24,14 +25,13 @@ impl Connections {
         if connection.deadline().is_some_and(|deadline| now < deadline) {
             return self.set_alarm(handle);
         }
-        connection.on_alarm(now);
+        connection.on_alarm(silence, now);
         let address = connection.peer();
         self.poll(handle, now, output);
 
         // Its frames would count as under way, and so would not be repeated on the connection that works.
         let is_replaced = self.current(address).is_some_and(|(current, _)| current != handle);
-        if is_replaced
-            && self.connections.get(&handle).is_some_and(|it| it.is_silent(self.silence(), now))
+        if is_replaced && self.connections.get(&handle).is_some_and(|it| it.is_silent(silence, now))
         {
             return self.drop_connection(handle, "there is a newer connection", now, output);
         }

@@ -82,6 +82,8 @@ struct Network {
     now: Instant,
     delay: Duration,
     is_cut: bool,
+    /// A socket whose packets arrive, but which receives none.
+    deaf: Option<SocketAddr>,
     /// True if a socket sees the packets that arrive at the same time as unread, as a busy receiver does.
     is_busy: bool,
     sockets: BTreeMap<SocketAddr, Socket>,
@@ -99,6 +101,7 @@ impl Network {
             now: Instant::now(),
             delay: MILLI,
             is_cut: false,
+            deaf: None,
             is_busy: false,
             sockets: BTreeMap::new(),
             aliases: BTreeMap::new(),
@@ -156,7 +159,7 @@ impl Network {
 
     fn inject(&mut self, packet: Packet) {
         self.sent.push(packet.clone());
-        if !self.is_cut {
+        if !self.is_cut && self.deaf != Some(packet.to) {
             self.in_flight.insert((self.now + self.delay, self.sent.len()), packet);
         }
     }

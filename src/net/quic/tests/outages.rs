@@ -146,3 +146,46 @@ fn a_peer_that_is_gone_gets_only_eight_packets_a_second() {
     // Each dial has its first packet, two probes, and its close.
     assert!((12..=24).contains(&packets), "{packets} packets");
 }
+
+#[test]
+fn a_sender_that_hears_nothing_delivers_no_old_frames() {
+    for seconds in [8, 20] {
+        let mut network = Network::new();
+        let (deaf, other) = (network.member(1), network.member(2));
+        network.time_to_reach(deaf, other);
+        network.deaf = Some(deaf);
+        let mut sent_at = Vec::new();
+        let mut ages = Vec::new();
+        for step in 0..seconds * SECOND.as_millis() / 30 {
+            if step < 90 {
+                network.send(deaf, other, &[step as u8; 150]);
+                sent_at.push(network.now);
+            }
+            network.pass(30 * MILLI);
+            let arrived = network.frames(other);
+            ages.extend(arrived.iter().map(|frame| network.now - sent_at[usize::from(frame[0])]));
+        }
+        assert!((1..sent_at.len()).contains(&ages.len()), "the window was never full");
+        assert!(ages.iter().all(|age| *age < 500 * MILLI), "{ages:?}");
+        assert_eq!(network.sockets[&deaf].connections.is_connected(other), seconds == 8);
+        network.deaf = None;
+        assert!(network.time_to_reach(deaf, other) <= 60 * MILLI);
+    }
+}
+
+#[test]
+fn answers_that_a_cut_has_held_up_go_on_when_the_client_asks_again() {
+    let mut network = Network::new();
+    let (member, client) = (network.member(1), network.client(2));
+    network.time_to_reach(client, member);
+    network.is_cut = true;
+    // The congestion window has room for about half of them.
+    for number in 0..24 {
+        network.try_send(member, Addressee::Asker(client), &[number; 1000]).unwrap();
+    }
+    network.pass(3 * SECOND);
+    network.is_cut = false;
+    network.send(client, member, b"again");
+    network.pass(100 * MILLI);
+    assert_eq!(network.frames(client).last(), Some(&vec![23; 1000]));
+}
