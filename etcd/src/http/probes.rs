@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hyper::Response;
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
 use super::requests::Requests;
 use super::responses::{Outgoing, Responses};
@@ -23,9 +23,56 @@ messages! {
     HealthCheckResponse { status: i32 = 1, int32; }
 }
 
-/// The checks of `/readyz`. etcd 3.6 also has `non_learner` among them, but a learner of synod-etcd serves all calls.
-const READY: [&str; 3] = ["data_corruption", "serializable_read", "linearizable_read"];
-const LIVE: [&str; 1] = ["serializable_read"];
+/// A part of `/livez` or `/readyz`.
+#[derive(Clone, Copy, Debug)]
+enum Check {
+    /// The process answers. It has the name of etcd's check, which reads.
+    Alive,
+    LinearizableRead,
+    DataCorruption,
+    SerializableRead,
+    NonLearner,
+}
+
+impl Check {
+    fn name(self) -> &'static str {
+        match self {
+            Check::LinearizableRead => "linearizable_read",
+            Check::DataCorruption => "data_corruption",
+            Check::Alive | Check::SerializableRead => "serializable_read",
+            Check::NonLearner => "non_learner",
+        }
+    }
+
+    async fn failure(self, front: &Front) -> Option<&'static str> {
+        match self {
+            Check::Alive => None,
+            Check::LinearizableRead => front.health(false, false).await,
+            Check::DataCorruption => {
+                front.health(true, false).await.filter(|reason| *reason == "ALARM CORRUPT")
+            }
+            Check::SerializableRead => front.health(true, false).await,
+            Check::NonLearner => front.is_learner().then_some("MEMBER IS A LEARNER"),
+        }
+    }
+}
+
+/// The checks of `/readyz`. The first fails at once at a member that has never had a quorum, where the others would wait
+/// for seconds. etcd 3.6 also has `non_learner` among them, but a learner of synod-etcd serves all calls.
+const READY: [Check; 3] = [Check::LinearizableRead, Check::DataCorruption, Check::SerializableRead];
+
+/// Returns the checks of a path, or `None` if it is no probe.
+fn checks_of(path: &str) -> Option<Vec<Check>> {
+    match path {
+        "/livez" | "/livez/serializable_read" => Some(vec![Check::Alive]),
+        "/readyz" => Some(READY.to_vec()),
+        _ => {
+            let name = path.strip_prefix("/readyz/")?;
+            let mut all = READY.into_iter().chain([Check::NonLearner]);
+            Some(vec![all.find(|check| check.name() == name)?])
+        }
+    }
+}
 
 /// Answers a probe over HTTP. Returns `None` for any other path.
 pub(super) async fn page(front: &Front, path: &str, query: &str) -> Option<Response<Outgoing>> {
@@ -36,62 +83,29 @@ pub(super) async fn page(front: &Front, path: &str, query: &str) -> Option<Respo
         let probes =
             if reason.is_none() { &metrics.healthy_probes } else { &metrics.failed_probes };
         probes.add(1);
-        return Some(in_json(reason));
+        return Some(respond(reason, None));
     }
-    let (probe, part) = path.strip_prefix('/')?.split_once('/').unzip();
-    let probe = probe.unwrap_or(&path[1..]);
-    let mut checks = match probe {
-        "readyz" if part == Some("non_learner") => vec!["non_learner"],
-        "readyz" => READY.to_vec(),
-        "livez" => LIVE.to_vec(),
-        _ => return None,
-    };
-    match part {
-        Some(part) => checks = vec![*checks.iter().find(|check| **check == part)?],
-        None => checks.retain(|check| !has(&format!("exclude={check}"))),
-    }
-    let is_verbose = query.split('&').any(|pair| pair.split('=').next() == Some("verbose"));
-    let needs = |check| probe == "readyz" && checks.contains(&check);
-    let current = if needs("linearizable_read") { front.health(false, false).await } else { None };
-    if current.is_some() && !is_verbose {
-        // The other checks would wait for seconds at a member that has never had a quorum.
-        return Some(in_json(current));
-    }
-    let needs_stale = needs("data_corruption") || needs("serializable_read");
-    let stale = if needs_stale { front.health(true, false).await } else { None };
-    let failure = |check| match check {
-        "data_corruption" => stale.filter(|reason| *reason == "ALARM CORRUPT"),
-        "linearizable_read" => current,
-        "non_learner" => front.is_learner().then_some("MEMBER IS A LEARNER"),
-        _ => stale,
-    };
-    let results: Vec<_> = checks.iter().map(|check| (*check, failure(check))).collect();
-    if is_verbose {
-        Some(in_lines(&results))
-    } else {
-        Some(in_json(results.iter().find_map(|(_, failure)| *failure)))
-    }
-}
-
-fn in_json(reason: Option<&str>) -> Response<Outgoing> {
-    let health = json!({"health": reason.is_none().to_string(), "reason": reason.unwrap_or("")});
-    Outgoing::json(if reason.is_none() { 200 } else { 503 }, &health)
-}
-
-/// Returns the result of each check, in etcd's form.
-fn in_lines(results: &[(&str, Option<&str>)]) -> Response<Outgoing> {
-    let mut text = String::new();
-    for (check, failure) in results {
-        match failure {
-            None => text.push_str(&format!("[+]{check} ok\n")),
-            Some(reason) => text.push_str(&format!("[-]{check} failed: {reason}\n")),
+    let mut checks = checks_of(path)?;
+    checks.retain(|check| !has(&format!("exclude={}", check.name())));
+    let mut results = Map::new();
+    let mut reason = None;
+    for check in checks {
+        reason = check.failure(front).await;
+        results.insert(check.name().to_owned(), reason.unwrap_or("ok").into());
+        if reason.is_some() {
+            break;
         }
     }
-    let has_passed = results.iter().all(|(_, failure)| failure.is_none());
-    if has_passed {
-        text.push_str("ok\n");
+    let is_verbose = query.split('&').any(|pair| pair.split('=').next() == Some("verbose"));
+    Some(respond(reason, is_verbose.then_some(results)))
+}
+
+fn respond(reason: Option<&str>, checks: Option<Map<String, Value>>) -> Response<Outgoing> {
+    let mut body = json!({"health": reason.is_none().to_string(), "reason": reason.unwrap_or("")});
+    if let Some(checks) = checks {
+        body["checks"] = checks.into();
     }
-    Outgoing::text(if has_passed { 200 } else { 503 }, "text/plain; charset=utf-8", text.into())
+    Outgoing::json(if reason.is_none() { 200 } else { 503 }, &body)
 }
 
 /// Returns the status for gRPC. As at etcd, only the server as a whole has one. It needs no quorum: a probe that

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hyper::Request;
+use serde_json::json;
 use synod_etcd::api::*;
 use synod_etcd::client::Client;
 use synod_etcd::metrics::page::{Kind, Page};
@@ -128,8 +129,10 @@ async fn metrics_and_probes_follow_the_disk_the_peers_and_the_quorum() {
     let own =
         format!("synod_has_quorum{{cluster=\"c\",member=\"n{}\",role=\"leader\"}}", other + 1);
     assert_eq!(page.get(&own), 1.0);
-    let verbose = "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\nok\n";
-    assert_eq!(http_text(&url, "GET /readyz?verbose", "").await, (200, verbose.to_owned()));
+    let checks =
+        json!({"linearizable_read": "ok", "data_corruption": "ok", "serializable_read": "ok"});
+    let verbose = json!({"health": "true", "reason": "", "checks": checks});
+    assert_eq!(http(&url, "GET /readyz?verbose", "").await, (200, verbose));
 
     let changes = "etcd_server_leader_changes_seen_total";
     cluster.kill(primary);
@@ -138,11 +141,9 @@ async fn metrics_and_probes_follow_the_disk_the_peers_and_the_quorum() {
     cluster.kill(third);
     Scraped::with(&url, "the quorum is lost", |page| page.get("etcd_server_has_leader") == 0.0)
         .await;
-    let (status, text) = http_text(&url, "GET /readyz?verbose", "").await;
-    assert!(
-        status == 503 && text.ends_with("ok\n[-]linearizable_read failed: RAFT NO LEADER\n"),
-        "{text}"
-    );
+    let checks = json!({"linearizable_read": "RAFT NO LEADER"});
+    let verbose = json!({"health": "false", "reason": "RAFT NO LEADER", "checks": checks});
+    assert_eq!(http(&url, "GET /readyz?verbose", "").await, (503, verbose));
     for path in ["livez", "readyz?exclude=linearizable_read", "readyz/serializable_read"] {
         assert_eq!(http(&url, &format!("GET /{path}"), "").await.0, 200, "{path}");
     }
