@@ -165,8 +165,8 @@ fn a_sender_that_hears_nothing_delivers_no_old_frames() {
             let arrived = network.frames(other);
             ages.extend(arrived.iter().map(|frame| network.now - sent_at[usize::from(frame[0])]));
         }
-        assert!((1..sent_at.len()).contains(&ages.len()), "the window was never full");
         assert!(ages.iter().all(|age| *age < 500 * MILLI), "{ages:?}");
+        assert!((1..sent_at.len()).contains(&ages.len()), "the window was never full");
         assert_eq!(network.sockets[&deaf].connections.is_connected(other), seconds == 8);
         network.deaf = None;
         assert!(network.time_to_reach(deaf, other) <= 60 * MILLI);
