@@ -57,15 +57,17 @@ impl Check {
     }
 }
 
-/// The checks of `/readyz`. The first fails at once at a member that has never had a quorum, where the others would wait
-/// for seconds. etcd 3.6 also has `non_learner` among them, but a learner of synod-etcd serves all calls.
-const READY: [Check; 3] = [Check::LinearizableRead, Check::DataCorruption, Check::SerializableRead];
+/// The checks of `/readyz`. At a member that has never had a quorum, the first fails at once, and the second after
+/// seconds. The third would wait as long, and then pass.
+///
+/// etcd 3.6 also has `non_learner` among them, but a learner of synod-etcd serves all calls.
+const READY: [Check; 3] = [Check::LinearizableRead, Check::SerializableRead, Check::DataCorruption];
 
 /// Returns the checks of a path, or `None` if it is no probe.
-fn checks_of(path: &str) -> Option<Vec<Check>> {
+fn checks_of(path: &str, is_excluded: impl Fn(&Check) -> bool) -> Option<Vec<Check>> {
     match path {
         "/livez" | "/livez/serializable_read" => Some(vec![Check::Alive]),
-        "/readyz" => Some(READY.to_vec()),
+        "/readyz" => Some(READY.into_iter().filter(|check| !is_excluded(check)).collect()),
         _ => {
             let name = path.strip_prefix("/readyz/")?;
             let mut all = READY.into_iter().chain([Check::NonLearner]);
@@ -85,8 +87,7 @@ pub(super) async fn page(front: &Front, path: &str, query: &str) -> Option<Respo
         probes.add(1);
         return Some(respond(reason, None));
     }
-    let mut checks = checks_of(path)?;
-    checks.retain(|check| !has(&format!("exclude={}", check.name())));
+    let checks = checks_of(path, |check| has(&format!("exclude={}", check.name())))?;
     let mut results = Map::new();
     let mut reason = None;
     for check in checks {

@@ -144,6 +144,8 @@ async fn metrics_and_probes_follow_the_disk_the_peers_and_the_quorum() {
     let checks = json!({"linearizable_read": "RAFT NO LEADER"});
     let verbose = json!({"health": "false", "reason": "RAFT NO LEADER", "checks": checks});
     assert_eq!(http(&url, "GET /readyz?verbose", "").await, (503, verbose));
+    let named = "GET /readyz/linearizable_read?exclude=linearizable_read";
+    assert_eq!(http(&url, named, "").await.0, 503);
     for path in ["livez", "readyz?exclude=linearizable_read", "readyz/serializable_read"] {
         assert_eq!(http(&url, &format!("GET /{path}"), "").await.0, 200, "{path}");
     }
