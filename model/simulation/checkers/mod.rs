@@ -10,6 +10,7 @@
 //! | [`ledger`], [`store`] | each state is the one that the log gives, and the store's replies are those of a plain map |
 //! | [`quota`] | a primary takes nothing beyond a quota |
 //! | [`refusals`], [`answers`] | what clients are told is true |
+//! | [`metrics`] | a role's metrics are fresh, and no counter falls |
 //! | [`progress`], [`quorums`] | while a quorum is sound, clients are served within one bound |
 //! | [`waste`] | under overload, the work and the bytes for each request that is done stay bounded |
 //! | [`elections`] | nobody campaigns needlessly |
@@ -22,6 +23,7 @@ pub mod elections;
 pub mod files;
 pub mod ledger;
 pub mod messages;
+pub mod metrics;
 pub mod progress;
 pub mod quorums;
 pub mod quota;
@@ -43,6 +45,7 @@ use self::elections::ElectionChecker;
 use self::files::FileChecker;
 use self::ledger::Ledger;
 use self::messages::MessageChecker;
+use self::metrics::MetricsChecker;
 use self::progress::ProgressChecker;
 use self::quota::QuotaChecker;
 use self::refusals::RefusalChecker;
@@ -83,6 +86,7 @@ pub struct Checkers {
     pub ledger: Ledger,
     pub quota: QuotaChecker,
     pub refusals: RefusalChecker,
+    pub metrics: MetricsChecker,
     pub progress: ProgressChecker,
     pub elections: ElectionChecker,
     pub waste: WasteChecker,
@@ -107,6 +111,7 @@ impl Checkers {
             ledger: Ledger::new(&cluster.past, expectations.queries.clone()),
             quota: QuotaChecker::new(cluster),
             refusals: RefusalChecker::default(),
+            metrics: MetricsChecker::default(),
             progress: ProgressChecker::new(cluster, expectations.largest_command),
             elections: ElectionChecker::default(),
             waste: WasteChecker::new(expectations.steady_surge.clone()),
@@ -148,6 +153,7 @@ impl Checkers {
             }
         }
         self.states.check(cluster, turn)?;
+        self.metrics.check(cluster, turn, &self.ledger)?;
         self.files.check(cluster, turn)?;
         self.disks.check_turn(cluster, turn)
     }

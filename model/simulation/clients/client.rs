@@ -7,6 +7,7 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use super::commands::Commands;
+use crate::client::RequestName;
 use crate::client::driver::{ClientError, Driver, EndedRequest, SessionKey};
 use crate::client::net::Net;
 use crate::config::ClusterConfig;
@@ -253,6 +254,11 @@ impl Client {
             while let Some((session, handle, name)) = self.process.driver.next_named() {
                 has_news = true;
                 if let Some(request) = self.open.remove(&(session, handle)) {
+                    // A program stores the name as text.
+                    let stored = RequestName(name).to_string();
+                    if stored.parse() != Ok(RequestName(name)) {
+                        fail!("the name of the request {name:?} is not read back from '{stored}'");
+                    }
                     self.resume(name, request, now).map_err(Failure::new)?;
                 }
             }

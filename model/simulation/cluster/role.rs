@@ -19,6 +19,7 @@ use crate::host::Host;
 use crate::host::prepared::Prepared;
 use crate::host::readers::Desk;
 use crate::host::stop::Stop;
+use crate::host::telemetry::meter::LastReading;
 use crate::membership::party::{Party, RoleKind};
 use crate::model::simulation::mutants::ShellFault;
 use crate::net::local::LocalLink;
@@ -61,6 +62,8 @@ pub struct Running {
     pub(super) busy_since: Option<Time>,
     /// Where the member's own program orders views of the state, with the token that says that it has readers.
     pub desk: Option<(Arc<Desk>, Arc<()>)>,
+    /// Where the host publishes its metrics.
+    pub reading: LastReading,
     pub(super) turns: u64,
     /// The time at which the role has finished its last turn.
     pub(super) free_at: Time,
@@ -172,8 +175,10 @@ impl Role {
             .then(|| Speaker::start(&services.keep_alive, &actor, &endpoint, &self.clock));
         let journal = SimulatedJournal::new(journal, fault);
         let prepared = Prepared { me, actor, storage, journal, recorder, neighbour, services };
-        let host =
+        let mut host =
             Host::start(prepared, endpoint.clone(), Arc::default(), self.environment.clone())?;
+        let reading = LastReading::default();
+        host.telemetry.last_reading = Some(Arc::clone(&reading));
         let is_unbounded = fault == Some(ShellFault::UnboundedQueue);
         self.running = Some(Running {
             host,
@@ -184,6 +189,7 @@ impl Role {
             speaker,
             busy_since: None,
             desk,
+            reading,
             turns: 0,
             free_at: Time::ZERO,
             wakes_at: None,
